@@ -181,6 +181,7 @@ const PLANTED: &[(Mutant, ScenarioFile)] = planted! {
     Mutant::Engine(Bug::LoginChangesUser) => "security/single-node-restarts",
     Mutant::Engine(Bug::SnapshotOmitsAcls) => "security/single-node-restarts",
     Mutant::Engine(Bug::QuotaPerConnection) => "security/single-node-restarts",
+    Mutant::Engine(Bug::MqttClientIdUnchecked) => "security/mqtt-tenants",
     Mutant::Engine(Bug::MqttDeliveryUnchecked) => "security/mqtt-tenants",
     Mutant::Engine(Bug::MqttSessionOwnerIgnored) => "security/mqtt-tenants",
 };

@@ -258,7 +258,7 @@ pub const OF_SECURITY: &[&str] = &[
     "workload.login-rejected",
     "workload.mqtt-publish-denied",
     "workload.mqtt-reauthenticated",
-    "workload.mqtt-takeover-denied",
+    "workload.mqtt-same-client-id",
     "workload.reauthenticated",
     "workload.replay-rejected",
     "workload.request-denied",

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use highwater_types::{
-    BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId, RoutingEpoch, SegmentNo, TopicId,
+    BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId, RoutingEpoch, SegmentNo, SessionKey,
+    TopicId,
 };
 
 use crate::{BadReason, Input, Output};
@@ -119,6 +120,19 @@ impl Field for String {
         let bytes = input.bytes()?;
         let text = std::str::from_utf8(&bytes).map_err(|_| BadReason::Text)?;
         Ok(text.to_owned())
+    }
+}
+
+impl Field for SessionKey {
+    const LEN_MIN: usize = String::LEN_MIN;
+
+    fn put(&self, out: &mut Output) {
+        put_len(self.as_str().len(), out);
+        out.put_slice(self.as_str().as_bytes());
+    }
+
+    fn take(input: &mut Input) -> Result<Self, BadReason> {
+        String::take(input).map(Self::from_encoded)
     }
 }
 

@@ -5,8 +5,8 @@ use highwater_types::{
     AcquireSession, BrokerId, CleanOffsets, CompactionState, ConnectionEnd, ConnectionId,
     EndTransaction, Endpoint, EpochEnd, FetchResult, IsrChange, LeaderEpoch, LogEndReport, Offset,
     ProducerEpoch, ProducerId, ProducerIdAndEpoch, ProducerPage, ReplicaPosition, SaveSession,
-    SealedReport, SealedSegment, SegmentBoundary, SegmentNo, SessionInfo, SessionRequest,
-    SessionResponse, SessionUser, SessionWill, TopicId, TopicIdPartition, TransactionSequence,
+    SealedReport, SealedSegment, SegmentBoundary, SegmentNo, SessionInfo, SessionKey,
+    SessionRequest, SessionResponse, SessionWill, TopicId, TopicIdPartition, TransactionSequence,
 };
 
 use crate::{fields, tagged};
@@ -40,7 +40,6 @@ fields!(ConnectionId {
 
 fields!(AcquireSession {
     connection: ConnectionId,
-    user: SessionUser,
     previous: Option<ConnectionId>,
     clean_start: bool,
     expiry_s: u32,
@@ -64,9 +63,8 @@ fields!(SaveSession {
 });
 
 fields!(SessionInfo {
-    client_id: String,
+    key: SessionKey,
     owner: ConnectionId,
-    user: SessionUser,
     epoch: u32,
     disconnected_ms: Option<i64>,
     expiry_s: u32,
@@ -172,13 +170,7 @@ tagged!(SessionRequest {
     1 Acquire(acquire),
     2 Save(save),
     3 Describe,
-    4 User,
-});
-
-tagged!(SessionUser {
-    1 Anonymous,
-    2 Named(name),
-    3 Broker,
+    4 Find,
 });
 
 tagged!(SessionResponse {
@@ -190,8 +182,8 @@ tagged!(SessionResponse {
     6 TooManySessions,
     7 Described(session),
     8 Unavailable,
-    9 User(user),
-    10 OtherUser,
+    9 Ambiguous,
+    10 TooManyBytes,
 });
 
 tagged!(ConnectionEnd {

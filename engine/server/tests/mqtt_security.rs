@@ -135,6 +135,7 @@ impl World {
     /// or `topic:NAME`.
     async fn add(&self, permission: Permission, user: &str, operation: Operation, resource: &str) {
         let (resource_type, name) = match resource.split_once(':') {
+            Some(("client-id", name)) => (ResourceType::MqttClientId, name),
             Some(("group", name)) => (ResourceType::Group, name),
             Some((_, name)) => (ResourceType::Topic, name),
             None => (ResourceType::MqttTopic, resource),

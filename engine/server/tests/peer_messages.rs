@@ -204,8 +204,20 @@ fn command_line() -> Vec<Vec<Sample>> {
     vec![
         exchange(DescribeMapping {}, [mapping]),
         exchange(ListSessions { after: id() }, [vec![description]]),
-        exchange(DescribeSession(id()), [None]),
-        exchange(DeleteSession(id()), [true]),
+        exchange(
+            DescribeSession {
+                client_id: id(),
+                user: None,
+            },
+            [None],
+        ),
+        exchange(
+            DeleteSession {
+                client_id: id(),
+                user: None,
+            },
+            [true],
+        ),
         exchange(query, [authorization]),
         exchange(skip, [Some(Offset(7))]),
     ]

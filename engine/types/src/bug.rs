@@ -185,9 +185,11 @@ bugs! {
     MinBytesIgnored = "min-bytes-ignored",
     /// KAFKA-15583, KIP-966: the high watermark advances below `min.insync.replicas`.
     MinIsrIgnored = "min-isr-ignored",
+    /// The ACLs on client ids are not checked.
+    MqttClientIdUnchecked = "mqtt-client-id-unchecked",
     /// Only SUBSCRIBE is authorized, and not each delivery.
     MqttDeliveryUnchecked = "mqtt-delivery-unchecked",
-    /// Any user may take a client id.
+    /// All users share one set of client ids.
     MqttSessionOwnerIgnored = "mqtt-session-owner-ignored",
     /// QoS 0 messages are kept for an offline session.
     OfflineQos0Delivered = "offline-qos0-delivered",

@@ -17,6 +17,7 @@ mod principal;
 mod producer_id;
 mod replica;
 mod sealed;
+mod session_key;
 mod shares;
 mod topic_id_partition;
 mod transaction;
@@ -33,13 +34,14 @@ pub use isr_change::IsrChange;
 pub use log_end::LogEndReport;
 pub use mqtt_session::{
     AcquireSession, ConnectionEnd, ConnectionId, SaveSession, SessionInfo, SessionRequest,
-    SessionResponse, SessionUser, SessionWill,
+    SessionResponse, SessionWill,
 };
 pub use offset::{Offset, Position};
 pub use principal::Principal;
 pub use producer_id::{OwnerTag, ProducerId};
 pub use replica::{ReplicaPosition, SegmentBoundary};
 pub use sealed::{SealedReport, SealedSegment};
+pub use session_key::SessionKey;
 pub use shares::{Resource, ShareExceeded, Shares};
 pub use topic_id_partition::TopicIdPartition;
 pub use transaction::{EndTransaction, ProducerIdAndEpoch, TransactionSequence};

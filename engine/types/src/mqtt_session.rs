@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use crate::BrokerId;
+use crate::{BrokerId, SessionKey};
 
 /// Identifies one client connection among all that a cluster ever has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -16,27 +16,7 @@ pub struct ConnectionId {
     pub number: u64,
 }
 
-/// The user to whom a session or a connection belongs.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum SessionUser {
-    /// A client that has not authenticated.
-    Anonymous,
-    /// A client that has authenticated with this user name.
-    Named(String),
-    /// The broker itself, which deletes a session or runs a shared subscription.
-    Broker,
-}
-
-impl SessionUser {
-    /// Whether this user may take a client id from `holder`. Any user may take that of an anonymous
-    /// client, so that devices keep their sessions when they begin to log in.
-    #[must_use]
-    pub fn may_take_over(&self, holder: &Self) -> bool {
-        self == holder || *self == Self::Broker || !matches!(holder, Self::Named(_))
-    }
-}
-
-/// A request about the session of one client id. Every request may be repeated.
+/// A request about one session. Every request may be repeated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SessionRequest {
     /// Makes a connection the session's owner, and fences the previous one.
@@ -45,8 +25,8 @@ pub enum SessionRequest {
     Save(SaveSession),
     /// Returns the session.
     Describe,
-    /// Returns the session's user.
-    User,
+    /// Returns the session with the key's client id, whoever its user is.
+    Find,
 }
 
 /// The part of a CONNECT that concerns the session. Source: MQTT 5, 3.1.2.4 and 3.1.2.11.2.
@@ -54,8 +34,6 @@ pub enum SessionRequest {
 pub struct AcquireSession {
     /// The new owner.
     pub connection: ConnectionId,
-    /// The user of that connection, to whom the session belongs from then on.
-    pub user: SessionUser,
     /// The current owner, from [`SessionResponse::OwnedBy`]. The comparison prevents a delayed
     /// request from displacing a later connection.
     pub previous: Option<ConnectionId>,
@@ -122,21 +100,21 @@ pub enum SessionResponse {
     },
     /// Acquire again, with this connection as [`AcquireSession::previous`].
     OwnedBy(ConnectionId),
-    /// The snapshot is durable, and no will of this client id is due.
+    /// The snapshot is durable, and no will of this session is due.
     Saved,
-    /// A will of this client id is due and not committed yet. A snapshot is durable; a session was
+    /// A will of this session is due and not committed yet. A snapshot is durable; a session was
     /// not acquired. Repeat the request to wait for the will.
     WillPending,
     /// The connection does not own the session any more. Close it.
     Fenced,
-    /// The coordinator's broker has `mqtt.max.sessions` stored sessions.
+    /// The user has reached its share of `mqtt.max.sessions`. Nothing has changed.
     TooManySessions,
     /// The session, if it exists.
     Described(Option<Box<SessionInfo>>),
-    /// The session's user, if the session exists.
-    User(Option<SessionUser>),
-    /// The session belongs to another user, and is unchanged. Reject the CONNECT.
-    OtherUser,
+    /// Several users have a session with the client id of a [`SessionRequest::Find`].
+    Ambiguous,
+    /// The user has reached its share of `mqtt.max.session.bytes`. Nothing has changed.
+    TooManyBytes,
     /// The coordinator cannot write. The request may still take effect. Retry after a backoff.
     Unavailable,
 }
@@ -144,12 +122,10 @@ pub enum SessionResponse {
 /// A session as its coordinator has it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionInfo {
-    /// The client id.
-    pub client_id: String,
+    /// The client id and the user.
+    pub key: SessionKey,
     /// The current or last connection.
     pub owner: ConnectionId,
-    /// The user to whom the session belongs.
-    pub user: SessionUser,
     /// As in [`SessionResponse::Acquired`].
     pub epoch: u32,
     /// When the last connection ended, in ms since the Unix epoch; `None` while it is open.

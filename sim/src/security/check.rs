@@ -71,10 +71,14 @@ impl Checker {
                 indices.map(|index| values(Entry::Acl(index)))
             };
             let (mut allows, mut denies) = (acls(Permission::Allow), acls(Permission::Deny));
+            // No ACL of the model allows a client id, so none needs one.
+            let needs_allow = !matches!(access.2, Resource::ClientId(_));
             if allowed {
-                allows.any(|it| it.contains(&PRESENT)) && denies.all(|it| it.contains(&None))
+                (!needs_allow || allows.any(|it| it.contains(&PRESENT)))
+                    && denies.all(|it| it.contains(&None))
             } else {
-                allows.all(|it| it.contains(&None)) || denies.any(|it| it.contains(&PRESENT))
+                needs_allow && allows.all(|it| it.contains(&None))
+                    || denies.any(|it| it.contains(&PRESENT))
             }
         });
         if is_possible {

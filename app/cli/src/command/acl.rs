@@ -36,6 +36,7 @@ Resources and their operations; `all` stands for every operation:
   cluster       create, delete, alter, describe, describe-configs, alter-configs, idempotent-write,
                 cluster-action
   mqtt:FILTER   publish (or write), subscribe (or read)
+  client-id:ID  connect (or write); %u is the user name, as in client-id:%u and 'client-id:%u:*'
 
 NAME* is a prefix, and * alone is every name. In an MQTT filter, a level %u is the user name and %c
 the client id. A deny overrides every allow. ACLs apply if authorizer.enable is true.";
@@ -204,6 +205,15 @@ fn create(args: &CreateArgs, permission: Permission) -> Result<(), Failure> {
             acls.insert(acl);
         }
     }
+    if permission == Permission::Allow
+        && args.principal != "User:*"
+        && acls
+            .iter()
+            .any(|it| it.resource_type == ResourceType::MqttClientId)
+    {
+        let note = "once an ACL allows a client id, every user needs an ACL for its client ids.";
+        writeln!(io::stderr(), "Note: {note}")?;
+    }
     let acls = Vec::from_iter(acls);
     let outcomes = args.bootstrap.connect()?.create_acls(&acls)?;
     report("created", &acls, outcomes)
@@ -278,14 +288,17 @@ impl DeleteArgs {
 fn fetch(client: &mut Client, kind: Option<ResourceType>) -> Result<Vec<Acl>, Failure> {
     let mut acls = client.acls(kind)?;
     if kind.is_none() {
-        match client.acls(Some(ResourceType::MqttTopic)) {
+        let mqtt = ResourceType::MQTT
+            .into_iter()
+            .map(|it| client.acls(Some(it)));
+        match mqtt.collect::<Result<Vec<_>, _>>() {
             // Apache Kafka closes the connection at an unknown resource type.
             Err(ClientError::Broken { addr, .. }) => writeln!(
                 io::stderr(),
                 "MQTT ACLs are omitted: {addr} closed the connection at the request for them, as \
                  brokers other than Highwater do."
             )?,
-            mqtt => acls.extend(mqtt?),
+            mqtt => acls.extend(mqtt?.into_iter().flatten()),
         }
     }
     acls.sort_by(|a, b| (&a.principal, a).cmp(&(&b.principal, b)));

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use clap::{Args, Subcommand};
 use highwater_protocol_admin::SessionDescription;
 use highwater_real_runtime::time::rfc3339;
+use highwater_types::SessionKey;
 use serde_json::{Value, json};
 
 use super::each::{describe_each, each};
@@ -63,6 +64,9 @@ pub struct DescribeArgs {
     /// The client ids.
     #[arg(required = true, value_name = "CLIENT_ID")]
     client_ids: Vec<String>,
+    /// The user of the sessions, if several users have a client id.
+    #[arg(long, value_name = "USER")]
+    owner: Option<String>,
 }
 
 /// Arguments of `session delete`.
@@ -73,6 +77,9 @@ pub struct DeleteArgs {
     /// The client ids.
     #[arg(required = true, value_name = "CLIENT_ID")]
     client_ids: Vec<String>,
+    /// The user of the sessions, if several users have a client id.
+    #[arg(long, value_name = "USER")]
+    owner: Option<String>,
 }
 
 /// Runs a session command.
@@ -93,7 +100,8 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
     loop {
         let page = client.sessions(&after)?;
         let Some(last) = page.last() else { break };
-        after.clone_from(&last.client_id);
+        let key = SessionKey::new(last.client_id.as_str().into(), &last.user);
+        key.as_str().clone_into(&mut after);
         match args.output {
             Output::Table => rows.extend(page.iter().map(to_row)),
             Output::Json => json.extend(page.iter().map(to_json)),
@@ -115,7 +123,7 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
 fn describe(args: &DescribeArgs) -> Result<(), Failure> {
     let mut client = args.list.bootstrap.connect()?;
     describe_each(&args.client_ids, args.list.output, |client_id| {
-        let session = client.session(client_id)?;
+        let session = client.session(client_id, args.owner.as_deref())?;
         let session = session.ok_or_else(|| missing(client_id))?;
         Ok((to_json(&session), to_text(&session)))
     })
@@ -124,7 +132,7 @@ fn describe(args: &DescribeArgs) -> Result<(), Failure> {
 fn delete(args: &DeleteArgs) -> Result<(), Failure> {
     let mut client = args.bootstrap.connect()?;
     each(&args.client_ids, |client_id| {
-        if client.delete_session(client_id)? {
+        if client.delete_session(client_id, args.owner.as_deref())? {
             Ok(writeln!(io::stdout(), "deleted session {client_id}")?)
         } else {
             Err(missing(client_id))

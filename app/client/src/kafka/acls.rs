@@ -15,7 +15,7 @@ const ANY: i8 = 1;
 
 impl Client {
     /// Lists the ACLs of one resource type, or of all of Kafka's. Only Highwater accepts
-    /// [`ResourceType::MqttTopic`].
+    /// [`ResourceType::MQTT`].
     ///
     /// # Errors
     /// See [`ClientError`].

@@ -21,7 +21,7 @@ impl Client {
         self.call_admin(addr, &call, "read the mapping rules")
     }
 
-    /// The next stored sessions of the cluster after the client id `after`; none after the last.
+    /// The next stored sessions of the cluster after the session key `after`; none after the last.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -35,8 +35,15 @@ impl Client {
     ///
     /// # Errors
     /// See [`ClientError`].
-    pub fn session(&mut self, client_id: &str) -> Result<Option<SessionDescription>, ClientError> {
-        let call = DescribeSession(client_id.to_owned());
+    pub fn session(
+        &mut self,
+        client_id: &str,
+        user: Option<&str>,
+    ) -> Result<Option<SessionDescription>, ClientError> {
+        let call = DescribeSession {
+            client_id: client_id.to_owned(),
+            user: user.map(str::to_owned),
+        };
         let what = format!("describe session {client_id:?}");
         self.call_admin(None, &call, &what)
     }
@@ -45,8 +52,15 @@ impl Client {
     ///
     /// # Errors
     /// See [`ClientError`]; the session may be deleted all the same.
-    pub fn delete_session(&mut self, client_id: &str) -> Result<bool, ClientError> {
-        let call = DeleteSession(client_id.to_owned());
+    pub fn delete_session(
+        &mut self,
+        client_id: &str,
+        user: Option<&str>,
+    ) -> Result<bool, ClientError> {
+        let call = DeleteSession {
+            client_id: client_id.to_owned(),
+            user: user.map(str::to_owned),
+        };
         let what = format!("delete session {client_id:?}");
         self.call_admin(None, &call, &what)
     }

@@ -55,6 +55,7 @@ struct SessionsParameters {
 #[serde(deny_unknown_fields)]
 struct SessionParameters {
     client_id: String,
+    user: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -111,9 +112,13 @@ async fn session(
     User(who): User,
     parameters: Result<Query<SessionParameters>, QueryRejection>,
 ) -> Result<Json<SessionView>, ApiError> {
-    let Query(SessionParameters { client_id }) = parameters.map_err(invalid_query)?;
-    let call =
-        (state.engine).call(|engine| async move { engine.browser.session(&who, client_id).await });
+    let Query(SessionParameters { client_id, user }) = parameters.map_err(invalid_query)?;
+    let call = (state.engine).call(|engine| async move {
+        engine
+            .browser
+            .session(&who, client_id, user.as_deref())
+            .await
+    });
     Ok(Json(call.await??))
 }
 

@@ -110,6 +110,7 @@ impl Security {
             Decision::Unprotected => {
                 "no ACL names the resource, and allow.everyone.if.no.acl.found is true".into()
             }
+            Decision::AnyClientId => "the cluster has no allow rule for client ids".into(),
             Decision::NotAllowed => "no ACL allows it".into(),
         }
     }

@@ -4,9 +4,8 @@ mod requests;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
-use std::sync::Arc;
 
-use highwater_types::{BrokerId, ConnectionId, SessionInfo, SessionResponse};
+use highwater_types::{BrokerId, ConnectionId, SessionInfo, SessionKey, SessionResponse};
 
 use super::presence::{DisconnectReason, PresenceQueue};
 use super::record::Key;
@@ -14,7 +13,7 @@ use super::subscriptions::Subscriptions;
 use super::table::{Session, SessionTable, deadline_ms};
 use super::wills::Wills;
 use super::writer::{Effects, SessionWriter};
-use super::{Call, Event, INTERNAL_KEY_PREFIX, SessionLoader};
+use super::{Call, Event, SessionLoader, UsageChange};
 use crate::clock::CoordinatorClock;
 use crate::machine::{Effect, Machine, Now, Signal};
 
@@ -48,15 +47,14 @@ impl Machine for SessionCoordinator {
         match event {
             Event::Request {
                 token,
-                client_id,
+                key,
                 request,
-                has_room,
+                room,
             } => match writer.retry_at_ms {
-                Some(_) => effects.push(Effect::Respond(
-                    token,
-                    self.without_writing(&client_id, &request),
-                )),
-                None => self.request(now, (token, client_id), request, has_room),
+                Some(_) => {
+                    effects.push(Effect::Respond(token, self.without_writing(&key, &request)))
+                }
+                None => self.request(now, (token, key), request, *room),
             },
             Event::BrokerLost(node, incarnation, live_ms) => {
                 let owned = self
@@ -65,12 +63,12 @@ impl Machine for SessionCoordinator {
                     .get(&(node, incarnation))
                     .into_iter()
                     .flatten();
-                for client_id in owned.take(SESSIONS_PER_EVENT).cloned().collect::<Vec<_>>() {
+                for key in owned.take(SESSIONS_PER_EVENT).cloned().collect::<Vec<_>>() {
                     if let Some(live_ms) = live_ms {
                         self.wills
-                            .allow_superseding(&client_id, live_ms, &mut self.writer);
+                            .allow_superseding(&key, live_ms, &mut self.writer);
                     }
-                    self.disconnect(now, &client_id, DisconnectReason::BrokerLost);
+                    self.disconnect(now, &key, DisconnectReason::BrokerLost);
                 }
             }
             Event::WillsPrepared(prepared) => self.wills.prepared(now.mono_ms, prepared, writer),
@@ -83,13 +81,16 @@ impl Machine for SessionCoordinator {
             Event::Signal(Signal::Durable(id)) => writer.durable(id, effects),
             Event::Signal(Signal::AppendFailed(id, _)) => writer.failed(now.mono_ms, id, effects),
             Event::Signal(Signal::Tick | Signal::Reachable) => self.tick(now),
-            Event::Signal(Signal::Unload) => return,
+            Event::Signal(Signal::Unload) => {
+                self.sessions.unload();
+                return self.wills.unload();
+            }
         }
         self.wills.prepare(effects);
         self.presence.prepare(effects);
         let value = |key: &Key| {
             key.value(
-                &self.sessions.by_id,
+                &self.sessions.by_key,
                 &self.wills,
                 &self.presence,
                 &self.clock,
@@ -117,7 +118,7 @@ impl Machine for SessionCoordinator {
 impl SessionCoordinator {
     /// Creates the coordinator after a replay. Send it a [`Signal::Tick`] to resume its wills.
     pub(super) fn new(
-        sessions: BTreeMap<Arc<str>, Session>,
+        sessions: BTreeMap<SessionKey, Session>,
         wills: Wills,
         presence: PresenceQueue,
         clock: CoordinatorClock,
@@ -128,19 +129,21 @@ impl SessionCoordinator {
             clock,
             ..Self::default()
         };
-        this.wills.resume_rounds(&mut this.writer);
-        this.presence.publish_round(&mut this.writer);
-        for (client_id, session) in sessions {
+        this.wills.resume(&mut this.writer);
+        this.presence.resume(&mut this.writer);
+        for (key, session) in sessions {
             this.sessions
-                .insert(&client_id, session, this.wills.delay_s(&client_id));
+                .insert(&key, session, this.wills.delay_s(&key));
         }
+        this.sessions.usage.mark_loaded();
+        this.wills.usage.mark_loaded();
         let orphans = this
             .wills
             .stored
             .keys()
-            .filter(|id| !this.sessions.by_id.contains_key(*id));
-        for client_id in orphans.cloned().collect::<Vec<_>>() {
-            this.wills.set_due(&client_id);
+            .filter(|id| !this.sessions.by_key.contains_key(*id));
+        for key in orphans.cloned().collect::<Vec<_>>() {
+            this.wills.set_due(&key);
         }
         this
     }
@@ -168,6 +171,12 @@ impl SessionCoordinator {
         std::mem::take(&mut self.presence.skipped_count)
     }
 
+    /// What the users have stored and freed since the last call. Loading stores all, and
+    /// [`Signal::Unload`] frees all.
+    pub fn take_usage_changes(&mut self) -> impl Iterator<Item = UsageChange> + use<> {
+        self.sessions.usage.take().chain(self.wills.usage.take())
+    }
+
     /// An upper bound for the wills that are due at the monotonic time `mono_ms` and not committed.
     #[must_use]
     pub fn due_will_count(&self, mono_ms: u64) -> usize {
@@ -180,24 +189,23 @@ impl SessionCoordinator {
         self.sessions.connected.keys().copied()
     }
 
-    /// The client sessions after `client_id`, in order. They may include changes that are not
+    /// The client sessions after `key`, in order. They may include changes that are not
     /// durable.
-    pub fn sessions_after(&self, client_id: &str) -> impl Iterator<Item = SessionInfo> {
+    pub fn sessions_after(&self, key: &str) -> impl Iterator<Item = SessionInfo> {
         let after = self
             .sessions
-            .by_id
-            .range::<str, _>((Bound::Excluded(client_id), Bound::Unbounded));
-        let clients = after.filter(|(id, _)| !id.starts_with(INTERNAL_KEY_PREFIX));
+            .by_key
+            .range::<str, _>((Bound::Excluded(key), Bound::Unbounded));
+        let clients = after.filter(|(id, _)| id.internal_name().is_none());
         clients.map(|(id, session)| self.describe(id, session))
     }
 
-    /// The keys, without [`INTERNAL_KEY_PREFIX`], of the internal sessions that have had no
+    /// The names of the internal sessions that have had no
     /// connection for `idle_ms` at the monotonic time `mono_ms`.
     pub fn idle_internal_keys(&self, mono_ms: u64, idle_ms: u64) -> impl Iterator<Item = &str> {
         let time_ms = self.clock.time_ms(mono_ms);
-        let sessions = self.sessions.by_id.iter();
-        let internal =
-            sessions.map_while(|(id, it)| Some((id.strip_prefix(INTERNAL_KEY_PREFIX)?, it)));
+        let sessions = self.sessions.by_key.iter();
+        let internal = sessions.map_while(|(id, it)| Some((id.internal_name()?, it)));
         let idle = internal.filter(move |(_, it)| {
             it.timer
                 .is_some_and(|(since_ms, _)| since_ms + idle_ms <= time_ms)
@@ -210,8 +218,8 @@ impl SessionCoordinator {
         let time_ms = self.clock.time_ms(now.mono_ms);
         let timers = self.sessions.timers.iter();
         let due = timers.take_while(|(at_ms, _)| *at_ms <= time_ms);
-        for (_, client_id) in due.take(SESSIONS_PER_EVENT).cloned().collect::<Vec<_>>() {
-            self.advance(now, &client_id);
+        for (_, key) in due.take(SESSIONS_PER_EVENT).cloned().collect::<Vec<_>>() {
+            self.advance(now, &key);
             if self.writer.dirty_count() >= KEYS_PER_TICK {
                 break;
             }
@@ -222,41 +230,37 @@ impl SessionCoordinator {
         }
     }
 
-    fn describe(&self, client_id: &str, session: &Session) -> SessionInfo {
+    fn describe(&self, key: &SessionKey, session: &Session) -> SessionInfo {
         SessionInfo {
-            client_id: client_id.to_owned(),
+            key: key.clone(),
             owner: session.owner,
-            user: session.user.clone(),
             epoch: session.epoch,
             disconnected_ms: session.disconnected_ms,
             expiry_s: session.expiry_s,
-            has_will: self.wills.stored.contains_key(client_id),
+            has_will: self.wills.stored.contains_key(key),
             subscriptions: session.subscriptions.encode(),
             progress: session.progress.clone(),
         }
     }
 
     /// Starts the will delay and the expiry interval of a connected session.
-    fn disconnect(&mut self, now: Now, client_id: &Arc<str>, reason: DisconnectReason) {
-        let mut session = self
-            .sessions
-            .remove(client_id)
-            .expect("the session is connected");
+    fn disconnect(&mut self, now: Now, key: &SessionKey, reason: DisconnectReason) {
+        let mut session = self.sessions.remove(key).expect("the session is connected");
         self.presence
-            .push(now, (client_id, &session), Some(reason), &mut self.writer);
+            .push(now, (key, &session), Some(reason), &mut self.writer);
         session.presence_address = None;
         session.disconnected_ms = Some(now.wall_ms.max(0));
         session.timer = Some((self.clock.time_ms(now.mono_ms), 0));
-        self.store(client_id, session);
-        self.advance(now, client_id);
+        self.store(key, session);
+        self.advance(now, key);
     }
 
     /// Makes the will due, or ends the session, if the time has come.
-    fn advance(&mut self, now: Now, client_id: &Arc<str>) {
+    fn advance(&mut self, now: Now, key: &SessionKey) {
         let timer = self
             .sessions
-            .by_id
-            .get(client_id)
+            .by_key
+            .get(key)
             .and_then(|it| Some((it.timer?, it.expiry_s)));
         let time_ms = self.clock.time_ms(now.mono_ms);
         let Some(((since_ms, _), expiry_s)) = timer.filter(|((_, at_ms), _)| *at_ms <= time_ms)
@@ -264,33 +268,32 @@ impl SessionCoordinator {
             return;
         };
         if deadline_ms(since_ms, expiry_s) <= time_ms {
-            return self.end(client_id);
+            return self.end(key);
         }
-        self.wills.set_due(client_id);
-        let session = self.sessions.remove(client_id).expect("it has a timer");
-        self.sessions.insert(client_id, session, None);
+        self.wills.set_due(key);
+        let session = self.sessions.remove(key).expect("it has a timer");
+        self.sessions.insert(key, session, None);
     }
 
     /// Deletes the session, if it exists. Its will is due then (3.1.2.5).
-    fn end(&mut self, client_id: &Arc<str>) {
-        let Some(session) = self.sessions.remove(client_id) else {
+    fn end(&mut self, key: &SessionKey) {
+        let Some(session) = self.sessions.remove(key) else {
             return;
         };
-        self.wills.set_due(client_id);
-        self.writer.mark_dirty(Key::Session(Arc::clone(client_id)));
-        self.delete_subscriptions(client_id, session.subscriptions);
+        self.wills.set_due(key);
+        self.writer.mark_dirty(Key::Session(key.clone()));
+        self.delete_subscriptions(key, session.subscriptions);
     }
 
-    pub(super) fn delete_subscriptions(&mut self, client_id: &Arc<str>, all: Subscriptions) {
+    pub(super) fn delete_subscriptions(&mut self, key: &SessionKey, all: Subscriptions) {
         for filter in all.into_filters() {
             self.writer
-                .mark_dirty(Key::Subscription(Arc::clone(client_id), filter));
+                .mark_dirty(Key::Subscription(key.clone(), filter));
         }
     }
 
-    fn store(&mut self, client_id: &Arc<str>, session: Session) {
-        self.sessions
-            .insert(client_id, session, self.wills.delay_s(client_id));
-        self.writer.mark_dirty(Key::Session(Arc::clone(client_id)));
+    fn store(&mut self, key: &SessionKey, session: Session) {
+        self.sessions.insert(key, session, self.wills.delay_s(key));
+        self.writer.mark_dirty(Key::Session(key.clone()));
     }
 }

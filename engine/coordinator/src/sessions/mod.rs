@@ -16,24 +16,21 @@ mod subscriptions;
 mod table;
 #[cfg(test)]
 mod tests;
+mod usage;
+mod will_queue;
 mod wills;
 mod writer;
 
-use std::sync::Arc;
-
 use bytes::Bytes;
-use highwater_types::{BrokerId, SessionRequest, TopicIdPartition};
+use highwater_types::{BrokerId, SessionKey, SessionRequest, TopicIdPartition};
 
 pub use coordinator::SessionCoordinator;
 pub use presence::{DisconnectReason, PresenceEvent};
 pub use record::SessionLoader;
+pub use usage::{Room, SessionShares, UsageChange};
 pub use wills::Will;
 
 use crate::machine::{Signal, Token};
-
-/// The first character of the keys that are not client ids, in which MQTT forbids it. A shared
-/// subscription stores its state as a session with such a key.
-pub const INTERNAL_KEY_PREFIX: char = '\0';
 
 /// The input of the coordinator.
 #[derive(Debug)]
@@ -42,12 +39,12 @@ pub enum Event {
     Request {
         /// Identifies the response.
         token: Token,
-        /// The client id, shorter than 65,535 bytes.
-        client_id: Arc<str>,
+        /// The session key, shorter than 65,535 bytes.
+        key: SessionKey,
         /// The request.
         request: SessionRequest,
-        /// Whether the broker's limit allows another stored session.
-        has_room: bool,
+        /// What the broker's limits allow.
+        room: Box<Room>,
     },
     /// The connections of this incarnation of a broker are gone. One event ends a bounded number of
     /// them, so repeat it while [`SessionCoordinator::owners`] lists the broker.
@@ -78,8 +75,8 @@ impl From<Signal> for Event {
 pub enum Call {
     /// Turn wills into one idempotent batch for each target, and append nothing.
     PrepareWills {
-        /// The wills, each with its client id.
-        wills: Vec<(Arc<str>, Will)>,
+        /// The wills, each with its session key.
+        wills: Vec<(SessionKey, Will)>,
         /// The targets that must get no batch, because their previous one is not committed.
         busy: Vec<TopicIdPartition>,
     },
@@ -94,8 +91,8 @@ pub enum Call {
 /// The wills of one [`Call::PrepareWills`] that have the same target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PreparedWills {
-    /// Their client ids.
-    pub client_ids: Vec<Arc<str>>,
+    /// Their session keys.
+    pub keys: Vec<SessionKey>,
     /// `None` if their topic cannot be written now.
     pub target: Option<TopicIdPartition>,
     /// The encoded batch; `None` without a target, or if it is busy.

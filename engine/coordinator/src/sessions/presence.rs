@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_types::{BrokerId, ConnectionEnd, SessionUser, TopicIdPartition};
+use highwater_types::{
+    BrokerId, ConnectionEnd, Principal, Resource, SessionKey, Shares, TopicIdPartition,
+};
 
 use super::Call;
 use super::record::Key;
@@ -16,7 +18,13 @@ use super::table::Session;
 use super::writer::{Effects, SessionWriter};
 use crate::machine::{Effect, Now};
 
-/// While this many events wait, new connections get no records. A disconnect is never dropped.
+const QUEUED: Resource = Resource {
+    name: "mqtt_presence_events",
+    limit: "fixed",
+};
+
+/// While this many events wait, the new connections of the user with the most get no records. A
+/// disconnect is never dropped.
 pub(super) const QUEUED_MAX: usize = 100_000;
 
 /// The events in one round.
@@ -25,10 +33,9 @@ const ROUND_EVENTS_MAX: usize = 1_000;
 /// The start or the end of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PresenceEvent {
-    /// The client id.
-    pub client_id: Arc<str>,
-    /// The client's user.
-    pub user: SessionUser,
+    /// The session key.
+    pub key: SessionKey,
+
     /// The client's IP address and port.
     pub address: Arc<str>,
     /// The broker of the connection.
@@ -66,8 +73,10 @@ impl DisconnectReason {
 }
 
 /// The unpublished events of one partition.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct PresenceQueue {
+    /// The [`weight`] of `events`.
+    shares: Shares,
     /// The numbers start again whenever this is empty, so that compaction leaves few tombstones.
     pub(super) events: BTreeMap<u64, PresenceEvent>,
     /// How many of the first events are being prepared.
@@ -78,19 +87,41 @@ pub(super) struct PresenceQueue {
     pub(super) skipped_count: u64,
 }
 
+impl Default for PresenceQueue {
+    fn default() -> Self {
+        Self {
+            shares: Shares::new(QUEUED),
+            events: BTreeMap::new(),
+            preparing_count: 0,
+            round: None,
+            skipped_count: 0,
+        }
+    }
+}
+
 impl PresenceQueue {
-    /// Returns the [`Session::presence_address`] of a new connection from `address`.
-    pub(super) fn admit(&mut self, address: String) -> Option<Arc<str>> {
-        let has_room = self.events.len() < QUEUED_MAX;
-        self.skipped_count += u64::from(!has_room);
-        has_room.then(|| address.into())
+    /// Counts the loaded events, and continues the round of the previous coordinator.
+    pub(super) fn resume(&mut self, writer: &mut SessionWriter) {
+        for PresenceEvent { key, .. } in self.events.values() {
+            self.shares.add(&Principal::user(key.user()), weight(key));
+        }
+        self.publish_round(writer);
+    }
+
+    /// Whether a new connection of `key` gets presence records.
+    pub(super) fn admit(&mut self, key: &SessionKey, writer: &mut SessionWriter) -> bool {
+        let admitted = self
+            .shares
+            .admit(&Principal::user(key.user()), weight(key), QUEUED_MAX);
+        self.skipped_count += u64::from(admitted.is_err());
+        admitted.map_err(|exceeded| writer.report(exceeded)).is_ok()
     }
 
     /// Adds an event of the connection of `session`, if that gets presence records.
     pub(super) fn push(
         &mut self,
         now: Now,
-        (client_id, session): (&Arc<str>, &Session),
+        (key, session): (&SessionKey, &Session),
         reason: Option<DisconnectReason>,
         writer: &mut SessionWriter,
     ) {
@@ -99,14 +130,15 @@ impl PresenceQueue {
         };
         let number = self.events.last_key_value().map_or(0, |(last, _)| last + 1);
         let event = PresenceEvent {
-            client_id: Arc::clone(client_id),
-            user: session.user.clone(),
+            key: key.clone(),
+
             address,
             broker: session.owner.node,
             time_ms: now.wall_ms,
             reason,
         };
         self.events.insert(number, event);
+        self.shares.add(&Principal::user(key.user()), weight(key));
         writer.mark_dirty(Key::PresenceEvent(number));
     }
 
@@ -126,7 +158,9 @@ impl PresenceQueue {
         writer: &mut SessionWriter,
     ) {
         for _ in 0..std::mem::take(&mut self.preparing_count) {
-            let (number, _) = self.events.pop_first().expect("it is being prepared");
+            let (number, PresenceEvent { key, .. }) =
+                self.events.pop_first().expect("it is being prepared");
+            self.shares.sub(&Principal::user(key.user()), weight(&key));
             writer.mark_dirty(Key::PresenceEvent(number));
         }
         self.round = Some(round);
@@ -135,7 +169,7 @@ impl PresenceQueue {
     }
 
     /// Publishes the round, if there is one, once it is durable.
-    pub(super) fn publish_round(&self, writer: &mut SessionWriter) {
+    fn publish_round(&self, writer: &mut SessionWriter) {
         if let Some((target, batch)) = self.round.clone() {
             writer.call(Call::PublishPresence(target, batch));
         }
@@ -145,4 +179,9 @@ impl PresenceQueue {
         self.round = None;
         writer.mark_dirty(Key::PresenceRound);
     }
+}
+
+/// An event with a long key counts as several, which bounds the memory of the queue.
+fn weight(key: &SessionKey) -> usize {
+    1 + key.as_str().len() / 128
 }

@@ -1,20 +1,18 @@
 //! The records of `__mqtt_sessions`, and their replay. Specified in `docs/format/sessions.md`.
 //!
 //! ```text
-//! key                   value, after version u16 = 2
-//! 0 u16 | client id     node u32 | incarnation u64 | connection u64 | epoch u32 | snapshot u64
+//! key                   value, after version u16 = 3
+//! 0 u16 | session key   node u32 | incarnation u64 | connection u64 | epoch u32 | snapshot u64
 //!                       | expiry_s u32 | resumed u8 | cancelled a will u8
 //!                       | disconnected_ms i64 or -1 | coordinator time u64, if disconnected
-//!                       | user | presence address opt | progress bytes
-//! 1 u16 | client id     subscription bytes
+//!                       | presence address opt | progress bytes
+//! 1 u16 | session key   subscription bytes
 //!       | filter bytes
-//! 2 u16 | client id     delay_s u32 | will bytes | connected_ms i64 | can be superseded u8
-//! 3 u16 | partition     batch bytes | count u32 | client id*
+//! 2 u16 | session key   delay_s u32 | will bytes | connected_ms i64 | can be superseded u8
+//! 3 u16 | partition     batch bytes | count u32 | session key*
 //! 4 u16                 coordinator time u64
-//! 5 u16 | number u64    client id | user | address | node u32 | time_ms i64 | reason u16
+//! 5 u16 | number u64    session key | address | node u32 | time_ms i64 | reason u16
 //! 6 u16                 partition | batch bytes
-//!
-//! user                  0 u8: anonymous; 1 u8 | name bytes; 2 u8: the broker
 //! ```
 
 use std::collections::BTreeMap;
@@ -22,7 +20,7 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_types::{
-    BrokerId, ConnectionId, ProducerId, SessionUser, TopicId, TopicIdPartition, plant,
+    BrokerId, ConnectionId, ProducerId, SessionKey, TopicId, TopicIdPartition, plant,
 };
 
 use super::SessionCoordinator;
@@ -34,15 +32,15 @@ use crate::clock::CoordinatorClock;
 use crate::coding::{Input, put_bytes, put_opt, put_str};
 use crate::machine::{Loader, Now, Record, RecordError};
 
-const VERSION: u16 = 2;
+const VERSION: u16 = 3;
 
 /// The key of a record. The parts that change at different rates have separate keys.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Key {
-    Session(Arc<str>),
-    /// A client id and a topic filter.
-    Subscription(Arc<str>, Arc<str>),
-    Will(Arc<str>),
+    Session(SessionKey),
+    /// A session key and a topic filter.
+    Subscription(SessionKey, Arc<str>),
+    Will(SessionKey),
     Round(TopicIdPartition),
     Clock,
     PresenceEvent(u64),
@@ -51,7 +49,7 @@ pub(super) enum Key {
 
 impl Key {
     pub(super) fn encode(&self) -> Bytes {
-        let (kind, client_id) = match self {
+        let (kind, key) = match self {
             Self::Session(id) => (0, Some(id)),
             Self::Subscription(id, _) => (1, Some(id)),
             Self::Will(id) => (2, Some(id)),
@@ -60,9 +58,10 @@ impl Key {
             Self::PresenceEvent(_) => (5, None),
             Self::PresenceRound => (6, None),
         };
-        let mut out = BytesMut::with_capacity(4 + client_id.map_or(0, |id| id.len()));
+        let mut out = BytesMut::with_capacity(4 + key.map_or(0, |id| id.as_str().len()));
         out.put_u16(kind);
-        client_id.into_iter().for_each(|id| put_str(&mut out, id));
+        key.into_iter()
+            .for_each(|id| put_str(&mut out, id.as_str()));
         match self {
             Self::Subscription(_, filter) => put_bytes(&mut out, filter.as_bytes()),
             Self::Round(target) => put_partition(&mut out, *target),
@@ -75,9 +74,9 @@ impl Key {
     fn decode(bytes: &Bytes) -> Result<Self, RecordError> {
         let mut input = Input(bytes.clone());
         let key = match input.u16()? {
-            0 => Self::Session(input.str()?),
+            0 => Self::Session(session_key(&mut input)?),
             1 => {
-                let (id, filter) = (input.str()?, input.bytes()?);
+                let (id, filter) = (session_key(&mut input)?, input.bytes()?);
                 Self::Subscription(
                     id,
                     str::from_utf8(&filter)
@@ -85,7 +84,7 @@ impl Key {
                         .into(),
                 )
             }
-            2 => Self::Will(input.str()?),
+            2 => Self::Will(session_key(&mut input)?),
             3 => Self::Round(partition(&mut input)?),
             4 => Self::Clock,
             5 => Self::PresenceEvent(input.u64()?),
@@ -98,7 +97,7 @@ impl Key {
     /// The current value of the key; `None` for a tombstone.
     pub(super) fn value(
         &self,
-        sessions: &BTreeMap<Arc<str>, Session>,
+        sessions: &BTreeMap<SessionKey, Session>,
         wills: &Wills,
         presence: &PresenceQueue,
         clock: &CoordinatorClock,
@@ -127,8 +126,11 @@ impl Key {
             Self::Round(target) => {
                 let round = wills.rounds.get(target)?;
                 put_bytes(&mut out, &round.batch);
-                out.put_u32(round.client_ids.len() as u32);
-                round.client_ids.iter().for_each(|id| put_str(&mut out, id));
+                out.put_u32(round.keys.len() as u32);
+                round
+                    .keys
+                    .iter()
+                    .for_each(|id| put_str(&mut out, id.as_str()));
             }
         }
         Some(out.freeze())
@@ -148,7 +150,6 @@ fn put_session(out: &mut BytesMut, session: &Session) {
     if let Some((since_ms, _)) = session.timer {
         out.put_u64(since_ms);
     }
-    put_user(out, &session.user);
     put_opt(out, session.presence_address.as_deref());
     put_bytes(out, &session.progress);
 }
@@ -163,8 +164,7 @@ fn partition(input: &mut Input) -> Result<TopicIdPartition, RecordError> {
 }
 
 fn put_event(out: &mut BytesMut, event: &PresenceEvent) {
-    put_str(out, &event.client_id);
-    put_user(out, &event.user);
+    put_str(out, event.key.as_str());
     put_str(out, &event.address);
     out.put_u32(event.broker.0);
     out.put_i64(event.time_ms);
@@ -180,8 +180,7 @@ fn put_event(out: &mut BytesMut, event: &PresenceEvent) {
 
 fn event(input: &mut Input) -> Result<PresenceEvent, RecordError> {
     Ok(PresenceEvent {
-        client_id: input.str()?,
-        user: user(input)?,
+        key: session_key(input)?,
         address: input.str()?,
         broker: BrokerId(input.u32()?),
         time_ms: input.i64()?,
@@ -197,26 +196,8 @@ fn event(input: &mut Input) -> Result<PresenceEvent, RecordError> {
     })
 }
 
-fn put_user(out: &mut BytesMut, user: &SessionUser) {
-    match user {
-        SessionUser::Anonymous => out.put_u8(0),
-        SessionUser::Named(name) => {
-            out.put_u8(1);
-            put_bytes(out, name.as_bytes());
-        }
-        SessionUser::Broker => out.put_u8(2),
-    }
-}
-
-fn user(input: &mut Input) -> Result<SessionUser, RecordError> {
-    match input.u8()? {
-        0 => Ok(SessionUser::Anonymous),
-        1 => String::from_utf8(input.bytes()?.into())
-            .map(SessionUser::Named)
-            .map_err(|_| RecordError::Corrupt),
-        2 => Ok(SessionUser::Broker),
-        _ => Err(RecordError::Corrupt),
-    }
+fn session_key(input: &mut Input) -> Result<SessionKey, RecordError> {
+    input.str().map(SessionKey::from_encoded)
 }
 
 fn session(input: &mut Input) -> Result<Session, RecordError> {
@@ -232,7 +213,6 @@ fn session(input: &mut Input) -> Result<Session, RecordError> {
         is_resumed: input.u8()? != 0,
         has_cancelled_will: input.u8()? != 0,
         disconnected_ms: Some(input.i64()?).filter(|ms| *ms >= 0),
-        user: SessionUser::Anonymous,
         presence_address: None,
         progress: Bytes::new(),
         subscriptions: Subscriptions::default(),
@@ -241,7 +221,7 @@ fn session(input: &mut Input) -> Result<Session, RecordError> {
     if session.disconnected_ms.is_some() {
         session.timer = Some((input.u64()?, 0));
     }
-    (session.user, session.presence_address) = (user(input)?, input.opt()?);
+    session.presence_address = input.opt()?;
     plant!(PresenceAddressNotLoaded => session.presence_address = None);
     session.progress = input.bytes()?;
     Ok(session)
@@ -250,9 +230,9 @@ fn session(input: &mut Input) -> Result<Session, RecordError> {
 /// Rebuilds a [`SessionCoordinator`] from its partition.
 #[derive(Debug, Default)]
 pub struct SessionLoader {
-    sessions: BTreeMap<Arc<str>, Session>,
+    sessions: BTreeMap<SessionKey, Session>,
     /// Separate, because compaction can leave them before their session's record.
-    subscriptions: BTreeMap<Arc<str>, Subscriptions>,
+    subscriptions: BTreeMap<SessionKey, Subscriptions>,
     wills: Wills,
     presence: PresenceQueue,
     checkpoint_ms: u64,
@@ -266,7 +246,7 @@ impl Loader<SessionCoordinator> for SessionLoader {
                 Key::Session(id) => drop(self.sessions.remove(&id)),
                 Key::Subscription(id, filter) => {
                     if let Some(all) = self.subscriptions.get_mut(&id)
-                        && all.set(&filter, None)
+                        && all.set(&id, &filter, None)
                         && all.is_empty()
                     {
                         self.subscriptions.remove(&id);
@@ -291,8 +271,8 @@ impl Loader<SessionCoordinator> for SessionLoader {
             Key::Clock => self.checkpoint_ms = input.u64()?,
             Key::Session(id) => drop(self.sessions.insert(id, session(&mut input)?)),
             Key::Subscription(id, filter) => {
-                let all = self.subscriptions.entry(id).or_default();
-                all.set(&filter, Some(&input.bytes()?));
+                let all = self.subscriptions.entry(id.clone()).or_default();
+                all.set(&id, &filter, Some(&input.bytes()?));
             }
             Key::Will(id) => {
                 let will = Will {
@@ -305,20 +285,18 @@ impl Loader<SessionCoordinator> for SessionLoader {
             }
             Key::Round(target) => {
                 let batch = input.bytes()?;
-                let client_ids = (0..input.u32()?)
-                    .map(|_| input.str())
+                let keys = (0..input.u32()?)
+                    .map(|_| session_key(&mut input))
                     .collect::<Result<_, _>>()?;
-                self.wills
-                    .rounds
-                    .insert(target, Round { client_ids, batch });
+                self.wills.rounds.insert(target, Round { keys, batch });
             }
         }
         input.end()
     }
 
     fn finish(mut self, (): (), now: Now) -> SessionCoordinator {
-        for (client_id, session) in &mut self.sessions {
-            session.subscriptions = self.subscriptions.remove(client_id).unwrap_or_default();
+        for (key, session) in &mut self.sessions {
+            session.subscriptions = self.subscriptions.remove(key).unwrap_or_default();
         }
         let disconnects = self.sessions.values().filter_map(|it| {
             plant!(ExpiryByWallClock => {
@@ -333,9 +311,9 @@ impl Loader<SessionCoordinator> for SessionLoader {
         let mut coordinator =
             SessionCoordinator::new(self.sessions, self.wills, self.presence, clock);
         // A large deletion takes several batches, and a crash can keep only the first. A later
-        // session with the same client id must not inherit the rest.
-        for (client_id, subscriptions) in self.subscriptions {
-            coordinator.delete_subscriptions(&client_id, subscriptions);
+        // session with the same session key must not inherit the rest.
+        for (key, subscriptions) in self.subscriptions {
+            coordinator.delete_subscriptions(&key, subscriptions);
         }
         coordinator
     }

@@ -4,30 +4,43 @@
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use highwater_types::SessionKey;
 
+use super::usage::subscription_bytes;
 use crate::coding::put_bytes;
 
 /// The encoded value of each topic filter, sorted by filter. Most sessions have very few, for which
 /// a map would take several times the memory.
 #[derive(Debug, Default)]
-pub(super) struct Subscriptions(Vec<(Arc<str>, Box<[u8]>)>);
+pub(super) struct Subscriptions {
+    all: Vec<(Arc<str>, Box<[u8]>)>,
+    /// The sum of [`subscription_bytes`].
+    pub(super) bytes: usize,
+}
 
 impl Subscriptions {
     pub(super) fn get(&self, filter: &str) -> Option<&[u8]> {
-        self.find(filter).ok().map(|at| &*self.0[at].1)
+        self.find(filter).ok().map(|at| &*self.all[at].1)
     }
 
     /// Adds, replaces or removes a subscription. Returns whether that is a change.
-    pub(super) fn set(&mut self, filter: &Arc<str>, value: Option<&[u8]>) -> bool {
+    pub(super) fn set(
+        &mut self,
+        key: &SessionKey,
+        filter: &Arc<str>,
+        value: Option<&[u8]>,
+    ) -> bool {
+        self.bytes -= subscription_bytes(key, filter, self.get(filter));
+        self.bytes += subscription_bytes(key, filter, value);
         match (self.find(filter), value) {
-            (Ok(at), Some(value)) if *self.0[at].1 != *value => self.0[at].1 = value.into(),
+            (Ok(at), Some(value)) if *self.all[at].1 != *value => self.all[at].1 = value.into(),
             (Ok(at), None) => {
-                self.0.remove(at);
-                self.0.shrink_to(2 * self.0.len());
+                self.all.remove(at);
+                self.all.shrink_to(2 * self.all.len());
             }
             (Err(at), Some(value)) => {
-                self.0.reserve_exact(usize::from(self.0.is_empty()));
-                self.0.insert(at, (Arc::clone(filter), value.into()));
+                self.all.reserve_exact(usize::from(self.all.is_empty()));
+                self.all.insert(at, (Arc::clone(filter), value.into()));
             }
             _ => return false,
         }
@@ -35,20 +48,20 @@ impl Subscriptions {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.all.is_empty()
     }
 
     pub(super) fn into_filters(self) -> impl Iterator<Item = Arc<str>> {
-        self.0.into_iter().map(|(filter, _)| filter)
+        self.all.into_iter().map(|(filter, _)| filter)
     }
 
     /// `count u32 | (filter bytes | value)*`, or no bytes if there are no subscriptions.
     pub(super) fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         if !self.is_empty() {
-            out.put_u32(self.0.len() as u32);
+            out.put_u32(self.all.len() as u32);
         }
-        for (filter, value) in &self.0 {
+        for (filter, value) in &self.all {
             put_bytes(&mut out, filter.as_bytes());
             out.put_slice(value);
         }
@@ -56,6 +69,6 @@ impl Subscriptions {
     }
 
     fn find(&self, filter: &str) -> Result<usize, usize> {
-        self.0.binary_search_by(|(it, _)| (**it).cmp(filter))
+        self.all.binary_search_by(|(it, _)| (**it).cmp(filter))
     }
 }

@@ -4,28 +4,29 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_types::{BrokerId, ConnectionId, SessionResponse, SessionUser};
+use highwater_types::{BrokerId, ConnectionId, SessionKey, SessionResponse};
 
-use super::INTERNAL_KEY_PREFIX;
 use super::subscriptions::Subscriptions;
+use super::usage::{UsageChanges, session_bytes};
 
-/// The sessions by client id. Change a session by removing and inserting it.
+/// The sessions by session key. Change a session by removing and inserting it.
 #[derive(Debug, Default)]
 pub(super) struct SessionTable {
-    pub(super) by_id: BTreeMap<Arc<str>, Session>,
+    pub(super) by_key: BTreeMap<SessionKey, Session>,
     /// The connected sessions, by the broker and incarnation of their owner.
-    pub(super) connected: BTreeMap<(BrokerId, u64), BTreeSet<Arc<str>>>,
+    pub(super) connected: BTreeMap<(BrokerId, u64), BTreeSet<SessionKey>>,
     /// The [`Session::timer`] deadlines.
-    pub(super) timers: BTreeSet<(u64, Arc<str>)>,
+    pub(super) timers: BTreeSet<(u64, SessionKey)>,
     pub(super) stored_count: usize,
     pub(super) offline_count: usize,
+    pub(super) usage: UsageChanges,
 }
 
 /// A session that outlives its connection, or whose connection has a will or presence records.
 #[derive(Debug)]
 pub(super) struct Session {
     pub(super) owner: ConnectionId,
-    pub(super) user: SessionUser,
+
     /// The client's address, while the connection is open and needs a disconnect record.
     pub(super) presence_address: Option<Arc<str>>,
     pub(super) epoch: u32,
@@ -50,11 +51,12 @@ impl SessionTable {
     /// Adds a session. Its deadline is its expiry, or the end of `will_delay_s` if that is earlier.
     pub(super) fn insert(
         &mut self,
-        client_id: &Arc<str>,
+        key: &SessionKey,
         mut session: Session,
         will_delay_s: Option<u32>,
     ) {
-        let (stored, offline) = session.counts(client_id);
+        let (stored, offline) = session.counts(key);
+        self.usage.add(key, stored, session.bytes(key));
         self.stored_count += stored;
         self.offline_count += offline;
         if let Some((since_ms, at_ms)) = &mut session.timer {
@@ -63,31 +65,32 @@ impl SessionTable {
                 session.expiry_s.min(will_delay_s.unwrap_or(u32::MAX)),
             );
             if *at_ms < u64::MAX {
-                self.timers.insert((*at_ms, Arc::clone(client_id)));
+                self.timers.insert((*at_ms, key.clone()));
             }
         } else {
             let owned = self
                 .connected
                 .entry((session.owner.node, session.owner.incarnation));
-            owned.or_default().insert(Arc::clone(client_id));
+            owned.or_default().insert(key.clone());
         }
-        let replaced = self.by_id.insert(Arc::clone(client_id), session);
+        let replaced = self.by_key.insert(key.clone(), session);
         assert!(
             replaced.is_none(),
             "a session is removed before it is inserted again"
         );
     }
 
-    pub(super) fn remove(&mut self, client_id: &Arc<str>) -> Option<Session> {
-        let session = self.by_id.remove(client_id)?;
-        let (stored, offline) = session.counts(client_id);
+    pub(super) fn remove(&mut self, key: &SessionKey) -> Option<Session> {
+        let session = self.by_key.remove(key)?;
+        let (stored, offline) = session.counts(key);
+        self.usage.sub(key, stored, session.bytes(key));
         self.stored_count -= stored;
         self.offline_count -= offline;
         let broker = (session.owner.node, session.owner.incarnation);
         if let Some((_, at_ms)) = session.timer {
-            self.timers.remove(&(at_ms, Arc::clone(client_id)));
+            self.timers.remove(&(at_ms, key.clone()));
         } else if let Some(owned) = self.connected.get_mut(&broker)
-            && owned.remove(client_id)
+            && owned.remove(key)
             && owned.is_empty()
         {
             self.connected.remove(&broker);
@@ -95,9 +98,17 @@ impl SessionTable {
         Some(session)
     }
 
+    /// Releases the usage of all sessions, before the table is dropped.
+    pub(super) fn unload(&mut self) {
+        for (key, session) in &self.by_key {
+            self.usage
+                .sub(key, session.counts(key).0, session.bytes(key));
+        }
+    }
+
     pub(super) fn check(&self) {
         let connected: usize = self.connected.values().map(BTreeSet::len).sum();
-        let (indexed, all) = (connected + self.timers.len(), self.by_id.len());
+        let (indexed, all) = (connected + self.timers.len(), self.by_key.len());
         assert!(indexed <= all, "{indexed} of {all} sessions are indexed");
         let (offline, stored) = (self.offline_count, self.stored_count);
         assert!(
@@ -120,9 +131,14 @@ impl Session {
         }
     }
 
+    /// What the session counts for in `mqtt.max.session.bytes`, without its will.
+    pub(super) fn bytes(&self, key: &SessionKey) -> usize {
+        session_bytes(key, self.expiry_s) + self.subscriptions.bytes + self.progress.len()
+    }
+
     /// What the session adds to the numbers of stored and of offline sessions.
-    fn counts(&self, client_id: &str) -> (usize, usize) {
-        let count = |holds: bool| usize::from(holds && !client_id.starts_with(INTERNAL_KEY_PREFIX));
+    fn counts(&self, key: &SessionKey) -> (usize, usize) {
+        let count = |holds: bool| usize::from(holds && key.internal_name().is_none());
         (
             count(self.expiry_s > 0),
             count(self.disconnected_ms.is_some()),

@@ -1,11 +1,12 @@
 //! Scripts for the session coordinator, on a log in memory.
 
 mod fleet;
+mod shares;
 
 use bytes::Bytes;
 use highwater_types::{
-    AcquireSession, BrokerId, ConnectionEnd, ConnectionId, SaveSession, SessionRequest,
-    SessionResponse, SessionUser, SessionWill, TopicId,
+    AcquireSession, BrokerId, ConnectionEnd, ConnectionId, SaveSession, SessionKey, SessionRequest,
+    SessionResponse, SessionWill, TopicId,
 };
 
 use super::*;
@@ -18,9 +19,11 @@ const OLD_STATE: &[u8] = b"state";
 #[derive(Default)]
 struct Harness {
     machine: SessionCoordinator,
-    client_id: &'static str,
-    /// `None` is anonymous.
-    user: Option<SessionUser>,
+    key: &'static str,
+    /// `None` until the first event, which sets limits that are never reached.
+    shares: Option<SessionShares>,
+    /// The user and the resource of each report.
+    limited: Vec<String>,
     now_ms: u64,
     /// The monotonic clock starts again at a restart.
     started_ms: u64,
@@ -54,14 +57,24 @@ impl Harness {
         }
     }
 
+    fn shares(&mut self) -> &mut SessionShares {
+        self.shares
+            .get_or_insert(SessionShares::new(1 << 30, 1 << 30))
+    }
+
     fn handle(&mut self, event: Event) {
         let mut effects = Vec::new();
         self.machine.handle(self.now(), event, &mut effects);
+        for change in self.machine.take_usage_changes() {
+            self.shares().apply(&change);
+        }
         // The runtime reports an append before the result of any call.
         effects.sort_by_key(|effect| !matches!(effect, Effect::Append(..)));
         for effect in effects {
             match effect {
-                Effect::Limited(_) => {}
+                Effect::Limited(it) => self
+                    .limited
+                    .push(format!("{} {}", it.principal, it.resource.name)),
                 Effect::Respond(_, response) => self.response = Some(response),
                 Effect::Append(id, _) if self.fails_appends => {
                     self.handle(Signal::AppendFailed(id, AppendFailure::Unavailable).into())
@@ -77,7 +90,7 @@ impl Harness {
                     for will in wills {
                         let next = self.prepare(will, &busy);
                         match prepared.iter_mut().find(|it| it.target == next.target) {
-                            Some(group) => group.client_ids.extend(next.client_ids),
+                            Some(group) => group.keys.extend(next.keys),
                             None => prepared.push(next),
                         }
                     }
@@ -109,10 +122,10 @@ impl Harness {
     /// The will of the client "other" has a partition of its own, and that of "unmapped" has none.
     fn prepare(
         &mut self,
-        (client_id, will): (Arc<str>, Will),
+        (key, will): (SessionKey, Will),
         busy: &[TopicIdPartition],
     ) -> PreparedWills {
-        let target = match &*client_id {
+        let target = match key.client_id() {
             "unmapped" => None,
             "other" => Some(TopicIdPartition::new(FIRST.topic, 1)),
             _ => Some(FIRST),
@@ -122,20 +135,20 @@ impl Harness {
             format!("{} {}", self.rounds, String::from_utf8_lossy(&will.message)).into()
         });
         PreparedWills {
-            client_ids: vec![client_id],
+            keys: vec![key],
             target,
             batch,
         }
     }
 
     fn request(&mut self, request: SessionRequest) -> Option<SessionResponse> {
-        let (token, client_id) = (Token(0), self.client_id.into());
-        let has_room = true;
+        let (token, key) = (Token(0), SessionKey::from_encoded(self.key));
+        let room = Box::new(self.shares().room(&key, &request));
         self.handle(Event::Request {
             token,
-            client_id,
+            key,
             request,
-            has_room,
+            room,
         });
         self.response.take()
     }
@@ -154,7 +167,6 @@ impl Harness {
         });
         let mut acquire = AcquireSession {
             connection: connection(number),
-            user: self.user.clone().unwrap_or(SessionUser::Anonymous),
             previous: None,
             presence_address: self.has_presence.then(|| "10.0.0.1:7".into()),
             clean_start,
@@ -208,6 +220,8 @@ impl Harness {
     }
 
     fn restart(&mut self) {
+        self.handle(Signal::Unload.into());
+        assert_eq!(self.shares().used(), (0, 0));
         let mut loader = SessionLoader::default();
         self.log
             .iter()
@@ -223,26 +237,6 @@ fn a_connection_without_expiry_and_will_writes_nothing() {
     let mut harness = Harness::default();
     assert_eq!(harness.connect(1, true, 0, None), Some(false));
     assert_eq!(harness.log, []);
-}
-
-#[test]
-fn a_session_passes_from_an_anonymous_client_to_a_user_and_then_to_no_other() {
-    let named = |name: &str| Some(SessionUser::Named(name.into()));
-    let mut harness = Harness::default();
-    harness.connect(1, false, 9, None);
-    harness.user = named("alice");
-    assert_eq!(harness.connect(2, false, 9, Some(0)), Some(true));
-    harness.restart();
-    let log_len = harness.log.len();
-    for (other, clean_start) in [(None, false), (named("bob"), false), (named("bob"), true)] {
-        harness.user = other;
-        assert_eq!(harness.connect(3, clean_start, 0, None), None);
-    }
-    assert_eq!((harness.log.len(), harness.published.len()), (log_len, 0));
-    let user = harness.request(SessionRequest::User);
-    assert_eq!(user, Some(SessionResponse::User(named("alice"))));
-    harness.user = Some(SessionUser::Broker);
-    assert_eq!(harness.connect(4, true, 0, None), Some(false));
 }
 
 #[test]
@@ -324,7 +318,6 @@ fn neither_an_earlier_owner_nor_a_delayed_request_changes_a_session() {
     assert_eq!(harness.save(2, 1, 9, None), Some(SessionResponse::Saved));
     let late = AcquireSession {
         connection: connection(0),
-        user: SessionUser::Anonymous,
         previous: Some(connection(1)),
         presence_address: None,
         clean_start: true,
@@ -415,8 +408,8 @@ fn a_will_whose_partition_is_unavailable_or_missing_delays_no_will_for_another_p
         ..Harness::default()
     };
     let clients = (1..).zip(["a", "b", "unmapped", "other"]);
-    for (number, client_id) in clients.clone() {
-        harness.client_id = client_id;
+    for (number, key) in clients.clone() {
+        harness.key = key;
         harness.connect(number, true, 0, Some(0));
         harness.save(number, 1, 0, Some(ConnectionEnd::WithWill));
     }
@@ -425,11 +418,11 @@ fn a_will_whose_partition_is_unavailable_or_missing_delays_no_will_for_another_p
     harness.is_partition_down = false;
     harness.handle(Event::WillsPublished(FIRST));
     assert_eq!(harness.published[2..], ["3 will2"]);
-    for (_, client_id) in clients {
-        harness.client_id = client_id;
+    for (_, key) in clients {
+        harness.key = key;
         assert_eq!(
             harness.connect(9, true, 0, None).is_some(),
-            client_id != "unmapped"
+            key != "unmapped"
         );
     }
 }
@@ -454,8 +447,8 @@ fn a_rejected_connect_leaves_a_will_only_if_it_has_cancelled_one() {
 #[test]
 fn internal_sessions_are_listed_when_they_are_idle_and_count_for_no_client() {
     let mut harness = Harness::default();
-    for (client_id, is_ended) in [("\0a", true), ("\0b", false), ("c", true)] {
-        harness.client_id = client_id;
+    for (key, is_ended) in [("\0a", true), ("\0b", false), ("c", true)] {
+        harness.key = key;
         harness.connect(1, false, u32::MAX, None);
         harness.save(
             1,

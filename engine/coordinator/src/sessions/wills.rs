@@ -5,13 +5,14 @@
 //! partitions recognize as duplicates. Each target partition has its own round, so one that is
 //! unavailable delays only its own wills.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use highwater_types::{SessionResponse, SessionWill, TopicIdPartition};
+use highwater_types::{SessionKey, SessionResponse, SessionWill, TopicIdPartition};
 
 use super::record::Key;
+use super::usage::{UsageChanges, will_bytes};
+use super::will_queue::WillQueue;
 use super::writer::{Effects, SessionWriter};
 use super::{Call, PreparedWills};
 use crate::machine::{Effect, Token};
@@ -19,7 +20,7 @@ use crate::machine::{Effect, Token};
 /// No more wills are prepared at once when they have this many bytes.
 const ROUND_BYTES: usize = 256 << 10;
 
-/// The bytes that a will counts for in a round, on top of its client id and message.
+/// The bytes that a will counts for in a round, on top of its session key and message.
 const WILL_OVERHEAD_BYTES: usize = 64;
 
 /// How long a request waits for a will before it is told to retry, in ms.
@@ -55,19 +56,20 @@ impl Will {
 /// The wills of one partition.
 #[derive(Debug, Default)]
 pub(super) struct Wills {
-    pub(super) stored: BTreeMap<Arc<str>, Will>,
-    /// The client ids whose wills can no longer be cancelled and are not committed. Each is in
+    pub(super) stored: BTreeMap<SessionKey, Will>,
+    pub(super) usage: UsageChanges,
+    /// The session keys whose wills can no longer be cancelled and are not committed. Each is in
     /// `due`, in `deferred`, in a round, or is being prepared.
-    pub(super) pending: BTreeSet<Arc<str>>,
-    due: BTreeSet<Arc<str>>,
+    pub(super) pending: BTreeSet<SessionKey>,
+    due: WillQueue,
     is_preparing: bool,
     /// The wills that wait for the round of their target to end, or for a target.
-    deferred: BTreeMap<Option<TopicIdPartition>, VecDeque<Arc<str>>>,
+    deferred: BTreeMap<Option<TopicIdPartition>, WillQueue>,
     /// When the wills without a target are due again, in monotonic ms.
     route_at_ms: Option<u64>,
     pub(super) rounds: BTreeMap<TopicIdPartition, Round>,
-    /// The requests that wait for a round to end, each with its client id.
-    waiters: Vec<(Token, Arc<str>, Waiter)>,
+    /// The requests that wait for a round to end, each with its session key.
+    waiters: Vec<(Token, SessionKey, Waiter)>,
     /// When the waiters are told to retry, in monotonic ms.
     wait_until_ms: Option<u64>,
 }
@@ -75,7 +77,7 @@ pub(super) struct Wills {
 /// The wills that are being appended to one partition.
 #[derive(Debug)]
 pub(super) struct Round {
-    pub(super) client_ids: BTreeSet<Arc<str>>,
+    pub(super) keys: BTreeSet<SessionKey>,
     pub(super) batch: Bytes,
 }
 
@@ -87,65 +89,78 @@ pub(super) enum Waiter {
 }
 
 impl Wills {
-    /// Whether a will of `client_id` must be committed before the client may connect again.
-    pub(super) fn is_pending(&self, client_id: &str) -> bool {
-        self.pending.contains(client_id)
+    /// Whether a will of `key` must be committed before the client may connect again.
+    pub(super) fn is_pending(&self, key: &SessionKey) -> bool {
+        self.pending.contains(key)
     }
 
-    /// The delay of the will of `client_id` in seconds, if it has one that is not due.
-    pub(super) fn delay_s(&self, client_id: &str) -> Option<u32> {
-        let will = self.stored.get(client_id)?;
-        (!self.is_pending(client_id)).then_some(will.delay_s)
+    /// The delay of the will of `key` in seconds, if it has one that is not due.
+    pub(super) fn delay_s(&self, key: &SessionKey) -> Option<u32> {
+        let will = self.stored.get(key)?;
+        (!self.is_pending(key)).then_some(will.delay_s)
     }
 
-    /// Stores, replaces or discards the will of `client_id`, which has none that is due.
-    pub(super) fn set(
-        &mut self,
-        client_id: &Arc<str>,
-        will: Option<Will>,
-        writer: &mut SessionWriter,
-    ) {
-        assert!(
-            !self.is_pending(client_id),
-            "a will that is due is not replaced"
-        );
-        let is_changed = match will {
-            Some(will) => {
-                self.stored.insert(Arc::clone(client_id), will);
-                true
-            }
-            None => self.stored.remove(client_id).is_some(),
-        };
-        if is_changed {
-            writer.mark_dirty(Key::Will(Arc::clone(client_id)));
+    /// What the will of `key` counts for in `mqtt.max.session.bytes`.
+    pub(super) fn bytes(&self, key: &SessionKey) -> usize {
+        self.stored
+            .get(key)
+            .map_or(0, |it| will_bytes(key, &it.message))
+    }
+
+    /// Releases the usage of all wills, before they are dropped.
+    pub(super) fn unload(&mut self) {
+        for (key, will) in &self.stored {
+            self.usage.sub(key, 0, will_bytes(key, &will.message));
         }
     }
 
-    /// Lets a retained publish since `live_ms` supersede the will of `client_id`, if it has one.
+    /// Stores, replaces or discards the will of `key`, which has none that is due.
+    pub(super) fn set(&mut self, key: &SessionKey, will: Option<Will>, writer: &mut SessionWriter) {
+        assert!(!self.is_pending(key), "a will that is due is not replaced");
+        let before = self.bytes(key);
+        let is_changed = match will {
+            Some(will) => {
+                self.stored.insert(key.clone(), will);
+                true
+            }
+            None => self.stored.remove(key).is_some(),
+        };
+        if is_changed {
+            let after = self.bytes(key);
+            self.usage.sub(key, 0, before);
+            self.usage.add(key, 0, after);
+            writer.mark_dirty(Key::Will(key.clone()));
+        }
+    }
+
+    /// Lets a retained publish since `live_ms` supersede the will of `key`, if it has one.
     pub(super) fn allow_superseding(
         &mut self,
-        client_id: &Arc<str>,
+        key: &SessionKey,
         live_ms: i64,
         writer: &mut SessionWriter,
     ) {
-        if let Some(will) = self.stored.get_mut(client_id) {
+        if let Some(will) = self.stored.get_mut(key) {
             (will.connected_ms, will.can_be_superseded) = (will.connected_ms.max(live_ms), true);
-            writer.mark_dirty(Key::Will(Arc::clone(client_id)));
+            writer.mark_dirty(Key::Will(key.clone()));
         }
     }
 
-    /// Makes the will of `client_id` due, if it has one.
-    pub(super) fn set_due(&mut self, client_id: &Arc<str>) {
-        if self.delay_s(client_id).is_some() {
-            self.pending.insert(Arc::clone(client_id));
-            self.due.insert(Arc::clone(client_id));
+    /// Makes the will of `key` due, if it has one.
+    pub(super) fn set_due(&mut self, key: &SessionKey) {
+        if self.delay_s(key).is_some() {
+            self.pending.insert(key.clone());
+            self.due.extend([key.clone()]);
         }
     }
 
-    /// Continues the rounds of the previous coordinator.
-    pub(super) fn resume_rounds(&mut self, writer: &mut SessionWriter) {
+    /// Counts the loaded wills, and continues the rounds of the previous coordinator.
+    pub(super) fn resume(&mut self, writer: &mut SessionWriter) {
+        for (key, will) in &self.stored {
+            self.usage.add(key, 0, will_bytes(key, &will.message));
+        }
         for (target, round) in &self.rounds {
-            self.pending.extend(round.client_ids.iter().cloned());
+            self.pending.extend(round.keys.iter().cloned());
             writer.call(Call::PublishWills(*target, round.batch.clone()));
         }
     }
@@ -157,11 +172,11 @@ impl Wills {
         }
         let (mut wills, mut len) = (Vec::new(), 0);
         while len < ROUND_BYTES
-            && let Some(client_id) = self.pop_deferred().or_else(|| self.due.pop_first())
+            && let Some(key) = self.pop_deferred().or_else(|| self.due.next())
         {
-            let will = self.stored[&client_id].clone();
-            len += client_id.len() + will.message.len() + WILL_OVERHEAD_BYTES;
-            wills.push((client_id, will));
+            let will = self.stored[&key].clone();
+            len += key.as_str().len() + will.message.len() + WILL_OVERHEAD_BYTES;
+            wills.push((key, will));
         }
         if wills.is_empty() {
             return;
@@ -173,15 +188,15 @@ impl Wills {
 
     /// Takes a will whose target is no longer busy. Those that do not fit into the next round stay
     /// deferred, or every round would prepare all of them again.
-    fn pop_deferred(&mut self) -> Option<Arc<str>> {
+    fn pop_deferred(&mut self) -> Option<SessionKey> {
         let mut deferred = self.deferred.iter_mut();
-        let (&target, client_ids) =
+        let (&target, keys) =
             deferred.find(|(it, _)| it.is_some_and(|it| !self.rounds.contains_key(&it)))?;
-        let client_id = client_ids.pop_front();
-        if client_ids.is_empty() {
+        let key = keys.next();
+        if keys.is_empty() {
             self.deferred.remove(&target);
         }
-        client_id
+        key
     }
 
     /// Starts a round for each of `prepared` that has a batch, and defers the others.
@@ -193,15 +208,15 @@ impl Wills {
     ) {
         self.is_preparing = false;
         for PreparedWills {
-            client_ids,
+            keys,
             target,
             batch,
         } in prepared
         {
             match (target, batch) {
-                (Some(target), Some(batch)) => self.start_round(target, client_ids, batch, writer),
+                (Some(target), Some(batch)) => self.start_round(target, keys, batch, writer),
 
-                _ => self.deferred.entry(target).or_default().extend(client_ids),
+                _ => self.deferred.entry(target).or_default().extend(keys),
             }
         }
         if self.deferred.contains_key(&None) {
@@ -212,14 +227,14 @@ impl Wills {
     fn start_round(
         &mut self,
         target: TopicIdPartition,
-        client_ids: Vec<Arc<str>>,
+        keys: Vec<SessionKey>,
         batch: Bytes,
         writer: &mut SessionWriter,
     ) {
         writer.mark_dirty(Key::Round(target));
         writer.call(Call::PublishWills(target, batch.clone()));
-        let client_ids = client_ids.into_iter().collect();
-        let replaced = self.rounds.insert(target, Round { client_ids, batch });
+        let keys = keys.into_iter().collect();
+        let replaced = self.rounds.insert(target, Round { keys, batch });
         assert!(replaced.is_none(), "a busy target gets no batch");
     }
 
@@ -229,8 +244,8 @@ impl Wills {
             .remove(&target)
             .expect("the round is being published");
         writer.mark_dirty(Key::Round(target));
-        for client_id in &round.client_ids {
-            self.pending.remove(client_id);
+        for key in &round.keys {
+            self.pending.remove(key);
         }
 
         round
@@ -238,18 +253,17 @@ impl Wills {
 
     /// Makes the wills of the round of `target` due again, so that they get a new target.
     pub(super) fn fenced(&mut self, target: TopicIdPartition, writer: &mut SessionWriter) {
-        for client_id in &self.end_round(target, writer).client_ids {
-            self.set_due(client_id);
+        for key in &self.end_round(target, writer).keys {
+            self.set_due(key);
         }
     }
 
     pub(super) fn published(&mut self, target: TopicIdPartition, writer: &mut SessionWriter) {
         let round = self.end_round(target, writer);
-        for client_id in &round.client_ids {
-            self.set(client_id, None, writer);
+        for key in &round.keys {
+            self.set(key, None, writer);
         }
-        let is_done =
-            |(_, client_id, _): &mut (_, Arc<str>, _)| round.client_ids.contains(client_id);
+        let is_done = |(_, key, _): &mut (_, SessionKey, _)| round.keys.contains(key);
         for (token, _, waiter) in self.waiters.extract_if(.., is_done) {
             writer.respond(
                 token,
@@ -262,13 +276,9 @@ impl Wills {
         self.wait_until_ms = self.wait_until_ms.filter(|_| !self.waiters.is_empty());
     }
 
-    /// Delays the response to `token` until the pending will of `client_id` is committed.
-    pub(super) fn wait(
-        &mut self,
-        now_ms: u64,
-        (token, client_id, waiter): (Token, Arc<str>, Waiter),
-    ) {
-        self.waiters.push((token, client_id, waiter));
+    /// Delays the response to `token` until the pending will of `key` is committed.
+    pub(super) fn wait(&mut self, now_ms: u64, (token, key, waiter): (Token, SessionKey, Waiter)) {
+        self.waiters.push((token, key, waiter));
         self.wait_until_ms.get_or_insert(now_ms + WAIT_MS);
     }
 

@@ -6,7 +6,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use highwater_types::SessionResponse;
+use highwater_types::{SessionResponse, ShareExceeded};
 
 use super::Call;
 use super::record::Key;
@@ -48,6 +48,11 @@ impl SessionWriter {
     /// Sends `response` once all changes so far are durable.
     pub(super) fn respond(&mut self, token: Token, response: SessionResponse) {
         self.held.push(Effect::Respond(token, response));
+    }
+
+    /// Tells the operator that a user is limited.
+    pub(super) fn report(&mut self, exceeded: ShareExceeded) {
+        self.held.push(Effect::Limited(exceeded));
     }
 
     /// Makes `call` once all changes so far are durable.

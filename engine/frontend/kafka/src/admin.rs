@@ -71,7 +71,10 @@ fn decide(security: &Security, caller: &Identity, query: &AccessQuery) -> Option
         (ResourceType::MqttTopic, Operation::Read) => {
             authorizer.deliver(&who, client_id, name, None)
         }
-        (ResourceType::MqttTopic, _) | (_, Operation::All) => return None,
+        (ResourceType::MqttClientId, Operation::Write) => authorizer.connect(&who, name),
+        (ResourceType::MqttTopic | ResourceType::MqttClientId, _) | (_, Operation::All) => {
+            return None;
+        }
         (ResourceType::Cluster, _) => authorizer.authorize(&who, operation, kind, CLUSTER_NAME),
         _ => authorizer.authorize(&who, operation, kind, name),
     };

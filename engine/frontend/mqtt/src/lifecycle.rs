@@ -42,7 +42,7 @@ impl Hub {
     /// Serves the connections of `listener` until the broker stops.
     pub async fn serve(self: Rc<Self>, listener: (Arc<settings::Listener>, Listener)) {
         let (broker, runtime) = (Arc::clone(&self.ctx.broker), self.runtime().clone());
-        self.ctx.add_listener(&listener.0);
+        self.ctx.add_listener();
         let serve = move |reader, writer, client| {
             let accepted_at = self.runtime().mono();
             connection::serve(Rc::clone(&self), reader, writer, (client, accepted_at))
@@ -221,9 +221,7 @@ impl Frontend for MqttFrontend {
         handlers.add(&self, async |this, _, it: peer::FilteredRead| {
             Ok(filtered::handle(&this.ctx.broker, it).await)
         });
-        handlers.add(&self, async |this, _, it: peer::CheckUser| {
-            Ok(this.registry.check_user(&it.client_id, &it.user))
-        });
+
         handlers.add(&self, async |this, _, it: peer::RetainedQuery| {
             this.retained.handle_query(&it).await
         });
@@ -237,7 +235,7 @@ impl Frontend for MqttFrontend {
             this.retained.handle_skip(it.partition, it.before).await
         });
         handlers.add(&self, async |this, _, it: peer::SessionOperation| {
-            this.store.handle_request(&it.client_id, it.request).await
+            this.store.handle_request(it.key, it.request).await
         });
         handlers.add(&self, async |this, _, it: peer::ListStoredSessions| {
             this.store.handle_list(it.partition, &it.after)

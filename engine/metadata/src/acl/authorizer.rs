@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use super::binding::PLACEHOLDERS;
 use super::placeholders::Placeholders;
-use super::{Acl, Operation, PatternType, Permission, ResourceType};
+use super::{Acl, Operation, PatternType, Permission, ResourceType, client_id};
 use crate::MetadataState;
 use crate::mapping::filter;
 use crate::settings::Interface;
@@ -84,6 +84,8 @@ pub enum Decision<'a> {
     By(&'a Acl),
     /// Allowed by `allow.everyone.if.no.acl.found`.
     Unprotected,
+    /// Allowed, because the broker assigns the client id, or no allow rule names a client id.
+    AnyClientId,
     /// Denied, because no ACL allows it.
     NotAllowed,
 }
@@ -93,7 +95,7 @@ impl Decision<'_> {
     #[must_use]
     pub fn is_allowed(self) -> bool {
         match self {
-            Self::Exempt | Self::Unprotected => true,
+            Self::Exempt | Self::Unprotected | Self::AnyClientId => true,
             Self::By(acl) => acl.permission == Permission::Allow,
             Self::NotAllowed => false,
         }
@@ -200,6 +202,26 @@ impl Authorizer {
                 }
                 PatternType::Prefixed => allows_below(&acl.name),
             })
+    }
+
+    /// Decides on a CONNECT with the client id `id`, which is empty if the broker assigns it. Such
+    /// an id needs no allow rule, and neither does any other until the cluster has one.
+    #[must_use]
+    pub fn connect(&self, who: &Identity, id: &str) -> Decision<'_> {
+        if who.is_exempt {
+            return Decision::Exempt;
+        }
+        let kind = ResourceType::MqttClientId;
+        let matches = |acl: &Acl| client_id::matches(acl, who.user(), id);
+        let protects = |acl: &Acl| client_id::protects(acl, id);
+        let needs_allow = || {
+            let mut all = self.state.acls().all().of_type(kind);
+            !id.is_empty() && all.any(|it| it.permission == Permission::Allow)
+        };
+        match self.search(who, Operation::Write, (kind, id), matches, protects) {
+            Decision::NotAllowed if !needs_allow() => Decision::AnyClientId,
+            decision => decision,
+        }
     }
 
     /// Decides on a publish or a will to the MQTT topic `name`.

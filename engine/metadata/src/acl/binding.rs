@@ -3,6 +3,7 @@
 use std::fmt;
 use std::net::IpAddr;
 
+use super::client_id;
 use crate::mapping::filter;
 
 /// The name of the only resource of type [`ResourceType::Cluster`].
@@ -65,7 +66,14 @@ coded_enum! {
         User = 7 as "user",
         /// The MQTT topic names that match a filter. Specific to Highwater.
         MqttTopic = 64 as "mqtt",
+        /// The client ids with which an MQTT client may connect. Specific to Highwater.
+        MqttClientId = 65 as "client-id",
     }
+}
+
+impl ResourceType {
+    /// The types that Kafka does not have.
+    pub const MQTT: [Self; 2] = [Self::MqttTopic, Self::MqttClientId];
 }
 
 coded_enum! {
@@ -75,7 +83,7 @@ coded_enum! {
         All = 2 as "all",
         /// Fetch, join a group or subscribe.
         Read = 3 as "read",
-        /// Produce or publish.
+        /// Produce, publish, or connect with a client id.
         Write = 4 as "write",
         /// Create a topic.
         Create = 5 as "create",
@@ -168,6 +176,15 @@ pub enum AclError {
     /// MQTT has no such operation.
     #[error("the operations on MQTT topics are read (subscribe), write (publish) and all")]
     MqttOperation,
+    /// A client id has no such operation.
+    #[error("the operations on client ids are write (connect) and all")]
+    ClientIdOperation,
+    /// The pattern has `%c`, or would match the client ids of other users.
+    #[error(
+        "a client id cannot contain %c, and %u must be followed by a separator unless it ends a \
+         literal name, as in %u:*; otherwise the user dev1 would get the client ids of dev10"
+    )]
+    ClientIdPattern,
 }
 
 impl Acl {
@@ -183,6 +200,7 @@ impl Acl {
             _ if !self.principal.contains(':') => Err(AclError::Principal),
             ResourceType::Cluster if self.name != CLUSTER_NAME => Err(AclError::ClusterName),
             ResourceType::MqttTopic => self.check_mqtt(),
+            ResourceType::MqttClientId => client_id::check(self),
             _ => Ok(()),
         }
     }
@@ -204,6 +222,11 @@ impl Acl {
 
     /// A prefix of every resource name that this ACL matches.
     pub(super) fn key(&self) -> &str {
+        if self.resource_type == ResourceType::MqttClientId
+            && let Some((fixed, _)) = self.name.split_once(PLACEHOLDERS[0])
+        {
+            return fixed;
+        }
         if self.resource_type != ResourceType::MqttTopic {
             return if self.is_wildcard() { "" } else { &self.name };
         }

@@ -5,6 +5,7 @@
 
 mod authorizer;
 mod binding;
+mod client_id;
 mod filter;
 mod index;
 mod placeholders;

@@ -299,3 +299,38 @@ fn invalid_acls_are_rejected() {
         assert_eq!(acl(text).check(), Err(error), "{text}");
     }
 }
+
+#[test]
+fn client_ids_need_an_allow_rule_once_the_cluster_has_one() {
+    let allowed = |acls: &[&str], allows_unprotected, user| {
+        let (acls, who) = (
+            authorizer(acls, allows_unprotected),
+            Identity::new(user, ann().host),
+        );
+        let ids = ["", "dev1", "dev1:a", "dev10", "dev10:a", "%u"].into_iter();
+        Vec::from_iter(ids.filter(|id| acls.connect(&who, id).is_allowed()))
+    };
+    let recipe = ["allow * write client-id:%u", "allow * all client-id:%u:*"];
+    for flag in [false, true] {
+        assert_eq!(allowed(&[], flag, "dev1").len(), 6);
+        assert_eq!(allowed(&recipe, flag, "dev1"), ["", "dev1", "dev1:a"]);
+        assert_eq!(allowed(&recipe, flag, "*"), [""]);
+        assert_eq!(
+            allowed(&["deny * write client-id:dev*"], flag, "a"),
+            ["", "%u"]
+        );
+        assert_eq!(allowed(&["deny a all client-id:*"], flag, "a").len(), 0);
+        assert_eq!(allowed(&["deny a all client-id:*"], flag, "b").len(), 6);
+    }
+    let numbered = ["allow * write client-id:dev%u"];
+    assert_eq!(allowed(&numbered, false, "1"), ["", "dev1"]);
+    assert_eq!(allowed(&numbered, true, "1"), ["", "dev1", "%u"]);
+}
+
+#[test]
+fn a_client_id_pattern_needs_a_separator_after_the_user_name() {
+    for name in ["%u*", "a-%u*", "%u0", "%u%u", "%c"] {
+        let checked = acl(&format!("allow * write client-id:{name}")).check();
+        assert_eq!(checked, Err(AclError::ClientIdPattern), "{name}");
+    }
+}

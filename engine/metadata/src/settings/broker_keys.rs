@@ -291,7 +291,8 @@ pub(super) static BROKER_KEYS: &[Key] = &[
     )
     .at_start(),
     key("mqtt.max.queued.bytes", int(1 << 20), Some("67108864"), "The memory of one core for messages that wait for MQTT subscribers. Raise it if many clients receive different large messages over slow links.").at_start(),
-    key("mqtt.max.sessions", int(0), Some("1000000"), "The maximum number of stored MQTT sessions that this broker coordinates. Beyond it, a CONNECT that would create one is rejected.").at_start(),
+    key("mqtt.max.session.bytes", Kind::Int { min: 0, max: i64::MAX }, Some("1073741824"), "The memory for the MQTT sessions and wills that this broker coordinates. From three quarters of it on, the user who holds the most cannot add sessions or subscriptions. Other users have a headroom of a quarter beyond it.").at_start(),
+    key("mqtt.max.sessions", int(0), Some("1000000"), "The number of stored MQTT sessions that this broker coordinates. Beyond it, the user who has the most cannot create one. Other users have a headroom of a quarter.").at_start(),
     key("mqtt.max.shared.groups", int(0), Some("16384"), "The maximum number of active shared subscription groups that this broker coordinates.").at_start(),
     key("mqtt.max.subscriptions", int(0), Some("10000"), "The maximum number of subscriptions of one MQTT session.").at_start(),
     key(

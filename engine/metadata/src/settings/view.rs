@@ -290,6 +290,8 @@ pub struct MqttSettings {
     pub in_flight_max: u16,
     /// `mqtt.max.sessions`.
     pub sessions_max: usize,
+    /// `mqtt.max.session.bytes`.
+    pub session_bytes_max: usize,
     /// `mqtt.max.subscriptions`.
     pub subscriptions_max: usize,
     /// `mqtt.receive.maximum`.
@@ -432,6 +434,7 @@ impl Layers<'_> {
                 topic_bytes_max: count("mqtt.max.topic.bytes") as usize,
                 in_flight_max: count("mqtt.max.inflight.messages") as u16,
                 sessions_max: count("mqtt.max.sessions") as usize,
+                session_bytes_max: count("mqtt.max.session.bytes") as usize,
                 subscriptions_max: count("mqtt.max.subscriptions") as usize,
                 receive_maximum: count("mqtt.receive.maximum") as u16,
             },

@@ -83,7 +83,10 @@ mod tests {
 
     #[test]
     fn a_request_round_trips_unless_it_is_truncated_or_has_another_version() {
-        let request = DeleteSession("c".to_owned());
+        let request = DeleteSession {
+            client_id: "c".to_owned(),
+            user: None,
+        };
         let mut frame = encode_request(&request, 7)
             .concat()
             .split_off(PEER_LEN_BYTES);

@@ -10,16 +10,26 @@ message! {
     /// Requests the next stored sessions of the cluster, ordered by client id. The response is
     /// empty after the last page.
     key 401, version 1: ListSessions {
-        /// The page starts after this client id; empty for the first page.
+        /// The page starts after this session key; empty for the first page.
         pub after: String,
     } -> Vec<SessionDescription>;
 
     /// Requests the stored session of this client id.
-    key 402, version 1: DescribeSession(pub String) -> Option<SessionDescription>;
+    key 402, version 1: DescribeSession {
+        /// The client id.
+        pub client_id: String,
+        /// The user; needed only if several have the client id.
+        pub user: Option<String>,
+    } -> Option<SessionDescription>;
 
     /// Ends the stored session of this client id, as a clean start does. The response is whether it
     /// existed.
-    key 403, version 1: DeleteSession(pub String) -> bool;
+    key 403, version 1: DeleteSession {
+        /// The client id.
+        pub client_id: String,
+        /// The user; needed only if several have the client id.
+        pub user: Option<String>,
+    } -> bool;
 
     /// Asks how the receiver would decide on an operation of a user on a resource.
     key 404, version 1: AccessQuery {

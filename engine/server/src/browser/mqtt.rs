@@ -45,6 +45,8 @@ pub struct TreeView {
 pub struct SubscriberView {
     /// The client id.
     pub client_id: String,
+    /// The user, without `User:`.
+    pub user: String,
     /// The granted QoS.
     pub qos: u8,
     /// The group of a shared subscription.
@@ -124,10 +126,14 @@ impl Browser {
         &self,
         who: &Identity,
         client_id: String,
+        user: Option<&str>,
     ) -> Result<SessionView, BrowseError> {
         self.authorize(who, Operation::Describe, CLUSTER)?;
         let _permit = self.scans.acquire_for(who.owner()).await;
-        self.server.mqtt.session(&self.router, client_id).await
+        self.server
+            .mqtt
+            .session(&self.router, client_id, user)
+            .await
     }
 
     /// Returns the children of `path`, or of the root, after the level `after`. Both may be empty
@@ -222,6 +228,7 @@ impl TreeView {
         };
         let subscriber = |it: TreeSubscriber| SubscriberView {
             client_id: it.client_id,
+            user: it.user,
             qos: it.qos,
             share: it.share,
         };

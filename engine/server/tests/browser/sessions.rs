@@ -75,7 +75,7 @@ fn a_session_shows_its_connection_subscriptions_and_waiting_messages() {
             world.publish("a/1", false).await;
         }
         world.pass(500).await;
-        let session = |id: &str| world.browser.session(&world.admin, id.to_owned());
+        let session = |id: &str| world.browser.session(&world.admin, id.to_owned(), None);
         let it = session("slow").await.expect("it is connected");
         assert_eq!(
             (it.in_flight, it.backlog, it.is_backlog_exact),
@@ -101,7 +101,7 @@ fn a_session_shows_its_connection_subscriptions_and_waiting_messages() {
         for id in ["slo", "", "\0$share/g/b"] {
             assert_fails(session(id).await, "NotFound", "client id");
         }
-        let denied = world.browser.session(&world.alice, "slow".into());
+        let denied = world.browser.session(&world.alice, "slow".into(), None);
         assert_fails(denied.await, "Denied", "DESCRIBE");
         let denied = world
             .browser

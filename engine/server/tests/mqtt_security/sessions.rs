@@ -1,33 +1,39 @@
-//! A client id belongs to the user of its session or connection.
+//! Each user has its own client ids, and its share of the stored sessions.
 
 use highwater_broker::access;
 use highwater_metadata::acl::Operation::All;
 use highwater_protocol_admin::{DeleteSession, DescribeSession, SessionDescription};
-use highwater_protocol_mqtt::{Connect, Packet, Properties, Property};
+use highwater_protocol_mqtt::{Packet, Properties, Property};
 
 use super::client::{clean, encoded, stored, with_will};
-use super::{OPEN_PORT, SASL_PORT, World, on, on_both};
+use super::{OPEN_PORT, SASL_PORT, World, on, on_both, with_settings};
 
 impl World {
     pub async fn session(&self, client_id: &str) -> SessionDescription {
         let router = access::Router::new(self.servers[0].broker().clone());
         let response = router
-            .call_local(DescribeSession(client_id.to_owned()))
+            .call_local(DescribeSession {
+                client_id: client_id.to_owned(),
+                user: None,
+            })
             .await;
         response
             .expect("the coordinator is available")
             .expect("the session exists")
     }
 
-    /// Checks that no other user gets `client_id` on any broker, not even a super user.
+    /// Checks that other users get new sessions with `client_id` on any broker, even a super user.
     async fn assert_protected(&self, client_id: &str) {
         for node in 1..=self.servers.len() {
             for (port, connect) in [
                 (SASL_PORT, with_will(stored("bob", client_id), "bob")),
                 (SASL_PORT, clean("admin", client_id)),
                 (OPEN_PORT, clean("alice", client_id)),
+                (SASL_PORT, clean("bob", client_id)),
             ] {
-                assert_eq!(self.attempt(node, port, connect).await.1, "CONNACK 87");
+                let (client, response) = self.attempt(node, port, connect).await;
+                assert_eq!(response, "CONNACK 00");
+                client.disconnect().await;
             }
         }
     }
@@ -46,7 +52,6 @@ fn another_user_does_not_take_over_a_connection() {
             alice.disconnect().await;
         }
         assert_eq!(observer.next().await, "nothing");
-        world.connect(1, clean("bob", "c")).await;
     });
 }
 
@@ -74,45 +79,88 @@ fn another_user_neither_ends_an_offline_session_nor_affects_its_delayed_will() {
 
         let router = access::Router::new(world.servers[0].broker().clone());
         assert_eq!(
-            router.call_local(DeleteSession("c".to_owned())).await,
+            router
+                .call_local(DeleteSession {
+                    client_id: "c".to_owned(),
+                    user: None
+                })
+                .await,
             Ok(true)
         );
-        world.connect(1, clean("bob", "c")).await;
     });
 }
 
 #[test]
-fn the_first_user_to_resume_an_anonymous_session_owns_it() {
+fn a_user_who_takes_a_client_id_first_does_not_lock_out_its_device() {
     on_both(async |world| {
-        let (mut anonymous, _) = world.attempt(1, OPEN_PORT, stored("", "c")).await;
-        assert_eq!(world.session("c").await.user, "ANONYMOUS");
-        let (_alice, response) = world.attempt(2, SASL_PORT, stored("alice", "c")).await;
-        assert_eq!(response, "CONNACK 00 present");
-        assert_eq!(anonymous.next().await, "DISCONNECT 8e");
+        world.allow("alice", All, "#").await;
+        let mut bob = world.connect(1, stored("bob", "c")).await;
+        let (mut alice, response) = world.attempt(2, SASL_PORT, stored("alice", "c")).await;
+        assert_eq!(response, "CONNACK 00");
+        alice.subscribe(&["a"], 1).await;
+
+        let router = access::Router::new(world.servers[0].broker().clone());
+        let delete = |user: Option<&str>| {
+            router.call_local(DeleteSession {
+                client_id: "c".into(),
+                user: user.map(str::to_owned),
+            })
+        };
+        assert!(delete(None).await.is_err());
+        assert_eq!(delete(Some("bob")).await, Ok(true));
+        assert_eq!(bob.next().await, "DISCONNECT 8e");
         assert_eq!(world.session("c").await.user, "alice");
-        world.assert_protected("c").await;
+        world.publish(&["a"], 1, false).await;
+        assert_eq!(alice.rest().await, ["a"]);
     });
 }
 
 #[test]
-fn one_of_two_users_that_race_for_a_client_id_gets_it_and_keeps_it() {
-    on(3, async |world| {
-        let _creates_topics = world.connect(1, stored("admin", "first")).await;
-        for round in 0..12 {
-            let client_id = format!("c{round}");
-            let kind: for<'a> fn(&'a str, &'a str) -> Connect<'a> = [clean, stored][round % 2];
-            let mut alice = world.open(1, SASL_PORT).await;
-            let mut bob = world.open(1 + round % 3, SASL_PORT).await;
-            alice.send(Packet::Connect(kind("alice", &client_id))).await;
-            bob.send(Packet::Connect(kind("bob", &client_id))).await;
-            let mut both = [alice.rest().await, bob.rest().await];
-            both.sort();
-            assert_eq!(both[0], ["CONNACK 00"], "{both:?}");
-            assert!(
-                ["CONNACK 87", "CONNACK 89"].contains(&&*both[1][0]),
-                "{both:?}"
+fn an_acl_restricts_client_ids_except_assigned_ones() {
+    on(1, async |world| {
+        world.allow("*", All, "client-id:%u").await;
+        for (client_id, expected) in [
+            ("bob", "CONNACK 00"),
+            ("alice", "CONNACK 87"),
+            ("", "CONNACK 00"),
+        ] {
+            assert_eq!(
+                world.attempt(1, SASL_PORT, clean("bob", client_id)).await.1,
+                expected
             );
         }
+    });
+}
+
+#[test]
+fn a_subscription_beyond_the_share_closes_the_connection_and_keeps_the_session() {
+    with_settings(1, &[("mqtt.max.session.bytes", "40000")], async |world| {
+        world.allow("*", All, "#").await;
+        let mut observer = world.observer().await;
+        let mut bob = world
+            .connect(1, with_will(stored("bob", "b"), "will"))
+            .await;
+        assert_eq!(
+            bob.subscribe(&["a", &"x".repeat(25_000)], 1).await,
+            "SUBACK [01, 01]"
+        );
+        let large = "y".repeat(8_000);
+        assert_eq!(bob.subscribe(&[&large], 1).await, "DISCONNECT 97");
+        assert_eq!(observer.rest().await, ["will"]);
+        assert!(
+            world
+                .log()
+                .contains("User:bob has reached its share of mqtt_session_bytes")
+        );
+
+        let mut alice = world.connect(1, stored("alice", "a")).await;
+        assert_eq!(alice.subscribe(&[&large], 1).await, "SUBACK [01]");
+        world.publish(&["a"], 1, false).await;
+        let mut bob = world
+            .connect(1, with_will(stored("bob", "b"), "will"))
+            .await;
+        assert_eq!(bob.rest().await, ["a"]);
+        assert_eq!(world.session("b").await.subscriptions.len(), 2);
     });
 }
 
@@ -131,8 +179,45 @@ fn the_attempts_of_another_user_do_not_delay_a_reconnect() {
                 .attempt(1 + round % 3, SASL_PORT, stored("alice", "c"))
                 .await;
             assert_eq!(response, "CONNACK 00 present");
-            assert_ne!(bob.next().await, "CONNACK 00");
+            assert_eq!(bob.next().await, "CONNACK 00");
             alice.disconnect().await;
         }
+    });
+}
+
+#[test]
+fn the_console_tells_apart_the_users_of_one_client_id() {
+    on_both(async |world| {
+        let _alice = world.connect(1, clean("alice", "c")).await;
+        world
+            .connect(2, stored("bob", "c"))
+            .await
+            .disconnect()
+            .await;
+        let (browser, admin) = (
+            world.servers[0].browser(),
+            world.servers[0]
+                .security()
+                .identity("admin", [127, 0, 0, 1].into()),
+        );
+        assert!(browser.session(&admin, "c".into(), None).await.is_err());
+        let mut after = String::new();
+        for user in ["alice", "bob"] {
+            let one = browser
+                .session(&admin, "c".into(), Some(user))
+                .await
+                .expect("it exists");
+            assert_eq!(
+                (&*one.client_id, &*one.user, one.is_stored),
+                ("c", user, user == "bob")
+            );
+            let page = browser
+                .sessions(&admin, after, String::new(), 1)
+                .await
+                .expect("it is allowed");
+            assert_eq!(page.sessions[0].user, user);
+            after = page.next.unwrap_or_default();
+        }
+        assert_eq!(after, "");
     });
 }

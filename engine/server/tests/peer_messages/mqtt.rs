@@ -17,7 +17,6 @@ pub(super) fn sessions() -> Vec<Vec<Sample>> {
     let (subscriptions, progress) = (Bytes::from("s"), Bytes::from("p"));
     let acquire = AcquireSession {
         connection: CONNECTION,
-        user: SessionUser::Named("u".into()),
         previous: Some(CONNECTION),
         clean_start: true,
         presence_address: Some("a".into()),
@@ -38,9 +37,8 @@ pub(super) fn sessions() -> Vec<Vec<Sample>> {
     };
     let resumed = Some((subscriptions.clone(), progress.clone()));
     let info = SessionInfo {
-        client_id: "c".into(),
+        key: SessionKey::new("c".into(), "u"),
         owner: CONNECTION,
-        user: SessionUser::Anonymous,
         epoch: 2,
         disconnected_ms: Some(7),
         expiry_s: 9,
@@ -53,28 +51,22 @@ pub(super) fn sessions() -> Vec<Vec<Sample>> {
         after: "b".into(),
     };
     let claim = ClientIdClaim {
-        client_id: "c".to_owned(),
+        key: SessionKey::new("c".into(), "u"),
         timestamp: 9,
         node: BrokerId(2),
-        user: SessionUser::Broker,
     };
     let outcomes = vec![
         ClaimOutcome::Granted,
         ClaimOutcome::Connecting,
         ClaimOutcome::Connected(9),
-        ClaimOutcome::OtherUser,
     ];
     let operation = |request| SessionOperation {
-        client_id: "c".into(),
+        key: SessionKey::new("c".into(), "u"),
         request,
     };
-    let check = CheckUser {
-        client_id: "c".into(),
-        user: SessionUser::Anonymous,
-    };
+
     vec![
         exchange(Takeover(vec![claim]), [outcomes]),
-        exchange(check, [ClaimOutcome::Granted]),
         exchange(
             operation(SessionRequest::Acquire(acquire)),
             [SessionResponse::Acquired { epoch: 2, resumed }],
@@ -146,6 +138,7 @@ pub(super) fn others() -> Vec<Vec<Sample>> {
         after: "a".into(),
         filter: "f".into(),
         is_exact: true,
+        key: None,
         limit: 4,
         partitions: vec![2],
     };
@@ -160,7 +153,7 @@ pub(super) fn others() -> Vec<Vec<Sample>> {
         partitions: Some(vec![2]),
     };
     let client = ConnectedClient {
-        client_id: "c".into(),
+        key: SessionKey::new("c".into(), "u"),
         user: "u".into(),
         address: ([10, 0, 0, 7].into(), 8),
         level: 5,
@@ -177,6 +170,7 @@ pub(super) fn others() -> Vec<Vec<Sample>> {
     };
     let subscriber = TreeSubscriber {
         client_id: "c".into(),
+        user: "u".into(),
         qos: 1,
         share: Some("g".into()),
     };

@@ -7,6 +7,7 @@ use bytes::BytesMut;
 use highwater_protocol_admin::{ListSessions, SessionDescription, decode_response, encode_request};
 use highwater_runtime::NetBackend;
 use highwater_runtime::task::{Either, select_biased};
+use highwater_types::SessionKey;
 
 use super::FINISH_LIMIT;
 use crate::exec;
@@ -59,7 +60,8 @@ async fn list(workload: &Workload) -> Option<Vec<SessionDescription>> {
     loop {
         let after = sessions
             .last()
-            .map(|one| one.client_id.clone())
+            .map(|one| SessionKey::new(one.client_id.as_str().into(), &one.user))
+            .map(|key| key.as_str().to_owned())
             .unwrap_or_default();
         let mut request = encode_request(&ListSessions { after }, 0);
         writer.write_all(&mut request).await.ok()?;

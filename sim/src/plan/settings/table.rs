@@ -112,7 +112,8 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
          group.coordinator.rebalance.protocols group.max.session.timeout.ms group.max.size
          group.min.session.timeout.ms inflated.batch.bytes.max log.message.timestamp.before.max.ms
          max.connections max.connections.per.ip max.connections.per.ip.overrides message.max.bytes
-         mqtt.max.filter.levels mqtt.max.packet.bytes mqtt.max.sessions mqtt.max.shared.groups
+         mqtt.max.filter.levels mqtt.max.packet.bytes mqtt.max.session.bytes
+         mqtt.max.sessions mqtt.max.shared.groups
          mqtt.max.subscriptions mqtt.max.topic.bytes mqtt.receive.maximum offset.metadata.max.bytes
          sasl.enabled.mechanisms sasl.server.max.receive.size socket.request.max.bytes
          queued.max.request.bytes queued.max.response.bytes transaction.max.timeout.ms",

@@ -22,6 +22,8 @@ pub enum Resource<'a> {
     Filter(&'a str),
     /// Only in accesses: the topic name of an MQTT message, which is stored in [`MQTT_TOPIC`].
     Message(&'a str),
+    /// An MQTT client id. In an ACL, a final `*` makes it a prefix, and `%u` is the user name.
+    ClientId(&'a str),
 }
 
 /// An operation of a user on a resource.
@@ -49,10 +51,10 @@ pub struct Acl {
 pub const FIRST_CHANGING: usize = 3;
 
 /// Every ACL that may exist in a run.
-pub const ACLS: [Acl; 16] = {
+pub const ACLS: [Acl; 18] = {
     use Operation::{All, Alter, AlterConfigs, Describe, Read, Write};
     use Permission::{Allow, Deny};
-    use Resource::{Cluster, Filter, Group, Topic, TopicPrefix};
+    use Resource::{ClientId, Cluster, Filter, Group, Topic, TopicPrefix};
     let (ann, bob) = (Some(User::Ann), Some(User::Bob));
     [
         acl(Allow, Some(User::Meter), All, Topic(QUOTA_TOPIC)),
@@ -76,6 +78,8 @@ pub const ACLS: [Acl; 16] = {
         acl(Deny, ann, Read, Topic(MQTT_TOPIC)),
         acl(Deny, ann, Read, Filter("$tenants/bob/#")),
         acl(Deny, None, Write, Filter("$tenants/+/will")),
+        acl(Deny, bob, Write, ClientId("mqtt-ann")),
+        acl(Deny, None, All, ClientId("%u:*")),
     ]
 };
 
@@ -97,7 +101,7 @@ impl Acl {
     /// Whether this ACL, if it exists, allows or denies the access.
     pub fn applies_to(&self, Access(user, operation, resource): Access<'_>) -> bool {
         use Operation::{All, Describe, Read, Write};
-        use Resource::{Filter, Message, Topic, TopicPrefix};
+        use Resource::{ClientId, Filter, Message, Topic, TopicPrefix};
         let is_deny = self.permission == Permission::Deny;
         let is_implied =
             !is_deny && operation == Describe && matches!(self.operation, Read | Write);
@@ -107,6 +111,11 @@ impl Acl {
         };
         let matches = match (self.resource, resource) {
             (Filter(own), Filter(other) | Message(other)) => covers(own, other, user),
+            (ClientId(own), ClientId(id)) => {
+                let own = own.replace("%u", user.name());
+                own.strip_suffix('*')
+                    .map_or(id == own, |it| id.starts_with(it))
+            }
             // Only a deny crosses protocols.
             (Filter(_), Topic(topic)) => {
                 is_deny && topic == MQTT_TOPIC && matches!(operation, Read | Write)
@@ -127,6 +136,10 @@ impl Acl {
             Resource::Topic(name) => (ResourceType::Topic, Literal, name),
             Resource::TopicPrefix(name) => (ResourceType::Topic, Prefixed, name),
             Resource::Group(name) => (ResourceType::Group, Literal, name),
+            Resource::ClientId(name) => match name.strip_suffix('*') {
+                Some(prefix) => (ResourceType::MqttClientId, Prefixed, prefix),
+                None => (ResourceType::MqttClientId, Literal, name),
+            },
             Resource::Cluster => (ResourceType::Cluster, Literal, CLUSTER_NAME),
             Resource::Filter(name) | Resource::Message(name) => {
                 (ResourceType::MqttTopic, Literal, name)

@@ -6,12 +6,14 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use highwater_metadata::acl::Operation;
 use highwater_protocol_mqtt::{QoS, ReasonCode, Version};
 use highwater_sim_runtime::{chance, stream};
 use highwater_testkit::ClientError;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
+use super::acls::{Access, Resource};
 use super::login::{Login, Recording};
 use super::mqtt_connection::{ConnectOptions, MqttConnection};
 use super::users::User;
@@ -45,6 +47,8 @@ pub struct MqttTenant {
     rng: ChaCha8Rng,
     /// The last SCRAM login that succeeded.
     recording: Option<Recording>,
+    /// The client ids that [`MqttTenant::intrude`] has sent.
+    used_ids: BTreeSet<String>,
 }
 
 impl MqttTenant {
@@ -58,6 +62,7 @@ impl MqttTenant {
             rng: stream(checker.workload.plan.seed, &format!("{name}.{phase}")),
             name,
             recording: None,
+            used_ids: BTreeSet::new(),
         }
     }
 
@@ -66,8 +71,7 @@ impl MqttTenant {
         let workload = Rc::clone(&self.checker.workload);
         while workload.phase.get() == Phase::Faults {
             let node = any_broker(&workload, &mut self.rng);
-            let has_victim = self.owners.borrow().contains(&self.user.other());
-            let result = if has_victim && chance(&mut self.rng, 200) {
+            let result = if chance(&mut self.rng, 300) {
                 self.intrude(node).await
             } else {
                 self.use_connection(node).await
@@ -111,26 +115,45 @@ impl MqttTenant {
         Ok((connection, login))
     }
 
-    /// Tries to resume or to end the other tenant's session.
+    /// Connects with the other tenant's client id, or with one that an ACL with `%u` may name. The
+    /// session must be this tenant's own, which has no subscriptions.
     async fn intrude(&mut self, node: u8) -> Result<(), ClientError> {
-        let (began, version) = (exec::now(), self.draw_version());
+        let (window, version) = (self.checker.window(node), self.draw_version());
         let (mut connection, login) = self.open(node, version).await?;
+        let (checker, rng, user) = (&self.checker, &mut self.rng, self.user);
+        let is_duplicate = chance(rng, 600);
+        let id = if is_duplicate {
+            client_id(user.other())
+        } else {
+            format!("{}:a", one_of(rng, &User::TENANTS))
+        };
+        let is_first = self.used_ids.insert(id.clone());
         let options = ConnectOptions {
-            client_id: &client_id(self.user.other()),
-            clean_start: chance(&mut self.rng, 500),
+            client_id: &id,
+            clean_start: chance(rng, 500),
             will: None,
         };
-        match connection.connect(options, login).await? {
-            (ReasonCode::SUCCESS, _) => {
-                let detail = format!("broker {node} accepted {options:?} of {}", self.user);
-                self.checker.fail(OWNERSHIP, detail, began);
-            }
-            (ReasonCode::NOT_AUTHORIZED, _) => {
-                (self.checker.workload.marks).add("workload.mqtt-takeover-denied");
-            }
-            _ => {}
+        let (reason, is_present) = connection.connect(options, login).await?;
+        let (is_accepted, what) = (
+            reason == ReasonCode::SUCCESS,
+            format!("CONNECT on broker {node}"),
+        );
+        if is_accepted || reason == ReasonCode::NOT_AUTHORIZED {
+            let access = Access(user, Operation::Write, Resource::ClientId(&id));
+            checker.check_decision(&what, &window, access, is_accepted);
         }
-        Ok(())
+        if !is_accepted {
+            return Ok(());
+        }
+        if is_duplicate {
+            checker.workload.marks.add("workload.mqtt-same-client-id");
+        }
+        let result = connection.exchange(PAUSE_MAX).await;
+        if is_first && is_present || !connection.received.is_empty() {
+            let detail = format!("{what}: {user} got another user's session with {options:?}");
+            checker.fail(OWNERSHIP, detail, window.start());
+        }
+        result
     }
 
     /// Connects with the tenant's own client id and the message `will`. Returns the connection if

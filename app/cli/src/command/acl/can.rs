@@ -35,7 +35,7 @@ pub struct CanArgs {
     /// One operation.
     #[arg(value_parser = syntax::operation)]
     operation: Operation,
-    /// topic:NAME, group:NAME, txn:NAME, cluster, mqtt:NAME or mqtt:FILTER.
+    /// topic:NAME, group:NAME, txn:NAME, cluster, client-id:ID, mqtt:NAME or mqtt:FILTER.
     #[arg(value_parser = Resource::parse)]
     resource: Resource,
     /// The user's address [default: that of this command].

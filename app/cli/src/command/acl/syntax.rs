@@ -29,7 +29,8 @@ impl Resource {
     /// prefix, and a final `\*` is a literal `*`.
     pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
         use PatternType::{Literal, Prefixed};
-        const EXPECTED: &str = "expected topic:NAME, group:NAME, txn:NAME, mqtt:FILTER or cluster";
+        const EXPECTED: &str =
+            "expected topic:NAME, group:NAME, txn:NAME, mqtt:FILTER, client-id:ID or cluster";
         let (kind, name) = text.split_once(':').unwrap_or((text, ""));
         let mut kinds = ResourceType::VALUES.iter().copied();
         let kind = kinds.find(|it| it.name().eq_ignore_ascii_case(kind));
@@ -99,6 +100,7 @@ impl Resource {
             ResourceType::DelegationToken => &[Describe],
             ResourceType::User => &[CreateTokens, DescribeTokens],
             ResourceType::MqttTopic => &[Read, Write],
+            ResourceType::MqttClientId => &[Write],
         };
         if operation == All || known.contains(&operation) {
             return Ok(());
@@ -146,7 +148,7 @@ pub(super) fn operation(text: &str) -> Result<Operation, String> {
     let plain = |name: &str| name.to_ascii_lowercase().replace(['-', '_'], "");
     let mut all = Operation::VALUES.iter().copied();
     match plain(text).as_str() {
-        "publish" => Ok(Operation::Write),
+        "publish" | "connect" => Ok(Operation::Write),
         "subscribe" => Ok(Operation::Read),
         wanted => all.find(|it| plain(it.name()) == wanted).ok_or_else(|| {
             format!("unknown operation {text:?}; `highwater acl --help` lists the operations")
@@ -170,6 +172,7 @@ pub(super) fn operation_name(operation: Operation, kind: ResourceType) -> &'stat
     match (kind, operation) {
         (ResourceType::MqttTopic, Operation::Write) => "publish",
         (ResourceType::MqttTopic, Operation::Read) => "subscribe",
+        (ResourceType::MqttClientId, Operation::Write) => "connect",
         _ => operation.name(),
     }
 }

@@ -222,10 +222,10 @@ function details(path) {
             ),
             subscribers
               ?.slice(0, SUBSCRIBERS_SHOWN)
-              .map(({ client_id, qos, share }) =>
+              .map(({ client_id, user, qos, share }) =>
                 h(
                   "div.line",
-                  sessionLink(client_id),
+                  sessionLink(client_id, user),
                   chip(`QoS ${qos}`),
                   share != null && chip(`$share/${share}`, "mqtt", "Shared subscription"),
                 ),

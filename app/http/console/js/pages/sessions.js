@@ -32,7 +32,8 @@ const COLUMNS = [
   {
     title: "Client id",
     isWide: true,
-    cell: (session) => h("div.line", sessionLink(session.client_id), sessionChips(session)),
+    cell: (session) =>
+      h("div.line", sessionLink(session.client_id, session.user), sessionChips(session)),
   },
   { title: "State", cell: stateChip },
   { title: "User", cell: ({ user }) => h("div.clipped.muted", user ?? UNKNOWN) },
@@ -81,7 +82,7 @@ export function sessionsPage() {
       !data
         ? pending(sessions)
         : data.sessions.length
-          ? table(COLUMNS, data.sessions, (session) => session.client_id)
+          ? table(COLUMNS, data.sessions, ({ client_id, user }) => `${client_id}\0${user}`)
           : param("q")
             ? noMatches("sessions")
             : noSessions(),
@@ -103,7 +104,7 @@ export function sessionsPage() {
 
 export function sessionPage() {
   const id = param("client_id") ?? "";
-  const session = query("mqtt/session", { client_id: id });
+  const session = query("mqtt/session", { client_id: id, user: param("user") });
   const content = session.data
     ? loadedSession(session.data)
     : [pageHeader(id), h("div.card", pending(session))];

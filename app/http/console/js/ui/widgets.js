@@ -36,10 +36,10 @@ export function groupLink(name) {
 }
 
 /** A link to the page of an MQTT session. */
-export function sessionLink(id) {
+export function sessionLink(id, user) {
   return h(
     "a.name",
-    { href: link("/mqtt/session", { client_id: id }), title: id },
+    { href: link("/mqtt/session", { client_id: id, user }), title: id },
     id || "(empty id)",
   );
 }

@@ -1,10 +1,11 @@
 //! Handles the requests of connections: to acquire a session, to save it, and to describe it.
 
+use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use highwater_types::{
-    AcquireSession, ConnectionEnd, SaveSession, SessionRequest, SessionResponse,
+    AcquireSession, ConnectionEnd, SaveSession, SessionKey, SessionRequest, SessionResponse,
 };
 
 use super::SessionCoordinator;
@@ -12,6 +13,7 @@ use crate::machine::{Now, Token};
 use crate::sessions::presence::DisconnectReason;
 use crate::sessions::record::Key;
 use crate::sessions::table::Session;
+use crate::sessions::usage::{NoRoom, Room, acquire_bytes, session_bytes, subscription_bytes};
 use crate::sessions::wills::{Waiter, Will};
 
 /// The length of [`SessionCoordinator::ended`].
@@ -22,12 +24,12 @@ impl SessionCoordinator {
     /// for example.
     pub(super) fn without_writing(
         &self,
-        client_id: &Arc<str>,
+        key: &SessionKey,
         request: &SessionRequest,
     ) -> SessionResponse {
-        let is_unknown = !self.sessions.by_id.contains_key(client_id)
-            && !self.wills.is_pending(client_id)
-            && !self.writer.is_dirty(&Key::Session(Arc::clone(client_id)));
+        let is_unknown = !self.sessions.by_key.contains_key(key)
+            && !self.wills.is_pending(key)
+            && !self.writer.is_dirty(&Key::Session(key.clone()));
         match request {
             SessionRequest::Acquire(AcquireSession {
                 expiry_s: 0,
@@ -45,87 +47,125 @@ impl SessionCoordinator {
     pub(super) fn request(
         &mut self,
         now: Now,
-        (token, client_id): (Token, Arc<str>),
+        (token, key): (Token, SessionKey),
         request: SessionRequest,
-        has_room: bool,
+        room: Room,
     ) {
-        // One copy of the client id serves all indexes.
-        let known = self.sessions.by_id.get_key_value(&client_id);
-        let client_id = known.map_or(client_id, |(id, _)| Arc::clone(id));
-        self.advance(now, &client_id);
+        // One copy of the session key serves all indexes.
+        let known = self.sessions.by_key.get_key_value(&key);
+        let key = known.map_or(key, |(id, _)| id.clone());
+        self.advance(now, &key);
         let (response, waiter) = match request {
-            SessionRequest::Acquire(acquire) => (
-                self.acquire(now, &client_id, acquire, has_room),
-                Waiter::Acquire,
-            ),
-            SessionRequest::Save(save) => (self.save(now, &client_id, save), Waiter::Save),
+            SessionRequest::Acquire(acquire) => {
+                (self.acquire(now, &key, acquire, room), Waiter::Acquire)
+            }
+            SessionRequest::Save(save) => (self.save(now, &key, save, room), Waiter::Save),
             SessionRequest::Describe => {
-                let session = self.sessions.by_id.get(&client_id);
-                let described = session.map(|it| Box::new(self.describe(&client_id, it)));
+                let session = self.sessions.by_key.get(&key);
+                let described = session.map(|it| Box::new(self.describe(&key, it)));
                 return self
                     .writer
                     .respond(token, SessionResponse::Described(described));
             }
-            SessionRequest::User => {
-                let user = self.sessions.by_id.get(&client_id).map(|it| &it.user);
-                return (self.writer).respond(token, SessionResponse::User(user.cloned()));
+            SessionRequest::Find => {
+                let found = self.find(key.client_id());
+                return self.writer.respond(token, found);
             }
         };
         match response {
-            SessionResponse::WillPending => {
-                self.wills.wait(now.mono_ms, (token, client_id, waiter))
-            }
+            SessionResponse::WillPending => self.wills.wait(now.mono_ms, (token, key, waiter)),
             response => self.writer.respond(token, response),
         }
+    }
+
+    fn find(&self, client_id: &str) -> SessionResponse {
+        let from = (Bound::Included(client_id), Bound::Unbounded);
+        let mut all = self
+            .sessions
+            .by_key
+            .range::<str, _>(from)
+            .take_while(|(key, _)| key.client_id() == client_id);
+        match (all.next(), all.next()) {
+            (Some(_), Some(_)) => SessionResponse::Ambiguous,
+            (only, _) => {
+                SessionResponse::Described(only.map(|(key, it)| Box::new(self.describe(key, it))))
+            }
+        }
+    }
+
+    fn reject(&mut self, (response, exceeded): NoRoom) -> SessionResponse {
+        self.writer.report(exceeded);
+        response
+    }
+
+    /// The response to `acquire` if it must change nothing.
+    fn check_acquire(
+        &mut self,
+        key: &SessionKey,
+        acquire: &AcquireSession,
+        room: Room,
+    ) -> Option<SessionResponse> {
+        let old = self.sessions.by_key.get(key);
+        match old {
+            Some(old) if old.owner == acquire.connection => return Some(old.acquired()),
+            _ if self.ended.contains(&acquire.connection) => return Some(SessionResponse::Fenced),
+            Some(old) if Some(old.owner) != acquire.previous => {
+                return Some(SessionResponse::OwnedBy(old.owner));
+            }
+            _ => {}
+        }
+        let is_new = old.is_none_or(|it| it.expiry_s == 0);
+        if is_new && acquire.expiry_s > 0 {
+            if let Err(exceeded) = room.session {
+                return Some(self.reject((SessionResponse::TooManySessions, exceeded)));
+            }
+            // The connection retries, so it waits for compaction.
+            if !room.has_disk_space {
+                return Some(SessionResponse::Unavailable);
+            }
+        }
+        let before = old.map_or(0, |it| session_bytes(key, it.expiry_s)) + self.wills.bytes(key);
+        let no_room = room
+            .check_bytes(is_new, before, acquire_bytes(key, acquire))
+            .err()?;
+        Some(self.reject(no_room))
     }
 
     fn acquire(
         &mut self,
         now: Now,
-        client_id: &Arc<str>,
+        key: &SessionKey,
         acquire: AcquireSession,
-        has_room: bool,
+        room: Room,
     ) -> SessionResponse {
+        if let Some(response) = self.check_acquire(key, &acquire, room) {
+            return response;
+        }
         let AcquireSession {
             connection,
-            user,
-            previous,
             clean_start,
             expiry_s,
             will,
             presence_address,
+            ..
         } = acquire;
-        let was_stored = self
+        // The owner's broker did not report the end of its connection.
+        if self
             .sessions
-            .by_id
-            .get(client_id)
-            .is_some_and(|it| it.expiry_s > 0);
-        match self.sessions.by_id.get(client_id) {
-            Some(session) if session.owner == connection => return session.acquired(),
-            _ if self.ended.contains(&connection) => return SessionResponse::Fenced,
-            Some(session) if !user.may_take_over(&session.user) => {
-                return SessionResponse::OtherUser;
-            }
-            Some(session) if Some(session.owner) != previous => {
-                return SessionResponse::OwnedBy(session.owner);
-            }
-            _ if expiry_s > 0 && !was_stored && !has_room => {
-                return SessionResponse::TooManySessions;
-            }
-            // The owner's broker did not report the end of its connection.
-            Some(session) if session.disconnected_ms.is_none() => {
-                self.disconnect(now, client_id, DisconnectReason::BrokerLost)
-            }
-            _ => {}
+            .by_key
+            .get(key)
+            .is_some_and(|it| it.disconnected_ms.is_none())
+        {
+            self.disconnect(now, key, DisconnectReason::BrokerLost);
         }
         if clean_start {
-            self.end(client_id);
+            self.end(key);
         }
         // Otherwise a retained "offline" could overwrite the new connection's "online".
-        if self.wills.is_pending(client_id) {
+        if self.wills.is_pending(key) {
             return SessionResponse::WillPending;
         }
-        let old = self.sessions.remove(client_id);
+        let old = self.sessions.remove(key);
         if old.is_none() && expiry_s == 0 && will.is_none() && presence_address.is_none() {
             return SessionResponse::Acquired {
                 epoch: 1,
@@ -133,17 +173,18 @@ impl SessionCoordinator {
             };
         }
         // This cancels a delayed will of the previous connection (3.1.3.2.2).
-        let has_cancelled_will = self.wills.stored.contains_key(client_id);
+        let has_cancelled_will = self.wills.stored.contains_key(key);
         let will = will.map(|it| Will::new(&it, now.wall_ms));
-        self.wills.set(client_id, will, &mut self.writer);
+        self.wills.set(key, will, &mut self.writer);
         let (is_resumed, epoch) = (old.is_some(), old.as_ref().map_or(0, |it| it.epoch));
         let (subscriptions, progress) = old
             .map(|it| (it.subscriptions, it.progress))
             .unwrap_or_default();
         let session = Session {
             owner: connection,
-            user,
-            presence_address: presence_address.and_then(|it| self.presence.admit(it)),
+            presence_address: presence_address
+                .filter(|_| self.presence.admit(key, &mut self.writer))
+                .map(Arc::from),
             epoch: epoch.saturating_add(1),
             snapshot: 0,
             expiry_s,
@@ -155,39 +196,46 @@ impl SessionCoordinator {
             timer: None,
         };
         self.presence
-            .push(now, (client_id, &session), None, &mut self.writer);
+            .push(now, (key, &session), None, &mut self.writer);
         let response = session.acquired();
-        self.store(client_id, session);
+        self.store(key, session);
         response
     }
 
-    fn save(&mut self, now: Now, client_id: &Arc<str>, save: SaveSession) -> SessionResponse {
+    fn save(
+        &mut self,
+        now: Now,
+        key: &SessionKey,
+        save: SaveSession,
+        room: Room,
+    ) -> SessionResponse {
         let owned = self
             .sessions
-            .by_id
-            .get(client_id)
+            .by_key
+            .get(key)
             .filter(|it| it.owner == save.connection);
         let is_saved = match owned {
             Some(session) if save.number <= session.snapshot => true,
             Some(session) if session.disconnected_ms.is_none() => {
-                self.apply(now, client_id, &save);
+                if let Err(no_room) = check_growth(key, session, &save, room) {
+                    return self.reject(no_room);
+                }
+                self.apply(now, key, &save);
                 true
             }
             Some(_) => false,
             // The first attempt of this request may have ended the session.
             None => {
-                save.end.is_some()
-                    && save.expiry_s == 0
-                    && !self.sessions.by_id.contains_key(client_id)
+                save.end.is_some() && save.expiry_s == 0 && !self.sessions.by_key.contains_key(key)
             }
         };
-        let owner = self.sessions.by_id.get(client_id).map(|it| it.owner);
+        let owner = self.sessions.by_key.get(key).map(|it| it.owner);
         if save.end.is_some() && owner != Some(save.connection) {
             self.ended.truncate(ENDED_MAX - 1);
             self.ended.push_front(save.connection);
         }
         match is_saved {
-            true if save.end.is_some() && self.wills.is_pending(client_id) => {
+            true if save.end.is_some() && self.wills.is_pending(key) => {
                 SessionResponse::WillPending
             }
             true => SessionResponse::Saved,
@@ -195,11 +243,8 @@ impl SessionCoordinator {
         }
     }
 
-    fn apply(&mut self, now: Now, client_id: &Arc<str>, save: &SaveSession) {
-        let mut session = self
-            .sessions
-            .remove(client_id)
-            .expect("the caller has checked");
+    fn apply(&mut self, now: Now, key: &SessionKey, save: &SaveSession) {
+        let mut session = self.sessions.remove(key).expect("the caller has checked");
         (session.snapshot, session.expiry_s) = (save.number, save.expiry_s);
         // The copies do not keep the buffer of a whole peer connection alive.
         if let Some(progress) = &save.progress {
@@ -207,9 +252,9 @@ impl SessionCoordinator {
         }
         for (filter, value) in &save.subscriptions {
             let filter = filter.as_str().into();
-            if session.subscriptions.set(&filter, value.as_deref()) {
+            if session.subscriptions.set(key, &filter, value.as_deref()) {
                 self.writer
-                    .mark_dirty(Key::Subscription(Arc::clone(client_id), filter));
+                    .mark_dirty(Key::Subscription(key.clone(), filter));
             }
         }
         let discards_will = match save.end {
@@ -217,12 +262,30 @@ impl SessionCoordinator {
             Some(ConnectionEnd::Rejected) => !session.has_cancelled_will,
             Some(ConnectionEnd::WithWill) | None => false,
         };
-        self.store(client_id, session);
+        self.store(key, session);
         if discards_will {
-            self.wills.set(client_id, None, &mut self.writer);
+            self.wills.set(key, None, &mut self.writer);
         }
         if let Some(end) = save.end {
-            self.disconnect(now, client_id, DisconnectReason::of(end, save.close_reason));
+            self.disconnect(now, key, DisconnectReason::of(end, save.close_reason));
         }
     }
+}
+
+/// Decides whether `session` may become as large as `save` makes it.
+fn check_growth(
+    key: &SessionKey,
+    session: &Session,
+    save: &SaveSession,
+    room: Room,
+) -> Result<(), NoRoom> {
+    let (mut before, mut has_new_filter) = (session.progress.len(), false);
+    let mut after = save.progress.as_ref().map_or(before, Bytes::len);
+    for (filter, value) in &save.subscriptions {
+        let old = session.subscriptions.get(filter);
+        has_new_filter |= old.is_none() && value.is_some();
+        before += subscription_bytes(key, filter, old);
+        after += subscription_bytes(key, filter, value.as_deref());
+    }
+    room.check_bytes(has_new_filter, before, after)
 }

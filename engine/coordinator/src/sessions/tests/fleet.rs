@@ -35,7 +35,7 @@ fn presence_events_keep_their_order_across_restarts() {
 }
 
 #[test]
-fn a_full_queue_skips_whole_connections() {
+fn a_full_queue_skips_whole_connections_of_the_user_who_filled_it() {
     let mut harness = with_blocked_presence();
     for number in 0..QUEUED_MAX as u64 / 2 + 10 {
         assert_eq!(harness.connect(number, true, 0, None), Some(false));
@@ -43,6 +43,12 @@ fn a_full_queue_skips_whole_connections() {
     // The first connect is in a round.
     assert_eq!(harness.machine.queued_presence_count(), QUEUED_MAX + 1);
     assert_eq!(harness.machine.take_skipped_presence_count(), 9);
+    harness.restart();
+    for (key, skipped) in [("c", 1), ("c\0ann", 0)] {
+        harness.key = key;
+        harness.connect(0, true, 0, None);
+        assert_eq!(harness.machine.take_skipped_presence_count(), skipped);
+    }
 }
 
 #[test]
@@ -61,7 +67,7 @@ fn a_fleet_ends_with_linear_work_and_leaves_only_tombstones() {
         ..Harness::default()
     };
     for number in 0..WILLS as u64 {
-        harness.client_id = format!("device{number}").leak();
+        harness.key = format!("device{number}").leak();
         harness.connect(number, false, 60, Some(0));
         harness.save(number, 1, 60, None);
     }

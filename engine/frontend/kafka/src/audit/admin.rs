@@ -49,11 +49,13 @@ pub(crate) fn record(
             },
         );
     };
-    if let Some((DeleteSession(id), existed)) = decode(request, response) {
-        let details = existed
-            .map(|it| format!("existed={it}"))
-            .unwrap_or_default();
-        write("DeleteSession", ("session", &id), &details);
+    if let Some((DeleteSession { client_id, user }, existed)) = decode(request, response) {
+        let details = [
+            user.map(|it| format!("owner={it}")),
+            existed.map(|it| format!("existed={it}")),
+        ];
+        let details = Vec::from_iter(details.into_iter().flatten()).join(", ");
+        write("DeleteSession", ("session", &client_id), &details);
     } else if let Some((it, _)) = decode::<SkipRetained>(request, response) {
         let details = format!("partition={}, before={}", it.partition, it.before);
         write("SkipRetained", ("topic", &it.topic), &details);

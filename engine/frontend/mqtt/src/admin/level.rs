@@ -108,13 +108,19 @@ impl<'q> LevelBuilder<'q> {
     }
 
     /// Counts a subscription. A shared one is placed at the filter after its group.
-    pub(super) fn add_subscription(&mut self, client_id: &str, filter: &str, qos: u8) {
+    pub(super) fn add_subscription(
+        &mut self,
+        (client_id, user): (&str, &str),
+        filter: &str,
+        qos: u8,
+    ) {
         let share = topic::is_shared(filter).then(|| group_name(filter));
         let filter = topic_filter(filter);
         match self.place(filter) {
             None => {}
             Some(Place::Parent) => self.add_subscriber(|| TreeSubscriber {
                 client_id: client_id.to_owned(),
+                user: user.to_owned(),
                 qos,
                 share: share.map(str::to_owned),
             }),
@@ -133,7 +139,11 @@ impl<'q> LevelBuilder<'q> {
     pub(super) fn add_session(&mut self, session: &Subscriber) -> usize {
         let mut entries = 1;
         session.for_each_filter(&mut |filter, qos| {
-            self.add_subscription(&session.client_id, filter, qos.level());
+            self.add_subscription(
+                (&session.client_id, session.identity.user()),
+                filter,
+                qos.level(),
+            );
             entries += 1;
         });
         entries

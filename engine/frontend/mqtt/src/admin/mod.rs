@@ -95,16 +95,12 @@ impl MqttFrontend {
     ) -> Scanned {
         let mut after = after.to_owned();
         loop {
-            let shard = self.store.coordinators.shard_at(partition);
-            let turn = shard.and_then(|shard| {
-                shard.read(|it| Vec::from_iter(it.sessions_after(&after).take(TURN_ENTRIES)))
-            });
-            let Ok(turn) = turn else {
+            let Ok(turn) = self.store.page(partition, &after, TURN_ENTRIES) else {
                 return Scanned::Unavailable;
             };
-            let is_last = turn.len() < TURN_ENTRIES;
+            let is_last = turn.is_empty();
             for session in turn {
-                after.clone_from(&session.client_id);
+                session.key.as_str().clone_into(&mut after);
                 if !visit(session) {
                     return Scanned::Until(after);
                 }

@@ -3,21 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_broker::access::{BrowseError, Router};
 use highwater_protocol_admin::SessionDescription;
 use highwater_protocol_mqtt::Version;
 use highwater_runtime::task::timeout;
-use highwater_types::{BrokerId, SessionInfo};
+use highwater_types::{BrokerId, SessionInfo, SessionKey};
 use serde::Serialize;
 
 use super::{RESPONSE_TIMEOUT, Scanned, hub_timeout, session_brokers};
+use crate::context::authorization::session_key;
 use crate::delivery::Subscriber;
 use crate::frontend::MqttFrontend;
 use crate::peer::{ConnectedClient, SessionPage, SessionQuery};
-use crate::store::{self, backlog};
+use crate::store::{self, FindError, backlog};
 
 /// The part of a page from one core or one partition ends after this many bytes.
 const PART_BYTES: usize = 256 << 10;
@@ -30,7 +30,7 @@ const COUNT_TIMEOUT: Duration = Duration::from_millis(300);
 pub struct SessionList {
     /// Ordered by client id.
     pub sessions: Vec<SessionView>,
-    /// The client id after which the next page starts; `None` on the last page.
+    /// The session key after which the next page starts; `None` on the last page.
     pub next: Option<String>,
     /// Whether every broker and coordinator responded.
     pub is_complete: bool,
@@ -79,7 +79,7 @@ pub struct SubscriptionView {
 }
 
 impl MqttFrontend {
-    /// Returns at most `limit` sessions after the client id `after` whose client ids contain
+    /// Returns at most `limit` sessions after the session key `after` whose client ids contain
     /// `filter`. A page that is not the last may be shorter, or empty.
     pub async fn sessions(
         &self,
@@ -91,6 +91,7 @@ impl MqttFrontend {
             after,
             filter,
             is_exact: false,
+            key: None,
             // One more tells whether there is a next page.
             limit: limit + 1,
             partitions: Vec::new(),
@@ -103,27 +104,32 @@ impl MqttFrontend {
     ///
     /// # Errors
     /// [`BrowseError::NotFound`], or [`BrowseError::Unavailable`] if that cannot be known now.
+    /// [`BrowseError::Invalid`] without a `user`, if several have the client id.
     pub async fn session(
         &self,
         router: &Router,
         client_id: String,
+        user: Option<&str>,
     ) -> Result<SessionView, BrowseError> {
         let query = SessionQuery {
             after: String::new(),
             filter: client_id.clone(),
             is_exact: true,
-            limit: 1,
+            key: user.map(|it| session_key(client_id.as_str().into(), it)),
+            limit: 2,
             partitions: Vec::new(),
         };
         let mut merged = self.query_brokers(router, query).await;
-        // Keys with U+0000 belong to shared subscriptions.
-        if !client_id.contains('\0') {
-            let stored = Box::pin(store::describe((&self.store, router), &client_id));
-            let stored = timeout(self.ctx.broker.runtime(), RESPONSE_TIMEOUT, stored).await;
-            match stored.flatten() {
-                Some(stored) => stored.into_iter().for_each(|it| merged.add_coordinated(it)),
-                None => merged.is_partial = true,
-            }
+        let stored = Box::pin(store::find((&self.store, router), &client_id, user));
+        let stored = timeout(self.ctx.broker.runtime(), RESPONSE_TIMEOUT, stored).await;
+        let is_ambiguous = stored == Some(Err(FindError::Ambiguous));
+        match stored {
+            Some(Ok(stored)) => stored.into_iter().for_each(|it| merged.add_coordinated(it)),
+            _ => merged.is_partial = true,
+        }
+        if is_ambiguous || merged.sessions.len() > 1 {
+            let why = "Several users have this client id. Choose one with the parameter `user`.";
+            return Err(BrowseError::Invalid(why.into()));
         }
         let mut list = merged.finish(router, 1).await;
         list.sessions.pop().ok_or_else(|| {
@@ -173,9 +179,9 @@ impl MqttFrontend {
         for partition in &query.partitions {
             let (mut count, mut len) = (0, 0);
             let visit = &mut |it: SessionInfo| {
-                if matches(&query, &it.client_id) {
+                if matches(&query, &it.key) {
                     count += 1;
-                    len += it.client_id.len() + it.subscriptions.len() + it.progress.len();
+                    len += it.key.as_str().len() + it.subscriptions.len() + it.progress.len();
                     page.coordinated.push(it);
                 }
                 count < query.limit && len < PART_BYTES
@@ -199,18 +205,19 @@ impl MqttFrontend {
             }
         }
         if let Some(last) = &page.last {
-            page.connected.retain(|it| it.client_id <= *last);
-            page.coordinated.retain(|it| it.client_id <= *last);
+            page.connected.retain(|it| it.key.as_str() <= last.as_str());
+            page.coordinated
+                .retain(|it| it.key.as_str() <= last.as_str());
         }
         page
     }
 }
 
-fn matches(query: &SessionQuery, client_id: &str) -> bool {
+fn matches(query: &SessionQuery, key: &SessionKey) -> bool {
     if query.is_exact {
-        client_id == query.filter
+        key.client_id() == query.filter && query.key.as_ref().is_none_or(|it| it == key)
     } else {
-        client_id > query.after.as_str() && client_id.contains(&query.filter)
+        key.as_str() > query.after.as_str() && key.client_id().contains(&query.filter)
     }
 }
 
@@ -222,7 +229,7 @@ fn lower(last: &mut Option<String>, other: Option<String>) {
 /// The first sessions of one hub that match a query.
 pub(super) struct ClientPage<'q> {
     query: &'q SessionQuery,
-    sessions: BTreeMap<Arc<str>, Rc<Subscriber>>,
+    sessions: BTreeMap<SessionKey, Rc<Subscriber>>,
 }
 
 impl<'q> ClientPage<'q> {
@@ -233,8 +240,9 @@ impl<'q> ClientPage<'q> {
 
     /// Returns the number of entries read, which is one.
     pub(super) fn add(&mut self, session: &Rc<Subscriber>) -> usize {
-        if matches(self.query, &session.client_id) {
-            (self.sessions).insert(Arc::clone(&session.client_id), Rc::clone(session));
+        let key = session.session_key();
+        if matches(self.query, &key) {
+            self.sessions.insert(key, Rc::clone(session));
             if self.sessions.len() > self.query.limit as usize {
                 self.sessions.pop_last();
             }
@@ -244,7 +252,7 @@ impl<'q> ClientPage<'q> {
 
     pub(super) fn finish(self, is_partial: bool) -> SessionPage {
         let (mut connected, mut len, mut last) = (Vec::new(), 0, None);
-        for (client_id, session) in self.sessions {
+        for (key, session) in self.sessions {
             let mut subscriptions = Vec::new();
             session.for_each_filter(&mut |filter, qos| {
                 len += size_of::<String>() + filter.len();
@@ -252,7 +260,7 @@ impl<'q> ClientPage<'q> {
             });
             let queue = session.queue.borrow();
             connected.push(ConnectedClient {
-                client_id: client_id.to_string(),
+                key: key.clone(),
                 user: session.identity.user().to_owned(),
                 address: (session.identity.host, session.port),
                 level: match session.session.borrow().options().version {
@@ -266,7 +274,7 @@ impl<'q> ClientPage<'q> {
                 subscriptions,
             });
             if len >= PART_BYTES || connected.len() == self.query.limit as usize {
-                last = Some(client_id.to_string());
+                last = Some(key.as_str().to_owned());
                 break;
             }
         }
@@ -282,7 +290,7 @@ impl<'q> ClientPage<'q> {
 /// The pages of all brokers.
 #[derive(Default)]
 struct Merged {
-    sessions: BTreeMap<String, (Option<(BrokerId, ConnectedClient)>, Option<SessionInfo>)>,
+    sessions: BTreeMap<SessionKey, (Option<(BrokerId, ConnectedClient)>, Option<SessionInfo>)>,
     last: Option<String>,
     /// The brokers whose connections are not all known.
     unknown: BTreeSet<BrokerId>,
@@ -296,7 +304,7 @@ impl Merged {
             is_whole = !page.is_partial;
             lower(&mut self.last, page.last);
             for client in page.connected {
-                let entry = self.sessions.entry(client.client_id.clone());
+                let entry = self.sessions.entry(client.key.clone());
                 entry.or_default().0 = Some((broker, client));
             }
             (page.coordinated.into_iter()).for_each(|it| self.add_coordinated(it));
@@ -308,7 +316,7 @@ impl Merged {
     }
 
     fn add_coordinated(&mut self, session: SessionInfo) {
-        let entry = self.sessions.entry(session.client_id.clone());
+        let entry = self.sessions.entry(session.key.clone());
         entry.or_default().1 = Some(session);
     }
 
@@ -318,8 +326,12 @@ impl Merged {
         // A leader that does not respond would delay the count for longer.
         let counted = timeout(router.broker().runtime(), 2 * COUNT_TIMEOUT, counted).await;
         for it in counted.unwrap_or_default() {
-            let found = (list.sessions).binary_search_by(|view| view.client_id.cmp(&it.client_id));
-            let view = &mut list.sessions[found.expect("it was taken from the list")];
+            let key = SessionKey::new(it.client_id.into(), &it.user);
+            let key_of = |it: &SessionView| session_key(it.client_id.as_str().into(), &it.user);
+            let Ok(at) = list.sessions.binary_search_by_key(&key, key_of) else {
+                continue;
+            };
+            let view = &mut list.sessions[at];
             view.backlog = view.backlog.max(it.backlog);
             // The count starts at the last snapshot, and omits the QoS 0 messages.
             view.is_backlog_exact = it.is_backlog_exact && !view.is_connected;
@@ -330,11 +342,21 @@ impl Merged {
     /// Returns the first page, and those of its sessions whose backlog is in the log.
     fn first(&mut self, limit: usize) -> (SessionList, Vec<SessionInfo>) {
         if self.sessions.len() > limit {
-            lower(&mut self.last, self.sessions.keys().nth(limit - 1).cloned());
+            lower(
+                &mut self.last,
+                self.sessions
+                    .keys()
+                    .nth(limit - 1)
+                    .map(|it| it.as_str().to_owned()),
+            );
         }
         let (mut sessions, mut uncounted) = (Vec::new(), Vec::new());
-        for (client_id, (connected, coordinated)) in std::mem::take(&mut self.sessions) {
-            if self.last.as_ref().is_some_and(|last| client_id > *last) {
+        for (key, (connected, coordinated)) in std::mem::take(&mut self.sessions) {
+            if self
+                .last
+                .as_ref()
+                .is_some_and(|last| key.as_str() > last.as_str())
+            {
                 break;
             }
             let mut view = SessionView::default();
@@ -352,7 +374,10 @@ impl Merged {
             // Otherwise only its will is left.
             if view.is_connected || view.is_stored {
                 view.subscriptions.sort_by(|a, b| a.filter.cmp(&b.filter));
-                sessions.push(SessionView { client_id, ..view });
+                sessions.push(SessionView {
+                    client_id: key.client_id().to_owned(),
+                    ..view
+                });
             }
         }
         let list = SessionList {

@@ -10,13 +10,13 @@ use highwater_protocol_admin::{self as admin, SessionDescription};
 use highwater_protocol_peer::{Handlers, PeerRejection};
 use highwater_runtime::info;
 use highwater_runtime::task::timeout;
-use highwater_types::{SessionInfo, SessionUser, TopicIdPartition};
+use highwater_types::{SessionInfo, TopicIdPartition};
 
 use crate::frontend::MqttFrontend;
 use crate::mapping::rules;
 use crate::peer::ListStoredSessions;
 use crate::store::backlog::with_backlogs;
-use crate::store::{SessionHandle, describe, takeover};
+use crate::store::{FindError, SessionHandle, find, takeover};
 
 /// How long one step of a request may take.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -24,13 +24,16 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// The backlogs of one request are counted for this long at most.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A session coordinator did not respond. Retry later.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct CoordinatorUnavailable;
-
-impl From<CoordinatorUnavailable> for PeerRejection {
-    fn from(_: CoordinatorUnavailable) -> Self {
-        Self::unavailable("a partition of __mqtt_sessions is unavailable")
+impl From<FindError> for PeerRejection {
+    fn from(error: FindError) -> Self {
+        match error {
+            FindError::Unavailable => {
+                Self::unavailable("a partition of __mqtt_sessions is unavailable")
+            }
+            FindError::Ambiguous => {
+                Self::impossible("several users have this client id; choose one with --owner")
+            }
+        }
     }
 }
 
@@ -43,11 +46,15 @@ impl MqttFrontend {
         handlers.add(self, async |this, _, it: admin::ListSessions| {
             Ok(this.list_sessions(&this.admin_router(), &it.after).await?)
         });
-        handlers.add(self, async |this, _, admin::DescribeSession(id)| {
-            Ok(this.describe_session(&this.admin_router(), &id).await?)
+        handlers.add(self, async |this, _, it: admin::DescribeSession| {
+            Ok(this
+                .describe_session(&this.admin_router(), &it.client_id, it.user.as_deref())
+                .await?)
         });
-        handlers.add(self, async |this, _, admin::DeleteSession(id)| {
-            Ok(this.delete_session(&this.admin_router(), &id).await?)
+        handlers.add(self, async |this, _, it: admin::DeleteSession| {
+            Ok(this
+                .delete_session(&this.admin_router(), &it.client_id, it.user.as_deref())
+                .await?)
         });
         handlers.add(self, async |this, _, it: admin::SkipRetained| {
             let partition = (&*it.topic, it.partition);
@@ -60,16 +67,16 @@ impl MqttFrontend {
         Router::new(Arc::clone(&self.ctx.broker))
     }
 
-    /// Returns the next stored sessions after the client id `after`, in order: a few thousand, and
+    /// Returns the next stored sessions after the key `after`, in order: a few thousand, and
     /// none after the last page.
     ///
     /// # Errors
-    /// [`CoordinatorUnavailable`].
+    /// [`FindError`].
     async fn list_sessions(
         &self,
         router: &Router,
         after: &str,
-    ) -> Result<Vec<SessionDescription>, CoordinatorUnavailable> {
+    ) -> Result<Vec<SessionDescription>, FindError> {
         let metadata = self.ctx.broker.metadata().state();
         let Some(topic) = metadata.topic(SESSIONS_TOPIC) else {
             return Ok(Vec::new());
@@ -88,30 +95,31 @@ impl MqttFrontend {
                     .call_leader(TopicIdPartition::new(topic.id, partition), call, TIMEOUT)
                     .await
                 else {
-                    return Err(CoordinatorUnavailable);
+                    return Err(FindError::Unavailable);
                 };
-                ends.extend(page.last().map(|it| it.client_id.clone()));
+                ends.extend(page.last().map(|it| it.key.clone()));
                 sessions.extend(page);
             }
             let Some(end) = ends.pop_first() else { break };
             // A connection with a will and no expiry has a record too.
-            sessions.retain(|it| it.client_id <= end && it.expiry_s > 0);
-            after = end;
+            sessions.retain(|it| it.key <= end && it.expiry_s > 0);
+            end.as_str().clone_into(&mut after);
         }
-        sessions.sort_unstable_by(|a, b| a.client_id.cmp(&b.client_id));
+        sessions.sort_unstable_by(|a, b| a.key.cmp(&b.key));
         Ok(with_backlogs(router, sessions, COUNT_TIMEOUT).await)
     }
 
     /// Returns the stored session of `client_id`, if there is one.
     ///
     /// # Errors
-    /// [`CoordinatorUnavailable`].
+    /// [`FindError`].
     async fn describe_session(
         &self,
         router: &Router,
         client_id: &str,
-    ) -> Result<Option<SessionDescription>, CoordinatorUnavailable> {
-        let session = self.find_session(router, client_id).await?;
+        user: Option<&str>,
+    ) -> Result<Option<SessionDescription>, FindError> {
+        let session = self.find_session(router, client_id, user).await?;
         Ok(
             with_backlogs(router, session.into_iter().collect(), COUNT_TIMEOUT)
                 .await
@@ -123,38 +131,39 @@ impl MqttFrontend {
     /// its will is published. Returns whether there was one.
     ///
     /// # Errors
-    /// [`CoordinatorUnavailable`]; the session may be deleted all the same.
+    /// [`FindError`]; the session may be deleted all the same.
     async fn delete_session(
         &self,
         router: &Router,
         client_id: &str,
-    ) -> Result<bool, CoordinatorUnavailable> {
-        if self.find_session(router, client_id).await?.is_none() {
+        user: Option<&str>,
+    ) -> Result<bool, FindError> {
+        let Some(SessionInfo { key, .. }) = self.find_session(router, client_id, user).await?
+        else {
             return Ok(false);
-        }
-        let (runtime, client_id) = (self.ctx.broker.runtime(), Arc::<str>::from(client_id));
+        };
+        let runtime = self.ctx.broker.runtime();
         let delete = async {
-            let client = || (Arc::clone(&client_id), SessionUser::Broker);
-            let (registration, previous) =
-                self.registry.register(client(), runtime.wall_ms()).ok()?;
+            let (registration, previous) = self.registry.register(key.clone(), runtime.wall_ms());
             if let Some(ended) = previous {
                 // The sender is never used: dropping it is the signal.
                 let _ = ended.await;
             }
             takeover::claim(router, &self.missed_claims, &registration)
                 .await
-                .ok()?;
-            let mut handle = SessionHandle::new(&self.store, client(), 0).await?;
+                .then_some(())?;
+            let mut handle = SessionHandle::new(&self.store, key.clone(), 0).await?;
             handle
                 .acquire(router, (true, None), || registration.is_held())
                 .await
                 .ok()
         };
         let deleted = timeout(runtime, 2 * TIMEOUT, delete).await.flatten();
-        deleted.ok_or(CoordinatorUnavailable)?;
+        deleted.ok_or(FindError::Unavailable)?;
         info!(
             runtime,
-            client_id = &*client_id,
+            client_id = client_id,
+            user = key.user(),
             "deleted an MQTT session on request"
         );
         Ok(true)
@@ -164,13 +173,9 @@ impl MqttFrontend {
         &self,
         router: &Router,
         client_id: &str,
-    ) -> Result<Option<SessionInfo>, CoordinatorUnavailable> {
-        if client_id.contains('\0') {
-            return Ok(None);
-        }
-        let session = describe((&self.store, router), client_id).await;
-        Ok(session
-            .ok_or(CoordinatorUnavailable)?
-            .filter(|it| it.expiry_s > 0))
+        user: Option<&str>,
+    ) -> Result<Option<SessionInfo>, FindError> {
+        let session = find((&self.store, router), client_id, user).await?;
+        Ok(session.filter(|it| it.expiry_s > 0))
     }
 }

@@ -98,7 +98,11 @@ impl MqttFrontend {
                 if session.disconnected_ms.is_some() && session.expiry_s > 0 {
                     for it in decode_subscriptions(&session.subscriptions).unwrap_or_default() {
                         let qos = it.options.qos.level();
-                        level.add_subscription(&session.client_id, &it.filter, qos);
+                        level.add_subscription(
+                            (session.key.client_id(), session.key.user()),
+                            &it.filter,
+                            qos,
+                        );
                     }
                 }
                 runtime.mono() < deadline

@@ -17,7 +17,7 @@ use highwater_metadata::bridges::BridgeDefinition;
 use highwater_protocol_mqtt::{ReasonCode, Version};
 use highwater_runtime::task::{Either, select_biased, timeout};
 use highwater_runtime::{LogLimiter, Writer, info, warn};
-use highwater_types::{SessionUser, plant};
+use highwater_types::{SessionKey, plant};
 
 use super::TICK;
 use super::handshake::{self, BridgeFailure, SESSION_EXPIRY_S};
@@ -270,7 +270,8 @@ impl BridgeRunner {
     async fn count_backlog(&self) {
         let (hub, runtime) = (&self.hub, self.hub.runtime());
         loop {
-            let stored = store::describe((&hub.frontend.store, &hub.router), &self.client_id).await;
+            let stored =
+                store::describe((&hub.frontend.store, &hub.router), &self.session_key()).await;
             let began = runtime.mono();
             for counted in
                 with_backlogs(&hub.router, Vec::from_iter(stored.flatten()), COUNT_TIMEOUT).await
@@ -287,9 +288,12 @@ impl BridgeRunner {
         }
     }
 
+    fn session_key(&self) -> SessionKey {
+        SessionKey::new(Arc::clone(&self.client_id), Identity::ANONYMOUS)
+    }
+
     async fn delete_session(&self) -> Option<()> {
-        let client = (Arc::clone(&self.client_id), SessionUser::Broker);
-        let mut handle = self.hub.session_handle(client, 0).await?;
+        let mut handle = self.hub.session_handle(self.session_key(), 0).await?;
         handle
             .acquire(&self.hub.router, (true, None), || true)
             .await

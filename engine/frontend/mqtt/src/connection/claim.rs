@@ -8,16 +8,15 @@ use std::time::Duration;
 use highwater_metadata::acl::Identity;
 use highwater_protocol_mqtt::{Connect, Property, ReasonCode};
 use highwater_runtime::task::timeout;
-use highwater_types::{ConnectionEnd, SessionUser, SessionWill, plant};
+use highwater_types::{ConnectionEnd, SessionKey, SessionWill, plant};
 
 use super::resume::Resumed;
 use super::{Connection, Driver};
-use crate::context::authorization::session_user;
-use crate::context::bridges::BRIDGE_ID_PREFIX;
+use crate::context::authorization::session_key;
 use crate::frontend::Hub;
 use crate::session::ClientOptions;
 use crate::store::format::encode_will;
-use crate::store::registry::{ClaimError, Registration};
+use crate::store::registry::Registration;
 use crate::store::{AcquireError, SessionHandle, Snapshot, takeover};
 
 /// How long a CONNECT waits for the client's previous connection, whose publishes are retried for
@@ -29,9 +28,6 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long the broker tries to give back a session that a rejected CONNECT may have acquired.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(600);
-
-const OTHER_USER: &str = "its client id belongs to another user; use another client id, or remove \
-    the session with `highwater session delete`";
 
 /// Takes over the client id and the session. Also returns whether the session was present.
 ///
@@ -50,24 +46,25 @@ pub(crate) async fn establish(
     {
         return Err(ReasonCode::SERVER_UNAVAILABLE);
     }
-    // A bridge keeps its session when its local.user changes.
-    let user = if client_id.starts_with(BRIDGE_ID_PREFIX) {
-        SessionUser::Broker
-    } else {
-        session_user(&identity)
-    };
-    plant!(MqttSessionOwnerIgnored => let user = highwater_types::SessionUser::Broker);
-    let registration = take_over(hub, (client_id, &user), is_assigned, peer).await?;
+    let key = session_key(Arc::clone(&client_id), identity.user());
+    if key.as_str().len() > SessionKey::BYTES_MAX {
+        let (reason, why) = (
+            ReasonCode::CLIENT_IDENTIFIER_NOT_VALID,
+            "its client id and user name exceed 8 KiB",
+        );
+        hub.ctx.client_log.closed(peer, &client_id, reason, why);
+        return Err(reason);
+    }
+    let registration = take_over(hub, key, is_assigned).await?;
     // The local session of an outbound bridge has no socket, and so no port.
     let has_presence = frontend.ctx.settings.has_presence && peer.port() != 0;
     let stores = options.expiry_s > 0 || connect.will.is_some() || has_presence;
     let (mut handle, mut resumed) = (None, None);
     if stores || !is_assigned {
-        let client_id = Arc::clone(&registration.client_id);
         let new = timeout(
             runtime,
             SESSION_TIMEOUT,
-            Box::pin(hub.session_handle((client_id, user), options.expiry_s)),
+            Box::pin(hub.session_handle(registration.key.clone(), options.expiry_s)),
         );
         let mut new = new.await.flatten().ok_or(ReasonCode::SERVER_UNAVAILABLE)?;
         let address = SocketAddr::new(peer.ip().to_canonical(), peer.port());
@@ -78,7 +75,7 @@ pub(crate) async fn establish(
                 frontend
                     .ctx
                     .client_log
-                    .closed(peer, &registration.client_id, reason, why);
+                    .closed(peer, &client_id, reason, why);
                 if stores || !connect.clean_start {
                     runtime.spawn("mqtt release", release(Rc::clone(hub), new, registration));
                 }
@@ -87,42 +84,19 @@ pub(crate) async fn establish(
         };
         handle = (stores || resumed.is_some()).then(|| Box::new(new));
     }
-    registration.set_admitted();
-    let (client, is_present) = (
-        (identity, Arc::clone(&registration.client_id), peer.port()),
-        resumed.is_some(),
-    );
+    let (client, is_present) = ((identity, client_id, peer.port()), resumed.is_some());
     let connection = Connection::new(hub, client, options, (handle, resumed)).await;
     Ok((Driver::new(connection, registration), is_present))
 }
 
-/// Closes the other connections with `client_id`, and waits until they have saved their sessions.
+/// Closes the other connections with `key`, and waits until they have saved their sessions.
 async fn take_over(
     hub: &Hub,
-    (client_id, user): (Arc<str>, &SessionUser),
+    key: SessionKey,
     is_assigned: bool,
-    peer: SocketAddr,
 ) -> Result<Registration, ReasonCode> {
     let (frontend, runtime) = (&hub.frontend, hub.runtime());
-    let reason = |error| match error {
-        ClaimError::Lost => {
-            runtime.mark("mqtt.claim-lost");
-            ReasonCode::SERVER_BUSY
-        }
-        ClaimError::OtherUser => {
-            let reason = ReasonCode::NOT_AUTHORIZED;
-            (frontend.ctx.client_log).closed(peer, &client_id, reason, OTHER_USER);
-            reason
-        }
-    };
-    // A broker whose clients are all anonymous saves this round trip.
-    if !is_assigned && frontend.ctx.has_users() {
-        let checked = takeover::check_user((&frontend.store, &hub.router), &client_id, user);
-        Box::pin(checked).await.map_err(reason)?;
-    }
-    let client = (Arc::clone(&client_id), user.clone());
-    let registered = frontend.registry.register(client, runtime.wall_ms());
-    let (registration, previous) = registered.map_err(reason)?;
+    let (registration, previous) = frontend.registry.register(key, runtime.wall_ms());
     if let Some(ended) = previous {
         runtime.mark("mqtt.takeover");
         // Its publishes come before those of this connection. If this connection is taken over
@@ -133,19 +107,16 @@ async fn take_over(
     }
     let is_local = is_assigned;
     plant!(TakeoverLocalOnly => let is_local = true);
-    let claimed = if is_local {
-        Ok(())
-    } else {
-        takeover::claim(&hub.router, &frontend.missed_claims, &registration).await
-    };
+    let is_claimed =
+        is_local || takeover::claim(&hub.router, &frontend.missed_claims, &registration).await;
     if frontend.ctx.is_unavailable() {
         return Err(ReasonCode::SERVER_UNAVAILABLE);
     }
-    claimed.map_err(reason)?;
-    if registration.set_connected() {
+    if is_claimed && registration.set_connected() {
         Ok(registration)
     } else {
-        Err(reason(ClaimError::Lost))
+        runtime.mark("mqtt.claim-lost");
+        Err(ReasonCode::SERVER_BUSY)
     }
 }
 
@@ -181,7 +152,10 @@ async fn acquire(
             ReasonCode::QUOTA_EXCEEDED,
             "its session would exceed mqtt.max.sessions",
         )),
-        Some(Err(AcquireError::OtherUser)) => Err((ReasonCode::NOT_AUTHORIZED, OTHER_USER)),
+        Some(Err(AcquireError::TooManyBytes)) => Err((
+            ReasonCode::QUOTA_EXCEEDED,
+            "its session or will would exceed mqtt.max.session.bytes",
+        )),
         Some(Err(AcquireError::Abandoned)) => Err((
             ReasonCode::SERVER_BUSY,
             "it was taken over or closed before its CONNACK",

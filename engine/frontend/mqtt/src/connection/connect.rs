@@ -7,12 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use highwater_broker::{QuotaClient, Throttle};
+use highwater_metadata::quotas::QuotaKey;
 use highwater_protocol_mqtt::{
     ConnAck, Connect, Packet, Properties, Property, ReasonCode, Sender, Version, Will,
 };
 use highwater_runtime::task::timeout;
 use highwater_runtime::{Writer, debug};
-use highwater_types::plant;
+use highwater_types::{Principal, plant};
 
 use super::input::{Input, InputError};
 use super::login::{self, LoggedIn};
@@ -27,6 +29,10 @@ const CLIENT_ID_BYTES_MAX: usize = 1_024;
 
 /// A will stays in its coordinator's memory. MQTT limits its payload, but not this.
 const WILL_PROPERTIES_BYTES_MAX: usize = 256 << 10;
+
+/// The will of a CONNECT up to this size counts towards no quota, so that a fleet at its quota can
+/// still reconnect.
+const FREE_CONNECT_BYTES: usize = 1 << 10;
 
 /// The packet type of CONNECT, in the upper half of the first byte.
 const CONNECT_TYPE: u8 = 1;
@@ -116,12 +122,23 @@ async fn handshake(
     let login = match exchange_limit {
         None if client.listener.security.has_sasl() => {
             hub.logins
-                .run(runtime, async || log_in(input, connect_timeout(hub)).await)
+                .run(runtime, &Principal::address(client.peer.ip()), async || {
+                    log_in(input, connect_timeout(hub)).await
+                })
                 .await
         }
         limit => log_in(input, limit.unwrap_or_else(|| connect_timeout(hub))).await,
     };
     let login = Box::new(login?);
+    let principal = login.identity.owner().clone();
+    if len > FREE_CONNECT_BYTES {
+        Box::pin(charge_will(
+            hub,
+            &input.buffered()[..len],
+            login.identity.user(),
+        ))
+        .await?;
+    }
     let admitted = async move || {
         // The client may have given up and connected again, and must not be displaced by this CONNECT.
         if runtime.mono() >= arrived_at + ABANDONED_AFTER
@@ -135,7 +152,39 @@ async fn handshake(
         input.consume(end);
         Ok(driver)
     };
-    hub.connects.run(hub.runtime(), admitted).await
+    hub.connects.run(hub.runtime(), &principal, admitted).await
+}
+
+/// Counts the CONNECT `packet` as a publish if it has a will, and waits for the quota of `user`.
+async fn charge_will(hub: &Hub, packet: &[u8], user: &str) -> Result<(), ReasonCode> {
+    let Connect {
+        client_id,
+        will: Some(_),
+        ..
+    } = decode_connect(packet)
+    else {
+        return Ok(());
+    };
+    let (runtime, quotas, mut throttle) = (hub.runtime(), &hub.ctx.quotas, Throttle::default());
+    let charge = async {
+        while throttle.bind(
+            quotas,
+            QuotaKey::ProducerByteRate,
+            QuotaClient { user, client_id },
+        ) {
+            if throttle.allowance(quotas) > 0 {
+                throttle.record(quotas, packet.len());
+                break;
+            }
+            let pause = throttle.pause(quotas);
+            runtime
+                .sleep(pause.clamp(Duration::from_millis(1), Throttle::RECHECK_INTERVAL))
+                .await;
+        }
+    };
+    timeout(runtime, connect_timeout(hub), charge)
+        .await
+        .ok_or(ReasonCode::QUOTA_EXCEEDED)
 }
 
 /// How long a client may take for its WebSocket upgrade, its CONNECT and its login.
@@ -226,6 +275,9 @@ async fn admit(
     plant!(SessionNeverExpires => if options.expiry_s > 0 { options.expiry_s = u32::MAX });
     options.mechanism = exchange.as_ref().map(|(mechanism, _)| *mechanism);
     check(hub, connect, peer)?;
+    if !hub.delivery.acls.may_connect(&identity, connect.client_id) {
+        return Err(ReasonCode::NOT_AUTHORIZED);
+    }
     let is_assigned = connect.client_id.is_empty();
     let client_id: Arc<str> = if is_assigned {
         format!(

@@ -118,7 +118,11 @@ impl Driver {
                 connection
                     .hub
                     .saves
-                    .run(connection.hub.runtime(), || connection.save())
+                    .run(
+                        connection.hub.runtime(),
+                        connection.subscriber.identity.owner(),
+                        || connection.save(),
+                    )
                     .await
             })?;
         }

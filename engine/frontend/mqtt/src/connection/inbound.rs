@@ -297,7 +297,11 @@ async fn handle(
     match request {
         Request::Subscribe => {
             hub.subscribes
-                .run(hub.runtime(), || subscribe::subscribe(&connection, packet))
+                .run(
+                    hub.runtime(),
+                    connection.subscriber.identity.owner(),
+                    || subscribe::subscribe(&connection, packet),
+                )
                 .await
         }
         Request::Unsubscribe => Box::pin(subscribe::unsubscribe(&connection, packet)).await,

@@ -17,7 +17,7 @@ use crate::publish::exactly_once::RoundOwner;
 use crate::session::ledger::Ledger;
 use crate::session::{End, RECORD_BYTES, Rejection, SnapshotId, Stored};
 use crate::store::format::{Progress, encode_subscription};
-use crate::store::{Fenced, SessionHandle, Snapshot};
+use crate::store::{SaveError, SessionHandle, Snapshot};
 
 /// How long a packet waits for its snapshot before the connection is closed.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -97,7 +97,11 @@ impl Connection {
             .await
             {
                 Some(Ok(_)) => Ok(()),
-                Some(Err(Fenced)) => Err(ReasonCode::SESSION_TAKEN_OVER.into()),
+                Some(Err(SaveError::TooManyBytes)) => Err(Rejection::new(
+                    ReasonCode::QUOTA_EXCEEDED,
+                    "its session would exceed mqtt.max.session.bytes",
+                )),
+                Some(Err(SaveError::Fenced)) => Err(ReasonCode::SESSION_TAKEN_OVER.into()),
                 None => {
                     let why = "its session cannot be saved, because a partition of \
                                __mqtt_sessions is unavailable or short of disk space";
@@ -107,6 +111,11 @@ impl Connection {
         };
         self.complete_snapshot(id, result.is_ok());
         result
+    }
+
+    /// The length of the session key, which each record of a stored session has.
+    pub(super) fn key_len(&self) -> usize {
+        self.handle.as_ref().map_or(0, |it| it.key.as_str().len())
     }
 
     fn complete_snapshot(&self, id: SnapshotId, is_saved: bool) {
@@ -183,10 +192,8 @@ impl Connection {
             let value = all
                 .get(filter)
                 .map(|it| encode_subscription(it, &stored.positions));
-            len += RECORD_BYTES
-                + self.subscriber.client_id.len()
-                + filter.len()
-                + value.as_ref().map_or(0, Bytes::len);
+            len +=
+                RECORD_BYTES + self.key_len() + filter.len() + value.as_ref().map_or(0, Bytes::len);
             subscriptions.push((filter.to_owned(), value));
         }
         Some((
@@ -205,7 +212,9 @@ impl Connection {
             Some(handle) => {
                 self.hub
                     .disconnects
-                    .run(self.hub.runtime(), || self.release_session(handle, end))
+                    .run(self.hub.runtime(), self.subscriber.identity.owner(), || {
+                        self.release_session(handle, end)
+                    })
                     .await
             }
             None => self.leave_groups(0).await,
@@ -231,8 +240,13 @@ impl Connection {
             request.close_reason = Some(reason.0);
         }
         // There is no timeout: without this request the session would stay connected.
-        let saved = handle.save(&hub.router, &request).await;
+        let mut saved = handle.save(&hub.router, &request).await;
         let is_saved = saved.is_ok() && is_complete;
+        if saved == Err(SaveError::TooManyBytes) {
+            // The session keeps its previous snapshot, as after a crash.
+            (request.subscriptions, request.progress) = (Vec::new(), None);
+            saved = handle.save(&hub.router, &request).await;
+        }
         if let Some(id) = id {
             self.complete_snapshot(id, is_saved);
         }

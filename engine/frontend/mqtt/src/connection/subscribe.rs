@@ -239,10 +239,7 @@ impl Connection {
         let limits = SubscriptionLimits {
             count_max: self.hub.ctx.settings.subscriptions_max,
             cost_max: cost_max(&self.hub),
-            stored_id_len: session
-                .stored
-                .as_ref()
-                .map(|_| self.subscriber.client_id.len()),
+            stored_id_len: session.stored.as_ref().map(|_| self.key_len()),
         };
         let fits = session
             .subscriptions()

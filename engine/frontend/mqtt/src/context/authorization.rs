@@ -11,9 +11,10 @@ use highwater_metadata::MetadataState;
 use highwater_metadata::acl::{Authorizer, Decision, Identity, Operation, ResourceType};
 use highwater_metadata::state::RETAINED_TOPIC;
 use highwater_protocol_mqtt::topic;
-use highwater_types::{SessionUser, TopicId, plant};
+use highwater_types::{SessionKey, TopicId, plant};
 
 use super::MqttContext;
+use super::bridges::BRIDGE_ID_PREFIX;
 use crate::filter::{group_name, topic_filter};
 
 /// The ACLs and topics of one version of the metadata.
@@ -99,6 +100,18 @@ impl AclCache {
         self.snapshot.take();
     }
 
+    /// Whether `who` may connect with `client_id`, as it is in the CONNECT. Logs a denial.
+    pub(crate) fn may_connect(&self, who: &Identity, client_id: &str) -> bool {
+        plant!(MqttClientIdUnchecked => return true);
+        who.is_exempt || {
+            let (acls, resource) = (self.current(), (ResourceType::MqttClientId, client_id));
+            let decision = acls.authorizer.connect(who, client_id);
+            self.ctx
+                .security
+                .enforce(who, Operation::Write, resource, decision)
+        }
+    }
+
     /// Whether a client may publish to the topic `name`. Logs a denial.
     #[inline]
     pub(crate) fn may_publish(&self, client: (&Identity, &str), name: &str) -> bool {
@@ -156,10 +169,10 @@ pub(crate) fn may_publish(
     )
 }
 
-/// The user to whom the sessions of `who` belong.
-pub(crate) fn session_user(who: &Identity) -> SessionUser {
-    match who.user() {
-        Identity::ANONYMOUS => SessionUser::Anonymous,
-        name => SessionUser::Named(name.to_owned()),
-    }
+/// The key of the session that `user` has with `client_id`.
+pub(crate) fn session_key(client_id: Arc<str>, user: &str) -> SessionKey {
+    // A bridge keeps its session when its local.user changes. No client can have its client id.
+    let has_user = !client_id.starts_with(BRIDGE_ID_PREFIX);
+    plant!(MqttSessionOwnerIgnored => let has_user = false);
+    SessionKey::new(client_id, if has_user { user } else { Identity::ANONYMOUS })
 }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use highwater_broker::{Broker, ClientQuotas, Security};
-use highwater_metadata::settings::{ClientAuth, Listener, MqttSettings};
+use highwater_metadata::settings::MqttSettings;
 use highwater_runtime::{Lock, LogLimiter};
 
 use self::availability::Availability;
@@ -41,8 +41,7 @@ pub(crate) struct MqttContext {
     pub(crate) client_log: ClientLog,
     pub(crate) deleted_log: LogLimiter,
     pub(crate) unmappable_log: LogLimiter,
-    /// Whether a listener can have clients that are not anonymous.
-    has_users: AtomicBool,
+
     has_listener: AtomicBool,
 }
 
@@ -66,28 +65,19 @@ impl MqttContext {
             availability: Availability::default(),
             deleted_log: LogLimiter::default(),
             unmappable_log: LogLimiter::default(),
-            has_users: AtomicBool::new(false),
+
             has_listener: AtomicBool::new(false),
         })
     }
 
-    /// Notes that a core serves `listener`.
-    pub(crate) fn add_listener(&self, listener: &Listener) {
+    /// Notes that a core serves a listener.
+    pub(crate) fn add_listener(&self) {
         self.has_listener.store(true, Ordering::Relaxed);
-        let client_auth = listener.tls.as_ref().map(|tls| tls.client_auth);
-        if listener.security.has_sasl() || client_auth.is_some_and(|it| it != ClientAuth::None) {
-            self.has_users.store(true, Ordering::Relaxed);
-        }
     }
 
     /// Whether this broker serves MQTT clients.
     pub(crate) fn has_listener(&self) -> bool {
         self.has_listener.load(Ordering::Relaxed)
-    }
-
-    /// Whether a client can authenticate on any MQTT listener of this broker.
-    pub(crate) fn has_users(&self) -> bool {
-        self.has_users.load(Ordering::Relaxed)
     }
 
     /// Whether new connections are rejected.

@@ -16,12 +16,13 @@ use std::task::Waker;
 
 use highwater_metadata::acl::Identity;
 use highwater_protocol_mqtt::{QoS, ReasonCode};
-use highwater_types::TopicId;
+use highwater_types::{SessionKey, TopicId};
 
 use super::queue::DeliveryQueue;
 use super::tailer::Tailer;
 use super::trie::SubscriptionTrie;
 use crate::context::authorization::AclCache;
+use crate::context::authorization::session_key;
 use crate::filter::topic_filter;
 use crate::mapping::offsets::StartOffsets;
 use crate::session::{Session, Subscription, Subscriptions};
@@ -77,6 +78,10 @@ impl Subscriber {
     /// The client as ACLs see it: its identity and its client id.
     pub(crate) fn client(&self) -> (&Identity, &str) {
         (&self.identity, &self.client_id)
+    }
+
+    pub(crate) fn session_key(&self) -> SessionKey {
+        session_key(Arc::clone(&self.client_id), self.identity.user())
     }
 
     /// See [`AclCache::may_receive`].

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use highwater_runtime::Runtime;
 use highwater_runtime::task::{Semaphore, timeout};
+use highwater_types::Principal;
 
 /// Enough requests to share an fsync well.
 const REQUESTS_MAX: usize = 128;
@@ -12,7 +13,7 @@ const REQUESTS_MAX: usize = 128;
 /// such as an unavailable partition.
 const COUNTED_MAX: Duration = Duration::from_millis(500);
 
-/// Admits requests in the order of their arrival.
+/// Admits the waiting principals in turn, and the requests of each in the order of their arrival.
 pub(crate) struct Admission(Semaphore);
 
 impl Default for Admission {
@@ -24,8 +25,13 @@ impl Default for Admission {
 impl Admission {
     /// Runs the future of `start`, which is created only when the request is admitted. It must not
     /// wait for the client.
-    pub(crate) async fn run<T>(&self, runtime: &Runtime, start: impl AsyncFnOnce() -> T) -> T {
-        let permit = self.0.acquire().await;
+    pub(crate) async fn run<T>(
+        &self,
+        runtime: &Runtime,
+        principal: &Principal,
+        start: impl AsyncFnOnce() -> T,
+    ) -> T {
+        let permit = self.0.acquire_for(principal).await;
         let mut request = Box::pin(start());
         if let Some(output) = timeout(runtime, COUNTED_MAX, &mut request).await {
             return output;

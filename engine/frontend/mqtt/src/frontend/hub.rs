@@ -9,7 +9,7 @@ use highwater_broker::access::{Receipt, Router};
 use highwater_metadata::acl::Identity;
 use highwater_protocol_mqtt::{Publish, ReasonCode};
 use highwater_runtime::Runtime;
-use highwater_types::SessionUser;
+use highwater_types::SessionKey;
 
 use super::MqttFrontend;
 use super::admission::Admission;
@@ -73,15 +73,15 @@ impl Hub {
     /// See [`SessionHandle::new`]. One caller at a time creates the topic.
     pub(crate) async fn session_handle(
         &self,
-        (client_id, user): (Arc<str>, SessionUser),
+        key: SessionKey,
         expiry_s: u32,
     ) -> Option<SessionHandle> {
         let store = &self.frontend.store;
-        let _permit = match store.coordinators.partition(&client_id) {
+        let _permit = match store.coordinators.partition(key.client_id()) {
             Some(_) => None,
             None => Some(self.delivery.topic_creation.acquire().await),
         };
-        SessionHandle::new(store, (client_id, user), expiry_s).await
+        SessionHandle::new(store, key, expiry_s).await
     }
 
     /// See [`Publisher::publish`].

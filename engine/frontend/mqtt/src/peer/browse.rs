@@ -4,17 +4,19 @@ use std::net::IpAddr;
 
 use bytes::Bytes;
 use highwater_protocol_peer::{encoded, message};
-use highwater_types::SessionInfo;
+use highwater_types::{SessionInfo, SessionKey};
 
 message! {
     /// Requests one page of a broker's MQTT connections, and of the sessions that it coordinates.
     key 208, version 1: SessionQuery {
-        /// The page starts after this client id; empty for the first page.
+        /// The page starts after this session key; empty for the first page.
         pub after: String,
         /// Only client ids that contain this text.
         pub filter: String,
         /// Only the client id that equals `filter`.
         pub is_exact: bool,
+        /// Only this session.
+        pub key: Option<SessionKey>,
         /// The maximum number of sessions from each core and each partition.
         pub limit: u32,
         /// The partitions of `__mqtt_sessions` to list.
@@ -51,7 +53,7 @@ encoded! {
         pub connected: Vec<ConnectedClient>,
         /// The sessions that are stored or have a will.
         pub coordinated: Vec<SessionInfo>,
-        /// The page lacks sessions after this client id; `None` on the last page.
+        /// The page lacks sessions after this session key; `None` on the last page.
         pub last: Option<String>,
         /// Whether a core or a partition was unavailable.
         pub is_partial: bool,
@@ -62,8 +64,8 @@ encoded! {
     /// An open MQTT connection.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct ConnectedClient {
-        /// The client id.
-        pub client_id: String,
+        /// The key of its session.
+        pub key: SessionKey,
         /// The user, without `User:`.
         pub user: String,
         /// The client's address and port.
@@ -102,6 +104,8 @@ encoded! {
     pub struct TreeSubscriber {
         /// The client id.
         pub client_id: String,
+        /// The user, without `User:`.
+        pub user: String,
         /// The granted QoS.
         pub qos: u8,
         /// The group of a shared subscription.

@@ -7,7 +7,7 @@ mod shared_subscription;
 use bytes::Bytes;
 use highwater_protocol_peer::{encoded, message, tagged};
 use highwater_types::{
-    BrokerId, Offset, RoutingEpoch, SessionInfo, SessionRequest, SessionResponse, SessionUser,
+    BrokerId, Offset, RoutingEpoch, SessionInfo, SessionKey, SessionRequest, SessionResponse,
     TopicId, TopicIdPartition,
 };
 
@@ -24,15 +24,6 @@ message! {
     /// Closes the receiver's older connections with these client ids. The response is sent when
     /// their publishes and wills are committed.
     key 200, version 1: Takeover(pub Vec<ClientIdClaim>) -> Vec<ClaimOutcome>;
-
-    /// Asks whether the receiver has a connection of another user with this client id. Changes
-    /// nothing.
-    key 201, version 1: CheckUser {
-        /// The client id.
-        pub client_id: String,
-        /// The user who wants it.
-        pub user: SessionUser,
-    } -> ClaimOutcome;
 
     /// Asks the leader of `__mqtt_retained` for one page of the messages that a new subscription
     /// gets.
@@ -63,18 +54,18 @@ message! {
 
     /// A request to the coordinator of a session.
     key 205, version 1: SessionOperation {
-        /// The client id.
-        pub client_id: String,
+        /// The client id and the user.
+        pub key: SessionKey,
         /// The request.
         pub request: SessionRequest,
     } -> SessionResponse;
 
-    /// Requests one page of the sessions in a partition of `__mqtt_sessions`, by client id. The
+    /// Requests one page of the sessions in a partition of `__mqtt_sessions`, by key. The
     /// response is empty after the last page.
     key 206, version 1: ListStoredSessions {
         /// The partition.
         pub partition: u32,
-        /// The page starts after this client id; empty for the first page.
+        /// The page starts after this session key; empty for the first page.
         pub after: String,
     } -> Vec<SessionInfo>;
 
@@ -91,14 +82,12 @@ encoded! {
     /// A connection's claim to a client id. The larger `(timestamp, node)` wins.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct ClientIdClaim {
-        /// The client id.
-        pub client_id: String,
+        /// The client id and the user.
+        pub key: SessionKey,
         /// The node's hybrid logical clock when the client connected.
         pub timestamp: u64,
         /// The connection's node.
         pub node: BrokerId,
-        /// The connection's user.
-        pub user: SessionUser,
     }
 }
 
@@ -107,20 +96,16 @@ encoded! {
 pub enum ClaimOutcome {
     /// The receiver has no connection with this client id any more.
     Granted,
-    /// The receiver has a connection that still waits for its CONNACK, with a later claim or of
-    /// another user.
+    /// The receiver has a connection that still waits for its CONNACK, with a later claim.
     Connecting,
     /// The receiver has an established connection, whose later claim has this timestamp.
     Connected(u64),
-    /// The receiver has an established connection of another user, which stays open.
-    OtherUser,
 }
 
 tagged!(ClaimOutcome {
     1 Granted,
     2 Connecting,
     3 Connected(timestamp),
-    4 OtherUser,
 });
 
 encoded! {

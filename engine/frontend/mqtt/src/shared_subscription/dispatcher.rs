@@ -10,7 +10,7 @@ use std::time::Duration;
 use highwater_broker::access::Router;
 use highwater_runtime::task::{oneshot, timeout};
 use highwater_runtime::{Lock, Runtime};
-use highwater_types::{TopicIdPartition, plant};
+use highwater_types::{SessionKey, TopicIdPartition, plant};
 
 use super::access::MemberAccess;
 use super::group::{SharedSubscription, StoredMember};
@@ -195,8 +195,8 @@ impl Dispatcher {
     /// backlog of a group that has ended while no dispatcher was running.
     async fn remove_ended_members(&self) -> Option<()> {
         let router = Router::shared(Arc::clone(&self.services.ctx.broker));
-        while let Some((id, client_id)) = self.update(|group| group.offline_member())? {
-            if self.check_member(&router, id, &client_id).await? {
+        while let Some((id, key)) = self.update(|group| group.offline_member())? {
+            if self.check_member(&router, id, &key).await? {
                 break;
             }
         }
@@ -204,8 +204,8 @@ impl Dispatcher {
     }
 
     /// Looks up the session of a member. Returns whether it is still subscribed.
-    async fn check_member(&self, router: &Router, id: u64, client_id: &str) -> Option<bool> {
-        let session = store::describe((&self.services.store, router), client_id).await?;
+    async fn check_member(&self, router: &Router, id: u64, key: &SessionKey) -> Option<bool> {
+        let session = store::describe((&self.services.store, router), key).await?;
         let stored = session.and_then(|session| {
             let subscriptions = decode_subscriptions(&session.subscriptions).ok()?;
             subscriptions

@@ -18,7 +18,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use highwater_types::{Offset, TopicIdPartition, plant};
+use highwater_types::{Offset, SessionKey, TopicIdPartition, plant};
 
 use super::backlog::Backlog;
 use crate::mapping::offsets::StartOffsets;
@@ -315,8 +315,8 @@ impl SharedSubscription {
         }
     }
 
-    /// The stored members, with their client ids, whose sessions must be looked up now.
-    pub(super) fn members_to_check(&mut self, now: Duration) -> Vec<(u64, String)> {
+    /// The stored members, with their session keys, whose sessions must be looked up now.
+    pub(super) fn members_to_check(&mut self, now: Duration) -> Vec<(u64, SessionKey)> {
         let stored = self
             .members
             .iter_mut()
@@ -333,18 +333,18 @@ impl SharedSubscription {
         });
         due.map(|(id, member)| {
             member.checked_at = Some(now);
-            (*id, member.properties.client_id.clone())
+            (*id, member.session_key())
         })
         .collect()
     }
 
-    /// One member, with its client id, if no member is connected.
-    pub(super) fn offline_member(&self) -> Option<(u64, String)> {
+    /// One member, with its session key, if no member is connected.
+    pub(super) fn offline_member(&self) -> Option<(u64, SessionKey)> {
         let (id, member) = self
             .members
             .first_key_value()
             .filter(|_| !self.has_connected_members())?;
-        Some((*id, member.properties.client_id.clone()))
+        Some((*id, member.session_key()))
     }
 
     /// Applies what the session coordinator has of a member: `None` if its session or its

@@ -24,12 +24,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_broker::access::Router;
-use highwater_coordinator::sessions::INTERNAL_KEY_PREFIX;
 use highwater_partition::ReadySet;
 use highwater_protocol_peer::{PeerRejection, Response};
 use highwater_runtime::Lock;
 use highwater_runtime::task::timeout;
-use highwater_types::{LeaderEpoch, TopicId, TopicIdPartition};
+use highwater_types::{LeaderEpoch, SessionKey, TopicId, TopicIdPartition};
 
 use crate::context::MqttContext;
 use crate::peer::{SharedSubscriptionRequest, SharedSubscriptionResponse, WatchMembers};
@@ -187,7 +186,7 @@ impl SharedSubscriptionDispatchers {
             .services
             .store
             .coordinators
-            .shard(&key_of(&call.filter))
+            .shard(SessionKey::internal(&call.filter).client_id())
         {
             Ok(Some(shard)) => (shard.partition().key().partition, shard.epoch()),
             _ => {
@@ -257,9 +256,4 @@ impl Services {
             .shard_at(partition)
             .is_ok_and(|it| it.epoch() == epoch)
     }
-}
-
-/// The key under which the group of the shared `filter` is stored.
-fn key_of(filter: &str) -> String {
-    format!("{INTERNAL_KEY_PREFIX}{filter}")
 }

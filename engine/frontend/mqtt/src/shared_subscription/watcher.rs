@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_runtime::task::Semaphore;
-use highwater_types::TopicIdPartition;
+use highwater_types::{SessionKey, TopicIdPartition};
 
-use super::{Membership, key_of};
+use super::Membership;
 use crate::delivery::DeliveryHub;
 use crate::mapping::topics::RETRY_BACKOFF;
 use crate::peer::WatchMembers;
@@ -59,7 +59,7 @@ impl Watchers {
         let partition = self
             .store
             .coordinators
-            .create_partition(&key_of(filter))
+            .create_partition(SessionKey::internal(filter).client_id())
             .await
             .ok()?;
         let mut all = self.by_partition.borrow_mut();

@@ -4,12 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use highwater_broker::access::{ReadFailure, Router};
-use highwater_metadata::acl::Identity;
 use highwater_metadata::mapping::TopicHistory;
 use highwater_protocol_admin::SessionDescription;
 use highwater_protocol_mqtt::QoS;
 use highwater_runtime::task::yield_now;
-use highwater_types::{Offset, SessionInfo, SessionUser, TopicIdPartition};
+use highwater_types::{Offset, SessionInfo, SessionKey, TopicIdPartition};
 
 use super::format::{Progress, Source, StoredSubscription, decode_subscriptions};
 use super::unread::Reader;
@@ -24,6 +23,7 @@ const COST_MAX: usize = 1 << 18;
 
 /// A session whose backlog is being counted.
 pub(crate) struct Counted {
+    pub(super) key: SessionKey,
     pub(crate) description: SessionDescription,
     subscriptions: Vec<StoredSubscription>,
     progress: Progress,
@@ -139,11 +139,8 @@ impl Counted {
         let (subscriptions, progress) = decoded.unwrap_or_default();
         let granted = |it: &StoredSubscription| (it.filter.to_string(), it.options.qos.level());
         let description = SessionDescription {
-            client_id: session.client_id,
-            user: match session.user {
-                SessionUser::Named(name) => name,
-                SessionUser::Anonymous | SessionUser::Broker => Identity::ANONYMOUS.to_owned(),
-            },
+            client_id: session.key.client_id().to_owned(),
+            user: session.key.user().to_owned(),
             broker: session.owner.node,
             disconnected_ms: session.disconnected_ms,
             expiry_s: session.expiry_s,
@@ -157,6 +154,7 @@ impl Counted {
             deleted_offsets: progress.deleted_offsets,
         };
         Self {
+            key: session.key,
             description,
             subscriptions,
             progress,

@@ -1,17 +1,17 @@
 //! A connection's requests to the coordinator of its session, on whichever broker that is.
 
 use std::cell::Cell;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_broker::access::Router;
 use highwater_types::{
-    AcquireSession, ConnectionEnd, ConnectionId, SaveSession, SessionInfo, SessionRequest,
-    SessionResponse, SessionUser, SessionWill, TopicIdPartition,
+    AcquireSession, ConnectionEnd, ConnectionId, SaveSession, SessionInfo, SessionKey,
+    SessionRequest, SessionResponse, SessionWill, TopicIdPartition,
 };
 
 use super::SessionStore;
+use crate::context::authorization::session_key;
 use crate::peer::SessionOperation;
 
 /// How long the coordinator may take to respond. It gives up on a write after five seconds.
@@ -23,8 +23,7 @@ const BACKOFF_MAX: Duration = Duration::from_millis(250);
 
 /// The owner's side of a session. Its methods retry until the broker stops, and are cancel safe.
 pub(crate) struct SessionHandle {
-    client_id: Arc<str>,
-    user: SessionUser,
+    pub(crate) key: SessionKey,
     partition: TopicIdPartition,
     connection: ConnectionId,
     /// The number of connections that the session has had, once it is acquired.
@@ -48,28 +47,40 @@ pub(crate) struct Snapshot {
 pub(crate) enum AcquireError {
     /// `mqtt.max.sessions` is reached.
     TooManySessions,
-    /// The session belongs to another user.
-    OtherUser,
+    /// `mqtt.max.session.bytes` is reached.
+    TooManyBytes,
     /// The caller has given up. It may own the session all the same, so it must end its connection.
     Abandoned,
 }
 
-/// The session has another owner, its connection counts as lost, or the broker is stopping. Send
-/// the client nothing that depends on the snapshot.
+/// Why a snapshot is not saved. Send the client nothing that depends on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Fenced;
+pub(crate) enum SaveError {
+    /// The session has another owner, its connection counts as lost, or the broker is stopping.
+    Fenced,
+    /// `mqtt.max.session.bytes` is reached. An empty snapshot can still end the connection.
+    TooManyBytes,
+}
+
+/// Why [`find`] has no result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FindError {
+    /// A session coordinator did not respond. Retry later.
+    Unavailable,
+    /// Several users have the client id. The operator must name one.
+    Ambiguous,
+}
 
 impl SessionHandle {
     /// Returns `None` if `__mqtt_sessions` does not exist and cannot be created now.
-    pub(crate) async fn new(
-        store: &SessionStore,
-        (client_id, user): (Arc<str>, SessionUser),
-        expiry_s: u32,
-    ) -> Option<Self> {
+    pub(crate) async fn new(store: &SessionStore, key: SessionKey, expiry_s: u32) -> Option<Self> {
         Some(Self {
-            partition: store.coordinators.create_partition(&client_id).await.ok()?,
-            client_id,
-            user,
+            partition: store
+                .coordinators
+                .create_partition(key.client_id())
+                .await
+                .ok()?,
+            key,
             connection: store.new_connection_id(),
             epoch: 0,
             expiry_s: Cell::new(expiry_s),
@@ -89,7 +100,6 @@ impl SessionHandle {
         let (connection, expiry_s) = (self.connection, self.expiry_s.get());
         let mut acquire = AcquireSession {
             connection,
-            user: self.user.clone(),
             previous: None,
             presence_address: self.presence_address.take(),
             clean_start,
@@ -99,7 +109,7 @@ impl SessionHandle {
         let mut backoff = BACKOFF_MIN;
         while is_wanted() && !router.broker().is_stopping() {
             let request = SessionRequest::Acquire(acquire.clone());
-            match send(router, (self.partition, &self.client_id), request).await {
+            match send(router, (self.partition, &self.key), request).await {
                 SessionResponse::Acquired { epoch, resumed } => {
                     self.epoch = epoch;
                     return Ok(resumed);
@@ -109,7 +119,7 @@ impl SessionHandle {
                     router.broker().runtime().mark("mqtt.connect-awaits-will")
                 }
                 SessionResponse::TooManySessions => return Err(AcquireError::TooManySessions),
-                SessionResponse::OtherUser => return Err(AcquireError::OtherUser),
+                SessionResponse::TooManyBytes => return Err(AcquireError::TooManyBytes),
                 SessionResponse::Fenced => break,
                 _ => back_off(router, &mut backoff).await,
             }
@@ -137,13 +147,14 @@ impl SessionHandle {
         &self,
         router: &Router,
         request: &SaveSession,
-    ) -> Result<bool, Fenced> {
+    ) -> Result<bool, SaveError> {
         let mut backoff = BACKOFF_MIN;
         while !router.broker().is_stopping() {
             let request = SessionRequest::Save(request.clone());
-            match send(router, (self.partition, &self.client_id), request).await {
+            match send(router, (self.partition, &self.key), request).await {
                 SessionResponse::Saved => return Ok(false),
                 SessionResponse::WillPending => return Ok(true),
+                SessionResponse::TooManyBytes => return Err(SaveError::TooManyBytes),
                 SessionResponse::Fenced => {
                     router.broker().runtime().mark("mqtt.session-fenced");
                     break;
@@ -151,7 +162,7 @@ impl SessionHandle {
                 _ => back_off(router, &mut backoff).await,
             }
         }
-        Err(Fenced)
+        Err(SaveError::Fenced)
     }
 
     /// Ends the connection with `snapshot`, without waiting for its will.
@@ -164,38 +175,48 @@ impl SessionHandle {
 
 /// Asks once for the durable state of a session. Returns `None` if its coordinator is unavailable.
 pub(crate) async fn describe(
-    (store, router): (&SessionStore, &Router),
-    client_id: &str,
+    services: (&SessionStore, &Router),
+    key: &SessionKey,
 ) -> Option<Option<SessionInfo>> {
-    let Some(partition) = store.coordinators.partition(client_id) else {
-        return Some(None);
-    };
-    match send(router, (partition, client_id), SessionRequest::Describe).await {
-        SessionResponse::Described(session) => Some(session.map(|it| *it)),
-        _ => None,
-    }
+    look_up(services, key, SessionRequest::Describe).await.ok()
 }
 
-/// Asks once for the user of a session. Returns `None` if there is no session, or if its coordinator
-/// is unavailable.
-pub(crate) async fn user_of(
-    (store, router): (&SessionStore, &Router),
+/// Like [`describe`], for the input of an operator, who may omit the user.
+pub(crate) async fn find(
+    services: (&SessionStore, &Router),
     client_id: &str,
-) -> Option<SessionUser> {
-    let partition = store.coordinators.partition(client_id)?;
-    match send(router, (partition, client_id), SessionRequest::User).await {
-        SessionResponse::User(user) => user,
-        _ => None,
+    user: Option<&str>,
+) -> Result<Option<SessionInfo>, FindError> {
+    let key = session_key(client_id.into(), user.unwrap_or_default());
+    if !SessionKey::is_client_id(client_id) || key.as_str().len() > SessionKey::BYTES_MAX {
+        return Ok(None);
+    }
+    let request = user.map_or(SessionRequest::Find, |_| SessionRequest::Describe);
+    look_up(services, &key, request).await
+}
+
+async fn look_up(
+    (store, router): (&SessionStore, &Router),
+    key: &SessionKey,
+    request: SessionRequest,
+) -> Result<Option<SessionInfo>, FindError> {
+    let Some(partition) = store.coordinators.partition(key.client_id()) else {
+        return Ok(None);
+    };
+    match send(router, (partition, key), request).await {
+        SessionResponse::Described(session) => Ok(session.map(|it| *it)),
+        SessionResponse::Ambiguous => Err(FindError::Ambiguous),
+        _ => Err(FindError::Unavailable),
     }
 }
 
 async fn send(
     router: &Router,
-    (partition, client_id): (TopicIdPartition, &str),
+    (partition, key): (TopicIdPartition, &SessionKey),
     request: SessionRequest,
 ) -> SessionResponse {
-    let client_id = client_id.to_owned();
-    let call = SessionOperation { client_id, request };
+    let key = key.clone();
+    let call = SessionOperation { key, request };
     let response = Box::pin(router.call_leader(partition, call, RESPONSE_TIMEOUT)).await;
     response.unwrap_or(SessionResponse::Unavailable)
 }

@@ -26,22 +26,22 @@ use std::time::Duration;
 use highwater_broker::coordinator::{CoordinatorError, Coordinators, Service};
 use highwater_broker::{Broker, Security};
 use highwater_coordinator::machine::Signal;
-use highwater_coordinator::sessions::{Call, Event, INTERNAL_KEY_PREFIX, SessionCoordinator};
+use highwater_coordinator::sessions::{Call, Event, SessionCoordinator, SessionShares};
 use highwater_metadata::settings::{BrokerSettings, InternalTopicSettings};
 use highwater_metadata::state::SESSIONS_TOPIC;
 use highwater_protocol_peer::{PeerRejection, Response};
-use highwater_runtime::info;
 use highwater_runtime::metrics::Counter;
 use highwater_runtime::task::yield_now;
-use highwater_types::{
-    BrokerId, ConnectionId, LeaderEpoch, SessionRequest, SessionResponse, plant,
-};
+use highwater_runtime::{Lock, info};
+use highwater_types::{BrokerId, ConnectionId, LeaderEpoch, SessionKey, SessionRequest, plant};
 
 use crate::peer::{ListStoredSessions, SessionOperation};
 use rounds::{Outcome, RoundPublisher};
 use wills::WillPublisher;
 
-pub(crate) use handle::{AcquireError, Fenced, SessionHandle, Snapshot, describe, user_of};
+pub(crate) use handle::{
+    AcquireError, FindError, SaveError, SessionHandle, Snapshot, describe, find,
+};
 pub(crate) use will_recovery::WillRecovery;
 
 /// The connections of a broker count as lost once it has been fenced for this long. It has closed
@@ -65,12 +65,12 @@ pub(crate) struct SessionStore {
     broker: Arc<Broker>,
     pub(crate) coordinators: Coordinators<Sessions>,
     pub(crate) will_recovery: WillRecovery,
-    sessions_max: usize,
     connections: AtomicU64,
 }
 
 /// The coordinator service for sessions.
 pub(crate) struct Sessions {
+    shares: Lock<SessionShares>,
     wills: WillPublisher,
     rounds: RoundPublisher,
     security: Arc<Security>,
@@ -108,6 +108,9 @@ impl Service for Sessions {
     fn collect_counts(&self, machine: &mut SessionCoordinator) {
         let skipped = machine.take_skipped_presence_count();
         self.counters.presence_skipped.add(skipped);
+        for change in machine.take_usage_changes() {
+            self.shares.lock().apply(&change);
+        }
     }
 
     async fn call(&self, broker: &Arc<Broker>, _: LeaderEpoch, call: &Call) -> Option<Event> {
@@ -138,7 +141,12 @@ impl Service for Sessions {
 
 impl SessionStore {
     pub(crate) fn new(broker: &Arc<Broker>, security: &Arc<Security>) -> Self {
+        let settings = broker.settings().mqtt;
         let service = Sessions {
+            shares: Lock::new(SessionShares::new(
+                settings.sessions_max,
+                settings.session_bytes_max,
+            )),
             wills: WillPublisher::default(),
             rounds: RoundPublisher::default(),
             counters: SessionCounters::default(),
@@ -147,7 +155,6 @@ impl SessionStore {
         Self {
             coordinators: Coordinators::new(Arc::clone(broker), service),
             will_recovery: WillRecovery::new(broker),
-            sessions_max: broker.settings().mqtt.sessions_max,
             broker: Arc::clone(broker),
             connections: AtomicU64::new(0),
         }
@@ -173,22 +180,24 @@ impl SessionStore {
     /// Handles [`SessionOperation`].
     pub(crate) async fn handle_request(
         &self,
-        client_id: &str,
+        key: SessionKey,
         request: SessionRequest,
     ) -> Response<SessionOperation> {
+        if key.as_str().len() > SessionKey::BYTES_MAX {
+            return Err(PeerRejection::impossible("the session key is too long"));
+        }
         let may_grow = |len| {
             self.broker
                 .disk_space()
                 .admits_session_growth(self.broker.runtime(), len)
         };
         // The connection retries, so it waits for compaction.
-        let no_space = || PeerRejection::unavailable("the disk is nearly full");
-        if let len @ 1.. = added_len(client_id, &request)
+        if let len @ 1.. = added_len(&key, &request)
             && !may_grow(len)
         {
-            return Err(no_space());
+            return Err(PeerRejection::unavailable("the disk is nearly full"));
         }
-        let (mut has_room, mut has_disk_space) = (true, true);
+        let mut has_disk_space = true;
         if let SessionRequest::Acquire(acquire) = &request {
             let ConnectionId {
                 node, incarnation, ..
@@ -199,42 +208,48 @@ impl SessionStore {
                     "the connection's broker is fenced or not registered",
                 ));
             }
-            has_disk_space = may_grow(client_id.len());
-            has_room = acquire.expiry_s == 0
-                || client_id.starts_with(INTERNAL_KEY_PREFIX)
-                || self.count(SessionCoordinator::stored_count) < self.sessions_max
-                    && has_disk_space;
+            has_disk_space = key.internal_name().is_some() || may_grow(key.as_str().len());
         }
-        let shard = match self.coordinators.shard(client_id) {
+        let shard = match self.coordinators.shard(key.client_id()) {
             Ok(Some(shard)) => shard,
             Ok(None) => return Err(PeerRejection::unavailable(CoordinatorError::Unavailable)),
             Err(error) => return Err(PeerRejection::unavailable(error)),
         };
-        let client_id = client_id.into();
-        let event = |token| Event::Request {
-            token,
-            client_id,
-            request,
-            has_room,
+        // This runs under the lock of the shard, which also covers the change of the shares.
+        let event = |token| {
+            let shares = &self.coordinators.service().shares;
+            let mut room = Box::new(shares.lock().room(&key, &request));
+            room.has_disk_space = has_disk_space;
+            Event::Request {
+                token,
+                key,
+                request,
+                room,
+            }
         };
-        match shard
+        shard
             .submit_write(event)
             .await
             .map_err(PeerRejection::unavailable)
-        {
-            // Only the coordinator knows whether the session is new, and so needs disk space.
-            Ok(SessionResponse::TooManySessions) if !has_disk_space => Err(no_space()),
-            response => response,
-        }
     }
 
     /// Handles [`ListStoredSessions`].
     pub(crate) fn handle_list(&self, partition: u32, after: &str) -> Response<ListStoredSessions> {
+        self.page(partition, after, PAGE_SESSIONS)
+    }
+
+    /// At most `count` sessions after the key `after`, and fewer if they are large.
+    pub(crate) fn page(
+        &self,
+        partition: u32,
+        after: &str,
+        count: usize,
+    ) -> Response<ListStoredSessions> {
         let page = |coordinator: &SessionCoordinator| {
             let mut len = 0;
-            let sessions = coordinator.sessions_after(after).take(PAGE_SESSIONS);
+            let sessions = coordinator.sessions_after(after).take(count);
             let page = sessions.take_while(|it| {
-                let added = it.client_id.len() + it.subscriptions.len() + it.progress.len();
+                let added = it.key.as_str().len() + it.subscriptions.len() + it.progress.len();
                 let has_room = len < PAGE_BYTES;
                 len += added;
                 has_room
@@ -317,14 +332,14 @@ impl SessionStore {
 
 /// The bytes of the will or the subscriptions that `request` stores. Those of a connection's last
 /// snapshot do not count, because nothing may delay its will.
-fn added_len(client_id: &str, request: &SessionRequest) -> usize {
+fn added_len(key: &SessionKey, request: &SessionRequest) -> usize {
     match request {
         SessionRequest::Acquire(acquire) => acquire.will.as_ref().map_or(0, |it| it.message.len()),
         SessionRequest::Save(save) if save.end.is_none() => save
             .subscriptions
             .iter()
             .filter_map(|(filter, value)| {
-                Some(client_id.len() + filter.len() + value.as_ref()?.len())
+                Some(key.as_str().len() + filter.len() + value.as_ref()?.len())
             })
             .sum(),
         _ => 0,

@@ -6,11 +6,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use highwater_broker::{Broker, access};
 use highwater_coordinator::sessions::{DisconnectReason, PresenceEvent};
-use highwater_metadata::acl::Identity;
 use highwater_metadata::state::{NewTopic, PRESENCE_TOPIC};
 use highwater_protocol_mqtt::ReasonCode;
 use highwater_record::{BatchBuilder, Flags, NewRecord};
-use highwater_types::{SessionUser, TopicIdPartition};
+use highwater_types::TopicIdPartition;
 use serde::Serialize;
 
 use super::rounds::RoundPublisher;
@@ -50,7 +49,7 @@ pub(super) async fn prepare(
         serde_json::to_writer(&mut value, &PresenceRecord::of(event)).expect("it has no maps");
         builder.push(&NewRecord {
             timestamp: event.time_ms,
-            key: Some(event.client_id.as_bytes()),
+            key: Some(event.key.client_id().as_bytes()),
             value: Some(&value),
             headers: &[],
         });
@@ -78,11 +77,8 @@ impl<'a> PresenceRecord<'a> {
         let (reason, reason_code) = event.reason.map(describe).unzip();
         Self {
             event: reason.map_or("connected", |_| "disconnected"),
-            client_id: &event.client_id,
-            user: match &event.user {
-                SessionUser::Named(name) => name,
-                SessionUser::Anonymous | SessionUser::Broker => Identity::ANONYMOUS,
-            },
+            client_id: event.key.client_id(),
+            user: event.key.user(),
             address: &event.address,
             broker: event.broker.0,
             time: event.time_ms,

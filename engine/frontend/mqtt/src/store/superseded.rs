@@ -1,13 +1,12 @@
 //! Finds the retained wills that `mqtt.will.skip.superseded` drops.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_broker::access::Router;
 use highwater_record::FrameView;
 use highwater_runtime::task::{LocalBoxFuture, join_all, timeout};
-use highwater_types::{Position, TopicIdPartition, plant};
+use highwater_types::{Position, SessionKey, TopicIdPartition, plant};
 
 use crate::mapping::topics;
 use crate::peer::RetainedQuery;
@@ -20,19 +19,19 @@ const LOOKUPS_MAX: usize = 64;
 
 /// A retained will of a lost broker's client.
 pub(super) struct Candidate<'a> {
-    pub(super) client_id: &'a Arc<str>,
+    pub(super) key: &'a SessionKey,
     pub(super) name: &'a str,
     /// A retained message from this wall-clock time on supersedes the will.
     pub(super) since_ms: i64,
 }
 
-/// Returns the client ids of the superseded `candidates`, whose names all map to `source`. A will
+/// Returns the session keys of the superseded `candidates`, whose names all map to `source`. A will
 /// whose retained message cannot be read in time is not among them.
 pub(super) async fn find(
     router: &Router,
     source: TopicIdPartition,
     candidates: &[Candidate<'_>],
-) -> BTreeSet<Arc<str>> {
+) -> BTreeSet<SessionKey> {
     let (runtime, mut found) = (router.broker().runtime(), BTreeSet::new());
     let search = async {
         for chunk in candidates.chunks(LOOKUPS_MAX) {
@@ -62,8 +61,8 @@ async fn await_copy(router: &Router, source: TopicIdPartition, name: &str) -> Op
     response.ok().map(drop)
 }
 
-/// Returns the client id of `will` if it is superseded.
-async fn look_up(router: &Router, will: &Candidate<'_>) -> Option<Arc<str>> {
+/// Returns the session key of `will` if it is superseded.
+async fn look_up(router: &Router, will: &Candidate<'_>) -> Option<SessionKey> {
     let query = RetainedQuery {
         filter: will.name.to_owned(),
         after: String::new(),
@@ -77,7 +76,7 @@ async fn look_up(router: &Router, will: &Candidate<'_>) -> Option<Arc<str>> {
         .ok()?;
     let message = FrameView::decode(&page.frames, Position(0)).ok()??;
     // The time of the failure is an estimate, so the client's own last messages can be later.
-    let is_own = message.mqtt()?.client_id == Some(will.client_id.as_bytes());
+    let is_own = message.mqtt()?.client_id == Some(will.key.client_id().as_bytes());
     plant!(WillSupersededByOwnMessage => let is_own = false);
-    (!is_own && message.timestamp >= will.since_ms).then(|| Arc::clone(will.client_id))
+    (!is_own && message.timestamp >= will.since_ms).then(|| will.key.clone())
 }

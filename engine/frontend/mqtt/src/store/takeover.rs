@@ -2,9 +2,6 @@
 //!
 //! A connection registers locally, then sends its claim to every other broker, and gets its CONNACK
 //! when they have responded. A broker that does not respond gets the claim when it is back.
-//!
-//! Claims and the session's coordinator both refuse another user. But a registered connection delays
-//! the client id's rightful user, so [`check_user`] first asks without registering.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -14,17 +11,13 @@ use highwater_broker::access::Router;
 use highwater_protocol_peer::Request;
 use highwater_runtime::task::timeout;
 use highwater_runtime::{Lock, Runtime};
-use highwater_types::{BrokerId, SessionUser};
+use highwater_types::BrokerId;
 
-use super::registry::{ClaimError, ClientRegistry, Registration};
-use super::{SessionStore, user_of};
-use crate::peer::{CheckUser, ClaimOutcome, ClientIdClaim, Takeover};
+use super::registry::{ClientRegistry, Registration};
+use crate::peer::{ClaimOutcome, ClientIdClaim, Takeover};
 
 /// How long an unfenced broker may take to commit the old connection's publishes and will.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// How long [`check_user`] waits for responses.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often a connection that waits for a broker checks whether that broker was fenced.
 const FENCED_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -61,10 +54,7 @@ impl MissedClaims {
                 router.broker().runtime().mark("mqtt.claims-resent");
                 for (claim, outcome) in claims.iter().zip(outcomes) {
                     // A connection that is still connecting there sends its own claim.
-                    if matches!(
-                        outcome,
-                        ClaimOutcome::Connected(_) | ClaimOutcome::OtherUser
-                    ) {
+                    if matches!(outcome, ClaimOutcome::Connected(_)) {
                         registry.close_superseded(claim);
                     }
                 }
@@ -73,46 +63,13 @@ impl MissedClaims {
     }
 }
 
-/// Asks all brokers and the session's coordinator whether another user has `client_id`. Changes
-/// nothing. One that does not respond is skipped.
-///
-/// # Errors
-/// [`ClaimError`].
-pub(crate) async fn check_user(
-    (store, router): (&SessionStore, &Router),
-    client_id: &str,
-    user: &SessionUser,
-) -> Result<(), ClaimError> {
-    let call = || CheckUser {
-        client_id: client_id.to_owned(),
-        user: user.clone(),
-    };
-    let others = other_brokers(router).into_iter();
-    let calls: Vec<_> = others.map(|id| send(router, id, call())).collect();
-    let runtime = router.broker().runtime();
-    let deadline = runtime.mono() + CHECK_TIMEOUT;
-    let holder = user_of((store, router), client_id);
-    let holder = timeout(runtime, CHECK_TIMEOUT, holder).await.flatten();
-    if holder.is_some_and(|holder| !user.may_take_over(&holder)) {
-        return Err(ClaimError::OtherUser);
-    }
-    for call in calls {
-        let outcome = timeout(runtime, deadline.saturating_sub(runtime.mono()), call).await;
-        outcome.flatten().map_or(Ok(()), ClaimError::check)?;
-    }
-    Ok(())
-}
-
-/// Closes the connections with the client id of `registration` on all other brokers, and waits for
-/// their wills.
-///
-/// # Errors
-/// [`ClaimError`].
+/// Closes the connections with the session key of `registration` on all other brokers, and waits for
+/// their wills. Returns `false` if a concurrent CONNECT has won.
 pub(crate) async fn claim(
     router: &Router,
     missed: &MissedClaims,
     registration: &Registration,
-) -> Result<(), ClaimError> {
+) -> bool {
     let mut later = None;
     while let Some(claim) = registration.claim(later.take()) {
         let call = || Takeover(vec![claim.clone()]);
@@ -122,7 +79,8 @@ pub(crate) async fn claim(
             match outcomes.await.as_deref() {
                 // That connection is older than this one, and only has a later timestamp.
                 Some([ClaimOutcome::Connected(timestamp)]) => later = later.max(Some(*timestamp)),
-                Some([outcome]) => ClaimError::check(*outcome)?,
+                Some([ClaimOutcome::Connecting]) => return false,
+                Some([ClaimOutcome::Granted]) => {}
                 _ => {
                     router.broker().runtime().mark("mqtt.claim-missed");
                     missed.record(broker, claim.timestamp);
@@ -130,10 +88,10 @@ pub(crate) async fn claim(
             }
         }
         if later.is_none() {
-            return Ok(());
+            return true;
         }
     }
-    Err(ClaimError::Lost)
+    false
 }
 
 /// Handles [`Takeover`].

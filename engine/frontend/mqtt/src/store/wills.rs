@@ -8,7 +8,7 @@ use highwater_broker::{Broker, Security};
 use highwater_coordinator::sessions::{PreparedWills, Will};
 use highwater_record::{BatchBuilder, Flags, HeadersBuilder};
 use highwater_runtime::{LogLimiter, debug, error, warn};
-use highwater_types::{TopicId, TopicIdPartition};
+use highwater_types::{SessionKey, TopicId, TopicIdPartition};
 
 use super::Sessions;
 use super::format::{StoredWill, decode_will};
@@ -21,8 +21,8 @@ use crate::publish::RecordEncoder;
 /// The target of corrupt, denied and superseded wills. They are dropped, as for a deleted topic.
 const NO_PARTITION: TopicIdPartition = TopicIdPartition::new(TopicId::NONE, 0);
 
-/// Wills with their client ids and users, by target.
-type Groups<'a> = BTreeMap<Option<TopicIdPartition>, Vec<(&'a Arc<str>, String, OwnedPublish)>>;
+/// Wills with their session keys, by target.
+type Groups<'a> = BTreeMap<Option<TopicIdPartition>, Vec<(&'a SessionKey, OwnedPublish)>>;
 
 /// Prepares the rounds of wills of this broker's coordinators.
 #[derive(Default)]
@@ -35,7 +35,7 @@ impl WillPublisher {
     pub(super) async fn prepare(
         &self,
         (broker, service): (&Arc<Broker>, &Sessions),
-        wills: &[(Arc<str>, Will)],
+        wills: &[(SessionKey, Will)],
         busy: &[TopicIdPartition],
     ) -> Option<Vec<PreparedWills>> {
         let (runtime, settings) = (broker.runtime(), broker.settings().mqtt);
@@ -54,25 +54,22 @@ impl WillPublisher {
             service.counters.superseded_wills.add(superseded as u64);
         }
         for (target, wills) in groups {
-            let client_ids = wills
-                .iter()
-                .map(|(client_id, ..)| Arc::clone(client_id))
-                .collect();
+            let keys = wills.iter().map(|&(key, _)| key.clone()).collect();
             let mut batch = None;
             if let Some(partition) = target.filter(|it| !busy.contains(it)) {
                 let producer = Some(service.rounds.take_producer(broker, partition).await?);
                 let mut builder = BatchBuilder::new(Flags(Flags::ORIGIN_MQTT), 0, producer, 0);
-                for (client_id, user, will) in &wills {
+                for (key, will) in &wills {
                     runtime.mark("mqtt.will");
                     debug!(
                         runtime,
-                        client_id = &***client_id,
+                        client_id = key.client_id(),
                         "publishing the will of an MQTT client"
                     );
                     let encoder = RecordEncoder {
                         settings: &settings,
-                        client_id,
-                        user,
+                        client_id: key.client_id(),
+                        user: key.user(),
                         routing_epoch,
                     };
                     encoder.push(
@@ -85,7 +82,7 @@ impl WillPublisher {
                 batch = Some(access::encode_batch(partition, &mut builder.finish()));
             }
             prepared.push(PreparedWills {
-                client_ids,
+                keys,
                 target,
                 batch,
             });
@@ -97,25 +94,21 @@ impl WillPublisher {
     async fn route<'a>(
         &self,
         (broker, security): (&Arc<Broker>, &Security),
-        wills: &'a [(Arc<str>, Will)],
+        wills: &'a [(SessionKey, Will)],
     ) -> Groups<'a> {
         let (runtime, mut routes) = (broker.runtime(), Routes::new(broker));
         let (mut groups, mut missing) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
-        for (client_id, will) in wills {
+        for (key, will) in wills {
             let is_allowed = |will: &StoredWill| {
                 let who = security.identity(&will.user, will.host);
                 who.is_exempt || {
                     let acls = (security, &security.authorizer());
-                    authorization::may_publish(acls, (&who, client_id), &will.message.topic)
+                    authorization::may_publish(acls, (&who, key.client_id()), &will.message.topic)
                 }
             };
-            let (target, (user, will)) = match decode_will(&will.message) {
-                Ok(will) if !is_allowed(&will) => (Some(NO_PARTITION), Default::default()),
-                Ok(StoredWill {
-                    message: will,
-                    user,
-                    ..
-                }) => {
+            let (target, will) = match decode_will(&will.message) {
+                Ok(will) if !is_allowed(&will) => (Some(NO_PARTITION), OwnedPublish::default()),
+                Ok(StoredWill { message: will, .. }) => {
                     if let Err(topic) = routes.route(&will.topic)
                         && missing.insert(Arc::clone(&topic))
                     {
@@ -134,24 +127,18 @@ impl WillPublisher {
                             );
                         }
                     };
-                    (
-                        routes.route(&will.topic).inspect_err(warn).ok(),
-                        (user, will),
-                    )
+                    (routes.route(&will.topic).inspect_err(warn).ok(), will)
                 }
                 Err(why) => {
                     error!(
                         runtime,
-                        client_id = &**client_id,
+                        client_id = key.client_id(),
                         "dropping the will of an MQTT client: {why}"
                     );
-                    (Some(NO_PARTITION), Default::default())
+                    (Some(NO_PARTITION), OwnedPublish::default())
                 }
             };
-            groups
-                .entry(target)
-                .or_default()
-                .push((client_id, user, will));
+            groups.entry(target).or_default().push((key, will));
         }
         groups
     }
@@ -161,7 +148,7 @@ impl WillPublisher {
 /// for `busy` targets are checked when it is their turn.
 async fn drop_superseded(
     broker: &Arc<Broker>,
-    wills: &[(Arc<str>, Will)],
+    wills: &[(SessionKey, Will)],
     busy: &[TopicIdPartition],
     groups: &mut Groups<'_>,
 ) -> usize {
@@ -172,16 +159,16 @@ async fn drop_superseded(
         let Some(target) = target.filter(|it| !busy.contains(it)) else {
             continue;
         };
-        let candidates = wills.iter().filter_map(|&(client_id, _, ref will)| {
+        let candidates = wills.iter().filter_map(|&(key, ref will)| {
             Some(Candidate {
-                client_id,
+                key,
                 name: &will.topic,
-                since_ms: *since_ms.get(client_id).filter(|_| will.retain)?,
+                since_ms: *since_ms.get(key).filter(|_| will.retain)?,
             })
         });
         let candidates: Vec<_> = candidates.collect();
         let found = superseded::find(&router, target, &candidates).await;
-        dropped.extend(wills.extract_if(.., |(client_id, ..)| found.contains(*client_id)));
+        dropped.extend(wills.extract_if(.., |(key, _)| found.contains(*key)));
     }
     let count = dropped.len();
     groups

@@ -39,7 +39,7 @@ impl Hub {
     /// Serves the WebSocket connections of `listener` until the broker stops.
     pub async fn serve_websocket(self: Rc<Self>, listener: (Arc<settings::Listener>, Listener)) {
         let (broker, runtime) = (Arc::clone(&self.ctx.broker), self.runtime().clone());
-        self.ctx.add_listener(&listener.0);
+        self.ctx.add_listener();
         let serve = move |reader, writer, client| serve(Rc::clone(&self), reader, writer, client);
         broker.accept(runtime, listener, serve).await;
     }

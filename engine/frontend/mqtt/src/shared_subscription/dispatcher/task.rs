@@ -7,7 +7,7 @@ use std::time::Duration;
 use highwater_broker::access::Router;
 use highwater_runtime::error;
 use highwater_runtime::task::{select_biased, timeout};
-use highwater_types::{ConnectionEnd, SessionUser, plant};
+use highwater_types::{ConnectionEnd, SessionKey, plant};
 
 use super::{CALL_TIMEOUT, Dispatcher, State};
 use crate::filter::group_name;
@@ -16,7 +16,6 @@ use crate::mapping::rules;
 use crate::mapping::topics::RETRY_BACKOFF;
 use crate::shared_subscription::access::MemberAccess;
 use crate::shared_subscription::group::{GroupConfig, SharedSubscription};
-use crate::shared_subscription::key_of;
 use crate::shared_subscription::readers::Readers;
 use crate::store::{SessionHandle, Snapshot};
 
@@ -35,7 +34,7 @@ impl Dispatcher {
     ) -> Option<()> {
         let (runtime, router) = (self.runtime(), &readers.router);
         // The group must not expire before its first save has set the real interval.
-        let key = (key_of(&self.filter).into(), SessionUser::Broker);
+        let key = SessionKey::internal(&self.filter);
         let mut handle = Box::pin(SessionHandle::new(&self.services.store, key, u32::MAX)).await?;
         if Box::pin(self.load(router, &mut handle)).await.is_some() {
             readers.add(self);
@@ -182,9 +181,9 @@ impl Dispatcher {
         if !members.is_empty() {
             let (this, router) = (Arc::clone(self), Rc::clone(router));
             self.runtime().spawn("mqtt share members", async move {
-                for (id, client_id) in members {
+                for (id, key) in members {
                     // After a failure the member is due again later.
-                    this.check_member(&router, id, &client_id).await;
+                    this.check_member(&router, id, &key).await;
                 }
                 this.state.lock().is_checking_members = false;
             });

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use highwater_types::{Offset, TopicIdPartition};
+use highwater_types::{Offset, SessionKey, TopicIdPartition};
 
+use crate::context::authorization::session_key;
 use crate::peer::SharedSubscriptionMember;
 use crate::shared_subscription::backlog::hash;
 
@@ -51,6 +52,13 @@ pub(super) struct Assigned {
 }
 
 impl Member {
+    pub(super) fn session_key(&self) -> SessionKey {
+        session_key(
+            self.properties.client_id.as_str().into(),
+            &self.properties.user,
+        )
+    }
+
     /// A member that may know of every serial below `next_serial`.
     pub(super) fn new(
         properties: SharedSubscriptionMember,
@@ -58,7 +66,9 @@ impl Member {
         now: Duration,
     ) -> Self {
         Self {
-            client_hash: hash(&properties.client_id),
+            client_hash: hash(
+                session_key(properties.client_id.as_str().into(), &properties.user).as_str(),
+            ),
             watcher: None,
             properties,
             epoch: 0,

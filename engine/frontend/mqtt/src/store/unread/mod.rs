@@ -17,7 +17,7 @@ use highwater_broker::access::Router;
 use highwater_metadata::state::SESSIONS_TOPIC;
 use highwater_runtime::task::{timeout, yield_now};
 use highwater_runtime::{LogLimiter, warn};
-use highwater_types::{Offset, TopicIdPartition};
+use highwater_types::{Offset, SessionKey, TopicIdPartition};
 
 pub(super) use self::candidates::Reader;
 use self::candidates::{Candidates, Unread};
@@ -57,8 +57,8 @@ struct Watched {
     /// The next offset to read.
     next: Offset,
     candidates: Candidates,
-    /// By client id.
-    backlogs: BTreeMap<String, Vec<Backlog>>,
+    /// By session.
+    backlogs: BTreeMap<SessionKey, Vec<Backlog>>,
 }
 
 /// The unread messages of a session in one segment.
@@ -75,9 +75,9 @@ struct Checked {
     log_start: Offset,
     /// No session has unread messages below this offset.
     oldest_position: Offset,
-    backlogs: BTreeMap<String, Vec<Backlog>>,
-    /// The number of deleted messages by client id.
-    deleted: BTreeMap<String, u64>,
+    backlogs: BTreeMap<SessionKey, Vec<Backlog>>,
+    /// The number of deleted messages by session.
+    deleted: BTreeMap<SessionKey, u64>,
 }
 
 impl UnreadWatch {
@@ -185,7 +185,7 @@ impl UnreadWatch {
                     .await
                     .ok()?;
                 let Some(last) = page.last() else { break };
-                after = last.client_id.clone();
+                after = last.key.as_str().to_owned();
                 let sessions: Vec<_> = page
                     .into_iter()
                     .filter(|it| it.expiry_s > 0)
@@ -218,7 +218,7 @@ impl UnreadWatch {
                     .backlogs
                     .iter()
                     .filter(|(_, all)| all.iter().any(is_next))
-                    .map(|(id, _)| id.as_str()),
+                    .map(|(id, _)| id),
             );
         }
         let count = at_risk.len() as u64;
@@ -227,14 +227,14 @@ impl UnreadWatch {
             .stats
             .sessions_at_risk
             .swap(count, Ordering::Relaxed);
-        if let Some(first) = at_risk.first()
+        if let Some(first) = at_risk.first().map(|it| it.client_id())
             && count > before
             && self.risk_log.allows(runtime.mono())
         {
             runtime.mark("mqtt.unread-at-risk");
             warn!(
                 runtime,
-                client_id = *first,
+                client_id = first,
                 sessions = count,
                 "the retention budget is about to delete unread messages of stored MQTT sessions, \
                  such as {first:?}: raise mqtt.retention.bytes to keep them"
@@ -295,7 +295,7 @@ impl Watched {
                 continue;
             };
             result.oldest_position = result.oldest_position.min(position);
-            let id = &session.description.client_id;
+            let id = &session.key;
             let mut backlogs = self.backlogs.get(id).cloned().unwrap_or_default();
             backlogs.retain(|it| position <= it.unread.last);
             for (segment_end, unread) in matched.unread(session.readers(key)) {
@@ -330,9 +330,13 @@ impl Watched {
     }
 }
 
-/// Counts and logs the unread messages that `partition` has lost, given by client id.
-fn report_deleted(ctx: &MqttContext, partition: TopicIdPartition, deleted: &BTreeMap<String, u64>) {
-    let Some((client_id, most)) = deleted.iter().max_by_key(|(_, count)| **count) else {
+/// Counts and logs the unread messages that `partition` has lost, given by session.
+fn report_deleted(
+    ctx: &MqttContext,
+    partition: TopicIdPartition,
+    deleted: &BTreeMap<SessionKey, u64>,
+) {
+    let Some((key, most)) = deleted.iter().max_by_key(|(_, count)| **count) else {
         return;
     };
     let (runtime, catalog, count) = (
@@ -341,6 +345,7 @@ fn report_deleted(ctx: &MqttContext, partition: TopicIdPartition, deleted: &BTre
         deleted.values().sum(),
     );
     stats::add(&ctx.stats.unread_deleted, count);
+    let client_id = key.client_id();
     let (topic, partition) = (
         catalog.with_id(partition.topic).map_or("?", |it| &it.name),
         partition.partition,
@@ -349,7 +354,7 @@ fn report_deleted(ctx: &MqttContext, partition: TopicIdPartition, deleted: &BTre
         runtime,
         topic = topic,
         partition = partition,
-        client_id = client_id.as_str(),
+        client_id = client_id,
         sessions = deleted.len() as u64,
         "{topic}-{partition}: retention deleted {count} unread messages of stored MQTT sessions, \
          {most} of them for {client_id:?}; raise mqtt.retention.bytes to keep messages longer"

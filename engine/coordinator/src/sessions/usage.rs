@@ -1,0 +1,250 @@
+//! What the sessions of each user take, and the decision whether they may grow.
+//!
+//! The limits are those of a broker, so each coordinator reports its [`UsageChange`]s to the
+//! broker's one [`SessionShares`], and gets a [`Room`] with each request.
+
+use highwater_types::{
+    AcquireSession, Principal, Resource, SessionKey, SessionRequest, SessionResponse,
+    ShareExceeded, Shares,
+};
+
+const SESSIONS: Resource = Resource {
+    name: "mqtt_sessions",
+    limit: "mqtt.max.sessions",
+};
+const BYTES: Resource = Resource {
+    name: "mqtt_session_bytes",
+    limit: "mqtt.max.session.bytes",
+};
+
+/// The memory of a session, a will and a subscription, without their variable parts.
+const SESSION_BYTES: usize = 384;
+const WILL_BYTES: usize = 160;
+const SUBSCRIPTION_BYTES: usize = 80;
+
+/// A shared subscription also keeps a group stored, which belongs to no user.
+const GROUP_BYTES: usize = 4 << 10;
+
+/// The stored sessions and their bytes on one broker, by user.
+#[derive(Debug)]
+pub struct SessionShares {
+    sessions: Pool,
+    bytes: Pool,
+}
+
+#[derive(Debug)]
+struct Pool {
+    shares: Shares,
+    limit: usize,
+    /// The lowest total since a partition was loaded. A failover can put it above the limit, and
+    /// the reserve and the headroom then start here.
+    loaded: usize,
+    /// The part of the limit that the largest holder cannot use for new state.
+    reserve: usize,
+}
+
+/// Which kinds of growth a request may cause. Only the coordinator knows which it would.
+#[derive(Clone, Debug)]
+pub struct Room {
+    /// For another stored session.
+    pub session: Result<(), ShareExceeded>,
+    /// For the bytes of a new session with its will, or of new subscriptions.
+    pub new_bytes: Result<(), ShareExceeded>,
+    /// For the progress and the will of an existing session. A quarter of the limit is reserved for
+    /// these, so that the sessions of a user who is at its share keep working.
+    pub existing_bytes: Result<(), ShareExceeded>,
+    /// Whether the disk has space for another stored session.
+    pub has_disk_space: bool,
+}
+
+/// A change of what one user holds.
+#[derive(Debug)]
+pub struct UsageChange {
+    /// Any key of that user.
+    key: SessionKey,
+    sessions: isize,
+    bytes: isize,
+    is_load: bool,
+}
+
+/// The changes that are not reported yet.
+#[derive(Debug, Default)]
+pub(super) struct UsageChanges(Vec<UsageChange>);
+
+/// The response to a request that has no [`Room`], and the report for the operator.
+pub(super) type NoRoom = (SessionResponse, ShareExceeded);
+
+impl SessionShares {
+    /// Takes `mqtt.max.sessions` and `mqtt.max.session.bytes`.
+    #[must_use]
+    pub fn new(sessions_max: usize, bytes_max: usize) -> Self {
+        let pool = |resource, limit, reserve| Pool {
+            shares: Shares::new(resource),
+            limit,
+            loaded: 0,
+            reserve,
+        };
+        Self {
+            sessions: pool(SESSIONS, sessions_max, 0),
+            bytes: pool(BYTES, bytes_max, bytes_max / 4),
+        }
+    }
+
+    /// The room for `request`, as if all that it contains were new.
+    #[must_use]
+    pub fn room(&self, key: &SessionKey, request: &SessionRequest) -> Room {
+        let (sessions, bytes) = match request {
+            _ if key.internal_name().is_some() => (0, 0),
+            SessionRequest::Acquire(acquire) => (1, acquire_bytes(key, acquire)),
+            SessionRequest::Save(save) => {
+                let filters = save.subscriptions.iter();
+                let filters =
+                    filters.map(|(it, value)| subscription_bytes(key, it, value.as_deref()));
+                (
+                    0,
+                    filters.sum::<usize>() + save.progress.as_ref().map_or(0, |it| it.len()),
+                )
+            }
+            SessionRequest::Describe | SessionRequest::Find => (0, 0),
+        };
+        let user = Principal::user(key.user());
+        let existing_bytes = self.bytes.admit(&user, bytes);
+        // With an unlimited headroom, only the largest holder is rejected.
+        let unreserved = self.bytes.shares.admit_with_headroom(
+            &user,
+            bytes,
+            self.bytes.limit - self.bytes.reserve,
+            usize::MAX,
+        );
+        Room {
+            session: self.sessions.admit(&user, sessions),
+            new_bytes: existing_bytes.clone().and(unreserved),
+            existing_bytes,
+            has_disk_space: true,
+        }
+    }
+
+    /// Applies a change of a coordinator of this broker.
+    pub fn apply(&mut self, change: &UsageChange) {
+        let user = self
+            .bytes
+            .shares
+            .intern(&Principal::user(change.key.user()));
+        self.sessions.apply(&user, change.sessions, change.is_load);
+        self.bytes.apply(&user, change.bytes, change.is_load);
+    }
+
+    #[cfg(test)]
+    pub(super) fn used(&self) -> (usize, usize) {
+        (self.sessions.shares.used(), self.bytes.shares.used())
+    }
+}
+
+impl Pool {
+    fn admit(&self, user: &Principal, amount: usize) -> Result<(), ShareExceeded> {
+        let (start, headroom) = (
+            self.limit.max(self.loaded + self.reserve),
+            Shares::headroom(self.limit),
+        );
+        let admitted = self
+            .shares
+            .admit_with_headroom(user, amount, start, headroom);
+        admitted.map_err(|_| self.shares.exceeded(user, self.limit))
+    }
+
+    fn apply(&mut self, user: &Principal, amount: isize, is_load: bool) {
+        match amount {
+            ..0 => self.shares.sub(user, amount.unsigned_abs()),
+            _ => self.shares.add(user, amount.unsigned_abs()),
+        }
+        if is_load || self.shares.used() < self.loaded {
+            self.loaded = self.shares.used();
+        }
+    }
+}
+
+impl Room {
+    /// Decides on replacing `before` bytes by `after`.
+    pub(super) fn check_bytes(
+        self,
+        is_new: bool,
+        before: usize,
+        after: usize,
+    ) -> Result<(), NoRoom> {
+        if after <= before {
+            return Ok(());
+        }
+        let room = if is_new {
+            self.new_bytes
+        } else {
+            self.existing_bytes
+        };
+        room.map_err(|exceeded| (SessionResponse::TooManyBytes, exceeded))
+    }
+}
+
+impl UsageChanges {
+    pub(super) fn add(&mut self, key: &SessionKey, sessions: usize, bytes: usize) {
+        self.push(key, sessions.cast_signed(), bytes.cast_signed());
+    }
+
+    pub(super) fn sub(&mut self, key: &SessionKey, sessions: usize, bytes: usize) {
+        self.push(key, -sessions.cast_signed(), -bytes.cast_signed());
+    }
+
+    /// Notes that the changes so far come from loading a partition.
+    pub(super) fn mark_loaded(&mut self) {
+        self.0.iter_mut().for_each(|it| it.is_load = true);
+    }
+
+    pub(super) fn take(&mut self) -> impl Iterator<Item = UsageChange> + use<> {
+        let all = std::mem::take(&mut self.0).into_iter();
+        all.filter(|it| (it.sessions, it.bytes) != (0, 0))
+    }
+
+    fn push(&mut self, key: &SessionKey, sessions: isize, bytes: isize) {
+        match self.0.last_mut() {
+            _ if key.internal_name().is_some() => {}
+            Some(last) if last.key.user() == key.user() => {
+                last.sessions += sessions;
+                last.bytes += bytes;
+            }
+            _ => self.0.push(UsageChange {
+                key: key.clone(),
+                sessions,
+                bytes,
+                is_load: false,
+            }),
+        }
+    }
+}
+
+/// The size of a new session for `acquire`, with its will.
+pub(super) fn acquire_bytes(key: &SessionKey, acquire: &AcquireSession) -> usize {
+    let will = acquire.will.as_ref();
+    session_bytes(key, acquire.expiry_s) + will.map_or(0, |it| will_bytes(key, &it.message))
+}
+
+/// The size of an empty session. One without expiry is bounded by the limits on connections.
+pub(super) fn session_bytes(key: &SessionKey, expiry_s: u32) -> usize {
+    match expiry_s {
+        0 => 0,
+        _ => SESSION_BYTES + key.as_str().len(),
+    }
+}
+
+pub(super) fn will_bytes(key: &SessionKey, message: &[u8]) -> usize {
+    WILL_BYTES + key.as_str().len() + message.len()
+}
+
+/// The size of a subscription, or 0 without a `value`. Its record on disk repeats the key.
+pub(super) fn subscription_bytes(key: &SessionKey, filter: &str, value: Option<&[u8]>) -> usize {
+    let group = if filter.starts_with("$share/") {
+        GROUP_BYTES + filter.len()
+    } else {
+        0
+    };
+    value.map_or(0, |it| {
+        SUBSCRIPTION_BYTES + key.as_str().len() + filter.len() + it.len() + group
+    })
+}
