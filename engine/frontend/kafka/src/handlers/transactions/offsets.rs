@@ -103,7 +103,6 @@ async fn verify_and_commit(
     request: &TxnOffsetCommitRequest,
     offsets: Vec<CommitOffset>,
 ) -> Result<Vec<i16>, ResponseError> {
-    let version = context.version();
     let producer = producer(request.producer_id, request.producer_epoch);
     if producer.id.0 < 0 {
         return Err(ResponseError::InvalidProducerIdMapping);
