@@ -33,3 +33,13 @@ jobs:
             ~/.cache/highwater-ci/compiler
             ~/.cache/highwater-ci/target
       - run: .ci/run
+
+  advisories:
+    timeout-minutes: 15
+    runs-on: ubuntu-24.04
+    container: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: ci/deny advisories
