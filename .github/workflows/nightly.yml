@@ -33,3 +33,20 @@ jobs:
         env:
           # If it is empty, ci/nightly derives new seeds from the date.
           FIRST: ${{ inputs.first }}
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: fuzz-findings
+          path: fuzz/artifacts
+          if-no-files-found: ignore
+
+  # Advisories also appear on days without a commit.
+  advisories:
+    timeout-minutes: 15
+    runs-on: ubuntu-24.04
+    container: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: ci/deny advisories

@@ -25,8 +25,6 @@ const OTHER_VARIABLES: &[&str] = &[
     PASSWORD,
     "HIGHWATER_MAX_MAP_COUNT",
     "HIGHWATER_CLIENTS",
-    "HIGHWATER_FUZZ_ROUNDS",
-    "HIGHWATER_FUZZ_SEED",
 ];
 
 /// The prefix of any other variable of a test suite.

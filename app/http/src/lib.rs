@@ -16,6 +16,8 @@ mod console;
 mod dispatch;
 mod engine;
 mod error;
+#[cfg(debug_assertions)]
+pub mod fuzz;
 mod headers;
 mod lifecycle;
 mod metrics;

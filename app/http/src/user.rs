@@ -62,7 +62,7 @@ impl Credentials {
     }
 
     /// Source: RFC 7617 and RFC 6750.
-    fn parse(authorization: &str) -> Option<Self> {
+    pub(crate) fn parse(authorization: &str) -> Option<Self> {
         let (scheme, value) = authorization.split_once(' ')?;
         let value = value.trim();
         if scheme.eq_ignore_ascii_case("Bearer") {

@@ -10,6 +10,7 @@
 //!
 //! | layer | module | responsibility |
 //! |---|---|---|
+//! | 14 | `fuzz` | entry points of the fuzz targets; not in release builds |
 //! | 13 | `lifecycle` | startup, shutdown |
 //! | 13 | `security` | logins and authorization, for all front ends |
 //! | 12 | `audit` | the audit log and its topic |
@@ -62,6 +63,8 @@ pub mod coordinator;
 mod counters;
 mod dispatch;
 mod frontend;
+#[cfg(debug_assertions)]
+pub mod fuzz;
 mod isr_updater;
 mod jobs;
 mod key_index;

@@ -48,7 +48,7 @@ pub(crate) async fn read_client_address(
     read.unwrap_or(Err(ProxyError::TimedOut))
 }
 
-async fn read_header(reader: &mut Reader) -> Result<Option<SocketAddr>, ProxyError> {
+pub(crate) async fn read_header(reader: &mut Reader) -> Result<Option<SocketAddr>, ProxyError> {
     let mut header = Vec::new();
     loop {
         match ProxyHeader::parse(&header, ParseConfig::default()) {

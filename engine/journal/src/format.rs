@@ -90,7 +90,7 @@ impl<'a> Entry<'a> {
     /// Takes one entry off the front of `body`; `None` if no whole entry is left.
     pub(crate) fn decode(body: &mut &'a [u8]) -> Option<Self> {
         let (mut fixed, rest) = body.split_at_checked(Self::FIXED_BYTES)?;
-        let (run, position) = (RunId(fixed.get_u64()), fixed.get_u64());
+        let (run, position) = (RunId(fixed.get_i64().try_into().ok()?), fixed.get_u64());
         let (path, rest) = rest.split_at_checked(fixed.get_u16().into())?;
         let (bytes, rest) = rest.split_at_checked(fixed.get_u32() as usize)?;
         let path = std::str::from_utf8(path).ok()?;

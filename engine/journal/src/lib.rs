@@ -19,6 +19,8 @@ mod buffer;
 mod commit;
 mod files;
 mod format;
+#[cfg(debug_assertions)]
+pub mod fuzz;
 mod journal;
 mod manifest;
 mod reader;

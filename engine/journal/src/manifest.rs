@@ -53,7 +53,16 @@ impl Manifest {
         run >= self.next_run || self.runs.contains(&run)
     }
 
-    fn encode(&self, generation: u64, copy: usize) -> Bytes {
+    /// Whether the number of files is possible, and incrementing a counter cannot overflow.
+    fn is_in_range(&self, generation: u64) -> bool {
+        let files = self.files.iter().map(|file| file.no);
+        self.files.len() <= crate::files::FILES_MAX
+            && files
+                .chain([generation, self.next_run.0])
+                .all(|it| it < 1 << 63)
+    }
+
+    pub(crate) fn encode(&self, generation: u64, copy: usize) -> Bytes {
         let mut out = vec![0; HEADER_BYTES];
         out.put_u64(generation);
         out.put_u8(self.is_corrupt.into());
@@ -75,7 +84,7 @@ impl Manifest {
         place(copy).finish(out)
     }
 
-    fn decode(mut body: &[u8]) -> Result<(u64, Self), bytes::TryGetError> {
+    pub(crate) fn decode(mut body: &[u8]) -> Result<(u64, Self), bytes::TryGetError> {
         let generation = body.try_get_u64()?;
         let mut manifest = Self {
             is_corrupt: body.try_get_u8()? != 0,
@@ -140,7 +149,8 @@ impl ManifestFile {
         let mut copies = Vec::new();
         for copy in 0..2 {
             let body = reader.frame(place(copy))?;
-            copies.push(body.and_then(|body| Manifest::decode(body).ok()));
+            let decoded = body.and_then(|body| Manifest::decode(body).ok());
+            copies.push(decoded.filter(|(generation, it)| it.is_in_range(*generation)));
         }
         // If the previous process was killed during a write, the newer copy may not be durable.
         let next_copy = match &copies[..] {

@@ -64,7 +64,13 @@ impl Journal {
                 .filter(|it| matches!(it, Unrestored::Failed(_)))
                 .count(),
         };
-        let mut runs = Runs::starting_at(RunId(manifest.next_run.0 + UNLISTED_RUNS_MAX));
+        let replayed = replay
+            .targets
+            .values()
+            .flat_map(|it| &it.runs)
+            .map(|run| run.0 + 1);
+        let next_run = replayed.fold(manifest.next_run.0 + UNLISTED_RUNS_MAX, u64::max);
+        let mut runs = Runs::starting_at(RunId(next_run));
         for (path, target) in replay
             .targets
             .iter()

@@ -56,11 +56,11 @@ impl LogCheckpoint {
     pub(crate) fn decode(take: &mut Decoder<'_>) -> Option<Self> {
         Some(Self {
             clean: take.u8()? == 1,
-            segment: SegmentNo(take.u64()?),
+            segment: take.segment_no()?,
             position: take.u64()?,
-            synced: Offset(take.u64()?),
-            log_start: Offset(take.u64()?),
-            next_segment: SegmentNo(take.u64()?),
+            synced: take.offset()?,
+            log_start: take.offset()?,
+            next_segment: take.segment_no()?,
             max_timestamp: take.i64()?,
             first_timestamp: take.i64()?,
             producers_empty: take.u8()? == 1,

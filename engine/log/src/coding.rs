@@ -5,6 +5,7 @@
 //! ```
 
 use bytes::{BufMut, Bytes, BytesMut};
+use highwater_types::{Offset, SegmentNo};
 
 const FRAME_BYTES: usize = 4 + 1 + 4;
 
@@ -81,6 +82,15 @@ impl<'a> Decoder<'a> {
 
     pub(crate) fn u64(&mut self) -> Option<u64> {
         self.array().map(u64::from_be_bytes)
+    }
+
+    pub(crate) fn offset(&mut self) -> Option<Offset> {
+        Offset::from_wire(self.i64()?)
+    }
+
+    /// Rejects a number from 2^63, so that incrementing it cannot overflow.
+    pub(crate) fn segment_no(&mut self) -> Option<SegmentNo> {
+        self.i64()?.try_into().ok().map(SegmentNo)
     }
 
     pub(crate) fn i16(&mut self) -> Option<i16> {

@@ -16,6 +16,8 @@
 //! Specified in `docs/format/log.md`.
 
 mod checkpoint_file;
+#[cfg(debug_assertions)]
+pub(crate) mod fuzz;
 mod identity;
 mod incarnations;
 mod page_cache;

@@ -196,7 +196,7 @@ impl LeaderEpochCache {
         let count = take.u32()?;
         let mut entries: Vec<(LeaderEpoch, Offset)> = Vec::new();
         for _ in 0..count {
-            let entry = (LeaderEpoch(take.u32()?), Offset(take.u64()?));
+            let entry = (LeaderEpoch(take.u32()?), take.offset()?);
             if entries
                 .last()
                 .is_some_and(|last| last.0 >= entry.0 || last.1 >= entry.1)

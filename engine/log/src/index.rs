@@ -187,7 +187,7 @@ impl KvIndex {
     }
 }
 
-fn decode(key: &[u8], value: &[u8]) -> Option<IndexEntry> {
+pub(crate) fn decode(key: &[u8], value: &[u8]) -> Option<IndexEntry> {
     let position = Decoder(key.get(KEY_BYTES - 8..)?).u64()?;
     let mut take = Decoder(value);
     Some(IndexEntry {

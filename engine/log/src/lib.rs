@@ -18,8 +18,8 @@ mod content;
 mod data_dir;
 mod epochs;
 mod error;
-#[cfg(test)]
-mod fuzz;
+#[cfg(debug_assertions)]
+pub mod fuzz;
 mod index;
 mod log;
 mod meta;

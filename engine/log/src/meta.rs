@@ -102,11 +102,11 @@ impl PartitionMeta {
         let mut take = Decoder(body);
         let topic_id = TopicId(take.id()?);
         let partition = take.u32()?;
-        let log_start = Offset(take.u64()?);
-        let next_segment = SegmentNo(take.u64()?);
+        let log_start = take.offset()?;
+        let next_segment = take.segment_no()?;
         let epochs = LeaderEpochCache::decode(&mut take)?;
-        let (clean, purged) = (Offset(take.u64()?), Offset(take.u64()?));
-        let (end_offset, epoch) = (Offset(take.u64()?), LeaderEpoch(take.u32()?));
+        let (clean, purged) = (take.offset()?, take.offset()?);
+        let (end_offset, epoch) = (take.offset()?, LeaderEpoch(take.u32()?));
         let compaction = CompactionState {
             clean,
             purged,

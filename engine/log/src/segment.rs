@@ -258,5 +258,5 @@ pub(crate) fn path(dir: &str, no: SegmentNo) -> String {
 pub(crate) fn parse_name(name: &str, suffix: &str) -> Option<u64> {
     let digits = name.strip_suffix(suffix)?;
     let number: u64 = digits.parse().ok()?;
-    (number.to_string() == digits).then_some(number)
+    (number.to_string() == digits && number < 1 << 63).then_some(number)
 }

@@ -2,6 +2,8 @@
 //!
 //! Specified in `docs/format/metadata.md`; a change here changes that page and the version.
 
+#[cfg(any(test, debug_assertions))]
+pub mod fuzz;
 mod mapping;
 mod quotas;
 mod security;

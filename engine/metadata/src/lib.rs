@@ -19,6 +19,8 @@ mod state_machine;
 mod users;
 
 pub use changes::{Changes, Commit};
+#[cfg(any(test, debug_assertions))]
+pub use codec::fuzz;
 pub use highwater_quorum::OpenError as ReadStateError;
 pub use metadata::{
     Applied, CommitError, ConfigsChange, Metadata, MetadataOptions, OpenError, Recovery,

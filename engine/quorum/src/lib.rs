@@ -23,6 +23,8 @@ mod codec;
 mod consensus;
 mod entry;
 mod error;
+#[cfg(any(test, debug_assertions))]
+pub mod fuzz;
 mod inbox;
 mod machine;
 mod members;

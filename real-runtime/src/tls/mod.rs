@@ -8,6 +8,8 @@ mod broker_verifier;
 mod client;
 mod context;
 mod explain;
+#[cfg(debug_assertions)]
+pub mod fuzz;
 mod pem;
 mod session;
 mod stream;

@@ -126,6 +126,10 @@ impl Cursor {
                 self.index = usize::MAX;
                 break;
             };
+            // The entries are not sorted. A merge that follows them would never end.
+            if is_before(entry) {
+                return Err(corrupt);
+            }
             if level < height {
                 pointer = Pointer::decode(entry.value).ok_or(corrupt)?;
             }

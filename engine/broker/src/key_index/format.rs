@@ -83,7 +83,7 @@ impl FileName {
         (name.start < name.end).then_some(name)
     }
 
-    fn footer_crc(&self, fields: &[u8]) -> [u8; 4] {
+    pub(super) fn footer_crc(&self, fields: &[u8]) -> [u8; 4] {
         crc::crc32c(&[MAGIC, self.path().as_bytes(), fields].concat()).to_be_bytes()
     }
 
@@ -140,7 +140,7 @@ impl Node {
             self.keys
                 .extend_from_within(key.start..key.start + shared_len);
             self.keys.extend_from_slice(take_bytes(&mut rest)?);
-            key = key.end..self.keys.len();
+            key = Some(key.end..self.keys.len()).filter(|it| it.len() <= KEY_BYTES_MAX)?;
             let last = take_varint(&mut rest).filter(|it| *it < name.end.since(name.start))?;
             let value_len = take_bytes(&mut rest)?.len();
             let end = self.bytes.len() - rest.len();

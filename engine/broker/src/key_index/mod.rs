@@ -12,6 +12,8 @@ mod builder;
 mod cursor;
 mod file_set;
 mod format;
+#[cfg(debug_assertions)]
+pub(crate) mod fuzz;
 mod indexer;
 mod lookup;
 #[cfg(test)]

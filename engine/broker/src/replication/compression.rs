@@ -114,7 +114,7 @@ fn encode(plain_len: usize, blocks: &[&[u8]]) -> Option<Vec<u8>> {
 }
 
 /// Returns the stored batches, or `None` if `encoded` is corrupt.
-fn decode(mut encoded: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn decode(mut encoded: &[u8]) -> Option<Vec<u8>> {
     let len = take_len(&mut encoded)?;
     let mut out = Vec::new();
     while !encoded.is_empty() {

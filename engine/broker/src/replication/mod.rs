@@ -1,7 +1,7 @@
 //! Partition replication between brokers: the replica fetchers on followers, and the handling of
 //! their fetches on leaders.
 
-mod compression;
+pub(crate) mod compression;
 pub(crate) mod fetcher;
 pub(crate) mod follower_fetch;
 mod positions;

@@ -13,6 +13,8 @@ mod describe;
 mod effect;
 mod error;
 mod event;
+#[cfg(debug_assertions)]
+pub mod fuzz;
 mod group;
 mod join;
 mod member;

@@ -98,11 +98,15 @@ impl Group {
     pub(crate) fn restore(&mut self, step: &mut Step<'_>, value: &GroupValue) {
         self.since_ms = value.since_ms;
         self.creator = value.creator.clone();
-        self.generation = value.generation;
+        self.generation = value.generation.max(0);
         self.protocol_type.clone_from(&value.protocol_type);
         for member in &value.members {
             // No valid record lists a member twice; if one does, the later entry wins.
             self.remove(&member.id);
+            let instance = member.instance_id.as_ref();
+            if let Some(earlier) = instance.and_then(|it| self.instances.get(it)).cloned() {
+                self.remove(&earlier);
+            }
             let mut member = Member::recovered(member.clone(), step.now.mono_ms);
             arm_session_timer(step, &self.id, &mut member);
             self.add(member);
@@ -112,7 +116,11 @@ impl Group {
         }
         self.state = GroupState::Stable;
         self.protocol_name.clone_from(&value.protocol_name);
+        let protocol = value.protocol_name.as_deref().unwrap_or_default();
+        let is_supported = self.members.values().all(|it| it.supports(protocol));
         match &value.leader {
+            // The record does not describe a completed rebalance.
+            _ if !is_supported || self.generation == 0 => self.prepare_rebalance(step),
             Some(id) if self.members.contains_key(id) => self.leader = Some(Arc::clone(id)),
             Some(_) => {}
             // The group was converted from a consumer group.

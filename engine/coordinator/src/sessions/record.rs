@@ -154,6 +154,11 @@ fn put_session(out: &mut BytesMut, session: &Session) {
     put_bytes(out, &session.progress);
 }
 
+/// A time of the coordinator's clock. It is below 2^63, so that adding a delay cannot overflow.
+fn clock_ms(input: &mut Input) -> Result<u64, RecordError> {
+    input.i64()?.try_into().map_err(|_| RecordError::Corrupt)
+}
+
 fn put_partition(out: &mut BytesMut, key: TopicIdPartition) {
     out.put_slice(&key.topic.0);
     out.put_u32(key.partition);
@@ -219,7 +224,7 @@ fn session(input: &mut Input) -> Result<Session, RecordError> {
         timer: None,
     };
     if session.disconnected_ms.is_some() {
-        session.timer = Some((input.u64()?, 0));
+        session.timer = Some((clock_ms(input)?, 0));
     }
     session.presence_address = input.opt()?;
     plant!(PresenceAddressNotLoaded => session.presence_address = None);
@@ -268,7 +273,7 @@ impl Loader<SessionCoordinator> for SessionLoader {
             Key::PresenceRound => {
                 self.presence.round = Some((partition(&mut input)?, input.bytes()?))
             }
-            Key::Clock => self.checkpoint_ms = input.u64()?,
+            Key::Clock => self.checkpoint_ms = clock_ms(&mut input)?,
             Key::Session(id) => drop(self.sessions.insert(id, session(&mut input)?)),
             Key::Subscription(id, filter) => {
                 let all = self.subscriptions.entry(id.clone()).or_default();

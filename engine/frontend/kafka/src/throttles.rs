@@ -11,12 +11,12 @@ use highwater_broker::{Broker, ClientQuotas, QuotaClient, Throttle};
 use highwater_metadata::quotas::QuotaKey;
 use highwater_protocol_kafka::message::RequestHeader;
 use highwater_protocol_kafka::message::messages::ProduceRequest;
+use highwater_protocol_kafka::message::produce_response;
 use highwater_runtime::Runtime;
 
 use self::request_time::RequestTime;
 use crate::deadline::time_limit;
 use crate::dispatch::{Reply, encoded};
-use crate::forward::decode_produce_response;
 
 /// The log stores batches uncompressed. A batch counts against `producer_byte_rate` with at least
 /// its stored size divided by this, which is above the compression ratios of ordinary data.
@@ -147,7 +147,7 @@ pub(crate) fn with_throttle_time(
         let Reply::Now(parts, _) = &reply else {
             return reply;
         };
-        let response = decode_produce_response(header.version, parts.concat().into());
+        let response = produce_response::decode_local(header.version, parts.concat().into());
         let response = response.expect("this broker encoded the response");
         let left = muted_until.saturating_sub(broker.runtime().mono());
         let response = response.with_throttle_time_ms(throttle_time_ms(left));

@@ -11,6 +11,7 @@
 //!
 //! | layer | module | responsibility |
 //! |---|---|---|
+//! | 14 | `fuzz` | entry points of the fuzz targets; not in release builds |
 //! | 13 | `lifecycle` | listeners, background tasks, handlers of peer requests, shutdown |
 //! | 12 | `admin` | listings, metrics, and the requests of the console and the command line |
 //! | 11 | `bridge` | sessions that connect to other brokers |
@@ -39,6 +40,8 @@ mod context;
 mod delivery;
 mod filter;
 mod frontend;
+#[cfg(debug_assertions)]
+pub mod fuzz;
 mod lifecycle;
 mod mapping;
 pub mod peer;

@@ -71,13 +71,13 @@ pub(super) fn load(disk: &Disk) -> Arc<[u64]> {
     decode(&content).into()
 }
 
-fn encode(starts: &[u64]) -> Bytes {
+pub(super) fn encode(starts: &[u64]) -> Bytes {
     let mut out = coding::begin(MAGIC, VERSION);
     starts.iter().for_each(|start| out.put_u64(*start));
     coding::finish(out)
 }
 
-fn decode(content: &[u8]) -> Vec<u64> {
+pub(super) fn decode(content: &[u8]) -> Vec<u64> {
     let Opened::Body(body) = coding::open(MAGIC, VERSION, content) else {
         return Vec::new();
     };

@@ -71,7 +71,7 @@ pub(super) fn load(disk: &Disk) -> PossibleLosses {
         .map_or_else(|_| PossibleLosses::new(), |content| decode(&content))
 }
 
-fn encode(unconfirmed_errors: &PossibleLosses) -> Bytes {
+pub(super) fn encode(unconfirmed_errors: &PossibleLosses) -> Bytes {
     let mut out = coding::begin(MAGIC, VERSION);
     for TopicIdPartition { topic, partition } in unconfirmed_errors {
         out.put_slice(&topic.0);
@@ -80,7 +80,7 @@ fn encode(unconfirmed_errors: &PossibleLosses) -> Bytes {
     coding::finish(out)
 }
 
-fn decode(content: &[u8]) -> PossibleLosses {
+pub(super) fn decode(content: &[u8]) -> PossibleLosses {
     let Opened::Body(body) = coding::open(MAGIC, VERSION, content) else {
         return PossibleLosses::new();
     };

@@ -248,51 +248,6 @@ fn only_names_of_partitions_are_partitions() {
 }
 
 #[test]
-fn mutated_checkpoints_and_identities_never_panic() {
-    let point = LogCheckpoint {
-        clean: true,
-        segment: SegmentNo(3),
-        position: 700,
-        synced: Offset(40),
-        log_start: Offset(2),
-        next_segment: SegmentNo(4),
-        max_timestamp: 9,
-        first_timestamp: -1,
-        producers_empty: false,
-        epoch_newest: Some(LeaderEpoch(2)),
-    };
-    let logs = (0..3).map(|number| (TopicId([number as u8; 16]), number, point));
-    crate::fuzz::rounds(&checkpoint_file::encode(logs), |bytes, round| {
-        let checkpoint_file::Read::Good(found) = checkpoint_file::decode(bytes) else {
-            return false;
-        };
-        let logs = found.iter().map(
-            |(
-                TopicIdPartition {
-                    topic: id,
-                    partition: number,
-                },
-                log,
-            )| (*id, *number, *log),
-        );
-        let again = checkpoint_file::decode(&checkpoint_file::encode(logs));
-        assert_eq!(again, checkpoint_file::Read::Good(found), "round {round}");
-        true
-    });
-    let identity = identity::Identity {
-        node_id: BrokerId(1),
-        cluster_id: "a cluster".to_owned(),
-    };
-    crate::fuzz::rounds(&identity::encode(&identity), |bytes, round| {
-        let Ok(found) = identity::decode(bytes) else {
-            return false;
-        };
-        assert_eq!(identity::encode(&found), bytes, "round {round}");
-        true
-    });
-}
-
-#[test]
 fn possible_losses_survive_a_power_loss_until_cleared() {
     let rt = TestRuntime::new(1);
     let data_dir = open(&rt).expect("an empty directory");

@@ -101,8 +101,8 @@ impl BlockEntry {
             plain_len: take.u32()?,
             stored_len: take.u32()?,
             stored_crc: take.u32()?,
-            base: Offset(take.u64()?),
-            end: Offset(take.u64()?),
+            base: take.offset()?,
+            end: take.offset()?,
             max_timestamp: take.i64()?,
         };
         let is_intact = take.u32()? == crc32c::crc32c(&bytes[..ENTRY_BYTES - 4]);

@@ -98,7 +98,7 @@ pub(crate) fn decode(content: &[u8]) -> Option<Snapshot> {
         return None;
     };
     let mut take = Decoder(body);
-    let offset = Offset(take.u64()?);
+    let offset = take.offset()?;
     let print = take.u32()?;
     let forgotten = ProducerId(take.i64()?);
     let mut producers = ProducerState {
@@ -117,8 +117,8 @@ pub(crate) fn decode(content: &[u8]) -> Option<Snapshot> {
             entry.push_batch(BatchEntry {
                 first_sequence: take.i32()?,
                 last_sequence: take.i32()?,
-                base_offset: Offset(take.u64()?),
-                last_offset: Offset(take.u64()?),
+                base_offset: take.offset()?,
+                last_offset: take.offset()?,
                 timestamp: take.i64()?,
             });
         }
@@ -137,26 +137,26 @@ fn decode_transactions(take: &mut Decoder<'_>) -> Option<Transactions> {
     let mut transactions = Transactions::default();
     transactions.used_from = Offset::from_wire(take.i64()?);
     for _ in 0..take.u32()? {
-        transactions.begin(ProducerId(take.i64()?), Offset(take.u64()?));
+        transactions.begin(ProducerId(take.i64()?), take.offset()?);
     }
     for _ in 0..take.u32()? {
-        transactions.push_ended(Offset(take.u64()?), Offset(take.u64()?));
+        transactions.push_ended(take.offset()?, take.offset()?);
     }
     let index = &mut transactions.index;
-    index.from = Offset(take.u64()?);
+    index.from = take.offset()?;
     for _ in 0..take.u32()? {
         index.aborted.push(AbortedTransaction {
             producer: ProducerId(take.i64()?),
-            first_offset: Offset(take.u64()?),
-            marker_offset: Offset(take.u64()?),
-            stable_after: Offset(take.u64()?),
+            first_offset: take.offset()?,
+            marker_offset: take.offset()?,
+            stable_after: take.offset()?,
         });
     }
     if take.u8()? != 0 {
         index.unknown = Some(UnknownRange {
-            from: Offset(take.u64()?),
-            hidden: Offset(take.u64()?),
-            end: Offset(take.u64()?),
+            from: take.offset()?,
+            hidden: take.offset()?,
+            end: take.offset()?,
         });
     }
     Some(transactions)

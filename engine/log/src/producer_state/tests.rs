@@ -261,18 +261,3 @@ fn a_snapshot_round_trips_and_detects_all_corruption() {
         assert_eq!(decode(&flipped), None, "bit {bit}");
     }
 }
-
-#[test]
-fn mutated_snapshots_never_panic() {
-    let batches: Vec<_> = (0..6).map(|i| (4, i, i as u64, 1)).collect();
-    let mut table = table_of(&batches);
-    table.appended(&head(9, -1, -1, 6, 1));
-    crate::fuzz::rounds(&encode(&table, Offset(7), 5), |bytes, round| {
-        let Some(found) = decode(bytes) else {
-            return false;
-        };
-        let again = encode(&found.producers, found.offset, found.fingerprint);
-        assert_eq!(decode(&again), Some(found), "round {round}");
-        true
-    });
-}

@@ -1,6 +1,5 @@
 //! Tests of the codec through its public API, and the notation in which they write packets.
 
-mod fuzz;
 mod generator;
 mod golden;
 mod rejections;

@@ -1,7 +1,4 @@
 //! Tests of the frame codec with valid and corrupted input.
-//!
-//! `HIGHWATER_FUZZ_ROUNDS` sets the number of corrupted frames and `HIGHWATER_FUZZ_SEED` the first
-//! seed; a failure prints the seed of its round.
 
 mod messages;
 mod sample;
@@ -18,9 +15,6 @@ use crate::testing::{Draw, peak_bytes};
 /// The bytes of every request and response. A change of any line needs a new version.
 const GOLDEN: &str = include_str!("tests/golden.txt");
 
-/// Rounds of an ordinary test run.
-const ROUNDS: u64 = 50_000;
-
 /// Encodes `frame`, checks its length prefix, and returns the bytes after it.
 fn without_prefix(frame: EncodedFrame) -> Bytes {
     let mut bytes = Bytes::from(frame.expect("a small frame").concat());
@@ -32,17 +26,6 @@ fn without_prefix(frame: EncodedFrame) -> Bytes {
 
 fn decode_fetched(bytes: Bytes) -> Result<Vec<PartitionFetchResponse>, BadReason> {
     Input::decode(bytes, Field::take).map_err(|error| error.reason)
-}
-
-#[expect(
-    clippy::disallowed_methods,
-    reason = "a test that a person replays with a seed"
-)]
-fn number(name: &str, otherwise: u64) -> u64 {
-    std::env::var(name)
-        .ok()
-        .and_then(|text| text.parse().ok())
-        .unwrap_or(otherwise)
 }
 
 #[test]
@@ -105,59 +88,15 @@ fn every_kind_of_frame_round_trips_with_the_specified_header() {
     assert_eq!(unknown.map_err(|it| it.reason), Err(BadReason::Tag(4)));
 }
 
-/// Corrupts `frame` in a few places.
-fn corrupt(frame: &mut Vec<u8>, draw: &mut Draw) {
-    for _ in 0..=draw.below(4) {
-        let at = draw.below(frame.len().max(1) as u64) as usize;
-        if at >= frame.len() {
-            return;
-        }
-        match draw.below(6) {
-            0 => frame[at] ^= 1 << draw.below(8),
-            1 => frame[at] = [0, 1, 0x7f, 0x80, 0xff][draw.below(5) as usize],
-            2 => frame.truncate(at),
-            3 => frame.insert(at, draw.next() as u8),
-            4 => {
-                let end = (at + 1 + draw.below(8) as usize).min(frame.len());
-                frame[at..end].fill(0xff);
-            }
-            _ => {
-                let end = (at + draw.below(64) as usize).min(frame.len());
-                let copied = frame[at..end].to_vec();
-                frame.splice(at..at, copied);
-            }
-        }
-    }
-}
-
 #[test]
-fn random_messages_round_trip_and_corrupt_ones_neither_panic_nor_allocate_much() {
-    let (seed, samples) = (number("HIGHWATER_FUZZ_SEED", 0), samples());
-    for round in seed..seed + number("HIGHWATER_FUZZ_ROUNDS", ROUNDS) {
-        let mut draw = Draw::new(round);
-        let sample = any_sample(&mut draw, &samples);
-        let mut bytes = sample.bytes.to_vec();
-        corrupt(&mut bytes, &mut draw);
-        let len = bytes.len();
-        let (bytes, decode) = (Bytes::from(bytes), sample.decode);
-        let both = || (Frame::decode(bytes.clone()).is_ok(), decode(bytes.clone()));
-        let outcome = std::panic::catch_unwind(|| peak_bytes(both));
-        let replay = format!("HIGHWATER_FUZZ_SEED={round} HIGHWATER_FUZZ_ROUNDS=1");
-        let ((_, decoded), peak) = outcome.unwrap_or_else(|_| panic!("{replay} panics"));
-        // In these lists, a valid element can take a single byte on the wire.
-        let factor = match &*sample.name {
-            "SeekQuery 35 v1 response" => size_of::<Option<crate::SeekResult>>(),
-            "rejections" => size_of::<crate::PeerRejection>(),
-            _ => 6,
-        };
+fn random_messages_round_trip() {
+    let samples = samples();
+    for seed in 0..2_000 {
+        let sample = any_sample(&mut Draw::new(seed), &samples);
         assert!(
-            peak <= factor * len + 256,
-            "{replay}: {len} bytes of {} take {peak}",
-            sample.name
+            (sample.decode)(sample.bytes).is_ok_and(|round_trips| round_trips()),
+            "seed {seed}"
         );
-        if let Ok(round_trips) = decoded {
-            assert!(round_trips(), "{replay}");
-        }
     }
 }
 

@@ -89,7 +89,7 @@ pub(crate) fn encode_delta(synced: u64, step: &Delta) -> Vec<u8> {
     out
 }
 
-fn put_frame(synced: u64, out: &mut Vec<u8>, put_payload: impl FnOnce(&mut Vec<u8>)) {
+pub(crate) fn put_frame(synced: u64, out: &mut Vec<u8>, put_payload: impl FnOnce(&mut Vec<u8>)) {
     let start = out.len();
     out.put_slice(&FRAME_MAGIC);
     // Placeholder for length and checksum, which are filled in below.

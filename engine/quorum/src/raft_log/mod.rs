@@ -13,7 +13,7 @@
 
 pub(crate) mod frame;
 pub(crate) mod marker;
-mod recover;
+pub(crate) mod recover;
 
 use bytes::Bytes;
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, File};

@@ -57,7 +57,7 @@ pub(crate) fn recover(disk: &Disk) -> Result<Option<RecoveredRaftLog>, OpenError
     Ok(Some(raft_log))
 }
 
-fn read(number: u64, path: &str, content: Bytes) -> Result<RecoveredRaftLog, OpenError> {
+pub(crate) fn read(number: u64, path: &str, content: Bytes) -> Result<RecoveredRaftLog, OpenError> {
     let corrupt = |at: usize, why| OpenError::Corrupt {
         path: path.to_owned(),
         at: at as u64,

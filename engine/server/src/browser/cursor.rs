@@ -105,7 +105,7 @@ impl Cursor {
     }
 
     /// `count` is the number of partitions that the topic has now.
-    fn decode(text: &str, count: usize) -> Option<Self> {
+    pub(super) fn decode(text: &str, count: usize) -> Option<Self> {
         let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
         let (topic, mut rest) = bytes.split_first_chunk()?;
         let offset = |number: u64| {

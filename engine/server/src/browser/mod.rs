@@ -12,6 +12,8 @@
 //! | `history` | the newest messages of one MQTT topic name |
 
 mod cursor;
+#[cfg(debug_assertions)]
+pub mod fuzz;
 mod history;
 mod mqtt;
 mod partition_scan;

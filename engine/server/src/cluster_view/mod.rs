@@ -9,6 +9,8 @@
 
 mod assignment;
 mod brokers;
+#[cfg(debug_assertions)]
+pub mod fuzz;
 mod group_pages;
 mod groups;
 mod lag;

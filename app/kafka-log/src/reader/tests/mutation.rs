@@ -3,7 +3,6 @@
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 
-use super::formats::transactional;
 use super::*;
 
 fn below(rng: &mut ChaCha8Rng, end: usize) -> usize {
@@ -27,60 +26,6 @@ fn mutate(rng: &mut ChaCha8Rng, bytes: &mut Vec<u8>) {
             bytes[at] = first;
         }
         _ => bytes[at] ^= 1 << below(rng, 8),
-    }
-}
-
-/// Batches of every format and codec, in offset order.
-fn batches() -> Vec<Vec<u8>> {
-    let mut batches = vec![message(0, 0, 0, b"v"), message(1, 0, 1, b"v")];
-    for (codec, at) in (0..4).zip((10..).step_by(10)) {
-        batches.push(wrappers(0, at + 1, &[at, at + 1])[codec].clone());
-        batches.push(wrappers(1, at + 5, &[0, 2])[codec].clone());
-    }
-    for (codec, at) in Codec::ALL.into_iter().zip((50..).step_by(2)) {
-        batches.push(batch::write(&wire_batch(at, &[5, 6]), codec).to_vec());
-    }
-    batches.extend([transactional(60, 1, None), transactional(61, 1, Some(0))]);
-    batches
-}
-
-#[test]
-fn mutated_files_are_read_without_a_panic_and_in_offset_order() {
-    let (fixture, valid) = (Fixture::new(), batches());
-    let index = [1, 27, 11, 62].map(u32::to_be_bytes).concat();
-    let times = [0, 1001, 1].map(u32::to_be_bytes).concat();
-    for seed in 0..1500 {
-        let rng = &mut ChaCha8Rng::seed_from_u64(seed);
-        let mut batches = valid.clone();
-        for _ in 0..=below(rng, 4) {
-            let batch = &mut batches[below(rng, valid.len())];
-            mutate(rng, batch);
-            // Most changes get a valid checksum, so that they reach the decoders.
-            if batch.len() >= 21 && below(rng, 4) > 0 {
-                seal(batch);
-            }
-        }
-        fixture.write(&name(0, "log"), &batches[..8].concat());
-        fixture.write(&name(40, "log"), &batches[8..].concat());
-        for (name, content) in [
-            (&*name(0, "index"), &index[..]),
-            (&name(0, "timeindex"), &times),
-            ("leader-epoch-checkpoint", b"0\n2\n0 0\n3 50\n"),
-            (
-                "partition.metadata",
-                b"version: 0\ntopic_id: AAAAAAAAAAAAAAAAAAAAAQ",
-            ),
-            ("../log-start-offset-checkpoint", b"0\n1\nt 0 1\n"),
-        ] {
-            let mut content = content.to_vec();
-            if below(rng, 3) == 0 {
-                mutate(rng, &mut content);
-            }
-            fixture.write(name, &content);
-        }
-        // The test's output is shown only if it fails.
-        eprintln!("seed {seed}");
-        check(&fixture.open(), rng);
     }
 }
 

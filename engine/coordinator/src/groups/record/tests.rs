@@ -1,7 +1,4 @@
-//! Tests of the group record format: golden bytes, truncations and mutations.
-
-use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{RngCore, SeedableRng};
+//! Tests of the group record format: golden bytes and truncations.
 
 use super::*;
 use crate::groups::RecordError;
@@ -128,86 +125,4 @@ fn an_unknown_record_type_is_reported() {
         Key::decode(&Bytes::from_static(&[0, 2])),
         Err(RecordError::Unsupported(2))
     );
-}
-
-#[test]
-fn corrupt_records_never_panic() {
-    let group = group_value().record(&text("g"));
-    let offset = committed().record(&text("g"), &text("t"), 0);
-    for record in [group, offset] {
-        let value = record.value.unwrap();
-        for (bytes, at) in [&record.key, &value]
-            .into_iter()
-            .flat_map(|part| (0..part.len()).map(move |at| (part.to_vec(), at)))
-        {
-            for corruption in [0x00, 0x01, 0x7f, 0x80, 0xff] {
-                let mut corrupt = bytes.clone();
-                corrupt[at] = corruption;
-                let corrupt = Bytes::from(corrupt);
-                let _ = Key::decode(&corrupt);
-                let _ = GroupValue::decode(&corrupt);
-                let _ = Committed::decode(&corrupt);
-            }
-        }
-    }
-}
-
-/// Mutates a few bytes, often length fields, favouring boundary values.
-fn mutated(bytes: &[u8], random: &mut ChaCha8Rng) -> Bytes {
-    let mut bytes = bytes.to_vec();
-    for _ in 0..1 + random.next_u32() % 3 {
-        let at = random.next_u32() as usize % bytes.len();
-        match random.next_u32() % 6 {
-            0 => bytes[at] ^= 1 << (random.next_u32() % 8),
-            1 => bytes[at] = [0, 0xff, 0x7f, 0x80][random.next_u32() as usize % 4],
-            2 => bytes.truncate(at.max(1)),
-            3 => {
-                let end = (at + 2).min(bytes.len());
-                let word = [0, u16::MAX, 1 << 14, 2][random.next_u32() as usize % 4];
-                bytes[at..end].copy_from_slice(&word.to_be_bytes()[..end - at]);
-            }
-            4 => bytes.extend_from_slice(&[0; 3]),
-            _ => bytes[at] = random.next_u32() as u8,
-        }
-    }
-    bytes.into()
-}
-
-#[test]
-fn mutated_keys_and_values_never_panic_and_accepted_ones_are_canonical() {
-    let group = Key::Group(text("g"));
-    let offset = Key::Offset {
-        group: text("g"),
-        topic: text("tt"),
-        partition: 7,
-    };
-    let (group, offset) = (group.encode(), offset.encode());
-    let (g, tt) = (text("g"), text("tt"));
-    let of_group = |value: &GroupValue| value.record(&g).value.expect("it is there");
-    let of_offset = |value: &Committed| value.record(&g, &tt, 7).value.expect("it is there");
-    let (value, committed) = (of_group(&group_value()), of_offset(&committed()));
-    let mut taken = 0;
-    for round in 0..100_000 {
-        let mut random = ChaCha8Rng::seed_from_u64(round);
-        let bytes = mutated([&group, &offset][round as usize % 2], &mut random);
-        if let Ok(key) = Key::decode(&bytes) {
-            assert_eq!(key.encode(), bytes, "round {round}");
-            taken += 1;
-        }
-        let bytes = mutated(&value, &mut random);
-        if let Ok(value) = GroupValue::decode(&bytes) {
-            assert_eq!(of_group(&value), bytes, "round {round}");
-            taken += 1;
-        }
-        let bytes = mutated(&committed, &mut random);
-        if let Ok(value) = Committed::decode(&bytes) {
-            assert_eq!(
-                Committed::decode(&of_offset(&value)),
-                Ok(value),
-                "round {round}"
-            );
-            taken += 1;
-        }
-    }
-    assert!(taken > 1000 && taken < 299_000, "{taken} accepted");
 }

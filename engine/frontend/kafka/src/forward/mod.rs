@@ -17,7 +17,6 @@ use highwater_runtime::{Lock, SharedPool};
 use highwater_types::Resource;
 
 use order::ForwardOrder;
-pub(crate) use produce::decode_produce_response;
 use queue::Queue;
 pub use single::SingleRecord;
 

@@ -9,7 +9,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use highwater_metadata::Topic;
 use highwater_metadata::acl::{Operation, ResourceType};
 use highwater_metadata::state::TOPIC_NAME_BYTES_MAX;
@@ -18,14 +18,11 @@ use highwater_protocol_kafka::message::messages::produce_request::TopicProduceDa
 use highwater_protocol_kafka::message::messages::produce_response::{
     PartitionProduceResponse, TopicProduceResponse,
 };
-use highwater_protocol_kafka::message::messages::{
-    ProduceRequest, ProduceResponse, ResponseHeader,
-};
-use highwater_protocol_kafka::message::{ApiKey, FRAME_LEN_BYTES};
+use highwater_protocol_kafka::message::messages::{ProduceRequest, ProduceResponse};
+use highwater_protocol_kafka::message::{ApiKey, produce_response};
 use highwater_record::Producer;
 use highwater_runtime::{Charge, Lock};
 use highwater_types::{BrokerId, Principal, TopicId};
-use kafka_protocol::protocol::Decodable;
 
 use super::controller::{forward_call, frame_of};
 use super::order::{ForwardOrder, StreamKey};
@@ -211,7 +208,7 @@ impl KafkaFrontend {
         let version = context.version();
         let reply = produce::handle(self, context, part).appended().await;
         Box::pin(async move {
-            let response = decode_produce_response(version, await_reply(reply).await?)?;
+            let response = produce_response::decode_local(version, await_reply(reply).await?)?;
             sent.record_response(&response);
             Some(response)
         })
@@ -318,7 +315,7 @@ impl KafkaFrontend {
         };
         Box::pin(async move {
             let response = match response.await {
-                Ok(Ok(frame)) if is_answered => decode_produce_response(version, frame),
+                Ok(Ok(frame)) if is_answered => produce_response::decode(version, frame),
                 Ok(Ok(_)) => Some(ProduceResponse::default()),
                 Err(error) if !error.may_have_executed() => Some(rejection),
                 _ => None,
@@ -421,15 +418,4 @@ async fn await_reply(mut reply: Reply) -> Option<Bytes> {
             Reply::Streamed(..) | Reply::NoResponse | Reply::Close => return None,
         }
     }
-}
-
-/// Decodes a Produce response from its frame.
-pub(crate) fn decode_produce_response(version: i16, mut frame: Bytes) -> Option<ProduceResponse> {
-    if frame.len() < FRAME_LEN_BYTES {
-        return None;
-    }
-    frame.advance(FRAME_LEN_BYTES);
-    let header = ApiKey::Produce.response_header_version(version);
-    ResponseHeader::decode(&mut frame, header).ok()?;
-    ProduceResponse::decode(&mut frame, version).ok()
 }

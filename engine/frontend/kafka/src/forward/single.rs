@@ -13,11 +13,11 @@ use highwater_protocol_kafka::message::messages::ProduceRequest;
 use highwater_protocol_kafka::message::messages::produce_request::{
     PartitionProduceData, TopicProduceData,
 };
+use highwater_protocol_kafka::message::produce_response;
 use highwater_protocol_peer::{PeerRejection, Response};
 use highwater_types::{Offset, TopicIdPartition};
 
 use super::controller::{forward_call, frame_of};
-use super::decode_produce_response;
 use crate::KafkaFrontend;
 use crate::authorization::DENIED;
 use crate::error_code::{OUTCOME_UNKNOWN, ResponseError};
@@ -90,7 +90,7 @@ fn request(
 
 fn outcome(reply: Response<Forward>) -> Result<Offset, BrowseError> {
     let response = match reply {
-        Ok(frame) => decode_produce_response(VERSION, frame),
+        Ok(frame) => produce_response::decode(VERSION, frame),
         Err(PeerRejection::Unavailable(why)) => {
             return Err(BrowseError::not_stored(&why));
         }

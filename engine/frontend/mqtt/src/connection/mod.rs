@@ -24,7 +24,7 @@ mod stored;
 pub(crate) mod subscribe;
 mod sys;
 mod throttle;
-mod websocket;
+pub(crate) mod websocket;
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::future::poll_fn;

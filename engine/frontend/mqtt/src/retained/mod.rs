@@ -8,6 +8,8 @@
 mod copier;
 mod expiry;
 mod format;
+#[cfg(debug_assertions)]
+pub(crate) mod fuzz;
 pub(crate) mod index;
 mod select;
 mod skip;

@@ -12,6 +12,8 @@
 mod access;
 mod backlog;
 mod dispatcher;
+#[cfg(debug_assertions)]
+pub(crate) mod fuzz;
 mod group;
 mod membership;
 mod notifications;

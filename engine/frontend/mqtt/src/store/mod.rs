@@ -7,6 +7,8 @@
 
 pub(crate) mod backlog;
 pub(crate) mod format;
+#[cfg(debug_assertions)]
+pub(crate) mod fuzz;
 mod handle;
 pub(crate) mod internal_topics;
 mod presence;

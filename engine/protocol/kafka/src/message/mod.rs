@@ -17,6 +17,7 @@ mod log_dirs;
 mod markers;
 mod offsets;
 mod produce;
+pub mod produce_response;
 mod reader;
 mod request;
 mod response;

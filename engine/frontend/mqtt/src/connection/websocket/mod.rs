@@ -9,6 +9,8 @@
 //! no memory, and the limits of a TCP connection apply unchanged.
 
 mod frame;
+#[cfg(debug_assertions)]
+pub(crate) mod fuzz;
 mod handshake;
 mod origin;
 mod stream;

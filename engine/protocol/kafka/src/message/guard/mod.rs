@@ -11,7 +11,7 @@
 //! each of its partitions, so their product is limited too ([`NAMED_BYTES_MAX`]).
 
 pub mod sample;
-mod schema;
+pub(super) mod schema;
 mod schemas;
 
 use bytes::Bytes;
@@ -49,7 +49,7 @@ const ARRAY_COST: usize = 16;
 /// [`Malformed`] if the body is truncated, is inconsistent, or would take far more memory than its
 /// size. It must not be decoded.
 pub fn check(key: ApiKey, version: i16, body: &Bytes) -> Result<usize, Malformed> {
-    walk(key, version, body).map(|walk| walk.reader.at())
+    walk(schemas::of(key), key, version, body).map(|walk| walk.reader.at())
 }
 
 /// Returns the number of elements in a request body, over all arrays and unknown tags.
@@ -57,10 +57,25 @@ pub fn check(key: ApiKey, version: i16, body: &Bytes) -> Result<usize, Malformed
 /// # Errors
 /// As [`check`].
 pub fn element_count(key: ApiKey, version: i16, body: &Bytes) -> Result<usize, Malformed> {
-    walk(key, version, body).map(|walk| walk.elements)
+    walk(schemas::of(key), key, version, body).map(|walk| walk.elements)
 }
 
-fn walk(key: ApiKey, version: i16, body: &Bytes) -> Result<Walk<'_>, Malformed> {
+/// Like [`check`], for a message of `key` that is not its request.
+pub(super) fn check_as(
+    schema: &'static schema::Struct,
+    key: ApiKey,
+    version: i16,
+    body: &Bytes,
+) -> Result<(), Malformed> {
+    walk(schema, key, version, body).map(drop)
+}
+
+fn walk<'a>(
+    schema: &'static schema::Struct,
+    key: ApiKey,
+    version: i16,
+    body: &'a Bytes,
+) -> Result<Walk<'a>, Malformed> {
     let flexible = api::of(key).is_flexible(version);
     let budget = COST_FREE_BYTES + body.len().saturating_mul(COST_FACTOR);
     let reader = Reader::new(body);
@@ -73,7 +88,7 @@ fn walk(key: ApiKey, version: i16, body: &Bytes) -> Result<Walk<'_>, Malformed> 
         elements: 0,
         named_bytes: 0,
     };
-    walk.body(schemas::of(key))?;
+    walk.body(schema)?;
     Ok(walk)
 }
 

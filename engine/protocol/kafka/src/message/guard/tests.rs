@@ -100,35 +100,6 @@ fn the_custom_produce_decoder_matches_kafka_protocol() {
 }
 
 #[test]
-fn corrupt_bodies_neither_panic_nor_take_much_memory() {
-    for (key, version) in versions() {
-        for seed in 0..150 {
-            let mut draw = Draw::new(seed);
-            let mut body = body(&mut draw, key, version, true).to_vec();
-            for _ in 0..=draw.below(4) {
-                if body.is_empty() {
-                    break;
-                }
-                let at = draw.below(body.len() as u64) as usize;
-                match draw.below(4) {
-                    0 => body[at] ^= 1 << draw.below(8),
-                    1 => body[at] = [0, 0x7f, 0x80, 0xff][draw.below(4) as usize],
-                    2 => body.truncate(at),
-                    _ => body.insert(at, draw.next() as u8),
-                }
-            }
-            let frame = frame(key, version, &body);
-            let (_, peak) = peak_bytes(|| decode_request(&frame).is_ok());
-            let bound = 16 * frame.len() + 4096;
-            assert!(
-                peak <= bound,
-                "{key:?} {version} seed {seed}: {peak} bytes, over {bound}"
-            );
-        }
-    }
-}
-
-#[test]
 fn a_four_byte_metadata_body_that_would_allocate_155_gb_is_rejected() {
     let body = Bytes::from_static(&[0x7f, 0xff, 0xff, 0xff]);
     let count = i32::MAX as usize;

@@ -1,0 +1,15 @@
+//! Exposes private decoders to the fuzz targets (`docs/contributors/fuzzing.md`).
+
+use highwater_runtime::Reader;
+
+pub use crate::key_index::fuzz::{key_index, key_index_sample};
+
+/// Reads a PROXY protocol header.
+pub async fn proxy_header(reader: &mut Reader) -> bool {
+    crate::proxy_protocol::read_header(reader).await.is_ok()
+}
+
+/// Decompresses the records of a replica fetch response.
+pub fn compressed_fetch(input: &[u8]) -> bool {
+    crate::replication::compression::decode(input).is_some()
+}

@@ -1,0 +1,205 @@
+//! Exposes private decoders to the fuzz targets (`docs/contributors/fuzzing.md`).
+
+use highwater_sasl::{Credential, ScramHash};
+
+use super::*;
+use crate::CredentialChange;
+use crate::acl::{Acl, Operation, PatternType, Permission, ResourceType};
+use crate::mapping::{Boundary, Layout, Mapping, Moves, Routing, TopicHistory, Version};
+use crate::quotas::{QuotaEntity, QuotaKey};
+use crate::state::MetadataState;
+
+/// Decodes a commit or a snapshot, and applies its records to an empty state.
+pub fn records(input: &[u8]) -> bool {
+    let Some(records) = decode_all(input) else {
+        return false;
+    };
+    assert_eq!(encode_all(&records), input);
+    let mut state = MetadataState::default();
+    for record in &records {
+        let before = state.clone();
+        if state.apply(record).is_err() {
+            assert_eq!(state, before, "{record:?} was rejected");
+        }
+    }
+    true
+}
+
+/// Returns a commit for each kind of record, and one with all of them.
+pub fn samples() -> Vec<Vec<u8>> {
+    let all = every_record();
+    all.chunks(1).chain([&all[..]]).map(encode_all).collect()
+}
+
+/// One record of each kind, in an order that can be applied.
+pub(super) fn every_record() -> Vec<MetadataRecord> {
+    let id = TopicId([7; 16]);
+    let change = |key: &str, value: Option<&str>| ConfigChange {
+        key: key.to_owned(),
+        value: value.map(str::to_owned),
+    };
+    let changes = vec![change("a", Some("1")), change("b", None)];
+    let broker = BrokerState {
+        endpoints: vec![
+            Endpoint::new("IN", "one", 9092),
+            Endpoint::new("OUT", "one.example", 9094),
+        ],
+        address: "10.0.0.1:9093".to_owned(),
+        rack: Some("west".to_owned()),
+        ..BrokerState::started(BrokerId(1), 5)
+    };
+    let state = PartitionState {
+        leader: Some(BrokerId(2)),
+        leader_epoch: LeaderEpoch(3),
+        partition_epoch: 4,
+        replicas: vec![BrokerId(1), BrokerId(2), BrokerId(3)],
+        in_sync: vec![BrokerId(2)],
+        eligible: vec![BrokerId(1)],
+        unverified: [(BrokerId(1), Some(Offset(9))), (BrokerId(3), None)].into(),
+        adding: vec![BrokerId(3)],
+        removing: vec![BrokerId(1)],
+        unclean: LeaderEpoch(2),
+        last_known: Some(BrokerId(3)),
+    };
+    let topic = Topic {
+        creators: [(0, Principal::user("u"))].into(),
+        name: Arc::from("t"),
+        id,
+        internal: false,
+        default_durability: Durability::Replicated,
+        configs: Configs::from([("retention.ms".to_owned(), "5".to_owned())]),
+        partitions: vec![PartitionState::new(vec![BrokerId(1)], &[])],
+    };
+    let acl = Arc::new(Acl {
+        resource_type: ResourceType::Topic,
+        name: "t".to_owned(),
+        pattern: PatternType::Prefixed,
+        principal: "User:ann".to_owned(),
+        host: "*".to_owned(),
+        operation: Operation::Read,
+        permission: Permission::Allow,
+    });
+    let hash = ScramHash::Sha256;
+    let credential = Credential::from_salted_password(hash, b"p", b"salt", 4_096).ok();
+    let [set, deleted] = [("ann", credential), ("bob", None)].map(|(user, credential)| {
+        let user = user.into();
+        let change = CredentialChange {
+            user,
+            hash,
+            credential,
+        };
+        MetadataRecord::CredentialChanged { change }
+    });
+    vec![
+        MetadataRecord::Cluster {
+            id: Arc::from("cluster"),
+        },
+        MetadataRecord::AclChanged {
+            acl,
+            is_present: true,
+        },
+        MetadataRecord::UsersInitialized,
+        MetadataRecord::MockKeyGenerated {
+            key: highwater_sasl::MockKey([7; 32]),
+        },
+        set,
+        deleted,
+        MetadataRecord::BrokerRegistered {
+            broker: Arc::new(broker),
+        },
+        MetadataRecord::BrokerChanged {
+            broker: BrokerId(1),
+            fenced: false,
+            leaving: true,
+        },
+        MetadataRecord::TopicCreated {
+            topic: Arc::new(topic),
+        },
+        MetadataRecord::PartitionsAdded {
+            creator: Principal::user("u"),
+            id,
+            first: 1,
+            partitions: vec![state.clone()],
+        },
+        MetadataRecord::PartitionChanged {
+            id,
+            partition: 0,
+            state,
+        },
+        MetadataRecord::TopicConfigured {
+            default_durability: Durability::Replicated,
+            id,
+            changes: changes.clone(),
+        },
+        MetadataRecord::BrokerConfigured {
+            broker: Some(BrokerId(2)),
+            changes,
+        },
+        MetadataRecord::ProducerIdsAllocated {
+            first: 0,
+            end: 1000,
+        },
+        MetadataRecord::SegmentsSealed {
+            id,
+            partition: 1,
+            start: Offset(3),
+            segments: vec![sealed(2, 1, 8), sealed(3, 8, 9)],
+        },
+        MetadataRecord::MappingChanged {
+            mapping: Arc::new(mapping_of(id)),
+        },
+        MetadataRecord::BrokerRemoved {
+            broker: BrokerId(1),
+        },
+        MetadataRecord::TopicDeleted { id },
+        quotas_changed(),
+    ]
+}
+
+fn mapping_of(id: TopicId) -> Mapping {
+    let version = |rules: &str, start| Version {
+        rules: rules.parse().expect("they are valid"),
+        starts: vec![Offset(start), Offset::MAX],
+    };
+    let history = TopicHistory {
+        name: Arc::from("t"),
+        is_target: true,
+        versions: vec![version("x <- t", 1), version("a/# -> t hash 2", 5)],
+    };
+    let layout = |version: usize| Layout {
+        rules: history.versions[version].rules.clone(),
+        counts: [(id, 1)].into(),
+    };
+    let moves = Moves {
+        sources: ["s".into()].into(),
+        targets: ["t".into()].into(),
+    };
+    let ends = [(highwater_types::TopicIdPartition::new(id, 1), Offset(5))].into();
+    Mapping {
+        routing: Routing {
+            epoch: highwater_types::RoutingEpoch(3),
+            layout: layout(1),
+            change: Some((layout(0), moves.clone())),
+            boundaries: vec![Boundary { moves, ends }],
+        },
+        topics: [(id, Arc::new(history))].into(),
+    }
+}
+
+pub(super) fn quotas_changed() -> MetadataRecord {
+    let entity = QuotaEntity::parse([("user", Some("u")), ("client-id", None)]).expect("valid");
+    let keys = [QuotaKey::ProducerByteRate, QuotaKey::RequestPercentage];
+    let values = keys.map(|key| (key, key.check(&entity, 2.0).expect("valid")));
+    let values = values.into_iter().collect();
+    MetadataRecord::QuotasChanged { entity, values }
+}
+
+pub(super) fn sealed(no: u64, start: u64, end: u64) -> SealedSegment {
+    SealedSegment {
+        no: SegmentNo(no),
+        start: Offset(start),
+        end: Offset(end),
+        bytes: 0x0102,
+        crc: 0xfffe_fdfc,
+    }
+}

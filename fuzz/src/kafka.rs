@@ -1,0 +1,115 @@
+//! What a Kafka client sends: requests, record batches, the consumer protocol and settings.
+
+use bytes::{Bytes, BytesMut};
+use highwater_metadata::settings::{self, SettingsLimits};
+use highwater_protocol_kafka::batch::{self, Limits, Scratch, Timestamps};
+use highwater_protocol_kafka::message::{RequestHeader, decode_request, guard};
+use highwater_record::StoredBatch;
+use highwater_types::{LeaderEpoch, Offset, Position};
+
+use crate::log::crc_seed;
+use crate::{Decoder, checksums, memory};
+
+/// The decoders of this target.
+pub const DECODERS: &[Decoder] = &[
+    Decoder::new("kafka-request", request),
+    Decoder::new("kafka-batch", record_batch).with_mib(48),
+    Decoder::new("consumer-protocol", consumer_protocol),
+    // A compiled regular expression may take 10 MiB.
+    Decoder::new("setting", setting).with_mib(48),
+];
+
+const LIMITS: Limits = Limits {
+    batch_bytes_max: 1 << 20,
+    inflated_bytes_max: 256 << 10,
+    timestamps: Timestamps::Create {
+        min: i64::MIN,
+        max: 1 << 42,
+    },
+    zstd: true,
+};
+
+/// The LZ4 library's allocation for a frame that declares linked blocks of 4 MiB, plus a margin.
+const CODEC_BYTES: usize = 14 << 20;
+
+fn request(input: &[u8]) -> bool {
+    let frame = Bytes::copy_from_slice(input);
+    let client_id = RequestHeader::peek_client_id(&frame);
+    let bytes_max = guard::COST_FREE_BYTES + guard::COST_FACTOR * input.len();
+    let decoded = memory::at_most(bytes_max, || decode_request(&frame));
+    decoded
+        .inspect(|(header, _)| assert_eq!(header.client_id, client_id))
+        .is_ok()
+}
+
+/// If the batch is accepted, consumers and subscribers must be served its records.
+fn record_batch(input: &[u8]) -> bool {
+    let (mut wire, mut scratch) = (input.to_vec(), Scratch::new());
+    let _ = (
+        batch::producer_sequence(input),
+        batch::transactional_producer(input),
+        batch::BatchHeader::parse(input),
+    );
+    checksums::kafka_batch(&mut wire);
+    let bytes_max = if wire.get(22).is_none_or(|attributes| attributes & 7 == 0) {
+        let _ = batch::read(&wire);
+        10 * wire.len() + (64 << 10)
+    } else {
+        16 * wire.len() + 5 * LIMITS.inflated_bytes_max + CODEC_BYTES
+    };
+    let Ok(decoded) = memory::at_most(bytes_max, || batch::decode(&wire, &LIMITS, &mut scratch))
+    else {
+        return false;
+    };
+    let mut staged = decoded.batch;
+    staged.assign(crc_seed(), Offset(0), LeaderEpoch(0));
+    let stored = StoredBatch::parse(staged.bytes(), Position(0), crc_seed())
+        .expect("valid")
+        .expect("complete");
+    assert_eq!(stored.verify(), Ok(()));
+    for frame in staged.frames() {
+        highwater_frontend_mqtt::fuzz::message(&frame);
+    }
+    let mut served = BytesMut::new();
+    batch::encode(&stored, Offset(0), usize::MAX, &mut served).expect("verified");
+    assert_eq!(stored.head.facts.wire_len as usize, served.len());
+    // As in Kafka, a topic with CreateTime ignores a producer's LogAppendTime flag.
+    wire[22] &= !8;
+    checksums::kafka_batch(&mut wire);
+    let records = |wire| {
+        Vec::from_iter(
+            batch::read(wire)
+                .expect("valid")
+                .into_iter()
+                .flat_map(|it| it.records),
+        )
+    };
+    assert_eq!(records(&served), records(&wire));
+    true
+}
+
+fn consumer_protocol(input: &[u8]) -> bool {
+    highwater_coordinator::groups::fuzz::consumer_protocol(input)
+        | highwater_server::cluster_view::fuzz::assignment(input)
+}
+
+/// `NAME=VALUE`, as in AlterConfigs. The stored form of a value must be valid too.
+fn setting(input: &[u8]) -> bool {
+    let Ok(Some((name, value))) = str::from_utf8(input).map(|it| it.split_once('=')) else {
+        return false;
+    };
+    let mut keys = settings::TOPIC_KEYS
+        .iter()
+        .chain(settings::GROUP_KEYS)
+        .chain(settings::LISTENER_KEYS);
+    let Some(key) = keys
+        .find(|it| it.name == name)
+        .or_else(|| settings::broker_key(name).ok())
+    else {
+        return false;
+    };
+    let check = |value: &str| key.check(value, SettingsLimits::default());
+    check(value)
+        .inspect(|stored| assert_eq!(check(stored).err(), None))
+        .is_ok()
+}
