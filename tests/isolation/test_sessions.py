@@ -39,8 +39,9 @@ def test_large_sessions(launcher, limit_mib):
     world.acls.allow(GREEDY, "READ", f"mqtt:{GREEDY}/#")
     filters, limit_mib = [f"{GREEDY}/{number}".ljust(65_000, "x") for number in range(16)], limit_mib or 1024
     with world.others_succeed(limit_mib * 5 // 4 + 96):
+        # A session has 1 MiB of filters, and a second copy of those whose retained messages it has not read.
         codes = [store(world, f"c{number}", filters) for number in range(limit_mib * 3 // 4 + 16)]
-        equal((set(codes[:limit_mib // 2]), codes[-1]), ({0}, QUOTA_EXCEEDED), "the first and the last reason codes")
+        equal((set(codes[:limit_mib // 3]), codes[-1]), ({0}, QUOTA_EXCEEDED), "the first and the last reason codes")
         equal(store(world, "c0", filters), 0, "reason code for an existing session")
     world.expect_named("mqtt_session_bytes")
 

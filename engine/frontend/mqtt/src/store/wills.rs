@@ -21,8 +21,8 @@ use crate::publish::RecordEncoder;
 /// The target of corrupt, denied and superseded wills. They are dropped, as for a deleted topic.
 const NO_PARTITION: TopicIdPartition = TopicIdPartition::new(TopicId::NONE, 0);
 
-/// Wills with their session keys, by target.
-type Groups<'a> = BTreeMap<Option<TopicIdPartition>, Vec<(&'a SessionKey, OwnedPublish)>>;
+/// Wills with their session keys and users, by target.
+type Groups<'a> = BTreeMap<Option<TopicIdPartition>, Vec<(&'a SessionKey, String, OwnedPublish)>>;
 
 /// Prepares the rounds of wills of this broker's coordinators.
 #[derive(Default)]
@@ -54,12 +54,12 @@ impl WillPublisher {
             service.counters.superseded_wills.add(superseded as u64);
         }
         for (target, wills) in groups {
-            let keys = wills.iter().map(|&(key, _)| key.clone()).collect();
+            let keys = wills.iter().map(|&(key, ..)| key.clone()).collect();
             let mut batch = None;
             if let Some(partition) = target.filter(|it| !busy.contains(it)) {
                 let producer = Some(service.rounds.take_producer(broker, partition).await?);
                 let mut builder = BatchBuilder::new(Flags(Flags::ORIGIN_MQTT), 0, producer, 0);
-                for (key, will) in &wills {
+                for (key, user, will) in &wills {
                     runtime.mark("mqtt.will");
                     debug!(
                         runtime,
@@ -69,7 +69,7 @@ impl WillPublisher {
                     let encoder = RecordEncoder {
                         settings: &settings,
                         client_id: key.client_id(),
-                        user: key.user(),
+                        user,
                         routing_epoch,
                     };
                     encoder.push(
@@ -106,9 +106,13 @@ impl WillPublisher {
                     authorization::may_publish(acls, (&who, key.client_id()), &will.message.topic)
                 }
             };
-            let (target, will) = match decode_will(&will.message) {
-                Ok(will) if !is_allowed(&will) => (Some(NO_PARTITION), OwnedPublish::default()),
-                Ok(StoredWill { message: will, .. }) => {
+            let (target, (user, will)) = match decode_will(&will.message) {
+                Ok(will) if !is_allowed(&will) => (Some(NO_PARTITION), Default::default()),
+                Ok(StoredWill {
+                    message: will,
+                    user,
+                    ..
+                }) => {
                     if let Err(topic) = routes.route(&will.topic)
                         && missing.insert(Arc::clone(&topic))
                     {
@@ -127,7 +131,10 @@ impl WillPublisher {
                             );
                         }
                     };
-                    (routes.route(&will.topic).inspect_err(warn).ok(), will)
+                    (
+                        routes.route(&will.topic).inspect_err(warn).ok(),
+                        (user, will),
+                    )
                 }
                 Err(why) => {
                     error!(
@@ -135,10 +142,10 @@ impl WillPublisher {
                         client_id = key.client_id(),
                         "dropping the will of an MQTT client: {why}"
                     );
-                    (Some(NO_PARTITION), OwnedPublish::default())
+                    (Some(NO_PARTITION), Default::default())
                 }
             };
-            groups.entry(target).or_default().push((key, will));
+            groups.entry(target).or_default().push((key, user, will));
         }
         groups
     }
@@ -159,7 +166,7 @@ async fn drop_superseded(
         let Some(target) = target.filter(|it| !busy.contains(it)) else {
             continue;
         };
-        let candidates = wills.iter().filter_map(|&(key, ref will)| {
+        let candidates = wills.iter().filter_map(|&(key, _, ref will)| {
             Some(Candidate {
                 key,
                 name: &will.topic,
@@ -168,7 +175,7 @@ async fn drop_superseded(
         });
         let candidates: Vec<_> = candidates.collect();
         let found = superseded::find(&router, target, &candidates).await;
-        dropped.extend(wills.extract_if(.., |(key, _)| found.contains(*key)));
+        dropped.extend(wills.extract_if(.., |(key, ..)| found.contains(*key)));
     }
     let count = dropped.len();
     groups
