@@ -178,6 +178,7 @@ const PLANTED: &[(Mutant, ScenarioFile)] = planted! {
     Mutant::Engine(Bug::PublisherHeaderUnchecked) => "security/single-node-restarts",
     Mutant::Engine(Bug::InitialUsersKept) => "security/single-node-restarts",
     Mutant::Engine(Bug::LoginNeverExpires) => "security/single-node-restarts",
+    Mutant::Engine(Bug::RevokedLoginKept) => "security/mqtt-tenants",
     Mutant::Engine(Bug::LoginChangesUser) => "security/single-node-restarts",
     Mutant::Engine(Bug::SnapshotOmitsAcls) => "security/single-node-restarts",
     Mutant::Engine(Bug::QuotaPerConnection) => "security/single-node-restarts",

@@ -15,7 +15,7 @@ use highwater_types::{BrokerId, LeaderEpoch, TopicId, TopicIdPartition, plant};
 
 use crate::accepted::Accepted;
 use crate::catalog::{Catalog, PartitionLookupError};
-use crate::connections::Connections;
+use crate::connections::{ClientConnection, Connections};
 use crate::context::BrokerContext;
 use crate::controller::Controller;
 use crate::controller_client::{ControllerCallError, ControllerClient, RETRY_BACKOFF};
@@ -52,6 +52,7 @@ pub struct Broker {
     pub(crate) leadership: Arc<Leadership>,
     pub(crate) fetchers: Arc<ReplicaFetchers>,
     pub(crate) follower_sessions: Arc<FollowerSessions>,
+    connections: Arc<Connections>,
     pub(crate) publisher: Arc<MetadataPublisher>,
     pub(crate) controller: Arc<Controller>,
     pub(crate) client: Arc<ControllerClient>,
@@ -60,7 +61,6 @@ pub struct Broker {
     pub(crate) loss_reporter: Arc<LossReporter>,
     pub(crate) isr_updater: Arc<IsrUpdater>,
     pub(crate) scheduler: Arc<Scheduler>,
-    connections: Arc<Connections>,
     request_memory: RequestMemory,
     response_memory: ResponseMemory,
     /// Corruption messages that have been logged.
@@ -76,7 +76,9 @@ impl Broker {
         let leadership = Leadership::new(&ctx);
         let fetchers = ReplicaFetchers::new(&ctx);
         let follower_sessions = FollowerSessions::new(&ctx, &isr_changes);
-        let publisher = MetadataPublisher::new(&ctx, &logs, &fetchers, &follower_sessions);
+        let connections = Connections::new(&ctx);
+        let publisher =
+            MetadataPublisher::new(&ctx, &logs, &fetchers, &follower_sessions, &connections);
         let controller = Controller::new(&ctx, &publisher, &leadership);
         let client = ControllerClient::new(&ctx, &controller);
         let repairer = Repairer::new(&ctx, &client, &corruption);
@@ -84,8 +86,15 @@ impl Broker {
         Self {
             membership: Membership::new(&ctx, &client, &controller, &publisher, &leadership),
             isr_updater: IsrUpdater::new(&ctx, &client, &leadership, &loss_reporter, &isr_changes),
-            scheduler: Scheduler::new(&ctx, &logs, &key_index, &publisher, &follower_sessions),
-            connections: Connections::new(&ctx),
+            scheduler: Scheduler::new(
+                &ctx,
+                &logs,
+                &key_index,
+                &publisher,
+                &follower_sessions,
+                &connections,
+            ),
+            connections,
             request_memory: RequestMemory::new(
                 &ctx.runtime,
                 &ctx.shares,
@@ -236,9 +245,14 @@ impl Broker {
         &self,
         runtime: Runtime,
         listener: (Arc<settings::Listener>, Listener),
-        serve: impl Fn(Reader, Writer, Accepted) -> F + Clone + 'static,
+        serve: impl Fn(Reader, Writer, Accepted, Arc<ClientConnection>) -> F + Clone + 'static,
     ) {
         self.connections.accept(runtime, listener, serve).await;
+    }
+
+    /// The client connections of all front ends.
+    pub fn connections(&self) -> &Connections {
+        &self.connections
     }
 
     /// The number of open client connections.

@@ -57,6 +57,7 @@ impl BrokerContext {
         kv: Option<Kv>,
         metadata: Metadata,
         peers: Option<Arc<Peers>>,
+        shares: ShareMonitor,
     ) -> Arc<Self> {
         let address = config.cluster.as_ref().map_or_else(String::new, |cluster| {
             let own = cluster
@@ -69,7 +70,7 @@ impl BrokerContext {
         Arc::new(Self {
             settings: Lock::new(Arc::new(metadata.broker_settings())),
             producer_shares: ProducerShares::new(),
-            shares: ShareMonitor::new(&runtime),
+            shares,
             runtime,
             kv,
             data_dir,

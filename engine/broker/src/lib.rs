@@ -29,7 +29,7 @@
 //! | 4 | `publisher` | applies committed metadata to local partitions |
 //! | 3 | `replication` | replica fetchers, follower fetch sessions |
 //! | 3 | `key_index` | the offsets of each record key |
-//! | 3 | `connections` | accepts client connections |
+//! | 3 | `connections` | accepts, lists and closes client connections |
 //! | 2 | `logs` | opens, creates, checkpoints and deletes logs |
 //! | 2 | `leadership` | the leadership lease, resigned leader epochs |
 //! | 2 | `jobs` | the log cleaner and the packer, and their runner |
@@ -91,6 +91,7 @@ pub use accepted::Accepted;
 pub use broker::Broker;
 pub use catalog::{Catalog, HostedPartition, PartitionLookupError, TopicEntry};
 pub use config::{BrokerConfig, ClusterConfig};
+pub use connections::{ClientConnection, ClientInfo, CloseReason, Connections, Cursor};
 pub use controller_client::ControllerCallError;
 pub use counters::{BrokerCounters, CleanerCounters, ListenerCounters};
 pub use frontend::Frontend;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use highwater_partition::Partition;
 use highwater_types::plant;
 
+use crate::connections::Connections;
 use crate::context::BrokerContext;
 use crate::key_index::KeyIndex;
 use crate::logs::LogManager;
@@ -54,6 +55,7 @@ pub(crate) struct Scheduler {
     key_index: Arc<KeyIndex>,
     publisher: Arc<MetadataPublisher>,
     follower_sessions: Arc<FollowerSessions>,
+    connections: Arc<Connections>,
     /// Whether jobs are running: see [`Scheduler::await_idle`].
     is_busy: AtomicBool,
 }
@@ -65,6 +67,7 @@ impl Scheduler {
         key_index: &Arc<KeyIndex>,
         publisher: &Arc<MetadataPublisher>,
         follower_sessions: &Arc<FollowerSessions>,
+        connections: &Arc<Connections>,
     ) -> Arc<Self> {
         Arc::new(Self {
             ctx: Arc::clone(ctx),
@@ -72,6 +75,7 @@ impl Scheduler {
             key_index: Arc::clone(key_index),
             publisher: Arc::clone(publisher),
             follower_sessions: Arc::clone(follower_sessions),
+            connections: Arc::clone(connections),
             is_busy: AtomicBool::new(false),
         })
     }
@@ -122,6 +126,7 @@ impl Scheduler {
         ctx.disk_space.set_replica_count(replica_count);
         ctx.disk_space.check(&ctx.runtime);
         self.logs.maintain_journal();
+        self.connections.end_grace_periods().await;
         if ctx.metadata.has_waiting_changes() {
             self.publisher.publish().await;
         }

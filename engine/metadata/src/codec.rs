@@ -40,6 +40,7 @@ const CREDENTIAL_CHANGED: u8 = 16;
 const USERS_INITIALIZED: u8 = 17;
 const QUOTAS_CHANGED: u8 = 18;
 const GROUP_CONFIGURED: u8 = 19;
+const GRACE_PERIOD_GRANTED: u8 = 20;
 const MOCK_KEY_GENERATED: u8 = 24;
 
 /// The version that this code writes and reads.
@@ -144,6 +145,10 @@ pub fn encode(record: &MetadataRecord, out: &mut Vec<u8>) {
         MetadataRecord::MockKeyGenerated { key } => {
             out.put_u8(MOCK_KEY_GENERATED);
             out.put_slice(&key.0);
+        }
+        MetadataRecord::GracePeriodGranted { period } => {
+            out.put_u8(GRACE_PERIOD_GRANTED);
+            security::put_grace_period(period, out);
         }
         MetadataRecord::BrokerRemoved { broker } => {
             out.put_u8(BROKER_REMOVED);
@@ -260,6 +265,9 @@ pub fn decode(input: &mut &[u8]) -> Option<MetadataRecord> {
         USERS_INITIALIZED => MetadataRecord::UsersInitialized,
         MOCK_KEY_GENERATED => MetadataRecord::MockKeyGenerated {
             key: MockKey(*input.split_off(..32)?.as_array()?),
+        },
+        GRACE_PERIOD_GRANTED => MetadataRecord::GracePeriodGranted {
+            period: security::grace_period(input)?,
         },
         SEGMENTS_SEALED => MetadataRecord::SegmentsSealed {
             id: topic_id(input)?,

@@ -10,6 +10,7 @@ pub mod acl;
 pub mod bridges;
 mod changes;
 mod codec;
+mod grace_periods;
 pub mod mapping;
 mod metadata;
 pub mod quotas;
@@ -21,10 +22,11 @@ mod users;
 pub use changes::{Changes, Commit};
 #[cfg(any(test, debug_assertions))]
 pub use codec::fuzz;
+pub use grace_periods::{CredentialStatus, GracePeriod};
 pub use highwater_quorum::OpenError as ReadStateError;
 pub use metadata::{
     Applied, CommitError, ConfigsChange, Metadata, MetadataOptions, OpenError, Recovery,
-    bootstrap_raft_log,
+    StaleLogin, bootstrap_raft_log,
 };
 pub use settings::{BrokerSettings, SettingsLimits, StaticSettings, TopicSettings};
 pub use state::{BrokerState, MetadataRecord, MetadataState, NewTopic, PartitionState, Topic};

@@ -27,6 +27,8 @@ mod security;
 mod tests;
 mod topics;
 
+pub use security::StaleLogin;
+
 pub use open::{MetadataOptions, OpenError, Recovery, bootstrap_raft_log};
 pub use topics::ConfigsChange;
 

@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod credential;
+mod credential_id;
 mod error;
 mod imported;
 mod mechanism;
@@ -15,6 +16,7 @@ mod plain;
 mod scram;
 
 pub use credential::{Credential, CredentialError, ScramHash};
+pub use credential_id::CredentialId;
 pub use error::SaslError;
 pub use imported::{ImportError, ImportedHash, ImportedScheme};
 pub use mechanism::Mechanism;

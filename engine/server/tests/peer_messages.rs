@@ -24,6 +24,7 @@ fn every_message_has_the_bytes_of_its_version() {
         mqtt::filtered_read(),
         console(),
         command_line(),
+        clients(),
     ]
     .concat()
     .concat();
@@ -35,6 +36,7 @@ fn kafka() -> Vec<Vec<Sample>> {
     let forward = Forward {
         user: "ann".to_owned(),
         is_exempt: false,
+        credential: 5,
         client: "10.0.0.9:4000".to_owned(),
         listener: "SSL".to_owned(),
         frame: Bytes::from_static(b"request"),
@@ -220,5 +222,41 @@ fn command_line() -> Vec<Vec<Sample>> {
         ),
         exchange(query, [authorization]),
         exchange(skip, [Some(Offset(7))]),
+    ]
+}
+
+fn clients() -> Vec<Vec<Sample>> {
+    let (broker, ip) = (BrokerId(2), [10, 0, 0, 9].into());
+    let filter = ClientFilter {
+        user: Some("u".to_owned()),
+        client_id: None,
+        address: Some((ip, Some(3))),
+        protocol: Some("mqtt".to_owned()),
+    };
+    let cursor = ClientCursor {
+        broker: Some(broker),
+        after: Some(("u".to_owned(), 4)),
+    };
+    let client = ClientDescription {
+        user: "u".to_owned(),
+        client_id: "c".to_owned(),
+        address: (ip, 3),
+        protocol: "mqtt".to_owned(),
+        connected_ms: 5,
+    };
+    let page = ClientPage {
+        broker,
+        clients: Some(vec![client]),
+        next: None,
+    };
+    let list = ListClients {
+        filter: filter.clone(),
+        cursor,
+    };
+    vec![
+        exchange(list.clone(), [page]),
+        exchange(ListLocalClients(list), []),
+        exchange(DisconnectClients(filter.clone()), [vec![(broker, Some(6))]]),
+        exchange(DisconnectLocalClients(filter), [6]),
     ]
 }

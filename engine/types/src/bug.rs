@@ -268,6 +268,8 @@ PublisherHeaderUnchecked = "publisher-header-unchecked",
     RetentionMsOffByOne = "retention-ms-off-by-one",
     /// A batch is resent with new sequence numbers after a failover.
     RetryRenumbered = "retry-renumbered",
+    /// A connection stays open after its credential was changed or deleted.
+    RevokedLoginKept = "revoked-login-kept",
     /// SCRAM's server nonce is constant.
     ScramNonceRepeats = "scram-nonce-repeats",
     /// A segment is truncated, replaced or removed while replay can still apply its entries.

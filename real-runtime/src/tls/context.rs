@@ -17,6 +17,7 @@ use x509_cert::time::Validity;
 
 use super::broker_verifier::BrokerVerifier;
 use super::pem::{PemFile, TlsFileError};
+use super::revocation::{Revocations, RevokedSet};
 use super::session::{Session, Side};
 use super::stream::TlsStream;
 use super::{explain, provider};
@@ -31,10 +32,13 @@ const LOG_PAUSE: Duration = Duration::from_secs(10);
 
 pub(super) const VERSIONS: &str = "the provider supports the default versions";
 
-/// The keystore and truststore that new connections use. Open connections keep what they had.
+/// The keystore and truststore that new connections use. Open connections keep what they had, unless
+/// their certificate is revoked.
 pub struct TlsContext {
     settings: TlsSettings,
     loaded: Lock<Arc<Loaded>>,
+    /// Present if `ssl.crl.location` is set.
+    revocations: Option<Arc<Revocations>>,
     /// The files that were last loaded or rejected, and those that the last reload read.
     history: Lock<[Result<Files, TlsFileError>; 2]>,
     has_failed_reload: AtomicBool,
@@ -57,6 +61,7 @@ struct Files {
     keystore: PemFile,
     key: Option<PemFile>,
     truststore: Option<PemFile>,
+    crl: Option<PemFile>,
 }
 
 struct Loaded {
@@ -64,6 +69,7 @@ struct Loaded {
     /// For connections to other brokers; present with a truststore.
     client: Option<Arc<ClientConfig>>,
     validity: Option<Validity>,
+    revoked: Arc<RevokedSet>,
 }
 
 impl TlsContext {
@@ -73,9 +79,15 @@ impl TlsContext {
     /// [`TlsFileError`]; the broker must not start.
     pub fn load(settings: &TlsSettings) -> Result<Arc<Self>, TlsFileError> {
         let files = Files::read(settings)?;
+        let loaded = files.parse(settings.client_auth)?;
+        let revocations = settings.crl.is_some().then(Arc::<Revocations>::default);
+        revocations
+            .iter()
+            .for_each(|it| it.replace(&loaded.revoked));
         Ok(Arc::new(Self {
             settings: settings.clone(),
-            loaded: Lock::new(Arc::new(files.parse(settings.client_auth)?)),
+            loaded: Lock::new(Arc::new(loaded)),
+            revocations,
             history: Lock::new([Ok(files.clone()), Ok(files)]),
             has_failed_reload: AtomicBool::new(false),
             created: Instant::now(),
@@ -99,6 +111,9 @@ impl TlsContext {
             let loaded = files.and_then(|it| it.parse(self.settings.client_auth));
             (self.has_failed_reload).store(loaded.is_err(), Ordering::Relaxed);
             *self.loaded.lock() = Arc::new(loaded?);
+            self.revocations
+                .iter()
+                .for_each(|it| it.replace(&self.loaded().revoked));
         }
         Ok(is_due)
     }
@@ -142,7 +157,8 @@ impl TlsContext {
     ) -> Result<TlsStream, NetError> {
         let side = UnbufferedServerConnection::new(Arc::clone(&self.loaded().server));
         let session = Session::new(Side::Server(side.map_err(failed)?))?;
-        Ok(TlsStream::new(socket, session, Some(counted)))
+        Ok(TlsStream::new(socket, session, Some(counted))
+            .with_revocations(self.revocations.clone()))
     }
 
     /// Completes a handshake with the broker at `addr` (`host:port`), whose certificate must have
@@ -155,6 +171,10 @@ impl TlsContext {
         let config = self.loaded().client.clone();
         let config = config.ok_or_else(|| failed("there is no truststore"))?;
         let connected = super::client::handshake(config, socket, addr).await;
+        let connected = connected.and_then(|stream| {
+            let stream = stream.with_revocations(self.revocations.clone());
+            stream.watch_revocation().map(|()| stream)
+        });
         // Callers treat an unreachable node as routine, but this needs the operator.
         if let Err(NetError::Failed(why)) = &connected
             && let Some(suppressed) = self.connect_log.try_log(self.created.elapsed(), LOG_PAUSE)
@@ -182,10 +202,17 @@ impl Files {
             keystore: PemFile::read("ssl.keystore.location", &settings.keystore)?,
             key: optional("ssl.key.location", &settings.key)?,
             truststore: optional("ssl.truststore.location", &settings.truststore)?,
+            crl: optional("ssl.crl.location", &settings.crl)?,
         })
     }
 
     fn parse(&self, client_auth: ClientAuth) -> Result<Loaded, TlsFileError> {
+        let revoked = self
+            .crl
+            .as_ref()
+            .map(RevokedSet::parse)
+            .transpose()?
+            .unwrap_or_default();
         let own = self.certified_key()?;
         let validity = Certificate::from_der(&own.cert[0]).ok();
         let validity = validity.map(|parsed| parsed.tbs_certificate.validity);
@@ -207,9 +234,9 @@ impl Files {
                 };
                 let verifier = verifier.map_err(|error| truststore.error(error.to_string()))?;
                 let mut server = server
-                    .with_client_cert_verifier(verifier)
+                    .with_client_cert_verifier(revoked.verifier(verifier))
                     .with_cert_resolver(own.clone());
-                // A resumed session would skip the verification of a certificate that has expired.
+                // A resumed session would skip the verification of an expired or revoked certificate.
                 server.session_storage = Arc::new(NoServerSessionStorage {});
                 server.send_tls13_tickets = 0;
                 let client = ClientConfig::builder_with_provider(provider());
@@ -228,6 +255,7 @@ impl Files {
             server: Arc::new(server),
             client,
             validity,
+            revoked,
         })
     }
 
@@ -293,6 +321,7 @@ mod tests {
             keystore: path.display().to_string(),
             key: None,
             truststore: None,
+            crl: None,
             client_auth: ClientAuth::None,
             principal_mapping: "DEFAULT".parse().expect("it is valid"),
         }

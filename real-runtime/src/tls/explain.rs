@@ -62,6 +62,9 @@ pub(super) fn certificate(why: &CertificateError) -> String {
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
             "a client needs the extended key usage clientAuth, and a broker also serverAuth"
         }
+        CertificateError::Revoked => {
+            return "ssl.crl.location revokes it; issue a new one".to_owned();
+        }
         _ if text.contains("UnsupportedCertVersion") => {
             return "it is not X.509 version 3; issue it with an extension, such as a subject \
                     alternative name"

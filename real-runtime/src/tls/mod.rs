@@ -11,6 +11,7 @@ mod explain;
 #[cfg(debug_assertions)]
 pub mod fuzz;
 mod pem;
+mod revocation;
 mod session;
 mod stream;
 mod subject;

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::Read;
 
 use rustls::pki_types::pem::{self, PemObject};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use thiserror::Error;
 
 /// Maximum size of a file; a system's bundle of CAs has about 200 KiB.
@@ -67,6 +67,21 @@ impl PemFile {
             Ok(all) => Ok(all),
             // The parser's message may quote the file.
             Err(_) => Err(self.encrypted().unwrap_or_else(|| self.error(MALFORMED))),
+        }
+    }
+
+    /// The certificate revocation lists; at least one.
+    pub(super) fn revocation_lists(
+        &self,
+    ) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsFileError> {
+        let all: Result<Vec<_>, _> =
+            CertificateRevocationListDer::pem_slice_iter(&self.content).collect();
+        match all {
+            Ok(all) if all.is_empty() => Err(self.error(
+                "it has no BEGIN X509 CRL section; convert a DER file with `openssl crl -inform \
+                 der -in FILE`",
+            )),
+            all => all.map_err(|_| self.error(MALFORMED)),
         }
     }
 

@@ -10,6 +10,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use highwater_runtime::NetError;
 use rustls::CommonState;
 use rustls::client::UnbufferedClientConnection;
+use rustls::pki_types::CertificateDer;
 use rustls::server::UnbufferedServerConnection;
 use rustls::unbuffered::{ConnectionState, EncodeError, UnbufferedStatus};
 
@@ -82,9 +83,14 @@ impl Session {
         self.common().is_handshaking()
     }
 
+    /// The certificates that the peer presented, its own first.
+    pub(super) fn peer_chain(&self) -> &[CertificateDer<'static>] {
+        self.common().peer_certificates().unwrap_or_default()
+    }
+
     /// The subject of the peer's certificate, if it presented one.
     pub(super) fn peer_subject(&self) -> Result<Option<String>, NetError> {
-        let chain = self.common().peer_certificates().unwrap_or_default();
+        let chain = self.peer_chain();
         let subject = chain.first().map(|own| subject_of(own)).transpose();
         subject.map_err(|error| NetError::Failed(format!("cannot parse its certificate: {error}")))
     }

@@ -4,19 +4,24 @@
 //! is used only within a poll; what is left over moves to the session. So reads and writes are
 //! cancel safe, a blocked write does not hold up reads, and an idle connection has no buffer.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::future::poll_fn;
+use std::os::fd::AsRawFd;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use highwater_runtime::NetError;
 use highwater_runtime::task::Semaphore;
+use highwater_types::Principal;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
+use super::explain::explain;
+use super::revocation::{RevocationWatch, Revocations};
 use super::session::{BUFFER_BYTES, RECORD_BYTES, Session};
 use crate::net::{Counted, net_error};
 
@@ -38,6 +43,9 @@ pub(crate) struct TlsStream {
     socket: RefCell<TcpStream>,
     session: RefCell<Session>,
     _counted: Option<Counted>,
+    /// Present if the context has a certificate revocation list.
+    revocations: Option<Arc<Revocations>>,
+    watch: OnceCell<Box<RevocationWatch>>,
 }
 
 impl TlsStream {
@@ -46,7 +54,29 @@ impl TlsStream {
             socket: RefCell::new(socket),
             session: RefCell::new(session),
             _counted: counted,
+            revocations: None,
+            watch: OnceCell::new(),
         }
+    }
+
+    pub(super) fn with_revocations(mut self, revocations: Option<Arc<Revocations>>) -> Self {
+        self.revocations = revocations;
+        self
+    }
+
+    /// After the handshake: fails if the peer's certificate is revoked, and ends the connection if
+    /// it is revoked later.
+    pub(super) fn watch_revocation(&self) -> Result<(), NetError> {
+        let session = self.session.borrow();
+        if let (Some(revocations), chain @ [_, ..]) = (&self.revocations, session.peer_chain())
+            && self.watch.get().is_none()
+        {
+            let watch = revocations
+                .watch(self.socket.borrow().as_raw_fd(), chain)
+                .map_err(|error| NetError::Failed(explain(&error)))?;
+            self.watch.get_or_init(|| Box::new(watch));
+        }
+        Ok(())
     }
 
     pub(crate) fn poll_read_before_handshake(
@@ -62,7 +92,10 @@ impl TlsStream {
     pub(crate) async fn handshake(&self) -> Result<Option<String>, NetError> {
         let mut has_received = false;
         match self.exchange_handshake(&mut has_received).await {
-            Ok(()) => self.session.borrow().peer_subject(),
+            Ok(()) => {
+                self.watch_revocation()?;
+                self.session.borrow().peer_subject()
+            }
             Err(NetError::Closed) if has_received => Err(NetError::Failed(
                 "it disconnected during the handshake; check that it trusts the broker's CA and \
                  connects by a name that the broker's certificate has"
@@ -90,6 +123,10 @@ impl TlsStream {
         cx: &mut Context<'_>,
         into: &mut BytesMut,
     ) -> Poll<Result<usize, NetError>> {
+        // The socket still returns what arrived before its shutdown.
+        if self.watch.get().is_some_and(|it| it.is_revoked()) {
+            return Poll::Ready(Err(NetError::Closed));
+        }
         let start = into.len();
         while !self.session.borrow().is_readable() {
             let received = ready!(self.poll_receive(cx, into));
@@ -148,6 +185,12 @@ impl TlsStream {
     /// and established connections are served between any two of them.
     async fn exchange_handshake(&self, has_received: &mut bool) -> Result<(), NetError> {
         let turn = HANDSHAKE_TURN.with(Rc::clone);
+        let peer = self
+            .socket
+            .borrow()
+            .peer_addr()
+            .map_err(|error| net_error(&error))?;
+        let address = Principal::address(peer.ip());
         loop {
             poll_fn(|cx| self.poll_flush(cx)).await?;
             if !self.session.borrow().is_handshaking() {
@@ -155,7 +198,7 @@ impl TlsStream {
             }
             let readable = poll_fn(|cx| self.socket.borrow().poll_read_ready(cx)).await;
             readable.map_err(|error| net_error(&error))?;
-            let _permit = turn.acquire().await;
+            let _permit = turn.acquire_for(&address).await;
             // Resumes after the event loop has polled the sockets.
             tokio::task::yield_now().await;
             let step = poll_fn(|cx| Poll::Ready(self.poll_receive(cx, &mut BytesMut::new())));
@@ -221,6 +264,8 @@ impl TlsStream {
 impl Drop for TlsStream {
     /// Sends close_notify if the socket takes it at once: OpenSSL reports its absence as an error.
     fn drop(&mut self) {
+        // Before the descriptor can be reused.
+        self.watch.take();
         let session = self.session.get_mut();
         let _ = session.close();
         if !session.unsent().is_empty() {

@@ -76,6 +76,7 @@ impl RealTls {
             keystore: path.clone(),
             key: None,
             truststore: Some(path),
+            crl: None,
             client_auth: ClientAuth::Required,
             principal_mapping: "DEFAULT".parse().expect("it is valid"),
         });

@@ -6,6 +6,7 @@
 pub mod acl;
 pub mod bench;
 mod bootstrap;
+pub mod client;
 pub mod cluster;
 mod completions;
 pub mod config;
@@ -109,6 +110,9 @@ enum Command {
     /// List, describe and delete stored MQTT sessions.
     #[command(subcommand)]
     Session(session::SessionCommand),
+    /// List and disconnect Kafka and MQTT clients.
+    #[command(subcommand)]
+    Client(client::ClientCommand),
     /// List, describe, configure, reset and delete consumer groups.
     #[command(subcommand)]
     Group(group::GroupCommand),
@@ -230,6 +234,7 @@ pub fn run(cli: Cli) -> Result<(), Failure> {
         Command::Sub(args) => subscribe::run(&args),
         Command::Map(command) => map::run(command),
         Command::Session(command) => session::run(command),
+        Command::Client(command) => client::run(command),
         Command::Group(command) => group::run(command),
         Command::Txn(command) => txn::run(command),
         Command::Quota(command) => quota::run(command),

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand, value_parser};
 use highwater_client::kafka::Client;
 use highwater_client::login::{Sasl, read_secret, shell_word};
-use highwater_sasl::{Credential, Mechanism, ScramHash};
+use highwater_sasl::{Credential, Mechanism};
 use serde_json::json;
 
 use super::confirm::confirmed;
@@ -35,17 +35,17 @@ const SET_EXAMPLES: &str = "\
 Examples:
   highwater user set alice                                      prompts for the password
   highwater user set alice --new-password-file alice.password
+  highwater user set alice --grace 1h                           a planned rotation
   pass show alice | highwater user set alice --new-password-file /dev/stdin
 
-Sets SCRAM-SHA-256 and SCRAM-SHA-512; the password itself is not sent. Open connections of the user
-stay open.";
+Sets SCRAM-SHA-256 and SCRAM-SHA-512; the password itself is not sent. New logins need the new
+password at once. Open connections of the user are closed, with --grace only after that time.";
 
 const DELETE_EXAMPLES: &str = "\
 Examples:
   highwater user delete alice
 
-The user's ACLs remain, and its open connections stay open. To revoke its rights at once, also run
-`highwater acl delete alice`.";
+The user's connections are closed. Its ACLs remain; `highwater acl delete alice` deletes them.";
 
 const ITERATIONS: std::ops::RangeInclusive<i64> =
     Credential::ITERATIONS_MIN as i64..=Credential::ITERATIONS_MAX as i64;
@@ -83,6 +83,9 @@ pub struct SetArgs {
     #[arg(long, value_name = "COUNT", value_parser = value_parser!(u16).range(ITERATIONS))]
     #[arg(default_value_t = Credential::ITERATIONS_MIN as u16)]
     iterations: u16,
+    /// How long open connections of the user may stay, such as 10m [default: none].
+    #[arg(long, value_name = "DURATION", value_parser = crate::units::duration_ms)]
+    grace: Option<i64>,
 }
 
 /// Arguments of `user delete`.
@@ -115,7 +118,7 @@ pub fn run(command: UserCommand) -> Result<(), Failure> {
 }
 
 /// Parses `NAME` or `User:NAME`.
-fn user_name(text: &str) -> Result<String, &'static str> {
+pub(super) fn user_name(text: &str) -> Result<String, &'static str> {
     match text.strip_prefix("User:").unwrap_or(text) {
         "" => Err("expected a user name"),
         name => Ok(name.to_owned()),
@@ -155,10 +158,12 @@ fn set(args: &SetArgs) -> Result<(), Failure> {
         None => prompt_twice(name)?,
     };
     let mut client = Client::connect(&addresses.list(), &login)?;
-    for (index, hash) in ScramHash::ALL.into_iter().enumerate() {
-        let set = client.set_credential(name, hash, &password, args.iterations);
-        set.map_err(|error| incomplete(error.into(), index))?;
-    }
+    client.set_password(
+        name,
+        &password,
+        args.iterations,
+        args.grace.map_or(0, i64::cast_unsigned),
+    )?;
     Ok(writeln!(io::stdout(), "set the password of user {name:?}")?)
 }
 
@@ -177,7 +182,7 @@ fn delete(args: &DeleteArgs) -> Result<(), Failure> {
     let name = &args.name;
     let (addresses, login) = args.bootstrap.resolve()?;
     let mut client = Client::connect(&addresses.list(), &login)?;
-    let credentials = client.users()?.remove(name).ok_or_else(|| {
+    client.users()?.remove(name).ok_or_else(|| {
         Failure::failed(format!(
             "user {name:?} does not exist. `highwater user list` shows the users."
         ))
@@ -189,25 +194,11 @@ fn delete(args: &DeleteArgs) -> Result<(), Failure> {
     if is_self && !args.yes && !confirmed("delete", &format!("your own user {name:?}"))? {
         return Err(Failure::failed("cancelled: nothing was deleted"));
     }
-    for (index, hash) in credentials.into_keys().enumerate() {
-        let deleted = client.delete_credential(name, hash);
-        deleted.map_err(|error| incomplete(error.into(), index))?;
-    }
+    client.delete_user(name)?;
     writeln!(io::stdout(), "deleted user {name:?}")?;
     let command = format!("highwater acl delete {}", shell_word(name));
     Ok(writeln!(
         io::stderr(),
         "Its ACLs, if any, remain; `{command}` deletes them."
     )?)
-}
-
-/// Adds to `failure` that `done_count` mechanisms were changed before it.
-fn incomplete(mut failure: Failure, done_count: usize) -> Failure {
-    if done_count > 0 {
-        failure.message.push_str(
-            "\nOnly SCRAM-SHA-256 is known to have changed, and the old password may still work. \
-             Run the command again.",
-        );
-    }
-    failure
 }

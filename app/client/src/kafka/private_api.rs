@@ -2,11 +2,12 @@
 
 use highwater_metadata::acl::Operation;
 use highwater_protocol_admin::{
-    AccessQuery, DeleteSession, DescribeMapping, DescribeSession, ListSessions, MappingStatus,
+    AccessQuery, ClientCursor, ClientFilter, ClientPage, DeleteSession, DescribeMapping,
+    DescribeSession, DisconnectClients, ListClients, ListSessions, MappingStatus,
     SessionDescription, SkipRetained,
 };
 use highwater_protocol_peer::{PeerRejection, Request};
-use highwater_types::Offset;
+use highwater_types::{BrokerId, Offset};
 use kafka_protocol::error::ResponseError;
 
 use super::{Client, ClientError, Right};
@@ -92,6 +93,29 @@ impl Client {
     pub fn authorize(&mut self, query: AccessQuery) -> Result<(bool, String), ClientError> {
         let decision = self.call_admin(None, &query, "test the ACLs")?;
         Ok((decision.is_allowed, decision.reason))
+    }
+
+    /// The page of the cluster's client connections that starts at `cursor`.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub fn clients(
+        &mut self,
+        filter: ClientFilter,
+        cursor: ClientCursor,
+    ) -> Result<ClientPage, ClientError> {
+        self.call_admin(None, &ListClients { filter, cursor }, "list the clients")
+    }
+
+    /// Closes client connections. Returns their number for each broker that responded.
+    ///
+    /// # Errors
+    /// See [`ClientError`]; the connections may be closed all the same.
+    pub fn disconnect_clients(
+        &mut self,
+        filter: ClientFilter,
+    ) -> Result<Vec<(BrokerId, Option<u64>)>, ClientError> {
+        self.call_admin(None, &DisconnectClients(filter), "disconnect clients")
     }
 
     /// Sends `call`, and retries while the broker reports a transient failure.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use highwater_protocol_admin::GRACE_PERIOD_TAG;
 use highwater_sasl::{Credential, ImportedHash, ScramHash};
 use kafka_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
@@ -43,27 +44,29 @@ impl Client {
         Ok(users)
     }
 
-    /// Creates or replaces one credential of `user`. Only the salted password is sent. A request
-    /// may change a user only once, so each mechanism takes its own.
+    /// Sets the password of `user` for all mechanisms at once. Only salted passwords are sent. The
+    /// user's connections are closed after `grace_ms`.
     ///
     /// # Errors
     /// See [`ClientError`].
-    pub fn set_credential(
+    pub fn set_password(
         &mut self,
         user: &str,
-        hash: ScramHash,
         password: &str,
         iterations: u16,
+        grace_ms: u64,
     ) -> Result<(), ClientError> {
-        let salt: [u8; Credential::SALT_LEN] = random_bytes();
-        let salted = hash.salted_password(password.as_bytes(), &salt, iterations.into());
-        let upsertion = ScramCredentialUpsertion::default()
-            .with_name(StrBytes::from_string(user.to_owned()))
-            .with_mechanism(hash as i8)
-            .with_iterations(iterations.into())
-            .with_salt(salt.to_vec().into())
-            .with_salted_password(salted.into());
-        let request = AlterUserScramCredentialsRequest::default().with_upsertions(vec![upsertion]);
+        let upsertions = ScramHash::ALL.map(|hash| {
+            let salt: [u8; Credential::SALT_LEN] = random_bytes();
+            let salted = hash.salted_password(password.as_bytes(), &salt, iterations.into());
+            ScramCredentialUpsertion::default()
+                .with_name(StrBytes::from_string(user.to_owned()))
+                .with_mechanism(hash as i8)
+                .with_iterations(iterations.into())
+                .with_salt(salt.to_vec().into())
+                .with_salted_password(salted.into())
+        });
+        let request = atomic_request(grace_ms).with_upsertions(upsertions.into());
         self.alter_user(&request, &format!("set the password of {user:?}"))
     }
 
@@ -85,15 +88,17 @@ impl Client {
         self.alter_user(&request, "import the users")
     }
 
-    /// Deletes one credential of `user`.
+    /// Deletes all credentials of `user` at once.
     ///
     /// # Errors
     /// See [`ClientError`].
-    pub fn delete_credential(&mut self, user: &str, hash: ScramHash) -> Result<(), ClientError> {
-        let deletion = ScramCredentialDeletion::default()
-            .with_name(StrBytes::from_string(user.to_owned()))
-            .with_mechanism(hash as i8);
-        let request = AlterUserScramCredentialsRequest::default().with_deletions(vec![deletion]);
+    pub fn delete_user(&mut self, user: &str) -> Result<(), ClientError> {
+        let deletions = ScramHash::ALL.map(|hash| {
+            ScramCredentialDeletion::default()
+                .with_name(StrBytes::from_string(user.to_owned()))
+                .with_mechanism(hash as i8)
+        });
+        let request = atomic_request(0).with_deletions(deletions.into());
         self.alter_user(&request, &format!("delete user {user:?}"))
     }
 
@@ -108,4 +113,12 @@ impl Client {
         }
         Ok(())
     }
+}
+
+/// A request that may change both mechanisms of a user. Between two requests, a client with the
+/// old password for one mechanism could restore it for the other.
+fn atomic_request(grace_ms: u64) -> AlterUserScramCredentialsRequest {
+    let field = grace_ms.to_be_bytes().to_vec();
+    AlterUserScramCredentialsRequest::default()
+        .with_unknown_tagged_field(GRACE_PERIOD_TAG, field.into())
 }

@@ -8,7 +8,9 @@ use highwater_metadata::settings::Layers;
 use highwater_metadata::{Metadata, MetadataOptions, OpenError, read_state};
 use highwater_protocol_peer::Notice;
 use highwater_quorum::Transport;
-use highwater_runtime::{DiskError, Kv, KvError, NetError, Runtime, error, info, warn};
+use highwater_runtime::{
+    DiskError, Kv, KvError, NetError, Runtime, ShareMonitor, error, info, warn,
+};
 use highwater_types::BrokerId;
 
 use crate::Broker;
@@ -197,9 +199,10 @@ impl Broker {
         }
         log_replay(&runtime, &data_dir);
         let kv = open_kv(&runtime, &mut report);
-        let opened = open_metadata(&runtime, me, &config, &mut report).await?;
+        let shares = ShareMonitor::new(&runtime);
+        let opened = open_metadata(&runtime, me, &config, &shares, &mut report).await?;
         let (dispatcher, peers, metadata) = opened;
-        let ctx = BrokerContext::new(runtime, &config, data_dir, kv, metadata, peers);
+        let ctx = BrokerContext::new(runtime, &config, data_dir, kv, metadata, peers, shares);
         let broker = Arc::new(Self::new(Arc::clone(&ctx), config.tail_bytes));
         ctx.learn_member_addresses();
         ctx.disk_space.check(&ctx.runtime);
@@ -236,6 +239,7 @@ async fn open_metadata(
     runtime: &Runtime,
     me: BrokerId,
     config: &BrokerConfig,
+    shares: &ShareMonitor,
     report: &mut StartReport,
 ) -> Result<(Arc<PeerDispatcher>, Option<Arc<Peers>>, Metadata), StartError> {
     let mut options = MetadataOptions::default();
@@ -246,7 +250,7 @@ async fn open_metadata(
     }
     let dispatcher = PeerDispatcher::new(me, !has_metadata);
     let peers = match &config.cluster {
-        Some(cluster) => Some(start_peers(runtime, me, cluster, &dispatcher).await?),
+        Some(cluster) => Some(start_peers(runtime, me, cluster, &dispatcher, shares).await?),
         None => None,
     };
     if let (Some(cluster), Some(peers), false) = (&config.cluster, &peers, has_metadata) {
@@ -306,6 +310,7 @@ async fn start_peers(
     me: BrokerId,
     config: &ClusterConfig,
     dispatcher: &Arc<PeerDispatcher>,
+    shares: &ShareMonitor,
 ) -> Result<Arc<Peers>, StartError> {
     let identity = Identity {
         node: me,
@@ -324,7 +329,13 @@ async fn start_peers(
     for (node, address) in config.nodes.iter().filter(|(node, _)| *node != me) {
         peers.set_address(*node, address);
     }
-    let responses = serve(runtime.clone(), identity, listener, Arc::clone(dispatcher));
+    let responses = serve(
+        runtime.clone(),
+        identity,
+        listener,
+        Arc::clone(dispatcher),
+        shares.clone(),
+    );
     runtime.spawn("peers", responses);
     Ok(peers)
 }

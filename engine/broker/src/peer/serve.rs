@@ -16,7 +16,10 @@ use highwater_protocol_peer::{
     Pending,
 };
 use highwater_runtime::task::{Either, oneshot, select_biased, timeout};
-use highwater_runtime::{Listener, LogLimiter, NetError, Reader, Runtime, Writer, warn};
+use highwater_runtime::{
+    Listener, LogLimiter, NetError, Reader, Runtime, ShareMonitor, Writer, warn,
+};
+use highwater_types::{Principal, Resource, Shares};
 
 use super::handshake::{self, Failed};
 use super::input::Input;
@@ -34,6 +37,10 @@ const HANDSHAKES_MAX: u64 = 256;
 /// fit into the reserve of descriptors. A whole cluster must still be able to connect at once.
 const FILES_PER_HANDSHAKE: u64 = 16;
 const HANDSHAKES_MIN: u64 = 16;
+const HANDSHAKES: Resource = Resource {
+    name: "peer_handshakes",
+    limit: "fixed",
+};
 
 /// Limit on the bytes of one connection's in-flight calls; further calls are rejected.
 const CALLS_BYTES_MAX: usize = 2 * PEER_FRAME_BYTES_MAX;
@@ -70,6 +77,7 @@ pub(crate) async fn serve<S: Service>(
     me: Identity,
     mut listener: Listener,
     service: Arc<S>,
+    monitor: ShareMonitor,
 ) {
     let files = runtime.limits().map_or(u64::MAX, |it| it.open_files_max);
     let door = Rc::new(Acceptor {
@@ -79,18 +87,21 @@ pub(crate) async fn serve<S: Service>(
         service,
         rejection_log: LogLimiter::default(),
         handshakes: RefCell::default(),
+        shares: RefCell::new(Shares::new(HANDSHAKES)),
+        monitor,
     });
     let mut number = 0;
     loop {
         match listener.accept().await {
             Ok((reader, writer, from)) => {
                 number += 1;
-                let sent_away = door.queue(number);
+                let key = (Principal::address(from.ip()), number);
+                let sent_away = door.queue(&key);
                 let door = Rc::clone(&door);
                 runtime.spawn("peer connection", async move {
                     let let_in =
                         select_biased(door.authenticate(reader, writer, from), sent_away).await;
-                    door.handshakes.borrow_mut().remove(&number);
+                    door.dequeue(&key);
                     if let Either::First(Some((hello, input, output))) = let_in {
                         door.serve_connection(hello, from, input, output).await;
                     }
@@ -108,28 +119,41 @@ struct Acceptor<S: Service> {
     service: Arc<S>,
     /// Limits the log events about rejected connections.
     rejection_log: LogLimiter,
-    /// Connections that are in the handshake, in arrival order.
-    handshakes: RefCell<BTreeMap<u64, oneshot::Sender<()>>>,
+    /// Connections that are in the handshake, by address and in arrival order.
+    handshakes: RefCell<BTreeMap<(Principal, u64), oneshot::Sender<()>>>,
+    shares: RefCell<Shares>,
+    monitor: ShareMonitor,
     handshakes_max: u64,
 }
 
 impl<S: Service> Acceptor<S> {
-    /// Registers a pending handshake, and closes the oldest if there are too many: a real node
-    /// finishes within milliseconds. The receiver resolves when this connection must close.
-    fn queue(&self, number: u64) -> oneshot::Receiver<()> {
-        let (stays, sent_away) = oneshot::channel();
-        let mut strangers = self.handshakes.borrow_mut();
-        strangers.insert(number, stays);
-        let max = self.handshakes_max;
-        if strangers.len() as u64 > max {
-            strangers.pop_first();
-            drop(strangers);
-            self.log_rate_limited(format_args!(
-                "more than {max} connections to the peer port have not completed the \
-                 handshake: closing the oldest"
-            ));
+    /// Registers a pending handshake. If there are too many, it closes the oldest of the address
+    /// that has the most. The receiver resolves when this connection must close.
+    fn queue(&self, key: &(Principal, u64)) -> oneshot::Receiver<()> {
+        if self.handshakes.borrow().len() as u64 >= self.handshakes_max {
+            self.reclaim();
         }
-        sent_away
+        let (sender, closed) = oneshot::channel();
+        self.handshakes.borrow_mut().insert(key.clone(), sender);
+        self.shares.borrow_mut().add(&key.0, 1);
+        closed
+    }
+
+    fn reclaim(&self) {
+        let (shares, handshakes) = (self.shares.borrow(), self.handshakes.borrow());
+        let (address, _) = shares.largest().expect("the limit is reached");
+        self.monitor
+            .report(&shares.exceeded(address, shares.used()));
+        let oldest = handshakes.range((address.clone(), 0)..).next();
+        let oldest = oldest.expect("a holder has handshakes").0.clone();
+        drop((shares, handshakes));
+        self.dequeue(&oldest);
+    }
+
+    fn dequeue(&self, key: &(Principal, u64)) {
+        if self.handshakes.borrow_mut().remove(key).is_some() {
+            self.shares.borrow_mut().sub(&key.0, 1);
+        }
     }
 
     async fn authenticate(

@@ -98,6 +98,7 @@ impl MetadataPublisher {
             | MetadataRecord::Cluster { .. }
             | MetadataRecord::MockKeyGenerated { .. }
             | MetadataRecord::UsersInitialized
+            | MetadataRecord::GracePeriodGranted { .. }
             | MetadataRecord::ProducerIdsAllocated { .. }
             | MetadataRecord::BrokerRegistered { .. }
             | MetadataRecord::BrokerChanged { .. }

@@ -11,9 +11,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_metadata::Commit;
+use highwater_metadata::state::MetadataRecord;
 use highwater_runtime::Lock;
 use highwater_runtime::task::{oneshot, timeout};
+use highwater_types::Principal;
 
+use crate::connections::Connections;
 use crate::context::BrokerContext;
 use crate::logs::LogManager;
 use crate::publisher::mismatch_log::MismatchLog;
@@ -30,6 +33,7 @@ pub(crate) struct MetadataPublisher {
     logs: Arc<LogManager>,
     fetchers: Arc<ReplicaFetchers>,
     follower_sessions: Arc<FollowerSessions>,
+    connections: Arc<Connections>,
     /// Names of topics that were deleted in this run.
     deleted: Lock<BTreeSet<Arc<str>>>,
     no_effect_log: NoEffectLog,
@@ -42,12 +46,14 @@ impl MetadataPublisher {
         logs: &Arc<LogManager>,
         fetchers: &Arc<ReplicaFetchers>,
         follower_sessions: &Arc<FollowerSessions>,
+        connections: &Arc<Connections>,
     ) -> Arc<Self> {
         Arc::new(Self {
             ctx: Arc::clone(ctx),
             logs: Arc::clone(logs),
             fetchers: Arc::clone(fetchers),
             follower_sessions: Arc::clone(follower_sessions),
+            connections: Arc::clone(connections),
             deleted: Lock::default(),
             no_effect_log: NoEffectLog::default(),
             mismatch_log: MismatchLog::default(),
@@ -93,6 +99,7 @@ impl MetadataPublisher {
                 if commits.is_empty() {
                     break;
                 }
+                this.close_revoked_connections(&commits).await;
                 this.apply(&commits).await;
                 this.mismatch_log.check(&this.ctx);
             }
@@ -105,5 +112,18 @@ impl MetadataPublisher {
         });
         // The sender is dropped only with the whole process.
         let _ = acted.await;
+    }
+
+    async fn close_revoked_connections(&self, commits: &[Commit]) {
+        if commits.iter().any(|commit| commit.is_snapshot) {
+            return self.connections.close_revoked(None).await;
+        }
+        for record in commits.iter().flat_map(|commit| commit.records.iter()) {
+            if let MetadataRecord::CredentialChanged { change } = record {
+                self.connections
+                    .close_revoked(Some(&Principal::user(&change.user)))
+                    .await;
+            }
+        }
     }
 }

@@ -62,6 +62,7 @@ impl MetadataPublisher {
                 | MetadataRecord::AclChanged { .. }
                 | MetadataRecord::CredentialChanged { .. }
                 | MetadataRecord::UsersInitialized
+                | MetadataRecord::GracePeriodGranted { .. }
                 | MetadataRecord::GroupConfigured { .. }
                 | MetadataRecord::QuotasChanged { .. }
                 | MetadataRecord::ProducerIdsAllocated { .. }

@@ -15,10 +15,10 @@ use highwater_metadata::acl::Identity;
 use highwater_metadata::settings::{Interface, Protocol};
 use highwater_runtime::Pool;
 use highwater_sasl::{
-    ClientFirst, Credential, Mechanism, SaslError, ScramHash, ScramServer, TokenError,
-    bearer_token, plain_login,
+    ClientFirst, Credential, CredentialId, Mechanism, SaslError, ScramHash, ScramServer,
+    TokenError, bearer_token, plain_login,
 };
-use highwater_types::plant;
+use highwater_types::{Principal, plant};
 
 use super::Security;
 
@@ -31,6 +31,8 @@ pub struct Login {
     /// The name that the client claims; empty until it has sent one.
     user: String,
     scram: Option<Box<ScramServer>>,
+    /// The credential against which the password or the proof is checked.
+    credential: Option<CredentialId>,
 }
 
 impl Login {
@@ -43,6 +45,7 @@ impl Login {
             peer,
             user: String::new(),
             scram: None,
+            credential: None,
         }
     }
 }
@@ -93,7 +96,7 @@ impl Security {
                 Err(error) => Err(error),
             },
             (Mechanism::Scram(_), Some(server)) => self.verify_proof(&login, *server, message),
-            (Mechanism::OAuthBearer, _) => self.verify_token(message).await,
+            (Mechanism::OAuthBearer, _) => self.verify_token(login.peer, message).await,
         };
         let (client, response) = self.conclude(&login, proven).await?;
         Ok(Step::Done(client, response))
@@ -144,10 +147,12 @@ impl Security {
                 let periodic_ms = (self.settings.reauthentication_ms)
                     .filter(|_| login.interface.protocol != Protocol::Mqtt);
                 let limits = lifetime_ms.into_iter().chain(periodic_ms);
+                let mut identity = self
+                    .identity(&user, login.peer.ip())
+                    .via(login.interface.clone());
+                identity.credential = login.credential;
                 let client = Authenticated {
-                    identity: self
-                        .identity(&user, login.peer.ip())
-                        .via(login.interface.clone()),
+                    identity,
                     lifetime: limits.min().map(Duration::from_millis),
                 };
                 return Ok((client, response));
@@ -187,7 +192,8 @@ impl Security {
                 checked.matches(&password)
             })
         };
-        let matches = self.compute(verify).await;
+        let matches = self.compute(login.peer, verify).await;
+        login.credential = Some(CredentialId::of(&credential));
         self.check_current(user, &credential)?;
         if matches {
             Ok((user.to_owned(), None, Vec::new()))
@@ -206,6 +212,7 @@ impl Security {
         plant!(ScramNonceRepeats => let random = [0; 24]);
         let (server, challenge) = first.challenge(credential, random);
         login.user.clone_from(&first.user);
+        login.credential = Some(CredentialId::of(server.credential()));
         login.scram = Some(Box::new(server));
         Step::Challenge(login, challenge)
     }
@@ -225,13 +232,13 @@ impl Security {
         Ok((login.user.clone(), None, response))
     }
 
-    async fn verify_token(&self, message: &[u8]) -> Result<Proven, SaslError> {
+    async fn verify_token(&self, peer: SocketAddr, message: &[u8]) -> Result<Proven, SaslError> {
         let (acts_as, token) = bearer_token(message)?;
         let jwks = Arc::clone(&self.jwks.lock());
         let (token, rules) = (token.to_owned(), self.settings.token_rules.clone());
         let now_ms = self.runtime.wall_ms();
         let verified = self
-            .compute(move || jwks.verify(&token, &rules, now_ms))
+            .compute(peer, move || jwks.verify(&token, &rules, now_ms))
             .await;
         if verified == Err(TokenError::UnknownKey) {
             self.has_unknown_key.store(true, Ordering::Relaxed);
@@ -259,9 +266,16 @@ impl Security {
         self.users().for_login(&key, user, scram)
     }
 
-    /// Runs `job` off the serving cores, after the checks of earlier logins.
-    async fn compute<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> T {
-        let permit = self.checks.acquire().await;
+    /// Runs `job` off the serving cores. The addresses of waiting clients take turns.
+    async fn compute<T: Send + 'static>(
+        &self,
+        peer: SocketAddr,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
+        let permit = self
+            .checks
+            .acquire_for(&Principal::address(peer.ip()))
+            .await;
         let job = move || {
             let _permit = permit;
             job()

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use highwater_metadata::acl::{Authorizer, Decision, Identity, Operation, ResourceType};
 use highwater_metadata::settings::SecuritySettings;
-use highwater_metadata::{Metadata, Users};
+use highwater_metadata::{CredentialStatus, Metadata, Users};
 use highwater_runtime::task::Semaphore;
 use highwater_runtime::{Lock, Runtime};
 use highwater_sasl::{Jwks, JwksError};
@@ -89,6 +89,12 @@ impl Security {
         identity.is_exempt =
             !self.settings.has_authorizer || super_users.any(|it| it == identity.principal());
         identity
+    }
+
+    /// Whether the password with which `who` logged in is no longer valid, nor in a grace period.
+    pub fn is_revoked(&self, who: &Identity) -> bool {
+        let login = (who.user(), who.credential);
+        self.metadata.credential_status(login) == CredentialStatus::Revoked
     }
 
     /// Decides by the current ACLs. Takes a lock: not needed if [`Identity::is_exempt`].

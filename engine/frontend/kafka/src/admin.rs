@@ -1,5 +1,7 @@
 //! The command line's own requests, which arrive on a Kafka listener under a private API key.
 
+pub(crate) mod clients;
+
 use bytes::Bytes;
 use highwater_broker::{Security, access};
 use highwater_metadata::acl::{CLUSTER_NAME, Identity, Operation, ResourceType};
@@ -50,6 +52,8 @@ async fn respond(
             require(Operation::Describe)?
         }
         admin::DeleteSession::KEY | admin::SkipRetained::KEY => require(Operation::Alter)?,
+        admin::ListClients::KEY => require(Operation::Describe)?,
+        admin::DisconnectClients::KEY => require(Operation::Alter)?,
         // The handlers also serve the requests between brokers, which no client may make.
         _ => return Err(PeerRejection::Unsupported),
     }

@@ -5,7 +5,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use highwater_metadata::acl::Identity;
+use highwater_protocol_kafka::message::RequestHeader;
 use highwater_protocol_kafka::message::messages::ApiVersionsRequest;
 
 use crate::authorization::AllowedCache;
@@ -16,6 +18,8 @@ use crate::throttles::Throttles;
 
 /// Maximum length in bytes of a logged client id, software name or software version.
 const NAME_BYTES_MAX: usize = 128;
+/// Maximum length in bytes of a client id in the registry of connections.
+const LISTED_ID_BYTES_MAX: usize = 256;
 
 /// The client of a connection, or of a forwarded request.
 #[derive(Debug)]
@@ -74,4 +78,10 @@ impl ClientSoftware {
 /// Returns the longest prefix of `text` that has at most `bytes_max` bytes.
 pub(crate) fn truncated(text: &str, bytes_max: usize) -> &str {
     &text[..text.floor_char_boundary(bytes_max)]
+}
+
+/// The client id of the request `frame`, as `highwater client` shows it.
+pub(crate) fn listed_client_id(frame: &Bytes) -> Arc<str> {
+    let id = RequestHeader::peek_client_id(frame).unwrap_or_default();
+    truncated(&id, LISTED_ID_BYTES_MAX).into()
 }

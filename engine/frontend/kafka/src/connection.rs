@@ -21,9 +21,10 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use highwater_broker::{Accepted, MemoryPool, QuotaClient, Throttle};
+use highwater_broker::{Accepted, ClientConnection, MemoryPool, QuotaClient, Throttle};
 use highwater_metadata::acl::Identity;
 use highwater_metadata::settings::Listener;
+use highwater_protocol_admin::ADMIN_API_KEY;
 use highwater_protocol_kafka::message::{ApiKey, Request, RequestHeader, decode_request};
 use highwater_runtime::task::{Either, select_biased, timeout};
 use highwater_runtime::{Reader, Writer};
@@ -31,7 +32,7 @@ use highwater_sasl::Mechanism;
 use highwater_types::plant;
 
 use crate::KafkaFrontend;
-use crate::client::{Caller, ClientSoftware};
+use crate::client::{Caller, ClientSoftware, listed_client_id};
 use crate::connection_memory::ConnectionMemory;
 use crate::deadline::TIMEOUT_MAX;
 use crate::dispatch::{Reply, dispatch};
@@ -51,6 +52,8 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 /// The connection yields to other tasks on the core after this many consecutive requests and
 /// responses.
 const STEPS_MAX: u32 = 16;
+/// How long a connection that the broker closes may take to deliver its last response.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long a request waits while its principal has too many unread responses. After that it is
 /// handled, so that a few stalled clients do not block all others with the same login.
@@ -88,6 +91,7 @@ pub(crate) async fn serve(
     reader: Reader,
     writer: Writer,
     accepted: Accepted,
+    entry: Arc<ClientConnection>,
 ) {
     let Accepted {
         peer,
@@ -121,6 +125,8 @@ pub(crate) async fn serve(
         writer,
         listener,
         caller,
+        entry,
+        has_client_id: false,
         mechanism: None,
         input: Input::default(),
         responses: VecDeque::new(),
@@ -134,6 +140,9 @@ struct Connection {
     writer: Writer,
     listener: Arc<Listener>,
     caller: Caller,
+    /// The entry in the registry of connections.
+    entry: Arc<ClientConnection>,
+    has_client_id: bool,
     /// The mechanism of the SASL login; `None` on other listeners.
     mechanism: Option<Mechanism>,
     input: Input,
@@ -155,7 +164,10 @@ impl Connection {
         // the disconnect and retries.
         // The shutdown of a TLS connection can block, so the memory is freed first.
         drop((self.input, self.responses, self.caller));
-        let _ = self.writer.shutdown().await;
+        if self.entry.close_reason().is_none() {
+            self.entry.set_cancellable(true);
+            let _ = self.writer.shutdown().await;
+        }
     }
 
     /// Serves requests until the connection must be closed.
@@ -195,6 +207,7 @@ impl Connection {
         let exchange = Exchange {
             frontend: &self.frontend,
             listener: &self.listener,
+            entry: &self.entry,
             caller: &mut self.caller,
             reader: &mut self.reader,
             writer: &mut self.writer,
@@ -307,6 +320,12 @@ impl Connection {
 
     /// Dispatches a request frame and queues its response.
     async fn handle_frame(&mut self, frame: Bytes) -> Result<(), Closed> {
+        if self.entry.close_reason().is_some() {
+            return Err(Closed);
+        }
+        if !std::mem::replace(&mut self.has_client_id, true) {
+            self.entry.set_client_id(listed_client_id(&frame));
+        }
         if let Some((mechanism, end)) = self.mechanism.zip(self.caller.login_end) {
             if has_key(&frame, ApiKey::SaslHandshake) {
                 return self.log_in(Some((mechanism, frame))).await;
@@ -343,6 +362,10 @@ impl Connection {
         }
         let queued = self.caller.memory.queued();
         let is_fetch = has_key(&frame, ApiKey::Fetch);
+        // These can close their own connection, and the client must still get the response.
+        let may_close =
+            has_key(&frame, ApiKey::AlterUserScramCredentials) || frame.starts_with(&ADMIN_API_KEY);
+        self.entry.set_cancellable(!may_close);
         let reply = dispatch(&self.frontend, &mut self.caller, frame);
         let reply = if is_fetch {
             // A fetch may wait for the client's full `max_wait_ms`. Cancel it if the client
@@ -369,7 +392,24 @@ impl Connection {
         if let Some(response) = self.to_queued(reply, received)? {
             self.responses.push_back((response, received));
         }
+        if self.entry.close_reason().is_some() {
+            Box::pin(self.send_last_responses()).await;
+            return Err(Closed);
+        }
+        self.entry.set_cancellable(true);
         Ok(())
+    }
+
+    /// Responds to a request during which the broker has closed the connection.
+    async fn send_last_responses(&mut self) {
+        let runtime = self.frontend.broker.runtime().clone();
+        timeout(&runtime, CLOSE_TIMEOUT, async {
+            if self.send_all().await.is_ok() {
+                // kafka-python discards a response that arrives with the end of the stream.
+                self.input.wait_for_disconnect(&mut self.reader).await;
+            }
+        })
+        .await;
     }
 
     /// Selects the quotas for `frame`, and waits while its sender is too far ahead of them.

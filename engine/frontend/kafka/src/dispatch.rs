@@ -153,6 +153,10 @@ pub(crate) async fn handle_on_controller(
                 return reply;
             }
         }
+        // The client's broker may not have applied the revocation yet.
+        if frontend.security.is_revoked(&caller.identity) {
+            return Reply::Close;
+        }
         handle_request(frontend, frontend.context(caller, header), request).await
     };
     let reply = timeout(frontend.broker.runtime(), limit, handled).await;

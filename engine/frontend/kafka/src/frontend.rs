@@ -109,9 +109,9 @@ impl KafkaFrontend {
         listener: (Arc<settings::Listener>, Listener),
     ) {
         let (broker, counters) = (Arc::clone(&self.broker), self.counters.add_core());
-        let serve = move |reader, writer, accepted| {
+        let serve = move |reader, writer, accepted, entry| {
             let shared = (Arc::clone(&self), Arc::clone(&counters));
-            connection::serve(shared, reader, writer, accepted)
+            connection::serve(shared, reader, writer, accepted, entry)
         };
         broker.accept(runtime, listener, serve).await;
     }
@@ -272,5 +272,6 @@ impl Frontend for KafkaFrontend {
             this.handle_forwarded_request(request).await
         });
         transactions::add_handlers(&self, handlers);
+        crate::admin::clients::add_handlers(&self.broker, handlers);
     }
 }

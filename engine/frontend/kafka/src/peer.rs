@@ -1,6 +1,7 @@
 //! The requests between the Kafka front ends of a cluster.
 
 use bytes::Bytes;
+use highwater_protocol_admin::{ClientFilter, ClientPage, ListClients};
 use highwater_protocol_peer::{message, tagged};
 use highwater_types::{
     EndTransaction, LeaderEpoch, ProducerIdAndEpoch, TopicIdPartition, TransactionSequence,
@@ -19,6 +20,8 @@ message! {
         pub user: String,
         /// Whether the sender applies no ACLs to this user. The receiver may still apply them.
         pub is_exempt: bool,
+        /// The id of the credential with which the client logged in; 0 without a password.
+        pub credential: u64,
         /// The request without its length prefix.
         pub frame: Bytes,
     } -> Bytes;
@@ -46,6 +49,12 @@ message! {
         /// The marker.
         pub end: EndTransaction,
     } -> ();
+
+    /// Requests a page of the receiver's own client connections.
+    key 110, version 1: ListLocalClients(pub ListClients) -> ClientPage;
+
+    /// Closes client connections of the receiver. The response is their number.
+    key 111, version 1: DisconnectLocalClients(pub ClientFilter) -> u64;
 }
 
 /// The coordinator's response to [`VerifyTransaction`].

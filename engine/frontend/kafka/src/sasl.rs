@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use highwater_broker::{Authenticated, Login, Step};
+use highwater_broker::{Authenticated, ClientConnection, Login, Step};
 use highwater_metadata::settings::Listener;
 use highwater_protocol_kafka::message::messages::{
     ApiVersionsResponse, SaslAuthenticateResponse, SaslHandshakeResponse,
@@ -27,7 +27,7 @@ use highwater_sasl::Mechanism;
 use highwater_types::plant;
 
 use crate::KafkaFrontend;
-use crate::client::Caller;
+use crate::client::{Caller, listed_client_id};
 use crate::dispatch::{Reply, dispatch, encoded};
 use crate::error_code::ResponseError;
 use crate::metrics::FirstError;
@@ -43,7 +43,8 @@ const LINGER: Duration = Duration::from_millis(500);
 /// A connection during its login.
 pub(crate) struct Exchange<'a> {
     pub(crate) frontend: &'a Arc<KafkaFrontend>,
-    pub(crate) listener: &'a Listener,
+    pub(crate) listener: &'a Arc<Listener>,
+    pub(crate) entry: &'a Arc<ClientConnection>,
     pub(crate) caller: &'a mut Caller,
     pub(crate) reader: &'a mut Reader,
     pub(crate) writer: &'a mut Writer,
@@ -77,7 +78,8 @@ impl Exchange<'_> {
             None => (None, self.frame_after_api_versions().await?),
         };
         let (mechanism, has_headers) = self.handshake(&frame, previous).await?;
-        let mut login = Login::new(self.listener.into(), mechanism, self.caller.peer);
+        self.entry.set_client_id(listed_client_id(&frame));
+        let mut login = Login::new(self.listener.as_ref().into(), mechanism, self.caller.peer);
         loop {
             let frame = self.next_frame().await?;
             let (header, message) = if has_headers {
@@ -104,6 +106,11 @@ impl Exchange<'_> {
                     why.to_owned()
                 }
                 Ok(Step::Done(client, response)) => {
+                    // Without an error code: clients do not retry a failed login.
+                    let connections = self.frontend.broker.connections();
+                    connections
+                        .log_in(self.entry, self.listener, &client.identity)
+                        .then_some(())?;
                     let now = self.frontend.broker.runtime().mono();
                     self.send_token(header, response, client.lifetime).await?;
                     self.caller.identity = client.identity;
@@ -269,7 +276,7 @@ impl Exchange<'_> {
     fn fail<T>(&self, why: std::fmt::Arguments<'_>) -> Option<T> {
         self.frontend
             .security
-            .log_failure(self.listener.into(), self.caller.peer, why);
+            .log_failure(self.listener.as_ref().into(), self.caller.peer, why);
         None
     }
 }

@@ -43,9 +43,15 @@ impl Hub {
     pub async fn serve(self: Rc<Self>, listener: (Arc<settings::Listener>, Listener)) {
         let (broker, runtime) = (Arc::clone(&self.ctx.broker), self.runtime().clone());
         self.ctx.add_listener();
-        let serve = move |reader, writer, client| {
+        let serve = move |reader, writer, client, entry| {
             let accepted_at = self.runtime().mono();
-            connection::serve(Rc::clone(&self), reader, writer, (client, accepted_at))
+            connection::serve(
+                Rc::clone(&self),
+                reader,
+                writer,
+                (client, accepted_at),
+                entry,
+            )
         };
         broker.accept(runtime, listener, serve).await;
     }

@@ -10,6 +10,7 @@
 //!
 //! Likewise, `allow.everyone.if.no.acl.found` opens only what the ACLs of neither protocol protect.
 
+use highwater_sasl::CredentialId;
 use highwater_types::Principal;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -26,6 +27,8 @@ use crate::state::{RETAINED_TOPIC, SESSIONS_TOPIC};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     principal: Principal,
+    /// What the password was checked against; `None` if the client logged in without a password.
+    pub credential: Option<CredentialId>,
     /// The client's address.
     pub host: IpAddr,
     /// Whether ACLs do not apply, because authorization is off or this is a super user.
@@ -43,6 +46,7 @@ impl Identity {
     pub fn new(user: &str, host: IpAddr) -> Self {
         Self {
             principal: Principal::user(user),
+            credential: None,
             host,
             is_exempt: false,
             interface: None,

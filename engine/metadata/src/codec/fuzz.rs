@@ -104,6 +104,13 @@ pub(super) fn every_record() -> Vec<MetadataRecord> {
         },
         set,
         deleted,
+        MetadataRecord::GracePeriodGranted {
+            period: crate::GracePeriod {
+                user: "ann".into(),
+                credential: highwater_sasl::CredentialId::from_bits(7).expect("it is not 0"),
+                end_ms: 9,
+            },
+        },
         MetadataRecord::BrokerRegistered {
             broker: Arc::new(broker),
         },

@@ -1,11 +1,11 @@
 //! The encoding of ACLs and credentials.
 
 use bytes::{Buf, BufMut};
-use highwater_sasl::{Credential, ScramHash};
+use highwater_sasl::{Credential, CredentialId, ScramHash};
 
 use super::{put_text, text};
-use crate::CredentialChange;
 use crate::acl::{Acl, Operation, PatternType, Permission, ResourceType};
+use crate::{CredentialChange, GracePeriod};
 
 pub(super) fn put_acl(acl: &Acl, out: &mut Vec<u8>) {
     out.put_slice(&[acl.resource_type as u8, acl.pattern as u8]);
@@ -49,5 +49,19 @@ pub(super) fn change(input: &mut &[u8]) -> Option<CredentialChange> {
         user,
         hash,
         credential,
+    })
+}
+
+pub(super) fn put_grace_period(period: &GracePeriod, out: &mut Vec<u8>) {
+    put_text(&period.user, out);
+    out.put_u64(period.credential.to_bits());
+    out.put_i64(period.end_ms);
+}
+
+pub(super) fn grace_period(input: &mut &[u8]) -> Option<GracePeriod> {
+    Some(GracePeriod {
+        user: text(input)?.into(),
+        credential: CredentialId::from_bits(input.try_get_u64().ok()?)?,
+        end_ms: input.try_get_i64().ok()?,
     })
 }

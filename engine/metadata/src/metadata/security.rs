@@ -1,13 +1,24 @@
 //! Commands that change users and ACLs.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use highwater_sasl::CredentialId;
+
 use super::{CommitError, Metadata};
-use crate::CredentialChange;
-use crate::acl::{Acl, AclFilter};
+use crate::acl::{Acl, AclFilter, Identity};
 use crate::state::MetadataRecord;
 use crate::state_machine::Draft;
+use crate::{CredentialChange, CredentialStatus, MetadataState};
+
+/// The client's password was changed or deleted after its login.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "this connection logged in with a password that has been changed, so it cannot change \
+     users; log in again with the current password"
+)]
+pub struct StaleLogin;
 
 impl Metadata {
     /// Adds those of `acls` that do not exist. Each must have passed [`Acl::check`].
@@ -54,17 +65,38 @@ impl Metadata {
 
     /// Applies `changes`. Returns `false` for each that deletes a credential that does not exist.
     ///
-    /// The first change in a cluster also stores the users of `sasl.initial.users`.
+    /// The first change in a cluster also stores the users of `sasl.initial.users`. Connections
+    /// with a replaced credential stay open for `grace_ms`, unless their user also loses one.
     ///
     /// # Errors
-    /// [`CommitError`].
+    /// [`CommitError`]. The login of `caller` is checked against all earlier changes, even
+    /// uncommitted ones, so that no request in flight can restore a password.
     pub async fn change_credentials(
         &self,
         changes: &[CredentialChange],
-    ) -> Result<Vec<bool>, CommitError<Infallible>> {
+        grace_ms: u64,
+        caller: &Identity,
+    ) -> Result<Vec<bool>, CommitError<StaleLogin>> {
+        let now_ms = self.shared.runtime.wall_ms();
+        let times = (now_ms, now_ms.saturating_add_unsigned(grace_ms));
+        let mut rotated: BTreeSet<_> = changes
+            .iter()
+            .filter(|_| grace_ms > 0)
+            .map(|it| &it.user)
+            .collect();
+        for deletion in changes.iter().filter(|it| it.credential.is_none()) {
+            rotated.remove(&deletion.user);
+        }
         let initial = self.broker_settings().security.initial_users;
         let record = |change| MetadataRecord::CredentialChanged { change };
         let command = |draft: &mut Draft<'_>| {
+            let (state, login) = (draft.state(), (caller.user(), caller.credential));
+            if status(state, login, now_ms) != CredentialStatus::Current {
+                return Err(StaleLogin);
+            }
+            let users = state.users().unwrap_or(&initial);
+            let periods_of = |user| state.grace_periods.after_change(users, user, times);
+            let periods: Vec<_> = rotated.into_iter().flat_map(periods_of).collect();
             let apply = |change: &CredentialChange| {
                 let users = draft.state().users().unwrap_or(&initial);
                 let exists = users.credential(&change.user, change.hash).is_some();
@@ -77,8 +109,33 @@ impl Metadata {
                 draft.add(record(change.clone()));
                 true
             };
-            Ok(changes.iter().map(apply).collect())
+            let applied = changes.iter().map(apply).collect();
+            for period in periods {
+                draft.add(MetadataRecord::GracePeriodGranted { period });
+            }
+            Ok(applied)
         };
         Ok(self.run(command, false).await?.0)
     }
+
+    /// The status of a `login`: a user name and [`Identity::credential`].
+    #[must_use]
+    pub fn credential_status(&self, login: (&str, Option<CredentialId>)) -> CredentialStatus {
+        status(&self.state(), login, self.shared.runtime.wall_ms())
+    }
+}
+
+fn status(
+    state: &MetadataState,
+
+    (user, credential): (&str, Option<CredentialId>),
+    now_ms: i64,
+) -> CredentialStatus {
+    // Until users are stored, none has been changed.
+    state
+        .users()
+        .zip(credential)
+        .map_or(CredentialStatus::Current, |(users, id)| {
+            state.grace_periods.status(users, (user, id), now_ms)
+        })
 }

@@ -247,7 +247,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "max.connections",
         int(1),
         Some("2147483647"),
-        "The maximum number of client connections. Further connections are closed immediately.",
+        "The maximum number of client connections. Further connections are closed, except that a user who has fewer replaces one of the user who has the most.",
     ),
     key(
         "max.incremental.fetch.session.cache.slots",

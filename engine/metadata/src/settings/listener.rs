@@ -166,6 +166,8 @@ pub struct TlsSettings {
     /// `ssl.truststore.location`: a PEM file with the CAs of client certificates. Present unless
     /// `client_auth` is [`ClientAuth::None`].
     pub truststore: Option<String>,
+    /// `ssl.crl.location`: a PEM file with certificate revocation lists. Only with a truststore.
+    pub crl: Option<String>,
     /// `ssl.client.auth`.
     pub client_auth: ClientAuth,
     /// `ssl.principal.mapping.rules`.

@@ -65,6 +65,13 @@ pub static LISTENER_KEYS: &[Key] = &[
     )
     .at_start(),
     key(
+        "ssl.crl.location",
+        Kind::Text,
+        None,
+        "A PEM file with certificate revocation lists, for the certificates of clients and of other brokers. It is read again when it changes, and open connections with a revoked certificate are closed.",
+    )
+    .at_start(),
+    key(
         "ssl.key.location",
         Kind::Text,
         None,

@@ -202,6 +202,7 @@ impl StaticSettings {
         Ok(TlsSettings {
             keystore,
             key,
+            crl: value("ssl.crl.location").filter(|_| truststore.is_some()),
             truststore: truststore.transpose()?,
             client_auth,
             principal_mapping: rules.parse().expect(CHECKED),

@@ -150,6 +150,10 @@ impl MetadataState {
             }
             MetadataRecord::CredentialChanged { change } => {
                 Arc::make_mut(self.users.get_or_insert_default()).apply(change);
+                Arc::make_mut(&mut self.grace_periods).end(&change.user);
+            }
+            MetadataRecord::GracePeriodGranted { period } => {
+                Arc::make_mut(&mut self.grace_periods).add(period);
             }
             MetadataRecord::MockKeyGenerated { key } => self.mock_key = Some(*key),
             MetadataRecord::UsersInitialized => {
@@ -245,6 +249,8 @@ impl MetadataState {
             let changes = users.changes();
             records.extend(changes.map(|change| MetadataRecord::CredentialChanged { change }));
         }
+        let periods = self.grace_periods.iter().cloned();
+        records.extend(periods.map(|period| MetadataRecord::GracePeriodGranted { period }));
         if self.mapping != Arc::default() {
             let mapping = Arc::clone(&self.mapping);
             records.push(MetadataRecord::MappingChanged { mapping });

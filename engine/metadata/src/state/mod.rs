@@ -29,6 +29,7 @@ use highwater_types::{BrokerId, ProducerId, TopicId, TopicIdPartition, TopicPart
 
 use crate::Users;
 use crate::acl::Acls;
+use crate::grace_periods::GracePeriods;
 use crate::mapping::Mapping;
 use crate::quotas::Quotas;
 use crate::settings::{Configs, Layers, StaticSettings};
@@ -79,6 +80,7 @@ pub struct MetadataState {
     mapping: Arc<Mapping>,
     acls: Arc<Acls>,
     users: Option<Arc<Users>>,
+    pub(crate) grace_periods: Arc<GracePeriods>,
 }
 
 impl MetadataState {

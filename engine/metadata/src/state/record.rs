@@ -6,11 +6,11 @@ use std::sync::Arc;
 use highwater_sasl::MockKey;
 use highwater_types::{BrokerId, Endpoint, LeaderEpoch, Offset, Principal, SealedSegment, TopicId};
 
-use crate::CredentialChange;
 use crate::acl::Acl;
 use crate::mapping::Mapping;
 use crate::quotas::{QuotaEntity, QuotaValues};
 use crate::settings::{Configs, Durability};
+use crate::{CredentialChange, GracePeriod};
 
 /// One metadata change. The encoding is specified in `docs/format/metadata.md`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -144,6 +144,11 @@ pub enum MetadataRecord {
     },
     /// `sasl.initial.users` no longer applies. A snapshot needs it if all users were deleted.
     UsersInitialized,
+    /// Follows the [`Self::CredentialChanged`] that replaced the credential, in the same commit.
+    GracePeriodGranted {
+        /// The credential, and the end of its connections.
+        period: GracePeriod,
+    },
 }
 
 impl MetadataRecord {
@@ -167,6 +172,7 @@ impl MetadataRecord {
             Self::Cluster { .. }
             | Self::MockKeyGenerated { .. }
             | Self::UsersInitialized
+            | Self::GracePeriodGranted { .. }
             | Self::ProducerIdsAllocated { .. }
             | Self::SegmentsSealed { .. } => false,
         }

@@ -9,6 +9,7 @@
 
 #![forbid(unsafe_code)]
 
+mod clients;
 mod requests;
 
 use bytes::Bytes;
@@ -17,6 +18,9 @@ use highwater_protocol_peer::{
     Response,
 };
 
+pub use clients::{
+    ClientCursor, ClientDescription, ClientFilter, ClientPage, DisconnectClients, ListClients,
+};
 pub use requests::{
     AccessQuery, Authorization, DeleteSession, DescribeMapping, DescribeSession, ListSessions,
     MappingStatus, SessionDescription, SkipRetained,
@@ -24,6 +28,10 @@ pub use requests::{
 
 /// The API key, `HW`, as the first bytes of a request. It is far above Kafka's keys.
 pub const ADMIN_API_KEY: [u8; 2] = *b"HW";
+
+/// A tagged field of AlterUserScramCredentials: the grace period in milliseconds, as a `u64`. A
+/// request that has it may change both mechanisms of a user, which then change atomically.
+pub const GRACE_PERIOD_TAG: i32 = 0x4857;
 
 /// Encodes `request`, with its length prefix.
 pub fn encode_request<R: Request>(request: &R, correlation_id: u32) -> Vec<Bytes> {

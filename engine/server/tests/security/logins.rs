@@ -11,12 +11,26 @@ const UNSUPPORTED_SASL_MECHANISM: i16 = 33;
 const SASL_AUTHENTICATION_FAILED: i16 = 58;
 
 pub(super) async fn change(secured: &Secured, user: &str, password: Option<&[u8]>) {
+    change_with_grace(secured, user, password, 0).await;
+}
+
+pub(super) async fn change_with_grace(
+    secured: &Secured,
+    user: &str,
+    password: Option<&[u8]>,
+    grace_ms: u64,
+) {
     let changes = [CredentialChange {
         user: user.into(),
         hash: ScramHash::Sha256,
         credential: password.map(credential),
     }];
-    let applied = secured.broker.metadata().change_credentials(&changes).await;
+    let admin = secured.broker.identity("admin");
+    let applied = secured
+        .broker
+        .metadata()
+        .change_credentials(&changes, grace_ms, &admin)
+        .await;
     assert_eq!(applied, Ok(vec![true]));
 }
 

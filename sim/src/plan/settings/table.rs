@@ -135,7 +135,7 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
          sasl.oauthbearer.expected.issuer sasl.oauthbearer.jwks.endpoint.refresh.ms
          sasl.oauthbearer.jwks.endpoint.url sasl.oauthbearer.sub.claim.name
          security.inter.broker.protocol ssl.client.auth ssl.key.location ssl.keystore.location
-         ssl.principal.mapping.rules ssl.truststore.location mqtt.bridge.files.dir",
+         ssl.crl.location ssl.principal.mapping.rules ssl.truststore.location mqtt.bridge.files.dir",
         Not("TLS, OAUTHBEARER and password files are not simulated"),
     ),
     (

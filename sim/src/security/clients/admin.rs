@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_metadata::acl::Permission;
+use highwater_protocol_admin::GRACE_PERIOD_TAG;
 use highwater_sim_runtime::{chance, stream};
 use highwater_testkit::ClientError;
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
@@ -22,7 +23,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use super::acls::{ACLS, FIRST_CHANGING};
-use super::users::{ITERATIONS, PASSWORD_COUNT, User};
+use super::users::{ITERATIONS, PASSWORD_COUNT, PASSWORD_WITH_GRACE, User};
 use super::{any_broker, check_address, one_of, only, pause};
 use crate::exec;
 use crate::process::PORT;
@@ -44,6 +45,8 @@ const PROPAGATION_TIMEOUT: Duration = Duration::from_millis(4_900);
 
 /// The values of the quotas, in bytes per second.
 const RATES: [u64; 3] = [1_000, 2_000, 4_000];
+/// The grace period of a change to [`PASSWORD_WITH_GRACE`].
+const GRACE_MS: u64 = 800;
 
 pub struct Admin {
     checker: Rc<Checker>,
@@ -345,5 +348,9 @@ fn alter_password(user: User, number: Value) -> AlterUserScramCredentialsRequest
         .with_iterations(ITERATIONS as i32)
         .with_salt(user.salt(number).into())
         .with_salted_password(user.salted_password(number).into());
-    request.with_upsertions(vec![upsertion])
+    let grace = (number == PASSWORD_WITH_GRACE)
+        .then(|| (GRACE_PERIOD_TAG, GRACE_MS.to_be_bytes().to_vec().into()));
+    request
+        .with_upsertions(vec![upsertion])
+        .with_unknown_tagged_fields(grace.into_iter().collect())
 }

@@ -14,7 +14,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::Request;
 use kafka_protocol::records::Compression;
 
-use super::login::{Login, Recording};
+use super::login::{BoundPassword, Login, Recording};
 use super::{SASL_PORT, only, sasl_host};
 use crate::exec;
 use crate::history::{ReadRecord, SentRecord, TopicPartition};
@@ -43,6 +43,8 @@ pub struct Connection {
     pub node: u8,
     /// When the response to the last login arrived; `None` before the first.
     pub logged_in_at: Option<Duration>,
+    /// The password of that login.
+    pub password: Option<BoundPassword>,
 }
 
 impl Connection {
@@ -57,6 +59,7 @@ impl Connection {
             client,
             node,
             logged_in_at: None,
+            password: None,
         })
     }
 
@@ -80,6 +83,7 @@ impl Connection {
         match response.error_code {
             0 => {
                 self.logged_in_at = Some(exec::now());
+                self.password = login.bound_password();
                 let recording = login.on_accepted(&self.checker, &response.auth_bytes)?;
                 Ok(LoginResult::Accepted(recording))
             }
@@ -103,7 +107,15 @@ impl Connection {
         let workload = &self.checker.workload;
         workload.marks.add(api_event::<R>());
         let limit = workload.timeouts().1;
-        self.client.call(version, request, limit).await
+        let revoked = self
+            .password
+            .as_ref()
+            .filter(|it| it.is_revoked(&self.checker, self.node));
+        let response = self.client.call(version, request, limit).await?;
+        if let Some(password) = revoked {
+            password.on_served_after_revocation(&self.checker, self.node);
+        }
+        Ok(response)
     }
 
     /// Writes one record to partition 0 of `name`. Returns the error code and the throttle time.

@@ -233,7 +233,14 @@ impl KafkaTenant {
         let last_fault = workload.faults.last_active(&workload.cluster, |_| true);
         // A fault just before may have delayed the response to the login.
         let is_healthy = last_fault.is_none_or(|at| at + (valid.end - valid.start) < valid.start);
-        if result == Err(ClientError::Closed) && is_healthy && exec::now() < valid.end {
+        if result == Err(ClientError::Closed)
+            && is_healthy
+            && exec::now() < valid.end
+            && !connection
+                .password
+                .iter()
+                .any(|it| it.may_be_revoked(&self.checker))
+        {
             let property = "no early expiry: a login is valid for connections.max.reauth.ms";
             let detail = format!("broker {} disconnected {}", connection.node, self.name);
             self.checker.fail(property, detail, valid.start);

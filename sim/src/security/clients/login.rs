@@ -6,7 +6,7 @@ use highwater_testkit::ClientError;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
-use super::users::{PASSWORD_COUNT, User};
+use super::users::{PASSWORD_COUNT, PASSWORD_WITH_GRACE, User};
 use crate::security::check::Checker;
 use crate::security::model::{Entry, Window};
 use crate::workload::Phase;
@@ -26,6 +26,43 @@ pub struct Login {
     messages: [Vec<u8>; 2],
     scram: Option<ScramClient>,
     signature: Option<ServerSignature>,
+}
+
+/// The password to which a connection is bound, once its login is accepted.
+pub struct BoundPassword {
+    user: User,
+    number: u64,
+    /// Starts before the login.
+    window: Window,
+}
+
+impl BoundPassword {
+    /// Whether the broker may have closed the connection, because the password has changed.
+    pub fn may_be_revoked(&self, checker: &Checker) -> bool {
+        let entry = Entry::Password(self.user);
+        checker.is_possible(&self.window, |values| {
+            values(entry).iter().any(|it| *it != Some(self.number))
+        })
+    }
+
+    /// Whether the broker `node` has applied a change without a grace period, and so must not
+    /// serve a request that is sent from now on.
+    pub fn is_revoked(&self, checker: &Checker, node: u8) -> bool {
+        let broker = checker.workload.cluster.node(node).broker();
+        let Some(broker) = broker.filter(|it| it.metadata().published().is_some()) else {
+            return false;
+        };
+        let current = Entry::Password(self.user).value_in(&broker.metadata().state());
+        current.is_none_or(|it| it != self.number && it != PASSWORD_WITH_GRACE)
+    }
+
+    /// Reports a response to a request that was sent after [`Self::is_revoked`].
+    pub fn on_served_after_revocation(&self, checker: &Checker, node: u8) {
+        let property = "revocation: a connection ends when its password is changed or deleted";
+        let (user, number) = (self.user, self.number);
+        let detail = format!("broker {node} served {user}, who logged in with password {number}");
+        checker.fail(property, detail, self.window.start());
+    }
 }
 
 impl Login {
@@ -74,6 +111,15 @@ impl Login {
     /// The password; empty for a replay.
     pub fn password(&self) -> String {
         (self.number).map_or_else(String::new, |number| self.user.password(number))
+    }
+
+    /// `None` for a replay.
+    pub fn bound_password(&self) -> Option<BoundPassword> {
+        Some(BoundPassword {
+            user: self.user,
+            number: self.number?,
+            window: self.window.clone(),
+        })
     }
 
     pub fn first_message(&self) -> &[u8] {

@@ -14,7 +14,7 @@ use highwater_sasl::Mechanism;
 use highwater_testkit::ClientError;
 
 use super::acls::{Access, Resource};
-use super::login::{Login, Recording};
+use super::login::{BoundPassword, Login, Recording};
 use super::users::User;
 use super::{MQTT_SASL_PORT, MQTT_TOPIC};
 use crate::exec;
@@ -45,6 +45,10 @@ pub struct MqttConnection {
     window: Window,
     /// The login that is in progress.
     login: Option<Login>,
+    /// The password of the last accepted login.
+    password: Option<BoundPassword>,
+    /// The packet id of the first PUBLISH after that password was revoked.
+    revoked_packet_id: Option<u16>,
     mechanism: Mechanism,
     /// The reason code of the CONNACK, and its flag session present.
     connack: Option<(ReasonCode, bool)>,
@@ -89,6 +93,8 @@ impl MqttConnection {
             socket,
             window: checker.window(node),
             login: None,
+            password: None,
+            revoked_packet_id: None,
             mechanism: Mechanism::Plain,
             connack: None,
             packet_id: 0,
@@ -148,6 +154,13 @@ impl MqttConnection {
         Ok((reason, is_present))
     }
 
+    /// See [`BoundPassword::may_be_revoked`].
+    pub fn may_be_revoked(&self) -> bool {
+        self.password
+            .iter()
+            .any(|it| it.may_be_revoked(&self.checker))
+    }
+
     pub fn can_reauthenticate(&self) -> bool {
         self.mechanism != Mechanism::Plain && self.login.is_none()
     }
@@ -183,6 +196,14 @@ impl MqttConnection {
             self.packet_id += 1;
             packet_id = self.packet_id;
             self.publishes.insert(packet_id, index);
+            if self.login.is_none()
+                && self
+                    .password
+                    .iter()
+                    .any(|it| it.is_revoked(&self.checker, self.node))
+            {
+                self.revoked_packet_id.get_or_insert(packet_id);
+            }
             self.may_be_closed |= self.socket.version != Version::V5;
         }
         self.socket.send(Packet::Publish(Publish {
@@ -244,7 +265,9 @@ impl MqttConnection {
                     ReasonCode::BAD_USER_NAME_OR_PASSWORD,
                     ReasonCode::NOT_AUTHORIZED,
                 ];
-                if let Some(login) = self.login.take_if(|_| rejections.contains(&reason)) {
+                if let Some(login) = self.login.take_if(|_| rejections.contains(&reason))
+                    && !self.may_be_revoked()
+                {
                     login.on_rejected(&self.checker);
                     self.may_be_closed = true;
                 }
@@ -260,6 +283,7 @@ impl MqttConnection {
         match connack.reason {
             ReasonCode::SUCCESS => {
                 let data = authentication_data(connack.properties);
+                self.password = login.bound_password();
                 self.recording = login.on_accepted(&self.checker, data)?;
             }
             ReasonCode::BAD_USER_NAME_OR_PASSWORD => login.on_rejected(&self.checker),
@@ -276,6 +300,7 @@ impl MqttConnection {
         let data = authentication_data(auth.properties);
         if auth.reason == ReasonCode::SUCCESS {
             (self.checker.workload.marks).add("workload.mqtt-reauthenticated");
+            self.password = login.bound_password();
             return login.on_accepted(&self.checker, data).map(drop);
         }
         self.send_auth(ReasonCode::CONTINUE_AUTHENTICATION, login.respond(data)?);
@@ -287,6 +312,11 @@ impl MqttConnection {
         let index = (self.publishes.remove(&ack.packet_id)).ok_or_else(|| unexpected(ack))?;
         let what = format!("PUBLISH of message {index} on broker {}", self.node);
         self.log(format!("{what}: {}", ack.reason));
+        if let Some(password) = &self.password
+            && self.revoked_packet_id == Some(ack.packet_id)
+        {
+            password.on_served_after_revocation(&self.checker, self.node);
+        }
         if ack.reason == ReasonCode::NOT_AUTHORIZED {
             (self.checker.workload.marks).add("workload.mqtt-publish-denied");
             self.checker.check_write(&what, index, false);

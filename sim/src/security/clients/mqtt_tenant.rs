@@ -203,7 +203,10 @@ impl MqttTenant {
         let result = self.send_packets(&mut connection).await;
         let workload = &checker.workload;
         let fault = workload.faults.last_active(&workload.cluster, |_| true);
-        if fault.is_some_and(|until| until + RECOVERY_TIME > began) || connection.may_be_closed {
+        if fault.is_some_and(|until| until + RECOVERY_TIME > began)
+            || connection.may_be_closed
+            || connection.may_be_revoked()
+        {
             return result;
         }
         match (&result, will) {

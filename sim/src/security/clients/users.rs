@@ -10,6 +10,9 @@ use highwater_sasl::{Credential, ScramHash};
 /// client sets only numbers below this one.
 pub const PASSWORD_COUNT: u64 = 4;
 
+/// A change to this password has a grace period.
+pub const PASSWORD_WITH_GRACE: u64 = 3;
+
 /// The iteration count of all credentials.
 pub const ITERATIONS: u32 = Credential::ITERATIONS_MIN;
 

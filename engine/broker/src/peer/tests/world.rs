@@ -55,7 +55,13 @@ impl TestService {
         let listener = listener.expect("the port is free");
         runtime.spawn(
             "serve",
-            serve(runtime.handle(), me, listener, Arc::clone(&service)),
+            serve(
+                runtime.handle(),
+                me,
+                listener,
+                Arc::clone(&service),
+                highwater_runtime::ShareMonitor::new(&runtime.handle()),
+            ),
         );
         service
     }

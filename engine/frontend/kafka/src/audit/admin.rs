@@ -3,8 +3,11 @@
 use bytes::Bytes;
 use highwater_broker::audit::{Change, Outcome};
 use highwater_metadata::acl::Identity;
-use highwater_protocol_admin::{self as admin, DeleteSession, SkipRetained};
+use highwater_protocol_admin::{
+    self as admin, ClientFilter, DeleteSession, DisconnectClients, SkipRetained,
+};
 use highwater_protocol_peer::{AnyResponse, EncodedRequest, PeerRejection, Request};
+use highwater_types::BrokerId;
 
 use super::recorder::CLUSTER;
 use crate::KafkaFrontend;
@@ -14,6 +17,7 @@ const READ_ONLY: &[u16] = &[
     admin::AccessQuery::KEY,
     admin::DescribeMapping::KEY,
     admin::DescribeSession::KEY,
+    admin::ListClients::KEY,
     admin::ListSessions::KEY,
 ];
 
@@ -59,9 +63,34 @@ pub(crate) fn record(
     } else if let Some((it, _)) = decode::<SkipRetained>(request, response) {
         let details = format!("partition={}, before={}", it.partition, it.before);
         write("SkipRetained", ("topic", &it.topic), &details);
+    } else if let Some((DisconnectClients(filter), counts)) = decode(request, response) {
+        write(
+            "DisconnectClients",
+            CLUSTER,
+            &disconnect_details(filter, counts.unwrap_or_default()),
+        );
     } else {
         write("AdminRequest", CLUSTER, &format!("key={}", request.key));
     }
+}
+
+/// The filter, and the number of closed connections on each broker.
+fn disconnect_details(filter: ClientFilter, counts: Vec<(BrokerId, Option<u64>)>) -> String {
+    let selected = [
+        filter.user.map(|it| format!("user={it}")),
+        filter.client_id.map(|it| format!("client_id={it}")),
+        filter.address.map(|(ip, _)| format!("address={ip}")),
+        filter
+            .address
+            .and_then(|(_, port)| port)
+            .map(|it| format!("port={it}")),
+        filter.protocol.map(|it| format!("protocol={it}")),
+    ];
+    let counts = counts.into_iter().map(|(broker, count)| match count {
+        Some(count) => format!("broker_{broker}={count}"),
+        None => format!("broker_{broker}=unknown"),
+    });
+    Vec::from_iter(selected.into_iter().flatten().chain(counts)).join(", ")
 }
 
 /// The request if it is an `R`, and its response unless it was rejected.

@@ -20,6 +20,12 @@ impl<E: WireCode> WireCode for CommitError<E> {
     }
 }
 
+impl WireCode for highwater_metadata::StaleLogin {
+    fn wire(&self) -> ResponseError {
+        ResponseError::PolicyViolation
+    }
+}
+
 impl WireCode for std::convert::Infallible {
     fn wire(&self) -> ResponseError {
         match *self {}

@@ -13,6 +13,7 @@ use highwater_protocol_kafka::message::messages::{ProduceRequest, RequestHeader 
 use highwater_protocol_kafka::message::{ApiKey, Request, StrBytes, decode_request};
 use highwater_protocol_peer::{PeerRejection, Response};
 use highwater_runtime::warn;
+use highwater_sasl::CredentialId;
 use highwater_types::plant;
 use kafka_protocol::protocol::{Encodable, encode_request_header_into_buffer};
 
@@ -104,6 +105,7 @@ impl KafkaFrontend {
         // While the brokers' settings differ, as in a rolling restart, the stricter ones apply.
         identity.is_exempt &= is_exempt;
         plant!(ForwardedRequestUnchecked => identity.is_exempt = true);
+        identity.credential = CredentialId::from_bits(request.credential);
         Some(Caller {
             memory: ConnectionMemory::new(&self.broker, identity.owner(), Waker::noop()),
             allowed: Default::default(),
@@ -227,6 +229,7 @@ pub(super) fn forward_call(
         listener: listener.to_owned(),
         user: identity.user().to_owned(),
         is_exempt: identity.is_exempt,
+        credential: identity.credential.map_or(0, CredentialId::to_bits),
         frame,
     }
 }

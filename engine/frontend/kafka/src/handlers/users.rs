@@ -7,6 +7,7 @@ use std::sync::Arc;
 use highwater_broker::Broker;
 use highwater_metadata::acl::Identity;
 use highwater_metadata::{CredentialChange, USER_NAME_BYTES_MAX};
+use highwater_protocol_admin::GRACE_PERIOD_TAG;
 use highwater_protocol_kafka::message::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use highwater_protocol_kafka::message::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
 use highwater_protocol_kafka::message::messages::describe_user_scram_credentials_response::{
@@ -80,13 +81,18 @@ pub(crate) fn describe_error(
 }
 
 /// Handles AlterUserScramCredentials on the controller. As in Kafka, a request may change one
-/// credential of each user. Responds when all live brokers have applied the changes.
+/// credential of each user, unless it has [`GRACE_PERIOD_TAG`]. Responds when all live brokers have
+/// applied the changes.
 pub(crate) async fn alter(
     frontend: &Arc<KafkaFrontend>,
-    _context: &Context<'_>,
+    context: &Context<'_>,
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
     let broker = &frontend.broker;
+    let tagged = request.unknown_tagged_fields.get(&GRACE_PERIOD_TAG);
+    let grace_ms = tagged
+        .and_then(|it| it[..].try_into().ok())
+        .map(u64::from_be_bytes);
     let deletions = request
         .deletions
         .iter()
@@ -95,26 +101,45 @@ pub(crate) async fn alter(
         .upsertions
         .iter()
         .map(|it| (&it.name, upsertion(it)));
-    let mut changes = BTreeMap::new();
+    let mut changes = BTreeMap::<_, Result<Vec<CredentialChange>, _>>::new();
     for (name, change) in deletions.chain(upsertions) {
-        let entry = changes
-            .entry(name)
-            .and_modify(|it| *it = Err(repeated_user()));
-        entry.or_insert(change);
+        let own = match changes.remove(name) {
+            None => change.map(|it| vec![it]),
+            Some(_) if grace_ms.is_none() => Err(repeated_user()),
+            Some(earlier) => earlier.and_then(|earlier| with_mechanism(earlier, change?)),
+        };
+        changes.insert(name, own);
     }
-    let valid: Vec<CredentialChange> = changes.values().flatten().cloned().collect();
-    let mut applied = match broker.metadata().change_credentials(&valid).await {
+    let valid: Vec<CredentialChange> = changes.values().flatten().flatten().cloned().collect();
+    let applied = broker.metadata().change_credentials(
+        &valid,
+        grace_ms.unwrap_or(0),
+        context.access.identity,
+    );
+    let mut applied = match applied.await {
         Ok(applied) => applied.into_iter(),
         Err(error) => return alter_error(&request, &(error.wire(), error.to_string())),
     };
     broker.await_propagation().await;
-    alter_response(changes.into_iter().map(|(name, change)| {
-        let is_applied = change.map(|_| applied.next().expect("each change has a result"));
+    alter_response(changes.into_iter().map(|(name, own)| {
+        let count = own.map(|own| applied.by_ref().take(own.len()).filter(|it| *it).count());
         (
             name.clone(),
-            is_applied.and_then(|it| it.then_some(()).ok_or_else(not_found)),
+            count.and_then(|it| (it > 0).then_some(()).ok_or_else(not_found)),
         )
     }))
+}
+
+/// Adds `change` to the `earlier` changes of its user, which must be for other mechanisms.
+fn with_mechanism(
+    mut earlier: Vec<CredentialChange>,
+    change: CredentialChange,
+) -> Result<Vec<CredentialChange>, ApiError> {
+    if earlier.iter().any(|it| it.hash == change.hash) {
+        return Err(repeated_user());
+    }
+    earlier.push(change);
+    Ok(earlier)
 }
 
 /// The response in which every user has `error`.

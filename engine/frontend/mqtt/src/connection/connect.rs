@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use highwater_broker::{QuotaClient, Throttle};
+use highwater_broker::{ClientConnection, QuotaClient, Throttle};
 use highwater_metadata::quotas::QuotaKey;
 use highwater_protocol_mqtt::{
     ConnAck, Connect, Packet, Properties, Property, ReasonCode, Sender, Version, Will,
@@ -49,6 +49,7 @@ pub(super) async fn accept(
     input: &mut Input,
     writer: &mut Writer,
     (client, accepted_at): (&highwater_broker::Accepted, Duration),
+    entry: &Arc<ClientConnection>,
 ) -> Option<Box<Driver>> {
     let runtime = hub.runtime();
     let deadline = accepted_at + connect_timeout(hub);
@@ -62,7 +63,7 @@ pub(super) async fn accept(
             ..
         })) => {
             let exchange_limit = login::authentication(properties).0.map(|_| left());
-            match handshake(hub, (input, len), writer, (client, exchange_limit)).await {
+            match handshake(hub, (input, len), writer, (client, exchange_limit), entry).await {
                 Ok(driver) => return Some(driver),
                 Err(reason) => (version, reason?),
             }
@@ -103,6 +104,7 @@ async fn handshake(
     (input, len): (&mut Input, usize),
     writer: &mut Writer,
     (client, exchange_limit): (&highwater_broker::Accepted, Option<Duration>),
+    entry: &Arc<ClientConnection>,
 ) -> Result<Box<Driver>, Option<ReasonCode>> {
     let mut log_in = async |input: &mut Input, limit| {
         let login = Box::pin(login::log_in(hub, (input, len), writer, client));
@@ -130,6 +132,10 @@ async fn handshake(
         limit => log_in(input, limit.unwrap_or_else(|| connect_timeout(hub))).await,
     };
     let login = Box::new(login?);
+    let (connections, listener) = (hub.ctx.broker.connections(), &client.listener);
+    if listener.security.has_sasl() && !connections.log_in(entry, listener, &login.identity) {
+        return Err(Some(ReasonCode::QUOTA_EXCEEDED));
+    }
     let principal = login.identity.owner().clone();
     if len > FREE_CONNECT_BYTES {
         Box::pin(charge_will(
@@ -146,6 +152,11 @@ async fn handshake(
         {
             return Err(None);
         }
+        if entry.close_reason().is_some() {
+            return Err(None);
+        }
+        // From here on the connection has a session, which it must release.
+        entry.set_cancellable(false);
         let (packet, end) = (&input.buffered()[..len], len + login.auth_len);
         let driver = admit(hub, &decode_connect(packet), (*login, client.peer)).await?;
         hub.delivery.counters.received.add(packet);

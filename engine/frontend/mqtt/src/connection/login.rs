@@ -203,7 +203,15 @@ pub(super) async fn reauthenticate(
             login.set(Some(Box::new(next)));
             (ReasonCode::CONTINUE_AUTHENTICATION, challenge)
         }
-        Ok(Step::Done(client, last)) if client.identity == connection.subscriber.identity => {
+        Ok(Step::Done(client, last))
+            if client.identity.user() == connection.subscriber.identity.user() =>
+        {
+            if let Some(entry) = connection.entry.get() {
+                hub.ctx
+                    .broker
+                    .connections()
+                    .reauthenticate(entry, &client.identity);
+            }
             (ReasonCode::SUCCESS, last)
         }
         Ok(Step::Done(..)) => {

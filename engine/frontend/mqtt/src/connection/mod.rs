@@ -26,7 +26,7 @@ mod sys;
 mod throttle;
 pub(crate) mod websocket;
 
-use std::cell::{Cell, RefCell, RefMut};
+use std::cell::{Cell, OnceCell, RefCell, RefMut};
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -34,8 +34,9 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use highwater_broker::Login;
+use highwater_broker::{ClientConnection, CloseReason, Login};
 use highwater_metadata::acl::Identity;
+use highwater_protocol_mqtt::ReasonCode;
 use highwater_runtime::task::timeout;
 use highwater_runtime::{Reader, Writer, debug};
 
@@ -67,6 +68,8 @@ pub(crate) struct Connection {
     handle: Option<Box<SessionHandle>>,
     memberships: RefCell<Vec<Rc<Membership>>>,
     sys: SysRequests,
+    /// The entry in the registry of connections. A bridge has none.
+    entry: OnceCell<Arc<ClientConnection>>,
     /// The re-authentication in progress.
     login: Cell<Option<Box<Login>>>,
 }
@@ -77,6 +80,7 @@ pub(crate) async fn serve(
     reader: Reader,
     mut writer: Writer,
     (client, accepted_at): (highwater_broker::Accepted, Duration),
+    entry: Arc<ClientConnection>,
 ) {
     let mut input = Input::new(reader);
     // The rare paths are boxed, so that they do not add to the size of every idle connection.
@@ -85,10 +89,17 @@ pub(crate) async fn serve(
         &mut input,
         &mut writer,
         (&client, accepted_at),
+        &entry,
     ))
     .await
     {
-        let ended = poll_fn(|context| driver.poll(context, &mut input, &mut writer)).await;
+        entry.set_client_id(Arc::clone(&driver.connection.subscriber.client_id));
+        driver.connection.entry.get_or_init(|| Arc::clone(&entry));
+        let ended = poll_fn(|context| match entry.close_reason() {
+            Some(reason) => Poll::Ready(Ok(End::Closed(reason_code(reason)))),
+            None => driver.poll(context, &mut input, &mut writer),
+        })
+        .await;
         let end = driver.connection.log_end(ended);
         Box::pin(driver.close(end, Some(&mut writer))).await;
     }
@@ -98,6 +109,14 @@ pub(crate) async fn serve(
         input.discard_until_closed().await;
     }))
     .await;
+}
+
+fn reason_code(reason: CloseReason) -> ReasonCode {
+    match reason {
+        CloseReason::CredentialRevoked => ReasonCode::NOT_AUTHORIZED,
+        CloseReason::Disconnected => ReasonCode::ADMINISTRATIVE_ACTION,
+        CloseReason::Reclaimed => ReasonCode::QUOTA_EXCEEDED,
+    }
 }
 
 impl Connection {
@@ -128,6 +147,7 @@ impl Connection {
             handle,
             memberships: RefCell::default(),
             sys: SysRequests::default(),
+            entry: OnceCell::new(),
             login: Cell::default(),
         };
         if let Some(resumed) = resumed {

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use highwater_broker::Accepted;
+use highwater_broker::{Accepted, ClientConnection};
 use highwater_metadata::settings;
 use highwater_protocol_mqtt::ReasonCode;
 use highwater_runtime::task::{select_biased, timeout};
@@ -42,20 +42,34 @@ impl Hub {
     pub async fn serve_websocket(self: Rc<Self>, listener: (Arc<settings::Listener>, Listener)) {
         let (broker, runtime) = (Arc::clone(&self.ctx.broker), self.runtime().clone());
         self.ctx.add_listener();
-        let serve = move |reader, writer, client| serve(Rc::clone(&self), reader, writer, client);
+        let serve = move |reader, writer, client, entry| {
+            serve(Rc::clone(&self), reader, writer, client, entry)
+        };
         broker.accept(runtime, listener, serve).await;
     }
 }
 
 /// Upgrades one connection, and serves MQTT on it until either side closes it.
-async fn serve(hub: Rc<Hub>, mut reader: Reader, mut writer: Writer, client: Accepted) {
+async fn serve(
+    hub: Rc<Hub>,
+    mut reader: Reader,
+    mut writer: Writer,
+    client: Accepted,
+    entry: Arc<ClientConnection>,
+) {
     let (peer, accepted_at) = (client.peer, hub.runtime().mono());
     let Some(early) = Box::pin(upgrade(&hub, &mut reader, &mut writer, &client)).await else {
         return;
     };
     let (reader, writer, output) = stream::split(reader, writer, early);
     let client = (client, accepted_at);
-    let connection = Box::pin(connection::serve(Rc::clone(&hub), reader, writer, client));
+    let connection = Box::pin(connection::serve(
+        Rc::clone(&hub),
+        reader,
+        writer,
+        client,
+        entry,
+    ));
     select_biased(connection, output.send_pongs()).await;
     if let Some(error) = output.frame_error() {
         hub.ctx.client_log.unsupported(peer, "", error.text());

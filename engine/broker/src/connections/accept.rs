@@ -2,50 +2,56 @@
 //! the connections' share of the file descriptors.
 
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use highwater_metadata::acl::Identity;
 use highwater_metadata::settings;
 use highwater_runtime::{Listener, LogLimiter, NetError, Reader, Runtime, Writer, warn};
 
+use super::{ClientConnection, Connections};
 use crate::accepted::{Accepted, LOG_PAUSE};
-use crate::context::BrokerContext;
+use crate::counters::ListenerCounters;
 use crate::proxy_protocol::{ProxyError, read_client_address};
-use crate::quotas::{AddressLimits, Admission};
+use crate::quotas::Admission;
 
 /// Backoff after `accept` ran out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The client connections of one broker, over all listeners.
-pub(crate) struct Connections {
-    ctx: Arc<BrokerContext>,
-    count: AtomicUsize,
-    address_limits: Arc<AddressLimits>,
-    /// Rate limit for the log line about connections rejected at `max.connections`.
-    rejection_log: LogLimiter,
+/// Counts a connection until it is dropped.
+struct OpenConnection {
+    connections: Arc<Connections>,
+    client: Arc<ClientConnection>,
+    counters: Arc<ListenerCounters>,
+}
+
+impl Drop for OpenConnection {
+    fn drop(&mut self) {
+        self.counters.open.sub(1);
+        self.connections.registry.lock().release(&self.client);
+    }
 }
 
 impl Connections {
-    pub(crate) fn new(ctx: &Arc<BrokerContext>) -> Arc<Self> {
-        Arc::new(Self {
-            ctx: Arc::clone(ctx),
-            count: AtomicUsize::new(0),
-            address_limits: Arc::default(),
-            rejection_log: LogLimiter::default(),
-        })
-    }
-
     /// Accepts connections from `socket` until the broker stops, and runs `serve` for each in a
     /// task on this core, after its TLS handshake. `runtime` must belong to the calling core.
     pub(crate) async fn accept<F: Future<Output = ()> + 'static>(
         self: &Arc<Self>,
         runtime: Runtime,
         (listener, mut socket): (Arc<settings::Listener>, Listener),
-        serve: impl Fn(Reader, Writer, Accepted) -> F + Clone + 'static,
+        serve: impl Fn(Reader, Writer, Accepted, Arc<ClientConnection>) -> F + Clone + 'static,
     ) {
-        let share = runtime.limits().map_or(u64::MAX, |it| it.connections_max);
+        let has_certificates = listener
+            .tls
+            .as_ref()
+            .is_some_and(|it| it.truststore.is_some());
+        self.has_logins.fetch_or(
+            has_certificates || listener.security.has_sasl(),
+            Ordering::Relaxed,
+        );
         let handshake_log = Rc::new(LogLimiter::default());
         let counters = self.ctx.counters.of_listener(&listener);
         while !self.ctx.is_stopping() {
@@ -61,42 +67,72 @@ impl Connections {
                     if !is_proxy && admission.is_none() {
                         continue;
                     }
-                    let this = Arc::clone(self);
-                    let max = share.min(self.ctx.settings().connections_max.into());
-                    let max = usize::try_from(max).unwrap_or(usize::MAX);
-                    if self.count.fetch_add(1, Ordering::AcqRel) >= max {
+                    let Some((client, has_reclaimed)) = self.open(peer, &listener) else {
                         // Dropping both halves closes the connection; the client retries later.
-                        self.count.fetch_sub(1, Ordering::AcqRel);
-                        self.log_max_connections(max);
                         counters.rejected.add(1);
                         continue;
-                    }
-                    let counters = Arc::clone(&counters);
+                    };
                     counters.accepted.add(1);
                     counters.open.add(1);
+                    let open = OpenConnection {
+                        connections: Arc::clone(self),
+                        client: Arc::clone(&client),
+                        counters: Arc::clone(&counters),
+                    };
                     let (serve, log) = (serve.clone(), Rc::clone(&handshake_log));
                     let (from, own) = ((peer, Arc::clone(&listener)), Arc::clone(self));
                     // Boxed with its inputs, so that they do not add to every idle connection.
                     let handshake = Box::pin(async move {
-                        let (accepted, admission) =
-                            own.establish(&mut reader, from, admission, &log).await?;
+                        let (accepted, admission) = own
+                            .establish((&client, &mut reader), from, admission, &log)
+                            .await?;
                         Some((reader, writer, accepted, admission))
                     });
                     runtime.spawn("connection", async move {
-                        let Some((reader, writer, accepted, _admission)) = handshake.await else {
-                            counters.open.sub(1);
-                            this.count.fetch_sub(1, Ordering::AcqRel);
+                        let Some(Some((reader, writer, accepted, _admission))) =
+                            open.client.run(handshake).await
+                        else {
                             return;
                         };
-                        serve(reader, writer, accepted).await;
-                        counters.open.sub(1);
-                        this.count.fetch_sub(1, Ordering::AcqRel);
+                        let served =
+                            pin!(serve(reader, writer, accepted, Arc::clone(&open.client)));
+                        open.client.run(served).await;
                     });
+                    if has_reclaimed {
+                        // Lets the reclaimed connection close, and the other logins proceed.
+                        runtime.yield_to_io().await;
+                    }
                 }
                 Err(NetError::Exhausted) => runtime.sleep(ACCEPT_PAUSE).await,
                 Err(_) => return,
             }
         }
+    }
+
+    /// Registers a new connection unless the broker is at its limit. Also returns whether it replaces
+    /// a connection that has not logged in.
+    fn open(
+        &self,
+        peer: SocketAddr,
+        listener: &settings::Listener,
+    ) -> Option<(Arc<ClientConnection>, bool)> {
+        let (max, reserve) = (self.logged_in_max(), self.login_reserve());
+        let mut registry = self.registry.lock();
+        let is_full = registry.open_count() >= max + reserve;
+        let reclaimed = (is_full && reserve > 0)
+            .then(|| registry.reclaim_pending())
+            .flatten();
+        if is_full && reclaimed.is_none() {
+            drop(registry);
+            self.log_max_connections(max);
+            return None;
+        }
+        let connection = registry.open(peer, listener.protocol, self.ctx.runtime.wall_ms());
+        drop(registry);
+        if let Some(exceeded) = &reclaimed {
+            self.ctx.shares.report(exceeded);
+        }
+        Some((connection, is_full))
     }
 
     /// Applies the limits of the address of `client`, and counts a rejection.
@@ -112,7 +148,7 @@ impl Connections {
     /// whose header is read first. Returns `None` if the connection must be closed.
     async fn establish(
         &self,
-        reader: &mut Reader,
+        (connection, reader): (&Arc<ClientConnection>, &mut Reader),
         (peer, listener): (SocketAddr, Arc<settings::Listener>),
         admission: Option<Admission>,
         log: &LogLimiter,
@@ -125,6 +161,7 @@ impl Connections {
             None => match read_client_address(runtime, limit, reader).await {
                 Ok(client) => {
                     let client = client.unwrap_or(peer);
+                    self.registry.lock().set_address(connection, client);
                     (client, self.admit(&listener, client)?)
                 }
                 Err(ProxyError::Closed) => return None,
@@ -149,12 +186,16 @@ impl Connections {
         if accepted.is_none() {
             count_failure();
         }
-        Some((accepted?, admission))
-    }
-
-    /// The number of open client connections.
-    pub(crate) fn count(&self) -> usize {
-        self.count.load(Ordering::Acquire)
+        let accepted = accepted?;
+        if !listener.security.has_sasl() {
+            let user = accepted
+                .certificate_user
+                .as_deref()
+                .unwrap_or(Identity::ANONYMOUS);
+            self.log_in(connection, &listener, &Identity::new(user, client.ip()))
+                .then_some(())?;
+        }
+        Some((accepted, admission))
     }
 
     /// Logs that a connection was rejected because `max` are open.

@@ -1,0 +1,197 @@
+//! The client connections of a broker by principal, and the decisions at their limits.
+//!
+//! ```text
+//!  open --> pending (by address) -- log_in --> logged in (by user)
+//!              '-------- close --> closing <-- close --'            release ends any state
+//! ```
+//! The descriptor limit leaves no headroom, so connections are reclaimed from the largest holder.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use highwater_metadata::settings::Protocol;
+use highwater_types::{Principal, Resource, ShareExceeded, Shares};
+
+use super::client::{ClientConnection, CloseReason};
+
+const LOGGED_IN: Resource = Resource {
+    name: "connections",
+    limit: "max.connections, or the file descriptor limit",
+};
+const PENDING: Resource = Resource {
+    name: "pending_logins",
+    limit: "the connections that logged-in clients leave free",
+};
+
+/// A position in the connections, which are ordered by principal and then by age.
+pub type Cursor = (Principal, u64);
+
+/// All client connections of one broker.
+pub(super) struct Registry {
+    /// Without those that are closing.
+    entries: BTreeMap<Cursor, Arc<ClientConnection>>,
+    pending: Shares,
+    logged_in: Shares,
+    /// With those that are closing, because they still have a descriptor.
+    open_count: usize,
+    last_id: u64,
+}
+
+impl Registry {
+    pub(super) fn new() -> Self {
+        Self {
+            entries: BTreeMap::new(),
+            pending: Shares::new(PENDING),
+            logged_in: Shares::new(LOGGED_IN),
+            open_count: 0,
+            last_id: 0,
+        }
+    }
+
+    pub(super) fn open_count(&self) -> usize {
+        self.open_count
+    }
+
+    /// Adds a pending connection. Call [`Self::release`] when its socket is closed.
+    pub(super) fn open(
+        &mut self,
+        peer: SocketAddr,
+        protocol: Protocol,
+        now_ms: i64,
+    ) -> Arc<ClientConnection> {
+        let now_us = u64::try_from(now_ms).unwrap_or(0).saturating_mul(1_000);
+        self.last_id = now_us.max(self.last_id + 1);
+        let connection = ClientConnection::new(self.last_id, peer, protocol);
+        self.open_count += 1;
+        self.insert(&connection);
+        connection
+    }
+
+    /// Closes the oldest pending connection of the address that has the most. A client that shares
+    /// its address with a flood then has as long as possible for its login.
+    pub(super) fn reclaim_pending(&mut self) -> Option<ShareExceeded> {
+        let (address, _) = self.pending.largest()?;
+        let exceeded = self.pending.exceeded(address, self.pending.used());
+        let oldest = Arc::clone(self.of(address).next().expect("a holder has connections"));
+        self.close(&oldest, CloseReason::Reclaimed);
+        Some(exceeded)
+    }
+
+    /// Charges a pending connection of a proxy to its `client`.
+    pub(super) fn set_address(&mut self, connection: &Arc<ClientConnection>, client: SocketAddr) {
+        if self.remove(connection) {
+            connection.update(|info| {
+                info.principal = Principal::address(client.ip());
+                info.address = (client.ip().to_canonical(), client.port());
+            });
+            self.insert(connection);
+        }
+    }
+
+    /// Charges `connection` to `user`, unless it is charged already. If `max` have logged in,
+    /// it replaces the newest connection of the largest holder, who is returned.
+    ///
+    /// # Errors
+    /// The user would then hold more than that holder. The connection stays pending.
+    pub(super) fn log_in(
+        &mut self,
+        connection: &Arc<ClientConnection>,
+        user: &Principal,
+        max: usize,
+    ) -> Result<Option<ShareExceeded>, ShareExceeded> {
+        if connection.close_reason().is_some() {
+            return Ok(None);
+        }
+        let (user, mut reclaimed) = (self.logged_in.intern(user), None);
+        if connection.key().0 != user && self.logged_in.used() >= max {
+            let (largest, wanted) = (self.logged_in.largest(), self.logged_in.held(&user) + 1);
+            let Some((largest, _)) = largest.filter(|(_, held)| *held > wanted) else {
+                return Err(self.logged_in.exceeded(&user, max));
+            };
+            reclaimed = Some(self.logged_in.exceeded(largest, max));
+            let newest = Arc::clone(
+                self.of(largest)
+                    .next_back()
+                    .expect("a holder has connections"),
+            );
+            self.close(&newest, CloseReason::Reclaimed);
+        }
+        if self.remove(connection) {
+            connection.update(|info| info.principal = user);
+            self.insert(connection);
+        }
+        Ok(reclaimed)
+    }
+
+    /// Returns false if `connection` was closing or closed already.
+    pub(super) fn close(&mut self, connection: &ClientConnection, reason: CloseReason) -> bool {
+        let was_open = self.remove(connection);
+        if was_open {
+            connection.close(reason);
+        }
+        was_open
+    }
+
+    pub(super) fn release(&mut self, connection: &ClientConnection) {
+        self.remove(connection);
+        self.open_count -= 1;
+        self.check();
+    }
+
+    /// The logged-in connections after `cursor`, of `user` or of all users.
+    pub(super) fn after(
+        &self,
+        cursor: Option<Cursor>,
+        user: Option<&Principal>,
+    ) -> impl Iterator<Item = &Arc<ClientConnection>> {
+        // Addresses sort before users.
+        let first = (user.cloned().unwrap_or_else(|| Principal::user("")), 0);
+        let start = cursor.filter(|it| *it > first).unwrap_or(first);
+        let rest = self
+            .entries
+            .range((Bound::Excluded(start), Bound::Unbounded));
+        rest.take_while(move |((owner, _), _)| user.is_none_or(|it| it == owner))
+            .map(|(_, it)| it)
+    }
+
+    /// The connections of `principal`, the oldest first.
+    fn of(&self, principal: &Principal) -> impl DoubleEndedIterator<Item = &Arc<ClientConnection>> {
+        let own = (principal.clone(), 0)..=(principal.clone(), u64::MAX);
+        self.entries.range(own).map(|(_, it)| it)
+    }
+
+    fn insert(&mut self, connection: &Arc<ClientConnection>) {
+        let key = connection.key();
+        self.shares_of(&key.0).add(&key.0, 1);
+        self.entries.insert(key, Arc::clone(connection));
+        self.check();
+    }
+
+    fn remove(&mut self, connection: &ClientConnection) -> bool {
+        let key = connection.key();
+        let was_present = self.entries.remove(&key).is_some();
+        self.shares_of(&key.0).sub(&key.0, was_present.into());
+        was_present
+    }
+
+    fn shares_of(&mut self, principal: &Principal) -> &mut Shares {
+        match principal.user_name() {
+            Some(_) => &mut self.logged_in,
+            None => &mut self.pending,
+        }
+    }
+
+    fn check(&self) {
+        let (listed, open) = (self.entries.len(), self.open_count);
+        assert_eq!(listed, self.pending.used() + self.logged_in.used());
+        assert!(
+            listed <= open,
+            "{listed} connections are listed, but {open} are open"
+        );
+    }
+}

@@ -1,0 +1,228 @@
+//! The revoked certificates of one TLS context, and the open connections that they may end.
+//!
+//! One set of issuers and serial numbers decides for handshakes and for open connections. The file
+//! is trusted like the truststore, so its signatures and dates are not checked. rustls would check
+//! the signature in each handshake, and reject every certificate of the issuer if it is wrong.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::os::fd::RawFd;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use highwater_runtime::Lock;
+use rustls::client::danger::HandshakeSignatureValid;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
+use x509_cert::Certificate;
+use x509_cert::crl::CertificateList;
+use x509_cert::der::Decode;
+use x509_cert::serial_number::SerialNumber;
+
+use super::pem::{PemFile, TlsFileError};
+
+/// A hash of the issuer and the serial number. A collision cannot admit a revoked certificate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct CertificateId(u64);
+
+/// The content of `ssl.crl.location`.
+#[derive(Debug, Default)]
+pub(super) struct RevokedSet(BTreeSet<CertificateId>);
+
+/// The current [`RevokedSet`], and the open connections whose peer has a certificate.
+#[derive(Default)]
+pub(super) struct Revocations(Lock<State>);
+
+#[derive(Default)]
+struct State {
+    revoked: Arc<RevokedSet>,
+    open: BTreeMap<RawFd, Arc<PeerChain>>,
+}
+
+struct PeerChain {
+    certificates: Box<[CertificateId]>,
+    is_revoked: AtomicBool,
+}
+
+/// The entry of one connection in [`Revocations`]. It must be dropped before its socket is closed.
+pub(super) struct RevocationWatch {
+    revocations: Arc<Revocations>,
+    socket: RawFd,
+    chain: Arc<PeerChain>,
+}
+
+/// Rejects a revoked certificate within the handshake, so that the client gets the alert.
+#[derive(Debug)]
+struct Verifier {
+    inner: Arc<dyn ClientCertVerifier>,
+    revoked: Arc<RevokedSet>,
+}
+
+impl CertificateId {
+    fn new(issuer: &str, serial: &SerialNumber) -> Self {
+        let mut hasher = DefaultHasher::new();
+        (issuer, serial.as_bytes()).hash(&mut hasher);
+        Self(hasher.finish())
+    }
+
+    fn of(certificate: &CertificateDer<'_>) -> Result<Self, Error> {
+        let parsed = Certificate::from_der(certificate)
+            .map_err(|_| CertificateError::BadEncoding)?
+            .tbs_certificate;
+        Ok(Self::new(&parsed.issuer.to_string(), &parsed.serial_number))
+    }
+}
+
+impl RevokedSet {
+    pub(super) fn parse(file: &PemFile) -> Result<Arc<Self>, TlsFileError> {
+        let mut revoked = BTreeSet::new();
+        for (list, number) in file.revocation_lists()?.iter().zip(1..) {
+            let list = CertificateList::from_der(list).map_err(|error| {
+                file.error(format!(
+                    "list {number} is not a CRL of version 2 ({error}); `openssl ca -gencrl` \
+                     writes that version if its configuration has `crlnumber`"
+                ))
+            })?;
+            let issuer = list.tbs_cert_list.issuer.to_string();
+            let entries = list.tbs_cert_list.revoked_certificates.iter().flatten();
+            revoked.extend(entries.map(|it| CertificateId::new(&issuer, &it.serial_number)));
+        }
+        Ok(Arc::new(Self(revoked)))
+    }
+
+    /// Extends `inner` to reject these certificates.
+    pub(super) fn verifier(
+        self: &Arc<Self>,
+        inner: Arc<dyn ClientCertVerifier>,
+    ) -> Arc<dyn ClientCertVerifier> {
+        if self.0.is_empty() {
+            inner
+        } else {
+            Arc::new(Verifier {
+                inner,
+                revoked: Arc::clone(self),
+            })
+        }
+    }
+
+    fn check(&self, chain: &[CertificateId]) -> Result<(), Error> {
+        if chain.iter().any(|it| self.0.contains(it)) {
+            Err(CertificateError::Revoked.into())
+        } else {
+            Ok(())
+        }
+    }
+}
+
+impl Revocations {
+    /// Applies a new list, and shuts down the sockets of the connections that it revokes. That ends
+    /// their reads and blocked writes, on any thread and for any protocol.
+    pub(super) fn replace(&self, revoked: &Arc<RevokedSet>) {
+        let mut state = self.0.lock();
+        state.revoked = Arc::clone(revoked);
+        let mut count = 0;
+        for (socket, chain) in state
+            .open
+            .extract_if(.., |_, it| revoked.check(&it.certificates).is_err())
+        {
+            chain.is_revoked.store(true, Ordering::Release);
+            // SAFETY: the call takes no pointer. The descriptor is still this connection's, because
+            // its watch is dropped first, which waits for the lock.
+            let _ = unsafe { libc::shutdown(socket, libc::SHUT_RDWR) };
+            count += 1;
+        }
+        drop(state);
+        if count > 0 {
+            tracing::info!(
+                "closed {count} connections: ssl.crl.location revokes their certificate"
+            );
+        }
+    }
+
+    /// Adds a connection whose handshake is complete.
+    ///
+    /// # Errors
+    /// A certificate of `chain` is revoked, perhaps since the handshake began.
+    pub(super) fn watch(
+        self: &Arc<Self>,
+        socket: RawFd,
+        chain: &[CertificateDer<'_>],
+    ) -> Result<RevocationWatch, Error> {
+        let certificates = chain
+            .iter()
+            .map(CertificateId::of)
+            .collect::<Result<_, _>>()?;
+        let chain = Arc::new(PeerChain {
+            certificates,
+            is_revoked: AtomicBool::new(false),
+        });
+        let mut state = self.0.lock();
+        state.revoked.check(&chain.certificates)?;
+        state.open.insert(socket, Arc::clone(&chain));
+        Ok(RevocationWatch {
+            revocations: Arc::clone(self),
+            socket,
+            chain,
+        })
+    }
+}
+
+impl RevocationWatch {
+    pub(super) fn is_revoked(&self) -> bool {
+        self.chain.is_revoked.load(Ordering::Acquire)
+    }
+}
+
+impl Drop for RevocationWatch {
+    fn drop(&mut self) {
+        self.revocations.0.lock().open.remove(&self.socket);
+    }
+}
+
+impl ClientCertVerifier for Verifier {
+    fn verify_client_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        let verified = self.inner.verify_client_cert(own, intermediates, now)?;
+        for certificate in intermediates.iter().chain([own]) {
+            self.revoked.check(&[CertificateId::of(certificate)?])?;
+        }
+        Ok(verified)
+    }
+
+    fn client_auth_mandatory(&self) -> bool {
+        self.inner.client_auth_mandatory()
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.inner.root_hint_subjects()
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.inner
+            .verify_tls12_signature(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.inner
+            .verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.inner.supported_verify_schemes()
+    }
+}
