@@ -1,10 +1,11 @@
 """The state that Kafka clients make the broker keep: groups, offsets, producers and partitions."""
 
-import contextlib
+import pytest
 
 from clients.cases.security.brokers import ADMIN
 from harness.checks import equal
 from harness.kafka import record_batch
+from harness.mqtt.raw import Closed
 from harness.mqtt.wire import Message
 
 from .world import GREEDY, OTHER, World, produce
@@ -66,7 +67,7 @@ def test_offsets_and_transactional_ids(launcher):
 
 
 def test_a_flood_of_producer_ids_still_counts_after_a_restart(launcher):
-    world = World(launcher, {"producer.state.max.entries": 100})
+    world = World(launcher, {"producer.state.max.entries": 100}, faults=True)
     world.acls.allow(GREEDY, "WRITE", f"topic:{OTHER}", "mqtt:#")
     with world.others_succeed(50), world.kafka() as session:
         first = new_producer(session)
@@ -81,7 +82,7 @@ def test_a_flood_of_producer_ids_still_counts_after_a_restart(launcher):
         before = end_offset(admin, MESSAGES)
         world.mqtt(OTHER, OTHER, clean=False, session_expiry=60)[0].publish(Message(f"{OTHER}/a", b"", 2))
         client, _ = world.mqtt(GREEDY, clean=False, session_expiry=60)
-        with contextlib.suppress(AssertionError, OSError):
+        with pytest.raises(Closed, match="0x97"):
             client.publish(Message("a", b"", 2))
         equal(end_offset(admin, MESSAGES), before + 1, "the log end after the QoS 2 publishes of two new sessions")
     world.expect_named("producer_state_entries")
@@ -112,9 +113,11 @@ def test_a_user_cannot_write_with_the_producer_id_of_another(launcher):
         equal((produce_as(other, OTHER, producer), end_offset(other, OTHER)), (0, 1), "error code and log end for the owner")
 
 
-def test_partitions_are_left_for_internal_topics_and_other_users(launcher, monkeypatch):
-    monkeypatch.setenv("HIGHWATER_MAX_MAP_COUNT", "500")
-    world = World(launcher)
+def test_partitions_are_left_for_internal_topics_and_other_users(launcher):
+    world = World(launcher, faults=True)
+    world.cluster.stop()
+    world.broker.variables["HIGHWATER_MAX_MAP_COUNT"] = "500"
+    world.cluster.start()
     world.acls.allow(GREEDY, "ALL", f"topic:{GREEDY}*")
     for power in reversed(range(9)):
         world.create_topic(f"{GREEDY}-{power}", GREEDY, partitions=1 << power)
