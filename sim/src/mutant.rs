@@ -173,6 +173,7 @@ const PLANTED: &[(Mutant, ScenarioFile)] = planted! {
     Mutant::Engine(Bug::ForwardedRequestUnchecked) => "security/revocation-across-failovers",
     Mutant::Engine(Bug::ForeignProducerIdAccepted) => "security/single-node-restarts",
     Mutant::Engine(Bug::FirstListenerAdvertised) => "security/revocation-across-failovers",
+    Mutant::Engine(Bug::HeadroomMissing) => "security/greedy-sessions",
     Mutant::Engine(Bug::ScramNonceRepeats) => "security/single-node-restarts",
     Mutant::Engine(Bug::PasswordCacheStale) => "security/single-node-restarts",
     Mutant::Engine(Bug::PublisherHeaderUnchecked) => "security/single-node-restarts",

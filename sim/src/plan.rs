@@ -38,7 +38,7 @@ pub use crate::mqtt::bridge_plan::BridgePlan;
 pub use crate::mqtt::plan::{MqttClientPlan, MqttPlan, PublishPlan, SubscribePlan};
 pub use crate::mqtt::qos2_step::Qos2Step;
 pub use crate::mqtt::session_plan::{SessionPlan, SharedSubscriptionPlan};
-pub use crate::security::plan::SecurePlan;
+pub use crate::security::plan::{Attack, SecurePlan};
 pub use bad_disks::DiskChange;
 pub use clients::{ClientsPlan, ExtraClient};
 pub use cluster::kind;

@@ -262,6 +262,7 @@ pub const OF_SECURITY: &[&str] = &[
     "workload.reauthenticated",
     "workload.replay-rejected",
     "workload.request-denied",
+    "workload.resource-exhausted",
     "workload.throttled",
     "workload.unauthenticated-closed",
 ];

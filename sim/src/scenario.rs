@@ -18,7 +18,9 @@ use highwater_metadata::settings::{SettingsLimits, effective_broker_keys};
 use kafka_protocol::messages::ApiKey;
 
 use crate::history::{MQTT_TOPIC, TopicPartition, topic_name};
-use crate::plan::{Expiring, ExtraClient, Plan, ProducerPlan, SecurePlan, Target, TopicPlan};
+use crate::plan::{
+    Attack, Expiring, ExtraClient, Plan, ProducerPlan, SecurePlan, Target, TopicPlan,
+};
 use crate::workload::CODECS;
 use crate::{groups, keyed, mqtt};
 
@@ -313,7 +315,12 @@ fn add_vanishing_clients(plan: &mut Plan, client: &Fields<'_>) -> Result<(), Str
 
 /// Parses the table `secure`.
 fn secure(fields: &Fields<'_>) -> Result<SecurePlan, String> {
+    let attack = |name: &str| {
+        let known = Attack::ALL.into_iter().find(|it| it.name() == name);
+        known.ok_or_else(|| fields::unknown("secure.greedy", name, &Attack::ALL.map(Attack::name)))
+    };
     let plan = SecurePlan {
+        greedy: fields.text("greedy")?.as_deref().map(attack).transpose()?,
         pause_max: fields.time("pause")?.unwrap_or(Duration::from_millis(300)),
         reauthentication: fields.time("reauth")?,
         kafka: fields.flag("kafka")?.unwrap_or(false),

@@ -164,6 +164,8 @@ fn secure(plan: SecurePlan) -> Table {
         .plain("kafka", plan.kafka)
         .plain("mqtt", plan.mqtt)
         .plain("quota", plan.quota)
+        .plain("audit", plan.audit_topic)
+        .optional("greedy", plan.greedy.map(|it| it.name()), Table::text)
 }
 
 fn client(kind: &str) -> Table {

@@ -8,6 +8,7 @@ pub(super) mod acls;
 mod admin;
 mod audit_log;
 mod connection;
+mod greedy;
 mod kafka_tenant;
 mod login;
 mod metered;
@@ -35,6 +36,7 @@ use crate::workload::wire::only;
 use crate::workload::{Phase, Workload};
 use admin::Admin;
 use connection::{VERSION_WITH_NAMES, fetch_request, fetched_partition, take_records};
+use greedy::GreedyUser;
 use kafka_tenant::KafkaTenant;
 use metered::MeteredClient;
 use mqtt_tenant::{MqttTenant, Owners};
@@ -68,7 +70,10 @@ pub(crate) fn broker_settings(plan: SecurePlan) -> Vec<(&'static str, String)> {
     vec![
         ("audit.topic.enable", plan.audit_topic.to_string()),
         ("authorizer.enable", "true".to_owned()),
-        ("super.users", "User:ANONYMOUS".to_owned()),
+        (
+            "super.users",
+            "User:ANONYMOUS;User:greedy;User:modest".to_owned(),
+        ),
         ("sasl.initial.users", users.join(",")),
         ("connections.max.reauth.ms", reauthentication_ms.to_string()),
         ("quota.window.num", metered::WINDOW_COUNT.to_string()),
@@ -108,6 +113,7 @@ impl SecureWorkload {
             (KAFKA_TOPIC, plan.kafka),
             (MQTT_TOPIC, plan.mqtt),
             (QUOTA_TOPIC, plan.quota),
+            (greedy::TOPIC, plan.greedy.is_some()),
         ];
         for (name, _) in topics.into_iter().filter(|(_, is_used)| *is_used) {
             let shape = (1, workload.replication());
@@ -147,6 +153,9 @@ impl SecureWorkload {
             }
             exec::spawn(audit(Rc::clone(checker), MQTT_TOPIC));
         }
+        if let Some(attack) = plan.greedy {
+            workload.spawn("greedy".to_owned(), GreedyUser::new(checker, attack).run());
+        }
         for key in QUOTA_KEYS.into_iter().filter(|_| plan.quota) {
             workload.spawn(
                 key.name().to_owned(),
@@ -175,6 +184,11 @@ impl SecureWorkload {
                     && (!self.plan.mqtt || mqtt.probe(node).await?))
             };
             retry(workload, until, &format!("{user} on broker {node}"), probe).await?;
+        }
+        if let Some(attack) = self.plan.greedy {
+            let (mut greedy, until) = (GreedyUser::new(checker, attack), exec::now() + LIMIT);
+            let what = format!("a user beside one that is limited in its {}", attack.name());
+            retry(workload, until, &what, async || greedy.finish().await).await?;
         }
         if self.plan.audit_topic {
             audit_log::check_topic(checker, &mut admin).await?;

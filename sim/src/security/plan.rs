@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use highwater_sim_runtime::{chance, stream};
 
+use crate::mqtt::clients::one_of;
 use crate::plan::{Plan, pick_ms};
 
 /// The share of seeds that run with authorization, in permille.
@@ -26,12 +27,66 @@ pub struct SecurePlan {
     pub quota: bool,
     /// The brokers' `audit.topic.enable`.
     pub audit_topic: bool,
+    /// What a greedy user exhausts.
+    pub greedy: Option<Attack>,
+}
+
+/// The resource that a greedy user exhausts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Attack {
+    /// The memory for unfinished requests.
+    Requests,
+    /// The memory for unread responses.
+    Responses,
+    /// The memory for group members.
+    Members,
+    /// The memory for committed offsets.
+    Offsets,
+    /// Stored MQTT sessions. Needs [`SecurePlan::mqtt`].
+    Sessions,
+}
+
+impl Attack {
+    /// All attacks; the last needs MQTT.
+    pub const ALL: [Self; 5] = [
+        Self::Requests,
+        Self::Responses,
+        Self::Members,
+        Self::Offsets,
+        Self::Sessions,
+    ];
+
+    /// How many connections the greedy user has at once.
+    pub const CONNECTIONS: u16 = 16;
+
+    /// The name in scenario files.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Requests => "requests",
+            Self::Responses => "responses",
+            Self::Members => "members",
+            Self::Offsets => "offsets",
+            Self::Sessions => "sessions",
+        }
+    }
+
+    /// The setting of the limit, and a value whose headroom suffices for all other clients.
+    pub fn limit(self) -> (&'static str, usize) {
+        match self {
+            Self::Requests => ("queued.max.request.bytes", 512 << 10),
+            Self::Responses => ("queued.max.response.bytes", 256 << 10),
+            Self::Members => ("group.coordinator.max.bytes", 2 << 20),
+            Self::Offsets => ("group.coordinator.offsets.max.bytes", 512 << 10),
+            Self::Sessions => ("mqtt.max.sessions", 256),
+        }
+    }
 }
 
 impl SecurePlan {
     /// The number of clients that log in.
     pub fn client_count(&self) -> usize {
         2 * (usize::from(self.kafka) + usize::from(self.mqtt) + usize::from(self.quota))
+            + self.greedy.map_or(0, |_| Attack::CONNECTIONS.into())
     }
 }
 
@@ -43,6 +98,7 @@ impl Plan {
             return;
         }
         let mqtt = chance(rng, 600);
+        let attacks = &Attack::ALL[..Attack::ALL.len() - usize::from(!mqtt)];
         self.secure = Some(SecurePlan {
             pause_max: pick_ms(rng, 100, 1_000),
             reauthentication: chance(rng, 500).then(|| pick_ms(rng, 700, 3_000)),
@@ -50,6 +106,7 @@ impl Plan {
             mqtt,
             quota: chance(rng, 400),
             audit_topic: chance(rng, 400),
+            greedy: chance(rng, 500).then(|| one_of(rng, attacks)),
         });
     }
 }

@@ -99,7 +99,12 @@ impl Connection {
         self.call_in(newest_version::<R>(), request).await
     }
 
-    async fn call_in<R: Request>(
+    /// The socket, for requests whose responses are not read.
+    pub fn socket(&mut self) -> &mut KafkaConnection {
+        &mut self.client
+    }
+
+    pub async fn call_in<R: Request>(
         &mut self,
         version: i16,
         request: &R,

@@ -69,7 +69,8 @@ impl Login {
     /// Starts a login on the broker `node`. During the faults, the password may be an old one, or
     /// one that was never set.
     pub fn new(checker: &Checker, rng: &mut ChaCha8Rng, node: u8, user: User, scram: bool) -> Self {
-        let may_guess = checker.workload.phase.get() == Phase::Faults && user != User::Meter;
+        let may_guess =
+            checker.workload.phase.get() == Phase::Faults && User::TENANTS.contains(&user);
         let (current, _) = checker.model.borrow().acknowledged(Entry::Password(user));
         let number = match current.filter(|_| !(may_guess && chance(rng, 200))) {
             Some(number) => number,

@@ -290,6 +290,7 @@ impl MqttConnection {
             ReasonCode::NOT_AUTHORIZED
             | ReasonCode::SERVER_UNAVAILABLE
             | ReasonCode::SERVER_BUSY => {}
+            ReasonCode::QUOTA_EXCEEDED if matches!(self.user, User::Greedy | User::Modest) => {}
             _ => return Err(unexpected(connack)),
         }
         Ok(())

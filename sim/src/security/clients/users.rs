@@ -16,17 +16,27 @@ pub const PASSWORD_WITH_GRACE: u64 = 3;
 /// The iteration count of all credentials.
 pub const ITERATIONS: u32 = Credential::ITERATIONS_MIN;
 
-/// A user to whom ACLs apply.
+/// A user that logs in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum User {
     Ann,
     Bob,
     /// The user with quotas. Its password never changes.
     Meter,
+    /// The super user that exhausts a resource.
+    Greedy,
+    /// The super user that needs a little of that resource.
+    Modest,
 }
 
 impl User {
-    pub const ALL: [Self; 3] = [Self::Ann, Self::Bob, Self::Meter];
+    pub const ALL: [Self; 5] = [
+        Self::Ann,
+        Self::Bob,
+        Self::Meter,
+        Self::Greedy,
+        Self::Modest,
+    ];
 
     /// The users whose passwords and ACLs change.
     pub const TENANTS: [Self; 2] = [Self::Ann, Self::Bob];
@@ -36,6 +46,8 @@ impl User {
             Self::Ann => "ann",
             Self::Bob => "bob",
             Self::Meter => "meter",
+            Self::Greedy => "greedy",
+            Self::Modest => "modest",
         }
     }
 
@@ -43,7 +55,7 @@ impl User {
     pub fn other(self) -> Self {
         match self {
             Self::Ann => Self::Bob,
-            Self::Bob | Self::Meter => Self::Ann,
+            _ => Self::Ann,
         }
     }
 
@@ -51,7 +63,7 @@ impl User {
     pub fn hash(self) -> ScramHash {
         match self {
             Self::Bob => ScramHash::Sha512,
-            Self::Ann | Self::Meter => ScramHash::Sha256,
+            _ => ScramHash::Sha256,
         }
     }
 
