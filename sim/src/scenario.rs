@@ -323,6 +323,7 @@ fn secure(fields: &Fields<'_>) -> Result<SecurePlan, String> {
         greedy: fields.text("greedy")?.as_deref().map(attack).transpose()?,
         pause_max: fields.time("pause")?.unwrap_or(Duration::from_millis(300)),
         reauthentication: fields.time("reauth")?,
+        retained_limit: fields.flag("retained_limit")?.unwrap_or(false),
         kafka: fields.flag("kafka")?.unwrap_or(false),
         mqtt: fields.flag("mqtt")?.unwrap_or(false),
         quota: fields.flag("quota")?.unwrap_or(false),

@@ -17,6 +17,7 @@ use crate::counters::BrokerCounters;
 use crate::frontend::Frontends;
 use crate::limits::disk_space::DiskSpace;
 use crate::limits::producer_shares::ProducerShares;
+use crate::limits::rejected_topics::RejectedTopics;
 use crate::limits::retention_budget::RetentionBudget;
 use crate::peer::{Caller, Peers};
 use crate::read_cache::ReadCache;
@@ -43,6 +44,7 @@ pub(crate) struct BrokerContext {
     pub(crate) read_cache: ReadCache,
     pub(crate) counters: BrokerCounters,
     pub(crate) disk_space: DiskSpace,
+    pub(crate) rejected_topics: RejectedTopics,
     pub(crate) budget: RetentionBudget,
     pub(crate) producer_shares: ProducerShares,
     pub(crate) shares: ShareMonitor,
@@ -84,6 +86,7 @@ impl BrokerContext {
             read_cache: ReadCache::default(),
             counters: BrokerCounters::default(),
             disk_space: DiskSpace::default(),
+            rejected_topics: RejectedTopics::default(),
             budget: RetentionBudget::default(),
             stopping: AtomicBool::new(false),
         })

@@ -4,6 +4,7 @@ mod acls;
 pub mod client;
 mod login;
 mod metrics;
+mod pools;
 mod presence;
 mod sessions;
 mod shared;

@@ -113,6 +113,8 @@ bugs! {
     EndedGroupContinues = "ended-group-continues",
     /// KAFKA-7415: a new leader does not record its own epoch.
     EpochNotRecorded = "epoch-not-recorded",
+    /// The MQTT sessions that the tailer excludes from a turn catch up from a later offset.
+    ExcludedOwnerSkipsRecords = "excluded-owner-skips-records",
     /// An expired message is delivered.
     ExpiredMessageSent = "expired-message-sent",
     /// A new session coordinator continues the timers by its wall clock.
@@ -262,6 +264,8 @@ PublisherHeaderUnchecked = "publisher-header-unchecked",
     RetainedExpiresEarly = "retained-expires-early",
     /// Retained messages are read before their copy has caught up.
     RetainedReadEarly = "retained-read-early",
+    /// A new leader of `__mqtt_retained` charges no one for the messages that it loads.
+    RetainedUsageNotLoaded = "retained-usage-not-loaded",
     /// `retention.bytes` deletes one segment too many.
     RetentionBytesOffByOne = "retention-bytes-off-by-one",
     /// `retention.ms` deletes one segment too many.

@@ -14,6 +14,7 @@ mod login;
 mod metered;
 mod mqtt_connection;
 mod mqtt_tenant;
+mod retained_limit;
 pub(super) mod users;
 
 use std::collections::BTreeMap;
@@ -67,7 +68,7 @@ const BACKOFF: Duration = Duration::from_millis(200);
 pub(crate) fn broker_settings(plan: SecurePlan) -> Vec<(&'static str, String)> {
     let users = User::ALL.map(|user| format!("{user}={}", user.credential(0).to_text()));
     let reauthentication_ms = plan.reauthentication.unwrap_or_default().as_millis();
-    vec![
+    let mut settings = vec![
         ("audit.topic.enable", plan.audit_topic.to_string()),
         ("authorizer.enable", "true".to_owned()),
         (
@@ -77,7 +78,9 @@ pub(crate) fn broker_settings(plan: SecurePlan) -> Vec<(&'static str, String)> {
         ("sasl.initial.users", users.join(",")),
         ("connections.max.reauth.ms", reauthentication_ms.to_string()),
         ("quota.window.num", metered::WINDOW_COUNT.to_string()),
-    ]
+    ];
+    settings.extend(plan.retained_limit.then(retained_limit::setting));
+    settings
 }
 
 /// The mapping rule for the tenants' MQTT messages.
@@ -126,6 +129,10 @@ impl SecureWorkload {
         let mut admin = Admin::new(&checker, "set-up");
         let grant = async || Ok(admin.grant_all().await);
         retry(workload, until, "the creation of the ACLs", grant).await?;
+        if plan.retained_limit {
+            let fill = async || retained_limit::fill(&checker).await;
+            retry(workload, until, "setting retained messages", fill).await?;
+        }
         Ok(Some(Self {
             plan,
             checker,
@@ -146,7 +153,7 @@ impl SecureWorkload {
             }
             exec::spawn(audit(Rc::clone(checker), KAFKA_TOPIC));
         }
-        if plan.mqtt {
+        if plan.mqtt && !plan.retained_limit {
             for user in User::TENANTS {
                 let tenant = MqttTenant::new(checker, &self.owners, user, "faults");
                 workload.spawn(format!("mqtt-{user}"), tenant.run());
@@ -180,6 +187,7 @@ impl SecureWorkload {
             // A request that got no response during the faults may still revoke something.
             let probe = async || {
                 Ok(admin.grant_all().await
+                    && (!self.plan.retained_limit || retained_limit::check(checker, node).await?)
                     && (!self.plan.kafka || kafka.probe(node).await?)
                     && (!self.plan.mqtt || mqtt.probe(node).await?))
             };

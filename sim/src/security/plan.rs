@@ -23,6 +23,9 @@ pub struct SecurePlan {
     pub kafka: bool,
     /// Whether each tenant has an MQTT client.
     pub mqtt: bool,
+    /// Whether these clients only test a small `mqtt.max.retained.bytes`. The plan must have no other
+    /// MQTT publishers.
+    pub retained_limit: bool,
     /// Whether a client produces and fetches faster than its quotas allow.
     pub quota: bool,
     /// The brokers' `audit.topic.enable`.
@@ -102,6 +105,7 @@ impl Plan {
         self.secure = Some(SecurePlan {
             pause_max: pick_ms(rng, 100, 1_000),
             reauthentication: chance(rng, 500).then(|| pick_ms(rng, 700, 3_000)),
+            retained_limit: false,
             kafka: !mqtt || chance(rng, 600),
             mqtt,
             quota: chance(rng, 400),

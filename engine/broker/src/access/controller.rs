@@ -46,8 +46,16 @@ pub async fn create_topics(broker: &Arc<Broker>, topics: &[NewTopic]) {
     select_biased(lost, Box::pin(request_topics(broker, topics))).await;
 }
 
-async fn request_topics(broker: &Arc<Broker>, topics: &[NewTopic]) {
-    let topics = topics.iter().map(|topic| peer::NewTopic {
+/// The missing topics that the broker needs and has recently failed to create, each with the cause.
+pub fn rejected_topics(broker: &Broker) -> Vec<(String, String)> {
+    broker
+        .ctx
+        .rejected_topics
+        .current(broker.runtime(), &broker.metadata().state())
+}
+
+async fn request_topics(broker: &Arc<Broker>, wanted: &[NewTopic]) {
+    let topics = wanted.iter().map(|topic| peer::NewTopic {
         name: topic.name.clone(),
         partitions: topic.partitions.try_into().ok(),
         replication: topic.replication.try_into().ok(),
@@ -68,6 +76,13 @@ async fn request_topics(broker: &Arc<Broker>, topics: &[NewTopic]) {
     };
     let why = match reply {
         Ok(Err(PeerRejection::Unavailable(why))) => why,
+        Ok(Err(PeerRejection::Impossible(why))) => {
+            let state = broker.metadata().state();
+            return broker
+                .ctx
+                .rejected_topics
+                .record(broker.runtime(), &state, wanted, &why);
+        }
         Ok(_) => return,
         Err(error) => error.to_string(),
     };

@@ -33,7 +33,9 @@ use append::handle_append;
 pub use append::{AppendRejection, admit_producer, append_to_leader};
 pub use browse::{BROWSER_CLIENT_ID, BrowseError, WRITE_TIMEOUT, await_quota};
 use browse::{handle_append_once, handle_seek};
-pub use controller::{ProducerIdError, create_topics, next_producer_id, next_producer_id_of};
+pub use controller::{
+    ProducerIdError, create_topics, next_producer_id, next_producer_id_of, rejected_topics,
+};
 pub use read::{ReadFailure, Records, read_local};
 use read::{handle_committed_end, handle_read};
 pub use read_by_key::read_by_key;

@@ -116,6 +116,13 @@ impl PartitionWriter {
             .map(Receipt::new)
     }
 
+    /// The size of all uncommitted batches in bytes.
+    #[inline]
+    #[must_use]
+    pub fn queued_len(&self) -> usize {
+        self.queue.borrow().bytes
+    }
+
     /// The receipt of the last batch, unless all are committed or have failed.
     #[must_use]
     pub fn uncommitted(&self) -> Option<Receipt> {

@@ -115,7 +115,9 @@ impl Controller {
         let reply = match self.ctx.metadata.create_topics(&topics, false).await {
             Ok((results, _)) => {
                 self.log_capacity_errors(&topics, &results);
-                Ok(())
+                let mut errors = results.into_iter().filter_map(Result::err);
+                let first = errors.find(|it| !matches!(it, CreateTopicError::Exists { .. }));
+                first.map_or(Ok(()), |it| Err(PeerRejection::Impossible(it.to_string())))
             }
             Err(error) => Err(commit_rejection(error)),
         };

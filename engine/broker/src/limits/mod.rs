@@ -3,6 +3,7 @@
 pub(crate) mod disk_space;
 pub(crate) mod memory_pool;
 pub(crate) mod producer_shares;
+pub(crate) mod rejected_topics;
 pub(crate) mod request_memory;
 pub(crate) mod response_memory;
 pub(crate) mod retention_budget;

@@ -71,9 +71,6 @@ pub struct UsageChange {
 #[derive(Debug, Default)]
 pub(super) struct UsageChanges(Vec<UsageChange>);
 
-/// The response to a request that has no [`Room`], and the report for the operator.
-pub(super) type NoRoom = (SessionResponse, ShareExceeded);
-
 impl SessionShares {
     /// Takes `mqtt.max.sessions` and `mqtt.max.session.bytes`.
     #[must_use]
@@ -170,16 +167,15 @@ impl Room {
         is_new: bool,
         before: usize,
         after: usize,
-    ) -> Result<(), NoRoom> {
+    ) -> Result<(), ShareExceeded> {
         if after <= before {
             return Ok(());
         }
-        let room = if is_new {
+        if is_new {
             self.new_bytes
         } else {
             self.existing_bytes
-        };
-        room.map_err(|exceeded| (SessionResponse::TooManyBytes, exceeded))
+        }
     }
 }
 

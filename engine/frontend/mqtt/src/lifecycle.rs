@@ -122,6 +122,9 @@ impl MqttFrontend {
             "mqtt unread messages",
             UnreadWatch::run(Arc::clone(&self.ctx), Rc::clone(&router)),
         );
+        self.repeat("mqtt retained allowance", &router, async |it, router| {
+            it.retained.admission.renew(router).await;
+        });
         let mut suspects = BTreeMap::new();
         self.repeat("mqtt lost brokers", &router, async move |frontend, _| {
             if frontend.store.will_recovery.is_done() {
@@ -233,6 +236,12 @@ impl Frontend for MqttFrontend {
         });
         handlers.add(&self, async |this, _, peer::CopiedOffsets(topics)| {
             this.retained.handle_copied_offsets(&topics)
+        });
+        handlers.add(&self, async |this, _, it: peer::AdmitRetained| {
+            this.retained.handle_admit(&it)
+        });
+        handlers.add(&self, async |this, _, it: peer::RetainedRoom| {
+            this.retained.handle_room(&it).await
         });
         handlers.add(&self, async |this, _, it: peer::FencedEnd| {
             highwater_broker::access::fenced_end(&this.ctx.broker, it.partition, it.epoch).await

@@ -280,7 +280,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         Some(""),
         "The ordered rules that map MQTT topic names to Kafka topics; other names map to `mqtt.messages`. `highwater map` changes them. Use the same value on all brokers: the controller's applies.",
     ),
-    key("mqtt.max.filter.levels", int(1_024), Some("524288"), "The levels in the topic filters of the MQTT clients of one core, at about 300 bytes each. One client may have an eighth of them, or 64 once they are used up.").at_start(),
+    key("mqtt.max.filter.levels", int(1_024), Some("524288"), "The levels in the topic filters of the MQTT clients of one core, at about 300 bytes each. The first 64 of each client do not count, and one client may have an eighth.").at_start(),
     key("mqtt.max.inflight.messages", Kind::Int { min: 1, max: 1_024 }, Some("128"), "How many QoS 1 and 2 messages the broker sends to one client before it waits for an acknowledgement. An MQTT 5 client can ask for fewer.").at_start(),
     key("mqtt.max.keep.alive.seconds", Kind::Int { min: 0, max: 65_535 }, Some("0"), "An MQTT 5 client that asks for a longer keep alive, or for none, is given this one as the Server Keep Alive. Earlier versions cannot be told, and keep their own. 0 is no limit."),
     key(
@@ -291,6 +291,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
     )
     .at_start(),
     key("mqtt.max.queued.bytes", int(1 << 20), Some("67108864"), "The memory of one core for messages that wait for MQTT subscribers. Raise it if many clients receive different large messages over slow links.").at_start(),
+    key("mqtt.max.retained.bytes", long(0), Some("1073741824"), "The size of the retained messages of the cluster, each of which counts as at least 1 KiB. Beyond it, the user who holds most can only replace and clear retained messages."),
     key("mqtt.max.session.bytes", Kind::Int { min: 0, max: i64::MAX }, Some("1073741824"), "The memory for the MQTT sessions and wills that this broker coordinates. From three quarters of it on, the user who holds the most cannot add sessions or subscriptions. Other users have a headroom of a quarter beyond it.").at_start(),
     key("mqtt.max.sessions", int(0), Some("1000000"), "The number of stored MQTT sessions that this broker coordinates. Beyond it, the user who has the most cannot create one. Other users have a headroom of a quarter.").at_start(),
     key("mqtt.max.shared.groups", int(0), Some("16384"), "The maximum number of active shared subscription groups that this broker coordinates.").at_start(),

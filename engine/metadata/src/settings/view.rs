@@ -220,6 +220,8 @@ pub struct BrokerSettings {
     pub mqtt_sys_interval_ms: u64,
     /// `mqtt.max.keep.alive.seconds`; 0 is no limit.
     pub mqtt_keep_alive_s_max: u16,
+    /// `mqtt.max.retained.bytes`.
+    pub mqtt_retained_bytes_max: usize,
     /// `node.id`.
     pub node_id: u32,
     /// `mqtt.num.partitions`.
@@ -472,6 +474,7 @@ impl Layers<'_> {
                 .map(|it| it.value.parse().unwrap_or(u64::MAX)),
             mqtt_delete_retention_ms,
             mqtt_sys_interval_ms: count("mqtt.sys.interval.ms"),
+            mqtt_retained_bytes_max: count("mqtt.max.retained.bytes") as usize,
             mqtt_keep_alive_s_max: count("mqtt.max.keep.alive.seconds") as u16,
             journal_bytes: count("journal.bytes"),
             flush_interval_ms: optional("log.flush.interval.ms").unwrap_or(FLUSH_INTERVAL_MS),

@@ -275,7 +275,9 @@ impl MetadataState {
             return Err(Inconsistent::TopicTaken { name });
         }
         if let Some(folded) = folded(&name) {
-            self.folded.insert(folded, Arc::clone(&name));
+            let names = self.folded.entry(folded).or_default();
+            names.push(Arc::clone(&name));
+            names.sort();
         }
         self.names.insert(topic.id, Arc::clone(&name));
         self.partition_count += topic.partitions.len() as u64;
@@ -292,8 +294,13 @@ impl MetadataState {
             .topics
             .remove(&name)
             .expect("a topic with an id has a name");
-        if let Some(folded) = folded(&name) {
-            self.folded.remove(&folded);
+        if let Some(folded) = folded(&name)
+            && let Some(names) = self.folded.get_mut(&folded)
+        {
+            names.retain(|it| *it != name);
+            if names.is_empty() {
+                self.folded.remove(&folded);
+            }
         }
         self.partition_count -= topic.partitions.len() as u64;
         self.sealed.remove_topic(id);

@@ -92,6 +92,15 @@ pub const PRESENCE_TOPIC: &str = "__mqtt_presence";
 /// The internal topic with the audit log. Only a broker creates it, and its settings are static.
 pub const AUDIT_TOPIC: &str = "__audit_log";
 
+const INTERNAL_TOPICS: &[&str] = &[
+    AUDIT_TOPIC,
+    OFFSETS_TOPIC,
+    TRANSACTIONS_TOPIC,
+    RETAINED_TOPIC,
+    SESSIONS_TOPIC,
+    PRESENCE_TOPIC,
+];
+
 /// The defaults of [`PRESENCE_TOPIC`], which is a bounded history. A Kafka consumer may create it.
 const PRESENCE_CONFIGS: &[(&str, &str)] = &[
     ("cleanup.policy", "delete"),
@@ -163,15 +172,7 @@ impl MetadataState {
                 Placement::manual(check_assignments(assignments, rules.brokers)?)
             }
         };
-        let internal = [
-            AUDIT_TOPIC,
-            OFFSETS_TOPIC,
-            TRANSACTIONS_TOPIC,
-            RETAINED_TOPIC,
-            SESSIONS_TOPIC,
-            PRESENCE_TOPIC,
-        ]
-        .contains(&new.name.as_str());
+        let internal = INTERNAL_TOPICS.contains(&new.name.as_str());
         let ops: Vec<ConfigOp> = new
             .configs
             .iter()
@@ -211,6 +212,14 @@ impl MetadataState {
         })
     }
 
+    /// Whether the broker itself writes to the topic `name`, which need not exist: an internal topic,
+    /// or one that stores MQTT publishes.
+    #[must_use]
+    pub fn is_required_topic(&self, name: &str) -> bool {
+        let rules = self.mapping().rules();
+        INTERNAL_TOPICS.contains(&name) || rules.uses(name) && rules.exposed_as(name).is_none()
+    }
+
     /// Whether a topic of this name could be created now.
     ///
     /// # Errors
@@ -228,7 +237,10 @@ impl MetadataState {
                 name: name.to_owned(),
             });
         }
-        if let Some(existing) = folded(name).and_then(|folded| self.folded.get(&folded)) {
+        // Only Kafka's metric names collide, and no client's topic may block one of the broker.
+        if let Some(existing) = folded(name).and_then(|folded| self.folded.get(&folded)?.first())
+            && !self.is_required_topic(name)
+        {
             let (name, existing) = (name.to_owned(), existing.to_string());
             return Err(CreateTopicError::Collides { name, existing });
         }

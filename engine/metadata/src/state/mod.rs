@@ -67,7 +67,7 @@ pub struct MetadataState {
     topics: BTreeMap<Arc<str>, Arc<Topic>>,
     names: BTreeMap<TopicId, Arc<str>>,
     /// Names with `.` or `_`, by their form with `_` for each `.`: names with equal forms collide.
-    folded: BTreeMap<String, Arc<str>>,
+    folded: BTreeMap<String, Vec<Arc<str>>>,
     partition_count: u64,
     cluster_configs: Configs,
     broker_configs: BTreeMap<BrokerId, Configs>,

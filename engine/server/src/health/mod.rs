@@ -35,6 +35,8 @@ impl Server {
         facts.storage.sessions_at_risk =
             at_risk.load(std::sync::atomic::Ordering::Relaxed) as usize;
         let mut report = assess(&facts);
+        let rejected = highwater_broker::access::rejected_topics(self.broker());
+        rules::assess_mqtt_topics(&rejected, &mut report);
         rules::assess_bridges(&self.mqtt.bridges(), &mut report);
         report
     }

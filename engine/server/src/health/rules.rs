@@ -1,6 +1,7 @@
 //! The rules of readiness and health: pure functions of [`Facts`].
 
 use highwater_frontend_mqtt::BridgeStatus;
+use highwater_metadata::state::{AUDIT_TOPIC, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use highwater_types::BrokerId;
 use std::collections::BTreeMap;
 
@@ -114,6 +115,19 @@ fn assess_storage(storage: StorageFacts, report: &mut Report) {
         let message =
             format!("{subject} corrupt or unreadable on this broker. Its log names the segments.");
         degraded("corrupt_replicas", message);
+    }
+}
+
+/// Adds the cause for the first MQTT topic among the `rejected` ones.
+pub(super) fn assess_mqtt_topics(rejected: &[(String, String)], report: &mut Report) {
+    let is_other = |name: &str| [AUDIT_TOPIC, OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&name);
+    if let Some((_, why)) = rejected.iter().find(|(name, _)| !is_other(name)) {
+        let why = why.trim_end_matches('.');
+        let message = format!(
+            "MQTT cannot create a topic that it needs, which this broker's log names: {why}. Check \
+             mqtt.num.partitions and default.replication.factor, or delete unused topics."
+        );
+        report.add(Status::Degraded, "mqtt_topic_missing", message);
     }
 }
 

@@ -108,6 +108,7 @@ pub(super) fn others() -> Vec<Vec<Sample>> {
     };
     let join = SharedSubscriptionRequest {
         filter: "$share/g/a".into(),
+        user: "u".into(),
         report: MemberReport {
             member: 1,
             epoch: 2,
@@ -189,6 +190,15 @@ pub(super) fn others() -> Vec<Vec<Sample>> {
     vec![
         exchange(query, [retained]),
         exchange(CopiedOffsets(vec![TOPIC]), [vec![(partition, before)]]),
+        exchange(RetainedRoom(vec![(partition, before)]), [7]),
+        exchange(
+            AdmitRetained {
+                user: "u".into(),
+                name: "a".into(),
+                cost: 9,
+            },
+            [true],
+        ),
         exchange(SkipCopy { partition, before }, [Some(Offset(7))]),
         exchange(
             join,

@@ -116,6 +116,7 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
          mqtt.max.sessions mqtt.max.shared.groups
          mqtt.max.subscriptions mqtt.max.topic.bytes mqtt.receive.maximum offset.metadata.max.bytes
          sasl.enabled.mechanisms sasl.server.max.receive.size socket.request.max.bytes
+         mqtt.max.retained.bytes
          queued.max.request.bytes queued.max.response.bytes transaction.max.timeout.ms",
         REJECTS,
     ),

@@ -158,7 +158,7 @@ impl GreedyUser {
                 select_biased(socket.write(frame.freeze()), exec::sleep(WRITE_TIME)).await;
             } else {
                 // Enough responses to fill the socket's buffer.
-                for _ in 0..12 {
+                for _ in 0..3 {
                     let request = fetch_request(TOPIC, 0, 1 << 20, 0);
                     socket
                         .send(VERSION_WITH_NAMES, &request, WRITE_TIME)

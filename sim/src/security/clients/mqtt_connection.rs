@@ -61,6 +61,8 @@ pub struct MqttConnection {
     pub recording: Option<Recording>,
     /// The messages that have been delivered.
     pub received: BTreeSet<usize>,
+    /// The reason code of the last PUBACK.
+    pub last_puback: Option<ReasonCode>,
     /// The length to which payloads are padded with leading zeros.
     pub payload_len: usize,
     /// Whether the client acknowledges deliveries.
@@ -102,6 +104,7 @@ impl MqttConnection {
             subscribes: BTreeMap::new(),
             recording: None,
             received: BTreeSet::new(),
+            last_puback: None,
             payload_len: 0,
             sends_acks: true,
             may_be_closed: false,
@@ -318,6 +321,7 @@ impl MqttConnection {
         {
             password.on_served_after_revocation(&self.checker, self.node);
         }
+        self.last_puback = Some(ack.reason);
         if ack.reason == ReasonCode::NOT_AUTHORIZED {
             (self.checker.workload.marks).add("workload.mqtt-publish-denied");
             self.checker.check_write(&what, index, false);

@@ -14,8 +14,9 @@ claim = case("containment", nodes=(1,))
 
 @claim
 def a_will_whose_topic_cannot_be_created_delays_no_other_will(world):
-    # The name `a.b` collides with `a_b`.
-    highwater(world, "topic", "create", "a_b")
+    world.connect()
+    # More partitions than a topic may have.
+    highwater(world, "config", "set", "mqtt.num.partitions=20000")
     highwater(world, "map", "set", "bad/#", "a.b")
     reader, wills = world.subscriber("#"), [Message(f"ok/{number:02}", b"offline", 1) for number in range(20)]
     world.connect(will=Message("bad/a", b"offline", 1)).drop()

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use highwater_types::{
     AcquireSession, ConnectionEnd, SaveSession, SessionKey, SessionRequest, SessionResponse,
+    ShareExceeded,
 };
 
 use super::SessionCoordinator;
@@ -13,7 +14,7 @@ use crate::machine::{Now, Token};
 use crate::sessions::presence::DisconnectReason;
 use crate::sessions::record::Key;
 use crate::sessions::table::Session;
-use crate::sessions::usage::{NoRoom, Room, acquire_bytes, session_bytes, subscription_bytes};
+use crate::sessions::usage::{Room, acquire_bytes, session_bytes, subscription_bytes};
 use crate::sessions::wills::{Waiter, Will};
 
 /// The length of [`SessionCoordinator::ended`].
@@ -93,7 +94,7 @@ impl SessionCoordinator {
         }
     }
 
-    fn reject(&mut self, (response, exceeded): NoRoom) -> SessionResponse {
+    fn reject(&mut self, response: SessionResponse, exceeded: ShareExceeded) -> SessionResponse {
         self.writer.report(exceeded);
         response
     }
@@ -117,7 +118,7 @@ impl SessionCoordinator {
         let is_new = old.is_none_or(|it| it.expiry_s == 0);
         if is_new && acquire.expiry_s > 0 {
             if let Err(exceeded) = room.session {
-                return Some(self.reject((SessionResponse::TooManySessions, exceeded)));
+                return Some(self.reject(SessionResponse::TooManySessions, exceeded));
             }
             // The connection retries, so it waits for compaction.
             if !room.has_disk_space {
@@ -128,7 +129,7 @@ impl SessionCoordinator {
         let no_room = room
             .check_bytes(is_new, before, acquire_bytes(key, acquire))
             .err()?;
-        Some(self.reject(no_room))
+        Some(self.reject(SessionResponse::TooManyBytes, no_room))
     }
 
     fn acquire(
@@ -218,7 +219,7 @@ impl SessionCoordinator {
             Some(session) if save.number <= session.snapshot => true,
             Some(session) if session.disconnected_ms.is_none() => {
                 if let Err(no_room) = check_growth(key, session, &save, room) {
-                    return self.reject(no_room);
+                    return self.reject(SessionResponse::TooManyBytes, no_room);
                 }
                 self.apply(now, key, &save);
                 true
@@ -278,7 +279,7 @@ fn check_growth(
     session: &Session,
     save: &SaveSession,
     room: Room,
-) -> Result<(), NoRoom> {
+) -> Result<(), ShareExceeded> {
     let (mut before, mut has_new_filter) = (session.progress.len(), false);
     let mut after = save.progress.as_ref().map_or(before, Bytes::len);
     for (filter, value) in &save.subscriptions {

@@ -74,10 +74,7 @@ pub(crate) async fn create(
                 };
                 Some((name, (error.wire(), error.to_string())))
             }
-            Occurrence::Once => {
-                let denied = access.cluster_or_topic(Operation::Create, name).err()?;
-                Some((name, explained(denied)))
-            }
+            Occurrence::Once => Some((name, authorize_creation(broker, access, name).err()?)),
         })
         .collect();
     let wanted: Vec<NewTopic> = request
@@ -122,6 +119,24 @@ pub(crate) async fn create(
         }
     }
     CreateTopicsResponse::default().with_topics(results)
+}
+
+/// The creator of a topic chooses its settings, and all users depend on those of the broker's topics.
+fn authorize_creation(broker: &Broker, access: Access<'_>, name: &str) -> Result<(), ApiError> {
+    access
+        .cluster_or_topic(Operation::Create, name)
+        .map_err(explained)?;
+    let state = broker.metadata().state();
+    if !state.is_required_topic(name) || state.topic(name).is_some() {
+        return Ok(());
+    }
+    access
+        .cluster_or_topic(Operation::AlterConfigs, name)
+        .map_err(|denied| {
+            let why = "The broker creates this topic when it is needed. Creating it beforehand \
+                       requires ALTER_CONFIGS on the topic or the cluster.";
+            (denied, why.to_owned())
+        })
 }
 
 fn new_topic(requested: &CreatableTopic, creator: &Principal) -> NewTopic {

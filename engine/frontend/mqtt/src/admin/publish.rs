@@ -18,6 +18,7 @@ use crate::mapping::routes::Routes;
 use crate::mapping::{OwnedPublish, check_name, encode_properties, topics};
 use crate::peer::RetainedQuery;
 use crate::publish::RecordEncoder;
+use crate::retained::admission::{NO_ROOM, UNAVAILABLE};
 
 /// The content of one PUBLISH, not validated yet.
 #[derive(Clone, Debug, Default)]
@@ -92,6 +93,16 @@ impl MqttFrontend {
         let (partition, offset) = loop {
             let (partition, routing_epoch) =
                 Box::pin(self.admit_single(who, publish.topic)).await?;
+            match self
+                .retained
+                .admission
+                .admit(router, who, &publish, RESPONSE_TIMEOUT)
+                .await
+            {
+                Some(true) => {}
+                Some(false) => return Err(BrowseError::TooLarge(rejected(NO_ROOM))),
+                None => return Err(BrowseError::not_stored(UNAVAILABLE)),
+            }
             let encoder = RecordEncoder {
                 settings: &self.ctx.settings,
                 client_id: BROWSER_CLIENT_ID,

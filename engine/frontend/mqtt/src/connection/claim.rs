@@ -147,7 +147,9 @@ async fn acquire(
     });
     match timeout(hub.runtime(), SESSION_TIMEOUT, Box::pin(acquired)).await {
         Some(Ok(None)) => Ok(None),
-        Some(Ok(Some(state))) => Box::pin(Resumed::load(hub, state)).await.map(Some),
+        Some(Ok(Some(state))) => Box::pin(Resumed::load(hub, identity.owner(), state))
+            .await
+            .map(Some),
         Some(Err(AcquireError::TooManySessions)) => Err((
             ReasonCode::QUOTA_EXCEEDED,
             "its session would exceed mqtt.max.sessions",

@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use highwater_broker::{ClientConnection, QuotaClient, Throttle};
+use highwater_metadata::acl::Identity;
 use highwater_metadata::quotas::QuotaKey;
 use highwater_protocol_mqtt::{
-    ConnAck, Connect, Packet, Properties, Property, ReasonCode, Sender, Version, Will,
+    ConnAck, Connect, Packet, Properties, Property, Publish, ReasonCode, Sender, Version, Will,
 };
 use highwater_runtime::task::timeout;
 use highwater_runtime::{Writer, debug};
@@ -22,6 +23,7 @@ use super::{Driver, FLUSH_TIMEOUT, claim};
 use crate::context::bridges::{BRIDGE_ID_PREFIX, is_own_bridge};
 use crate::frontend::Hub;
 use crate::mapping::{check_properties, encode_properties};
+use crate::retained::admission::NO_ROOM;
 use crate::session::{ClientOptions, TOPIC_ALIAS_MAXIMUM};
 
 /// A client id is stored in every record that its client publishes.
@@ -29,6 +31,8 @@ const CLIENT_ID_BYTES_MAX: usize = 1_024;
 
 /// A will stays in its coordinator's memory. MQTT limits its payload, but not this.
 const WILL_PROPERTIES_BYTES_MAX: usize = 256 << 10;
+/// How long a CONNECT waits to learn whether its retained will has room.
+const WILL_DECISION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The will of a CONNECT up to this size counts towards no quota, so that a fleet at its quota can
 /// still reconnect.
@@ -306,6 +310,9 @@ async fn admit(
     }) {
         return Err(ReasonCode::NOT_AUTHORIZED);
     }
+    if let Some(will) = connect.will.filter(|it| it.retain) {
+        admit_retained_will(hub, (&identity, &client_id, peer), will).await?;
+    }
     let properties = [
         (options.mechanism).map(|it| Property::AuthenticationMethod(it.name())),
         (exchange.as_ref()).map(|(_, last)| Property::AuthenticationData(last)),
@@ -342,6 +349,40 @@ async fn admit(
     driver.connection.session().respond(connack(is_present));
     driver.connection.session().liveness.token_expires_at = expires_at;
     Ok(driver)
+}
+
+/// A will cannot be rejected when it is due. Without a decision it is accepted, so that a CONNECT
+/// does not depend on `__mqtt_retained`.
+async fn admit_retained_will(
+    hub: &Hub,
+    (who, client_id, peer): (&Identity, &str, SocketAddr),
+    will: Will<'_>,
+) -> Result<(), ReasonCode> {
+    let publish = Publish {
+        dup: false,
+        qos: will.qos,
+        retain: true,
+        topic: will.topic,
+        packet_id: 0,
+        properties: will.properties,
+        payload: will.payload,
+    };
+    let admitted =
+        hub.frontend
+            .retained
+            .admission
+            .admit(&hub.router, who, &publish, Duration::ZERO);
+    if timeout(hub.runtime(), WILL_DECISION_TIMEOUT, admitted).await != Some(Some(false)) {
+        return Ok(());
+    }
+    let reason = ReasonCode::QUOTA_EXCEEDED;
+    hub.ctx.client_log.closed(
+        peer,
+        client_id,
+        reason,
+        format_args!("its will is retained, and {NO_ROOM}"),
+    );
+    Err(reason)
 }
 
 /// Rejects what the broker cannot serve.

@@ -184,9 +184,12 @@ impl Driver {
         connection.update_positions();
         connection.session().close(end);
         connection.stop_deliveries();
-        // A blocked write of a stalled subscriber holds the memory that it is closed for.
-        let is_stalled =
-            connection.subscriber.close_reason.get().is_some() && self.outbound.is_writing();
+        // A blocked write of a stalled subscriber holds the memory that it is closed for. And the
+        // hub cannot reclaim memory from a subscriber that it has removed.
+        let pins_memory = connection.subscriber.pinned_write.get().is_some()
+            && connection.hub.delivery.memory.is_half_full();
+        let is_stalled = (connection.subscriber.close_reason.get().is_some() || pins_memory)
+            && self.outbound.is_writing();
         if let Some(writer) = writer.filter(|_| !is_stalled) {
             let mut flush = poll_fn(|context| {
                 let _ = self.poll_release(context, end);

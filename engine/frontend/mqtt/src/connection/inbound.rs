@@ -17,8 +17,10 @@ use super::throttle::ConnectionThrottle;
 use super::{Connection, login, subscribe};
 use crate::frontend::Hub;
 use crate::mapping::check_properties;
+use crate::peer::AdmitRetained;
 use crate::publish::Blocked;
 use crate::publish::exactly_once::Round;
+use crate::retained::admission::{DECISION_TIMEOUT, NO_ROOM, UNAVAILABLE};
 use crate::session::{End, Received, Rejection, Request, Route, Session, Verdict};
 
 /// The connection yields to the other tasks of the core after this many bytes.
@@ -44,6 +46,8 @@ enum Step {
     /// Pass it again after the next commit.
     Wait,
     Blocked(Blocked),
+    /// Pass it again after the response to this request.
+    Ask(Box<AdmitRetained>),
 }
 
 impl Inbound {
@@ -185,7 +189,11 @@ impl Inbound {
             };
             connection.apply_effects(&mut session);
             match step {
-                Step::Done => {}
+                Step::Done => connection.may_retain.set(None),
+                Step::Ask(request) => {
+                    jobs.start(context, Job::Input, ask(Rc::clone(connection), *request))?;
+                    break;
+                }
                 Step::Wait => break,
                 Step::Blocked(blocked) => {
                     jobs.start(
@@ -237,20 +245,9 @@ impl Inbound {
         let Connection {
             hub, subscriber, ..
         } = connection;
-        let verdict = match hub
-            .check_topic(publish.topic)
-            .and(check_properties(publish.properties))
-        {
-            Err((reason, why)) => Verdict::Invalid(reason, why),
-            Ok(())
-                if hub
-                    .delivery
-                    .acls
-                    .may_publish(subscriber.client(), publish.topic) =>
-            {
-                Verdict::Allowed
-            }
-            Ok(()) => Verdict::Denied,
+        let verdict = match check(connection, publish) {
+            Ok(verdict) => verdict,
+            Err(request) => return Ok(Step::Ask(request)),
         };
         let appended = match session.admit(publish, verdict)? {
             Route::Nowhere => return Ok(Step::Done),
@@ -262,9 +259,11 @@ impl Inbound {
                     .as_mut()
                     .expect("the route is for stored sessions")
                     .ledger;
-                self.next_round
-                    .get_or_insert_default()
-                    .add((&hub.ctx, ledger), publish)
+                self.next_round.get_or_insert_default().add(
+                    (connection, subscriber.identity.owner()),
+                    ledger,
+                    publish,
+                )
             }
         };
         let mut receipt = match appended {
@@ -286,6 +285,52 @@ impl Inbound {
         session.appended(publish, is_new);
         Ok(Step::Done)
     }
+}
+
+/// Checks the name, the ACLs and the limits.
+///
+/// # Errors
+/// The verdict depends on the response to this request.
+#[inline]
+fn check(connection: &Connection, publish: &Publish<'_>) -> Result<Verdict, Box<AdmitRetained>> {
+    let (hub, subscriber) = (&connection.hub, &connection.subscriber);
+    if let Err((reason, why)) = hub
+        .check_topic(publish.topic)
+        .and(check_properties(publish.properties))
+    {
+        return Ok(Verdict::Invalid(reason, why));
+    }
+    if !hub
+        .delivery
+        .acls
+        .may_publish(subscriber.client(), publish.topic)
+    {
+        return Ok(Verdict::Denied);
+    }
+    if publish.retain {
+        match connection.may_retain.get() {
+            Some(true) => {}
+            Some(false) => return Ok(Verdict::Invalid(ReasonCode::QUOTA_EXCEEDED, NO_ROOM)),
+            None => {
+                let admission = &hub.frontend.retained.admission;
+                admission.try_admit(&hub.ctx.broker, &subscriber.identity, publish)?;
+                connection.may_retain.set(Some(true));
+            }
+        }
+    }
+    Ok(Verdict::Allowed)
+}
+
+async fn ask(connection: Rc<Connection>, request: AdmitRetained) -> Result<(), Rejection> {
+    let (hub, who) = (&connection.hub, &connection.subscriber.identity);
+    let admission = &hub.frontend.retained.admission;
+    let decision = admission
+        .ask(&hub.router, who, request, DECISION_TIMEOUT)
+        .await;
+    connection.may_retain.set(decision);
+    decision
+        .map(drop)
+        .ok_or_else(|| Rejection::new(ReasonCode::SERVER_BUSY, UNAVAILABLE))
 }
 
 async fn handle(

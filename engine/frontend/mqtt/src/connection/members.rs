@@ -16,10 +16,7 @@ use crate::shared_subscription::{JoinError, Membership};
 /// which are keys of `__mqtt_sessions`.
 const MEMBERSHIPS_MAX: usize = 1_024;
 const SHARED_FILTER_BYTES_MAX: usize = 4_096;
-/// Once a core has this many shared subscriptions, a session may have only
-/// [`SMALL_MEMBERSHIPS_MAX`].
-const HUB_MEMBERSHIPS_MAX: usize = 16_384;
-const SMALL_MEMBERSHIPS_MAX: usize = 16;
+
 /// How long joining or leaving a shared subscription may take.
 const SHARE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -86,9 +83,8 @@ impl Connection {
         })
         .await;
         let (runtime, old) = (hub.runtime(), self.find_membership(filter));
-        let count_max = memberships_max(self.hub.watchers.member_count());
-        let fits =
-            self.memberships.borrow().len() < count_max && filter.len() <= SHARED_FILTER_BYTES_MAX;
+        let fits = self.memberships.borrow().len() < MEMBERSHIPS_MAX
+            && filter.len() <= SHARED_FILTER_BYTES_MAX;
         let membership = match &old {
             Some(old) => Rc::clone(old),
             None if fits && self.has_room(filter, 0) => {
@@ -100,6 +96,7 @@ impl Connection {
         membership.options.set(options);
         self.session()
             .subscribe(filter, Subscription::of_member(options, membership.id));
+        hub.levels.update(&self.subscriber);
         // The dispatcher takes a member that its stored session lacks for one that has left.
         if self.session().required_snapshot().is_some() {
             self.save().await?;
@@ -155,16 +152,8 @@ impl Connection {
         if let Some(at) = memberships.iter().position(|it| it.id == membership.id) {
             memberships.remove(at);
             self.session().unsubscribe(&membership.filter);
+            self.hub.delivery.levels.update(&self.subscriber);
         }
-    }
-}
-
-/// How many shared subscriptions a session may have on a core that has `hub_count`.
-fn memberships_max(hub_count: usize) -> usize {
-    if hub_count < HUB_MEMBERSHIPS_MAX {
-        MEMBERSHIPS_MAX
-    } else {
-        SMALL_MEMBERSHIPS_MAX
     }
 }
 

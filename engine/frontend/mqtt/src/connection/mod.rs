@@ -70,6 +70,8 @@ pub(crate) struct Connection {
     sys: SysRequests,
     /// The entry in the registry of connections. A bridge has none.
     entry: OnceCell<Arc<ClientConnection>>,
+    /// Whether the retained message at the start of the input has room, once that is decided.
+    may_retain: Cell<Option<bool>>,
     /// The re-authentication in progress.
     login: Cell<Option<Box<Login>>>,
 }
@@ -148,10 +150,12 @@ impl Connection {
             memberships: RefCell::default(),
             sys: SysRequests::default(),
             entry: OnceCell::new(),
+            may_retain: Cell::new(None),
             login: Cell::default(),
         };
         if let Some(resumed) = resumed {
             connection.resume(resumed);
+            hub.delivery.levels.update(&connection.subscriber);
         }
         Rc::new(connection)
     }

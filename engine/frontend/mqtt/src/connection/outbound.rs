@@ -9,13 +9,13 @@ use highwater_runtime::Writer;
 
 use super::throttle::ConnectionThrottle;
 use super::{Connection, denied};
+use crate::delivery::memory::{PinnedWrite, SHARED_PAYLOAD_BYTES_MIN, Unsent};
 use crate::delivery::queue::{Delivery, QueuedSet};
 use crate::session::{Outgoing, Reference, Session, SnapshotId};
 
 /// One write takes no more messages once it has this many bytes.
 const WRITE_BYTES: usize = 64 << 10;
-/// A payload of this size is written from its message set, without a copy.
-const SHARED_PAYLOAD_BYTES_MIN: usize = 16 << 10;
+
 /// The connection yields to the other tasks of the core after this many bytes.
 const TURN_BYTES: usize = 512 << 10;
 
@@ -25,6 +25,8 @@ pub(super) struct Outbound {
     state: State,
     /// The bytes that the socket has not taken.
     parts: Vec<Bytes>,
+    /// Present while the write is blocked.
+    unsent: Option<Box<Unsent>>,
     /// Whether `parts` end with the connection's last packet.
     is_last: bool,
     /// After a failed write the input is still handled: it may hold publishes and a DISCONNECT.
@@ -122,10 +124,7 @@ impl Outbound {
                     }
                 }
                 State::Writing => {
-                    self.is_broken = self.is_broken
-                        || ready!(writer.poll_write_all(context, &mut self.parts)).is_err();
-                    self.parts = Vec::new();
-                    connection.subscriber.blocked_checks.set(None);
+                    ready!(self.poll_write(context, connection, writer));
                     if self.is_last {
                         State::ShuttingDown
                     } else {
@@ -138,9 +137,50 @@ impl Outbound {
         }
     }
 
+    #[inline]
+    fn poll_write(
+        &mut self,
+        context: &mut Context<'_>,
+        Connection {
+            hub, subscriber, ..
+        }: &Connection,
+        writer: &mut Writer,
+    ) -> Poll<()> {
+        if !self.is_broken {
+            let len = self.parts.first().map_or(0, Bytes::len);
+            let Poll::Ready(result) = writer.poll_write_all(context, &mut self.parts) else {
+                let (memory, principal) = (&hub.delivery.memory, subscriber.identity.owner());
+                self.unsent.get_or_insert_with(|| {
+                    if let Err(exceeded) = memory.admit_write(principal) {
+                        hub.ctx.broker.share_monitor().report(&exceeded);
+                    }
+                    Box::new(memory.charge_unsent(principal, len))
+                });
+                return Poll::Pending;
+            };
+            self.is_broken = result.is_err();
+        }
+        (self.parts, self.unsent) = (Vec::new(), None);
+        subscriber.pinned_write.set(None);
+        Poll::Ready(())
+    }
+
     fn queue(&mut self, connection: &Connection, Output { bytes, payload }: Output) {
         connection.hub.delivery.counters.sent.add(&bytes);
-        self.parts = [bytes.freeze()].into_iter().chain(payload).collect();
+        // Unlike a large payload, large properties are copied for each subscriber.
+        let bytes = if bytes.len() > 2 * WRITE_BYTES {
+            let copied_len = bytes.capacity() as u32;
+            connection.subscriber.pinned_write.update(|it| {
+                Some(PinnedWrite {
+                    copied_len,
+                    ..it.unwrap_or_default()
+                })
+            });
+            connection.hub.delivery.memory.freeze(bytes)
+        } else {
+            bytes.freeze()
+        };
+        self.parts = [bytes].into_iter().chain(payload).collect();
     }
 
     /// Encodes what can be sent now.
@@ -164,6 +204,16 @@ impl Outbound {
             self.throttle
                 .poll_allowance(context, connection, QuotaKey::ConsumerByteRate, drop),
         );
+        let admitted = connection
+            .hub
+            .delivery
+            .memory
+            .admit_write(connection.subscriber.identity.owner());
+        let allowance = if admitted.is_ok() {
+            allowance
+        } else {
+            allowance.min(1)
+        };
         encode_messages(
             (connection, session),
             start.saturating_add(allowance).min(WRITE_BYTES),
@@ -206,6 +256,17 @@ fn encode_messages(
             {
                 denied::skip((connection, session), &mut queue);
                 continue 'sets;
+            }
+            if queued.set.entry(next.index).properties_len() > WRITE_BYTES
+                && connection
+                    .hub
+                    .delivery
+                    .memory
+                    .is_overdrawn_for(subscriber.identity.owner(), queued.set.counted.1 as usize)
+            {
+                // The session reads the message again when there is memory for the copy.
+                queue.release();
+                return;
             }
             if let Some(room) = room.take() {
                 output
@@ -286,6 +347,9 @@ fn encode_next(
         output.bytes.extend_from_slice(message.publish.payload);
     } else {
         output.payload = Some(set.share_payload(entry));
-        connection.subscriber.blocked_checks.set(Some(0));
+        connection.subscriber.pinned_write.set(Some(PinnedWrite {
+            set: set.counted,
+            ..PinnedWrite::default()
+        }));
     }
 }

@@ -3,14 +3,14 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use highwater_protocol_mqtt::{ReasonCode, topic};
-use highwater_runtime::task::select_biased;
+use highwater_protocol_mqtt::ReasonCode;
+use highwater_runtime::task::{select_biased, yield_now};
 
 use super::{Connection, until};
 use crate::delivery::message_set::MessageSetBuilder;
 use crate::delivery::queue::{Deliveries, Delivery, Page, QueuedSet, RetainedScan};
+use crate::delivery::trie::Matches;
 use crate::delivery::{DeliveryHub, Subscriber, catch_up};
-use crate::filter::topic_filter;
 use crate::mapping::Message;
 use crate::mapping::source::RecordMapper;
 use crate::mapping::topics::RETRY_BACKOFF;
@@ -44,26 +44,26 @@ pub(super) async fn run(connection: Rc<Connection>) -> Result<(), Rejection> {
     queue
         .borrow_mut()
         .skip_unsubscribed(&subscriber.subscriptions());
+    hub.levels.update(subscriber);
     if !is_due(&connection, false) {
         return Ok(());
     }
     let needs_load = queue.borrow().needs_load();
     let scan = queue.borrow().next_scan().filter(|_| !needs_load);
-    let reads = if scan.is_some() {
-        &hub.retained_reads
-    } else {
-        &hub.catch_up_reads
-    };
-    let _permit = reads.acquire().await;
-    while hub.memory.is_exhausted() {
-        hub.runtime().sleep(RETRY_BACKOFF).await;
-    }
     if let Some(scan) = scan {
-        let page = Box::pin(read_retained(hub, subscriber, &scan)).await?;
+        let page = read_retained(hub, subscriber, &scan).await?;
         queue.borrow_mut().push_page(&scan, page);
-    } else if needs_load {
+        hub.levels.update(subscriber);
+        return Ok(());
+    }
+    let _permit = hub
+        .read_permit(&hub.catch_up_reads, subscriber.identity.owner())
+        .await;
+    if needs_load {
         Box::pin(load_references(&connection)).await;
     } else {
+        // A read may complete without waiting, and the permits must limit such reads too.
+        yield_now().await;
         let rewind_count = queue.borrow().rewind_count;
         select_biased(
             until(|| queue.borrow().rewind_count != rewind_count),
@@ -80,9 +80,13 @@ async fn read_retained(
     scan: &RetainedScan,
 ) -> Result<Page, Rejection> {
     let runtime = hub.runtime();
-    let deadline = runtime.mono() + RETAINED_TIMEOUT;
+    let mut deadline = Duration::MAX;
     while runtime.mono() < deadline {
-        if let Some(page) = retained::read_page(hub, subscriber, scan).await {
+        let _permit = hub
+            .read_permit(&hub.retained_reads, subscriber.identity.owner())
+            .await;
+        deadline = deadline.min(runtime.mono() + RETAINED_TIMEOUT);
+        if let Some(page) = Box::pin(retained::read_page(hub, subscriber, scan)).await {
             return Ok(page);
         }
         runtime.sleep(RETRY_BACKOFF).await;
@@ -170,11 +174,9 @@ fn stage(
             ids.extend(id);
         }
     } else {
-        let subscriptions = connection.subscriber.subscriptions();
-        let matching = subscriptions.of_log().filter(|(filter, it)| {
-            it.id.is_some() && topic::matches(topic_filter(filter), message.topic)
-        });
-        ids.extend(matching.filter_map(|(_, it)| it.id));
+        let (trie, mut matches) = (connection.hub.delivery.trie.borrow(), Matches::default());
+        trie.find_in(connection.subscriber.scope(), message.topic, &mut matches);
+        ids.extend(matches.values.iter().filter_map(|(_, (_, it))| it.id));
     }
     let id_count = (ids.len() - before) as u32;
     deliveries.list.push_back(Delivery {

@@ -6,10 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_broker::access::ReadFailure;
 use highwater_protocol_mqtt::ReasonCode;
-use highwater_types::plant;
+use highwater_types::{Principal, plant};
 
 use super::Connection;
-use super::subscribe::cost_max;
+use crate::delivery::filter_levels::Usage;
 use crate::delivery::queue::RetainedScan;
 use crate::filter::{filter_cost, is_replay};
 use crate::frontend::Hub;
@@ -34,6 +34,7 @@ impl Resumed {
     /// The reason code for the CONNACK, and the explanation for the log.
     pub(super) async fn load(
         hub: &Hub,
+        principal: &Principal,
         (subscriptions, progress): (Bytes, Bytes),
     ) -> Result<Self, (ReasonCode, &'static str)> {
         let decoded = decode_subscriptions(&subscriptions)
@@ -79,16 +80,20 @@ impl Resumed {
                 hub.delivery.blocks.clear();
             }
         }
+        let usage = Usage {
+            levels: subscriptions.iter().map(|it| filter_cost(&it.filter)).sum(),
+            scan_levels: progress.scans.iter().map(|it| filter_cost(&it.0)).sum(),
+            member_count: subscriptions
+                .iter()
+                .filter(|it| matches!(it.source, Source::Member(_)))
+                .count(),
+        };
+        let _turn = hub.delivery.levels.turn(principal, usage.levels).await;
         // After the last await, so that concurrent CONNECTs see each other's filters.
-        if subscriptions
-            .iter()
-            .map(|it| filter_cost(&it.filter))
-            .sum::<usize>()
-            > cost_max(hub)
-        {
+        if !hub.delivery.levels.admits(principal, 0, usage) {
             return Err((
                 ReasonCode::QUOTA_EXCEEDED,
-                "the filters of its session have too many levels while those of the connected clients are at mqtt.max.filter.levels",
+                "the filters of its session exceed its user's share of mqtt.max.filter.levels",
             ));
         }
         Ok(Self {

@@ -16,13 +16,9 @@ use crate::context::stats;
 use crate::delivery::queue::RetainedScan;
 use crate::delivery::replay;
 use crate::filter::{filter_cost, is_replay, topic_filter};
-use crate::frontend::Hub;
 use crate::mapping::offsets::StartOffsets;
 use crate::retained;
 use crate::session::{Rejection, Subscription, SubscriptionLimits};
-
-/// What a session may cost once the subscriptions of its core cost `mqtt.max.filter.levels`.
-const SMALL_SESSION_COST: usize = 64;
 
 /// Limit on the text of the pending scans of a stored session.
 const SCAN_BYTES_MAX: usize = 1 << 20;
@@ -35,17 +31,6 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Limit on the filters in one packet, which is handled without yielding.
 const PACKET_FILTERS_MAX: usize = 1 << 16;
-
-/// The current limit on the [`filter_cost`] of one session's subscriptions. Its pending scans for
-/// retained messages may cost twice that, because subscribing again starts another scan.
-pub(super) fn cost_max(hub: &Hub) -> usize {
-    let hub_cost_max = hub.ctx.settings.filter_levels_max;
-    if hub.delivery.trie.borrow().cost() < hub_cost_max {
-        hub_cost_max / 8
-    } else {
-        SMALL_SESSION_COST
-    }
-}
 
 /// One filter of a SUBSCRIBE.
 struct Requested<'a> {
@@ -114,6 +99,14 @@ impl Connection {
         for it in pending(&mut requested).filter(|it| topic::is_shared(it.filter)) {
             it.reason = Some(Box::pin(self.join(it.filter, (it.options, id), &starts)).await?);
         }
+        let mut levels = filters.iter().map(|it| filter_cost(it)).sum();
+        if requested.iter().any(|it| it.replay.is_some()) {
+            levels += self.subscriber.subscriptions().cost();
+        }
+        let _turn = hub
+            .levels
+            .turn(self.subscriber.identity.owner(), levels)
+            .await;
         let starts = hub.start_tailing(starts, &filters);
         self.rewind(&mut requested, &starts);
         let offset_count = starts
@@ -219,12 +212,12 @@ impl Connection {
                 subscription: Rc::new(Subscription::of_log((it.options, None), &starts)),
                 starts: Rc::clone(&starts),
             };
-            let page = Box::pin(retained::read_page(
-                &self.hub.delivery,
-                &self.subscriber,
-                &scan,
-            ))
-            .await?;
+            let hub = &self.hub.delivery;
+            (!hub
+                .memory
+                .is_exhausted_for(self.subscriber.identity.owner()))
+            .then_some(())?;
+            let page = Box::pin(retained::read_page(hub, &self.subscriber, &scan)).await?;
             (page.messages.is_none() && page.next.is_none() && !it.filter.starts_with("$SYS/"))
                 .then_some(())?;
             it.options.retain_handling = RetainHandling::Never;
@@ -235,15 +228,23 @@ impl Connection {
 
     /// Whether the limits allow the new `filter`, with `offset_count` stored offsets. Logs if not.
     pub(super) fn has_room(&self, filter: &str, offset_count: usize) -> bool {
+        let has_levels = self
+            .hub
+            .delivery
+            .levels
+            .may_grow(&self.subscriber, |usage| {
+                usage.levels += filter_cost(filter);
+                usage.member_count += usize::from(topic::is_shared(filter));
+            });
         let session = self.session();
         let limits = SubscriptionLimits {
             count_max: self.hub.ctx.settings.subscriptions_max,
-            cost_max: cost_max(&self.hub),
             stored_id_len: session.stored.as_ref().map(|_| self.key_len()),
         };
-        let fits = session
-            .subscriptions()
-            .has_room(filter, offset_count, limits);
+        let fits = has_levels
+            && session
+                .subscriptions()
+                .has_room(filter, offset_count, limits);
         if !fits {
             self.log_unsupported(
                 "a SUBSCRIBE exceeds mqtt.max.subscriptions, mqtt.max.filter.levels, 255 replays, \
@@ -309,12 +310,16 @@ impl Connection {
                 starts: Rc::clone(starts),
             });
         }
+        hub.levels.update(subscriber);
         ReasonCode(options.qos.level())
     }
 
     fn can_scan(&self, filter: &str) -> bool {
         let queue = self.subscriber.queue.borrow();
-        queue.scan_cost() + filter_cost(filter) <= 2 * cost_max(&self.hub)
+        self.hub
+            .delivery
+            .levels
+            .may_grow(&self.subscriber, |it| it.scan_levels += filter_cost(filter))
             && (self.session().stored.is_none()
                 || queue.scan_text_len() + filter.len() <= SCAN_BYTES_MAX)
     }
@@ -352,6 +357,7 @@ impl Connection {
             .queue
             .borrow_mut()
             .skip_unsubscribed(&subscriber.subscriptions());
+        self.hub.delivery.levels.update(subscriber);
         Ok(ReasonCode::SUCCESS)
     }
 }

@@ -5,23 +5,23 @@ use std::rc::Rc;
 use highwater_protocol_mqtt::QoS;
 use highwater_types::{Offset, TopicIdPartition};
 
+use super::match_budget::MatchBudget;
 use super::message_set::MessageSetBuilder;
 use super::queue::{Deliveries, Delivery, DeliveryQueue, QueuedSet};
-use super::trie::Matches;
-use super::{DeliveryHub, Subscriber, SubscriberTrie};
+use super::trie::{Matches, Scope};
+use super::{DeliveryHub, Subscriber};
 use crate::mapping::Message;
 use crate::session::Subscription;
-
-/// One call visits about this many trie nodes and subscriptions at most, so that it does not
-/// monopolize the core.
-const STEPS_MAX: usize = 128 << 10;
 
 /// Who reads the records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reader {
     /// The tailer, for the sessions at the tail. A session with this many queued bytes starts to
-    /// lag.
-    Tailer { queued_bytes_max: usize },
+    /// lag. A large read can have a message that a blocked write keeps in memory.
+    Tailer {
+        queued_bytes_max: usize,
+        is_large_read: bool,
+    },
     /// One lagging session, for itself.
     CatchUp,
 }
@@ -33,7 +33,7 @@ pub(crate) struct Dispatched {
     pub(crate) dropped_headers: u64,
 }
 
-/// Queues the `messages` of `partition`, in order, for the sessions in `trie`, and wakes them.
+/// Queues the `messages` of `partition`, in order, for the sessions in `scope`, and wakes them.
 ///
 /// A session gets one copy of a message however many of its filters match, at the highest granted
 /// QoS and with all subscription identifiers. Source: MQTT 5, 3.3.4.
@@ -42,23 +42,25 @@ pub(crate) fn dispatch<'a>(
         TopicIdPartition,
         impl Iterator<Item = (Offset, Message<'a>)>,
     ),
-    trie: &SubscriberTrie,
+    (scope, budget): (Scope, &mut MatchBudget),
     reader: Reader,
     hub: &DeliveryHub,
 ) -> Dispatched {
+    let trie = hub.trie.borrow();
     let (mut set, mut receivers) = (MessageSetBuilder::default(), Vec::<&Subscriber>::new());
     let (mut matches, mut matched_topic) = (Matches::default(), "");
-    let (mut steps, mut stopped_at) = (0, None);
+    let mut stopped_at = None;
     for (offset, message) in messages {
-        if steps >= STEPS_MAX {
+        if budget.is_exhausted() {
             stopped_at = Some(offset);
             break;
         }
+        let mut visited = 0;
         if message.topic != matched_topic {
-            steps += trie.find(message.topic, &mut matches);
+            visited = trie.find_in(scope, message.topic, &mut matches);
             matched_topic = message.topic;
         }
-        steps += matches.values.len();
+        budget.spend(message.topic, visited + matches.values.len());
         let mut is_wanted = false;
         for of_session in matches.values.chunk_by(|a, b| Rc::ptr_eq(&a.1.0, &b.1.0)) {
             let subscriber = &*of_session[0].1.0;
@@ -75,7 +77,7 @@ pub(crate) fn dispatch<'a>(
             }
             let queue = &mut *subscriber.queue.borrow_mut();
             if queue.staged.list.is_empty() {
-                if !admit(queue, (partition, offset), reader, hub) {
+                if !admit((subscriber, queue), (partition, offset), reader, hub) {
                     continue;
                 }
                 receivers.push(subscriber);
@@ -108,21 +110,28 @@ pub(crate) fn dispatch<'a>(
 }
 
 /// Whether `queue` takes the message at `offset` and the rest of this read. If not, the session
-/// lags. It has a backlog then, so its connection will notice without a wake-up.
+/// lags.
 fn admit(
-    queue: &mut DeliveryQueue,
+    (subscriber, queue): (&Subscriber, &mut DeliveryQueue),
     (partition, offset): (TopicIdPartition, Offset),
     reader: Reader,
     hub: &DeliveryHub,
 ) -> bool {
-    let Reader::Tailer { queued_bytes_max } = reader else {
+    let Reader::Tailer {
+        queued_bytes_max,
+        is_large_read,
+    } = reader
+    else {
         return true;
     };
     if queue.cursors.contains_key(&partition) {
         return false;
     }
-    let len = queue.live_len();
-    let is_full = len > 0 && (len >= queued_bytes_max || hub.memory.is_exhausted());
+    let principal = subscriber.identity.owner();
+    let is_full = match queue.live_len() {
+        0 => is_large_read && hub.memory.is_overdrawn_for(principal, 0),
+        len => len >= queued_bytes_max || hub.memory.is_exhausted_for(principal),
+    };
     // The session may lag in a partition that has earlier messages of the same topic names.
     let limit = || {
         hub.tailer.limit(
@@ -134,6 +143,7 @@ fn admit(
     let must_lag = is_full || !queue.cursors.is_empty() && limit() < Offset::MAX;
     if must_lag {
         queue.cursors.insert(partition, offset);
+        subscriber.wake();
     }
     !must_lag
 }

@@ -13,15 +13,16 @@ use highwater_metadata::acl::Identity;
 use highwater_metadata::mapping::{EndOffsets, TopicHistory};
 use highwater_protocol_mqtt::ReasonCode;
 use highwater_runtime::Runtime;
-use highwater_runtime::task::Semaphore;
-use highwater_types::{Offset, TopicIdPartition};
+use highwater_runtime::task::{Permit, Semaphore};
+use highwater_types::{Offset, Principal, TopicIdPartition};
 
 use super::catch_up::BlockCache;
+use super::filter_levels::FilterLevels;
 use super::idle_positions::IdlePositions;
 use super::mailbox::Mailbox;
 use super::memory::DeliveryMemory;
 use super::tailer::Tailer;
-use super::{Subscriber, SubscriberTrie};
+use super::{Subscriber, SubscriberTrie, reclaim};
 use crate::context::MqttContext;
 use crate::context::authorization::AclCache;
 use crate::context::counters::CoreCounters;
@@ -33,10 +34,6 @@ use crate::session::Session;
 
 /// How often a hub with sessions looks for new partitions and at its memory.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-
-/// Clients are disconnected once a write has kept a message set in memory for this many checks at
-/// which memory is exhausted.
-const BLOCKED_CHECKS_MAX: u32 = 8;
 
 /// How many sessions may read the log, and how many may read retained messages, at once.
 const CONCURRENT_READS_MAX: usize = 8;
@@ -62,6 +59,9 @@ pub(crate) struct DeliveryHub {
     pub(crate) counters: Arc<CoreCounters>,
     pub(crate) catch_up_reads: Semaphore,
     pub(crate) retained_reads: Semaphore,
+    /// Held by the few sessions that poll for memory, while the others wait.
+    memory_polls: Semaphore,
+    pub(crate) levels: FilterLevels,
     pub(crate) topic_creation: Semaphore,
     mailbox: Arc<Mailbox>,
     pub(crate) subscribers: RefCell<BTreeMap<u64, Rc<Subscriber>>>,
@@ -88,6 +88,8 @@ impl DeliveryHub {
             counters: ctx.sys.cores.add_core(),
             catch_up_reads: Semaphore::new(CONCURRENT_READS_MAX),
             retained_reads: Semaphore::new(CONCURRENT_READS_MAX),
+            memory_polls: Semaphore::new(CONCURRENT_READS_MAX),
+            levels: FilterLevels::new(ctx),
             topic_creation: Semaphore::new(1),
             mailbox,
             subscribers: RefCell::default(),
@@ -138,10 +140,26 @@ impl DeliveryHub {
             return;
         }
         self.ctx.sys.client_disconnected();
+        self.levels.set(subscriber, 0);
         for (filter, subscription) in subscriber.subscriptions().of_log() {
             subscriber.remove_from(&mut self.trie.borrow_mut(), filter, subscription);
         }
         subscriber.queue.borrow_mut().release();
+    }
+
+    /// Waits for one of `reads`, and for memory. A session without memory holds no permit.
+    pub(crate) async fn read_permit(&self, reads: &Semaphore, principal: &Principal) -> Permit {
+        loop {
+            let permit = reads.acquire_for(principal).await;
+            if !self.memory.is_exhausted_for(principal) {
+                return permit;
+            }
+            drop(permit);
+            let _turn = self.memory_polls.acquire_for(principal).await;
+            if self.memory.is_exhausted_for(principal) {
+                self.runtime().sleep(RETRY_BACKOFF).await;
+            }
+        }
     }
 
     /// Updates this core's part of `$SYS/broker/subscriptions/count`.
@@ -242,9 +260,7 @@ impl DeliveryHub {
             for (partition, history) in partitions {
                 self.follow_if_needed(partition, history);
             }
-            if self.memory.is_exhausted() || self.runtime().buggify("mqtt.release-queues") {
-                self.release_memory();
-            }
+            reclaim::check(&self);
             self.count_subscriptions();
             self.acls.release();
             let has_no_caches = self.blocks.release_idle();
@@ -269,37 +285,6 @@ impl DeliveryHub {
             self.tailer.defer(partition, history)
         } else {
             self.tailer.follow(self, partition, Offset::ZERO)
-        }
-    }
-
-    /// Drops all queued messages, so that the sessions take turns in reading them again. A
-    /// half-written packet cannot be dropped, so clients that are slow to read theirs are closed.
-    fn release_memory(&self) {
-        let subscribers = self.subscribers.borrow();
-        for subscriber in subscribers.values() {
-            if subscriber.queue.borrow_mut().release() {
-                self.runtime().mark("mqtt.queue-released");
-                subscriber.wake();
-            }
-        }
-        if !self.memory.is_exhausted() {
-            return;
-        }
-        let (mut slow, mut is_due) = (Vec::new(), false);
-        for subscriber in subscribers.values() {
-            if let Some(checks) = subscriber.blocked_checks.get() {
-                subscriber.blocked_checks.set(Some(checks + 1));
-                slow.extend((checks >= BLOCKED_CHECKS_MAX / 2).then_some(subscriber));
-                is_due |= checks >= BLOCKED_CHECKS_MAX;
-            }
-        }
-        if is_due {
-            // If all were closed, they would reconnect together and none would get its message.
-            let (older, newer) = slow.split_at(slow.len() / 2);
-            older.iter().for_each(|it| it.blocked_checks.set(Some(0)));
-            newer
-                .iter()
-                .for_each(|it| it.close(ReasonCode::QUOTA_EXCEEDED));
         }
     }
 }

@@ -1,22 +1,60 @@
 //! Counts the memory of messages that wait for subscribers.
+//!
+//! Subscribers share their message sets, so only the total is kept up to date. While it exceeds the
+//! limit, [`super::reclaim`] finds the largest holder, whose bytes do not count against the others.
+//! A fixed headroom would not do, because one message can be larger.
 
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
+use highwater_types::{Principal, Resource, ShareExceeded, Shares};
+
+/// A payload of this size is written from its message set, without a copy.
+pub(crate) const SHARED_PAYLOAD_BYTES_MIN: usize = 16 << 10;
+
+const UNSENT_BYTES: Resource = Resource {
+    name: "mqtt_unsent_bytes",
+    limit: "mqtt.max.queued.bytes",
+};
 
 /// The bytes that the subscribers of one core hold.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct DeliveryMemory {
     used: Arc<AtomicUsize>,
     /// Above this many bytes, only subscribers without a backlog get messages.
-    bytes_max: usize,
+    pub(super) bytes_max: usize,
+    /// The largest holder and its bytes, if memory was exhausted at the last check.
+    pub(super) largest: RefCell<Option<(Principal, usize)>>,
+    /// The encoded packets of blocked writes. They have a limit of their own, of the same size.
+    unsent: Rc<RefCell<Shares>>,
+    last_set_id: Cell<u32>,
+}
+
+/// The counted memory that a write in progress keeps.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct PinnedWrite {
+    /// The id and the size of the message set that has its payload; zeros if there is none.
+    pub(crate) set: (u32, u32),
+    /// The size of its own buffer, if that is large.
+    pub(crate) copied_len: u32,
+    /// How often the hub has found memory exhausted during the write.
+    pub(crate) checks: u32,
+}
+
+/// The packets of a blocked write, which are charged until this is dropped.
+pub(crate) struct Unsent {
+    shares: Rc<RefCell<Shares>>,
+    principal: Principal,
+    len: usize,
 }
 
 /// Bytes that are counted until this is dropped.
 #[derive(Debug)]
 pub(crate) struct Reservation {
-    memory: DeliveryMemory,
+    used: Arc<AtomicUsize>,
     pub(crate) len: usize,
 }
 
@@ -30,17 +68,74 @@ impl DeliveryMemory {
         Self {
             used: Arc::default(),
             bytes_max,
+            largest: RefCell::default(),
+            unsent: Rc::new(RefCell::new(Shares::new(UNSENT_BYTES))),
+            last_set_id: Cell::new(0),
         }
     }
 
-    pub(crate) fn is_exhausted(&self) -> bool {
-        self.used.load(Ordering::Relaxed) > self.bytes_max
+    #[inline]
+    pub(super) fn used(&self) -> usize {
+        self.used.load(Ordering::Relaxed)
+    }
+
+    #[inline]
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.used() > self.bytes_max
+    }
+
+    pub(crate) fn is_half_full(&self) -> bool {
+        self.used() > self.bytes_max / 2
+    }
+
+    /// Whether the sessions of `principal` must wait before they read or queue more messages.
+    #[inline]
+    pub(crate) fn is_exhausted_for(&self, principal: &Principal) -> bool {
+        self.is_exhausted()
+            && self
+                .largest
+                .borrow()
+                .as_ref()
+                .is_none_or(|(largest, held)| {
+                    largest == principal || self.used() > self.bytes_max + held
+                })
+    }
+
+    /// Whether even its sessions without a backlog must wait for a large message, of which `own_len`
+    /// bytes are counted already.
+    #[inline]
+    pub(crate) fn is_overdrawn_for(&self, principal: &Principal, own_len: usize) -> bool {
+        self.used() > 2 * self.bytes_max + own_len && self.is_exhausted_for(principal)
+    }
+
+    /// Decides whether a write of `principal` may have more than one message.
+    #[inline]
+    pub(crate) fn admit_write(&self, principal: &Principal) -> Result<(), ShareExceeded> {
+        let unsent = self.unsent.borrow();
+        if unsent.used() < self.bytes_max {
+            return Ok(());
+        }
+        unsent.admit_after_overshoot(principal, 1, self.bytes_max)
+    }
+
+    pub(crate) fn charge_unsent(&self, principal: &Principal, len: usize) -> Unsent {
+        self.unsent.borrow_mut().add(principal, len);
+        Unsent {
+            shares: Rc::clone(&self.unsent),
+            principal: principal.clone(),
+            len,
+        }
+    }
+
+    pub(super) fn next_set_id(&self) -> u32 {
+        self.last_set_id.update(|it| it.wrapping_add(1));
+        self.last_set_id.get()
     }
 
     pub(crate) fn reserve(&self, len: usize) -> Reservation {
         self.used.fetch_add(len, Ordering::Relaxed);
         Reservation {
-            memory: self.clone(),
+            used: Arc::clone(&self.used),
             len,
         }
     }
@@ -62,6 +157,12 @@ impl AsRef<[u8]> for CountedBuffer {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.memory.used.fetch_sub(self.len, Ordering::Relaxed);
+        self.used.fetch_sub(self.len, Ordering::Relaxed);
+    }
+}
+
+impl Drop for Unsent {
+    fn drop(&mut self) {
+        self.shares.borrow_mut().sub(&self.principal, self.len);
     }
 }

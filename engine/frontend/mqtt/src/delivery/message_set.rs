@@ -20,6 +20,8 @@ pub(crate) struct MessageSet {
     bytes: Bytes,
     entries: Vec<Entry>,
     _reservation: Reservation,
+    /// An id among the sets of its core, and the bytes that are counted for the set.
+    pub(crate) counted: (u32, u32),
 }
 
 /// One message of a [`MessageSet`].
@@ -33,6 +35,13 @@ pub(crate) struct Entry {
     topic: Range<usize>,
     properties: Range<usize>,
     payload: Range<usize>,
+}
+
+impl Entry {
+    #[inline]
+    pub(crate) fn properties_len(&self) -> usize {
+        self.properties.len()
+    }
 }
 
 impl MessageSet {
@@ -116,6 +125,10 @@ impl MessageSetBuilder {
         let rest_len = self.topics.capacity() + self.entries.capacity() * size_of::<Entry>();
         Rc::new(MessageSet {
             _reservation: memory.reserve(rest_len),
+            counted: (
+                memory.next_set_id(),
+                (rest_len + self.bytes.capacity()) as u32,
+            ),
             topics: self.topics,
             bytes: memory.freeze(self.bytes),
             entries: self.entries,

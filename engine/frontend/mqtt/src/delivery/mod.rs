@@ -2,13 +2,16 @@
 
 pub(crate) mod catch_up;
 mod dispatch;
+pub(crate) mod filter_levels;
 pub(crate) mod filtered;
 mod hub;
 mod idle_positions;
 pub(crate) mod mailbox;
+pub(crate) mod match_budget;
 pub(crate) mod memory;
 pub(crate) mod message_set;
 pub(crate) mod queue;
+mod reclaim;
 mod references;
 pub(crate) mod replay;
 mod subscriber;

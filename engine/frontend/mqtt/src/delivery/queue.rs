@@ -38,7 +38,7 @@ pub(crate) struct QueuedSet {
     pub(crate) partition: TopicIdPartition,
     pub(crate) set: Rc<MessageSet>,
     pub(crate) deliveries: Deliveries,
-    reservation: Reservation,
+    pub(super) reservation: Reservation,
 }
 
 impl QueuedSet {
@@ -141,6 +141,14 @@ impl DeliveryQueue {
     /// The number of queued live messages.
     pub(crate) fn live_count(&self) -> usize {
         self.live.iter().map(|it| it.deliveries.list.len()).sum()
+    }
+
+    /// All sets that the queue keeps in memory.
+    pub(super) fn sets(&self) -> impl Iterator<Item = &QueuedSet> {
+        let loaded = self.references.iter().flat_map(|it| &it.loaded);
+        loaded
+            .chain(self.page.iter().map(|it| &it.0))
+            .chain(&self.live)
     }
 
     pub(crate) fn push(&mut self, queued: QueuedSet) {

@@ -18,9 +18,10 @@ use highwater_metadata::acl::Identity;
 use highwater_protocol_mqtt::{QoS, ReasonCode};
 use highwater_types::{SessionKey, TopicId};
 
+use super::memory::PinnedWrite;
 use super::queue::DeliveryQueue;
 use super::tailer::Tailer;
-use super::trie::SubscriptionTrie;
+use super::trie::{Owner, Scope, SubscriptionTrie};
 use crate::context::authorization::AclCache;
 use crate::context::authorization::session_key;
 use crate::filter::topic_filter;
@@ -47,8 +48,10 @@ pub(crate) struct Subscriber {
     pub(crate) deleted_offsets: Cell<u64>,
     /// Set when the hub wants the connection closed.
     pub(crate) close_reason: Cell<Option<ReasonCode>>,
-    /// While a write keeps a message set in memory: how often the hub has found memory exhausted.
-    pub(crate) blocked_checks: Cell<Option<u32>>,
+    pub(crate) pinned_write: Cell<Option<PinnedWrite>>,
+    /// Its part of the hub's [`super::filter_levels::FilterLevels`].
+    pub(super) charged_levels: Cell<usize>,
+    pub(super) owner: Owner,
     waker: Waker,
 }
 
@@ -61,6 +64,7 @@ impl Subscriber {
     ) -> Rc<Self> {
         Rc::new(Self {
             id,
+            owner: Owner::of(identity.owner()),
             client_id,
             identity,
             port,
@@ -70,7 +74,8 @@ impl Subscriber {
             queue: RefCell::default(),
             deleted_offsets: Cell::new(0),
             close_reason: Cell::new(None),
-            blocked_checks: Cell::new(None),
+            pinned_write: Cell::new(None),
+            charged_levels: Cell::new(0),
             waker,
         })
     }
@@ -107,9 +112,9 @@ impl Subscriber {
         filter: &str,
         subscription: &Rc<Subscription>,
     ) {
-        trie.insert(
+        trie.insert_for(
             topic_filter(filter),
-            self.trie_id(subscription),
+            (self.owner, self.trie_id(subscription.slot)),
             (Rc::clone(self), Rc::clone(subscription)),
         );
     }
@@ -120,11 +125,19 @@ impl Subscriber {
         filter: &str,
         subscription: &Subscription,
     ) {
-        trie.remove(topic_filter(filter), self.trie_id(subscription));
+        trie.remove(
+            topic_filter(filter),
+            (self.owner, self.trie_id(subscription.slot)),
+        );
     }
 
-    fn trie_id(&self, subscription: &Subscription) -> u64 {
-        self.id << u8::BITS | u64::from(subscription.slot)
+    /// Its subscriptions in the hub's trie.
+    pub(crate) fn scope(&self) -> Scope {
+        Scope::Only(self.owner, self.trie_id(0), self.trie_id(u8::MAX))
+    }
+
+    fn trie_id(&self, slot: u8) -> u64 {
+        self.id << u8::BITS | u64::from(slot)
     }
 
     /// The offsets of the first records that were not sent, while the subscriber is in its hub.

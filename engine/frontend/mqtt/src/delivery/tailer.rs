@@ -15,10 +15,13 @@ use highwater_protocol_mqtt::ReasonCode;
 use highwater_record::FrameView;
 use highwater_runtime::task::yield_now;
 use highwater_runtime::warn;
-use highwater_types::{Offset, TopicIdPartition};
+use highwater_types::{Offset, TopicIdPartition, plant};
 
+use super::DeliveryHub;
 use super::dispatch::{Reader, dispatch};
-use super::{DeliveryHub, SubscriberTrie};
+use super::match_budget::MatchBudget;
+use super::memory::SHARED_PAYLOAD_BYTES_MIN;
+use super::trie::{Owner, Scope};
 use crate::context::{MqttContext, stats};
 use crate::mapping::source::{self, RecordMapper};
 use crate::mapping::topics::RETRY_BACKOFF;
@@ -126,7 +129,7 @@ async fn tail(hub: Rc<DeliveryHub>, partition: TopicIdPartition, position: Rc<Ce
             &BTreeMap::new(),
         )
     };
-    let mut is_at_boundary = false;
+    let (mut is_at_boundary, mut budget) = (false, MatchBudget::default());
     loop {
         let from = position.get();
         while is_at_boundary && limit() <= from && Rc::strong_count(&position) > 1 {
@@ -143,14 +146,15 @@ async fn tail(hub: Rc<DeliveryHub>, partition: TopicIdPartition, position: Rc<Ce
                 is_at_boundary = end < records.end();
                 let is_small = runtime.buggify("mqtt.small-queue");
                 let queued_bytes_max = if is_small { 1 } else { QUEUED_BYTES_MAX };
-                let (trie, reader) = (hub.trie.borrow(), Reader::Tailer { queued_bytes_max });
-                position.set(deliver(
-                    &hub,
-                    (partition, records.frames()),
-                    end,
-                    &trie,
-                    reader,
-                ));
+                let reader = Reader::Tailer {
+                    queued_bytes_max,
+                    is_large_read: records.stored_len() >= SHARED_PAYLOAD_BYTES_MIN,
+                };
+                let scope = excluded_owner(&hub, &budget)
+                    .map_or(Scope::All, |it| exclude(&hub, it, (partition, from)));
+                let frames = (partition, records.frames());
+                position.set(deliver(&hub, frames, end, (scope, &mut budget), reader));
+                budget.end_turn(&hub.trie.borrow());
             }
             Err(ReadFailure::OutOfRange { start, .. }) if from < start => {
                 report_deleted(&hub.ctx, (partition, from, start), None);
@@ -178,19 +182,61 @@ async fn tail(hub: Rc<DeliveryHub>, partition: TopicIdPartition, position: Rc<Ce
     }
 }
 
+/// Reports and returns the owner that `budget` excludes, if another one would gain by that.
+fn excluded_owner(hub: &DeliveryHub, budget: &MatchBudget) -> Option<Owner> {
+    let subscribers = hub.subscribers.borrow();
+    let mut reading = subscribers
+        .values()
+        .filter(|it| it.subscriptions().reads_log());
+    if hub.runtime().buggify("mqtt.exclude-owner") {
+        return Some(reading.next()?.owner);
+    }
+    let excluded = budget.excluded()?;
+    reading.clone().find(|it| it.owner != excluded.owner)?;
+    let principal = reading
+        .find(|it| it.owner == excluded.owner)?
+        .identity
+        .owner();
+    hub.ctx
+        .broker
+        .share_monitor()
+        .report(&excluded.exceeded(principal));
+    Some(excluded.owner)
+}
+
+/// Makes the sessions of `owner` lag at `from`, and returns the scope of the others.
+fn exclude(
+    hub: &DeliveryHub,
+    owner: Owner,
+    (partition, from): (TopicIdPartition, Offset),
+) -> Scope {
+    hub.runtime().mark("mqtt.owner-excluded");
+    plant!(ExcludedOwnerSkipsRecords => let from = from.plus(1));
+    for subscriber in hub.subscribers.borrow().values() {
+        if subscriber.owner == owner && subscriber.subscriptions().reads_log() {
+            let cursors = &mut subscriber.queue.borrow_mut().cursors;
+            cursors.entry(partition).or_insert_with(|| {
+                subscriber.wake();
+                from
+            });
+        }
+    }
+    Scope::Without(owner)
+}
+
 /// Dispatches the `frames` below `end`, which are all that matter there. Returns the offset at which
 /// to continue.
 pub(crate) fn deliver<'a>(
     hub: &DeliveryHub,
     (partition, frames): (TopicIdPartition, impl Iterator<Item = FrameView<'a>>),
     end: Offset,
-    trie: &SubscriberTrie,
+    search: (Scope, &mut MatchBudget),
     reader: Reader,
 ) -> Offset {
     let frames = frames.take_while(|frame| frame.offset < end);
     let mut mapper = RecordMapper::new(&hub.ctx.broker, partition);
     let messages = mapper.messages(frames);
-    let dispatched = dispatch((partition, messages), trie, reader, hub);
+    let dispatched = dispatch((partition, messages), search, reader, hub);
     stats::add(&hub.ctx.stats.dropped_headers, dispatched.dropped_headers);
     dispatched.stopped_at.unwrap_or(end)
 }

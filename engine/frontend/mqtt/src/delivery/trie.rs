@@ -2,6 +2,8 @@
 //!
 //! Source: MQTT 5, 4.7.
 
+use highwater_record::crc;
+use highwater_types::Principal;
 use std::collections::BTreeMap;
 
 use crate::filter::filter_cost;
@@ -24,14 +26,63 @@ pub(crate) struct SubscriptionTrie<T> {
 struct Node<T> {
     /// By level, including `+` and `#`, which no topic name contains.
     children: BTreeMap<Box<str>, usize>,
-    values: SortedMap<u64, T>,
+    values: SortedMap<(Owner, u64), T>,
+    /// The owner of all filters that have passed through this node, unless there were several.
+    owner: Option<Owner>,
 }
+
+/// The hash of a filter's principal. Principals with the same hash share a matching budget.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Owner(u32);
+
+impl Owner {
+    pub(crate) fn of(principal: &Principal) -> Self {
+        Self(crc::crc32c(principal.as_str().as_bytes()))
+    }
+}
+
+/// The values that a search finds. It skips the nodes that only other owners use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scope {
+    All,
+    Without(Owner),
+    /// Those of one owner, from the first session id to the last.
+    Only(Owner, u64, u64),
+}
+
+impl Scope {
+    #[inline]
+    fn skips<T>(self, node: &Node<T>) -> bool {
+        match self {
+            Self::All => false,
+            Self::Without(owner) => node.owner == Some(owner),
+            Self::Only(owner, ..) => node.owner.is_some_and(|it| it != owner),
+        }
+    }
+
+    #[inline]
+    fn values<T>(self, node: &Node<T>) -> [&[Value<T>]; 2] {
+        let all = node.values.entries();
+        let start = |first| all.partition_point(|it| it.0 < first);
+        let end = |last| all.partition_point(|it| it.0 <= last);
+        match self {
+            Self::All => [all, &[]],
+            Self::Without(owner) => [&all[..start((owner, 0))], &all[end((owner, u64::MAX))..]],
+            Self::Only(owner, first, last) => {
+                [&all[start((owner, first))..end((owner, last))], &[]]
+            }
+        }
+    }
+}
+
+type Value<T> = ((Owner, u64), T);
 
 impl<T> Default for Node<T> {
     fn default() -> Self {
         Self {
             children: BTreeMap::new(),
             values: SortedMap::default(),
+            owner: None,
         }
     }
 }
@@ -49,7 +100,8 @@ impl<T> Default for SubscriptionTrie<T> {
 
 /// The result of [`SubscriptionTrie::find`], with buffers that the next search reuses.
 pub(crate) struct Matches<'t, 'n, T> {
-    /// The values with their session ids, ordered by session id.
+    /// The values with their session ids. Those of each owner are ordered by session id, and adjacent
+    /// ids of one owner stay together.
     pub(crate) values: Vec<(u64, &'t T)>,
     /// The nodes to visit, each with the levels of the name that are still to match.
     stack: Vec<(usize, Option<&'n str>)>,
@@ -81,7 +133,13 @@ impl<T> SubscriptionTrie<T> {
 
     /// Sets the value of `session` for the valid filter `filter`.
     pub(crate) fn insert(&mut self, filter: &str, session: u64, value: T) {
-        let mut at = 0;
+        self.insert_for(filter, (Owner::default(), session), value);
+    }
+
+    /// Like [`SubscriptionTrie::insert`], for a session with an owner.
+    pub(crate) fn insert_for(&mut self, filter: &str, session: (Owner, u64), value: T) {
+        let (mut at, owner) = (0, Some(session.0));
+        self.nodes[0].owner = owner.filter(|_| self.is_empty() || self.nodes[0].owner == owner);
         for level in filter.split('/') {
             at = match self.nodes[at].children.get(level) {
                 Some(child) => *child,
@@ -91,9 +149,11 @@ impl<T> SubscriptionTrie<T> {
                         self.nodes.len() - 1
                     });
                     self.nodes[at].children.insert(level.into(), child);
+                    self.nodes[child].owner = owner;
                     child
                 }
             };
+            self.nodes[at].owner.take_if(|it| *it != session.0);
         }
         if self.nodes[at].values.insert(session, value).is_none() {
             self.cost += filter_cost(filter);
@@ -102,7 +162,7 @@ impl<T> SubscriptionTrie<T> {
     }
 
     /// Removes the value of `session` for `filter`, and the nodes that no filter needs any more.
-    pub(crate) fn remove(&mut self, filter: &str, session: u64) {
+    pub(crate) fn remove(&mut self, filter: &str, session: (Owner, u64)) {
         let (mut path, mut at) = (Vec::new(), 0);
         for level in filter.split('/') {
             path.push((at, level));
@@ -132,21 +192,71 @@ impl<T> SubscriptionTrie<T> {
     /// Replaces the contents of `matches` with the values of all filters that match `name`.
     /// Returns the number of visited nodes: about one per level, unless many filters have a `+`.
     pub(crate) fn find<'t, 'n>(&'t self, name: &'n str, matches: &mut Matches<'t, 'n, T>) -> usize {
-        let Matches { values, stack } = matches;
+        self.find_in(Scope::All, name, matches)
+    }
+
+    /// Like [`SubscriptionTrie::find`], for the values in `scope`.
+    pub(crate) fn find_in<'t, 'n>(
+        &'t self,
+        scope: Scope,
+        name: &'n str,
+        Matches { values, stack }: &mut Matches<'t, 'n, T>,
+    ) -> usize {
         values.clear();
-        let mut add = |at: usize| {
-            values.extend(
-                self.nodes[at]
-                    .values
-                    .entries()
-                    .iter()
-                    .map(|(id, it)| (*id, it)),
-            )
-        };
-        let mut visited = 0;
+        let (mut visited, mut matched) = (0, 0);
+        self.walk(
+            (scope, name),
+            stack,
+            |_| visited += 1,
+            |node| {
+                matched += 1;
+                for part in scope.values(node) {
+                    values.extend(part.iter().map(|((_, id), it)| (*id, it)));
+                }
+            },
+        );
+        if matched > 1 {
+            values.sort_unstable_by_key(|(session, _)| *session);
+        }
+        visited
+    }
+
+    /// The owner of most of the nodes and values that a search for `name` visits, and their number.
+    /// Returns `None` if the trie has had only one owner.
+    pub(crate) fn costliest_owner(&self, name: &str) -> Option<(Owner, usize)> {
+        if self.nodes[0].owner.is_some() {
+            return None;
+        }
+        let (mut steps, mut matched) = (BTreeMap::<Owner, usize>::new(), Vec::new());
+        let mut count = |owner| *steps.entry(owner).or_default() += 1;
+        self.walk(
+            (Scope::All, name),
+            &mut Vec::new(),
+            |node| node.owner.into_iter().for_each(&mut count),
+            |node| matched.push(node.values.entries()),
+        );
+        matched
+            .into_iter()
+            .flatten()
+            .for_each(|((owner, _), _)| count(*owner));
+        steps.into_iter().max_by_key(|(_, steps)| *steps)
+    }
+
+    #[inline]
+    fn walk<'t, 'n>(
+        &'t self,
+        (scope, name): (Scope, &'n str),
+        stack: &mut Vec<(usize, Option<&'n str>)>,
+        mut on_visit: impl FnMut(&'t Node<T>),
+        mut on_match: impl FnMut(&'t Node<T>),
+    ) {
+        let mut add = |at: usize| on_match(&self.nodes[at]);
         stack.push((0, Some(name)));
         while let Some((at, rest)) = stack.pop() {
-            visited += 1;
+            if scope.skips(&self.nodes[at]) {
+                continue;
+            }
+            on_visit(&self.nodes[at]);
             let child = |level: &str| self.nodes[at].children.get(level).copied();
             // A filter that starts with a wildcard matches no name that starts with `$` (4.7.2).
             let wildcard = |level| child(level).filter(|_| at != 0 || !name.starts_with('$'));
@@ -162,8 +272,6 @@ impl<T> SubscriptionTrie<T> {
             let children = [child(level), wildcard("+")].into_iter().flatten();
             stack.extend(children.map(|child| (child, rest)));
         }
-        values.sort_unstable_by_key(|(session, _)| *session);
-        visited
     }
 }
 
@@ -207,7 +315,7 @@ pub(crate) mod tests {
                     1 + filter.split('/').count()
                 );
             }
-            trie.remove(&filter, id);
+            trie.remove(&filter, (Owner::default(), id));
         }
         assert!(trie.is_empty());
         assert_eq!(trie.nodes.len(), 1);

@@ -107,6 +107,10 @@ impl Hub {
                 let _ = oldest.await;
                 true
             }
+            Blocked::NoMemory => {
+                self.runtime().sleep(topics::RETRY_BACKOFF).await;
+                true
+            }
             Blocked::NoTopic(name) => {
                 topics::ensure_target(&self.ctx.broker, &self.delivery.topic_creation, &name).await
             }

@@ -45,7 +45,7 @@ impl MqttFrontend {
             registry: ClientRegistry::new(ctx.broker.metadata().broker()),
             mailboxes: Mailboxes::default(),
             missed_claims: MissedClaims::default(),
-            retained: RetainedStore::default(),
+            retained: RetainedStore::new(&ctx.broker),
             shares: SharedSubscriptionDispatchers::new(&ctx, &store),
             store,
             ctx,

@@ -69,6 +69,21 @@ message! {
         pub after: String,
     } -> Vec<SessionInfo>;
 
+    /// Asks the leader of `__mqtt_retained` how much of `mqtt.max.retained.bytes` is free, once it
+    /// has copied the records below these offsets.
+    key 211, version 1: RetainedRoom(pub Vec<(TopicIdPartition, Offset)>) -> u64;
+
+    /// Asks the leader of `__mqtt_retained` whether a retained message may be published, and
+    /// reserves room for it.
+    key 212, version 1: AdmitRetained {
+        /// The publisher's user name.
+        pub user: String,
+        /// The topic name.
+        pub name: String,
+        /// What the message counts towards `mqtt.max.retained.bytes`.
+        pub cost: u32,
+    } -> bool;
+
     /// Asks a partition's leader for a committed offset above all records of earlier routing epochs.
     key 215, version 1: FencedEnd {
         /// A partition of a mapped topic.

@@ -10,6 +10,8 @@ message! {
     key 207, version 1: SharedSubscriptionRequest {
         /// The whole filter, `$share/GROUP/FILTER`, which identifies the group.
         pub filter: String,
+        /// The member's user name. The request that starts a dispatcher is charged for it.
+        pub user: String,
         /// The member's progress.
         pub report: MemberReport,
         /// What the member asks for.

@@ -9,8 +9,9 @@ use highwater_broker::access::{self, Completer, Receipt, Router};
 use highwater_protocol_mqtt::{Publish, ReasonCode};
 use highwater_protocol_peer::{AppendOutcome, PeerRejection};
 use highwater_record::{BatchBuilder, Flags, HeadersBuilder, Producer};
+use highwater_runtime::Charge;
 use highwater_runtime::task::timeout;
-use highwater_types::{Principal, RoutingEpoch, TopicIdPartition};
+use highwater_types::{Principal, Resource, RoutingEpoch, TopicIdPartition};
 
 use super::{Blocked, Publisher, RecordEncoder};
 use crate::context::MqttContext;
@@ -22,6 +23,13 @@ use crate::session::ledger::{Ledger, State};
 
 /// Once the next round has this many bytes, the connection stops reading.
 const ROUND_BYTES: usize = 256 << 10;
+/// Limit on the rounds of one core. Small rounds count as part of their connections.
+const ROUND_MEMORY_BYTES: usize = 64 << 20;
+const SMALL_ROUND_BYTES: usize = 16 << 10;
+pub(super) const ROUND_MEMORY: Resource = Resource {
+    name: "mqtt_qos2_bytes",
+    limit: "fixed",
+};
 
 /// How long a round is retried.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(30);
@@ -45,6 +53,7 @@ pub(crate) struct Round {
     messages: Vec<Message>,
     len: usize,
     completer: Completer,
+    charge: Option<Charge>,
 }
 
 struct Message {
@@ -60,11 +69,33 @@ impl Round {
     /// [`Blocked`].
     pub(crate) fn add(
         &mut self,
-        (ctx, ledger): (&MqttContext, &mut Ledger),
+        (owner, principal): (&impl RoundOwner, &Principal),
+        ledger: &mut Ledger,
         publish: &Publish<'_>,
     ) -> Result<Receipt, Blocked> {
         if self.len >= ROUND_BYTES {
             return Err(Blocked::Backpressure(self.completer.receipt()));
+        }
+        let ctx = owner.ctx();
+        let len = self.len
+            + size_of::<Message>()
+            + publish.topic.len()
+            + publish.properties.as_bytes().len()
+            + publish.payload.len();
+        if len > SMALL_ROUND_BYTES {
+            let charge = self
+                .charge
+                .get_or_insert_with(|| owner.publisher().round_memory.charge(principal, 0));
+            // Capped, so that a packet of any size fits into the headroom.
+            let amount = len
+                .next_multiple_of(SMALL_ROUND_BYTES)
+                .min(ROUND_MEMORY_BYTES / 8);
+            if amount > charge.amount()
+                && let Err(exceeded) = charge.try_resize(amount, ROUND_MEMORY_BYTES)
+            {
+                ctx.broker.share_monitor().report(&exceeded);
+                return Err(Blocked::NoMemory);
+            }
         }
         let (runtime, packet_id) = (ctx.broker.runtime(), publish.packet_id);
         let checksum = checksum(publish.topic, publish.payload);
@@ -81,10 +112,7 @@ impl Round {
             }
             _ => ledger.accept(packet_id, checksum),
         }
-        self.len += size_of::<Message>()
-            + publish.topic.len()
-            + publish.properties.as_bytes().len()
-            + publish.payload.len();
+        self.len = len;
         let (publish, timestamp) = (OwnedPublish::new(publish), runtime.wall_ms());
         self.messages.push(Message {
             packet_id,

@@ -12,9 +12,12 @@ use highwater_metadata::acl::Identity;
 use highwater_metadata::settings::MqttSettings;
 use highwater_protocol_mqtt::Publish;
 use highwater_record::{BatchBuilder, Flags, HeadersBuilder, MqttFields, NewRecord, StagedBatch};
+use highwater_runtime::SharedPool;
 use highwater_runtime::task::{Semaphore, timeout};
 use highwater_types::{RoutingEpoch, TopicIdPartition, plant};
 
+use super::exactly_once::ROUND_MEMORY;
+use super::fair_writer::FairWriter;
 use crate::context::MqttContext;
 use crate::mapping::routes::{Routes, await_epoch_after};
 use crate::mapping::{self, topics};
@@ -28,6 +31,7 @@ pub(crate) struct Publisher {
     router: Rc<Router>,
     state: RefCell<State>,
     topic_creation: Semaphore,
+    pub(super) round_memory: SharedPool,
 }
 
 #[derive(Default)]
@@ -44,7 +48,7 @@ struct State {
 #[derive(Default)]
 struct Writers {
     routes: Routes,
-    by_partition: BTreeMap<TopicIdPartition, PartitionWriter>,
+    by_partition: BTreeMap<TopicIdPartition, FairWriter>,
 }
 
 /// Why a message was not taken. The caller waits, then publishes it again.
@@ -53,6 +57,8 @@ pub(crate) enum Blocked {
     Backpressure(Receipt),
     /// This topic does not exist, or cannot be written yet; create it, or wait for it.
     NoTopic(Arc<str>),
+    /// The principal has its share of the memory for QoS 2 publishes; wait for a moment.
+    NoMemory,
 }
 
 impl Publisher {
@@ -62,6 +68,7 @@ impl Publisher {
             router: Rc::clone(router),
             state: RefCell::default(),
             topic_creation: Semaphore::new(1),
+            round_memory: SharedPool::new(ROUND_MEMORY),
         })
     }
 
@@ -88,11 +95,13 @@ impl Publisher {
             routing_epoch: state.current.routes.epoch,
         };
         let writer = self.writer(&mut state.current, partition);
-        if let Some(oldest) = writer.backpressure() {
-            return Err(Blocked::Backpressure(oldest));
-        }
-        let now_ms = self.ctx.broker.runtime().wall_ms();
-        Ok(writer.push(|batch| encoder.push(publish, now_ms, &mut state.headers, batch)))
+        let (broker, headers) = (&self.ctx.broker, &mut state.headers);
+        let push = |batch: &mut BatchBuilder| {
+            encoder.push(publish, broker.runtime().wall_ms(), headers, batch)
+        };
+        writer
+            .push(who.owner(), broker.share_monitor(), push)
+            .map_err(Blocked::Backpressure)
     }
 
     /// See [`Routes::is_exposed`].
@@ -128,7 +137,7 @@ impl Publisher {
         self: &Rc<Self>,
         writers: &'a mut Writers,
         partition: TopicIdPartition,
-    ) -> &'a PartitionWriter {
+    ) -> &'a mut FairWriter {
         let epoch = writers.routes.epoch;
         writers.by_partition.entry(partition).or_insert_with(|| {
             let publisher = Rc::downgrade(self);
@@ -138,12 +147,12 @@ impl Publisher {
                     async move { publisher.ok_or(DeliveryFailed)?.reroute(batch, epoch).await },
                 )
             });
-            PartitionWriter::with_reroute(
+            FairWriter::new(PartitionWriter::with_reroute(
                 &self.router,
                 partition,
                 Flags(Flags::ORIGIN_MQTT),
                 Some(reroute),
-            )
+            ))
         })
     }
 
@@ -183,6 +192,7 @@ impl Publisher {
             let current = &mut self.state.borrow_mut().current;
             receipts.push(
                 self.writer(current, partition)
+                    .inner
                     .push(|batch| batch.push_mqtt(&record, &fields)),
             );
         }
@@ -235,6 +245,7 @@ impl State {
         self.retired.iter_mut().find_map(|it| {
             it.by_partition
                 .get(&it.routes.route(name).ok()?)?
+                .inner
                 .uncommitted()
         })
     }
@@ -243,7 +254,7 @@ impl State {
         self.retired.retain_mut(|writers| {
             writers
                 .by_partition
-                .retain(|_, it| it.uncommitted().is_some());
+                .retain(|_, it| it.inner.uncommitted().is_some());
             !writers.by_partition.is_empty()
         });
     }

@@ -3,17 +3,18 @@
 //! The copier appends only to its own replica, so the leader epoch fences it. A new leader replays
 //! the log and resumes at the checkpoints; it may copy some records again, in their order.
 
+mod requests;
+
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::BytesMut;
 use highwater_broker::Broker;
 use highwater_broker::access::{ReadFailure, Records, Router, read_local};
 use highwater_partition::{Ack, CleaningPause, Partition};
 use highwater_record::StagedBatch;
-use highwater_runtime::task::{Permit, Semaphore, oneshot, timeout, yield_now};
+use highwater_runtime::task::{Permit, Semaphore, oneshot, yield_now};
 use highwater_runtime::{Lock, Runtime, warn};
 use highwater_types::{LeaderEpoch, Offset, TopicId, TopicIdPartition, plant};
 
@@ -22,10 +23,10 @@ use super::format::{RetainedBatches, RetainedRecord, Source};
 use super::index::RetainedIndex;
 use super::select::select;
 use super::skip::{SkipRequests, report_blocked};
+use super::usage::Holding;
 use crate::context::MqttContext;
-use crate::mapping::source;
 use crate::mapping::topics::{self, RETRY_BACKOFF};
-use crate::peer::{RetainedPage, RetainedQuery};
+use crate::mapping::{Message, source};
 
 /// The size of one read from either log.
 const READ_BYTES: u32 = 512 << 10;
@@ -40,12 +41,6 @@ const CHECKPOINT_BYTES: usize = 64 << 20;
 /// The copy leaves this much disk space free. That is far below the watermarks for clients, because
 /// retention and DeleteRecords can free space only behind the copy.
 const FREE_BYTES_MIN: u64 = 8 << 20;
-
-/// A page ends after this many bytes.
-const PAGE_BYTES: usize = 24 << 10;
-
-/// How long a query waits for the copy to reach its start offsets.
-const COPY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often expired messages are deleted.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -288,6 +283,7 @@ impl RetainedCopier {
         let runtime = self.runtime();
         let mono_ms = runtime.mono().as_millis() as u64;
         self.load().await?;
+        self.state.lock().index.usage.expire(mono_ms);
         if !self.state.lock().index.has_due(mono_ms) {
             return None;
         }
@@ -376,63 +372,11 @@ impl RetainedCopier {
                 let expiry_ms = frame.mqtt().and_then(|it| it.expiry_ms);
                 let expiry =
                     expiry_ms.map(|it| Expiry::new((frame.timestamp, it), mono_ms, wall_ms));
-                state.index.apply(frame.offset, record, expiry);
+                let holding = Message::from_record(&frame).as_ref().map(Holding::of);
+                plant!(RetainedUsageNotLoaded => let holding = holding.filter(|_| state.is_loaded));
+                state.index.apply(frame.offset, record, expiry, holding);
             }
         }
         state.replayed = state.replayed.max(records.end());
-    }
-
-    /// Returns one page of retained messages, or `None` if the caller must retry.
-    ///
-    /// A deposed leader may respond too: it has reached the start offsets only if it committed
-    /// every retained record below them, or if there was none.
-    pub(super) async fn query(&self, query: &RetainedQuery) -> Option<RetainedPage> {
-        self.load().await?;
-        let runtime = self.broker.runtime();
-        timeout(runtime, COPY_TIMEOUT, self.await_copied(query)).await?;
-        let found = self.state.lock().index.find(query);
-        let (mut frames, mut next) = (BytesMut::new(), found.next);
-        let mut batch: Option<Records> = None;
-        for offset in found.offsets {
-            if batch.as_ref().and_then(|it| it.frame_at(offset)).is_none() {
-                batch = self.read_batch(offset).await;
-            }
-            let Some((frame, bytes)) = batch.as_ref()?.frame_at(offset) else {
-                // Compaction has removed the message. The retry finds the one that superseded it.
-                runtime.mark("mqtt.retained-superseded");
-                return None;
-            };
-            frames.extend_from_slice(bytes);
-            if frames.len() >= PAGE_BYTES {
-                next = Some(str::from_utf8(frame.key?).ok()?.to_owned());
-                break;
-            }
-        }
-        Some(RetainedPage {
-            frames: frames.freeze(),
-            next,
-        })
-    }
-
-    async fn await_copied(&self, query: &RetainedQuery) {
-        plant!(RetainedReadEarly => return);
-        loop {
-            let advanced = {
-                let mut state = self.state.lock();
-                let copied = |key| state.copied.get(key).copied().unwrap_or(Offset::ZERO);
-                let mut starts = query.starts.iter();
-                if starts.all(|(key, start)| {
-                    copied(key) >= *start || !query.awaited.contains(&key.topic)
-                }) {
-                    return;
-                }
-                state.waiters.retain(|waiter| !waiter.is_canceled());
-                let (sender, advanced) = oneshot::channel();
-                state.waiters.push(sender);
-                advanced
-            };
-            self.broker.runtime().mark("mqtt.retained-awaited");
-            let _ = advanced.await;
-        }
     }
 }

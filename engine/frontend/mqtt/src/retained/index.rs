@@ -9,6 +9,7 @@ use highwater_types::{Offset, TopicIdPartition};
 
 use super::expiry::Expiry;
 use super::format::{RetainedRecord, Source};
+use super::usage::{Holding, RetainedUsage};
 use crate::filter::{Candidate, next_candidate};
 use crate::peer::RetainedQuery;
 
@@ -25,6 +26,7 @@ pub(crate) struct RetainedIndex {
     checkpoints: BTreeMap<TopicIdPartition, Offset>,
     /// The names of the messages that expire, by [`Expiry::due_ms`] and offset.
     expiring: BTreeMap<(u64, Offset), Box<str>>,
+    pub(super) usage: RetainedUsage,
 }
 
 /// One retained message.
@@ -36,6 +38,7 @@ pub(crate) struct Entry {
     /// When the message expires, in ms since the Unix epoch; `i64::MAX` for never.
     pub(crate) expiry_ms: i64,
     due_ms: u64,
+    held: Option<Holding>,
 }
 
 /// The result of [`RetainedIndex::find`].
@@ -54,18 +57,23 @@ impl RetainedIndex {
         offset: Offset,
         record: RetainedRecord<'_>,
         expiry: Option<Expiry>,
+        holding: Option<Holding>,
     ) {
         match record {
             RetainedRecord::Set(name, source) => {
                 let (expiry_ms, due_ms) =
                     expiry.map_or((i64::MAX, u64::MAX), |it| (it.wall_ms, it.due_ms));
+                let mut current = self.messages.get_mut(name);
+                let mut held = current.as_mut().and_then(|it| it.held.take());
+                self.usage.replace(name, &mut held, holding);
                 let new = Entry {
                     offset,
                     source,
                     expiry_ms,
                     due_ms,
+                    held,
                 };
-                let old = match self.messages.get_mut(name) {
+                let old = match current {
                     Some(entry) => Some(std::mem::replace(entry, new)),
                     None => self.messages.insert(name.into(), new),
                 };
@@ -76,7 +84,10 @@ impl RetainedIndex {
                 }
             }
             RetainedRecord::Cleared(name) => {
-                let old = self.messages.remove(name);
+                let mut old = self.messages.remove(name);
+                if let Some(old) = &mut old {
+                    self.usage.replace(name, &mut old.held, None);
+                }
                 self.unschedule(old);
             }
             RetainedRecord::Checkpoint(copied) => {
@@ -126,6 +137,12 @@ impl RetainedIndex {
             }
         }
         expired
+    }
+
+    /// What the message of `name` counts towards the limit; 0 if there is none.
+    pub(super) fn cost_of(&self, name: &str) -> usize {
+        let held = self.messages.get(name).and_then(|it| it.held.as_ref());
+        held.map_or(0, |it| it.cost)
     }
 
     /// The number of retained messages.
@@ -226,6 +243,7 @@ mod tests {
                 Offset(at),
                 RetainedRecord::Set(name.as_ref(), source(at)),
                 None,
+                None,
             );
         }
         index
@@ -316,12 +334,17 @@ mod tests {
             Some(Expiry::new((5_000, 6_000), 0, 5_000)),
         );
         for (at, (name, expiry)) in (0..).zip([("a", expiry), ("b", expiry), ("b", None)]) {
-            index.apply(Offset(at), RetainedRecord::Set(name, source(at)), expiry);
+            index.apply(
+                Offset(at),
+                RetainedRecord::Set(name, source(at)),
+                expiry,
+                None,
+            );
         }
         assert_eq!(index.expired(999, i64::MAX), []);
         assert_eq!(index.expired(1_000, 5_500), []);
         assert_eq!(index.expired(1_500, 6_000), [("a".into(), source(0))]);
-        index.apply(Offset(3), RetainedRecord::Cleared("a"), None);
+        index.apply(Offset(3), RetainedRecord::Cleared("a"), None, None);
         assert!(!index.has_due(u64::MAX));
     }
 
@@ -339,8 +362,8 @@ mod tests {
     fn messages_from_the_start_offset_on_are_omitted_unless_their_source_was_truncated() {
         let mut index = index_of(&["a", "b", "c"]);
         assert_eq!(find(&index, "#", 1), [0]);
-        index.apply(Offset(3), RetainedRecord::Truncated(source(2)), None);
-        index.apply(Offset(4), RetainedRecord::Cleared("a"), None);
+        index.apply(Offset(3), RetainedRecord::Truncated(source(2)), None, None);
+        index.apply(Offset(4), RetainedRecord::Cleared("a"), None, None);
         assert_eq!(find(&index, "#", 1), [2]);
     }
 }

@@ -5,6 +5,7 @@
 //! indexes them by topic name. PUBACK does not wait for the copy. Retention, DeleteRecords and the
 //! retained messages of a new subscription do.
 
+pub(crate) mod admission;
 mod copier;
 mod expiry;
 mod format;
@@ -13,6 +14,7 @@ pub(crate) mod fuzz;
 pub(crate) mod index;
 mod select;
 mod skip;
+mod usage;
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -33,7 +35,10 @@ use crate::delivery::queue::{Deliveries, Delivery, Page, QueuedSet, RetainedScan
 use crate::delivery::{DeliveryHub, Subscriber};
 use crate::mapping::offsets::StartOffsets;
 use crate::mapping::{Message, topics};
-use crate::peer::{CopiedOffsets, RetainedPage, RetainedQuery, SkipCopy};
+use crate::peer::{
+    AdmitRetained, CopiedOffsets, RetainedPage, RetainedQuery, RetainedRoom, SkipCopy,
+};
+use admission::RetainedAdmission;
 use copier::RetainedCopier;
 
 pub(crate) use skip::request_skip;
@@ -50,18 +55,18 @@ pub(crate) struct RetainedStore {
     copier: Lock<Option<Arc<RetainedCopier>>>,
     /// The offsets below which the mapped topics are known to be copied.
     retention_limits: Lock<StartOffsets>,
-}
-
-impl Default for RetainedStore {
-    fn default() -> Self {
-        Self {
-            copier: Lock::new(None),
-            retention_limits: Lock::default(),
-        }
-    }
+    pub(crate) admission: RetainedAdmission,
 }
 
 impl RetainedStore {
+    pub(crate) fn new(broker: &Broker) -> Self {
+        Self {
+            copier: Lock::new(None),
+            retention_limits: Lock::default(),
+            admission: RetainedAdmission::new(broker),
+        }
+    }
+
     /// Starts a copier if this broker has become the leader of `__mqtt_retained`, and lets it
     /// follow new partitions. The tasks of a copier end by themselves with its leader epoch.
     pub(crate) fn apply_leadership(&self, ctx: &Arc<MqttContext>, router: &Rc<Router>) {
@@ -131,6 +136,17 @@ impl RetainedStore {
 
     pub(crate) fn handle_copied_offsets(&self, topics: &[TopicId]) -> Response<CopiedOffsets> {
         Ok(self.local_copier()?.copied_offsets(topics))
+    }
+
+    pub(crate) fn handle_admit(&self, request: &AdmitRetained) -> Response<AdmitRetained> {
+        self.local_copier()?.admit(request).ok_or_else(unavailable)
+    }
+
+    pub(crate) async fn handle_room(&self, request: &RetainedRoom) -> Response<RetainedRoom> {
+        self.local_copier()?
+            .room(&request.0)
+            .await
+            .ok_or_else(unavailable)
     }
 
     pub(crate) async fn handle_skip(

@@ -81,8 +81,6 @@ impl Subscription {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SubscriptionLimits {
     pub(crate) count_max: usize,
-    /// Limit on the sum of [`filter_cost`].
-    pub(crate) cost_max: usize,
     /// The length of the client id, if the session is stored.
     pub(crate) stored_id_len: Option<usize>,
 }
@@ -126,6 +124,16 @@ impl Subscriptions {
         self.by_filter.entries().len()
     }
 
+    /// The sum of [`filter_cost`].
+    pub(crate) fn cost(&self) -> usize {
+        self.cost
+    }
+
+    /// The number of shared subscriptions.
+    pub(crate) fn member_count(&self) -> usize {
+        self.member_count
+    }
+
     /// Whether a subscription is not shared.
     pub(crate) fn reads_log(&self) -> bool {
         self.len() > self.member_count
@@ -150,7 +158,6 @@ impl Subscriptions {
                 && text_len + count * (RECORD_BYTES + id_len) + offsets_len <= STORED_BYTES_MAX
         };
         count <= limits.count_max
-            && self.cost + filter_cost(filter) <= limits.cost_max
             && limits.stored_id_len.is_none_or(can_store)
             && (self.replay_count < u8::MAX || !is_replay(filter))
     }

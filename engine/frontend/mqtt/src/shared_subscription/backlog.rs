@@ -18,6 +18,8 @@ use crate::mapping::offsets::StartOffsets;
 const RECORDS_MAX: usize = 1_024;
 /// The same for the bytes of its topic names.
 const NAME_BYTES_MAX: usize = 64 << 10;
+/// A backlog may always take this much memory, or one record.
+pub(super) const SMALL_BYTES: usize = 2 << 10;
 
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
@@ -30,6 +32,7 @@ pub(super) struct Backlog {
     reads: VecDeque<(TopicIdPartition, MatchedRecords)>,
     record_count: usize,
     names_len: usize,
+    memory_len: usize,
     /// Whether a partition has started to lag since this was last reset.
     pub(super) has_new_lag: bool,
 }
@@ -39,6 +42,8 @@ pub(super) struct Backlog {
 pub(super) struct MatchedRecords {
     records: VecDeque<MatchedRecord>,
     names: String,
+    /// Whether memory was short. The backlog takes no further read while it has this one.
+    is_shortened: bool,
 }
 
 #[derive(Debug)]
@@ -56,6 +61,24 @@ pub(super) fn hash(text: &str) -> u32 {
 }
 
 impl MatchedRecords {
+    pub(super) fn memory_len(&self) -> usize {
+        self.records.capacity() * size_of::<MatchedRecord>() + self.names.capacity()
+    }
+
+    /// Keeps only the first few records. Returns the offset of the first one that it drops.
+    pub(super) fn shorten(&mut self) -> Option<Offset> {
+        self.is_shortened = true;
+        let fits = |(it, count): &(&MatchedRecord, usize)| {
+            count * size_of::<MatchedRecord>() + it.name.end as usize <= SMALL_BYTES
+        };
+        let count = self.records.iter().zip(1..).take_while(fits).count().max(1);
+        let dropped = self.records.drain(count.min(self.records.len())..).next()?;
+        self.names.truncate(dropped.name.start as usize);
+        self.names.shrink_to_fit();
+        self.records.shrink_to_fit();
+        Some(dropped.offset)
+    }
+
     /// Adds a record. Only ACLs need its topic `name` to be kept.
     pub(super) fn push(&mut self, offset: Offset, qos: u8, name: &str, keeps_name: bool) {
         let start = self.names.len() as u32;
@@ -80,7 +103,13 @@ impl Backlog {
     }
 
     pub(super) fn has_room(&self) -> bool {
-        self.record_count < RECORDS_MAX && self.names_len < NAME_BYTES_MAX
+        self.record_count < RECORDS_MAX
+            && self.names_len < NAME_BYTES_MAX
+            && !self.reads.back().is_some_and(|(_, it)| it.is_shortened)
+    }
+
+    pub(super) fn memory_len(&self) -> usize {
+        self.memory_len
     }
 
     pub(super) fn is_at_tail(&self, partition: TopicIdPartition) -> bool {
@@ -141,6 +170,7 @@ impl Backlog {
         if !read.records.is_empty() {
             self.record_count += read.records.len();
             self.names_len += read.names.len();
+            self.memory_len += read.memory_len();
             self.reads.push_back((partition, read));
         }
     }
@@ -185,6 +215,7 @@ impl Backlog {
         });
         self.record_count = self.reads.iter().map(|(_, it)| it.records.len()).sum();
         self.names_len = self.reads.iter().map(|(_, it)| it.names.len()).sum();
+        self.memory_len = self.reads.iter().map(|(_, it)| it.memory_len()).sum();
     }
 
     /// The oldest record, with its topic name if that was kept.
@@ -202,7 +233,10 @@ impl Backlog {
     pub(super) fn pop_front(&mut self) {
         self.reads[0].1.records.pop_front();
         let done = self.reads.pop_front_if(|(_, read)| read.records.is_empty());
-        self.names_len -= done.map_or(0, |(_, read)| read.names.len());
+        if let Some((_, read)) = done {
+            self.names_len -= read.names.len();
+            self.memory_len -= read.memory_len();
+        }
         self.record_count -= 1;
         if self.reads.is_empty() {
             self.reads.shrink_to(4);
@@ -255,6 +289,19 @@ mod tests {
             backlog.cursors.of(PARTITION).0
         });
         assert_eq!(cursors, [20, 10]);
+    }
+
+    #[test]
+    fn a_shortened_read_is_small_and_blocks_further_reads_until_it_is_assigned() {
+        let (mut backlog, mut read) = (Backlog::default(), MatchedRecords::default());
+        (0..100).for_each(|it| read.push(Offset(it), 1, &"n".repeat(900), true));
+        assert_eq!(read.shorten(), Some(Offset(2)));
+        backlog.push(PARTITION, read, Offset(2));
+        for _ in 0..2 {
+            assert!(backlog.memory_len() <= SMALL_BYTES && !backlog.has_room());
+            backlog.pop_front();
+        }
+        assert_eq!((backlog.memory_len(), backlog.has_room()), (0, true));
     }
 
     #[test]

@@ -9,12 +9,14 @@ use std::time::Duration;
 
 use highwater_broker::access::Router;
 use highwater_runtime::task::{oneshot, timeout};
-use highwater_runtime::{Lock, Runtime};
-use highwater_types::{SessionKey, TopicIdPartition, plant};
+use highwater_runtime::{Charge, Lock, Runtime};
+use highwater_types::{Principal, SessionKey, TopicIdPartition, plant};
 
 use super::access::MemberAccess;
+use super::backlog::{MatchedRecords, SMALL_BYTES};
 use super::group::{SharedSubscription, StoredMember};
 use super::{Coordinator, Services};
+use crate::delivery::trie::Owner;
 use crate::mapping::offsets::StartOffsets;
 use crate::peer::{
     Assignment, MemberHeartbeat, MemberReport, SharedSubscriptionAction, SharedSubscriptionRequest,
@@ -31,6 +33,8 @@ pub(super) struct Dispatcher {
     /// Unique within the process.
     pub(super) id: u64,
     pub(super) filter: String,
+    /// Whose request started it; `None` for the sweep of dormant groups.
+    pub(super) owner: Option<Principal>,
     /// The dispatcher stops with this leader epoch, because another may have run in the next.
     pub(super) coordinator: Coordinator,
     services: Arc<Services>,
@@ -42,6 +46,8 @@ struct State {
     /// `None` before it is loaded and after the dispatcher has stopped.
     group: Option<SharedSubscription>,
     is_stopping: bool,
+    /// The memory of the backlog, unless that is small.
+    backlog_charge: Option<Charge>,
     /// The [`SharedSubscription::version`] that is durable.
     saved_version: u64,
     /// The cursors in the last snapshot, and when it was taken.
@@ -69,7 +75,7 @@ impl State {
 impl Dispatcher {
     pub(super) fn new(
         id: u64,
-        filter: &str,
+        (filter, owner): (&str, Option<Principal>),
         coordinator: Coordinator,
         services: &Arc<Services>,
     ) -> Arc<Self> {
@@ -78,7 +84,11 @@ impl Dispatcher {
             filter: filter.to_owned(),
             coordinator,
             services: Arc::clone(services),
-            state: Lock::default(),
+            state: Lock::new(State {
+                backlog_charge: owner.as_ref().map(|it| services.backlogs.charge(it, 0)),
+                ..State::default()
+            }),
+            owner,
         })
     }
 
@@ -93,11 +103,38 @@ impl Dispatcher {
         let (version, group) = (state.visible_version(), state.group.as_mut()?);
         let result = change(group);
         self.assign(group);
+        if let Some(charge) = &mut state.backlog_charge {
+            charge.resize(group.backlog.memory_len().saturating_sub(SMALL_BYTES));
+        }
         self.services
             .notifications
             .add(group.take_notifications(version));
         state.waiters.clear();
         Some(result)
+    }
+
+    /// Whether the backlog of `group`, which is this dispatcher's, has memory for `read`.
+    pub(super) fn may_keep(&self, group: &SharedSubscription, read: &MatchedRecords) -> bool {
+        let (Services { ctx, backlogs, .. }, len) = (&*self.services, read.memory_len());
+        if ctx.broker.runtime().buggify("mqtt.share-no-memory") {
+            return false;
+        }
+        group.backlog.memory_len() + len <= SMALL_BYTES
+            || self.owner.as_ref().is_some_and(|owner| {
+                let admitted = backlogs
+                    .with(|it| it.admit_after_overshoot(owner, len, ctx.settings.queued_bytes_max));
+                admitted
+                    .inspect_err(|it| ctx.broker.share_monitor().report(it))
+                    .is_ok()
+            })
+    }
+
+    /// Its key in the trie of the readers.
+    pub(super) fn trie_key(&self) -> (Owner, u64) {
+        (
+            self.owner.as_ref().map(Owner::of).unwrap_or_default(),
+            self.id,
+        )
     }
 
     fn assign(&self, group: &mut SharedSubscription) {

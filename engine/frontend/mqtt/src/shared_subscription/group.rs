@@ -87,6 +87,11 @@ impl SharedSubscription {
         }
     }
 
+    /// The user name of one member.
+    pub(super) fn any_user(&self) -> Option<&str> {
+        Some(&self.members.values().next()?.properties.user)
+    }
+
     pub(super) fn has_member(&self, id: u64) -> bool {
         self.members.contains_key(&id)
     }

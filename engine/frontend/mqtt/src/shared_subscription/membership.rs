@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use highwater_protocol_mqtt::{QoS, ReasonCode, SubscriptionOptions};
 use highwater_runtime::task::{Either, select_biased, timeout};
+use highwater_types::Principal;
 use highwater_types::plant;
 
 use super::watcher::{Watcher, Watchers};
@@ -44,6 +45,7 @@ pub(crate) struct Membership {
     /// Set when the ACLs no longer allow the subscription. The connection then ends it.
     pub(crate) is_revoked: Cell<bool>,
     pub(super) epoch: u32,
+    principal: Principal,
     properties: SharedSubscriptionMember,
     received_below: Cell<u64>,
     /// How many assignments wait in the session's queue.
@@ -86,6 +88,7 @@ impl Membership {
             options: Cell::new(options),
             sent_below: Cell::new(sent_below),
             is_revoked: Cell::new(false),
+            principal: Principal::user(&properties.user),
 
             epoch,
             properties,
@@ -381,7 +384,7 @@ impl Membership {
         watcher: &Watcher,
         action: SharedSubscriptionAction,
     ) -> Option<SharedSubscriptionResponse> {
-        let _permit = watcher.requests.acquire().await;
+        let _permit = watcher.requests.acquire_for(&self.principal).await;
         let report = MemberReport {
             member: self.id,
             epoch: self.epoch,
@@ -392,6 +395,7 @@ impl Membership {
         };
         let call = SharedSubscriptionRequest {
             filter: self.filter.to_string(),
+            user: self.properties.user.clone(),
             report,
             action,
         };

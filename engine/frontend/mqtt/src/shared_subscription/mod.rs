@@ -12,6 +12,7 @@
 mod access;
 mod backlog;
 mod dispatcher;
+mod dormant;
 #[cfg(debug_assertions)]
 pub(crate) mod fuzz;
 mod group;
@@ -28,14 +29,18 @@ use std::time::Duration;
 use highwater_broker::access::Router;
 use highwater_partition::ReadySet;
 use highwater_protocol_peer::{PeerRejection, Response};
-use highwater_runtime::Lock;
 use highwater_runtime::task::timeout;
-use highwater_types::{LeaderEpoch, SessionKey, TopicId, TopicIdPartition};
+use highwater_runtime::{Lock, SharedPool};
+use highwater_types::{
+    LeaderEpoch, Principal, Resource, SessionKey, Shares, TopicId, TopicIdPartition,
+};
 
 use crate::context::MqttContext;
+use crate::filter::filter_cost;
 use crate::peer::{SharedSubscriptionRequest, SharedSubscriptionResponse, WatchMembers};
 use crate::store::SessionStore;
 use dispatcher::Dispatcher;
+use dormant::DormantGroups;
 pub(crate) use membership::{JoinError, Membership};
 use notifications::Notifications;
 use readers::Readers;
@@ -52,6 +57,17 @@ const CURSOR_CHECK_TICKS: u64 = 8;
 const DORMANT_MS: u64 = 300_000;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 const SWEEP_GROUPS_MAX: usize = 256;
+/// A group counts once for each this many levels of its filter.
+const GROUP_LEVELS: usize = 32;
+
+const GROUPS: Resource = Resource {
+    name: "mqtt_shared_groups",
+    limit: "mqtt.max.shared.groups",
+};
+const BACKLOG_BYTES: Resource = Resource {
+    name: "mqtt_shared_backlog_bytes",
+    limit: "mqtt.max.queued.bytes",
+};
 
 /// A partition of `__mqtt_sessions` in one leader epoch.
 type Coordinator = (u32, LeaderEpoch);
@@ -68,10 +84,12 @@ struct Services {
     ctx: Arc<MqttContext>,
     store: Arc<SessionStore>,
     notifications: Notifications,
+    backlogs: SharedPool,
+    dormant: DormantGroups,
 }
 
-#[derive(Default)]
 struct Running {
+    shares: Shares,
     by_filter: BTreeMap<String, Arc<Dispatcher>>,
     by_id: BTreeMap<u64, Arc<Dispatcher>>,
     last_id: u64,
@@ -85,10 +103,18 @@ impl SharedSubscriptionDispatchers {
             ctx: Arc::clone(ctx),
             store: Arc::clone(store),
             notifications: Notifications::default(),
+            backlogs: SharedPool::new(BACKLOG_BYTES),
+            dormant: DormantGroups::new(ctx.settings.shared_groups_max),
         });
         Arc::new(Self {
             services,
-            running: Lock::default(),
+            running: Lock::new(Running {
+                shares: Shares::new(GROUPS),
+                by_filter: BTreeMap::new(),
+                by_id: BTreeMap::new(),
+                last_id: 0,
+                starting: Vec::new(),
+            }),
             changed: ReadySet::new(),
         })
     }
@@ -104,6 +130,9 @@ impl SharedSubscriptionDispatchers {
             if now >= sweep_at {
                 sweep_at = now + SWEEP_INTERVAL;
                 self.start_dormant();
+                self.services
+                    .dormant
+                    .expire(now, |it| self.services.is_current(it));
                 self.services.notifications.expire();
             }
             if now >= tick_at {
@@ -119,6 +148,9 @@ impl SharedSubscriptionDispatchers {
                     let mut running = this.running.lock();
                     running.by_filter.remove(&dispatcher.filter);
                     running.by_id.remove(&dispatcher.id);
+                    if let Some(owner) = &dispatcher.owner {
+                        running.shares.sub(owner, weight(&dispatcher.filter));
+                    }
                 });
             }
             let wake_at = if self.running.lock().by_id.is_empty() {
@@ -169,7 +201,11 @@ impl SharedSubscriptionDispatchers {
                 filters.map(str::to_owned).collect::<Vec<_>>()
             });
             for filter in dormant.unwrap_or_default() {
-                self.get_or_start(&filter, (shard.partition().key().partition, shard.epoch()));
+                self.get_or_start(
+                    &filter,
+                    None,
+                    (shard.partition().key().partition, shard.epoch()),
+                );
             }
         }
     }
@@ -196,10 +232,12 @@ impl SharedSubscriptionDispatchers {
                 return Err(PeerRejection::unavailable(why));
             }
         };
-        let Some(dispatcher) = self.get_or_start(&call.filter, coordinator) else {
+        let Some(dispatcher) = self.get_or_start(&call.filter, Some(&call.user), coordinator)
+        else {
             return Ok(SharedSubscriptionResponse::QuotaExceeded);
         };
-        if dispatcher.coordinator != coordinator {
+        // The member's retry starts a dispatcher that is charged to its user.
+        if dispatcher.coordinator != coordinator || dispatcher.owner.is_none() {
             dispatcher.stop();
         }
         let reply = dispatcher.handle(call).await;
@@ -232,13 +270,34 @@ impl SharedSubscriptionDispatchers {
             .await
     }
 
-    fn get_or_start(&self, filter: &str, coordinator: Coordinator) -> Option<Arc<Dispatcher>> {
+    /// Returns `None` if `user` has its share of the groups. The sweep has no user.
+    fn get_or_start(
+        &self,
+        filter: &str,
+        user: Option<&str>,
+        coordinator: Coordinator,
+    ) -> Option<Arc<Dispatcher>> {
         let running = &mut *self.running.lock();
-        if !running.by_filter.contains_key(filter)
-            && running.by_id.len() < self.services.ctx.settings.shared_groups_max
-        {
+        if !running.by_filter.contains_key(filter) {
+            let (ctx, owner) = (&self.services.ctx, user.map(Principal::user));
+            if let Some(owner) = &owner {
+                let admitted =
+                    running
+                        .shares
+                        .admit(owner, weight(filter), ctx.settings.shared_groups_max);
+                admitted
+                    .and_then(|()| self.services.dormant.admit(owner, filter))
+                    .inspect_err(|it| ctx.broker.share_monitor().report(it))
+                    .ok()?;
+                running.shares.add(owner, weight(filter));
+            }
             running.last_id += 1;
-            let dispatcher = Dispatcher::new(running.last_id, filter, coordinator, &self.services);
+            let dispatcher = Dispatcher::new(
+                running.last_id,
+                (filter, owner),
+                coordinator,
+                &self.services,
+            );
             running
                 .by_filter
                 .insert(filter.to_owned(), Arc::clone(&dispatcher));
@@ -258,4 +317,8 @@ impl Services {
             .shard_at(partition)
             .is_ok_and(|it| it.epoch() == epoch)
     }
+}
+
+fn weight(filter: &str) -> usize {
+    filter_cost(filter).div_ceil(GROUP_LEVELS)
 }

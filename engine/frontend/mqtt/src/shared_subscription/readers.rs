@@ -11,14 +11,15 @@ use std::time::Duration;
 
 use highwater_broker::access::{ReadFailure, Records, Router};
 use highwater_runtime::task::{Permit, Semaphore, oneshot, select_biased, yield_now};
-use highwater_types::{Offset, TopicIdPartition, plant};
+use highwater_types::{Offset, Principal, TopicIdPartition, plant};
 
 use super::SharedSubscriptionDispatchers;
 use super::backlog::MatchedRecords;
 use super::dispatcher::Dispatcher;
 use super::group::SharedSubscription;
+use crate::delivery::match_budget::{Exclusion, MatchBudget};
 use crate::delivery::tailer::{READ_BYTES, report_deleted};
-use crate::delivery::trie::{Matches, SubscriptionTrie};
+use crate::delivery::trie::{Matches, Scope, SubscriptionTrie};
 use crate::filter::topic_filter;
 use crate::mapping::offsets::StartOffsets;
 use crate::mapping::source::{self, RecordMapper};
@@ -27,8 +28,8 @@ use crate::mapping::topics::{self, RETRY_BACKOFF};
 /// How long one read waits for records.
 const READ_WAIT: Duration = Duration::from_secs(1);
 
-/// One turn visits about this many trie nodes and groups at most.
-const STEPS_MAX: usize = 128 << 10;
+/// Copying or hashing this much of a topic name counts as one more step.
+const STEP_NAME_BYTES: usize = 64;
 
 /// How many lagging groups may read one partition at once.
 const CATCH_UP_READS_MAX: usize = 8;
@@ -75,9 +76,9 @@ impl Readers {
     }
 
     pub(super) fn add(self: &Rc<Self>, dispatcher: &Arc<Dispatcher>) {
-        self.trie.borrow_mut().insert(
+        self.trie.borrow_mut().insert_for(
             topic_filter(&dispatcher.filter),
-            dispatcher.id,
+            dispatcher.trie_key(),
             Arc::clone(dispatcher),
         );
         self.update_partitions();
@@ -86,7 +87,7 @@ impl Readers {
     pub(super) fn remove(&self, dispatcher: &Dispatcher) {
         self.trie
             .borrow_mut()
-            .remove(topic_filter(&dispatcher.filter), dispatcher.id);
+            .remove(topic_filter(&dispatcher.filter), dispatcher.trie_key());
         if self.trie.borrow().is_empty() {
             drop((
                 self.trie.take(),
@@ -123,9 +124,16 @@ impl Readers {
     }
 
     /// Waits for a turn to read `partition`. Returns `None` if it is deleted.
-    pub(super) async fn catch_up_permit(&self, partition: TopicIdPartition) -> Option<Permit> {
+    pub(super) async fn catch_up_permit(
+        &self,
+        partition: TopicIdPartition,
+        owner: Option<&Principal>,
+    ) -> Option<Permit> {
         let reader = Rc::clone(&self.partitions.borrow().get(&partition)?.0);
-        Some(reader.catch_up_reads.acquire().await)
+        Some(match owner {
+            Some(owner) => reader.catch_up_reads.acquire_for(owner).await,
+            None => reader.catch_up_reads.acquire().await,
+        })
     }
 
     /// Whether retention has deleted, or may soon delete, the first of the `unsaved` offsets that a
@@ -203,11 +211,12 @@ impl Readers {
             }
         };
         self.update_groups(|group| group.backlog.has_new_lag = true);
+        let mut budget = MatchBudget::default();
         loop {
             self.positions.borrow_mut().set(partition, from);
             yield_now().await;
             match source::follow(router, partition, from, READ_BYTES, READ_WAIT).await {
-                Ok(records) => from = self.dispatch(partition, &records),
+                Ok(records) => from = self.dispatch(partition, &records, &mut budget),
                 Err(ReadFailure::OutOfRange { start, .. }) if from < start => {
                     report_deleted(
                         &self.dispatchers.services.ctx,
@@ -226,18 +235,28 @@ impl Readers {
     }
 
     /// Passes `records` to the groups that they match. Returns the offset at which to continue.
-    fn dispatch(&self, partition: TopicIdPartition, records: &Records) -> Offset {
+    fn dispatch(
+        &self,
+        partition: TopicIdPartition,
+        records: &Records,
+        budget: &mut MatchBudget,
+    ) -> Offset {
+        let scope = budget
+            .excluded()
+            .map_or(Scope::All, |it| self.exclude(it, partition));
         let (ctx, trie) = (&self.dispatchers.services.ctx, self.trie.borrow());
         let has_authorizer = ctx.security.settings().has_authorizer;
         let mut mapper = RecordMapper::new(&ctx.broker, partition);
         let (mut matches, mut by_group) = (Matches::default(), BTreeMap::new());
-        let (mut steps, mut end) = (0, records.end());
+        let mut end = records.end();
         for (offset, message) in mapper.messages(records.frames()) {
-            if steps >= STEPS_MAX {
+            if budget.is_exhausted() {
                 end = offset;
                 break;
             }
-            steps += trie.find(message.topic, &mut matches) + matches.values.len();
+            let visited = trie.find_in(scope, message.topic, &mut matches);
+            let copies = matches.values.len() * (1 + message.topic.len() / STEP_NAME_BYTES);
+            budget.spend(message.topic, visited + copies);
             for (id, dispatcher) in &matches.values {
                 let (_, matched) = by_group
                     .entry(*id)
@@ -248,7 +267,7 @@ impl Readers {
         for (dispatcher, matched) in by_group.into_values() {
             let must_lag = ctx.broker.runtime().buggify("mqtt.share-lags");
             dispatcher.update(|group| {
-                let limit = if must_lag {
+                let limit = if must_lag || !dispatcher.may_keep(group, &matched) {
                     Offset::ZERO
                 } else {
                     self.limit(group, partition)
@@ -256,7 +275,28 @@ impl Readers {
                 group.backlog.push_from_tail(partition, matched, limit);
             });
         }
+        budget.end_turn(&trie);
         end
+    }
+
+    /// Makes the groups of the `excluded` owner lag, if there are others, and returns the scope of those.
+    fn exclude(&self, excluded: Exclusion, partition: TopicIdPartition) -> Scope {
+        let all = self.dispatchers.all().into_iter();
+        let (own, others): (Vec<_>, Vec<_>) = all.partition(|it| it.trie_key().0 == excluded.owner);
+        if others.is_empty() {
+            return Scope::All;
+        }
+        if let Some(principal) = own.first().and_then(|it| it.owner.as_ref()) {
+            self.router
+                .broker()
+                .share_monitor()
+                .report(&excluded.exceeded(principal));
+        }
+        let from = self.positions().of(partition);
+        for dispatcher in own {
+            dispatcher.update(|group| group.backlog.leave_tail(partition, from));
+        }
+        Scope::Without(excluded.owner)
     }
 
     fn update_groups(&self, change: impl Fn(&mut SharedSubscription)) {

@@ -49,11 +49,6 @@ impl Watchers {
         })
     }
 
-    /// The number of shared subscriptions on this core. Each holds a clone of `self`.
-    pub(crate) fn member_count(self: &Rc<Self>) -> usize {
-        Rc::strong_count(self) - 1
-    }
-
     /// The watcher for the group of `filter`; `None` if `__mqtt_sessions` cannot be created now.
     pub(super) async fn of(&self, hub: &DeliveryHub, filter: &str) -> Option<Rc<Watcher>> {
         let partition = self

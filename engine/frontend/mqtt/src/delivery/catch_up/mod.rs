@@ -14,8 +14,8 @@ use highwater_record::FrameView;
 use highwater_types::{Offset, TopicIdPartition, plant};
 
 use super::dispatch::Reader;
+use super::match_budget::MatchBudget;
 use super::tailer::{deliver, report_deleted};
-use super::trie::SubscriptionTrie;
 use super::{DeliveryHub, Subscriber, filtered};
 use crate::filter::topic_filter;
 
@@ -85,16 +85,12 @@ fn advance<'a>(
     let Some(tail) = tail_if_unchanged(hub, subscriber, partition, from) else {
         return;
     };
-    let mut trie = SubscriptionTrie::default();
-    for (filter, subscription) in subscriber.subscriptions().of_log() {
-        subscriber.add_to(&mut trie, filter, subscription);
-    }
     let limit = limit(hub, partition, &subscriber.queue.borrow().cursors);
     let next = deliver(
         hub,
         (partition, frames),
         end.min(tail).min(limit.max(from)),
-        &trie,
+        (subscriber.scope(), &mut MatchBudget::default()),
         Reader::CatchUp,
     );
     set_cursor(subscriber, partition, next, tail);

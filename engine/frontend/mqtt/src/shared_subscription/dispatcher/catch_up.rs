@@ -63,8 +63,10 @@ impl Dispatcher {
                 Some(Some(from))
             });
             let from = next.await??;
+            let _permit = readers
+                .catch_up_permit(partition, self.owner.as_ref())
+                .await?;
             yield_now().await;
-            let _permit = readers.catch_up_permit(partition).await?;
             let tail = readers.positions().get(partition)?;
             let result = match from.cmp(&tail) {
                 Ordering::Less => self.read(readers, partition, from..tail).await,
@@ -118,11 +120,15 @@ impl Dispatcher {
             filtered::read(router, partition, offsets, &[topic_filter(&self.filter)]).await?
         };
         // A new leader or a follower may not know yet that these records are committed.
-        let end = records.end().min(limit());
+        let mut end = records.end().min(limit());
         if end <= from {
             return Err(ReadFailure::Unavailable);
         }
-        let matched = self.matching(partition, &records);
+        let mut matched = self.matching(partition, &records);
+        let fits = (self.state.lock().group.as_ref()).is_some_and(|it| self.may_keep(it, &matched));
+        if !fits && let Some(dropped) = matched.shorten() {
+            end = end.min(dropped);
+        }
         if self.advance(readers, partition, from..end, matched) && end >= tail {
             let tail = readers.positions().of(partition);
             self.update(|group| group.backlog.skip_unmatched(partition, tail));

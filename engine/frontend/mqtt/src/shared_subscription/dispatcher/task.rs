@@ -7,7 +7,7 @@ use std::time::Duration;
 use highwater_broker::access::Router;
 use highwater_runtime::error;
 use highwater_runtime::task::{select_biased, timeout};
-use highwater_types::{ConnectionEnd, SessionKey, plant};
+use highwater_types::{ConnectionEnd, Principal, SessionKey, plant};
 
 use super::{CALL_TIMEOUT, Dispatcher, State};
 use crate::filter::group_name;
@@ -15,6 +15,7 @@ use crate::mapping::offsets::StartOffsets;
 use crate::mapping::rules;
 use crate::mapping::topics::RETRY_BACKOFF;
 use crate::shared_subscription::access::MemberAccess;
+use crate::shared_subscription::dormant::DormantGroup;
 use crate::shared_subscription::group::{GroupConfig, SharedSubscription};
 use crate::shared_subscription::readers::Readers;
 use crate::store::{SessionHandle, Snapshot};
@@ -45,13 +46,25 @@ impl Dispatcher {
             .await;
         }
         self.stop();
-        let snapshot = {
+        let (snapshot, user) = {
             let state = &mut *self.state.lock();
             let snapshot = self.snapshot(state, readers, &handle);
             let group = state.group.take().unwrap_or_default();
             self.services.notifications.add(group.watchers());
-            snapshot.unwrap_or_default()
+            (
+                snapshot.unwrap_or_default(),
+                group.any_user().map(Principal::user),
+            )
         };
+        if let Some(progress) = &snapshot.progress {
+            let dormant = user.map(|owner| DormantGroup {
+                owner,
+                snapshot_len: progress.len(),
+                coordinator: self.coordinator,
+                expires_at: runtime.mono() + Duration::from_secs(handle.expiry_s.get().into()),
+            });
+            self.services.dormant.set(&self.filter, dormant);
+        }
         readers.remove(self);
         let released = Box::pin(handle.release(router, snapshot, ConnectionEnd::WithoutWill));
         timeout(runtime, CALL_TIMEOUT, released).await

@@ -1,0 +1,174 @@
+//! Bob exhausts a pool of the MQTT front end, and Alice still gets her share.
+
+use bytes::BytesMut;
+use highwater_metadata::acl::Operation;
+use highwater_protocol_mqtt::{Packet, Publish, Version};
+
+use super::client::{MqttClient, clean, message, stored, with_will};
+use super::{SASL_PORT, World, on, with_settings};
+
+const ACCEPTED: &str = "PUBACK 1 00";
+const REJECTED: &str = "PUBACK 1 97";
+
+impl World {
+    /// Allows both users everything, and connects Alice and Bob.
+    async fn both_users(&self) -> (MqttClient, MqttClient) {
+        for resource in ["#", "group:*"] {
+            self.allow("*", Operation::All, resource).await;
+        }
+        (
+            self.connect(1, clean("alice", "")).await,
+            self.connect(2, clean("bob", "")).await,
+        )
+    }
+
+    fn assert_limits_bob(&self, resource: &str) {
+        let (log, line) = (
+            self.log(),
+            format!("User:bob has reached its share of {resource}"),
+        );
+        assert!(log.contains(&line), "{log}");
+    }
+}
+
+async fn retain(client: &mut MqttClient, name: &str, len: usize) -> String {
+    client
+        .send(Packet::Publish(Publish {
+            retain: true,
+            payload: &vec![7; len],
+            ..message(name, 1, 1)
+        }))
+        .await;
+    client.next().await
+}
+
+#[test]
+fn the_largest_holder_of_retained_messages_can_only_replace_and_clear_them() {
+    for nodes in [1, 3] {
+        with_settings(
+            nodes,
+            &[("mqtt.max.retained.bytes", "65536")],
+            async |world| {
+                let (alice, bob) = &mut world.both_users().await;
+                for name in 0..64 {
+                    assert_eq!(retain(bob, &format!("bob/{name}"), 1).await, ACCEPTED);
+                }
+                world.pass(1).await;
+                assert_eq!(retain(bob, "bob/new", 1).await, REJECTED);
+                assert_eq!(retain(bob, "bob/0", 2_000).await, REJECTED);
+                assert_eq!(retain(bob, "bob/0", 100).await, ACCEPTED);
+                assert_eq!(retain(alice, "alice", 1).await, ACCEPTED);
+                for (name, expected) in [("bob/new", "CONNACK 97"), ("bob/0", "CONNACK 00")] {
+                    let mut connect = with_will(clean("bob", ""), name);
+                    connect.will.iter_mut().for_each(|it| it.retain = true);
+                    assert_eq!(world.attempt(3, SASL_PORT, connect).await.1, expected);
+                }
+                world.assert_limits_bob("mqtt_retained_bytes");
+
+                for name in ["bob/1", "bob/2"] {
+                    assert_eq!(retain(bob, name, 0).await, ACCEPTED);
+                }
+                world.pass(1).await;
+                assert_eq!(retain(bob, "bob/new", 1).await, ACCEPTED);
+                assert_eq!(world.observer().await.rest().await.len(), 64);
+            },
+        );
+    }
+}
+
+#[test]
+fn filter_levels_are_shared_and_released_with_their_connection() {
+    with_settings(1, &[("mqtt.max.filter.levels", "1024")], async |world| {
+        let ((mut alice, mut bob), mut more) = (world.both_users().await, Vec::new());
+        let deep = [&*"/".repeat(127)];
+        for _ in 0..16 {
+            let mut client = world.connect(1, clean("bob", "")).await;
+            assert_eq!(client.subscribe(&deep, 1).await, "SUBACK [01]");
+            more.push(client);
+        }
+        assert_eq!(bob.subscribe(&deep, 1).await, "SUBACK [97]");
+        assert_eq!(alice.subscribe(&deep, 1).await, "SUBACK [01]");
+        world.assert_limits_bob("mqtt_filter_levels");
+        more.truncate(14);
+        world.pass(1).await;
+        assert_eq!(bob.subscribe(&deep, 1).await, "SUBACK [01]");
+    });
+}
+
+#[test]
+fn active_groups_are_shared() {
+    with_settings(1, &[("mqtt.max.shared.groups", "2")], async |world| {
+        let (mut alice, mut bob) = world.both_users().await;
+        let groups = ["$share/a/t", "$share/b/t", "$share/c/t"];
+        assert_eq!(bob.subscribe(&groups, 1).await, "SUBACK [01, 01, 97]");
+        assert_eq!(alice.subscribe(&groups, 1).await, "SUBACK [01, 01, 01]");
+        world.assert_limits_bob("mqtt_shared_groups");
+    });
+}
+
+#[test]
+fn groups_that_outlive_their_sessions_are_charged_until_the_sweep_deletes_them() {
+    with_settings(1, &[("mqtt.max.shared.groups", "2")], async |world| {
+        let (mut alice, mut bob) = world.both_users().await;
+        for group in 0..3 {
+            let mut member = world.connect(1, stored("bob", "member")).await;
+            let filter = format!("$share/{group}/{}", "t".repeat(3_000));
+            assert_eq!(member.subscribe(&[&filter], 1).await, "SUBACK [01]");
+            member.disconnect().await;
+            world.pass(7).await;
+            world.connect(1, clean("bob", "member")).await;
+        }
+        assert_eq!(bob.subscribe(&["$share/b/t"], 1).await, "SUBACK [97]");
+        assert_eq!(alice.subscribe(&["$share/a/t"], 1).await, "SUBACK [01]");
+        world.assert_limits_bob("mqtt_dormant_group_bytes");
+        world.pass(360).await;
+        assert_eq!(bob.subscribe(&["$share/b/t"], 1).await, "SUBACK [01]");
+    });
+}
+
+#[test]
+fn stalled_replays_of_large_messages_do_not_delay_a_new_subscriber() {
+    with_settings(1, &[("mqtt.max.queued.bytes", "1048576")], async |world| {
+        let ((mut alice, mut bob), mut stalled) = (world.both_users().await, Vec::new());
+        assert_eq!(retain(&mut alice, "alice", 1).await, ACCEPTED);
+        assert_eq!(retain(&mut bob, "bob", 4 << 20).await, ACCEPTED);
+        for _ in 0..20 {
+            let mut client = world.connect(1, clean("bob", "")).await;
+            client.subscribe(&["$replay/earliest/bob"], 1).await;
+            stalled.push(client);
+        }
+        world.pass(1).await;
+        for filter in ["alice", "$replay/earliest/alice"] {
+            let began = world.runtime.mono();
+            assert_eq!(alice.subscribe(&[filter], 1).await, "SUBACK [01]");
+            assert_eq!(alice.next().await, "alice");
+            assert!((world.runtime.mono() - began).as_millis() < 500);
+        }
+        world.assert_limits_bob("mqtt_queued_bytes");
+    });
+}
+
+#[test]
+fn a_user_with_expensive_filters_lags_and_loses_nothing() {
+    on(1, async |world| {
+        let (mut alice, mut bob) = world.both_users().await;
+        let filter =
+            |id: usize| Vec::from_iter((0..12).map(|bit| ["a", "+"][id >> bit & 1])).join("/");
+        let filters = Vec::from_iter((0..1 << 12).map(filter));
+        bob.subscribe(&Vec::from_iter(filters.iter().map(String::as_str)), 0)
+            .await;
+        alice.subscribe(&["#"], 0).await;
+        world.pass(1).await;
+        let mut publisher = world.connect(1, stored("bob", "publisher")).await;
+        let mut burst = BytesMut::new();
+        for _ in 0..900 {
+            Packet::Publish(message(&filters[0], 0, 0)).encode(Version::V5, &mut burst);
+        }
+        publisher.write(burst.freeze()).await;
+        assert_eq!(
+            (alice.rest().await.len(), bob.rest().await.len()),
+            (900, 900)
+        );
+        world.assert_limits_bob("mqtt_matching_steps");
+    });
+}

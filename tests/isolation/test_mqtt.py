@@ -1,0 +1,53 @@
+"""The topics that the broker needs, and the memory for MQTT messages."""
+
+import urllib.error
+from concurrent.futures import ThreadPoolExecutor
+
+from clients.cases.security.brokers import ADMIN
+from harness.checks import equal, eventually
+from harness.mqtt.wire import Message
+
+from .world import GREEDY, OTHER, World
+
+TOPIC_AUTHORIZATION_FAILED = 29
+
+
+def test_a_colliding_or_hostile_topic_disables_nothing(launcher):
+    world = World(launcher)
+    world.acls.allow(GREEDY, "CREATE", "topic:*")
+    for name in ("mqtt_messages", "._consumer_offsets", "._transaction_state", "._mqtt_presence"):
+        equal(world.create_topic(name, GREEDY), 0, f"CreateTopics for {name}")
+    for name in ("mqtt.messages", "__consumer_offsets", "__transaction_state", "__mqtt_presence"):
+        equal(world.create_topic(name, GREEDY, {"retention.ms": 1}), TOPIC_AUTHORIZATION_FAILED, f"CreateTopics for {name}")
+    with world.others_succeed(64), world.kafka(ADMIN) as session:
+        eventually(lambda: session.call("FindCoordinator", 1, Key="t", KeyType=1)["ErrorCode"] == 0, "the transaction coordinator")
+        equal(world.create_topic("__mqtt_presence"), 0, "CreateTopics of a super user")
+
+
+def test_health_reports_a_topic_that_mqtt_cannot_create(launcher):
+    def health():
+        try:
+            return world.http("/health")
+        except urllib.error.HTTPError as error:
+            return error.read().decode()
+
+    world = World(launcher, {"mqtt.num.partitions": 20_000})
+    with ThreadPoolExecutor(1) as pool:
+        connected = pool.submit(world.mqtt, "device", OTHER)
+        eventually(lambda: "mqtt_topic_missing" in health(), "the reason in /health")
+        assert "20000" in health() and "mqtt.num.partitions" in health(), health()
+        equal(world.create_topic("mqtt.messages"), 0, "CreateTopics of a super user")
+        equal(connected.result()[1], 0, "CONNACK")
+    assert "mqtt_topic_missing" not in health()
+
+
+def test_large_properties_are_not_copied_for_every_stalled_subscriber(launcher):
+    world = World(launcher)
+    world.acls.allow(GREEDY, "ALL", f"mqtt:{GREEDY}/#")
+    publisher, *stalled = [world.mqtt(f"{GREEDY}-{number}")[0] for number in range(80)]
+    for client in stalled:
+        client.subscribe(GREEDY)
+    # A copy for each would take 1.1 GB.
+    with world.others_succeed(512):
+        publisher.publish(Message(GREEDY, b"x", 1, properties={"user": [("k", "v" * 60_000)] * 240}))
+        world.expect_named("mqtt_queued_bytes")
