@@ -7,7 +7,7 @@ from .brokers import ADMIN
 from .session import Session
 
 TYPES = {"topic": 2, "group": 3, "transaction": 5, "mqtt": 64}
-OPERATIONS = {"ALL": 2, "READ": 3, "WRITE": 4}
+OPERATIONS = {"ALL": 2, "READ": 3, "WRITE": 4, "CREATE": 5}
 LITERAL, PREFIXED, DENY, ALLOW = 3, 4, 2, 3
 
 
