@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use super::each::{describe_each, each};
 use super::failure::Failure;
 use super::output::{self, Output};
+use super::user::user_name;
 use super::{Bootstrap, ListArgs};
 use crate::units::duration_text;
 
@@ -65,7 +66,7 @@ pub struct DescribeArgs {
     #[arg(required = true, value_name = "CLIENT_ID")]
     client_ids: Vec<String>,
     /// The user of the sessions, if several users have a client id.
-    #[arg(long, value_name = "USER")]
+    #[arg(long, value_name = "USER", value_parser = user_name)]
     owner: Option<String>,
 }
 
@@ -78,7 +79,7 @@ pub struct DeleteArgs {
     #[arg(required = true, value_name = "CLIENT_ID")]
     client_ids: Vec<String>,
     /// The user of the sessions, if several users have a client id.
-    #[arg(long, value_name = "USER")]
+    #[arg(long, value_name = "USER", value_parser = user_name)]
     owner: Option<String>,
 }
 
@@ -124,7 +125,7 @@ fn describe(args: &DescribeArgs) -> Result<(), Failure> {
     let mut client = args.list.bootstrap.connect()?;
     describe_each(&args.client_ids, args.list.output, |client_id| {
         let session = client.session(client_id, args.owner.as_deref())?;
-        let session = session.ok_or_else(|| missing(client_id))?;
+        let session = session.ok_or_else(|| missing(client_id, args.owner.as_deref()))?;
         Ok((to_json(&session), to_text(&session)))
     })
 }
@@ -135,14 +136,18 @@ fn delete(args: &DeleteArgs) -> Result<(), Failure> {
         if client.delete_session(client_id, args.owner.as_deref())? {
             Ok(writeln!(io::stdout(), "deleted session {client_id}")?)
         } else {
-            Err(missing(client_id))
+            Err(missing(client_id, args.owner.as_deref()))
         }
     })
 }
 
-fn missing(client_id: &str) -> Failure {
+fn missing(client_id: &str, owner: Option<&str>) -> Failure {
+    let owner = owner
+        .map(|it| format!(" of user {it:?}"))
+        .unwrap_or_default();
     Failure::failed(format!(
-        "client {client_id:?} has no stored session. `highwater session list` shows the sessions."
+        "client {client_id:?}{owner} has no stored session. `highwater session list` shows the \
+         sessions."
     ))
 }
 

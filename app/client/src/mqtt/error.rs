@@ -141,8 +141,8 @@ impl Cause {
     fn for_connack(&self) -> String {
         self.with_advice(match self.code {
             ReasonCode::NOT_AUTHORIZED => Some(
-                "If the listener requires a login, add --user NAME. If the client id belongs to \
-                 another user, use a different --client-id.",
+                "If the listener requires a login, add --user NAME. Otherwise the ACLs deny the \
+                 client id; check with `highwater acl can USER connect client-id:ID`.",
             ),
             ReasonCode::BAD_AUTHENTICATION_METHOD => Some(
                 "The listener does not offer this SCRAM mechanism. Choose another with \
@@ -184,8 +184,15 @@ impl Cause {
                  read. Run the command again."
             }
             ReasonCode::NOT_AUTHORIZED => {
-                "The ACLs may not allow it (see `highwater acl --help`). No ACL allows publishing \
-                 to $SYS, $share or an exposed Kafka topic (see `highwater map list`)."
+                "The user's password was changed or deleted, or the operation is not allowed (see \
+                 `highwater acl --help`). No ACL allows publishing to $SYS, $share or an exposed \
+                 Kafka topic (see `highwater map list`)."
+            }
+            ReasonCode::ADMINISTRATIVE_ACTION => {
+                "An administrator closed the connection. The broker's audit log has the details."
+            }
+            ReasonCode::MAXIMUM_CONNECT_TIME => {
+                "The token has expired. Run the command again with a new one."
             }
             ReasonCode::TOPIC_NAME_INVALID => {
                 "The broker setting mqtt.max.topic.bytes limits the length of a topic name."

@@ -6,8 +6,8 @@ use highwater_protocol_kafka::message::messages::create_acls_request::AclCreatio
 use highwater_sasl::{Mechanism, ScramHash};
 
 use super::recorder::{CLUSTER, Code, Codes, Recorder, list};
-use crate::handlers::acls;
 use crate::handlers::configs::{GROUP, TOPIC};
+use crate::handlers::{acls, users};
 
 pub(super) fn alter_configs(
     out: &mut Recorder<'_>,
@@ -157,10 +157,17 @@ pub(super) fn alter_users(
         .upsertions
         .iter()
         .map(|it| ("set", &it.name, it.mechanism));
+    let grace = users::grace_period_ms(request)
+        .filter(|ms| *ms > 0)
+        .map(|ms| format!(", grace_ms={ms}"))
+        .unwrap_or_default();
     for (verb, name, mechanism) in deletions.chain(upsertions) {
         let mechanism = ScramHash::from_code(mechanism).map(Mechanism::Scram);
         out.add(("user", name), codes.get(&name), || {
-            format!("{verb} {}", mechanism.map_or("credential", Mechanism::name))
+            format!(
+                "{verb} {}{grace}",
+                mechanism.map_or("credential", Mechanism::name)
+            )
         });
     }
 }

@@ -80,6 +80,14 @@ pub(crate) fn describe_error(
         .with_results(vec![result; count])
 }
 
+/// The value of [`GRACE_PERIOD_TAG`], if the request has it.
+pub(crate) fn grace_period_ms(request: &AlterUserScramCredentialsRequest) -> Option<u64> {
+    let tagged = request.unknown_tagged_fields.get(&GRACE_PERIOD_TAG);
+    tagged
+        .and_then(|it| it[..].try_into().ok())
+        .map(u64::from_be_bytes)
+}
+
 /// Handles AlterUserScramCredentials on the controller. As in Kafka, a request may change one
 /// credential of each user, unless it has [`GRACE_PERIOD_TAG`]. Responds when all live brokers have
 /// applied the changes.
@@ -89,10 +97,7 @@ pub(crate) async fn alter(
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
     let broker = &frontend.broker;
-    let tagged = request.unknown_tagged_fields.get(&GRACE_PERIOD_TAG);
-    let grace_ms = tagged
-        .and_then(|it| it[..].try_into().ok())
-        .map(u64::from_be_bytes);
+    let grace_ms = grace_period_ms(&request);
     let deletions = request
         .deletions
         .iter()
