@@ -5,6 +5,7 @@
 //! share.
 
 mod broker_verifier;
+mod certificate;
 mod client;
 mod context;
 mod explain;

@@ -15,7 +15,6 @@ use rustls::client::danger::HandshakeSignatureValid;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
-use x509_cert::Certificate;
 use x509_cert::crl::CertificateList;
 use x509_cert::der::Decode;
 use x509_cert::serial_number::SerialNumber;
@@ -67,7 +66,7 @@ impl CertificateId {
     }
 
     fn of(certificate: &CertificateDer<'_>) -> Result<Self, Error> {
-        let parsed = Certificate::from_der(certificate)
+        let parsed = super::certificate::parse(certificate)
             .map_err(|_| CertificateError::BadEncoding)?
             .tbs_certificate;
         Ok(Self::new(&parsed.issuer.to_string(), &parsed.serial_number))

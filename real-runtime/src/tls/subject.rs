@@ -3,9 +3,8 @@
 
 use std::fmt::Write as _;
 
-use x509_cert::Certificate;
 use x509_cert::attr::AttributeTypeAndValue;
-use x509_cert::der::{self, Any, Decode, Encode, Tag, Tagged};
+use x509_cert::der::{self, Any, Encode, Tag, Tagged};
 
 /// The attribute types that RFC 2253 names. All others are printed as their OID.
 const KEYWORDS: [(&str, &str); 9] = [
@@ -22,7 +21,9 @@ const KEYWORDS: [(&str, &str); 9] = [
 
 /// The subject of the DER-encoded `certificate`, such as `CN=ann,O=Acme\, Inc.,C=US`.
 pub(super) fn subject_of(certificate: &[u8]) -> der::Result<String> {
-    let subject = Certificate::from_der(certificate)?.tbs_certificate.subject;
+    let subject = super::certificate::parse(certificate)?
+        .tbs_certificate
+        .subject;
     let mut names = Vec::new();
     for name in subject.0.iter().rev() {
         let attributes: der::Result<Vec<String>> = name.0.iter().map(attribute).collect();
