@@ -117,3 +117,21 @@ def test_one_describe_configs_response_is_bounded(launcher):
     with world.others_succeed(memory_mib=256):
         results = connect().call("DescribeConfigs", 3, Resources=resources, IncludeDocumentation=True)["Results"]
     assert (results[0]["ErrorCode"], results[-1]["ErrorCode"]) == (0, POLICY_VIOLATION)
+
+
+def test_many_large_responses_at_the_same_time_are_bounded(launcher):
+    world, connect = start(launcher)
+    world.acls.allow(GREEDY, "READ", f"group:{GREEDY}*")
+    world.other_succeeds()
+    session, groups = connect(), [f"{GREEDY}{index}" for index in range(8)]
+    for group in groups:
+        joined = session.call("JoinGroup", 3, GroupId=group, SessionTimeoutMs=600_000, RebalanceTimeoutMs=600_000,
+                              ProtocolType="test", Protocols=[{"Name": "range", "Metadata": bytes(4_000_000)}])
+        session.call("SyncGroup", 2, GroupId=group, MemberId=joined["MemberId"], GenerationId=joined["GenerationId"])
+    sessions = [connect() for _ in range(60)]
+    # 256 MiB and two responses, and those that the cores are building.
+    with world.others_succeed(memory_mib=256 + 12 * 32):
+        for session in sessions:
+            session.send("DescribeGroups", 0, {"Groups": groups})
+        for session in sessions:
+            assert select.select([session.socket], [], [], 60)[0]

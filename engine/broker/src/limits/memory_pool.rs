@@ -12,7 +12,7 @@
 #[cfg(test)]
 pub(super) mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::Waker;
@@ -77,6 +77,8 @@ type Key = (Principal, u64);
 struct State {
     shares: Shares,
     entries: BTreeMap<Key, Entry>,
+    /// The numbers of the reservations that are reclaimed, but not dropped yet.
+    closing: BTreeSet<u64>,
     next: u64,
 }
 
@@ -110,6 +112,7 @@ impl MemoryPool {
             state: Lock::new(State {
                 shares: Shares::new(resource),
                 entries: BTreeMap::new(),
+                closing: BTreeSet::new(),
                 next: 0,
             }),
         })
@@ -175,8 +178,12 @@ impl MemoryPool {
         }
         state.shares.replace(&key.0, before, bytes);
         self.used.store(state.shares.used(), Ordering::Relaxed);
-        while let Some(key) = state.next_above(self.limit.saturating_mul(2)) {
-            self.reclaim(state, &key);
+        // Another connection frees its memory only when its task runs, and any number of tasks can
+        // allocate before that. The calling connection frees it at once.
+        let (own, is_behind): (&Key, bool) = (&*key, !state.closing.is_empty());
+        while let Some(old) = state.next_above(self.limit.saturating_mul(2)) {
+            let takes_own = is_behind && old.0 == own.0 && old.1 < own.1 && !holder.is_reclaimed();
+            self.reclaim(state, if takes_own { own } else { &old });
         }
     }
 
@@ -224,6 +231,7 @@ impl MemoryPool {
         self.monitor
             .report(&state.shares.exceeded(&key.0, self.limit));
         let entry = self.remove(state, key).expect("it was just found");
+        state.closing.insert(key.1);
         entry.holder.is_reclaimed.store(true, Ordering::Release);
         entry.holder.waker.wake_by_ref();
     }
@@ -275,7 +283,9 @@ impl Drop for Reservation {
     #[inline]
     fn drop(&mut self) {
         if let Some((pool, key)) = &self.0 {
-            pool.remove(&mut pool.state.lock(), key);
+            let state = &mut *pool.state.lock();
+            pool.remove(state, key);
+            state.closing.remove(&key.1);
         }
     }
 }

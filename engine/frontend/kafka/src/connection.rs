@@ -193,9 +193,15 @@ impl Connection {
             if holder.is_reclaimed() {
                 return Poll::Ready(());
             }
-            throttles
+            let polled = throttles
                 .time
-                .measure(runtime, || served.as_mut().poll(context))
+                .measure(runtime, || served.as_mut().poll(context));
+            // Frees the memory before another connection of this core can allocate.
+            if holder.is_reclaimed() {
+                Poll::Ready(())
+            } else {
+                polled
+            }
         })
         .await;
         throttles.time.record(&frontend);

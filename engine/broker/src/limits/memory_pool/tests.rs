@@ -42,10 +42,26 @@ fn the_overshoot_of_the_largest_holder_is_bounded_and_leaves_the_headroom_to_oth
     with_pool(async |pool| {
         let (other, greedy) = (hold(pool, "other", 3), hold(pool, "greedy", 100));
         assert_eq!(pool.used(), 33 * MIB);
-        assert_eq!(reclaimed(&greedy), Vec::from_iter(1..=70));
+        // The first reclaimed connection has not freed its memory, so later ones close themselves.
+        assert_eq!(
+            reclaimed(&greedy),
+            Vec::from_iter([1].into_iter().chain(31..100))
+        );
         assert!(reclaimed(&other).is_empty());
         assert!(pool.admit(&Principal::user("other")));
         assert!(!pool.admit(&Principal::user("greedy")));
+    });
+}
+
+#[test]
+fn old_connections_are_reclaimed_while_they_free_their_memory() {
+    with_pool(async |pool| {
+        let mut fleet = hold(pool, "fleet", 33);
+        for _ in 0..3 {
+            fleet.extend(hold(pool, "fleet", 1));
+            assert_eq!(reclaimed(&fleet), [1]);
+            fleet.remove(1);
+        }
     });
 }
 
