@@ -5,13 +5,20 @@
 //! delay a small request by tens of milliseconds. So a task that has used its [`TIME_SLICE`] is not
 //! polled again until the event loop has checked for I/O.
 
+mod cpu_share;
+
 use std::cell::Cell;
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
+use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
+
+use highwater_types::Principal;
+
+use self::cpu_share::CpuShare;
 
 /// How long a task may run between two checks for I/O, each of which costs about a microsecond.
 const TIME_SLICE: Duration = Duration::from_micros(200);
@@ -24,6 +31,8 @@ thread_local! {
     static TURN: Cell<u64> = const { Cell::new(0) };
     /// When the task that is being polled has used its time slice.
     static SLICE_END: Cell<Option<Instant>> = const { Cell::new(None) };
+    /// Set by [`set_task_owner`], and taken at the end of that poll.
+    static NEW_OWNER: Cell<Option<Principal>> = const { Cell::new(None) };
     static LONGEST: Arc<LongestPoll> = Arc::default();
 }
 
@@ -42,6 +51,13 @@ pub(crate) fn is_slice_used() -> bool {
     SLICE_END.get().is_some_and(|end| Instant::now() >= end)
 }
 
+/// Charges the time of the running task to `owner` from now on.
+pub(crate) fn set_task_owner(owner: &Principal) {
+    if SLICE_END.get().is_some() {
+        NEW_OWNER.set(Some(owner.clone()));
+    }
+}
+
 /// A task whose polls are timed.
 pub(crate) struct TimedTask {
     /// Boxed, so that tokio's task code is compiled once and not for each type of task.
@@ -49,6 +65,9 @@ pub(crate) struct TimedTask {
     /// The turn of the last poll, and the time that the task has run in that turn.
     turn: u64,
     used: Duration,
+    share: Option<Rc<CpuShare>>,
+    /// Present while the task is in the queue of its owner.
+    waiting: Option<Pin<Box<dyn Future<Output = ()>>>>,
 }
 
 impl TimedTask {
@@ -57,7 +76,24 @@ impl TimedTask {
             task,
             turn: 0,
             used: Duration::ZERO,
+            share: None,
+            waiting: None,
         }
+    }
+
+    /// Ready when the share of its owner lets the task run.
+    fn poll_share(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if let Some(share) = &self.share
+            && self.waiting.is_none()
+            && share.is_busy()
+        {
+            self.waiting = Some(Box::pin(Rc::clone(share).wait()));
+        }
+        if let Some(waiting) = &mut self.waiting {
+            ready!(waiting.as_mut().poll(cx));
+            self.waiting = None;
+        }
+        Poll::Ready(())
     }
 }
 
@@ -73,13 +109,21 @@ impl Future for TimedTask {
             let _ = pin!(tokio::task::yield_now()).poll(cx);
             return Poll::Pending;
         }
+        ready!(self.poll_share(cx));
         let began = Instant::now();
         SLICE_END.set(Some(began + (TIME_SLICE - self.used)));
         let polled = self.task.as_mut().poll(cx);
         SLICE_END.set(None);
         let ended = Instant::now();
-        self.used += ended - began;
-        LONGEST.with(|longest| longest.record(ended - began, minute_of(ended)));
+        let time = ended - began;
+        self.used += time;
+        if let Some(owner) = NEW_OWNER.take() {
+            self.share = Some(CpuShare::of(&owner));
+        }
+        if let Some(share) = &self.share {
+            share.record(time);
+        }
+        LONGEST.with(|longest| longest.record(time, minute_of(ended)));
         polled
     }
 }
@@ -138,8 +182,6 @@ fn minute_of(time: Instant) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use std::rc::Rc;
-
     use highwater_runtime::task::yield_now;
 
     use super::*;
@@ -178,6 +220,34 @@ mod tests {
         };
         assert_eq!(name, "main");
         assert!(*longest >= TIME_SLICE, "{longest:?}");
+    }
+
+    #[test]
+    fn many_busy_tasks_of_one_principal_delay_another_task_like_one() {
+        let done = Rc::new(Cell::new(0));
+        let main = async {
+            let mut tasks = Vec::new();
+            for _ in 0..20 {
+                let done = Rc::clone(&done);
+                tasks.push(spawn(async move {
+                    set_task_owner(&Principal::user("greedy"));
+                    yield_now().await;
+                    let began = Instant::now();
+                    while began.elapsed() < cpu_share::TURN_TIME_MAX {}
+                    done.set(done.get() + 1);
+                }));
+            }
+            let seen = Rc::clone(&done);
+            tasks.push(spawn(async move {
+                yield_now().await;
+                assert!(seen.get() <= 3, "{} tasks ran first", seen.get());
+            }));
+            for task in tasks {
+                task.await.expect("the task ends");
+            }
+        };
+        on_core(main).expect("an event loop");
+        assert_eq!(done.get(), 20);
     }
 
     #[test]

@@ -13,7 +13,7 @@ use highwater_runtime::{
     Disk, DiskBackend, DiskErrorKind, Kv, KvError, Net, Pool, ResourceLimits, Runtime,
     RuntimeBackend,
 };
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, Principal};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 
@@ -252,6 +252,10 @@ impl RuntimeBackend for Backend {
 
     fn spawn_boxed(&self, _name: &'static str, task: LocalBoxFuture<'static, ()>) {
         tokio::task::spawn_local(TimedTask::new(task));
+    }
+
+    fn set_task_owner(&self, owner: &Principal) {
+        crate::poll::set_task_owner(owner);
     }
 
     fn yield_to_io(&self) -> LocalBoxFuture<'static, ()> {

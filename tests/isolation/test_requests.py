@@ -135,3 +135,14 @@ def test_many_large_responses_at_the_same_time_are_bounded(launcher):
             session.send("DescribeGroups", 0, {"Groups": groups})
         for session in sessions:
             assert select.select([session.socket], [], [], 60)[0]
+
+
+def test_more_connections_get_no_more_cpu_time(launcher):
+    world, connect = start(launcher)
+    world.acls.allow(GREEDY, "WRITE", f"topic:{GREEDY}")
+    assert world.create_topic(GREEDY) == 0
+    # Each batch is rejected after 64 MiB have been decompressed.
+    requests = protocol.data(protocol.request("Produce", 8, 1, GREEDY, produce_request(zeros(70), 1))) * 8
+    for session in [connect() for _ in range(300)]:
+        session.send_bytes(requests)
+    world.other_succeeds()

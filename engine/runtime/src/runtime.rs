@@ -5,7 +5,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, Principal};
 
 use crate::task::LocalBoxFuture;
 use crate::{Disk, Kv, KvError, Lock, LogEvent, Net};
@@ -168,6 +168,10 @@ pub trait RuntimeBackend: Send + Sync + 'static {
 
     /// Implements [`Runtime::spawn`].
     fn spawn_boxed(&self, name: &'static str, task: LocalBoxFuture<'static, ()>);
+
+    /// Charges the CPU time of the calling task to `owner`. On a busy core, owners take turns,
+    /// however many tasks each has. A simulated task takes no time.
+    fn set_task_owner(&self, _owner: &Principal) {}
 
     /// Suspends the task until this core has polled its sockets and timers, and has run the tasks
     /// that were ready. [`crate::task::yield_now`] only lets tasks run that were already woken.

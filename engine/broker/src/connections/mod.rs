@@ -60,7 +60,7 @@ impl Connections {
     }
 
     /// Records a successful login on a SASL listener. Returns false if the user has its share of
-    /// the connections; close the connection then.
+    /// the connections; close the connection then. Call it in the task of the connection.
     #[must_use]
     pub fn log_in(
         &self,
@@ -68,6 +68,9 @@ impl Connections {
         listener: &Arc<Listener>,
         who: &Identity,
     ) -> bool {
+        if !who.owner().is_anonymous() {
+            self.ctx.runtime.set_task_owner(who.owner());
+        }
         let max = self.logged_in_max();
         let admitted = self.registry.lock().log_in(connection, who.owner(), max);
         if let Ok(Some(exceeded)) | Err(exceeded) = &admitted {
