@@ -68,6 +68,10 @@ async fn exists(client: &mut KafkaClient, topic: &str) -> bool {
 }
 
 async fn commit(client: &mut KafkaClient, offset: i64) -> i16 {
+    commit_in(client, "g", offset).await
+}
+
+async fn commit_in(client: &mut KafkaClient, group: &str, offset: i64) -> i16 {
     let partition = OffsetCommitRequestPartition::default()
         .with_partition_index(0)
         .with_committed_offset(offset);
@@ -75,12 +79,29 @@ async fn commit(client: &mut KafkaClient, offset: i64) -> i16 {
         .with_name(name("t"))
         .with_partitions(vec![partition]);
     let request = OffsetCommitRequest::default()
-        .with_group_id(GroupId(StrBytes::from_static_str("g")))
+        .with_group_id(GroupId(StrBytes::from_string(group.to_owned())))
         .with_generation_id_or_member_epoch(-1)
         .with_topics(vec![topic]);
     client.send(ApiKey::OffsetCommit, 5, &request).await;
     let response: OffsetCommitResponse = client.receive(ApiKey::OffsetCommit, 5).await;
     response.topics[0].partitions[0].error_code
+}
+
+#[test]
+fn large_group_records_leave_the_last_free_space_to_small_ones() {
+    let world = TestRuntime::new(1);
+    world.block_on(async {
+        let (_broker, _, address) = start(&world).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        assert_eq!(create(&mut client, "t").await, NONE);
+        let large = "g".repeat(30_000);
+        assert_eq!(commit_in(&mut client, &large, 1).await, NONE);
+        world.sim_disk().set_free(40 << 20);
+        assert_ne!(commit_in(&mut client, &large, 2).await, NONE);
+        assert_eq!(commit(&mut client, 2).await, NONE);
+        world.sim_disk().set_free(1 << 30);
+        assert_eq!(commit_in(&mut client, &large, 2).await, NONE);
+    });
 }
 
 /// For many amounts of free space: a topic that was created on a full disk works once space is

@@ -32,6 +32,10 @@ pub trait Service: Send + Sync + 'static {
     /// The internal topic that stores the state.
     const TOPIC: &'static str;
 
+    /// Whether large appends fail before the disk is full. Each append must then belong to one
+    /// client, and its failure must not affect the others.
+    const LIMITS_LARGE_APPENDS: bool = false;
+
     /// The settings with which the topic is created.
     fn topic_settings(settings: &BrokerSettings) -> &InternalTopicSettings;
 

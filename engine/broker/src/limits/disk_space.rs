@@ -21,6 +21,11 @@ const LARGE_SESSION_BYTES: usize = 16 << 10;
 /// followers still get the records that leaders accepted before they stopped.
 const FREE_BYTES_REPLICATION_MIN: u64 = 32 << 20;
 
+/// Only small records of consumer groups are written below this much free space, which compaction
+/// needs. The limit rises by 1 MiB for each KiB of an append, up to that for large MQTT sessions.
+const FREE_BYTES_GROUPS_MIN: u64 = 16 << 20;
+const SMALL_GROUP_RECORDS_BYTES: usize = 1 << 10;
+
 /// Above this much free space, Produce is accepted again; the gap prevents flapping.
 const FREE_BYTES_RESUME: u64 = 96 << 20;
 
@@ -77,6 +82,14 @@ impl DiskSpace {
             self.record_append(runtime, len);
         }
         has_room
+    }
+
+    /// Whether a consumer group may append `len` bytes. No byte quota applies to these.
+    pub(crate) fn admits_group_records(runtime: &Runtime, len: usize) -> bool {
+        let needed =
+            (FREE_BYTES_GROUPS_MIN + 1_024 * len as u64).min(FREE_BYTES_LARGE_SESSIONS_MIN);
+        len <= SMALL_GROUP_RECORDS_BYTES
+            || !runtime.disk().free_bytes().is_ok_and(|free| free < needed)
     }
 
     /// Whether segments may roll because of their age. Unlike appends, this continues when only

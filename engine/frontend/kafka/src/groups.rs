@@ -27,6 +27,7 @@ impl Service for Groups {
     type Error = ResponseError;
 
     const TOPIC: &'static str = OFFSETS_TOPIC;
+    const LIMITS_LARGE_APPENDS: bool = true;
 
     fn topic_settings(settings: &BrokerSettings) -> &InternalTopicSettings {
         &settings.offsets_topic

@@ -11,6 +11,7 @@ use highwater_record::{BatchBuilder, BatchFacts, Flags, NewRecord, Producer, Sta
 use highwater_types::ProducerIdAndEpoch;
 
 use super::{Phase, Service, Shard, State};
+use crate::limits::disk_space::DiskSpace;
 
 /// An append is one batch, and so atomic, up to about this size. A larger one is split, so that
 /// followers can fetch it, unless it is an [`Append::Atomic`]. Of the others only offset commits
@@ -26,6 +27,10 @@ impl<S: Service> Shard<S> {
         append: &Append,
         signals: &mut VecDeque<Signal>,
     ) {
+        if S::LIMITS_LARGE_APPENDS && !self.has_space_for(append) {
+            signals.push_front(Signal::AppendFailed(id, AppendFailure::Unavailable));
+            return;
+        }
         let (partition, now_ms) = (&self.partition, self.runtime.wall_ms());
         let append_all = |records, producer, batch_bytes| {
             let mut batches = batches(records, producer, batch_bytes, now_ms);
@@ -51,6 +56,25 @@ impl<S: Service> Shard<S> {
                 signals.push_front(Signal::AppendFailed(id, failure));
             }
         }
+    }
+
+    /// Whether `append` leaves enough free space. Tombstones and markers always do.
+    fn has_space_for(&self, append: &Append) -> bool {
+        let (Append::Records(records)
+        | Append::Atomic(records)
+        | Append::Transactional(_, records)) = append
+        else {
+            return true;
+        };
+        let live = records.iter().filter(|it| it.value.is_some());
+        let len: usize = live.map(Record::len_bytes).sum();
+        let has_space = DiskSpace::admits_group_records(&self.runtime, len);
+        if !has_space && self.append_log.allows(self.runtime.mono()) {
+            self.log_error(format_args!(
+                "rejected {len} bytes of records because the disk is nearly full; free some space"
+            ));
+        }
+        has_space
     }
 
     fn on_append_error(self: &Arc<Self>, generation: u64, error: &ProduceError) -> AppendFailure {
