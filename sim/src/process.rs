@@ -239,7 +239,10 @@ pub fn settings(plan: &Plan, node: u8) -> BTreeMap<&'static str, String> {
         let key = "log.message.timestamp.after.max.ms";
         pairs.push((key, i64::MAX.to_string()));
     }
-    pairs.into_iter().chain(plan.settings.clone()).collect()
+    let attacked = plan.secure.and_then(|it| it.greedy).map(|it| it.limit());
+    pairs.extend(plan.settings.clone());
+    pairs.extend(attacked.map(|(key, limit)| (key, limit.to_string())));
+    pairs.into_iter().collect()
 }
 
 fn cluster(plan: &Plan) -> ClusterConfig {

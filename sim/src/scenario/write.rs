@@ -163,6 +163,7 @@ fn secure(plan: SecurePlan) -> Table {
         .optional("reauth", plan.reauthentication, Table::time)
         .plain("kafka", plan.kafka)
         .plain("mqtt", plan.mqtt)
+        .plain("retained_limit", plan.retained_limit)
         .plain("quota", plan.quota)
         .plain("audit", plan.audit_topic)
         .optional("greedy", plan.greedy.map(|it| it.name()), Table::text)
