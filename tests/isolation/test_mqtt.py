@@ -1,15 +1,18 @@
 """The topics that the broker needs, and the memory for MQTT messages."""
 
+import itertools
 import urllib.error
 from concurrent.futures import ThreadPoolExecutor
 
 from clients.cases.security.brokers import ADMIN
 from harness.checks import equal, eventually
+from harness.kafka import record_batch
 from harness.mqtt.wire import Message
 
-from .world import GREEDY, OTHER, World
+from .world import GREEDY, OTHER, World, produce
 
 TOPIC_AUTHORIZATION_FAILED = 29
+POLICY_VIOLATION = 44
 
 
 def test_a_colliding_or_hostile_topic_disables_nothing(launcher):
@@ -51,3 +54,17 @@ def test_large_properties_are_not_copied_for_every_stalled_subscriber(launcher):
     with world.others_succeed(512):
         publisher.publish(Message(GREEDY, b"x", 1, properties={"user": [("k", "v" * 60_000)] * 240}))
         world.expect_named("mqtt_queued_bytes")
+
+
+def test_kafka_records_cannot_exceed_the_limit_on_retained_messages(launcher):
+    def retain(number, value):
+        record = record_batch.record(value, f"{GREEDY}/{number}".encode(), [(b"mqtt.retain", b"1")])
+        return produce(session, "mqtt.messages", record_batch.batch([record]))["ErrorCode"]
+
+    world, numbers = World(launcher, {"mqtt.max.retained.bytes": 65_536}), itertools.count()
+    world.acls.allow(GREEDY, "WRITE", "topic:mqtt.messages")
+    with world.others_succeed(64), world.kafka() as session:
+        eventually(lambda: retain(next(numbers), bytes(30_000)) == POLICY_VIOLATION, "a rejection")
+        for number in range(next(numbers)):
+            equal(retain(number, b""), 0, "clearing a retained message")
+        eventually(lambda: retain(0, b"x") == 0, "room for another")

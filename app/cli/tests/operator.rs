@@ -70,6 +70,7 @@ fn changes_are_logged_and_requests_are_not() {
     // Keep only the message, without the topic id, which differs between runs.
     let lines: Vec<&str> = log
         .lines()
+        .filter(|line| !line.contains(" audit::"))
         .map(|line| {
             line.split_once(": ")
                 .expect("the target ends with a colon")

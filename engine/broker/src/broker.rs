@@ -24,6 +24,7 @@ use crate::isr_updater::IsrUpdater;
 use crate::key_index::KeyIndex;
 use crate::leadership::Leadership;
 use crate::limits::disk_space::DiskSpace;
+use crate::limits::ownerless_retained::OwnerlessRetained;
 use crate::limits::request_memory::RequestMemory;
 use crate::limits::response_memory::ResponseMemory;
 use crate::limits::retention_budget::RetentionBudget;
@@ -217,6 +218,11 @@ impl Broker {
     /// Whether appends are rejected because free disk space is low.
     pub fn disk_is_full(&self) -> bool {
         self.ctx.disk_space.is_low()
+    }
+
+    /// The limit on retained messages from Kafka clients.
+    pub fn ownerless_retained(&self) -> &OwnerlessRetained {
+        &self.ctx.ownerless_retained
     }
 
     /// The free-space watermarks.

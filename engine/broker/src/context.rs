@@ -16,6 +16,8 @@ use crate::config::BrokerConfig;
 use crate::counters::BrokerCounters;
 use crate::frontend::Frontends;
 use crate::limits::disk_space::DiskSpace;
+use crate::limits::group_writes::GroupWrites;
+use crate::limits::ownerless_retained::OwnerlessRetained;
 use crate::limits::producer_shares::ProducerShares;
 use crate::limits::rejected_topics::RejectedTopics;
 use crate::limits::retention_budget::RetentionBudget;
@@ -47,6 +49,8 @@ pub(crate) struct BrokerContext {
     pub(crate) rejected_topics: RejectedTopics,
     pub(crate) budget: RetentionBudget,
     pub(crate) producer_shares: ProducerShares,
+    pub(crate) group_writes: Lock<GroupWrites>,
+    pub(crate) ownerless_retained: OwnerlessRetained,
     pub(crate) shares: ShareMonitor,
     stopping: AtomicBool,
 }
@@ -72,6 +76,8 @@ impl BrokerContext {
         Arc::new(Self {
             settings: Lock::new(Arc::new(metadata.broker_settings())),
             producer_shares: ProducerShares::new(),
+            group_writes: Lock::new(GroupWrites::new()),
+            ownerless_retained: OwnerlessRetained::default(),
             shares,
             runtime,
             kv,

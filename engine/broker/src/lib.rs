@@ -99,6 +99,7 @@ pub use key_index::{DIR as KEY_INDEX_DIR, KeyFilter, KeyMatch};
 pub use lifecycle::start::{KV_DIR, StartError, Startup};
 pub use limits::disk_space::DiskSpace;
 pub use limits::memory_pool::{MemoryHolder, MemoryPool, Reservation};
+pub use limits::ownerless_retained::OwnerlessRetained;
 pub use limits::request_memory::{Next, PartialRequest, RequestMemory};
 pub use limits::response_memory::ResponseMemory;
 pub use limits::retention_budget::RetentionBudget;

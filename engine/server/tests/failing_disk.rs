@@ -88,7 +88,7 @@ async fn commit_in(client: &mut KafkaClient, group: &str, offset: i64) -> i16 {
 }
 
 #[test]
-fn large_group_records_leave_the_last_free_space_to_small_ones() {
+fn group_writes_are_rate_limited_on_a_nearly_full_disk() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
@@ -96,10 +96,15 @@ fn large_group_records_leave_the_last_free_space_to_small_ones() {
         assert_eq!(create(&mut client, "t").await, NONE);
         let large = "g".repeat(30_000);
         assert_eq!(commit_in(&mut client, &large, 1).await, NONE);
-        world.sim_disk().set_free(40 << 20);
-        assert_ne!(commit_in(&mut client, &large, 2).await, NONE);
-        assert_eq!(commit(&mut client, 2).await, NONE);
-        world.sim_disk().set_free(1 << 30);
+        world.sim_disk().set_free(200 << 20);
+        world.sleep(Duration::from_secs(2)).await;
+        let mut accepted = 0;
+        while commit_in(&mut client, &large, 2).await == NONE {
+            accepted += 1;
+            assert!(accepted < 600, "the writes are not limited");
+        }
+        assert!(accepted > 250, "only {accepted} commits were accepted");
+        world.sleep(Duration::from_secs(2)).await;
         assert_eq!(commit_in(&mut client, &large, 2).await, NONE);
     });
 }

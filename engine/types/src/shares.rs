@@ -105,7 +105,8 @@ impl Shares {
         if excess == 0 || amount == 0 {
             return Ok(());
         }
-        // The rank after the request, so that one large request cannot take the headroom.
+        // The rank is the number of principals that hold more. It is computed as if the request were
+        // admitted, so that one large request cannot take the headroom.
         let wanted = self.held(principal).saturating_add(amount);
         let largest = self.by_amount.iter().rev().take(RANK_MAX);
         let rank = largest.take_while(|(held, _)| *held > wanted).count();

@@ -162,6 +162,11 @@ impl TestRuntime {
         events.map(|event| event.message).collect()
     }
 
+    /// Like [`TestRuntime::take_log`], as one text that also has the levels and the fields.
+    pub fn take_log_with_fields(&self) -> String {
+        Vec::from_iter(self.take_events().iter().map(LogEvent::to_string)).join("\n")
+    }
+
     /// Takes the events that the engine has logged since the last call.
     pub fn take_events(&self) -> Vec<LogEvent> {
         std::mem::take(&mut self.process.lock().log)

@@ -186,6 +186,9 @@ fn create(args: &CreateArgs, permission: Permission) -> Result<(), Failure> {
             let note = "* is an ordinary character in an MQTT filter; the wildcards are + and #.";
             writeln!(io::stderr(), "Note: {note}")?;
         }
+        args.operations
+            .check_connect(resource)
+            .map_err(Failure::usage)?;
         for &operation in &args.operations.0 {
             resource
                 .check_operation(operation)

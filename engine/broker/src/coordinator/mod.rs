@@ -13,6 +13,7 @@ use std::sync::Arc;
 use highwater_coordinator::machine::Machine;
 use highwater_metadata::settings::{BrokerSettings, InternalTopicSettings};
 use highwater_types::LeaderEpoch;
+use highwater_types::Principal;
 
 pub use coordinators::{Coordinators, partition_of};
 pub use shard::Shard;
@@ -35,6 +36,11 @@ pub trait Service: Send + Sync + 'static {
     /// Whether large appends fail before the disk is full. Each append must then belong to one
     /// client, and its failure must not affect the others.
     const LIMITS_LARGE_APPENDS: bool = false;
+
+    /// Whose write rate `request` counts against on a nearly full disk; `None` if it is not limited.
+    fn writer(_request: &<Self::Machine as Machine>::Event) -> Option<&Principal> {
+        None
+    }
 
     /// The settings with which the topic is created.
     fn topic_settings(settings: &BrokerSettings) -> &InternalTopicSettings;

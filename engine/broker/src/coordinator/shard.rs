@@ -60,6 +60,8 @@ struct State<S: Service> {
     /// The number of machines that were unloaded. Results for an earlier one are dropped.
     generation: u64,
     tokens: u64,
+    /// The bytes of live records that the last request has appended, if the service limits them.
+    appended_len: usize,
     waiting: BTreeMap<Token, oneshot::Sender<ResponseOf<S>>>,
     /// Appends that are waiting to become durable, in log order.
     acks: VecDeque<(AppendId, Ack)>,
@@ -96,6 +98,7 @@ impl<S: Service> Shard<S> {
                 phase: Phase::Loading,
                 generation: 0,
                 tokens: 0,
+                appended_len: 0,
                 waiting: BTreeMap::new(),
                 acks: VecDeque::new(),
                 acking: false,
@@ -134,13 +137,30 @@ impl<S: Service> Shard<S> {
         request: impl FnOnce(Token) -> EventOf<S>,
     ) -> Result<ResponseOf<S>, S::Error> {
         let (sender, response) = oneshot::channel();
-        if let Some(config) = self.broker.upgrade().map(|broker| S::config(&broker)) {
+        if let Some(broker) = self.broker.upgrade() {
+            let (config, ctx) = (S::config(&broker), &broker.ctx);
             let mut state = self.state.lock();
             state.machine().map_err(S::error)?.configure(config);
             state.tokens += 1;
             let token = Token(state.tokens);
+            let event = request(token);
+            let writer = S::writer(&event)
+                .filter(|_| ctx.disk_space.is_scarce())
+                .cloned();
+            if let Some(writer) = &writer
+                && let Err(exceeded) = ctx.group_writes.lock().admit(writer, self.runtime.mono())
+            {
+                self.shares.report(&exceeded);
+                return Err(S::error(CoordinatorError::Unavailable));
+            }
             state.waiting.insert(token, sender);
-            self.run(&mut state, request(token));
+            state.appended_len = 0;
+            self.run(&mut state, event);
+            ctx.disk_space
+                .record_append(&self.runtime, state.appended_len);
+            if let Some(writer) = &writer {
+                ctx.group_writes.lock().record(writer, state.appended_len);
+            }
         } else {
             drop(sender);
         }

@@ -17,12 +17,21 @@ const FREE_BYTES_WILLS_MIN: u64 = 40 << 20;
 const FREE_BYTES_SESSIONS_MIN: u64 = 48 << 20;
 pub(crate) const FREE_BYTES_LARGE_SESSIONS_MIN: u64 = 128 << 20;
 const LARGE_SESSION_BYTES: usize = 16 << 10;
+
+/// A user whose MQTT sessions take this many bytes cannot add sessions or subscriptions below the
+/// second limit. So it stops before Produce does.
+const LARGE_HOLDER_BYTES: usize = 1 << 20;
+const FREE_BYTES_LARGE_HOLDERS_MIN: u64 = 76 << 20;
+
+/// Below this much free space, the writes of consumer groups are rate-limited. It leaves room above
+/// [`FREE_BYTES_MIN`] for the segments that are not compacted yet.
+const FREE_BYTES_SCARCE: u64 = 256 << 20;
 /// Below this much free space, replication and offset commits stop too. The limit is lower, so that
 /// followers still get the records that leaders accepted before they stopped.
 const FREE_BYTES_REPLICATION_MIN: u64 = 32 << 20;
 
 /// Only small records of consumer groups are written below this much free space, which compaction
-/// needs. The limit rises by 1 MiB for each KiB of an append, up to that for large MQTT sessions.
+/// needs.
 const FREE_BYTES_GROUPS_MIN: u64 = 16 << 20;
 const SMALL_GROUP_RECORDS_BYTES: usize = 1 << 10;
 
@@ -37,6 +46,7 @@ const UNCHECKED_BYTES_MAX: usize = 8 << 20;
 #[derive(Default)]
 pub struct DiskSpace {
     low: AtomicBool,
+    scarce: AtomicBool,
     /// Shared with the partitions, whose followers read it.
     pub(crate) critical: Arc<AtomicBool>,
     unchecked_bytes: AtomicUsize,
@@ -54,6 +64,21 @@ impl DiskSpace {
     /// Whether replication and offset commits must be rejected too.
     pub fn is_critical(&self) -> bool {
         self.critical.load(Ordering::Relaxed)
+    }
+
+    /// Whether the writes of consumer groups must be rate-limited.
+    pub(crate) fn is_scarce(&self) -> bool {
+        self.scarce.load(Ordering::Relaxed)
+    }
+
+    /// Whether a user may add MQTT sessions and subscriptions. `held` returns the bytes that it has.
+    pub fn admits_new_sessions(&self, runtime: &Runtime, held: impl FnOnce() -> usize) -> bool {
+        !self.is_scarce()
+            || held() < LARGE_HOLDER_BYTES
+            || !runtime
+                .disk()
+                .free_bytes()
+                .is_ok_and(|free| free < FREE_BYTES_LARGE_HOLDERS_MIN)
     }
 
     /// Whether `len` bytes of optional data can be written without getting near the watermarks.
@@ -86,8 +111,7 @@ impl DiskSpace {
 
     /// Whether a consumer group may append `len` bytes. No byte quota applies to these.
     pub(crate) fn admits_group_records(runtime: &Runtime, len: usize) -> bool {
-        let needed =
-            (FREE_BYTES_GROUPS_MIN + 1_024 * len as u64).min(FREE_BYTES_LARGE_SESSIONS_MIN);
+        let needed = FREE_BYTES_GROUPS_MIN + len as u64;
         len <= SMALL_GROUP_RECORDS_BYTES
             || !runtime.disk().free_bytes().is_ok_and(|free| free < needed)
     }
@@ -118,6 +142,8 @@ impl DiskSpace {
         let Ok(free) = runtime.disk().free_bytes() else {
             return;
         };
+        self.scarce
+            .store(free < FREE_BYTES_SCARCE, Ordering::Relaxed);
         let limit = if self.is_critical() {
             FREE_BYTES_MIN
         } else {

@@ -1,7 +1,9 @@
 //! Limits on what clients can consume: disk space and memory.
 
 pub(crate) mod disk_space;
+pub(crate) mod group_writes;
 pub(crate) mod memory_pool;
+pub(crate) mod ownerless_retained;
 pub(crate) mod producer_shares;
 pub(crate) mod rejected_topics;
 pub(crate) mod request_memory;

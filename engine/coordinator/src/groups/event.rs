@@ -112,6 +112,8 @@ pub struct Identity {
 /// A SyncGroup request.
 #[derive(Clone, Debug)]
 pub struct Sync {
+    /// The user of the connection.
+    pub sender: Principal,
     /// The group id.
     pub group: Arc<str>,
     /// The requesting member.

@@ -4,8 +4,7 @@
 //! broker's one [`SessionShares`], and gets a [`Room`] with each request.
 
 use highwater_types::{
-    AcquireSession, Principal, Resource, SessionKey, SessionRequest, SessionResponse,
-    ShareExceeded, Shares,
+    AcquireSession, Principal, Resource, SessionKey, SessionRequest, ShareExceeded, Shares,
 };
 
 const SESSIONS: Resource = Resource {
@@ -121,6 +120,12 @@ impl SessionShares {
         }
     }
 
+    /// The bytes of all sessions of the user of `key`.
+    #[must_use]
+    pub fn bytes_of(&self, key: &SessionKey) -> usize {
+        self.bytes.shares.held(&Principal::user(key.user()))
+    }
+
     /// Applies a change of a coordinator of this broker.
     pub fn apply(&mut self, change: &UsageChange) {
         let user = self
@@ -139,6 +144,12 @@ impl SessionShares {
 
 impl Pool {
     fn admit(&self, user: &Principal, amount: usize) -> Result<(), ShareExceeded> {
+        // Every restart raises `loaded`, so a user could otherwise grow without bound.
+        if amount > 0
+            && self.shares.held(user) >= self.limit.saturating_mul(2).max(Shares::headroom(0))
+        {
+            return Err(self.shares.exceeded(user, self.limit));
+        }
         let (start, headroom) = (
             self.limit.max(self.loaded + self.reserve),
             Shares::headroom(self.limit),

@@ -15,6 +15,7 @@ use highwater_metadata::settings::{
 };
 use highwater_metadata::state::OFFSETS_TOPIC;
 use highwater_types::LeaderEpoch;
+use highwater_types::Principal;
 
 use crate::error_code::{ResponseError, WireCode};
 pub(crate) use snapshot::metadata_handle;
@@ -28,6 +29,16 @@ impl Service for Groups {
 
     const TOPIC: &'static str = OFFSETS_TOPIC;
     const LIMITS_LARGE_APPENDS: bool = true;
+
+    fn writer(request: &Event) -> Option<&Principal> {
+        match request {
+            Event::Join(_, it) => Some(&it.owner),
+            Event::Sync(_, it) => Some(&it.sender),
+            Event::Commit(_, it) => Some(&it.owner),
+            Event::ConsumerHeartbeat(_, it) => Some(&it.owner),
+            _ => None,
+        }
+    }
 
     fn topic_settings(settings: &BrokerSettings) -> &InternalTopicSettings {
         &settings.offsets_topic

@@ -205,8 +205,9 @@ fn the_acls_of_both_protocols_apply_and_a_denial_is_logged() {
         };
         let publish = |topic| world.browser.publish(alice, message(topic));
         assert_fails(read().await, "Denied", "READ");
-        let log = world.machines[0].take_log().join("\n");
-        assert!(log.contains("site to User:alice from 10.0.0.9"), "{log}");
+        let log = world.machines[0].take_log_with_fields();
+        let denial = r#"denied read on "topic:site" sequence=0 principal=User:alice client_address=10.0.0.9"#;
+        assert!(log.contains(denial), "{log}");
         assert_fails(produce().await, "Denied", "WRITE");
         assert_fails(publish("site/a").await, "Denied", "ACLs");
         let missing = world.browser.read(alice, query("missing", Seek::Latest));

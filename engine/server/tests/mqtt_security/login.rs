@@ -90,12 +90,15 @@ fn a_sasl_listener_needs_the_password_and_logs_none() {
 fn other_listeners_ignore_the_user_name_and_use_the_certificate() {
     on(1, async |world| {
         world.allow("*", Operation::Read, "%u").await;
+        world.allow("ANONYMOUS", Operation::Read, "public").await;
         for (port, expected) in [
-            (OPEN_PORT, "SUBACK [87, 87, 00]"),
-            (CERTIFICATE_PORT, "SUBACK [87, 00, 87]"),
+            (OPEN_PORT, "SUBACK [87, 87, 87, 00]"),
+            (CERTIFICATE_PORT, "SUBACK [87, 00, 87, 87]"),
         ] {
             let (mut client, _) = world.attempt(1, port, clean("admin", "")).await;
-            let response = client.subscribe(&["admin", "alice", "ANONYMOUS"], 0).await;
+            let response = client
+                .subscribe(&["admin", "alice", "ANONYMOUS", "public"], 0)
+                .await;
             assert_eq!(response, expected);
         }
     });

@@ -140,11 +140,12 @@ fn a_subscription_beyond_the_share_closes_the_connection_and_keeps_the_session()
         let mut bob = world
             .connect(1, with_will(stored("bob", "b"), "will"))
             .await;
-        assert_eq!(
-            bob.subscribe(&["a", &"x".repeat(25_000)], 1).await,
-            "SUBACK [01, 01]"
-        );
-        let large = "y".repeat(8_000);
+        // A filter counts twice until the read of its retained messages has ended.
+        for filter in ["a", &"x".repeat(12_000), &"z".repeat(7_000)] {
+            assert_eq!(bob.subscribe(&[filter], 1).await, "SUBACK [01]");
+            world.pass(10).await;
+        }
+        let large = "y".repeat(6_000);
         assert_eq!(bob.subscribe(&[&large], 1).await, "DISCONNECT 97");
         assert_eq!(observer.rest().await, ["will"]);
         assert!(

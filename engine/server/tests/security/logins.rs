@@ -56,12 +56,16 @@ fn a_failure_is_delayed_and_logged_and_does_not_tell_whether_the_user_exists() {
         }
         assert_eq!(responses[0].error_code, SASL_AUTHENTICATION_FAILED);
         assert_eq!(responses[0], responses[1]);
-        let log = world.take_log().concat();
-        assert!(log.contains(r#"PLAIN as "ann": wrong password"#), "{log}");
-        assert!(
-            log.contains(r#"PLAIN as "eve\n": the user does not exist"#),
-            "{log}"
-        );
+        let log = world.take_log_with_fields();
+        for part in [
+            "principal=User:ann",
+            "PLAIN: wrong password",
+            "PLAIN: the user does not exist",
+        ] {
+            assert!(log.contains(part), "{log}");
+        }
+        // An unknown name may be a password.
+        assert!(!log.contains("eve"), "{log}");
         assert!(!log.contains("hunter2"), "{log}");
     });
 }

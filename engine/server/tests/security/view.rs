@@ -111,8 +111,11 @@ fn a_denial_is_logged_and_does_not_reveal_whether_the_resource_exists() {
             assert_eq!(view.topic(&ann, topic).await.err(), Some(ViewError::Denied));
             assert_eq!(view.group(&ann, group).await.err(), Some(ViewError::Denied));
         }
-        let log = world.take_log().join("\n");
-        assert!(log.contains(":secret to User:ann"), "{log}");
+        let log = world.take_log_with_fields();
+        assert!(
+            log.contains(r#""topic:secret" sequence=0 principal=User:ann"#),
+            "{log}"
+        );
         secured.allow_ann(Operation::Describe, "absent").await;
         assert_eq!(
             view.topic(&ann, "absent").await.err(),

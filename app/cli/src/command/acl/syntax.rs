@@ -156,14 +156,25 @@ pub(super) fn operation(text: &str) -> Result<Operation, String> {
     }
 }
 
-/// Operations separated by commas.
+/// Operations separated by commas, and whether one was written as `connect`.
 #[derive(Clone, Debug)]
-pub(super) struct Operations(pub(super) Vec<Operation>);
+pub(super) struct Operations(pub(super) Vec<Operation>, bool);
 
 impl Operations {
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let operations = text.split(',').map(|part| operation(part.trim()));
-        operations.collect::<Result<_, _>>().map(Self)
+        let has_connect = text.to_ascii_lowercase().contains("connect");
+        Ok(Self(operations.collect::<Result<_, _>>()?, has_connect))
+    }
+
+    /// Rejects `connect` on other resources than client ids, where it would grant WRITE.
+    pub(super) fn check_connect(&self, resource: &Resource) -> Result<(), String> {
+        if self.1 && resource.kind != ResourceType::MqttClientId {
+            return Err(format!(
+                "connect is not an operation on {resource}. Use it with client-id:ID."
+            ));
+        }
+        Ok(())
     }
 }
 

@@ -27,7 +27,7 @@ impl<S: Service> Shard<S> {
         append: &Append,
         signals: &mut VecDeque<Signal>,
     ) {
-        if S::LIMITS_LARGE_APPENDS && !self.has_space_for(append) {
+        if S::LIMITS_LARGE_APPENDS && !self.admit(state, append) {
             signals.push_front(Signal::AppendFailed(id, AppendFailure::Unavailable));
             return;
         }
@@ -58,8 +58,8 @@ impl<S: Service> Shard<S> {
         }
     }
 
-    /// Whether `append` leaves enough free space. Tombstones and markers always do.
-    fn has_space_for(&self, append: &Append) -> bool {
+    /// Counts `append` if it leaves enough free space. Tombstones and markers always do.
+    fn admit(&self, state: &mut State<S>, append: &Append) -> bool {
         let (Append::Records(records)
         | Append::Atomic(records)
         | Append::Transactional(_, records)) = append
@@ -69,7 +69,9 @@ impl<S: Service> Shard<S> {
         let live = records.iter().filter(|it| it.value.is_some());
         let len: usize = live.map(Record::len_bytes).sum();
         let has_space = DiskSpace::admits_group_records(&self.runtime, len);
-        if !has_space && self.append_log.allows(self.runtime.mono()) {
+        if has_space {
+            state.appended_len += len;
+        } else if self.append_log.allows(self.runtime.mono()) {
             self.log_error(format_args!(
                 "rejected {len} bytes of records because the disk is nearly full; free some space"
             ));

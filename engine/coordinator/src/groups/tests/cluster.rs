@@ -210,6 +210,7 @@ impl Harness {
     ) -> Token {
         let token = self.token();
         let sync = Sync {
+            sender: highwater_types::Principal::anonymous(),
             group: text("g"),
             member,
             generation,

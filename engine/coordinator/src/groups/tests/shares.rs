@@ -25,6 +25,7 @@ fn classic_member(world: &mut Harness, owner: Principal, group: &str) -> bool {
     });
     let joined = world.joined(token);
     let sync = Sync {
+        sender: highwater_types::Principal::anonymous(),
         group: text(group),
         member: identity(&joined.member_id),
         generation: joined.generation,

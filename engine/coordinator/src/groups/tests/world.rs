@@ -329,6 +329,7 @@ impl Harness {
         let token = self.token();
         let share = |(id, share): &(&str, &str)| (text(id), Bytes::from((*share).to_owned()));
         let sync = Sync {
+            sender: highwater_types::Principal::anonymous(),
             group: text("g"),
             member: identity(id),
             generation,

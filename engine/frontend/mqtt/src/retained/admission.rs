@@ -134,8 +134,27 @@ impl RetainedAdmission {
         Some(true)
     }
 
+    /// Makes one attempt to find out whether Kafka clients may still set retained messages.
+    async fn update_ownerless(router: &Router) {
+        let ownerless = router.broker().ownerless_retained();
+        let request = || AdmitRetained {
+            user: Identity::ANONYMOUS.to_owned(),
+            name: String::new(),
+            cost: cost(0, 0) as u32,
+        };
+        if ownerless.needs_update()
+            && let Some(partition) = topics::retained_partition(router.broker())
+            && let Ok(has_room) = router
+                .call_leader(partition, request(), RESPONSE_TIMEOUT)
+                .await
+        {
+            ownerless.update(has_room);
+        }
+    }
+
     /// Makes one attempt to renew the allowance, if some of it is spent.
     pub(crate) async fn renew(&self, router: &Router) {
+        Self::update_ownerless(router).await;
         let (broker, spent) = (router.broker(), self.spent.load(Relaxed));
         let Some(partition) = topics::retained_partition(broker).filter(|_| spent > 0) else {
             return;

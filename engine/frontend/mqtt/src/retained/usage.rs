@@ -96,7 +96,8 @@ impl RetainedUsage {
         }
     }
 
-    /// Reserves room for `name` to grow by `growth` beyond its current message.
+    /// Reserves room for `name` to grow by `growth` beyond its current message. An empty name only
+    /// asks whether there is room.
     pub(super) fn reserve(
         &mut self,
         name: &str,
@@ -108,6 +109,9 @@ impl RetainedUsage {
         if growth.cost > reserved {
             self.shares
                 .admit_after_overshoot(&growth.owner, growth.cost - reserved, limit)?;
+            if name.is_empty() {
+                return Ok(());
+            }
             let new = (self.add(growth), mono_ms + RESERVATION_MS);
             if let Some((old, _)) = self.reserved.insert(name.into(), new) {
                 self.shares.sub(&old.owner, old.cost);

@@ -193,9 +193,17 @@ impl SessionStore {
                 .disk_space()
                 .admits_session_growth(self.broker.runtime(), len)
         };
+        let may_add = || {
+            let held = || self.coordinators.service().shares.lock().bytes_of(&key);
+            self.broker
+                .disk_space()
+                .admits_new_sessions(self.broker.runtime(), held)
+        };
+        let adds_filters =
+            matches!(request, SessionRequest::Save(_)) && key.internal_name().is_none();
         // The connection retries, so it waits for compaction.
         if let len @ 1.. = added_len(&key, &request)
-            && !may_grow(len)
+            && (adds_filters && !may_add() || !may_grow(len))
         {
             return Err(PeerRejection::unavailable("the disk is nearly full"));
         }
@@ -210,7 +218,8 @@ impl SessionStore {
                     "the connection's broker is fenced or not registered",
                 ));
             }
-            has_disk_space = key.internal_name().is_some() || may_grow(key.as_str().len());
+            has_disk_space =
+                key.internal_name().is_some() || may_add() && may_grow(key.as_str().len());
         }
         let shard = match self.coordinators.shard(key.client_id()) {
             Ok(Some(shard)) => shard,

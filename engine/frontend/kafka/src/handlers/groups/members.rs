@@ -105,7 +105,7 @@ fn join_response(version: i16, code: i16, response: &JoinResponse) -> JoinGroupR
 /// Handles SyncGroup. Responds once the group leader's assignment is durable.
 pub(crate) async fn sync(
     frontend: &Arc<KafkaFrontend>,
-    _context: &Context<'_>,
+    context: &Context<'_>,
     request: SyncGroupRequest,
 ) -> SyncGroupResponse {
     let assignments = request.assignments.iter().map(|share| {
@@ -115,6 +115,7 @@ pub(crate) async fn sync(
         )
     });
     let sync = Sync {
+        sender: context.principal().clone(),
         group: to_arc_str(&request.group_id.0),
         member: identity(&request.member_id, request.group_instance_id.as_ref()),
         generation: request.generation_id,

@@ -84,7 +84,17 @@ impl Shared<'_> {
     ) -> Result<Appended, BatchRejection> {
         let acks = self.acks?;
         if topic.internal {
-            return Err(ResponseError::InvalidTopicException.into());
+            let (access, why) = (self.context.access, || {
+                "only the broker writes to an internal topic".to_owned()
+            });
+            access
+                .security
+                .audit()
+                .denial(access.identity, "write", ("topic", &topic.name), why);
+            return Err(BatchRejection::new(
+                ResponseError::InvalidTopicException,
+                why(),
+            ));
         }
         let partition = usize::try_from(index)
             .ok()
@@ -165,6 +175,7 @@ impl Shared<'_> {
         }
         if decoded.has_headers && !self.context.access.is_exempt() {
             self.check_publisher_headers(topic.id, &decoded.batch)?;
+            self.check_retained(topic.id, &decoded.batch)?;
         }
         if decoded.is_transactional() {
             self.check_transactional(partition, decoded.batch.facts())?;

@@ -1,4 +1,4 @@
-//! Keeps Kafka producers from forging the headers that name the publisher of an MQTT message.
+//! Checks the headers of a Kafka record that name an MQTT publisher or set a retained message.
 
 use highwater_metadata::acl::Operation;
 use highwater_record::{MqttFields, StagedBatch};
@@ -23,11 +23,9 @@ impl Shared<'_> {
         let Some((index, header)) = found else {
             return Ok(());
         };
-        let history = self.broker.metadata().state().topic_history(topic);
+
         let access = self.context.access;
-        if !history.is_some_and(|it| it.is_target())
-            || access.cluster(Operation::ClusterAction).is_ok()
-        {
+        if !self.stores_mqtt(topic) || access.cluster(Operation::ClusterAction).is_ok() {
             return Ok(());
         }
         let why = format!(
@@ -39,5 +37,33 @@ impl Shared<'_> {
             records: vec![(index, why.clone())],
             ..BatchRejection::new(ResponseError::InvalidRecord, why)
         })
+    }
+
+    /// Rejects `batch` if it sets a retained message for which there is no room.
+    pub(super) fn check_retained(
+        &self,
+        topic: TopicId,
+        batch: &StagedBatch,
+    ) -> Result<(), BatchRejection> {
+        let mut with_values = batch
+            .frames()
+            .filter(|it| it.value.is_some_and(|value| !value.is_empty()));
+        if !with_values.any(|it| MqttFields::from_headers(it.headers).retain)
+            || !self.stores_mqtt(topic)
+            || self.broker.ownerless_retained().admit()
+        {
+            return Ok(());
+        }
+        let why = "records with mqtt.retain=1 have reached their share of mqtt.max.retained.bytes; \
+                   clear retained messages, or raise that setting";
+        Err(BatchRejection::new(
+            ResponseError::PolicyViolation,
+            why.to_owned(),
+        ))
+    }
+
+    fn stores_mqtt(&self, topic: TopicId) -> bool {
+        let history = self.broker.metadata().state().topic_history(topic);
+        history.is_some_and(|it| it.is_target())
     }
 }
