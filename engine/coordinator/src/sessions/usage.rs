@@ -146,7 +146,7 @@ impl Pool {
     fn admit(&self, user: &Principal, amount: usize) -> Result<(), ShareExceeded> {
         // Every restart raises `loaded`, so a user could otherwise grow without bound.
         if amount > 0
-            && self.shares.held(user) >= self.limit.saturating_mul(2).max(Shares::headroom(0))
+            && self.shares.held(user) >= self.limit.saturating_mul(3).max(Shares::headroom(0))
         {
             return Err(self.shares.exceeded(user, self.limit));
         }
