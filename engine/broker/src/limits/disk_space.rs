@@ -110,9 +110,10 @@ impl DiskSpace {
     }
 
     /// Whether a consumer group may append `len` bytes. No byte quota applies to these.
-    pub(crate) fn admits_group_records(runtime: &Runtime, len: usize) -> bool {
+    pub(crate) fn admits_group_records(&self, runtime: &Runtime, len: usize) -> bool {
         let needed = FREE_BYTES_GROUPS_MIN + len as u64;
         len <= SMALL_GROUP_RECORDS_BYTES
+            || !self.is_critical()
             || !runtime.disk().free_bytes().is_ok_and(|free| free < needed)
     }
 

@@ -140,13 +140,14 @@ fn a_subscription_beyond_the_share_closes_the_connection_and_keeps_the_session()
         let mut bob = world
             .connect(1, with_will(stored("bob", "b"), "will"))
             .await;
-        // A filter counts twice until the read of its retained messages has ended.
-        for filter in ["a", &"x".repeat(12_000), &"z".repeat(7_000)] {
-            assert_eq!(bob.subscribe(&[filter], 1).await, "SUBACK [01]");
-            world.pass(10).await;
+        let (mut response, mut accepted) = (bob.subscribe(&["a"], 1).await, 0);
+        while response == "SUBACK [01]" && accepted < 40 {
+            accepted += 1;
+            response = bob.subscribe(&[&format!("{accepted:01000}")], 1).await;
         }
-        let large = "y".repeat(6_000);
-        assert_eq!(bob.subscribe(&[&large], 1).await, "DISCONNECT 97");
+        assert_eq!(response, "DISCONNECT 97");
+        // A filter counts twice until its read of retained messages is saved as complete.
+        assert!((13..30).contains(&accepted), "{accepted} filters");
         assert_eq!(observer.rest().await, ["will"]);
         assert!(
             world
@@ -155,13 +156,16 @@ fn a_subscription_beyond_the_share_closes_the_connection_and_keeps_the_session()
         );
 
         let mut alice = world.connect(1, stored("alice", "a")).await;
-        assert_eq!(alice.subscribe(&[&large], 1).await, "SUBACK [01]");
+        assert_eq!(
+            alice.subscribe(&[&"y".repeat(3_000)], 1).await,
+            "SUBACK [01]"
+        );
         world.publish(&["a"], 1, false).await;
         let mut bob = world
             .connect(1, with_will(stored("bob", "b"), "will"))
             .await;
         assert_eq!(bob.rest().await, ["a"]);
-        assert_eq!(world.session("b").await.subscriptions.len(), 2);
+        assert_eq!(world.session("b").await.subscriptions.len(), accepted);
     });
 }
 

@@ -11,7 +11,6 @@ use highwater_record::{BatchBuilder, BatchFacts, Flags, NewRecord, Producer, Sta
 use highwater_types::ProducerIdAndEpoch;
 
 use super::{Phase, Service, Shard, State};
-use crate::limits::disk_space::DiskSpace;
 
 /// An append is one batch, and so atomic, up to about this size. A larger one is split, so that
 /// followers can fetch it, unless it is an [`Append::Atomic`]. Of the others only offset commits
@@ -68,7 +67,10 @@ impl<S: Service> Shard<S> {
         };
         let live = records.iter().filter(|it| it.value.is_some());
         let len: usize = live.map(Record::len_bytes).sum();
-        let has_space = DiskSpace::admits_group_records(&self.runtime, len);
+        let has_space = self
+            .broker
+            .upgrade()
+            .is_none_or(|it| it.disk_space().admits_group_records(&self.runtime, len));
         if has_space {
             state.appended_len += len;
         } else if self.append_log.allows(self.runtime.mono()) {
