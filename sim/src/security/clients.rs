@@ -120,8 +120,11 @@ impl SecureWorkload {
         ];
         for (name, _) in topics.into_iter().filter(|(_, is_used)| *is_used) {
             let shape = (1, workload.replication());
+            // The brokers' default can be smaller than one record of that topic.
+            let settings = (name == greedy::TOPIC).then(|| ("segment.bytes", "1048576".to_owned()));
             let create = async || {
-                crate::log::clients::admin::create(&mut route, name, shape, &[]).await?;
+                crate::log::clients::admin::create(&mut route, name, shape, settings.as_slice())
+                    .await?;
                 Ok(workload.cluster.topic_id(name).0.is_some())
             };
             retry(workload, until, &format!("the creation of {name}"), create).await?;

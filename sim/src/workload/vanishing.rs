@@ -217,6 +217,10 @@ impl ExpiryCheck<'_> {
         let skew = |since| cluster.wall_clock_skew(since);
         let (early, late) = match self.kind {
             Expiring::FetchSession if has_moved || is_any_gone => return None,
+            // Another user's new session reclaims a slot from the largest holder.
+            Expiring::FetchSession if self.workload.plan.secure.is_some_and(|it| it.kafka) => {
+                (lifetime, Duration::ZERO)
+            }
             Expiring::Connection if is_disturbed() => return None,
             // A new coordinator continues the timeout by its wall clock.
             Expiring::Transaction if has_moved => (skew(self.began), Duration::ZERO),
