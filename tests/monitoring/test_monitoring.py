@@ -8,6 +8,8 @@ import re
 import time
 from pathlib import Path
 
+from harness.mqtt import wire
+from harness.mqtt.raw import Raw
 from harness.process import run
 
 from .load import ABANDONED_LAG, ODD_GROUP, Load
@@ -15,7 +17,7 @@ from .prometheus import Prometheus, get, install, promtool, until
 
 HERE = Path(__file__).resolve().parent
 SETTINGS = {"group.initial.rebalance.delay.ms": 0, "log.cleaner.backoff.ms": 500, "default.replication.factor": 3,
-            "offsets.topic.num.partitions": 3, "transaction.state.log.num.partitions": 3}
+            "offsets.topic.num.partitions": 3, "transaction.state.log.num.partitions": 3, "mqtt.max.retained.bytes": 65_536}
 NAME = re.compile(r"\bhighwater_\w+")
 # What the death of one of three brokers must fire.
 OUTAGE = {"HighwaterBrokerDown", "HighwaterBrokerFenced", "HighwaterPartitionsUnderReplicated", "HighwaterUnhealthy"}
@@ -148,6 +150,14 @@ def check_bridge(nodes, addresses, binary):
     return check_exposition(addresses.values())
 
 
+def exceed_share(nodes):
+    """The metric of shares has no series until a principal is limited."""
+    client = Raw(nodes.brokers[1].addresses["mqtt"])
+    client.connect("greedy")
+    client.send(wire.publish(wire.Message("large", bytes(100_000), 0, retain=True)))
+    until("a share is exceeded", lambda: any("has reached its share" in it.log.read_text() for it in nodes.brokers.values()))
+
+
 def test_prometheus_sees_the_load_and_alerts_on_an_outage(launcher):
     install()
     nodes, addresses = prepare(launcher)
@@ -158,6 +168,7 @@ def test_prometheus_sees_the_load_and_alerts_on_an_outage(launcher):
     nodes.await_whole()
     Load(nodes).start()
     check_load(prometheus)
+    exceed_share(nodes)
     types = check_exposition(addresses.values())
     types |= check_outage(nodes, addresses, prometheus)
     check_paused_peer(nodes, addresses)
