@@ -1,12 +1,16 @@
 """The topics that the broker needs, and the memory for MQTT messages."""
 
 import itertools
+import time
 import urllib.error
 from concurrent.futures import ThreadPoolExecutor
+
+import pytest
 
 from clients.cases.security.brokers import ADMIN
 from harness.checks import equal, eventually
 from harness.kafka import record_batch
+from harness.mqtt import wire
 from harness.mqtt.wire import Message
 
 from .world import GREEDY, OTHER, World, produce
@@ -68,3 +72,20 @@ def test_kafka_records_cannot_exceed_the_limit_on_retained_messages(launcher):
         for number in range(next(numbers)):
             equal(retain(number, b""), 0, "clearing a retained message")
         eventually(lambda: retain(0, b"x") == 0, "room for another")
+
+
+@pytest.mark.slow
+def test_clients_that_publish_to_each_other_do_not_delay_the_deliveries_of_another_user(launcher):
+    world = World(launcher)
+    world.acls.allow(GREEDY, "ALL", f"mqtt:{GREEDY}/#")
+    clients = [world.mqtt(f"{GREEDY}-{number}")[0] for number in range(900)]
+    for client in clients:
+        client.subscribe(f"{GREEDY}/#", qos=0)
+    publishers = [world.mqtt(f"{GREEDY}-publisher-{number}")[0] for number in range(50)]
+    packets = wire.publish(Message(f"{GREEDY}/a", b"x", 0)) * 1_000
+    with world.others_succeed(1_024):
+        end = time.monotonic() + 30
+        while time.monotonic() < end:
+            for publisher in publishers:
+                publisher.send(packets)
+        world.expect_named("mqtt_matching_steps")

@@ -58,6 +58,16 @@ impl MatchBudget {
         }
     }
 
+    /// Renews the budget and keeps the exclusion, for a reader that is behind. Returns false, and
+    /// changes nothing, if no one is excluded or the others have exhausted this turn.
+    pub(crate) fn extend_exclusion(&mut self) -> bool {
+        let is_extended = self.excluded.is_some() && !self.is_exhausted();
+        if is_extended {
+            (self.steps, self.costliest_steps) = (0, 0);
+        }
+        is_extended
+    }
+
     /// Decides whom the next turn excludes, and renews the budget.
     pub(crate) fn end_turn<T>(&mut self, trie: &SubscriptionTrie<T>) {
         if self.excluded.take().is_none() {

@@ -32,6 +32,10 @@ pub(crate) const READ_BYTES: u32 = 128 << 10;
 /// How long one read waits for records.
 const READ_WAIT: Duration = Duration::from_secs(1);
 
+/// How many reads follow each other without a yield while the tailer is behind and excludes an owner.
+/// It must read faster than that owner can publish.
+const BACKLOG_READS_MAX: u32 = 16;
+
 /// A session with this many queued bytes starts to lag.
 const QUEUED_BYTES_MAX: usize = 1 << 20;
 
@@ -130,6 +134,7 @@ async fn tail(hub: Rc<DeliveryHub>, partition: TopicIdPartition, position: Rc<Ce
         )
     };
     let (mut is_at_boundary, mut budget) = (false, MatchBudget::default());
+    let mut backlog_reads = 0;
     loop {
         let from = position.get();
         while is_at_boundary && limit() <= from && Rc::strong_count(&position) > 1 {
@@ -150,11 +155,19 @@ async fn tail(hub: Rc<DeliveryHub>, partition: TopicIdPartition, position: Rc<Ce
                     queued_bytes_max,
                     is_large_read: records.stored_len() >= SHARED_PAYLOAD_BYTES_MIN,
                 };
-                let scope = excluded_owner(&hub, &budget)
+                let scope = excluded_owner(&hub, &budget, partition)
                     .map_or(Scope::All, |it| exclude(&hub, it, (partition, from)));
                 let frames = (partition, records.frames());
                 position.set(deliver(&hub, frames, end, (scope, &mut budget), reader));
-                budget.end_turn(&hub.trie.borrow());
+                let is_behind = records.stored_len() >= READ_BYTES as usize / 2;
+                if is_behind && matches!(scope, Scope::Without(_)) && budget.extend_exclusion() {
+                    backlog_reads = (backlog_reads + 1) % BACKLOG_READS_MAX;
+                    if backlog_reads > 0 {
+                        continue;
+                    }
+                } else {
+                    budget.end_turn(&hub.trie.borrow());
+                }
             }
             Err(ReadFailure::OutOfRange { start, .. }) if from < start => {
                 report_deleted(&hub.ctx, (partition, from, start), None);
@@ -182,8 +195,13 @@ async fn tail(hub: Rc<DeliveryHub>, partition: TopicIdPartition, position: Rc<Ce
     }
 }
 
-/// Reports and returns the owner that `budget` excludes, if another one would gain by that.
-fn excluded_owner(hub: &DeliveryHub, budget: &MatchBudget) -> Option<Owner> {
+/// Reports and returns the owner that `budget` excludes, if another one would gain by that. With logins,
+/// that includes one who subscribes later, once most sessions read the log themselves anyway.
+fn excluded_owner(
+    hub: &DeliveryHub,
+    budget: &MatchBudget,
+    partition: TopicIdPartition,
+) -> Option<Owner> {
     let subscribers = hub.subscribers.borrow();
     let mut reading = subscribers
         .values()
@@ -192,11 +210,19 @@ fn excluded_owner(hub: &DeliveryHub, budget: &MatchBudget) -> Option<Owner> {
         return Some(reading.next()?.owner);
     }
     let excluded = budget.excluded()?;
-    reading.clone().find(|it| it.owner != excluded.owner)?;
     let principal = reading
+        .clone()
         .find(|it| it.owner == excluded.owner)?
         .identity
         .owner();
+    if reading.clone().all(|it| it.owner == excluded.owner) {
+        let lagging = reading
+            .clone()
+            .filter(|it| it.queue.borrow().cursors.contains_key(&partition));
+        if principal.is_anonymous() || 2 * lagging.count() <= reading.count() {
+            return None;
+        }
+    }
     hub.ctx
         .broker
         .share_monitor()
