@@ -11,9 +11,9 @@ use std::cell::Cell;
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::rc::Rc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Wake, Waker, ready};
 use std::time::{Duration, Instant};
 
 use highwater_types::Principal;
@@ -42,6 +42,30 @@ pub(crate) async fn count_turns<T>(root: impl Future<Output = T>) -> T {
     poll_fn(|cx| {
         TURN.set(TURN.get() + 1);
         root.as_mut().poll(cx)
+    })
+    .await
+}
+
+/// Polls `main` only after it was woken. A `LocalSet` polls its main future whenever any of its
+/// tasks runs. The caller's waker must not change, which holds in `block_on`.
+pub(crate) async fn when_woken<T>(main: impl Future<Output = T>) -> T {
+    struct Flag(AtomicBool, Waker);
+
+    impl Wake for Flag {
+        fn wake(self: Arc<Self>) {
+            self.0.store(true, Ordering::Release);
+            self.1.wake_by_ref();
+        }
+    }
+
+    let outer = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
+    let flag = Arc::new(Flag(AtomicBool::new(true), outer));
+    let (mut main, waker) = (pin!(main), Waker::from(Arc::clone(&flag)));
+    poll_fn(|_| {
+        if !flag.0.swap(false, Ordering::AcqRel) {
+            return Poll::Pending;
+        }
+        main.as_mut().poll(&mut Context::from_waker(&waker))
     })
     .await
 }

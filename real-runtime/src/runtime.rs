@@ -150,7 +150,7 @@ impl EventLoop {
     pub fn run<T>(self, main: impl Future<Output = T>) -> T {
         let tokio = self.tokio.as_ref().expect("taken only on drop");
         let tasks = tokio::task::LocalSet::new();
-        tokio.block_on(count_turns(tasks.run_until(main)))
+        tokio.block_on(count_turns(tasks.run_until(crate::poll::when_woken(main))))
     }
 }
 

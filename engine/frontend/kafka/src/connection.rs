@@ -524,7 +524,7 @@ impl Connection {
         if len == 0 {
             return Ok(());
         }
-        let _held = pool.reserve(&memory.holder, len);
+
         let writer = &mut self.writer;
         let sent = async move {
             if !parts.is_empty() {
@@ -536,6 +536,8 @@ impl Connection {
             }
         };
         let expired = async {
+            // This runs only if the write blocks, so other responses do not take the lock of the pool.
+            let _held = pool.reserve(&memory.holder, len);
             let began = runtime.mono();
             loop {
                 runtime.sleep(SEND_TIMEOUT).await;

@@ -28,6 +28,8 @@ pub(crate) struct ConnectionMemory {
     input: Cell<usize>,
     /// Decoded requests, and responses that wait for earlier ones.
     queued: Cell<usize>,
+    /// The last client id and topic name that [`detach`] has copied.
+    copies: RefCell<[StrBytes; 2]>,
 }
 
 impl ConnectionMemory {
@@ -39,6 +41,7 @@ impl ConnectionMemory {
             reservation: RefCell::default(),
             input: Cell::new(0),
             queued: Cell::new(0),
+            copies: RefCell::default(),
         }
     }
 
@@ -84,7 +87,12 @@ impl ConnectionMemory {
     ) {
         match request {
             _ if frame.len() < SMALL_FRAME_BYTES => {}
-            Request::Produce(body) => self.add(detach(header, body, frame.len())),
+            Request::Produce(body) => self.add(detach(
+                header,
+                body,
+                frame.len(),
+                &mut self.copies.borrow_mut(),
+            )),
             _ => {
                 let (_, start) = RequestHeader::decode(frame).expect("it was decoded before");
                 let count = guard::element_count(header.key, header.version, &frame.slice(start..));
@@ -97,7 +105,12 @@ impl ConnectionMemory {
 /// Copies what outlives the append out of the frame: a delayed produce keeps the names, and the tail
 /// cache the records, which must not pin a frame that is mostly padding. Returns the memory of the
 /// delayed produce.
-fn detach(header: &mut RequestHeader, request: &mut ProduceRequest, frame_len: usize) -> usize {
+fn detach(
+    header: &mut RequestHeader,
+    request: &mut ProduceRequest,
+    frame_len: usize,
+    [client_id, topic]: &mut [StrBytes; 2],
+) -> usize {
     /// Keeping a smaller frame is cheaper than copying.
     const PINNED_BYTES_MAX: usize = 4 << 10;
     let topics = &mut request.topic_data;
@@ -106,13 +119,12 @@ fn detach(header: &mut RequestHeader, request: &mut ProduceRequest, frame_len: u
     if frame_len <= PINNED_BYTES_MAX {
         return bytes + frame_len;
     }
-    for name in topics
-        .iter_mut()
-        .map(|it| &mut it.name.0)
-        .chain(&mut header.client_id)
-    {
-        bytes += name.len();
-        *name = StrBytes::from_string(name.as_str().to_owned());
+    bytes += header
+        .client_id
+        .as_mut()
+        .map_or(0, |it| replace_by_copy(it, client_id));
+    for data in topics.iter_mut() {
+        bytes += replace_by_copy(&mut data.name.0, topic);
     }
     let partitions = topics.iter().flat_map(|it| &it.partition_data);
     let records_len: usize = partitions.flat_map(|it| &it.records).map(Bytes::len).sum();
@@ -123,6 +135,15 @@ fn detach(header: &mut RequestHeader, request: &mut ProduceRequest, frame_len: u
         }
     }
     bytes
+}
+
+/// Replaces `name` by a copy, which is `last` if that is equal. Returns its length.
+fn replace_by_copy(name: &mut StrBytes, last: &mut StrBytes) -> usize {
+    if name != last {
+        *last = StrBytes::from_string(name.as_str().to_owned());
+    }
+    name.clone_from(last);
+    name.len()
 }
 
 #[cfg(test)]
@@ -149,7 +170,12 @@ mod tests {
             .with_name(name().into())
             .with_partition_data(vec![data]);
         let mut request = ProduceRequest::default().with_topic_data(vec![topic]);
-        detach(&mut header, &mut request, frame.len());
+        detach(
+            &mut header,
+            &mut request,
+            frame.len(),
+            &mut Default::default(),
+        );
         assert!(frame.is_unique());
     }
 }
