@@ -94,6 +94,16 @@ impl<'a> Reader<'a> {
     /// An unsigned varint of at most 32 bits.
     #[inline]
     pub(super) fn uvarint(&mut self) -> Result<u32, Malformed> {
+        // Most lengths and counts take one byte.
+        if let Some(&byte @ ..0x80) = self.bytes.get(self.at) {
+            self.at += 1;
+            return Ok(byte.into());
+        }
+        self.long_uvarint()
+    }
+
+    #[inline(never)]
+    fn long_uvarint(&mut self) -> Result<u32, Malformed> {
         let start = self.at;
         let mut value = 0u32;
         for shift in [0, 7, 14, 21, 28] {
