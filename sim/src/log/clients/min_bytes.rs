@@ -15,6 +15,7 @@ use super::delete_records::log_start;
 use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::{Failure, ReadRecord, TopicPartition};
+use crate::security::plan::Attack;
 use crate::workload::records::decode;
 use crate::workload::route::Router;
 use crate::workload::{Phase, Workload, is_retriable};
@@ -215,7 +216,11 @@ impl MinBytesConsumer {
         let is_at_batch = fetched.offset != self.reset_to;
         let (workload, exemptions) = (&self.workload, &self.workload.exemptions);
         let is_injected = workload.plan.buggify.fire_permille > 0;
+        // A response that the memory limit has cut must not wait.
+        let attack = workload.plan.secure.and_then(|it| it.greedy);
+        let is_cut = attack == Some(Attack::Responses) && fetched.end() < fetched.high_watermark;
         is_at_batch
+            && !is_cut
             && fetched.bytes_max() < fetched.min_bytes
             && self.is_in_last_segment(fetched)
             && !exemptions.excuses(Exemption::EarlyFetchInjected, is_injected)

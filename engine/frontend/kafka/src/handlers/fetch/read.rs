@@ -66,7 +66,8 @@ impl Fetch<'_> {
             let is_due = bytes >= self.bytes_min
                 || to_compress.sum::<usize>() >= COMPRESSED_BYTES_MAX
                 || left.is_zero()
-                || is_early;
+                || is_early
+                || bytes > 0 && self.lacks_memory(&found);
             if is_due || urgent || found.is_empty() || self.reads_older_segment(&found) {
                 if left.is_zero() {
                     self.redirect_if_lease_expired(&mut found);
@@ -93,6 +94,13 @@ impl Fetch<'_> {
             let _ = timeout(runtime, left, waiter.woken()).await;
             drop(parked);
         }
+    }
+
+    /// Whether records were left out while memory for responses is scarce. Waiting would not add
+    /// them, and would let the largest holder of that memory slow down other users' consumers.
+    fn lacks_memory(&self, found: &[ReadResult]) -> bool {
+        found.iter().any(|it| it.is_short)
+            && self.broker.response_memory().room(self.holder.principal()) < self.bytes_max
     }
 
     /// Whether a partition was read from a segment that ends before its readable records do. A read
@@ -307,14 +315,19 @@ impl Fetch<'_> {
         from: Offset,
     ) -> Result<ReadResult, Corrupt> {
         let mut records = Records::default();
-        let (len, offsets, aborted) = match readable {
+        let (len, end, offsets, aborted) = match readable {
             Readable::Tail {
                 batches,
                 offsets,
                 aborted,
             } => {
                 records.encoded = batches.iter().flat_map(original_parts).collect();
-                (records.len(), offsets, aborted)
+                (
+                    records.len(),
+                    batches.last().map(|it| it.end_offset),
+                    offsets,
+                    aborted,
+                )
             }
             Readable::Stored {
                 bytes,
@@ -337,13 +350,28 @@ impl Fetch<'_> {
                     let codecs = Codecs::new(planned.compression, self.version);
                     records = read.encode(codecs, runtime, buffers, self.counters)?;
                 }
-                (bytes.len(), offsets, aborted)
+                // Only a read below `min_bytes` needs its end offset.
+                let short = if bytes.len() < self.bytes_min {
+                    &bytes[..]
+                } else {
+                    &[]
+                };
+                let last = super::stored::batches(short, seed)
+                    .map_while(Result::ok)
+                    .last();
+                (
+                    bytes.len(),
+                    last.map(|it| it.head.end_offset()),
+                    offsets,
+                    aborted,
+                )
             }
         };
         Ok(ReadResult {
             records,
             aborted,
             len,
+            is_short: len < self.bytes_min && end.unwrap_or(from) < self.isolation.limit(&offsets),
             ..ReadResult::empty(Some(offsets))
         })
     }

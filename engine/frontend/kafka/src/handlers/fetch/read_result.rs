@@ -27,6 +27,8 @@ pub(super) struct ReadResult {
     pub(super) fetching: Option<Fetching>,
     /// Number of bytes read, in their stored format.
     pub(super) len: usize,
+    /// Whether the read has fewer than `min_bytes` and leaves out readable records.
+    pub(super) is_short: bool,
 }
 
 impl ReadResult {
@@ -42,6 +44,7 @@ impl ReadResult {
             aborted: Vec::new(),
             fetching: None,
             len: 0,
+            is_short: false,
         }
     }
 

@@ -257,7 +257,10 @@ fn skip_placeholders(stored: &[u8], seed: CrcSeed) -> &[u8] {
 
 /// Parses the batches in `stored`, while each starts where the previous one ends. Ends after an
 /// error.
-fn batches(stored: &[u8], seed: CrcSeed) -> impl Iterator<Item = Result<StoredBatch<'_>, Corrupt>> {
+pub(super) fn batches(
+    stored: &[u8],
+    seed: CrcSeed,
+) -> impl Iterator<Item = Result<StoredBatch<'_>, Corrupt>> {
     let (mut next_at, mut end) = (Some(0), None);
     std::iter::from_fn(move || {
         let at = next_at.take()?;
