@@ -350,6 +350,13 @@ impl Repairer {
                         self.ctx.runtime.mark("segment.header-rebuilt");
                         return self.rebuild_with_new_checksum(source, no, true).await;
                     }
+                    // The metadata can describe the file of a removed replica, with another creation
+                    // time. Every batch has its own CRC, and the leader's checksum is authoritative.
+                    Err(CopyError::Replace(ReplaceError::Mismatch { .. }))
+                        if partition.is_leader() =>
+                    {
+                        return self.rebuild_with_new_checksum(source, no, true).await;
+                    }
                     found => found,
                 }
             }
