@@ -18,8 +18,8 @@ const FREE_BYTES_SESSIONS_MIN: u64 = 48 << 20;
 pub(crate) const FREE_BYTES_LARGE_SESSIONS_MIN: u64 = 128 << 20;
 const LARGE_SESSION_BYTES: usize = 16 << 10;
 
-/// A user whose MQTT sessions take this many bytes cannot add sessions or subscriptions below the
-/// second limit. So it stops before Produce does.
+/// A user with this many bytes of MQTT session state cannot add sessions or subscriptions below
+/// [`FREE_BYTES_LARGE_HOLDERS_MIN`] of free space, so its sessions do not make Produce fail.
 const LARGE_HOLDER_BYTES: usize = 1 << 20;
 const FREE_BYTES_LARGE_HOLDERS_MIN: u64 = 76 << 20;
 

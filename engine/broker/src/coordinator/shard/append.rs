@@ -57,7 +57,8 @@ impl<S: Service> Shard<S> {
         }
     }
 
-    /// Counts `append` if it leaves enough free space. Tombstones and markers always do.
+    /// Returns whether the disk has space for `append`, and if so adds its size to `appended_len`.
+    /// Tombstones and transaction markers are always admitted.
     fn admit(&self, state: &mut State<S>, append: &Append) -> bool {
         let (Append::Records(records)
         | Append::Atomic(records)

@@ -195,8 +195,9 @@ async fn tail(hub: Rc<DeliveryHub>, partition: TopicIdPartition, position: Rc<Ce
     }
 }
 
-/// Reports and returns the owner that `budget` excludes, if another one would gain by that. With logins,
-/// that includes one who subscribes later, once most sessions read the log themselves anyway.
+/// Reports and returns the user whose subscriptions the tailer skips; its sessions then read the log
+/// themselves. The only user on a core is skipped only if it has logged in and most of its sessions
+/// already lag, so that another user who subscribes later does not wait for a backlog.
 fn excluded_owner(
     hub: &DeliveryHub,
     budget: &MatchBudget,
