@@ -1,4 +1,8 @@
 //! Rack-aware replica placement.
+//!
+//! In each round, every broker leads one partition. A failover elects the first follower, so a
+//! leader gets another first follower in every round. The topic id, which is random, selects the
+//! first leader and the first round, which also spreads topics with few partitions.
 
 use std::ops::Range;
 
@@ -6,6 +10,9 @@ use highwater_types::{BrokerId, TopicId};
 
 use super::create::PlacementRules;
 use super::{MetadataState, PartitionState};
+
+/// Bounds the work for a placement on racks of many different sizes.
+const ROUNDS_MAX: usize = 60;
 
 /// The replicas of new partitions, in a form that is cheap to validate however many there are.
 #[derive(Debug)]
@@ -51,11 +58,12 @@ impl MetadataState {
         replicas: usize,
         rules: &PlacementRules<'_>,
     ) -> Placement {
-        // `place_replicas` depends only on the partition's position in the rings that it uses.
-        let period = match rules.live.len() {
-            live if live >= replicas => live,
-            live => live.max(1) * rules.brokers.len(),
+        let rounds = match rules.live.len() {
+            live if live < replicas => live.saturating_sub(1).max(1) * rules.brokers.len(),
+            _ if replicas == 1 => 1,
+            _ => self.round_count(rules.live),
         };
+        let period = rules.live.len().max(1) * rounds.min(ROUNDS_MAX.max(rules.brokers.len()));
         let place = |partition| self.place_replicas(topic, partition, replicas, rules);
         Placement {
             partition_count: partitions.len(),
@@ -63,19 +71,67 @@ impl MetadataState {
         }
     }
 
+    /// The number of rounds after which every leader has had each possible first follower equally
+    /// often: a common multiple of their numbers.
+    fn round_count(&self, brokers: &[BrokerId]) -> usize {
+        let choices = brokers.iter().map(|leader| {
+            let in_other_racks = brokers
+                .iter()
+                .filter(|id| self.rack(**id) != self.rack(*leader));
+            match in_other_racks.count() {
+                0 => brokers.len() - 1,
+                count => count,
+            }
+        });
+        let choices: Vec<usize> = choices.collect();
+        let is_common = |rounds: &usize| choices.iter().all(|count| rounds % count == 0);
+        (1..=ROUNDS_MAX.max(brokers.len()))
+            .find(is_common)
+            .unwrap_or(usize::MAX)
+    }
+
     /// Chooses the replicas of a new partition, using brokers that are down only if too few are
-    /// alive. Leaders are assigned round-robin over the ring of brokers. Each topic starts at a
-    /// different position, or one broker would lead every single-partition topic.
+    /// alive. Each follower comes from a rack with the fewest replicas so far.
     fn place_replicas(
         &self,
         topic: TopicId,
         partition: u32,
-        replicas: usize,
+        count: usize,
         rules: &PlacementRules<'_>,
     ) -> Vec<BrokerId> {
+        let live_count = rules.live.len().max(1);
         let first = usize::from(topic.0[15]) + partition as usize;
-        let live = self.spread(Vec::new(), replicas, first, rules.live);
-        self.spread(live, replicas, first, rules.brokers)
+        let round = usize::from(u16::from_be_bytes([topic.0[13], topic.0[14]]))
+            + partition as usize / live_count;
+        // The brokers from the leader on, each with its rack and the number of replicas there.
+        let mut free: Vec<_> = rules
+            .live
+            .iter()
+            .map(|id| (*id, self.rack(*id), 0_usize))
+            .collect();
+        free.rotate_left(first % live_count);
+        let mut replicas = Vec::with_capacity(count);
+        while replicas.len() < count
+            && let Some(fewest) = free.iter().map(|(.., used)| *used).min()
+        {
+            let mut candidates = (0..free.len()).filter(|at| free[*at].2 == fewest);
+            let turn = if replicas.is_empty() {
+                0
+            } else {
+                round % candidates.clone().count()
+            };
+            let chosen = candidates.nth(turn).expect("the turn is below the count");
+            let (id, rack, _) = free.remove(chosen);
+            replicas.push(id);
+            for (_, other, used) in &mut free {
+                *used += usize::from(*other == rack);
+            }
+        }
+        self.spread(replicas, count, first, rules.brokers)
+    }
+
+    fn rack(&self, broker: BrokerId) -> Option<&str> {
+        self.broker(broker)?.rack.as_deref()
     }
 
     /// Adds brokers to `replicas` until there are `count`, or no brokers are left. Each comes from
@@ -90,10 +146,11 @@ impl MetadataState {
         first: usize,
         brokers: &[BrokerId],
     ) -> Vec<BrokerId> {
-        let rack = |id: BrokerId| self.broker(id).and_then(|broker| broker.rack.as_deref());
         while replicas.len() < count {
             let crowd = |id: &&BrokerId| {
-                let neighbours = replicas.iter().filter(|other| rack(**other) == rack(**id));
+                let neighbours = replicas
+                    .iter()
+                    .filter(|other| self.rack(**other) == self.rack(**id));
                 neighbours.count()
             };
             let ring = brokers.iter().cycle().skip(first % brokers.len().max(1));
@@ -110,7 +167,7 @@ impl MetadataState {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
+    use std::collections::{BTreeMap, BTreeSet};
     use std::sync::Arc;
 
     use super::*;
@@ -173,11 +230,63 @@ mod tests {
     }
 
     #[test]
-    fn without_racks_placement_is_round_robin() {
-        let (state, ids) = cluster(&["", "", ""]);
-        let placed = |partition| state.place_replicas(TopicId([0; 16]), partition, 2, &rules(&ids));
-        let numbers = [placed(0), placed(1), placed(2), placed(3)].map(|one| [one[0].0, one[1].0]);
-        assert_eq!(numbers, [[1, 2], [2, 3], [3, 1], [1, 2]]);
+    fn every_round_gives_all_brokers_the_same_number_of_replicas() {
+        for racks in [&[""; 5][..], &["a", "b", "c", "a", "b", "c"]] {
+            let (state, ids) = cluster(racks);
+            for rounds in 1..9 {
+                let placed = state.place(
+                    TopicId([7; 16]),
+                    0..rounds * ids.len() as u32,
+                    3,
+                    &rules(&ids),
+                );
+                assert!(
+                    ids.iter()
+                        .all(|id| placed.replicas_on(*id) == 3 * u64::from(rounds)),
+                    "{placed:?}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn the_leaderships_of_a_broker_fail_over_evenly_to_the_other_racks() {
+        for racks in [
+            &[""; 3][..],
+            &[""; 5],
+            &["a", "b", "a", "b"],
+            &["a", "b", "c", "a", "b"],
+        ] {
+            let (state, ids) = cluster(racks);
+            let rules = rules(&ids);
+            for (topics, partitions, percent) in [(1, 240, 0), (6_000_u128, 1, 10)] {
+                let mut successors = BTreeMap::<BrokerId, BTreeMap<BrokerId, u32>>::new();
+                for topic in 0..topics {
+                    let id = TopicId((topic * 0x9e_3779).to_be_bytes());
+                    for it in state.place(id, 0..partitions, 3, &rules).partitions(&rules) {
+                        *successors
+                            .entry(it.replicas[0])
+                            .or_default()
+                            .entry(it.replicas[1])
+                            .or_default() += 1;
+                    }
+                }
+                for (leader, rack) in ids.iter().zip(racks) {
+                    let others = match racks.iter().filter(|it| *it != rack).count() {
+                        0 => ids.len() - 1,
+                        count => count,
+                    };
+                    let counts = &successors[leader];
+                    let even = counts.values().sum::<u32>() / others as u32;
+                    assert!(
+                        counts
+                            .values()
+                            .all(|it| it.abs_diff(even) * 100 <= even * percent),
+                        "{racks:?}: {counts:?}"
+                    );
+                }
+            }
+        }
     }
 
     #[test]
@@ -188,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_placement_equals_placing_each_partition() {
+    fn a_placement_counts_the_replicas_that_it_builds() {
         let ((state, ids), topic) = (cluster(&["a", "b", "a", "c", "a"]), TopicId([3; 16]));
         for live in 0..=ids.len() {
             let rules = PlacementRules {
@@ -196,10 +305,10 @@ mod tests {
                 ..rules(&ids)
             };
             for replicas in 1..=ids.len() {
-                let place = |number| state.place_replicas(topic, number, replicas, &rules);
-                let each: Vec<_> = (7..60).map(|it| rules.partition(place(it))).collect();
-                let placement = state.place(topic, 7..60, replicas, &rules);
-                assert_eq!(placement.partitions(&rules).collect::<Vec<_>>(), each);
+                let placement = state.place(topic, 7..160, replicas, &rules);
+                let each: Vec<_> = placement.partitions(&rules).collect();
+                assert_eq!(each.len(), 153);
+                assert!(each.iter().all(|it| it.replicas.len() == replicas));
                 for id in &ids {
                     let hosted = each.iter().filter(|it| it.replicas.contains(id));
                     assert_eq!(placement.replicas_on(*id), hosted.count() as u64);
