@@ -154,6 +154,14 @@ fn operator_commands_transfer_leadership_and_reassign_replicas() {
         &b,
     ]
     .concat();
+    let (_, message) = failure_of(&[&reassign[..], &["--yes"]].concat());
+    assert!(
+        message.contains("add `--replication-factor 2`"),
+        "{message}"
+    );
+    let (_, message) = failure_of(&[&reassign[..], &["-r", "3"]].concat());
+    assert!(message.contains("--to lists 2 brokers"), "{message}");
+    let reassign = [&reassign[..], &["-r", "2"]].concat();
     let (code, message) = failure_of(&reassign);
     assert_eq!(code, Some(2), "{message}");
     let plan = "shrink 1 partition of topic \"t\" from 3 replicas to 2";
@@ -165,6 +173,11 @@ fn operator_commands_transfer_leadership_and_reassign_replicas() {
         json!([next, before])
     );
     assert_eq!(consume(&all, "t"), "1\n2\n");
+    let (_, message) = failure_of(&["cluster", "reassign", "t", "--to", "1,2,3", "-b", &all]);
+    assert!(
+        message.contains("add `--replication-factor 3`"),
+        "{message}"
+    );
     let wrong = [&["cluster", "reassign", "t", "--to", "9,1"][..], &b].concat();
     assert_eq!(run(&wrong).status.code(), Some(1));
     let (code, message) = failure_of(&[&["cluster", "drain", "9"][..], &b].concat());
@@ -369,7 +382,9 @@ fn a_dead_broker_can_be_removed_once_it_has_no_replicas() {
     // A replica that is being added does not count for min.insync.replicas, which is 2.
     stdout_of(&["topic", "create", "grows", "-r", "1", "-b", &all]);
     let both = format!("{},{number}", leader(&all, "grows"));
-    stdout_of(&["cluster", "reassign", "grows", "--to", &both, "-b", &all]);
+    stdout_of(&[
+        "cluster", "reassign", "grows", "--to", &both, "-r2", "-b", &all,
+    ]);
     let status = run(&["cluster", "status", "-b", &all, "-o", "json"]);
     assert_eq!(status.status.code(), Some(1), "a broker is down");
     let status: Value = serde_json::from_slice(&status.stdout).expect("it is JSON");
@@ -383,7 +398,7 @@ fn a_dead_broker_can_be_removed_once_it_has_no_replicas() {
     let others = (1..=3).filter(|id| *id != gone).map(|id| id.to_string());
     let others = others.collect::<Vec<_>>().join(",");
     let reassign = [
-        "cluster", "reassign", "t", "--to", &others, "--wait", "--yes", "-b", &all,
+        "cluster", "reassign", "t", "--to", &others, "-r2", "--wait", "--yes", "-b", &all,
     ];
     stdout_of(&reassign);
     stdout_of(&remove);

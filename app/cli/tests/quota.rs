@@ -57,11 +57,11 @@ fn a_throttle_holds_a_reassignment_back_and_is_removed_when_it_completes() {
         let produced = crate::harness::run_with_input(&words("produce t", &broker), "record\n");
         assert!(produced.status.success());
     }
-    let slow = "cluster reassign t --to 1,2,3 --throttle 1 --wait 1";
+    let slow = "cluster reassign t --to 1,2,3 -r 3 --throttle 1 --wait 1";
     let (code, message) = failure_of(&words(slow, &broker));
     assert_eq!(code, Some(5), "{message}");
     assert!(run("topic describe t").contains("throttled.replicas"));
-    run("cluster reassign t --to 1,2,3 --throttle 10MiB --wait 60");
+    run("cluster reassign t --to 1,2,3 -r 3 --throttle 10MiB --wait 60");
     assert!(!run("topic describe t").contains("throttled.replicas"));
     let rate = run("config get leader.replication.throttled.rate");
     assert!(rate.contains("default"), "{rate}");

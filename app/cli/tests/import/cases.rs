@@ -75,7 +75,7 @@ fn an_imported_node_grows_into_a_cluster_that_can_lose_it() {
     topics.extend(["__consumer_offsets", "__transaction_state"]);
     for wait in [&[][..], &["--wait", "60"]] {
         for topic in &topics {
-            let reassign = ["cluster", "reassign", topic, "--to", "1,2,3"];
+            let reassign = ["cluster", "reassign", topic, "--to", "1,2,3", "-r3"];
             stdout_of(&[&reassign[..], &["-b", &broker.addr], wait].concat());
         }
     }
@@ -92,7 +92,7 @@ fn a_partition_whose_epochs_are_exhausted_gets_no_replicas() {
     let broker = Broker::start(&case.scratch.path().join("node"), &["--nodes", "3"]);
     let reassign = |topic| {
         [
-            "cluster", "reassign", topic, "--to", "2,3", "--wait", "60", "-b",
+            "cluster", "reassign", topic, "--to", "2,3", "-r2", "--wait", "60", "-b",
         ]
     };
     let (_, message) = failure_of(&[&reassign("v-edges")[..], &[&broker.addr]].concat());

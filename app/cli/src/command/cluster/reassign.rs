@@ -22,7 +22,11 @@ Examples:
   highwater cluster reassign orders --to 1,2,4 --wait
   highwater cluster reassign orders --to 1,2,4 --wait --throttle 50MiB
   highwater cluster reassign orders:0 --to 4,1,2
+  highwater cluster reassign orders --to 1,2,3,4 --replication-factor 4
   highwater cluster reassign orders --cancel
+
+Every partition gets a replica on each listed broker. If that would change the replication factor,
+the command fails unless --replication-factor is given.
 
 The first broker listed becomes the preferred leader. It takes over at the next leader rebalance,
 or immediately with `highwater cluster elect`. For a whole topic the list is rotated per partition
@@ -48,6 +52,9 @@ pub struct ReassignArgs {
     /// The target brokers, preferred leader first.
     #[arg(long, value_name = "BROKER,...", value_delimiter = ',')]
     to: Vec<i32>,
+    /// Change the replication factor to this, which is the number of target brokers.
+    #[arg(short, long, value_name = "N", conflicts_with = "cancel")]
+    replication_factor: Option<usize>,
     /// Cancel reassignments in progress.
     #[arg(long)]
     cancel: bool,
@@ -91,6 +98,8 @@ pub(super) fn run(args: &ReassignArgs) -> Result<(), Failure> {
                 stays.copied().collect()
             }
             (false, _) => {
+                let removing = under_way.get(&place).map_or(0, |it| it.removing.len());
+                args.check_factor(partition.index, before.len().saturating_sub(removing))?;
                 let target = args.target(partition.index);
                 let held = original_replica_count(partition, under_way.get(&place));
                 shrinking.extend((target.len() < held).then_some(held));
@@ -160,6 +169,23 @@ impl ReassignArgs {
         Ok(())
     }
 
+    /// Fails if `--to` would change the replication factor `current` without being told to.
+    fn check_factor(&self, partition: i32, current: usize) -> Result<(), Failure> {
+        let (topic, count) = (&self.which.topic, self.to.len());
+        let listed = output::count(count as u64, "broker");
+        match self.replication_factor {
+            Some(factor) if factor != count => Err(Failure::usage(format!(
+                "--replication-factor is {factor}, but --to lists {listed}"
+            ))),
+            None if current != count => Err(Failure::usage(format!(
+                "{topic}-{partition} has a replication factor of {current}, but --to lists \
+                 {listed}. List {current}, or add `--replication-factor {count}` to change it. \
+                 `highwater cluster rebalance` spreads replicas over all brokers."
+            ))),
+            _ => Ok(()),
+        }
+    }
+
     /// Warns about fenced target brokers: the reassignment waits for them.
     fn warn_of_fenced(&self, client: &mut Client) -> Result<(), Failure> {
         let known = client.brokers()?.brokers;
@@ -178,8 +204,10 @@ impl ReassignArgs {
     fn target(&self, partition: i32) -> Vec<i32> {
         let mut target = self.to.clone();
         if self.which.partition.is_none() {
-            let turns = usize::try_from(partition).unwrap_or(0) % target.len().max(1);
-            target.rotate_left(turns);
+            let (index, count) = (usize::try_from(partition).unwrap_or(0), target.len());
+            target.rotate_left(index % count);
+            // A failover elects the first follower, so each leader's followers rotate too.
+            target[1..].rotate_left(index / count % (count - 1).max(1));
         }
         target
     }
