@@ -6,6 +6,7 @@
 
 mod write_queue;
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -27,6 +28,10 @@ const BLOCK_CACHE_BYTES: usize = 16 * 1024 * 1024;
 const MANIFEST_PREALLOCATION_BYTES: usize = 64 * 1024;
 const OPEN_FILES_MAX: i32 = 64;
 const LOG_FILE_BYTES_MAX: usize = 1024 * 1024;
+
+/// A memtable is flushed after this many range tombstones, of which each deleted partition or
+/// segment adds one. Reads and flushes build an index of them that is several times their size.
+const RANGE_TOMBSTONES_MAX: usize = 1_024;
 
 /// Free space required before RocksDB may write: two full write buffers, their compaction, and
 /// headroom for other writers. Debian builds RocksDB with assertions enabled, and one of them
@@ -59,6 +64,7 @@ pub fn open(disk: &RealDisk, dir: &str) -> Result<RealKv, KvError> {
             disk: disk.clone(),
         },
         db: OnceLock::new(),
+        range_tombstones: AtomicUsize::new(0),
     };
     if !matches!(disk.list(dir), Err(error) if error.kind == DiskErrorKind::NotFound) {
         store.get_or_create("open_kv")?;
@@ -75,6 +81,8 @@ pub fn open(disk: &RealDisk, dir: &str) -> Result<RealKv, KvError> {
 struct Store {
     location: Location,
     db: OnceLock<DB>,
+    /// Since the last flush that they caused.
+    range_tombstones: AtomicUsize,
 }
 
 impl Store {
@@ -100,12 +108,22 @@ impl Store {
                 KvOp::Delete { key } => changes.delete(key),
                 // RocksDB rejects an inverted range; here it is treated as empty.
                 KvOp::DeleteRange { from, to } if from >= to => {}
-                KvOp::DeleteRange { from, to } => changes.delete_range(from, to),
+                KvOp::DeleteRange { from, to } => {
+                    self.range_tombstones.fetch_add(1, Ordering::Relaxed);
+                    changes.delete_range(from, to);
+                }
             }
         }
         let mut options = WriteOptions::default();
         options.disable_wal(true);
-        let written = db.write_opt(changes, &options);
+        let mut written = db.write_opt(changes, &options);
+        if written.is_ok() && self.range_tombstones.load(Ordering::Relaxed) >= RANGE_TOMBSTONES_MAX
+        {
+            self.range_tombstones.store(0, Ordering::Relaxed);
+            let mut options = FlushOptions::default();
+            options.set_wait(false);
+            written = db.flush_opt(&options);
+        }
         written.map_err(|error| self.location.error("write", error))
     }
 

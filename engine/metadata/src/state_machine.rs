@@ -297,7 +297,8 @@ impl Inner {
                 outcome: fate,
             });
         }
-        let payload = Bytes::from(codec::encode_all(&records));
+        // The Raft log keeps the payload in memory, so it must have no spare capacity.
+        let payload = Bytes::copy_from_slice(&codec::encode_all(&records));
         if let Err(full) = room(payload.len()) {
             self.rebuild();
             return Err(full);

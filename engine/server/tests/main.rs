@@ -19,4 +19,5 @@ mod security;
 mod serving;
 mod streaming;
 mod support;
+mod topic_churn;
 mod unsupported;

@@ -1,12 +1,12 @@
 //! The metadata publisher: applies committed changes to this broker's partitions, in commit order.
 
 mod change_log;
+mod deleted_names;
 mod mismatch_log;
 mod no_effect_log;
 mod retry_offline;
 mod topics;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,7 +35,7 @@ pub(crate) struct MetadataPublisher {
     follower_sessions: Arc<FollowerSessions>,
     connections: Arc<Connections>,
     /// Names of topics that were deleted in this run.
-    deleted: Lock<BTreeSet<Arc<str>>>,
+    deleted: Lock<deleted_names::DeletedNames>,
     no_effect_log: NoEffectLog,
     mismatch_log: MismatchLog,
 }

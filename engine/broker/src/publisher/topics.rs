@@ -14,9 +14,6 @@ use crate::catalog::{HostedPartition, TopicEntry};
 use crate::logs::partition_name;
 use crate::publisher::MetadataPublisher;
 
-/// Approximate limit on the number of remembered names of deleted topics.
-const DELETED_MAX: usize = 10_000;
-
 impl MetadataPublisher {
     /// Applies `commits` by reconciling each affected topic with the current metadata.
     ///
@@ -257,14 +254,8 @@ impl MetadataPublisher {
             return;
         }
         let mut dirs = Vec::new();
-        {
-            let mut deleted = self.deleted.lock();
-            if deleted.len() >= DELETED_MAX {
-                deleted.clear();
-            }
-            deleted.extend(taken.iter().map(|entry| Arc::clone(&entry.name)));
-        }
         for entry in &taken {
+            self.deleted.lock().insert(&entry.name);
             ctx.frontends
                 .notify(|frontend| frontend.topic_deleted(entry.id));
             entry

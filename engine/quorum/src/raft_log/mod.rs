@@ -27,6 +27,10 @@ use self::marker::SyncMarker;
 /// The subdirectory of the data directory that holds the Raft log.
 pub const DIR_NAME: &str = "quorum";
 
+/// A file grows by the size of its snapshot, but at least by this, and at most by `growth_max`. Its
+/// entries stay in memory at several times their size, and a small snapshot is cheap to write.
+const GROWTH_OF_SMALL_STATE: u64 = 512 << 10;
+
 const SUFFIX: &str = ".raft";
 
 pub(crate) fn raft_log_path(number: u64) -> String {
@@ -144,7 +148,7 @@ impl RaftLogWriter {
         Open {
             file,
             synced,
-            full_at: synced.saturating_add(self.growth_max),
+            full_at: synced + synced.max(GROWTH_OF_SMALL_STATE).min(self.growth_max),
         }
     }
 

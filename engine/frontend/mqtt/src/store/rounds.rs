@@ -79,6 +79,12 @@ impl RoundPublisher {
             .in_use
             .remove(&(producer.id, producer.base_sequence));
         if is_own && outcome == Outcome::InSequence && base_sequence < SEQUENCE_MAX {
+            if !producers.idle.contains_key(&partition) {
+                let state = broker.metadata().state();
+                producers
+                    .idle
+                    .retain(|it, _| state.topic_by_id(it.topic).is_some());
+            }
             producers.idle.entry(partition).or_default().push(Producer {
                 base_sequence,
                 ..producer
