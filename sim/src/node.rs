@@ -69,6 +69,7 @@ struct Inner {
     status: Lock<Status>,
     broker: Lock<Option<SimBroker>>,
     stop: Lock<Stop>,
+    last_stop: Lock<Option<(u64, Duration)>>,
     machine: Lock<Option<Machine>>,
 }
 
@@ -136,6 +137,7 @@ impl Node {
             copy: Lock::default(),
             fatal_files: Lock::default(),
             losses: Lock::default(),
+            last_stop: Lock::default(),
             disk_number: Lock::default(),
             status: Lock::new(Status::Down),
             broker: Lock::new(None),
@@ -332,8 +334,14 @@ impl Node {
         self.trace_line(line);
     }
 
+    /// The incarnation whose clean shutdown was requested last, and when.
+    pub fn last_stop(&self) -> Option<(u64, Duration)> {
+        *self.inner.last_stop.lock()
+    }
+
     /// Requests a clean shutdown.
     pub fn stop(&self) {
+        *self.inner.last_stop.lock() = Some((self.disk().incarnation(), exec::now()));
         let mut stop = self.inner.stop.lock();
         stop.requested = true;
         if let Some(waits) = stop.waker.take() {

@@ -166,6 +166,8 @@ impl Instance {
     /// If the clean shutdown marker could not be written.
     pub async fn stop(self) -> Result<(), NodeError> {
         self.http.lifecycle.enter(Phase::Stopping);
+        // This can take seconds, in which Kafka clients must still reach their leaders.
+        self.server.move_mqtt_clients().await;
         self.cores.stop_accepting();
         let stopped = self.server.stop().await;
         self.cores.end();

@@ -190,4 +190,5 @@ tagged!(ConnectionEnd {
     1 WithWill,
     2 WithoutWill,
     3 Rejected,
+    4 Moved { grace_s },
 });

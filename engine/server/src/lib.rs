@@ -166,6 +166,11 @@ impl Server {
         .await;
     }
 
+    /// See [`MqttFrontend::move_clients`]. Kafka clients are served meanwhile.
+    pub fn move_mqtt_clients(&self) -> LocalBoxFuture<'_, ()> {
+        Box::pin(self.mqtt.move_clients())
+    }
+
     /// Disconnects the MQTT clients, publishes their wills and flushes the audit log. The broker
     /// keeps running. Before
     /// stopping a whole cluster, drain every broker: a will needs the others to be committed.
@@ -176,7 +181,7 @@ impl Server {
         })
     }
 
-    /// Drains, then shuts down cleanly: see
+    /// Moves the MQTT clients, drains, then shuts down cleanly: see
     /// [`Broker::stop`].
     ///
     /// # Errors
@@ -184,6 +189,7 @@ impl Server {
     /// runs log recovery.
     pub fn stop(&self) -> LocalBoxFuture<'_, Result<(), DiskError>> {
         Box::pin(async {
+            self.move_mqtt_clients().await;
             self.drain().await;
             self.broker.stop().await
         })

@@ -6,6 +6,7 @@ mod connection_limits;
 mod corrupt_tail;
 mod deadlines;
 mod deposed;
+mod drain;
 mod error_responses;
 mod fenced;
 mod forwarded;

@@ -103,6 +103,10 @@ bugs! {
     DivergenceIgnored = "divergence-ignored",
     /// A consumer at the end of an epoch is told that it has diverged.
     DivergesAtEpochEnd = "diverges-at-epoch-end",
+    /// A drained broker accepts new MQTT clients.
+    DrainAcceptsClients = "drain-accepts-clients",
+    /// The wills of the clients that a drain disconnects get no grace period.
+    DrainPublishesWills = "drain-publishes-wills",
     /// A replica outside the ISR and ELR is elected without permission.
     ElectsOutsideIsr = "elects-outside-isr",
     /// An empty value is stored as null.

@@ -86,6 +86,12 @@ pub enum ConnectionEnd {
     /// The CONNECT was rejected. Its will is discarded, unless it has replaced a delayed will of the
     /// previous connection: the client is still absent.
     Rejected,
+    /// The broker has told the client to reconnect to another broker. Like `WithWill`, except that
+    /// the will is not published during a grace period, in which any new connection cancels it.
+    Moved {
+        /// The grace period in seconds.
+        grace_s: u16,
+    },
 }
 
 /// The response to a [`SessionRequest`]. It reflects durable state only.

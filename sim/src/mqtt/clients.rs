@@ -2,6 +2,7 @@
 
 mod client;
 mod connection;
+mod drains;
 mod message;
 mod publisher;
 mod remote_broker;
@@ -23,6 +24,7 @@ use crate::workload::{Phase, Workload};
 use crate::world::SESSIONS_TOPIC;
 use crate::{exec, mqtt};
 use client::MqttClient;
+pub(crate) use drains::observe_drains;
 pub(crate) use message::{SHARED_FILTERS, SHARED_TOPICS, TOPICS, kafka_headers};
 pub(crate) use message::{address_record, one_of};
 pub(crate) use traps::Qos2Traps;
@@ -43,6 +45,7 @@ pub(crate) fn start(workload: &Rc<Workload>) {
         // Kafka producers set deadlines by the virtual time.
         let (behind_ms, ahead_ms) = workload.plan.clock_errors_ms();
         history.clock_error = Duration::from_millis((behind_ms.max(0) + ahead_ms.max(0)) as u64);
+        history.will_grace = Duration::from_secs(drains::setting(workload, mqtt::plan::WILL_GRACE));
         history.message_expiry_s = plan.message_expiry_s;
         history.has_routing_changes = plan.routing_pause_max.is_some();
         history.is_single_node = workload.cluster.is_single_node();
@@ -51,6 +54,12 @@ pub(crate) fn start(workload: &Rc<Workload>) {
         workload.spawn(
             routing::NAME.to_owned(),
             routing::run(Rc::clone(workload), pause_max),
+        );
+    }
+    if let Some(time_max) = plan.drain_time_max.filter(|_| workload.plan.brokers > 1) {
+        workload.spawn(
+            drains::NAME.to_owned(),
+            drains::run(Rc::clone(workload), time_max),
         );
     }
     if let Some(bridge) = plan.bridge {
@@ -66,6 +75,7 @@ pub(crate) fn start(workload: &Rc<Workload>) {
             mqtt::watch::observe(&workload);
             check::presence_records::observe(&workload);
             observe_faults(&workload);
+            observe_drains(&workload);
             observe_coordinators(&workload, &mut epochs);
             exec::sleep(OBSERVE_INTERVAL).await;
         }

@@ -36,6 +36,10 @@ pub struct MqttHistory {
     pub disturbances: Disturbances,
     /// When a partition of `__mqtt_sessions` got a new leader epoch, with or without a fault.
     pub coordinator_changes: Disturbances,
+    /// When a broker of a cluster was drained or stopping, by its number and incarnation.
+    pub drains: BTreeMap<(u8, u64), Disturbances>,
+    /// `mqtt.drain.will.grace.seconds`.
+    pub will_grace: Duration,
     /// The expiry interval of the messages that have one, in seconds.
     pub message_expiry_s: u32,
     /// An upper bound of the error with which the brokers' wall clocks measure an interval.

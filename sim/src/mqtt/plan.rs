@@ -20,6 +20,10 @@ const MQTT_PERMILLE: u32 = 300;
 /// The setting that makes a broker announce a Server Keep Alive.
 pub(super) const KEEP_ALIVE_LIMIT: &str = "mqtt.max.keep.alive.seconds";
 
+/// The settings of a drain.
+pub(super) const DRAIN_RATE: &str = "mqtt.drain.clients.per.second";
+pub(super) const WILL_GRACE: &str = "mqtt.drain.will.grace.seconds";
+
 /// The client id that several clients use.
 pub(super) const CONTESTED_ID: &str = "shared";
 
@@ -48,6 +52,8 @@ pub struct MqttPlan {
     pub message_expiry_s: u32,
     /// Maximum pause between changes of the mapping rules and partition counts, if there are any.
     pub routing_pause_max: Option<Duration>,
+    /// Maximum length of an operator's drains and of the pauses between them, if there are any.
+    pub drain_time_max: Option<Duration>,
     /// The clients.
     pub clients: Vec<MqttClientPlan>,
     /// The bridge to a simulated remote broker, if there is one.
@@ -147,7 +153,16 @@ impl Plan {
             }
         }
         let routing = &mut stream(self.seed, "plan.mqtt.routing");
+        let drains = &mut stream(self.seed, "plan.mqtt.drains");
+        if self.brokers > 1 {
+            self.settings
+                .insert(WILL_GRACE, pick(drains, 0, 3).to_string());
+            self.settings
+                .insert(DRAIN_RATE, pick(drains, 5, 100).to_string());
+        }
         self.mqtt = Some(MqttPlan {
+            drain_time_max: (self.brokers > 1 && chance(drains, 200))
+                .then(|| pick_ms(drains, 500, 5_000)),
             routing_pause_max: chance(routing, 400).then(|| pick_ms(routing, 500, 5_000)),
             topic,
             hubs: pick(rng, 1, 3) as u16,

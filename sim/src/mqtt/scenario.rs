@@ -46,6 +46,7 @@ pub(crate) fn add_clients(plan: &mut Plan, client: &Fields<'_>) -> Result<(), St
         topic: plan.topics[0].clone(),
         hubs: HUBS,
         routing_pause_max: None,
+        drain_time_max: None,
         message_expiry_s: MqttPlan::LONG_MESSAGE_EXPIRY_S,
         clients: Vec::new(),
         bridge: None,
@@ -88,6 +89,7 @@ pub(crate) fn configure(
     };
     let Some(fields) = fields else { return Ok(()) };
     mqtt.routing_pause_max = fields.time("routing_changes")?;
+    mqtt.drain_time_max = fields.time("drains")?;
     if let Some(hubs) = fields.number_in("hubs", 1..=8)? {
         mqtt.hubs = hubs as u16;
     }

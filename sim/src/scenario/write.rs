@@ -36,6 +36,7 @@ impl Document {
                 Table::new("[mqtt]")
                     .plain("hubs", mqtt.hubs)
                     .optional("routing_changes", mqtt.routing_pause_max, Table::time)
+                    .optional("drains", mqtt.drain_time_max, Table::time)
                     .plain("message_expiry_s", mqtt.message_expiry_s)
                     .optional("bridge", mqtt.bridge, BridgePlan::write),
             );

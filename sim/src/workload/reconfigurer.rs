@@ -153,6 +153,19 @@ impl Reconfigurer {
         .await
     }
 
+    pub(crate) async fn set_drained(
+        &mut self,
+        node: u8,
+        is_drained: bool,
+    ) -> Result<(), ClientError> {
+        self.alter(
+            (BROKER, &node.to_string()),
+            ("broker.drained", is_drained.then(|| "true".to_owned())),
+            "workload.drain-altered",
+        )
+        .await
+    }
+
     pub(crate) async fn set_bridges(&mut self, bridges: String) -> Result<(), ClientError> {
         self.alter(
             (BROKER, ""),

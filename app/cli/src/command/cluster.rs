@@ -37,7 +37,7 @@ pub enum ClusterCommand {
     /// Show the brokers, the metadata quorum and unhealthy partitions.
     #[command(after_help = status::EXAMPLES)]
     Status(status::StatusArgs),
-    /// Move partition leadership off a broker.
+    /// Move partition leadership and MQTT clients off a broker.
     #[command(after_help = drain::DRAIN_EXAMPLES)]
     Drain(drain::DrainArgs),
     /// Undo a drain and restore the broker's preferred leaderships.

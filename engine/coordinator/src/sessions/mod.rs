@@ -17,6 +17,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod usage;
+mod will_grace;
 mod will_queue;
 mod wills;
 mod writer;

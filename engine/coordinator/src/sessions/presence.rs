@@ -65,7 +65,9 @@ impl DisconnectReason {
     /// The reason that a connection's last snapshot gives.
     pub(super) fn of(end: ConnectionEnd, close_reason: Option<u8>) -> Self {
         match end {
-            ConnectionEnd::WithWill => close_reason.map_or(Self::ConnectionLost, Self::Closed),
+            ConnectionEnd::WithWill | ConnectionEnd::Moved { .. } => {
+                close_reason.map_or(Self::ConnectionLost, Self::Closed)
+            }
             ConnectionEnd::WithoutWill => Self::Disconnect,
             ConnectionEnd::Rejected => Self::Rejected,
         }

@@ -9,6 +9,7 @@
 //! 1 u16 | session key   subscription bytes
 //!       | filter bytes
 //! 2 u16 | session key   delay_s u32 | will bytes | connected_ms i64 | can be superseded u8
+//!                       | grace_s u16
 //! 3 u16 | partition     batch bytes | count u32 | session key*
 //! 4 u16                 coordinator time u64
 //! 5 u16 | number u64    session key | address | node u32 | time_ms i64 | reason u16
@@ -122,6 +123,7 @@ impl Key {
                 put_bytes(&mut out, &will.message);
                 out.put_i64(will.connected_ms);
                 out.put_u8(will.can_be_superseded.into());
+                out.put_u16(will.grace_s);
             }
             Self::Round(target) => {
                 let round = wills.rounds.get(target)?;
@@ -285,6 +287,7 @@ impl Loader<SessionCoordinator> for SessionLoader {
                     message: input.bytes()?,
                     connected_ms: input.i64()?,
                     can_be_superseded: input.u8()? != 0,
+                    grace_s: input.u16()?,
                 };
                 self.wills.stored.insert(id, will);
             }
@@ -312,6 +315,7 @@ impl Loader<SessionCoordinator> for SessionLoader {
         });
         let time_ms = disconnects.fold(self.checkpoint_ms, u64::max);
         let clock = CoordinatorClock::resume(time_ms, now.mono_ms);
+        self.wills.restart_grace(now.mono_ms);
         plant!(PresenceQueueNotLoaded => self.presence.events.clear());
         let mut coordinator =
             SessionCoordinator::new(self.sessions, self.wills, self.presence, clock);

@@ -1,6 +1,7 @@
 //! Scripts for the session coordinator, on a log in memory.
 
 mod fleet;
+mod moved;
 mod shares;
 
 use bytes::Bytes;

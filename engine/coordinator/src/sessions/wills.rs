@@ -12,9 +12,11 @@ use highwater_types::{SessionKey, SessionResponse, SessionWill, TopicIdPartition
 
 use super::record::Key;
 use super::usage::{UsageChanges, will_bytes};
+use super::will_grace::WillGrace;
 use super::will_queue::WillQueue;
 use super::writer::{Effects, SessionWriter};
 use super::{Call, PreparedWills};
+use crate::machine::Now;
 use crate::machine::{Effect, Token};
 
 /// No more wills are prepared at once when they have this many bytes.
@@ -29,6 +31,12 @@ const WAIT_MS: u64 = 1_000;
 /// The pause before wills without a target partition are prepared again, in ms.
 const ROUTE_BACKOFF_MS: u64 = 1_000;
 
+/// How much earlier than its coordinator a moved client may learn of the disconnect, in ms.
+const MOVE_NOTICE_MS: i64 = 1_000;
+
+/// Bounds the work of one tick.
+const GRACE_PERIODS_PER_TICK: usize = 256;
+
 /// A stored will.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Will {
@@ -39,6 +47,8 @@ pub struct Will {
     pub connected_ms: i64,
     /// Whether a retained publish since `connected_ms` supersedes the will.
     pub can_be_superseded: bool,
+    /// The length of its grace period while that runs, otherwise 0.
+    pub(super) grace_s: u16,
 }
 
 impl Will {
@@ -49,6 +59,7 @@ impl Will {
             message: Bytes::copy_from_slice(&will.message),
             connected_ms,
             can_be_superseded: false,
+            grace_s: 0,
         }
     }
 }
@@ -62,6 +73,7 @@ pub(super) struct Wills {
     /// `due`, in `deferred`, in a round, or is being prepared.
     pub(super) pending: BTreeSet<SessionKey>,
     due: WillQueue,
+    pub(super) grace: WillGrace,
     is_preparing: bool,
     /// The wills that wait for the round of their target to end, or for a target.
     deferred: BTreeMap<Option<TopicIdPartition>, WillQueue>,
@@ -117,6 +129,7 @@ impl Wills {
     /// Stores, replaces or discards the will of `key`, which has none that is due.
     pub(super) fn set(&mut self, key: &SessionKey, will: Option<Will>, writer: &mut SessionWriter) {
         assert!(!self.is_pending(key), "a will that is due is not replaced");
+        self.grace.remove(key);
         let before = self.bytes(key);
         let is_changed = match will {
             Some(will) => {
@@ -146,9 +159,34 @@ impl Wills {
         }
     }
 
-    /// Makes the will of `key` due, if it has one.
+    /// Starts the grace period of the will of `key`, if it has one.
+    pub(super) fn start_grace(
+        &mut self,
+        now: Now,
+        key: &SessionKey,
+        grace_s: u16,
+        writer: &mut SessionWriter,
+    ) {
+        if let Some(will) = self.stored.get_mut(key).filter(|_| grace_s > 0) {
+            will.grace_s = grace_s;
+            self.grace.start(key, now.mono_ms, grace_s);
+            // A late "offline" must not replace the "online" of a device with a new client id.
+            self.allow_superseding(key, now.wall_ms - MOVE_NOTICE_MS, writer);
+        }
+    }
+
+    /// Starts the grace periods of the loaded wills again.
+    pub(super) fn restart_grace(&mut self, now_ms: u64) {
+        for (key, will) in self.stored.iter().filter(|(_, it)| it.grace_s > 0) {
+            if !self.rounds.values().any(|it| it.keys.contains(key)) {
+                self.grace.start(key, now_ms, will.grace_s);
+            }
+        }
+    }
+
+    /// Makes the will of `key` due, if it has one, but not before its grace period ends.
     pub(super) fn set_due(&mut self, key: &SessionKey) {
-        if self.delay_s(key).is_some() {
+        if self.delay_s(key).is_some() && !self.grace.defer(key) {
             self.pending.insert(key.clone());
             self.due.extend([key.clone()]);
         }
@@ -284,12 +322,29 @@ impl Wills {
 
     /// When [`Wills::tick`] is due, in monotonic ms.
     pub(super) fn next_deadline(&self) -> Option<u64> {
-        self.wait_until_ms.into_iter().chain(self.route_at_ms).min()
+        self.wait_until_ms
+            .into_iter()
+            .chain(self.route_at_ms)
+            .chain(self.grace.next_end_ms())
+            .min()
     }
 
-    /// Retries the wills without a target. Tells the waiters to retry once their time is up, so that
-    /// they do not accumulate while a partition is unavailable.
+    /// Ends grace periods, and retries the wills without a target. Tells the waiters to retry once
+    /// their time is up, so that they do not accumulate while a partition is unavailable.
     pub(super) fn tick(&mut self, now_ms: u64, writer: &mut SessionWriter) {
+        for _ in 0..GRACE_PERIODS_PER_TICK {
+            let Some((key, is_due)) = self.grace.pop_ended(now_ms) else {
+                break;
+            };
+            self.stored
+                .get_mut(&key)
+                .expect("a grace period has a will")
+                .grace_s = 0;
+            writer.mark_dirty(Key::Will(key.clone()));
+            if is_due {
+                self.set_due(&key);
+            }
+        }
         if self.route_at_ms.take_if(|at_ms| *at_ms <= now_ms).is_some() {
             self.due
                 .extend(self.deferred.remove(&None).unwrap_or_default());

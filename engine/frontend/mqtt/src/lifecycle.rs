@@ -17,6 +17,7 @@ use highwater_types::{Offset, TopicId, TopicIdPartition};
 
 use crate::context::availability::ISOLATION_GRACE;
 use crate::delivery::filtered;
+use crate::frontend::drain::{self, Drain};
 use crate::frontend::{Hub, MqttFrontend};
 use crate::mapping::{rules, topics};
 use crate::shared_subscription::SharedSubscriptionDispatchers;
@@ -25,7 +26,7 @@ use crate::store::{WillRecovery, internal_topics, takeover};
 use crate::{bridge, connection, peer};
 
 /// How often the background tasks run, once MQTT is in use.
-const TICK: Duration = Duration::from_millis(250);
+const TICK: Duration = drain::STEP;
 
 /// How long a clean shutdown waits for the sessions and wills.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -70,7 +71,7 @@ impl MqttFrontend {
     /// Call it before
     /// [`Broker::stop`], while the hubs are running.
     pub async fn drain(&self) {
-        self.ctx.availability.drain();
+        self.ctx.availability.close();
         let runtime = self.ctx.broker.runtime();
         let deadline = runtime.mono() + DRAIN_TIMEOUT;
         while !self.registry.is_empty() && runtime.mono() < deadline {
@@ -137,6 +138,8 @@ impl MqttFrontend {
         );
         if !broker.is_alone() {
             self.ctx.availability.watch_lease(runtime.mono());
+            let mut drain = Drain::default();
+            self.repeat("mqtt drain", &router, async move |it, _| drain.step(it));
         }
         while !broker.is_stopping() {
             drop(metadata_changed.take());
@@ -216,7 +219,7 @@ impl Frontend for MqttFrontend {
     fn release_idle(&self) {}
 
     fn close(&self) {
-        self.ctx.availability.drain();
+        self.ctx.availability.close();
         self.registry.close_all(ReasonCode::SERVER_SHUTTING_DOWN);
         self.store.coordinators.close();
         self.shares.close();

@@ -33,7 +33,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "broker.drained",
         bool(),
         Some("false"),
-        "Set on one broker of a cluster, for example before maintenance: the broker leads no partition that another broker can lead. `highwater cluster drain` sets it.",
+        "Set on one broker of a cluster, for example before maintenance: the broker leads no partition that another broker can lead, is not ready, and moves its MQTT clients to the other brokers. `highwater cluster drain` sets it.",
     ),
     key(
         "broker.heartbeat.interval.ms",
@@ -267,6 +267,8 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "Whether Kafka consumers see the publisher's client id, in the header `mqtt.client-id`, on records that are published through this broker.",
     )
     .at_start(),
+    key("mqtt.drain.clients.per.second", int(1), Some("1000"), "How many MQTT clients a drained or stopping broker of a cluster disconnects per second. A stopping broker exceeds this rate if it would take longer than 20 seconds."),
+    key("mqtt.drain.will.grace.seconds", Kind::Int { min: 0, max: 3_600 }, Some("10"), "How long a client that a drained or stopping broker of a cluster has disconnected may take to reconnect without having its will published. 0 follows MQTT-3.1.2-8 strictly."),
     key(
         "mqtt.listeners",
         Kind::Listeners,

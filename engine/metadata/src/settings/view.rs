@@ -220,6 +220,10 @@ pub struct BrokerSettings {
     pub mqtt_sys_interval_ms: u64,
     /// `mqtt.max.keep.alive.seconds`; 0 is no limit.
     pub mqtt_keep_alive_s_max: u16,
+    /// `mqtt.drain.clients.per.second`.
+    pub mqtt_drain_rate: u64,
+    /// `mqtt.drain.will.grace.seconds`.
+    pub mqtt_will_grace_s: u16,
     /// `mqtt.max.retained.bytes`.
     pub mqtt_retained_bytes_max: usize,
     /// `node.id`.
@@ -476,6 +480,8 @@ impl Layers<'_> {
             mqtt_sys_interval_ms: count("mqtt.sys.interval.ms"),
             mqtt_retained_bytes_max: count("mqtt.max.retained.bytes") as usize,
             mqtt_keep_alive_s_max: count("mqtt.max.keep.alive.seconds") as u16,
+            mqtt_drain_rate: count("mqtt.drain.clients.per.second"),
+            mqtt_will_grace_s: count("mqtt.drain.will.grace.seconds") as u16,
             journal_bytes: count("journal.bytes"),
             flush_interval_ms: optional("log.flush.interval.ms").unwrap_or(FLUSH_INTERVAL_MS),
             initial_task_delay_ms: optional("log.initial.task.delay.ms"),

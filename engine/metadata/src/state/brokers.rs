@@ -102,7 +102,8 @@ impl MetadataState {
     }
 
     /// Whether an operator has set `broker.drained` on `broker`.
-    fn is_drained(&self, broker: BrokerId) -> bool {
+    #[must_use]
+    pub fn is_drained(&self, broker: BrokerId) -> bool {
         let drained = self.broker_configs(broker).get("broker.drained");
         drained.is_some_and(|value| value == "true")
     }

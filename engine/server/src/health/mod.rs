@@ -24,7 +24,14 @@ pub trait Health: Send + Sync {
 impl Server {
     /// Whether clients should be sent to this broker.
     pub fn readiness(&self) -> Report {
-        assess_readiness(&BrokerFacts::of(self.broker()))
+        let mut report = assess_readiness(&BrokerFacts::of(self.broker()));
+        let metadata = self.broker().metadata();
+        // Not a part of `assess_readiness`, because a drained broker is healthy.
+        if metadata.state().is_drained(metadata.broker()) {
+            let message = "This broker is drained or decommissioned. `highwater cluster undrain` ends a drain.";
+            report.add(Status::Down, "drained", message.to_owned());
+        }
+        report
     }
 
     /// The health of the cluster as this broker knows it, and of this broker. Takes the lock of each

@@ -52,7 +52,12 @@ fn internal_topics_gain_replicas_when_two_nodes_join_a_single_node_cluster() {
 }
 
 /// Sets a dynamic config of broker `node`, or the cluster-wide default if `node` is empty.
-async fn set(client: &mut KafkaClient, node: &'static str, key: &'static str, value: &'static str) {
+pub(super) async fn set(
+    client: &mut KafkaClient,
+    node: &'static str,
+    key: &'static str,
+    value: &'static str,
+) {
     let setting = AlterableConfig::default()
         .with_name(StrBytes::from_static_str(key))
         .with_value(Some(StrBytes::from_static_str(value)));

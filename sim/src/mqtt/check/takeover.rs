@@ -40,11 +40,25 @@ pub fn check(history: &History, exemptions: &Exemptions, index: usize) -> Result
             return Ok(());
         }
     }
+    let is_drained = |index: usize| {
+        let connection = &history.mqtt.connections[index];
+
+        // A drain that closes a connection before its CONNACK gives no specific reason.
+        let Some((End::Broker(reason), _)) = connection.end else {
+            return false;
+        };
+        (connection.accepted.is_none()
+            || reason.is_none_or(|it| it == ReasonCode::USE_ANOTHER_SERVER))
+            && history.mqtt.may_be_moved(connection)
+    };
+    if is_drained(index) {
+        return Ok(());
+    }
     // Of two concurrent connections, exactly one must survive.
     let is_mutual = |other: usize| {
         let is_closed = matches!(history.mqtt.connections[other].end, Some((End::Broker(_), at))
             if history.is_fault_free(connection.opened..at));
-        is_closed && successors(history, other).eq([index])
+        is_closed && !is_drained(other) && successors(history, other).eq([index])
     };
     if successors(history, index).all(is_mutual) {
         return Err(Failure::safety(

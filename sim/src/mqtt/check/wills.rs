@@ -2,8 +2,12 @@
 //! session has ended, unless a normal DISCONNECT or a resume came first. That holds whatever
 //! happens to the connection's broker. `stored.rs` checks that a will is stored once, after the
 //! connection's other messages. Source: MQTT 5, 3.1.2.5 and 3.1.3.2.2.
+//!
+//! A drain or a clean stop in a cluster adds a grace period, in which any CONNECT cancels the will.
 
 use std::time::Duration;
+
+use highwater_protocol_mqtt::ReasonCode;
 
 use super::{is_exact, takeover};
 use crate::check::CheckInput;
@@ -40,6 +44,8 @@ pub fn check(evidence: &CheckInput<'_>, index: usize) -> Result<(), Failure> {
         "no early will: a will is not published while its connection is served"
     } else if is_early(history, index, published) {
         "will delay: a will is not published before its delay has passed or its session has ended"
+    } else if is_in_grace_period(history, index, published) {
+        "will grace period: a drain publishes no will before its client can reconnect"
     } else if is_discarded && !exemptions.excuses(Exemption::SessionNotSaved, is_unsaved) {
         "discarded will: a will is not published after a normal DISCONNECT"
     } else if !is_exact(history, will.place) {
@@ -72,7 +78,7 @@ pub fn check_published(workload: &Workload) -> Result<(), Failure> {
             && will.committed.is_none()
             && is_exact(history, will.place)
             && !may_be_cancelled(history, index)
-            && !(skips_superseded && may_be_superseded(history, connection, will))
+            && !may_be_superseded(history, connection, will, skips_superseded)
         {
             let failure = Failure::liveness(
                 "will delivery: a connection that ends without DISCONNECT has its will published",
@@ -84,9 +90,14 @@ pub fn check_published(workload: &Workload) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Whether the broker of `connection` may have failed, and another client has set the retained
-/// message that its `will` would replace.
-fn may_be_superseded(history: &History, connection: &Connection, will: &Message) -> bool {
+/// Whether the broker of `connection` may have failed or moved it, and another client has set the
+/// retained message that its `will` would replace.
+fn may_be_superseded(
+    history: &History,
+    connection: &Connection,
+    will: &Message,
+    skips_after_failure: bool,
+) -> bool {
     let mqtt = &history.mqtt;
     let supersedes = |message: &Message| {
         let Some((_, committed)) = message.committed else {
@@ -102,7 +113,9 @@ fn may_be_superseded(history: &History, connection: &Connection, will: &Message)
         .messages
         .iter()
         .filter(|it| it.retain && it.topic == will.topic);
-    will.retain && mqtt.closed_by(connection).is_none() && retained.any(supersedes)
+    let is_late = skips_after_failure && mqtt.closed_by(connection).is_none()
+        || !mqtt.will_grace_max(connection).is_zero();
+    will.retain && is_late && retained.any(supersedes)
 }
 
 /// Checks that no message of a later incarnation of a single node precedes a will without a delay.
@@ -170,9 +183,26 @@ fn is_early(history: &History, index: usize, published: Duration) -> bool {
         && !later_rivals(history, index).any(|rival| rival.clean_start && rival.opened < by)
 }
 
+/// Whether a drain has ended connection `index`, its coordinator must have learned that, and the
+/// grace period has not passed at `at`.
+fn is_in_grace_period(history: &History, index: usize, at: Duration) -> bool {
+    let connection = &history.mqtt.connections[index];
+    matches!(
+        connection.end,
+        Some((End::Broker(Some(ReasonCode::USE_ANOTHER_SERVER)), _))
+    ) && history.mqtt.closed_by(connection).is_some()
+        && !may_be_fenced(history, index, at)
+        && at + DRIFT_MAX < connection.last_served() + history.mqtt.will_grace
+}
+
+fn delay_max(history: &History, connection: &Connection) -> Duration {
+    let delay = connection.will_delay.min(connection.expiry_max());
+    delay.max(history.mqtt.will_grace_max(connection))
+}
+
 /// When the will of `connection` is certainly due, unless it is cancelled.
 fn due_by(history: &History, connection: &Connection) -> Option<Duration> {
-    let delay = connection.will_delay.min(connection.expiry_max());
+    let delay = delay_max(history, connection);
     history.mqtt.fired_by(connection, delay)
 }
 
@@ -182,7 +212,7 @@ fn is_overdue(evidence: &CheckInput<'_>, connection: &Connection, published: Dur
     let is_late = limit
         .is_some_and(|limit| limit < published && history.is_fault_free(connection.opened..limit));
     // After a fault, the cluster must recover, the keep alive expire, and the delay pass.
-    let delay = connection.will_delay.min(connection.expiry_max());
+    let delay = delay_max(history, connection);
     let length = RECOVERY_TIME + 2 * KEEP_ALIVE + delay + commit_time;
     let has_waited = connection.accepted.is_some()
         && connection.end.is_some_and(|(_, ended)| {
@@ -198,6 +228,14 @@ fn is_overdue(evidence: &CheckInput<'_>, connection: &Connection, published: Dur
 /// Whether a resume may have come before the will of connection `index` was due.
 fn may_be_cancelled(history: &History, index: usize) -> bool {
     let connection = &history.mqtt.connections[index];
+    let grace = history.mqtt.will_grace_max(connection);
+    let grace_end = history
+        .mqtt
+        .fired_by(connection, grace)
+        .unwrap_or(Duration::MAX);
+    if !grace.is_zero() && later_rivals(history, index).any(|it| it.opened < grace_end) {
+        return true;
+    }
     let clean_starts = later_rivals(history, index).filter(|rival| rival.clean_start);
     let ended = clean_starts.filter_map(|rival| rival.accepted).min();
     let limit = ended.into_iter().chain(due_by(history, connection)).min();

@@ -123,6 +123,7 @@ impl<'a> ClientConnection<'a> {
         let mark = match end {
             End::Disconnected => "workload.mqtt-disconnected",
             End::Broker(Some(ReasonCode::SERVER_SHUTTING_DOWN)) => "workload.mqtt-broker-stopped",
+            End::Broker(Some(ReasonCode::USE_ANOTHER_SERVER)) => "workload.mqtt-drained",
             End::Abandoned => "workload.mqtt-abandoned",
             End::Broker(_) | End::Client => "workload.mqtt-closed",
         };
@@ -290,8 +291,16 @@ impl<'a> ClientConnection<'a> {
             reason == ReasonCode::UNSPECIFIED_ERROR
                 && all.any(|place| place.topic == MQTT_TOPIC && workload.may_lose(place))
         };
+        let index = cx.connection;
+        let is_drained = |reason| {
+            reason == ReasonCode::USE_ANOTHER_SERVER && {
+                super::observe_drains(workload);
+                let history = &workload.history.borrow().mqtt;
+                history.may_be_moved(&history.connections[index])
+            }
+        };
         let close = |reason| {
-            if CLOSE_REASONS.contains(&reason) || is_after_loss(reason) {
+            if is_drained(reason) || CLOSE_REASONS.contains(&reason) || is_after_loss(reason) {
                 Stop::Ended(End::Broker(Some(reason)))
             } else {
                 unexpected()

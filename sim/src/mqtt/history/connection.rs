@@ -1,6 +1,7 @@
 //! One MQTT connection as its client saw it, and what that implies about the broker's side of it.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use highwater_protocol_mqtt::{ReasonCode, Version};
@@ -111,6 +112,28 @@ impl MqttHistory {
         };
         let time = connection.last_served()..closed;
         self.disturbances.is_undisturbed(time).then_some(closed)
+    }
+
+    /// Whether a drained or stopping broker may have closed `connection`. Not every client learns
+    /// the reason.
+    pub fn may_be_moved(&self, connection: &Connection) -> bool {
+        let time = connection.opened..self.closed_by(connection).unwrap_or(Duration::MAX);
+        self.was_drained((connection.node, connection.incarnation), time)
+    }
+
+    /// Whether a broker, given with its incarnation, was drained or stopping in or just before `time`.
+    pub fn was_drained(&self, process: (u8, u64), time: Range<Duration>) -> bool {
+        let drains = self.drains.get(&process);
+        drains.is_some_and(|it| !it.is_undisturbed(time))
+    }
+
+    /// The longest grace period that the will of `connection` may have.
+    pub fn will_grace_max(&self, connection: &Connection) -> Duration {
+        if self.may_be_moved(connection) {
+            self.will_grace
+        } else {
+            Duration::ZERO
+        }
     }
 
     /// The time by which a timer of `interval` that starts at the end of `connection` has fired, as

@@ -92,7 +92,8 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
          transaction.state.log.replication.factor transaction.state.log.segment.bytes
          mqtt.retention.bytes
          transactional.id.expiration.ms mqtt.shared.by.name.groups mqtt.bridges
-         mqtt.max.keep.alive.seconds",
+         mqtt.max.keep.alive.seconds broker.drained mqtt.drain.clients.per.second
+         mqtt.drain.will.grace.seconds",
         Planned,
     ),
     (
@@ -158,8 +159,8 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
         Not("it is another name for authorizer.enable"),
     ),
     (
-        "broker.drained log.cleaner.enable",
-        Not("the checks after the faults need every broker to lead and to compact"),
+        "log.cleaner.enable",
+        Not("the checks after the faults need every broker to compact"),
     ),
     (
         "mqtt.sessions.topic.replication.factor",

@@ -203,7 +203,15 @@ impl MqttTenant {
         let result = self.send_packets(&mut connection).await;
         let workload = &checker.workload;
         let fault = workload.faults.last_active(&workload.cluster, |_| true);
+        crate::mqtt::clients::observe_drains(workload);
+        let process = (node, workload.cluster.node(node).disk().incarnation());
+        let was_drained = workload
+            .history
+            .borrow()
+            .mqtt
+            .was_drained(process, began..exec::now());
         if fault.is_some_and(|until| until + RECOVERY_TIME > began)
+            || was_drained
             || connection.may_be_closed
             || connection.may_be_revoked()
         {

@@ -7,6 +7,7 @@ from harness.checks import equal, eventually, in_threads, same
 from harness.mqtt import wire
 from harness.mqtt.client import numbered
 from harness.mqtt.wire import Message
+from harness.process import run
 
 from ..model import Record
 from .cross import PROPERTIES, USER
@@ -155,6 +156,7 @@ def connections_lose_and_repeat_nothing_when_the_leader_stops(world):
 def a_node_that_stops_publishes_its_wills_to_the_others(world):
     reader, client = world.subscriber("w", node=1), world.connect(node=2, will=Message("w", b"gone"))
     world.cluster.await_whole()
+    run(world.cluster.binary, "config", "set", "mqtt.drain.will.grace.seconds=1", "-b", world.cluster.bootstrap)
     world.cluster.stop(2)
     equal(client.closed_with(), 0x8B, "DISCONNECT")
     reader.expect([Message("w", b"gone")])

@@ -1,10 +1,12 @@
-//! `highwater cluster drain` and `cluster undrain`: move leadership off a broker and back.
+//! `highwater cluster drain` and `cluster undrain`: move leadership and MQTT clients off a broker.
 
 use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use highwater_client::kafka::{Client, ConfigResource, Election};
+use highwater_protocol_admin::{ClientCursor, ClientFilter};
+use highwater_types::BrokerId;
 
 use super::super::failure::{Failure, exit};
 use super::super::output;
@@ -16,12 +18,13 @@ pub(super) const DRAIN_EXAMPLES: &str = "\
 Examples:
   highwater cluster drain 2 --dry-run
   highwater cluster drain 2
-  highwater cluster drain 2 --timeout 300
+  highwater cluster drain 2 --rate 200 --timeout 300
 
 A drained broker keeps its replicas, and still leads partitions that no other in-sync replica can
-lead. SIGTERM also hands over leadership, but after a drain leadership does not return
-automatically. Exit code 5 if the handover does not finish in time; it continues in the
-background.";
+lead. Its /ready fails, and while another broker is available, it rejects new MQTT clients and
+disconnects the others. The drain lasts until `cluster undrain`, even across restarts. SIGTERM
+drains too, but only until the process ends. Exit code 5 if the drain does not finish in time; it
+continues in the background.";
 
 pub(super) const UNDRAIN_EXAMPLES: &str = "\
 Examples:
@@ -44,7 +47,10 @@ pub struct DrainArgs {
     moving: ChangeOptions,
     /// The broker id.
     broker: i32,
-    /// How long to wait for other brokers to take over leadership.
+    /// MQTT clients to disconnect per second; sets the broker's mqtt.drain.clients.per.second.
+    #[arg(long, value_name = "N")]
+    rate: Option<u32>,
+    /// How long to wait for other brokers to take over.
     #[arg(long, value_name = "DURATION", value_parser = units::seconds::<u64>)]
     #[arg(default_value = "60s")]
     timeout: u64,
@@ -85,10 +91,14 @@ pub(super) fn drain(args: &DrainArgs) -> Result<(), Failure> {
         );
         return moving.print_leaders(&moved, &nothing);
     }
-    client.alter_configs(
-        ConfigResource::Broker(id),
-        &[(SETTING.to_owned(), Some("true".to_owned()))],
-    )?;
+    let mut changes = vec![(SETTING.to_owned(), Some("true".to_owned()))];
+    changes.extend(args.rate.map(|it| {
+        (
+            "mqtt.drain.clients.per.second".to_owned(),
+            Some(it.to_string()),
+        )
+    }));
+    client.alter_configs(ConfigResource::Broker(id), &changes)?;
     let (began, limit) = (Instant::now(), Duration::from_secs(args.timeout));
     let left = loop {
         let now = View::of(&mut client)?;
@@ -119,6 +129,23 @@ pub(super) fn drain(args: &DrainArgs) -> Result<(), Failure> {
         }
         thread::sleep(POLL_INTERVAL);
     };
+    let has_other = before
+        .states
+        .iter()
+        .any(|(other, state)| *other != id && *state == BrokerState::Live);
+    while has_other && has_mqtt_clients(&mut client, id)? {
+        if began.elapsed() >= limit {
+            return Err(Failure {
+                code: exit::TIMED_OUT,
+                message: format!(
+                    "broker {id} may still have MQTT clients after {} seconds. The drain \
+                     continues; check its progress with `highwater client list --protocol mqtt`.",
+                    args.timeout
+                ),
+            });
+        }
+        thread::sleep(POLL_INTERVAL);
+    }
     let rest = match left.len() {
         0 => "nothing".to_owned(),
         count => format!(
@@ -159,6 +186,31 @@ pub(super) fn undrain(args: &UndrainArgs) -> Result<(), Failure> {
         return moving.print_leaders(&due, &nothing);
     }
     moving.print_with(&due, &format!("broker {id} is undrained"))
+}
+
+/// Whether broker `id` has an MQTT client, or does not respond.
+fn has_mqtt_clients(client: &mut Client, id: i32) -> Result<bool, Failure> {
+    let filter = ClientFilter {
+        protocol: Some("mqtt".to_owned()),
+        ..ClientFilter::default()
+    };
+    let broker = Some(BrokerId(id.cast_unsigned()));
+    let mut next = Some(ClientCursor {
+        broker,
+        after: None,
+    });
+    while let Some(cursor) = next.filter(|it| it.broker == broker) {
+        let page = client.clients(filter.clone(), cursor)?;
+        // A connection whose CONNECT was rejected has no client id.
+        if page
+            .clients
+            .is_none_or(|all| all.iter().any(|it| !it.client_id.is_empty()))
+        {
+            return Ok(true);
+        }
+        next = page.next;
+    }
+    Ok(false)
 }
 
 /// Waits until broker `id` is in the ISR of every partition for which it is the preferred replica.

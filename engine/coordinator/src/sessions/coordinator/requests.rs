@@ -30,6 +30,8 @@ impl SessionCoordinator {
     ) -> SessionResponse {
         let is_unknown = !self.sessions.by_key.contains_key(key)
             && !self.wills.is_pending(key)
+            && !self.wills.grace.contains(key)
+            && !self.writer.is_dirty(&Key::Will(key.clone()))
             && !self.writer.is_dirty(&Key::Session(key.clone()));
         match request {
             SessionRequest::Acquire(AcquireSession {
@@ -166,17 +168,19 @@ impl SessionCoordinator {
         if self.wills.is_pending(key) {
             return SessionResponse::WillPending;
         }
+        let is_stored = expiry_s > 0 || will.is_some() || presence_address.is_some();
+        // This cancels a will that is delayed (3.1.3.2.2) or in its grace period.
+        let has_cancelled_will = self.wills.stored.contains_key(key);
+        let will = will.map(|it| Will::new(&it, now.wall_ms));
+        self.wills.set(key, will, &mut self.writer);
         let old = self.sessions.remove(key);
-        if old.is_none() && expiry_s == 0 && will.is_none() && presence_address.is_none() {
+        if old.is_none() && !is_stored {
             return SessionResponse::Acquired {
                 epoch: 1,
                 resumed: None,
             };
         }
-        // This cancels a delayed will of the previous connection (3.1.3.2.2).
-        let has_cancelled_will = self.wills.stored.contains_key(key);
-        let will = will.map(|it| Will::new(&it, now.wall_ms));
-        self.wills.set(key, will, &mut self.writer);
+
         let (is_resumed, epoch) = (old.is_some(), old.as_ref().map_or(0, |it| it.epoch));
         let (subscriptions, progress) = old
             .map(|it| (it.subscriptions, it.progress))
@@ -261,11 +265,14 @@ impl SessionCoordinator {
         let discards_will = match save.end {
             Some(ConnectionEnd::WithoutWill) => true,
             Some(ConnectionEnd::Rejected) => !session.has_cancelled_will,
-            Some(ConnectionEnd::WithWill) | None => false,
+            Some(ConnectionEnd::WithWill | ConnectionEnd::Moved { .. }) | None => false,
         };
         self.store(key, session);
         if discards_will {
             self.wills.set(key, None, &mut self.writer);
+        }
+        if let Some(ConnectionEnd::Moved { grace_s }) = save.end {
+            self.wills.start_grace(now, key, grace_s, &mut self.writer);
         }
         if let Some(end) = save.end {
             self.disconnect(now, key, DisconnectReason::of(end, save.close_reason));

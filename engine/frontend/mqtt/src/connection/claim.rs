@@ -68,6 +68,7 @@ pub(crate) async fn establish(
         );
         let mut new = new.await.flatten().ok_or(ReasonCode::SERVER_UNAVAILABLE)?;
         let address = SocketAddr::new(peer.ip().to_canonical(), peer.port());
+        new.is_id_assigned = is_assigned;
         new.presence_address = has_presence.then(|| address.to_string());
         resumed = match acquire(hub, (connect, &identity), &mut new, &registration).await {
             Ok(resumed) => resumed,

@@ -293,6 +293,12 @@ async fn admit(
     if !hub.delivery.acls.may_connect(&identity, connect.client_id) {
         return Err(ReasonCode::NOT_AUTHORIZED);
     }
+    let is_drained = hub.ctx.moves_clients();
+    plant!(DrainAcceptsClients => let is_drained = false);
+    if is_drained {
+        // Unlike USE_ANOTHER_SERVER, clients of all versions know this as a reason to retry.
+        return Err(ReasonCode::SERVER_UNAVAILABLE);
+    }
     let is_assigned = connect.client_id.is_empty();
     let client_id: Arc<str> = if is_assigned {
         format!(

@@ -225,7 +225,15 @@ impl Connection {
         let hub = &self.hub;
         let has_will = end != End::Disconnected;
         plant!(WillAfterDisconnect => let has_will = true);
-        let will = if has_will {
+        let is_moved = end == End::Closed(ReasonCode::USE_ANOTHER_SERVER)
+            || end == End::Closed(ReasonCode::SERVER_SHUTTING_DOWN)
+                && hub.ctx.availability.is_leaving();
+        plant!(DrainPublishesWills => let is_moved = false);
+        let will = if is_moved && !handle.is_id_assigned {
+            ConnectionEnd::Moved {
+                grace_s: hub.ctx.broker.settings().mqtt_will_grace_s,
+            }
+        } else if has_will {
             ConnectionEnd::WithWill
         } else {
             ConnectionEnd::WithoutWill

@@ -15,14 +15,15 @@ pub(crate) const ISOLATION_GRACE: Duration = Duration::from_secs(8);
 pub(crate) struct Availability {
     /// When the lease was last found valid; `None` until it is watched, and on a single node.
     lease_seen_at: Lock<Option<Duration>>,
-    is_draining: AtomicBool,
+    is_closed: AtomicBool,
+    is_leaving: AtomicBool,
     isolation_log: LogLimiter,
 }
 
 impl Availability {
     /// Whether new connections are rejected.
     pub(crate) fn is_unavailable(&self, now: impl FnOnce() -> Duration) -> bool {
-        self.is_draining.load(Ordering::SeqCst) || self.is_isolated(now)
+        self.is_closed.load(Ordering::SeqCst) || self.is_isolated(now)
     }
 
     /// Whether the lease has been expired for longer than [`ISOLATION_GRACE`].
@@ -32,8 +33,19 @@ impl Availability {
     }
 
     /// Rejects new connections for good.
-    pub(crate) fn drain(&self) {
-        self.is_draining.store(true, Ordering::SeqCst);
+    pub(crate) fn close(&self) {
+        self.is_closed.store(true, Ordering::SeqCst);
+    }
+
+    /// Records that the broker moves its clients to other brokers in order to stop. Returns whether
+    /// this is the first call.
+    pub(crate) fn leave(&self) -> bool {
+        !self.is_leaving.swap(true, Ordering::SeqCst)
+    }
+
+    /// Whether [`Self::leave`] was called.
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.is_leaving.load(Ordering::SeqCst)
     }
 
     /// Starts to watch the lease of a broker in a cluster.
@@ -59,11 +71,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_single_node_is_unavailable_only_while_it_drains() {
+    fn a_single_node_is_unavailable_only_after_it_is_closed() {
         let availability = Availability::default();
         availability.on_valid_lease(|| Duration::ZERO);
         assert!(!availability.is_unavailable(|| 2 * ISOLATION_GRACE));
-        availability.drain();
+        availability.close();
         assert!(availability.is_unavailable(|| Duration::ZERO));
     }
 

@@ -80,6 +80,24 @@ impl MqttContext {
         self.has_listener.load(Ordering::Relaxed)
     }
 
+    /// Whether clients must use other brokers. A drained broker still serves them if no other can.
+    pub(crate) fn moves_clients(&self) -> bool {
+        let metadata = self.broker.metadata();
+        self.availability.is_leaving()
+            || metadata.state().is_drained(metadata.broker()) && self.has_other_broker()
+    }
+
+    /// Whether another broker is up and not drained.
+    pub(crate) fn has_other_broker(&self) -> bool {
+        let (me, state) = (
+            self.broker.metadata().broker(),
+            self.broker.metadata().state(),
+        );
+        state
+            .brokers()
+            .any(|it| it.id != me && !it.fenced && !it.leaving && !state.is_drained(it.id))
+    }
+
     /// Whether new connections are rejected.
     pub(crate) fn is_unavailable(&self) -> bool {
         self.availability

@@ -1,6 +1,7 @@
 //! Creates the services of the lower layers, for the broker and for each of its cores.
 
 mod admission;
+pub(crate) mod drain;
 mod hub;
 pub(crate) mod sys;
 

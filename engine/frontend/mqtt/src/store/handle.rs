@@ -33,6 +33,8 @@ pub(crate) struct SessionHandle {
     snapshots: Cell<u64>,
     /// Set this before [`SessionHandle::acquire`] if the connection gets presence records.
     pub(crate) presence_address: Option<String>,
+    /// Whether the broker chose the client id, so that the client is unlikely to return with it.
+    pub(crate) is_id_assigned: bool,
 }
 
 /// The parts of a session that have changed.
@@ -85,6 +87,7 @@ impl SessionHandle {
             epoch: 0,
             expiry_s: Cell::new(expiry_s),
             snapshots: Cell::new(0),
+            is_id_assigned: false,
             presence_address: None,
         })
     }

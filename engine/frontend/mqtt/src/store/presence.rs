@@ -98,6 +98,7 @@ fn describe(reason: DisconnectReason) -> (&'static str, Option<u8>) {
             ReasonCode::KEEP_ALIVE_TIMEOUT => "keep_alive_timeout",
             ReasonCode::SESSION_TAKEN_OVER => "taken_over",
             ReasonCode::SERVER_SHUTTING_DOWN => "server_shutdown",
+            ReasonCode::USE_ANOTHER_SERVER => "drained",
             _ => return ("closed", Some(code)),
         },
     };

@@ -13,6 +13,8 @@ use highwater_types::{BrokerId, SessionKey};
 
 use crate::peer::{ClaimOutcome, ClientIdClaim};
 
+use crate::context::bridges::BRIDGE_ID_PREFIX;
+
 /// The connection that holds each session key on this broker. Clones share the state.
 #[derive(Clone)]
 pub(crate) struct ClientRegistry {
@@ -87,6 +89,10 @@ impl ClientRegistry {
         }
     }
 
+    pub(crate) fn len(&self) -> usize {
+        self.state.lock().clients.len()
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.state.lock().clients.is_empty()
     }
@@ -147,6 +153,19 @@ impl ClientRegistry {
         {
             entry.close(ReasonCode::SESSION_TAKEN_OVER);
         }
+    }
+
+    /// Closes up to `count` connections of clients, and returns whether more are open. Bridges
+    /// stay: they move with their session coordinator.
+    pub(crate) fn close_clients(&self, count: usize, reason: ReasonCode) -> bool {
+        let mut state = self.state.lock();
+        let mut open = state.clients.iter_mut().filter(|(key, it)| {
+            it.is_connected && !it.is_closing() && !key.as_str().starts_with(BRIDGE_ID_PREFIX)
+        });
+        open.by_ref()
+            .take(count)
+            .for_each(|(_, it)| it.close(reason));
+        open.next().is_some()
     }
 
     pub(crate) fn close_all(&self, reason: ReasonCode) {
