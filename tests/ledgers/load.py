@@ -19,9 +19,11 @@ RECONNECT = {"reconnect.backoff.ms": 20, "reconnect.backoff.max.ms": 200, "log_l
 class Load:
     """Starts the threads; `stop` ends them and waits for what is still in flight.
 
-    With several `replicas` every acknowledgement is that of at least two brokers."""
+    With several `replicas` every acknowledgement is that of at least two brokers. If the cluster `grows`, the topics
+    get more replicas later."""
 
-    def __init__(self, bootstrap, book, rate, replicas=1):
+    def __init__(self, bootstrap, book, rate, replicas=1, grows=False):
+        self.weakest_acks = "1" if replicas == 1 and not grows else "all"
         self.bootstrap, self.book, self.rate, self.replicas = bootstrap, book, rate, replicas
         self.pauses = Pauses()
         self.end = threading.Event()
@@ -51,7 +53,7 @@ class Load:
                 (self.produce, ("i2", {"enable.idempotence": True, "linger.ms": 0}, "lz4")),
                 (self.produce, ("p0", {"acks": "all"}, "gzip")),
                 # In a cluster a record that only its leader acknowledged may be lost with it.
-                (self.produce, ("p1", {"acks": "1" if self.replicas == 1 else "all"}, "snappy")),
+                (self.produce, ("p1", {"acks": self.weakest_acks}, "snappy")),
                 (self.consume, ("members", 0)), (self.consume, ("members", 1)),
                 (self.commit_alone, ("alone",)), (self.read_again, ())]
         for function, arguments in runs:

@@ -1,6 +1,7 @@
 """The MQTT workload: on every broker, a publisher for each of QoS 1 and 2 and a subscriber; and two stored sessions."""
 
 import collections
+import itertools
 import time
 
 from . import mqtt
@@ -23,16 +24,17 @@ class MqttLoad:
         # One partition per broker, so that every fault hits a leader and some publishers forward to it.
         self.places = [(TOPIC, partition) for partition in range(len(brokers))]
 
-    def start(self):
+    def start(self, fails_over=False):
+        """With `fails_over`, a publisher that loses its broker tries the others."""
+        addresses = [broker.addresses["mqtt"] for broker in self.brokers.values()]
         self.load.create_topic(TOPIC, len(self.places))
         for node, broker in self.brokers.items():
             self.load.spawn(self.subscribe, node)
             for qos in (1, 2):
                 name = f"m{node}q{qos}"
                 publisher = Publisher(name, qos, self.load.rate / 4, self.book, self.load.end)
-                self.load.spawn(publisher.run, broker.addresses["mqtt"])
+                self.load.spawn(publisher.run, broker.addresses["mqtt"], *(addresses if fails_over else []))
         stored = StoredSubscriber(self.load.rate / 4, self.book, self.load.end)
-        addresses = [broker.addresses["mqtt"] for broker in self.brokers.values()]
         self.load.spawn(stored.run, addresses)
         self.load.spawn(stored.publisher.run, addresses[::-1])
 
@@ -71,11 +73,12 @@ class Publisher:
         self.acked_count = 0
         self.sent_count = 0  # of distinct messages
 
-    def run(self, address):
+    def run(self, *addresses):
         """Returns after `end` is set and every message is acknowledged."""
+        addresses = itertools.cycle(addresses)
         while not self.is_done():
             try:
-                with mqtt.Client(address, self.name) as client:
+                with mqtt.Client(next(addresses), self.name) as client:
                     self.connection += 1
                     self.publish_all(client)
             except ConnectionError:
