@@ -21,13 +21,17 @@ class Brokers:
         return cls(launcher, launcher.cluster(3, {"broker.session.timeout.ms": 5000}, one_process=True, listeners=LISTENERS))
 
     @classmethod
-    def with_login(cls, launcher):
-        """One broker with logins and ACLs. Commands run as `admin`."""
+    def three_with_login(cls, launcher):
+        return cls.with_login(launcher, 3)
+
+    @classmethod
+    def with_login(cls, launcher, count=1):
+        """Brokers with logins and ACLs. Commands run as `admin`."""
         secure = launcher.directory / "secure"
         run(launcher.binary, "secure", "init", secure)
         users = re.search(r'"sasl.initial.users" = "(.*)"', (secure / "broker.toml").read_text())[1]
-        settings = {"authorizer.enable": "true", "super.users": "User:admin", "sasl.initial.users": users}
-        cluster = launcher.cluster(1, settings, listeners=LISTENERS[1:], flags=["--kafka", "SASL_PLAINTEXT://127.0.0.1:0"])
+        settings = {"authorizer.enable": "true", "super.users": "User:admin", "sasl.initial.users": users, "audit.topic.enable": str(count > 1).lower()}
+        cluster = launcher.cluster(count, settings, one_process=True, listeners=LISTENERS[1:], flags=["--kafka", "SASL_PLAINTEXT://127.0.0.1:0"])
         return cls(launcher, cluster, ["--user", "admin", "--password-file", secure / "admin.password"])
 
     @classmethod
@@ -65,11 +69,11 @@ class Brokers:
         lines = self.run("consume", topic, "--offset", "start", "-e", "-o", "jsonl").split("\n")
         return [json.loads(line) for line in lines if line]
 
-    def api(self, path, body=None, headers=None):
-        """The status and the JSON body of a response of broker 1."""
+    def api(self, path, body=None, headers=None, broker=1):
+        """The status and the JSON body of a response."""
         data = None if body is None else json.dumps(body).encode()
         request = urllib.request.Request(
-            f"{self.url(1)}api/{path}", data, {"Content-Type": "application/json", **(headers or {})}
+            f"{self.url(broker)}api/{path}", data, {"Content-Type": "application/json", **(headers or {})}
         )
         try:
             response = urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=TIMEOUT)

@@ -12,6 +12,7 @@ RETRY_FAILED_SEARCH = """document.querySelector('#tail[aria-pressed=false]')
     && document.querySelector('.tab > .notice, .failed') && document.querySelector('#reload').click()"""
 # Chromium logs each response with an error status. The tests check what the page makes of these.
 EXPECTED_STATUSES = (401, 403, 404, 503)
+REJECTED_CHANGE_STATUSES = (400, 409)
 
 
 def address(path, /, **params):
@@ -93,6 +94,19 @@ class Console(Browser):
         self.wait(f"!!{element(f'[name={name}]')}")
         self.evaluate(f"{element(f'[name={name}]')}.click()")
 
+    def enter(self, button=None, **fields):
+        """Opens a dialog with `button`, if that is given, and sets its fields."""
+        if button:
+            self.activate(button)
+        for name, value in fields.items():
+            self.choose(name, str(value))
+
+    def submit(self, shows=None):
+        """Submits the dialog, which must stay open with the text `shows`, or else close."""
+        self.activate("dialog [type=submit]")
+        text = self.until(f"{element('dialog')}?.textContent ?? ''", lambda text: "Working…" not in text)
+        assert shows in text if shows else not text, text
+
     def save(self, name):
         """Saves screenshots in both themes, if they were asked for."""
         if not self.screenshots:
@@ -109,7 +123,8 @@ class Console(Browser):
 
         def is_expected(entry):
             is_api_response = entry.get("source") == "network" and entry.get("url", "").startswith(f"{self.base}api/")
-            return is_api_response and any(f"status of {status}" in entry["text"] for status in EXPECTED_STATUSES)
+            statuses = EXPECTED_STATUSES + (REJECTED_CHANGE_STATUSES if "/api/admin/" in entry.get("url", "") else ())
+            return is_api_response and any(f"status of {status}" in entry["text"] for status in statuses)
 
         problems = [problem for problem in self.problems if not is_expected(problem.get("entry", {}))]
         assert not problems, problems

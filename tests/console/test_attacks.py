@@ -78,6 +78,15 @@ def test_hostile_names_and_contents_are_shown_as_text(tab, brokers):
         check(SHOWN)
 
 
+def test_a_session_whose_name_cannot_be_typed_can_be_deleted(tab, brokers):
+    name = "doomed\u202e"
+    wire.store_sessions(brokers.ready["mqtt"], [(name, "doomed/#")])
+    tab.go("/mqtt/session", client_id=name)
+    tab.enter("#delete", confirm="delete")
+    tab.submit()
+    assert "doomed" not in brokers.run("session", "list")
+
+
 def test_the_policy_rejects_markup_even_if_a_page_tried_to_insert_it(tab, brokers):
     error = tab.evaluate(
         "(() => { try { document.createElement('p').innerHTML = '<b>'; } catch (error) { return error.message; } })()"
@@ -114,6 +123,8 @@ def test_a_page_on_another_origin_can_neither_read_nor_publish_nor_frame(tab, br
             await attempt("api/records", { method: "POST", body, headers: json }),
             await attempt("api/records", { method: "POST", body, headers: json, mode: "no-cors" }),
             await attempt("api/records", { method: "POST", body: new Blob([body]), mode: "no-cors" }),
+            await attempt("api/admin/topics/delete", { method: "POST", body: '{"name":"target"}', headers: json }),
+            await attempt("api/admin/topics/delete", { method: "POST", body: '{"name":"target"}', mode: "no-cors" }),
         ];
         const frame = Object.assign(document.createElement("iframe"), { src: base });
         await new Promise(done => { frame.onload = done; document.body.append(frame); });
@@ -121,7 +132,7 @@ def test_a_page_on_another_origin_can_neither_read_nor_publish_nor_frame(tab, br
     })(%s, %s)"""
         % (json.dumps(brokers.url(1)), json.dumps(json.dumps(record)))
     )
-    assert outcomes == [""] * 6, outcomes
+    assert outcomes == [""] * 8, outcomes
     (frame,) = tab.call("Page.getFrameTree")["frameTree"]["childFrames"]
     assert frame["frame"]["url"].startswith("chrome-error:"), frame
     assert brokers.consume("target") == []
@@ -129,3 +140,21 @@ def test_a_page_on_another_origin_can_neither_read_nor_publish_nor_frame(tab, br
     assert brokers.api("records", record)[0] == 200
     assert len(brokers.consume("target")) == 1
     tab.connect(tab.base)
+
+
+def test_without_a_login_only_a_local_client_administers(tab, brokers):
+    topic = {"name": "guarded"}
+    assert brokers.api("admin/topics/create", topic)[0] == 200
+    for headers, status, reason in [
+        ({"Host": "rebound.example", "Sec-Fetch-Site": "same-origin"}, 403, "DNS rebinding"),
+        ({"Origin": "http://127.0.0.1:1"}, 403, "another origin"),
+        ({"Content-Type": "text/plain"}, 415, "application/json"),
+        ({"Host": "192.0.2.7"}, 403, "console.mode=admin"),
+        ({"X-Forwarded-For": "192.0.2.7"}, 403, "console.mode=admin"),
+    ]:
+        actual, body = brokers.api("admin/topics/delete", topic, headers)
+        assert actual == status and reason in body["error"], headers
+    assert brokers.api("session", headers={"Host": "192.0.2.7"})[1]["mode"] == "write"
+    assert brokers.api("admin/topics/delete?name=guarded")[0] == 405
+    assert brokers.api("admin/topics/delete", topic | {"dry_run": True})[0] == 422
+    assert brokers.api("admin/topics/delete", topic)[0] == 200

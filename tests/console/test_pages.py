@@ -43,7 +43,7 @@ def test_a_topic_shows_replicas_and_groups_on_one_scale(tab, brokers):
     tab.save("topic")
     tab.activate(".tabs a[href*=settings]")
     tab.switch("changed")
-    tab.rows(lambda rows: ["retention.ms", "864000001 d", "Topic"] in rows and all(row[2] != "Default" for row in rows))
+    tab.rows(lambda rows: ["retention.ms", "864000001 d", "Topic", ""] in rows and all(row[2] != "Default" for row in rows))
     tab.save("topic-settings")
 
 
@@ -185,6 +185,14 @@ def test_throughput_counts_both_protocols_and_keeps_its_history(tab, brokers):
     tab.go("/", unit="records", span="15m")
     for protocol in ("kafka", "mqtt"):
         tab.wait(f"{element(f'.line.{protocol}')}?.getBBox().y < 100")
+
+
+def test_the_charts_open_with_the_traffic_from_before_the_page_was_loaded(tab, brokers):
+    brokers.run("produce", "shipments", text="x\n" * 20)
+    tab.wait("fetch('api/history').then(it => it.json()).then(it => it.samples.some(one => one.kafka.records_in > 0))")
+    tab.load("#/?unit=records")
+    tab.sees("1 h", within="[aria-label=span] [aria-current=true]")
+    tab.wait(f"{element('.line.kafka')}?.getBBox().y < 100")
 
 
 def test_no_page_is_wider_than_a_phone(tab, brokers):

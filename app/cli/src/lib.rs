@@ -9,12 +9,12 @@ mod process;
 mod settings_environment;
 mod settings_file;
 mod settings_sources;
-mod units;
 
 use std::env;
 use std::process::ExitCode;
 
 use clap::Parser;
+use highwater_client::units;
 
 use crate::command::{BOOTSTRAP, CLIENT_CONFIG, Cli, MQTT, PASSWORD};
 use crate::process::log;

@@ -1,8 +1,11 @@
-//! Small blocking Kafka and MQTT clients, for the command line, the load generator and tests.
+//! Small blocking Kafka and MQTT clients, for the command line, the console, the load generator and
+//! tests.
 
 #![forbid(unsafe_code)]
 
+pub mod admin;
 pub mod histogram;
 pub mod kafka;
 pub mod login;
 pub mod mqtt;
+pub mod units;

@@ -17,6 +17,13 @@ static FILES: &[File] = include!(concat!(env!("OUT_DIR"), "/console.rs"));
 pub(crate) fn respond(path: &str, request: &HeaderMap) -> Option<Response> {
     let path = if path == "/" { "/index.html" } else { path };
     let file = FILES.iter().find(|file| file.path == path)?;
+    // Lets a contributor edit the files without compiling again.
+    if cfg!(debug_assertions)
+        && let Ok(directory) = std::env::var("CONSOLE_DIR")
+    {
+        let content = std::fs::read(directory + file.path).ok()?;
+        return Some(([(header::CONTENT_TYPE, content_type(path))], content).into_response());
+    }
     let cached = request.get(header::IF_NONE_MATCH);
     let cached = cached.and_then(|value| value.to_str().ok());
     let headers = [

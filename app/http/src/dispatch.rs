@@ -168,6 +168,15 @@ impl Dispatcher {
             let message = "The console is read-only (console.mode=read).";
             return Err(ApiError::new(StatusCode::FORBIDDEN, message));
         }
+        let mode = crate::mode::effective(&self.state.config, client, &request.headers);
+        if path.starts_with("/api/admin/") && mode != ConsoleMode::Admin {
+            let message = format!(
+                "The console may not administer the cluster for this client (console.mode={}). \
+                 Use the command line, or start the broker with console.mode=admin.",
+                settings.console_mode.name()
+            );
+            return Err(ApiError::new(StatusCode::FORBIDDEN, message));
+        }
         if request.method == Method::POST && !headers::is_json(&request.headers) {
             let message = "A POST request needs `Content-Type: application/json`.";
             return Err(ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, message));

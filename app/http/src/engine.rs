@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use axum::http::StatusCode;
 use highwater_runtime::ShareMonitor;
+use highwater_server::admin::AdminRequests;
 use highwater_server::browser::Browser;
 use highwater_server::cluster_view::ClusterView;
 use highwater_server::logins::Logins;
@@ -25,6 +26,8 @@ pub struct Engine {
     pub logins: Arc<Logins>,
     /// Records, MQTT publishes, sessions and the topic tree.
     pub browser: Browser,
+    /// The handlers of the requests that the command line sends.
+    pub admin: AdminRequests,
     /// Where to report that a principal was limited to its share.
     pub shares: ShareMonitor,
 }

@@ -21,6 +21,7 @@ pub mod fuzz;
 mod headers;
 mod lifecycle;
 mod metrics;
+mod mode;
 mod origin;
 mod router;
 mod server;

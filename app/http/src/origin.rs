@@ -63,6 +63,17 @@ pub(crate) fn check_host(headers: &HeaderMap, allowed: &[String]) -> Result<(), 
     Err(ApiError::new(StatusCode::FORBIDDEN, message))
 }
 
+/// Whether the client has addressed loopback itself, and not a reverse proxy or a rebound host name.
+pub(crate) fn is_for_loopback(headers: &HeaderMap) -> bool {
+    let host = host_of(text(headers, "host").unwrap_or_default());
+    let is_proxied = ["forwarded", "x-forwarded-for", "x-real-ip"]
+        .iter()
+        .any(|it| headers.contains_key(*it));
+    !is_proxied
+        && (host.eq_ignore_ascii_case("localhost")
+            || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()))
+}
+
 /// The host of `HOST`, `HOST:PORT` or `[HOST]:PORT`, without a final dot.
 fn host_of(authority: &str) -> &str {
     let host = match authority.strip_prefix('[') {

@@ -19,6 +19,7 @@ pub(crate) struct AppState {
 /// [`crate::dispatch`], with its whole body in memory.
 pub(crate) fn router(state: AppState) -> Router {
     Router::new()
+        .merge(api::admin::routes())
         .merge(api::cluster::routes())
         .merge(api::groups::routes())
         .merge(api::mqtt::routes())

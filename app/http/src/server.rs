@@ -27,6 +27,8 @@ pub struct HttpConfig {
     pub broker: BrokerId,
     /// The settings. `allowed_hosts` also has the broker's own host names.
     pub settings: HttpSettings,
+    /// Whether any listener of the broker, of any protocol, authenticates its clients.
+    pub has_logins: bool,
     /// The maximum number of open connections, at least 16. The limits on concurrent requests are
     /// fractions of it.
     pub connections_max: usize,

@@ -17,6 +17,7 @@ use highwater_real_runtime::net::ByteStream;
 use highwater_real_runtime::runtime::{EventLoop, RealRuntime};
 use highwater_runtime::{ListenerBackend, LogLimiter};
 use highwater_server::Server;
+use highwater_server::admin::AdminRequests;
 use highwater_server::logins::Logins;
 use highwater_types::BrokerId;
 use tokio::sync::oneshot;
@@ -46,6 +47,7 @@ fn engine(
         metrics: Box::new(ProcessMetrics::new(server, runtime, certificates)),
         logins,
         browser: server.browser(),
+        admin: AdminRequests::new(server),
         shares: server.broker().share_monitor().clone(),
     }
 }
@@ -174,6 +176,7 @@ fn config(
     let config = HttpConfig {
         broker: BrokerId(broker.node_id),
         settings,
+        has_logins: plan.has_logins(),
         connections_max: (clients_max / 8).clamp(CONNECTIONS_MIN, CONNECTIONS_MAX) as usize,
     };
     let handshake_limit = Duration::from_millis(broker.authentication_timeout_ms);

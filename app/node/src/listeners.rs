@@ -151,6 +151,14 @@ impl ListenerPlan {
         })
     }
 
+    /// Whether any listener authenticates its clients.
+    pub(crate) fn has_logins(&self) -> bool {
+        self.listeners
+            .iter()
+            .chain(&self.defaults)
+            .any(Listener::authenticates)
+    }
+
     /// Whether any listener serves HTTP.
     pub(crate) fn has_http(&self) -> bool {
         let mut all = self.listeners.iter().chain(&self.defaults);

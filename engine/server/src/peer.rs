@@ -209,3 +209,27 @@ encoded! {
         pub target: Vec<(TopicId, Vec<u32>)>,
     }
 }
+
+message! {
+    /// Requests the receiver's Kafka and MQTT traffic in each ten seconds of the last hour, newest
+    /// first. `connections` is 0.
+    key 345, version 1: DescribeHistory {} -> Vec<(TrafficReport, TrafficReport)>;
+
+    /// Requests the MQTT bridges that the receiver runs.
+    key 346, version 1: DescribeBridges {} -> Vec<BridgeReport>;
+}
+
+encoded! {
+    /// The state of a running bridge.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct BridgeReport {
+        /// The name.
+        pub name: String,
+        /// Whether the remote broker has accepted the current connection.
+        pub is_connected: bool,
+        /// The messages that the remote broker has not acknowledged.
+        pub backlog: u64,
+        /// If false, `backlog` is a lower bound.
+        pub is_backlog_exact: bool,
+    }
+}

@@ -18,6 +18,7 @@ const PARTITION: TopicIdPartition = TopicIdPartition::new(TOPIC, 3);
 #[test]
 fn every_message_has_the_bytes_of_its_version() {
     let samples = [
+        history_and_bridges(),
         kafka(),
         mqtt::sessions(),
         mqtt::others(),
@@ -29,6 +30,25 @@ fn every_message_has_the_bytes_of_its_version() {
     .concat()
     .concat();
     sample::check(&samples, include_str!("peer_messages/golden.txt"));
+}
+
+fn history_and_bridges() -> Vec<Vec<Sample>> {
+    let traffic = TrafficReport {
+        connections: 0,
+        records_in: 1,
+        bytes_in: 2,
+        bytes_out: 3,
+    };
+    let bridge = BridgeReport {
+        name: "b".to_owned(),
+        is_connected: true,
+        backlog: 4,
+        is_backlog_exact: false,
+    };
+    vec![
+        exchange(DescribeHistory {}, [vec![(traffic, traffic)]]),
+        exchange(DescribeBridges {}, [vec![bridge]]),
+    ]
 }
 
 fn kafka() -> Vec<Vec<Sample>> {

@@ -2,12 +2,13 @@
 
 mod can;
 mod import;
-mod syntax;
 
-use std::collections::BTreeSet;
 use std::io::{self, Write};
 
 use clap::{Args, Subcommand};
+use highwater_client::admin::acl::{
+    self as syntax, Operations, Resource, WILDCARD, operation_name,
+};
 use highwater_client::kafka::{Client, ClientError};
 use highwater_client::login::shell_word;
 use highwater_metadata::acl::{
@@ -20,7 +21,6 @@ use super::confirm::confirmed;
 use super::failure::Failure;
 use super::mosquitto::ImportArgs;
 use super::output::{self, Output};
-use syntax::{Operations, Resource, WILDCARD, operation_name};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -179,45 +179,17 @@ pub fn run(command: AclCommand) -> Result<(), Failure> {
 }
 
 fn create(args: &CreateArgs, permission: Permission) -> Result<(), Failure> {
-    let mut acls = BTreeSet::new();
-    for resource in &args.resources {
-        resource.check_name().map_err(Failure::usage)?;
-        if resource.kind == ResourceType::MqttTopic && resource.name.ends_with(WILDCARD) {
-            let note = "* is an ordinary character in an MQTT filter; the wildcards are + and #.";
-            writeln!(io::stderr(), "Note: {note}")?;
-        }
-        args.operations
-            .check_connect(resource)
-            .map_err(Failure::usage)?;
-        for &operation in &args.operations.0 {
-            resource
-                .check_operation(operation)
-                .map_err(Failure::usage)?;
-            let acl = Acl {
-                resource_type: resource.kind,
-                name: resource.name.clone(),
-                pattern: resource.pattern,
-                principal: args.principal.clone(),
-                host: args.host.as_deref().unwrap_or(WILDCARD).to_owned(),
-                operation,
-                permission,
-            };
-            let checked = acl.check();
-            checked
-                .map_err(|error| Failure::usage(format!("invalid ACL on {resource}: {error}.")))?;
-            acls.insert(acl);
-        }
-    }
-    if permission == Permission::Allow
-        && args.principal != "User:*"
-        && acls
-            .iter()
-            .any(|it| it.resource_type == ResourceType::MqttClientId)
-    {
-        let note = "once an ACL allows a client id, every user needs an ACL for its client ids.";
+    let acls = syntax::build(
+        permission,
+        &args.principal,
+        &args.operations,
+        &args.resources,
+        args.host.as_deref(),
+    )
+    .map_err(Failure::usage)?;
+    for note in syntax::notes(&acls) {
         writeln!(io::stderr(), "Note: {note}")?;
     }
-    let acls = Vec::from_iter(acls);
     let outcomes = args.bootstrap.connect()?.create_acls(&acls)?;
     report("created", &acls, outcomes)
 }

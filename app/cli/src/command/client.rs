@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use clap::{Args, Subcommand};
+use highwater_client::admin::{address, user_name};
 use highwater_protocol_admin::{ClientCursor, ClientDescription, ClientFilter};
 use highwater_real_runtime::time::rfc3339;
 use highwater_types::BrokerId;
@@ -11,7 +12,6 @@ use serde_json::{Value, json};
 use super::ListArgs;
 use super::failure::Failure;
 use super::output::{self, Output};
-use super::user::user_name;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -86,15 +86,6 @@ impl FilterArgs {
             protocol: self.protocol.clone(),
         }
     }
-}
-
-fn address(text: &str) -> Result<(IpAddr, Option<u16>), &'static str> {
-    let with_port = text
-        .parse()
-        .map(|it: SocketAddr| (it.ip(), Some(it.port())));
-    with_port
-        .or_else(|_| text.parse().map(|ip| (ip, None)))
-        .map_err(|_| "expected an IP address, optionally with a port")
 }
 
 fn list(args: &FilterArgs) -> Result<(), Failure> {

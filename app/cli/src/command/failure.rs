@@ -2,6 +2,7 @@
 
 use std::{fmt, io};
 
+use highwater_client::admin::AdminError;
 use highwater_client::kafka::ClientError;
 use highwater_client::login::LoginError;
 use highwater_client::mqtt::MqttError;
@@ -113,6 +114,21 @@ impl From<ClientError> for Failure {
             | ClientError::TopicRecreated(_)
             | ClientError::Malformed { .. }
             | ClientError::UnsupportedVersion { .. } => exit::FAILED,
+        };
+        Self {
+            code,
+            message: error.to_string(),
+        }
+    }
+}
+
+impl From<AdminError> for Failure {
+    fn from(error: AdminError) -> Self {
+        let code = match error {
+            AdminError::Client(error) => return error.into(),
+            AdminError::Rule(_) => exit::USAGE,
+            AdminError::RulesNotApplied(_) => exit::TIMED_OUT,
+            AdminError::UnknownRule(_) | AdminError::GroupNotEmpty { .. } => exit::FAILED,
         };
         Self {
             code,

@@ -1,19 +1,16 @@
 //! `highwater map`: the rules that map MQTT topic names to Kafka topics.
 
 use std::io::{self, Write};
-use std::thread;
-use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use highwater_client::kafka::{Client, ConfigResource, TIMEOUT};
-use highwater_metadata::mapping::{
-    MESSAGES_TOPIC, RULES_SETTING, Rule, RuleError, Rules, partition_key,
-};
+use highwater_client::admin::mapping;
+use highwater_client::kafka::Client;
+use highwater_metadata::mapping::{MESSAGES_TOPIC, Rule, RuleError, Rules, partition_key};
 use highwater_protocol_mqtt::topic;
 use highwater_record::partition_for_key;
 use serde_json::{Value, json};
 
-use super::failure::{Failure, exit};
+use super::failure::Failure;
 use super::{Bootstrap, ListArgs, output};
 
 const EXAMPLES: &str = "\
@@ -48,9 +45,6 @@ const TEST_EXAMPLES: &str = "\
 Examples:
   highwater map test sensors/a/temperature
   highwater map test devices/7/state -o json | jq .partition";
-
-/// The pause between two checks whether a broker applies new rules.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The `map` subcommands.
 #[derive(Subcommand)]
@@ -183,13 +177,8 @@ fn set(args: &SetArgs) -> Result<(), Failure> {
         Rule::store(&args.filter, &args.topic, &args.hash)?
     };
     let mut client = args.bootstrap.connect()?;
-    let (position, replaced) = change(&mut client, |rules| {
-        let old = rules
-            .iter()
-            .find(|it| it.filter() == rule.filter())
-            .cloned();
-        Ok((insert(rules, &rule, args.position), old))
-    })?;
+    let ((position, replaced), pending) = mapping::set(&mut client, &rule, args.position)?;
+    report_pending(&pending)?;
     writeln!(io::stdout(), "rule {position}: {rule}")?;
     if let Some(old) = replaced.filter(|it| *it != rule) {
         writeln!(io::stdout(), "replaced: {old}")?;
@@ -205,79 +194,19 @@ fn set(args: &SetArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Adds `rule` to `rules`, in place of one with its filter. Returns its position, from 1.
-fn insert(rules: &mut Vec<Rule>, rule: &Rule, position: Option<u16>) -> usize {
-    let broader = rules.iter().position(|it| it.covers(rule.filter()));
-    rules.retain(|it| it.filter() != rule.filter());
-    let at = position.map(|it| usize::from(it) - 1).or(broader);
-    let at = at.unwrap_or(usize::MAX).min(rules.len());
-    rules.insert(at, rule.clone());
-    at + 1
-}
-
 fn delete(args: &DeleteArgs) -> Result<(), Failure> {
-    change(&mut args.bootstrap.connect()?, |rules| {
-        for filter in &args.filters {
-            let at = rules.iter().position(|it| it.filter() == filter);
-            rules.remove(at.ok_or_else(|| {
-                Failure::failed(format!(
-                    "no rule has the filter {filter:?}, so nothing was deleted. `highwater map \
-                     list` shows the rules."
-                ))
-            })?);
-        }
-        Ok(())
-    })?;
+    let pending = mapping::delete(&mut args.bootstrap.connect()?, &args.filters)?;
+    report_pending(&pending)?;
     let deleted = output::count(args.filters.len() as u64, "rule");
     Ok(writeln!(io::stdout(), "deleted {deleted}")?)
 }
 
-/// Applies `edit` to the rules, and waits until every live broker applies the result.
-fn change<T>(
-    client: &mut Client,
-    edit: impl FnOnce(&mut Vec<Rule>) -> Result<T, Failure>,
-) -> Result<T, Failure> {
-    let status = client.mapping(None)?;
-    let rules: Rules = status.configured.unwrap_or(status.active).parse()?;
-    let mut rules = rules.as_slice().to_vec();
-    let result = edit(&mut rules)?;
-    let text = Rules::new(rules)?.to_string();
-    let setting = (RULES_SETTING.to_owned(), Some(text.clone()));
-    client.alter_configs(ConfigResource::AllBrokers, &[setting])?;
-    await_rules(client, &|active| active == text)?;
-    Ok(result)
-}
-
-/// Waits until the text of the active rules of every live broker satisfies `is_applied`.
+/// Like [`mapping::await_rules`], and reports the unavailable partitions.
 pub(super) fn await_rules(
     client: &mut Client,
     is_applied: &dyn Fn(&str) -> bool,
 ) -> Result<(), Failure> {
-    let (began, mut pending) = (Instant::now(), Vec::new());
-    for (id, addr) in client.cluster()?.brokers {
-        pending = loop {
-            match client.mapping(Some(&addr)) {
-                Ok(status) if is_applied(&status.active) => break status.pending,
-                // A broker that has just died gets the rules before it serves again.
-                Err(error) if error.is_unreachable() => break pending,
-                Ok(_) if began.elapsed() < TIMEOUT => thread::sleep(POLL_INTERVAL),
-                Ok(_) => return Err(not_applied(id)),
-                Err(error) => return Err(error.into()),
-            }
-        };
-    }
-    report_pending(&pending)
-}
-
-fn not_applied(broker: i32) -> Failure {
-    Failure {
-        code: exit::TIMED_OUT,
-        message: format!(
-            "the rules were stored, but broker {broker} does not apply them: the cluster has no \
-             controller, or another command changed them at the same time. Check `highwater map \
-             list`."
-        ),
-    }
+    report_pending(&mapping::await_rules(client, is_applied)?)
 }
 
 fn report_pending(pending: &[(String, u32)]) -> Result<(), Failure> {
@@ -317,25 +246,4 @@ fn test(TestArgs { list, name }: &TestArgs) -> Result<(), Failure> {
     row.push(key.unwrap_or("-").to_owned());
     let header = [&HEADER[..], &["partition", "key"]].concat();
     Ok(output::print(list.output, &json, &header, &[row])?)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_rule_replaces_its_filter_or_precedes_the_first_broader_rule() {
-        for (rule, position, expected) in [
-            ("c -> x", None, "a/# -> a,b/# -> b,c -> x"),
-            ("b/1 -> x", None, "a/# -> a,b/1 -> x,b/# -> b"),
-            ("a/# -> x", None, "a/# -> x,b/# -> b"),
-            ("b/# -> x", Some(1), "b/# -> x,a/# -> a"),
-            ("a/# -> x", Some(9), "b/# -> b,a/# -> x"),
-        ] {
-            let parse = |text: &str| text.parse::<Rule>().expect(text);
-            let mut rules = vec![parse("a/# -> a"), parse("b/# -> b")];
-            insert(&mut rules, &parse(rule), position);
-            assert_eq!(Rules::new(rules), expected.parse(), "{rule}");
-        }
-    }
 }

@@ -3,6 +3,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+pub use highwater_client::admin::reset::StartPosition;
 use highwater_client::kafka::OffsetSpec;
 use highwater_real_runtime::time;
 
@@ -17,17 +18,6 @@ const TIME_HINT: &str = "expected a time such as @2026-11-30T10:00 (UTC), @-1h (
 
 const REPLAY_HINT: &str = "expected earliest, an age such as 15m (s, m, h, d), a time such as \
     2026-11-30T10:00 (UTC) or 2026-11-30T12:00+02:00, or milliseconds since 1970 (at least 12 digits)";
-
-/// A position in a partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StartPosition {
-    /// An offset that the broker resolves with ListOffsets.
-    Named(OffsetSpec),
-    /// At this offset.
-    At(i64),
-    /// This many records before the end.
-    BeforeEnd(i64),
-}
 
 /// Parses a position.
 ///

@@ -4,8 +4,9 @@
 use std::io::{self, Write};
 
 use clap::{Args, Subcommand};
+use highwater_client::admin::quota::{entity_texts, parse_entity, shown};
 use highwater_client::kafka::QuotaValues;
-use highwater_metadata::quotas::{EntityType, QuotaEntity, QuotaKey};
+use highwater_metadata::quotas::{QuotaEntity, QuotaKey};
 use serde_json::{Map, Value, json};
 
 use super::failure::Failure;
@@ -39,9 +40,6 @@ const DELETE_EXAMPLES: &str = "\
 Examples:
   highwater quota delete user:alice                        all of its quotas
   highwater quota delete 'user:*' --produce";
-
-/// The name that stands for the default entity.
-const DEFAULT: &str = "*";
 
 /// The `quota` subcommands.
 #[derive(Subcommand)]
@@ -176,50 +174,13 @@ fn delete(args: &DeleteArgs) -> Result<(), Failure> {
 
 impl EntityArgs {
     fn parse(&self) -> Result<QuotaEntity, Failure> {
-        let mut components = Vec::new();
-        for text in &self.components {
-            let user = text.strip_prefix("user:").unwrap_or(text);
-            let (given, name) = match user.strip_prefix("User:") {
-                Some(name) => ("user", name),
-                None => text.split_once(':').unwrap_or_default(),
-            };
-            let is_given = |it: &EntityType| given == prefix(*it) || given == it.name();
-            let Some(entity_type) = EntityType::ALL.into_iter().find(is_given) else {
-                let why = format!("{text:?} is not user:NAME, client:ID or ip:ADDRESS");
-                return Err(Failure::usage(why));
-            };
-            components.push((entity_type.name(), (name != DEFAULT).then_some(name)));
-        }
-        QuotaEntity::parse(components).map_err(|error| Failure::usage(error.to_string()))
-    }
-}
-
-fn prefix(entity_type: EntityType) -> &'static str {
-    match entity_type {
-        EntityType::ClientId => "client",
-        EntityType::User | EntityType::Ip => entity_type.name(),
+        parse_entity(&self.components).map_err(Failure::usage)
     }
 }
 
 /// The entity as it is written on the command line.
 fn shown_entity(entity: &QuotaEntity) -> String {
-    let components = entity.components().map(|(entity_type, name)| {
-        let name = name.as_option().unwrap_or(DEFAULT);
-        format!("{}:{name}", prefix(entity_type))
-    });
-    components.collect::<Vec<_>>().join(" ")
-}
-
-/// The value of the quota `key` with its unit.
-fn shown(key: &str, value: f64) -> String {
-    match QuotaKey::ALL.into_iter().find(|it| it.name() == key) {
-        Some(QuotaKey::ProducerByteRate | QuotaKey::ConsumerByteRate) => {
-            ByteRate(value as u64).to_string()
-        }
-        Some(QuotaKey::ConnectionCreationRate) => format!("{value}/s"),
-        Some(QuotaKey::RequestPercentage) => format!("{value}%"),
-        _ => format!("{value} (not enforced)"),
-    }
+    entity_texts(entity).join(" ")
 }
 
 /// Uses the names of Kafka's protocol, in which the default is null.

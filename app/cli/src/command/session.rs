@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 
 use clap::{Args, Subcommand};
+use highwater_client::admin::user_name;
 use highwater_protocol_admin::SessionDescription;
 use highwater_real_runtime::time::rfc3339;
 use highwater_types::SessionKey;
@@ -11,7 +12,6 @@ use serde_json::{Value, json};
 use super::each::{describe_each, each};
 use super::failure::Failure;
 use super::output::{self, Output};
-use super::user::user_name;
 use super::{Bootstrap, ListArgs};
 use crate::units::duration_text;
 

@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, value_parser};
+use highwater_client::admin::user_name;
 use highwater_client::kafka::Client;
 use highwater_client::login::{Sasl, read_secret, shell_word};
 use highwater_sasl::{Credential, Mechanism};
@@ -114,14 +115,6 @@ pub fn run(command: UserCommand) -> Result<(), Failure> {
         UserCommand::Set(args) => set(&args),
         UserCommand::Delete(args) => delete(&args),
         UserCommand::Import(args) => import::run(&args),
-    }
-}
-
-/// Parses `NAME` or `User:NAME`.
-pub(super) fn user_name(text: &str) -> Result<String, &'static str> {
-    match text.strip_prefix("User:").unwrap_or(text) {
-        "" => Err("expected a user name"),
-        name => Ok(name.to_owned()),
     }
 }
 

@@ -196,7 +196,7 @@ fn http(text: &mut String, label: &str, bound: &Bound, settings: &StaticSettings
     let console = match settings.http_settings().console_mode {
         ConsoleMode::Off => "console off   ",
         ConsoleMode::Read => "read-only   ",
-        ConsoleMode::Write => "",
+        ConsoleMode::Write | ConsoleMode::Admin | ConsoleMode::Auto => "",
     };
     for one in bound.of(Protocol::Http) {
         let (address, security) = (local(one.address), security(&one.listener));

@@ -223,19 +223,8 @@ impl Connection {
 
     fn send<Q: Request>(&mut self, request: &Q, version: i16) -> Result<(), ClientError> {
         self.correlation_id = self.correlation_id.wrapping_add(1);
-        let header = RequestHeader::default()
-            .with_request_api_key(Q::KEY)
-            .with_request_api_version(version)
-            .with_correlation_id(self.correlation_id)
-            .with_client_id(Some(StrBytes::from_static_str("highwater")));
-        let mut frame = BytesMut::new();
-        frame.put_u32(0);
-        header
-            .encode(&mut frame, Q::header_version(version))
-            .and_then(|()| request.encode(&mut frame, version))
-            .map_err(|error| self.malformed(format!("cannot encode the request: {error}")))?;
-        let len = u32::try_from(frame.len() - 4).expect("a request is smaller than 4 GiB");
-        frame[..4].copy_from_slice(&len.to_be_bytes());
+        let frame = encode_request(request, version, self.correlation_id)
+            .map_err(|why| self.malformed(why))?;
         self.stream
             .send(&frame)
             .map_err(|error| self.broken(&error))
@@ -381,4 +370,26 @@ impl Connection {
 fn closed(addr: String, login: &Login) -> ClientError {
     let tls_hint = login.tls_hint();
     ClientError::Closed { addr, tls_hint }
+}
+
+/// Encodes `request` with its length prefix.
+pub(super) fn encode_request<Q: Request>(
+    request: &Q,
+    version: i16,
+    correlation_id: i32,
+) -> Result<Bytes, String> {
+    let header = RequestHeader::default()
+        .with_request_api_key(Q::KEY)
+        .with_request_api_version(version)
+        .with_correlation_id(correlation_id)
+        .with_client_id(Some(StrBytes::from_static_str("highwater")));
+    let mut frame = BytesMut::new();
+    frame.put_u32(0);
+    header
+        .encode(&mut frame, Q::header_version(version))
+        .and_then(|()| request.encode(&mut frame, version))
+        .map_err(|error| format!("cannot encode the request: {error}"))?;
+    let len = u32::try_from(frame.len() - 4).expect("a request is smaller than 4 GiB");
+    frame[..4].copy_from_slice(&len.to_be_bytes());
+    Ok(frame.freeze())
 }

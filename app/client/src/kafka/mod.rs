@@ -16,6 +16,7 @@ mod fetch;
 mod fetched;
 mod group_list;
 mod groups;
+mod in_process;
 mod member;
 mod private_api;
 mod probe;
@@ -30,6 +31,7 @@ mod users;
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
+use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -69,6 +71,8 @@ pub struct Client {
     bootstrap: Vec<String>,
     /// Applies to every connection.
     login: Login,
+    /// If set, it replaces the connections.
+    in_process: Option<Arc<in_process::InProcess>>,
     /// Brokers discovered from metadata; used when no bootstrap broker responds.
     discovered: Vec<String>,
     connections: BTreeMap<String, Connection>,
@@ -85,6 +89,7 @@ impl Client {
         let mut client = Self {
             bootstrap: bootstrap.to_owned(),
             login: login.clone(),
+            in_process: None,
             discovered: Vec::new(),
             connections: BTreeMap::new(),
             has_reported_throttle: false,
@@ -107,6 +112,7 @@ impl Client {
         Self {
             bootstrap: self.bootstrap.clone(),
             login: self.login.clone(),
+            in_process: self.in_process.clone(),
             discovered: self.discovered.clone(),
             connections: BTreeMap::new(),
             has_reported_throttle: false,
@@ -116,6 +122,9 @@ impl Client {
     /// Returns the address of the first reachable broker. An existing connection is reused without
     /// being checked.
     fn first_reachable(&mut self) -> Result<String, ClientError> {
+        if self.in_process.is_some() {
+            return Ok(in_process::LOCAL_ADDRESS.to_owned());
+        }
         let mut refusals = Vec::new();
         let bootstrap = self.bootstrap.iter();
         let named = self.discovered.iter();
@@ -180,6 +189,9 @@ impl Client {
         request: &Q,
         version_max: i16,
     ) -> Result<Q::Response, ClientError> {
+        if let Some(transport) = &self.in_process {
+            return transport.call(addr, request, version_max);
+        }
         let response = self.connection(addr)?.call(request, version_max);
         if response.is_err() {
             self.connections.remove(addr);

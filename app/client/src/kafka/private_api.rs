@@ -127,7 +127,10 @@ impl Client {
     ) -> Result<R::Response, ClientError> {
         self.retry(|client| {
             let addr = addr.map_or_else(|| client.first_reachable(), |it| Ok(it.to_owned()))?;
-            let response = client.connection(&addr)?.call_admin(call);
+            let response = match &client.in_process {
+                Some(transport) => transport.call_admin(&addr, call),
+                None => client.connection(&addr)?.call_admin(call),
+            };
             let response = response.inspect_err(|_| drop(client.connections.remove(&addr)))?;
             response.map_err(|rejection| client.admin_error(what, rejection))
         })

@@ -3,6 +3,7 @@
 use kafka_protocol::error::ResponseError;
 
 use super::{Client, ClientError};
+use crate::login::grant_command;
 
 /// An operation, as `highwater acl` spells it, on a resource.
 #[derive(Clone, Copy, Debug)]
@@ -42,10 +43,13 @@ impl Client {
         if let ClientError::Rejected { code, message, .. } = &mut error
             && is_denial(*code)
         {
+            let command = match &self.in_process {
+                Some(it) => grant_command(&it.user, operation, &resource),
+                None => self.login.grant_command(operation, &resource),
+            };
             *message = Some(format!(
                 "the ACLs do not allow it. Unless a deny rule applies, an administrator can allow \
-                 it with `{}`{}",
-                self.login.grant_command(operation, &resource),
+                 it with `{command}`{}",
                 self.login.grant_note()
             ));
         }

@@ -31,8 +31,7 @@ impl Login {
             None if !self.tls.as_ref().is_some_and(Tls::has_certificate) => "ANONYMOUS",
             _ => "USER",
         };
-        let (user, resource) = (shell_word(user), shell_word(resource));
-        format!("highwater acl allow {user} {operation} {resource}")
+        grant_command(user, operation, resource)
     }
 
     /// What to add after [`Login::grant_command`] to explain its placeholder; may be empty.
@@ -56,6 +55,12 @@ impl Login {
             None => "If the listener uses TLS, add --tls or --ca FILE.",
         }
     }
+}
+
+/// The `highwater acl allow` command that grants `user` an operation on a resource.
+pub(crate) fn grant_command(user: &str, operation: &str, resource: &str) -> String {
+    let (user, resource) = (shell_word(user), shell_word(resource));
+    format!("highwater acl allow {user} {operation} {resource}")
 }
 
 /// Bytes from the operating system's random number generator, for nonces, salts and secrets.

@@ -2,19 +2,27 @@
 
 import { watchLogin } from "./api.js";
 import { clearThroughput, sessionQuery } from "./cluster.js";
-import { escaped, h, mount, redraw, redrawNow } from "./dom.js";
+import { escaped, h, mount, redraw } from "./dom.js";
+import { aclsPage } from "./pages/acls.js";
+import { bridgesPage } from "./pages/bridges.js";
 import { brokersPage } from "./pages/brokers.js";
+import { clientsPage } from "./pages/clients.js";
 import { groupPage, groupsPage } from "./pages/groups.js";
 import { loginPage } from "./pages/login.js";
 import { closeMessages, closeMessagesUnlessShown, reloadMessages } from "./pages/messages.js";
 import { mqttTreePage } from "./pages/mqtt_tree.js";
 import { overviewPage } from "./pages/overview.js";
 import { discardDraft } from "./pages/publish.js";
+import { quotasPage } from "./pages/quotas.js";
+import { rebalancePage } from "./pages/rebalance.js";
+import { rulesPage } from "./pages/rules.js";
 import { sessionPage, sessionsPage } from "./pages/sessions.js";
 import { topicPage } from "./pages/topic.js";
 import { topicsPage } from "./pages/topics.js";
+import { usersPage } from "./pages/users.js";
 import { link, route } from "./router.js";
 import { beginDraw, clearCache, reloadShown } from "./store.js";
+import { closeDialog, overlays } from "./ui/dialog.js";
 import { shell } from "./ui/shell.js";
 import { emptyState, failure } from "./ui/widgets.js";
 
@@ -29,6 +37,13 @@ const PAGES = new Map([
   ["/mqtt/sessions", sessionsPage],
   ["/mqtt/session", sessionPage],
   ["/mqtt/tree", mqttTreePage],
+  ["/clients", clientsPage],
+  ["/rebalance", rebalancePage],
+  ["/mqtt/rules", rulesPage],
+  ["/mqtt/bridges", bridgesPage],
+  ["/users", usersPage],
+  ["/acls", aclsPage],
+  ["/quotas", quotasPage],
 ]);
 
 let hasLoginExpired = false;
@@ -44,7 +59,7 @@ function app() {
   const page = (PAGES.get(route.path) ?? notFoundPage)();
   closeMessagesUnlessShown();
   setTitle(page.title);
-  return shell(page, session, reload);
+  return [shell(page, session, reload), overlays()];
 }
 
 function notFoundPage() {
@@ -76,10 +91,11 @@ watchLogin(({ hasExpired = false }) => {
   clearThroughput();
   closeMessages();
   if (!hasExpired) discardDraft();
-  redrawNow();
+  closeDialog();
 });
 
 addEventListener("keydown", (event) => {
+  if (document.querySelector("dialog")) return;
   const isTyping = event.target.matches("input, textarea, select");
   const search = document.querySelector("input[type=search]");
   if (event.key === "/" && search && !isTyping && !event.ctrlKey && !event.metaKey) {

@@ -68,6 +68,19 @@ export class Throughput {
   }
 }
 
+/**
+ * The samples of `/api/history`, followed by the `live` ones of a Throughput. Live samples are finer,
+ * so a short chart prefers them back to their last gap.
+ */
+export function withHistory(history, live, spanMs) {
+  const recent = live.slice(live.findLastIndex((sample) => !sample.kafka) + 1);
+  const untilMs = spanMs < HISTORY_MS && recent.length ? recent[0].time_ms : Infinity;
+  const older = history
+    .filter((sample) => sample.time_ms < untilMs)
+    .map((sample) => ({ ...sample, isPartial: sample.is_partial }));
+  return [...older, ...live.filter((sample) => sample.time_ms > (older.at(-1)?.time_ms ?? 0))];
+}
+
 function byProtocol(value) {
   const counters = (protocol) =>
     Object.fromEntries(COUNTERS.map((name) => [name, value(protocol, name)]));

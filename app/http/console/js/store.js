@@ -26,8 +26,13 @@ export const refresh = { isPaused: false };
  * `data` is null until the first response. It is kept if a later request fails, unless the broker
  * rejects it. `earlier` is a response from up to about ten seconds before, for rates.
  * With `intervalMs: Infinity` it is repeated only until it succeeds. `onData` sees every response.
+ * With `isBackground`, it does not count for the age of the page.
  */
-export function query(path, params = {}, { intervalMs = INTERVAL_MS, onData = null } = {}) {
+export function query(
+  path,
+  params = {},
+  { intervalMs = INTERVAL_MS, onData = null, isBackground = false } = {},
+) {
   const key = path + queryString(params);
   if (!entries.has(key)) {
     entries.set(key, {
@@ -36,6 +41,7 @@ export function query(path, params = {}, { intervalMs = INTERVAL_MS, onData = nu
       params,
       intervalMs,
       onData,
+      isBackground,
       data: null,
       error: null,
       recent: [],
@@ -56,7 +62,9 @@ export function beginDraw() {
 
 /** The age in ms of the oldest refreshed data on the page, and the error that keeps it old. */
 export function freshness() {
-  const live = [...shown].filter((entry) => entry.data && entry.intervalMs < Infinity);
+  const live = [...shown].filter(
+    (entry) => entry.data && entry.intervalMs < Infinity && !entry.isBackground,
+  );
   const oldest = Math.min(...live.map((entry) => entry.receivedAt));
   return {
     ageMs: live.length ? Date.now() - oldest : null,
@@ -66,7 +74,11 @@ export function freshness() {
 
 /** Requests everything on the page again. */
 export function reloadShown() {
-  shown.forEach(load);
+  for (const entry of shown) {
+    // A response in flight may be from before a change.
+    entry.isOutdated = entry.isLoading;
+    load(entry);
+  }
 }
 
 /** Discards all responses, including those in flight. */
@@ -102,6 +114,7 @@ async function load(entry) {
   });
   if (data) accept(entry, data);
   else if (isRejected) Object.assign(entry, { data: null, earlier: null, recent: [] });
+  if (entry.isOutdated) load(Object.assign(entry, { isOutdated: false }));
   redraw();
 }
 

@@ -6,6 +6,7 @@ use axum::routing::get;
 use axum::{Json, Router};
 use highwater_server::cluster_view::{Cluster, ViewError};
 use serde::Deserialize;
+use serde_json::{Value, json};
 
 use crate::{ApiError, AppState, User};
 
@@ -16,7 +17,9 @@ pub(super) struct Named {
 }
 
 pub(crate) fn routes() -> Router<AppState> {
-    Router::new().route("/api/cluster", get(cluster))
+    Router::new()
+        .route("/api/cluster", get(cluster))
+        .route("/api/history", get(history))
 }
 
 async fn cluster(
@@ -27,6 +30,13 @@ async fn cluster(
         .engine
         .call(|engine| async move { engine.cluster.cluster(&who).await });
     call.await.map(Json)
+}
+
+async fn history(State(state): State<AppState>, User(who): User) -> Result<Json<Value>, ApiError> {
+    let call = state
+        .engine
+        .call(|engine| async move { engine.cluster.history(&who).await });
+    Ok(Json(json!({ "samples": call.await? })))
 }
 
 /// The response if the topic or group (`kind`) called `name` cannot be described.

@@ -1,5 +1,6 @@
 //! The handlers of the JSON API, which `docs/users/http.md` specifies.
 
+pub(crate) mod admin;
 pub(crate) mod cluster;
 pub(crate) mod groups;
 pub(crate) mod mqtt;

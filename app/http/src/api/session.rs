@@ -26,11 +26,12 @@ async fn session(
     State(state): State<AppState>,
     Extension(client): Extension<Accepted>,
     user: Result<User, ApiError>,
+    headers: HeaderMap,
 ) -> Json<Value> {
     Json(json!({
         "login_required": client.listener.security.has_sasl(),
         "user": user.as_ref().ok().map(|User(who)| who.user()),
-        "mode": state.config.settings.console_mode.name(),
+        "mode": crate::mode::effective(&state.config, &client, &headers).name(),
         "version": env!("CARGO_PKG_VERSION"),
         "broker": state.config.broker.0,
     }))

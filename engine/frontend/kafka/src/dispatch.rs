@@ -75,7 +75,7 @@ pub(crate) async fn dispatch(
     ) {
         return reply;
     }
-    if audit::is_change(&request) {
+    if audit::is_change(&request, &caller.listener) {
         return Box::pin(handle_change(frontend, caller, (&header, request), frame)).await;
     }
     let produce_len = matches!(request, Request::Produce(_)).then_some(frame.len());

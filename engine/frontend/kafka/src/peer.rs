@@ -14,7 +14,7 @@ message! {
     key 100, version 1: Forward {
         /// The client's address.
         pub client: String,
-        /// The name of the listener that the client is connected to.
+        /// The name of the listener that the client is connected to; `http:NAME` for HTTP.
         pub listener: String,
         /// The user as whom the client has authenticated.
         pub user: String,

@@ -7,7 +7,7 @@ use super::statics::StaticSettings;
 
 /// Sorted by name.
 pub(super) static HTTP_KEYS: &[Key] = &[
-    key("console.mode", Kind::Choice { supported: &["off", "read", "write"] }, Some("write"), "What the console and its JSON API may do, within the user's ACLs. `read` rejects publishing. `off` leaves only the metrics and the health checks.").at_start(),
+    key("console.mode", Kind::Choice { supported: &["off", "read", "write", "admin", "auto"] }, Some("auto"), "What the console and its JSON API may do, within the user's ACLs. `read` rejects every change, `write` allows only publishing, and `admin` also administration. `auto` is `admin` for authenticated users, and on loopback if no listener has a login; otherwise it is `write`. `off` leaves only the metrics and the health checks.").at_start(),
     key("http.allowed.hosts", Kind::List, None, "Further host names by which HTTP clients may reach the broker without a password or token; `*` allows all. IP addresses, `localhost`, the machine's host name and the hosts of the listeners are always allowed. The check prevents DNS rebinding.").at_start(),
     key("http.listeners", Kind::Listeners, None, "The listeners for the console, the metrics and the health checks; the default name is `HTTP`, and `HTTPS` has TLS. Port 0 picks a free port. If neither this nor `listeners` is set, the broker serves HTTP on 127.0.0.1:9640 when that port is free.").at_start(),
     key("http.metrics.anonymous", bool(), Some("false"), "Whether `/metrics` is served without a login and without DESCRIBE on the cluster. The metrics name topics and groups.").at_start(),
@@ -22,6 +22,10 @@ pub enum ConsoleMode {
     Read,
     /// Users can also publish records.
     Write,
+    /// Users can also administer the cluster.
+    Admin,
+    /// `Admin` or `Write`, depending on the client.
+    Auto,
 }
 
 impl ConsoleMode {
@@ -32,6 +36,8 @@ impl ConsoleMode {
             Self::Off => "off",
             Self::Read => "read",
             Self::Write => "write",
+            Self::Admin => "admin",
+            Self::Auto => "auto",
         }
     }
 }
@@ -62,7 +68,9 @@ impl StaticSettings {
             console_mode: match &*text("console.mode") {
                 "off" => ConsoleMode::Off,
                 "read" => ConsoleMode::Read,
-                _ => ConsoleMode::Write,
+                "write" => ConsoleMode::Write,
+                "admin" => ConsoleMode::Admin,
+                _ => ConsoleMode::Auto,
             },
             allowed_hosts: items(&hosts).map(str::to_owned).collect(),
             has_anonymous_metrics: text("http.metrics.anonymous") == "true",

@@ -13,6 +13,7 @@ mod brokers;
 pub mod fuzz;
 mod group_pages;
 mod groups;
+mod history;
 mod lag;
 mod local;
 mod reporter;
@@ -24,11 +25,12 @@ mod topics;
 use highwater_metadata::acl::{Identity, Operation, ResourceType};
 use highwater_runtime::task::LocalBoxFuture;
 
-use crate::peer::OffsetSelection;
+use crate::peer::{BridgeReport, DescribeBridges, DescribeHistory, OffsetSelection};
 
 pub use assignment::AssignedTopic;
 pub use brokers::{BrokerInfo, BrokerStatus, Cluster, ListenerInfo};
 pub use groups::{Group, GroupLag, GroupList, GroupOffset, GroupSummary, Member, TopicLag};
+pub use history::{Rates, ThroughputSample};
 use local::LocalBroker;
 pub(crate) use reporter::Reporter;
 use request::{Request, join};
@@ -66,6 +68,45 @@ impl ClusterView {
             let groups = request.groups(OffsetSelection::None, None);
             let (statuses, groups) = join(request.statuses(), groups).await;
             brokers::cluster(&request, &rights, statuses, &groups)
+        })
+    }
+
+    /// The throughput of the last hour, oldest first; empty without DESCRIBE on the cluster.
+    pub fn history<'a>(&'a self, who: &'a Identity) -> LocalBoxFuture<'a, Vec<ThroughputSample>> {
+        Box::pin(async move {
+            let ((request, rights), now_ms) = (self.begin(who), self.local.wall_ms());
+            if !rights.describes_cluster() {
+                return Vec::new();
+            }
+            let calls = request
+                .state
+                .brokers()
+                .map(|it| (it.id, DescribeHistory {}));
+            let replies = request.call_all(calls.collect()).await.into_iter();
+            history::merge(
+                now_ms,
+                &Vec::from_iter(replies.map(|it| it.1.unwrap_or_default())),
+            )
+        })
+    }
+
+    /// The running bridges with the ids of their brokers; empty without DESCRIBE on the cluster.
+    pub fn bridges<'a>(
+        &'a self,
+        who: &'a Identity,
+    ) -> LocalBoxFuture<'a, Vec<(u32, BridgeReport)>> {
+        Box::pin(async move {
+            let ((request, rights), mut bridges) = (self.begin(who), Vec::new());
+            if rights.describes_cluster() {
+                let calls = request
+                    .state
+                    .brokers()
+                    .map(|it| (it.id, DescribeBridges {}));
+                for (broker, reply) in request.call_all(calls.collect()).await {
+                    bridges.extend(reply.into_iter().flatten().map(|it| (broker.0, it)));
+                }
+            }
+            bridges
         })
     }
 

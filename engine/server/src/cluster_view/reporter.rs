@@ -17,11 +17,12 @@ use highwater_runtime::task::{timeout, yield_now};
 use highwater_types::{Offset, TopicId};
 
 use super::group_pages;
+use super::history::History;
 use super::timestamp_cache::{LogVersion, Search, TimestampCache};
 use crate::metrics::{ProtocolTraffic, Traffic};
 use crate::peer::{
-    DescribeGroup, DescribeReplicas, DescribeStatus, GroupsQuery, ReplicaQuery, ReplicaReport,
-    StatusReport, TrafficReport,
+    BridgeReport, DescribeBridges, DescribeGroup, DescribeHistory, DescribeReplicas,
+    DescribeStatus, GroupsQuery, ReplicaQuery, ReplicaReport, StatusReport, TrafficReport,
 };
 
 /// How many partitions a call visits before it yields to the other tasks of its thread.
@@ -41,6 +42,7 @@ pub(crate) struct Reporter {
     mqtt: Arc<MqttFrontend>,
     started_ms: i64,
     timestamps: Lock<TimestampCache>,
+    history: Lock<History>,
 }
 
 impl Reporter {
@@ -55,6 +57,7 @@ impl Reporter {
             mqtt: Arc::clone(mqtt),
             started_ms: broker.runtime().wall_ms(),
             timestamps: Lock::default(),
+            history: Lock::new(History::new(broker.runtime().mono())),
         })
     }
 
@@ -191,6 +194,11 @@ impl Frontend for Reporter {
 
     fn release_idle(&self) {
         self.timestamps.lock().expire(self.broker.runtime().mono());
+        // The scheduler calls this every five seconds, so the history needs no timer of its own.
+        let traffic = Traffic::of(&self.broker, &self.kafka, &self.mqtt);
+        self.history
+            .lock()
+            .record(self.broker.runtime().mono(), &traffic);
     }
 
     fn close(&self) {}
@@ -215,6 +223,28 @@ impl Frontend for Reporter {
         handlers.add(&self, async |this, _, DescribeGroup(id)| {
             yield_now().await;
             this.group(&id)
+        });
+        handlers.add(&self, async |this, _, _: DescribeHistory| {
+            yield_now().await;
+            let traffic = Traffic::of(&this.broker, &this.kafka, &this.mqtt);
+            Ok(this
+                .history
+                .lock()
+                .intervals(this.broker.runtime().mono(), &traffic))
+        });
+        handlers.add(&self, async |this, _, _: DescribeBridges| {
+            yield_now().await;
+            let reports = this
+                .mqtt
+                .bridges()
+                .into_iter()
+                .map(|(name, it)| BridgeReport {
+                    name,
+                    is_connected: it.is_connected,
+                    backlog: it.backlog,
+                    is_backlog_exact: it.is_backlog_exact,
+                });
+            Ok(reports.collect())
         });
     }
 }

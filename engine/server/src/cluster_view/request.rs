@@ -182,7 +182,7 @@ impl<'a> Request<'a> {
     }
 
     /// Makes all `calls` concurrently.
-    async fn call_all<R: PeerRequest>(
+    pub async fn call_all<R: PeerRequest>(
         &self,
         calls: Vec<(BrokerId, R)>,
     ) -> Vec<(BrokerId, Option<R::Response>)> {

@@ -1,10 +1,9 @@
 //! `highwater group reset` and `group delete`.
 
-use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use clap::Args;
-use highwater_client::kafka::{Client, Cluster, OffsetSpec, Topic};
+use highwater_client::admin::reset::{ResetPlan, plan};
 use serde_json::json;
 
 use super::super::Bootstrap;
@@ -73,23 +72,13 @@ pub struct DeleteArgs {
 
 pub(super) fn reset(args: &ResetArgs) -> Result<(), Failure> {
     let mut client = args.bootstrap.connect()?;
-    let (cluster, topic) = client.topic(&args.topic, false)?;
-    let group = client.group(&args.group)?;
-    if !group.members.is_empty() {
-        return Err(Failure::failed(format!(
-            "group {:?} has {}: stop its consumers first, or their commits would overwrite the \
-             reset",
-            args.group,
-            output::count(group.members.len() as u64, "member")
-        )));
-    }
-    let wanted = if args.partitions.is_empty() {
-        let all = topic.partitions.iter().map(|partition| partition.index);
-        all.collect()
-    } else {
-        args.partitions.clone()
-    };
-    let targets = targets(&mut client, &cluster, &topic, &wanted, args.to)?;
+    let ResetPlan { group, targets, .. } = plan(
+        &mut client,
+        &args.group,
+        &args.topic,
+        &args.partitions,
+        args.to,
+    )?;
     if !args.dry_run {
         client.set_offsets(&args.group, &args.topic, &targets)?;
     }
@@ -131,32 +120,6 @@ fn warn_created(group: &str, is_dry_run: bool) {
     };
     // Ignore write errors: there is nowhere else to report them.
     let _ = writeln!(io::stderr(), "{text}");
-}
-
-/// Resolves `to` to an offset in each partition of `wanted`, clamped to the partition's range.
-fn targets(
-    client: &mut Client,
-    cluster: &Cluster,
-    topic: &Topic,
-    wanted: &[i32],
-    to: StartPosition,
-) -> Result<BTreeMap<i32, i64>, Failure> {
-    let starts = client.offsets(cluster, topic, wanted, OffsetSpec::Start)?;
-    let ends = client.offsets(cluster, topic, wanted, OffsetSpec::End)?;
-    let named = match to {
-        StartPosition::Named(spec) => client.offsets(cluster, topic, wanted, spec)?,
-        StartPosition::At(_) | StartPosition::BeforeEnd(_) => BTreeMap::new(),
-    };
-    let target = |(index, end): (&i32, &i64)| {
-        let at = match to {
-            StartPosition::Named(_) => named.get(index).copied().unwrap_or(*end),
-            StartPosition::At(offset) => offset,
-            StartPosition::BeforeEnd(count) => end.saturating_sub(count),
-        };
-        let start = starts.get(index).copied().unwrap_or(0);
-        (*index, at.min(*end).max(start))
-    };
-    Ok(ends.iter().map(target).collect())
 }
 
 pub(super) fn delete(args: &DeleteArgs) -> Result<(), Failure> {

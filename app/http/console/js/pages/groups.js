@@ -5,6 +5,7 @@ import { h } from "../dom.js";
 import { UNKNOWN, count, duration, plural, ranges } from "../format.js";
 import { choice, link, param, recordLink } from "../router.js";
 import { query } from "../store.js";
+import { action } from "../ui/dialog.js";
 import { sortedTable } from "../ui/table.js";
 import {
   chip,
@@ -22,6 +23,7 @@ import {
   tabs,
   topicLink,
 } from "../ui/widgets.js";
+import { deleteGroup, resetOffsets } from "./group_dialogs.js";
 import { groupBar, scaleOf } from "./partitions.js";
 
 const TOPICS_SHOWN = 2;
@@ -178,6 +180,10 @@ function loadedGroup(group) {
         group.group_type === "classic" &&
           group.protocol_type &&
           chip(group.protocol_type, "neutral", "Protocol type"),
+      ],
+      actions: [
+        action("delete", "Delete", () => deleteGroup(group), "danger"),
+        action("reset", "Reset offsets", () => resetOffsets(group)),
       ],
     }),
     stats([

@@ -3,7 +3,7 @@
 import { addressOption, clusterQuery, throughput } from "../cluster.js";
 import { h } from "../dom.js";
 import { byteRate, bytes, count, duration, plural, rate, sum } from "../format.js";
-import { topicsWithRates } from "../rates.js";
+import { topicsWithRates, withHistory } from "../rates.js";
 import { choice, link } from "../router.js";
 import { query } from "../store.js";
 import { chart } from "../ui/chart.js";
@@ -24,7 +24,8 @@ import {
 import { noGroups } from "./groups.js";
 import { topicChips } from "./topics.js";
 
-const SPANS_MS = { "1m": 60_000, "5m": 300_000, "15m": 900_000 };
+const SPANS_MS = { "1h": 3_600_000, "15m": 900_000, "5m": 300_000, "1m": 60_000 };
+const HISTORY_INTERVAL_MS = 30_000;
 const TOP_COUNT = 5;
 const HEALTH = {
   ok: { tone: "ok", icon: "ok", title: "The cluster is healthy" },
@@ -49,6 +50,7 @@ export function overviewPage() {
           ["1m", "1 min"],
           ["5m", "5 min"],
           ["15m", "15 min"],
+          ["1h", "1 h"],
         ]),
       ],
     }),
@@ -154,7 +156,9 @@ function traffic(cluster, protocol, unit, spanMs) {
     const text = "No broker reported its counters. Reading them needs DESCRIBE on the cluster.";
     return card(title, null, emptyState({ icon: "lock", title: "Throughput is unknown", text }));
   }
-  const latest = throughput.samples.at(-1)?.[protocol];
+  const history = query("history", {}, { intervalMs: HISTORY_INTERVAL_MS, isBackground: true });
+  const samples = withHistory(history.data?.samples ?? [], throughput.samples, spanMs);
+  const latest = samples.at(-1)?.[protocol];
   const line = (label, counter, className) => ({
     label,
     class: className,
@@ -193,7 +197,7 @@ function traffic(cluster, protocol, unit, spanMs) {
     ),
     chart({
       label: `${name} ${unit} per second`,
-      samples: throughput.samples,
+      samples,
       series,
       endMs: cluster.time_ms,
       spanMs,

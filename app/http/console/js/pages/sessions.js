@@ -5,6 +5,7 @@ import { h } from "../dom.js";
 import { UNKNOWN, count, duration, plural, timestamp } from "../format.js";
 import { link, linkHere, param } from "../router.js";
 import { query } from "../store.js";
+import { action } from "../ui/dialog.js";
 import { icon } from "../ui/icons.js";
 import { pageLink, paged, table } from "../ui/table.js";
 import {
@@ -22,6 +23,7 @@ import {
   stats,
   status,
 } from "../ui/widgets.js";
+import { deleteSession, disconnect } from "./clients.js";
 
 const PAGE_LEN = 50;
 const SEARCH_DELAY_MS = 200;
@@ -164,7 +166,14 @@ function loadedSession(session) {
   ];
   const { items, footer } = paged(subscriptions);
   return [
-    pageHeader(session.client_id, { chips: [stateChip(session), sessionChips(session)] }),
+    pageHeader(session.client_id, {
+      chips: [stateChip(session), sessionChips(session)],
+      actions: [
+        session.is_stored && action("delete", "Delete", () => deleteSession(session), "danger"),
+        session.is_connected &&
+          action("disconnect", "Disconnect", () => disconnect({ ...session, protocol: "mqtt" })),
+      ],
+    }),
     stats([
       { label: "Subscriptions", value: count(session.subscriptions?.length) },
       { label: "In flight", value: count(session.in_flight), note: "Sent and not acknowledged" },

@@ -6,6 +6,7 @@ import { bytes, count, difference, duration, plural, rate, sum } from "../format
 import { perSecond } from "../rates.js";
 import { choice, link, param } from "../router.js";
 import { query } from "../store.js";
+import { action, actionColumn } from "../ui/dialog.js";
 import { icon } from "../ui/icons.js";
 import { panelLink } from "../ui/panel.js";
 import { sortedTable, table } from "../ui/table.js";
@@ -27,6 +28,7 @@ import {
 import { messagesTab } from "./messages.js";
 import { isOffline, isUnderReplicated, partitionsTab } from "./partitions.js";
 import { mayPublishMqtt } from "./publish.js";
+import { addPartitions, deleteTopic, editSetting } from "./topic_dialogs.js";
 import { healthChip, topicChips } from "./topics.js";
 
 const SOURCES = { topic: ["Topic", "kafka"], broker: ["Broker", "neutral"] };
@@ -79,8 +81,13 @@ function loadedTopic({ data: topic, earlier }) {
     "Stores MQTT messages that match ",
     topic.mqtt_filters.map((filter, index) => [index > 0 && ", ", h("code", filter)]),
   ];
+  const actions = !topic.is_internal && [
+    action("delete", "Delete", () => deleteTopic(topic), "danger"),
+    action("add-partitions", "Add partitions", () => addPartitions(topic)),
+    publishButton(topic, current),
+  ];
   return [
-    pageHeader(name, { chips, text, actions: publishButton(topic, current) }),
+    pageHeader(name, { chips, text, actions }),
     tabs(
       all.map((tab) => ({
         ...tab,
@@ -97,11 +104,7 @@ function loadedTopic({ data: topic, earlier }) {
 
 function publishButton(topic, tab) {
   // MQTT has its own ACLs, so a user without WRITE on the topic may still be allowed to publish.
-  if (
-    sessionQuery().data.mode !== "write" ||
-    topic.is_internal ||
-    !(topic.can_write || mayPublishMqtt(topic))
-  )
+  if (sessionQuery().data.mode === "read" || !(topic.can_write || mayPublishMqtt(topic)))
     return null;
   const publish =
     (topic.can_publish && topic.mqtt_filters?.length > 0) || !topic.can_write ? "mqtt" : "kafka";
@@ -211,7 +214,8 @@ function groupsTab(topic, groups) {
   );
 }
 
-function settingsTab({ settings }) {
+function settingsTab(topic) {
+  const { settings } = topic;
   if (!settings) {
     return h(
       "section.card",
@@ -239,6 +243,7 @@ function settingsTab({ settings }) {
       cell: ({ source }) =>
         SOURCES[source] ? chip(...SOURCES[source]) : h("span.muted", "Default"),
     },
+    ...actionColumn((one) => [["edit", `Change ${one.name}`, () => editSetting(topic, one)]]),
   ];
   return h(
     "section.card",

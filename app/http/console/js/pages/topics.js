@@ -6,6 +6,7 @@ import { bytes, count, plural, rate } from "../format.js";
 import { topicsWithRates } from "../rates.js";
 import { link, param } from "../router.js";
 import { query } from "../store.js";
+import { action } from "../ui/dialog.js";
 import { icon } from "../ui/icons.js";
 import { sortedTable } from "../ui/table.js";
 import {
@@ -21,6 +22,7 @@ import {
   toggle,
   topicLink,
 } from "../ui/widgets.js";
+import { createTopic } from "./topic_dialogs.js";
 
 const numberColumn = (id, title, field, format, hint) => ({
   id,
@@ -78,7 +80,7 @@ export function topicsPage() {
   const listed = all?.filter((topic) => !topic.is_internal || param("internal") === "1");
   const found = listed?.filter((topic) => matchesSearch(topic.name));
   const content = [
-    pageHeader("Topics"),
+    pageHeader("Topics", { actions: action("create", "Create topic", createTopic, "primary") }),
     h(
       "section.card",
       h(

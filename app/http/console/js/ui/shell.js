@@ -24,6 +24,8 @@ const NAVIGATION = [
         icon: "brokers",
         count: (cluster) => cluster.brokers.length,
       },
+      { path: "/clients", label: "Clients", icon: "clients" },
+      { path: "/rebalance", label: "Rebalance", icon: "rebalance" },
     ],
   ],
   [
@@ -38,6 +40,16 @@ const NAVIGATION = [
     [
       { path: "/mqtt/sessions", label: "Sessions", icon: "sessions" },
       { path: "/mqtt/tree", label: "Topic tree", icon: "tree" },
+      { path: "/mqtt/rules", label: "Mapping rules", icon: "rules" },
+      { path: "/mqtt/bridges", label: "Bridges", icon: "bridges" },
+    ],
+  ],
+  [
+    "Access",
+    [
+      { path: "/users", label: "Users", icon: "user" },
+      { path: "/acls", label: "ACLs", icon: "lock" },
+      { path: "/quotas", label: "Quotas", icon: "quotas" },
     ],
   ],
 ];

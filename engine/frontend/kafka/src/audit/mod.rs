@@ -29,8 +29,10 @@ use recorder::Recorder;
 macro_rules! rules {
     (changes { $($api:ident => $rule:path,)* } others { $($other:ident,)* }) => {
         /// Whether `request` is an administrative change, for which [`record`] must be called.
-        pub(crate) fn is_change(request: &Request) -> bool {
+        pub(crate) fn is_change(request: &Request, listener: &str) -> bool {
             match request {
+                // A Kafka client's offset reset cannot be told from the commit of a consumer.
+                Request::OffsetCommit(_) if !crate::forward::http::is_http(listener) => false,
                 $(Request::$api(_))|* => true,
                 $(Request::$other(_))|* => false,
             }
@@ -65,6 +67,7 @@ rules! {
         WriteTxnMarkers => topics::write_markers,
         DeleteGroups => topics::delete_groups,
         OffsetDelete => topics::delete_offsets,
+        OffsetCommit => topics::reset_offsets,
         AlterConfigs => cluster::alter_configs,
         IncrementalAlterConfigs => cluster::alter_configs_incrementally,
         CreateAcls => cluster::create_acls,
@@ -88,7 +91,7 @@ rules! {
         AlterReplicaLogDirs, CreateDelegationToken, RenewDelegationToken, ExpireDelegationToken,
         DescribeDelegationToken,
         // The normal work of producers and consumers.
-        Produce, OffsetCommit, JoinGroup, Heartbeat, LeaveGroup, SyncGroup, ConsumerGroupHeartbeat,
+        Produce, JoinGroup, Heartbeat, LeaveGroup, SyncGroup, ConsumerGroupHeartbeat,
         AddPartitionsToTxn, AddOffsetsToTxn, EndTxn, TxnOffsetCommit, SaslHandshake,
         SaslAuthenticate,
     }

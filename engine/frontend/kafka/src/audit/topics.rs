@@ -210,3 +210,25 @@ pub(super) fn delete_offsets(
         });
     }
 }
+
+pub(super) fn reset_offsets(
+    out: &mut Recorder<'_>,
+    request: &m::OffsetCommitRequest,
+    response: &m::OffsetCommitResponse,
+) {
+    let codes = Codes::of(response.topics.iter().flat_map(|topic| {
+        let partitions = topic.partitions.iter();
+        partitions.map(|it| ((&topic.name, it.partition_index), it.error_code))
+    }));
+    for topic in &request.topics {
+        for it in &topic.partitions {
+            let (name, index, offset) =
+                (topic.name.as_str(), it.partition_index, it.committed_offset);
+            out.add(
+                ("group", request.group_id.as_str()),
+                codes.get(&(&topic.name, index)),
+                || format!("topic={name:.249}, partition={index}, offset={offset}"),
+            );
+        }
+    }
+}

@@ -8,7 +8,6 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_broker::ControllerCallError;
 use highwater_metadata::acl::Identity;
-use highwater_metadata::settings::{Interface, Protocol};
 use highwater_protocol_kafka::message::messages::{ProduceRequest, RequestHeader as WireHeader};
 use highwater_protocol_kafka::message::{ApiKey, Request, StrBytes, decode_request};
 use highwater_protocol_peer::{PeerRejection, Response};
@@ -87,7 +86,7 @@ impl KafkaFrontend {
     }
 
     /// The client of a forwarded request; `None` if its address is invalid.
-    fn forwarded_caller(&self, request: &Forward) -> Option<Caller> {
+    pub(super) fn forwarded_caller(&self, request: &Forward) -> Option<Caller> {
         let Forward {
             client,
             listener,
@@ -98,10 +97,7 @@ impl KafkaFrontend {
         let peer: SocketAddr = client.parse().ok()?;
         let mut identity = self.security.identity(user, peer.ip());
         // The console's writes name no listener.
-        identity.interface = (!listener.is_empty()).then(|| Interface {
-            protocol: Protocol::Kafka,
-            listener: listener.as_str().into(),
-        });
+        identity.interface = (!listener.is_empty()).then(|| super::http::interface(listener));
         // While the brokers' settings differ, as in a rolling restart, the stricter ones apply.
         identity.is_exempt &= is_exempt;
         plant!(ForwardedRequestUnchecked => identity.is_exempt = true);

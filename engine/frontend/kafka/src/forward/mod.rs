@@ -3,9 +3,10 @@
 //! `controller` forwards the requests that only the controller can handle. `produce` forwards
 //! Produce requests to partition leaders when `forward_writes` is enabled; `order` and `queue` keep
 //! their batches in order on the sending and the receiving broker. `single` produces the records of
-//! the console.
+//! the console, and `http` handles its administrative requests.
 
 mod controller;
+pub(crate) mod http;
 mod order;
 mod produce;
 mod queue;

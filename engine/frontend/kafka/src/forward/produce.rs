@@ -410,7 +410,7 @@ fn sequences_of(context: &Context<'_>, part: &ProduceRequest) -> Vec<(StreamKey,
 }
 
 /// Awaits a reply and returns its bytes, if it has any.
-async fn await_reply(mut reply: Reply) -> Option<Bytes> {
+pub(super) async fn await_reply(mut reply: Reply) -> Option<Bytes> {
     loop {
         match reply {
             Reply::Now(parts, _) => return Some(super::controller::joined(&parts)),

@@ -21,6 +21,7 @@ use crate::KafkaFrontend;
 use crate::authorization::OPERATIONS_OMITTED;
 use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
+use crate::forward::http;
 use crate::handlers::metadata::{cluster_id, live_brokers};
 use crate::handlers::topics::text;
 
@@ -67,7 +68,7 @@ pub(crate) async fn describe(
         let state = broker.metadata().state();
         let fenced = state.brokers().filter(|one| one.fenced);
         let fenced = fenced.filter_map(|one| {
-            let (host, port) = broker.endpoint(one.id, context.listener)?;
+            let (host, port) = http::endpoint(broker, one.id, context.listener)?;
             let described = DescribeClusterBroker::default()
                 .with_broker_id(BrokerId(one.id.0.cast_signed()))
                 .with_host(StrBytes::from_string(host))

@@ -28,6 +28,7 @@ use crate::audit;
 use crate::authorization::{Access, OPERATIONS_OMITTED};
 use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
+use crate::forward::http;
 use crate::handlers::topics::text;
 
 /// Maximum number of topics that one Metadata request auto-creates. The remaining topics are
@@ -103,7 +104,7 @@ pub(crate) fn live_brokers(broker: &Broker, listener: &str) -> Vec<LiveBroker> {
     live_broker_ids(broker)
         .into_iter()
         .filter_map(|id| {
-            let (host, port) = broker.endpoint(id, listener)?;
+            let (host, port) = http::endpoint(broker, id, listener)?;
             Some(LiveBroker {
                 id: BrokerId(id.0.cast_signed()),
                 host,
@@ -282,7 +283,8 @@ impl<'a> View<'a> {
             .filter(|it| it.id != broker.metadata().broker());
         let unreachable = others.filter(|other| {
             let mut endpoints = other.endpoints.iter();
-            !endpoints.any(|endpoint| endpoint.listener == **context.listener)
+            !http::is_http(context.listener)
+                && !endpoints.any(|endpoint| endpoint.listener == **context.listener)
         });
         Self {
             broker,

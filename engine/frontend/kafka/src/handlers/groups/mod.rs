@@ -23,6 +23,7 @@ use crate::KafkaFrontend;
 use crate::authorization::DENIED;
 use crate::context::Context;
 use crate::error_code::ResponseError;
+use crate::forward::http;
 use crate::unsupported::Feature;
 
 /// FindCoordinator key type: the key is a group id.
@@ -106,7 +107,7 @@ async fn coordinator(
     };
     match found {
         Ok(id) => {
-            let endpoint = broker.endpoint(id, context.listener);
+            let endpoint = http::endpoint(broker, id, context.listener);
             let (host, port) =
                 endpoint.ok_or((ResponseError::CoordinatorNotAvailable, not_served))?;
             Ok((BrokerId(id.0.cast_signed()), host, i32::from(port)))

@@ -46,6 +46,7 @@ const SCALE: u128 = 1_000_000_000;
 
 /// The unit in which an option or a setting counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the names are those of the units")]
 pub enum Unit {
     Milliseconds,
     Seconds,
@@ -58,6 +59,7 @@ pub enum Unit {
 
 /// Why a text is not a valid quantity.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum UnitError {
     #[error("expected a duration such as 500ms, 90s, 1h30m or 7d (units: d, h, m, s, ms)")]
     NotDuration,

@@ -1,23 +1,30 @@
-//! The arguments of `highwater acl`: users, operations, resources and hosts.
+//! The syntax of ACLs: users, operations, resources and hosts.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::IpAddr;
 
-use highwater_metadata::acl::{Acl, CLUSTER_NAME, Operation, PatternType, ResourceType};
+use highwater_metadata::acl::{
+    Acl, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType,
+};
 
 /// The resource name, user or host that matches all.
-pub(super) const WILDCARD: &str = "*";
+pub const WILDCARD: &str = "*";
 
 /// The resources that an ACL names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Resource {
-    pub(super) kind: ResourceType,
-    pub(super) name: String,
-    pub(super) pattern: PatternType,
+pub struct Resource {
+    /// The resource type.
+    pub kind: ResourceType,
+    /// The name or prefix.
+    pub name: String,
+    /// Whether `name` is a prefix.
+    pub pattern: PatternType,
 }
 
 impl Resource {
-    pub(super) fn of(acl: &Acl) -> Self {
+    /// The resources of `acl`.
+    pub fn of(acl: &Acl) -> Self {
         Self {
             kind: acl.resource_type,
             name: acl.name.clone(),
@@ -27,7 +34,7 @@ impl Resource {
 
     /// Parses `cluster` or `TYPE:NAME`. Except in an MQTT filter, a final `*` makes the name a
     /// prefix, and a final `\*` is a literal `*`.
-    pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
+    pub fn parse(text: &str) -> Result<Self, &'static str> {
         use PatternType::{Literal, Prefixed};
         const EXPECTED: &str =
             "expected topic:NAME, group:NAME, txn:NAME, mqtt:FILTER, client-id:ID or cluster";
@@ -54,7 +61,7 @@ impl Resource {
     }
 
     /// Rejects a topic name or prefix that no topic can have, because its ACL would never apply.
-    pub(super) fn check_name(&self) -> Result<(), String> {
+    pub fn check_name(&self) -> Result<(), String> {
         let is_all = self.name == WILDCARD && self.pattern == PatternType::Literal;
         if self.kind != ResourceType::Topic || is_all {
             return Ok(());
@@ -72,7 +79,7 @@ impl Resource {
     }
 
     /// Rejects an operation that no request performs on this type of resource.
-    pub(super) fn check_operation(&self, operation: Operation) -> Result<(), String> {
+    pub fn check_operation(&self, operation: Operation) -> Result<(), String> {
         use Operation::*;
         let known: &[Operation] = match self.kind {
             ResourceType::Topic => &[
@@ -130,8 +137,57 @@ impl fmt::Display for Resource {
     }
 }
 
+/// The ACLs for each of `operations` on each of `resources`.
+///
+/// # Errors
+/// The reason why one of them is invalid or could never apply.
+pub fn build(
+    permission: Permission,
+    principal: &str,
+    operations: &Operations,
+    resources: &[Resource],
+    host: Option<&str>,
+) -> Result<Vec<Acl>, String> {
+    let mut acls = BTreeSet::new();
+    for resource in resources {
+        resource.check_name()?;
+        operations.check_connect(resource)?;
+        for &operation in &operations.0 {
+            resource.check_operation(operation)?;
+            let acl = Acl {
+                resource_type: resource.kind,
+                name: resource.name.clone(),
+                pattern: resource.pattern,
+                principal: principal.to_owned(),
+                host: host.unwrap_or(WILDCARD).to_owned(),
+                operation,
+                permission,
+            };
+            acl.check()
+                .map_err(|error| format!("invalid ACL on {resource}: {error}."))?;
+            acls.insert(acl);
+        }
+    }
+    Ok(Vec::from_iter(acls))
+}
+
+/// The effects of creating `acls` that an operator may not expect.
+pub fn notes(acls: &[Acl]) -> Vec<&'static str> {
+    let of = |kind| acls.iter().filter(move |it| it.resource_type == kind);
+    let mut notes = Vec::new();
+    if of(ResourceType::MqttTopic).any(|it| it.name.ends_with(WILDCARD)) {
+        notes.push("* is an ordinary character in an MQTT filter; the wildcards are + and #.");
+    }
+    if of(ResourceType::MqttClientId)
+        .any(|it| it.permission == Permission::Allow && it.principal != "User:*")
+    {
+        notes.push("once an ACL allows a client id, every user needs an ACL for its client ids.");
+    }
+    notes
+}
+
 /// Parses `NAME` or `User:NAME` into a principal.
-pub(super) fn principal(text: &str) -> Result<String, &'static str> {
+pub fn principal(text: &str) -> Result<String, &'static str> {
     match user(text) {
         "" => Err("expected a user name, or '*' for everyone"),
         name => Ok(format!("User:{name}")),
@@ -139,12 +195,12 @@ pub(super) fn principal(text: &str) -> Result<String, &'static str> {
 }
 
 /// The user name of `principal`.
-pub(super) fn user(principal: &str) -> &str {
+pub fn user(principal: &str) -> &str {
     principal.strip_prefix("User:").unwrap_or(principal)
 }
 
 /// Parses the name of an operation, also as Kafka's tools spell it.
-pub(super) fn operation(text: &str) -> Result<Operation, String> {
+pub fn operation(text: &str) -> Result<Operation, String> {
     let plain = |name: &str| name.to_ascii_lowercase().replace(['-', '_'], "");
     let mut all = Operation::VALUES.iter().copied();
     match plain(text).as_str() {
@@ -158,17 +214,18 @@ pub(super) fn operation(text: &str) -> Result<Operation, String> {
 
 /// Operations separated by commas, and whether one was written as `connect`.
 #[derive(Clone, Debug)]
-pub(super) struct Operations(pub(super) Vec<Operation>, bool);
+pub struct Operations(pub Vec<Operation>, bool);
 
 impl Operations {
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    /// Parses the list.
+    pub fn parse(text: &str) -> Result<Self, String> {
         let operations = text.split(',').map(|part| operation(part.trim()));
         let has_connect = text.to_ascii_lowercase().contains("connect");
         Ok(Self(operations.collect::<Result<_, _>>()?, has_connect))
     }
 
     /// Rejects `connect` on other resources than client ids, where it would grant WRITE.
-    pub(super) fn check_connect(&self, resource: &Resource) -> Result<(), String> {
+    fn check_connect(&self, resource: &Resource) -> Result<(), String> {
         if self.1 && resource.kind != ResourceType::MqttClientId {
             return Err(format!(
                 "connect is not an operation on {resource}. Use it with client-id:ID."
@@ -179,7 +236,7 @@ impl Operations {
 }
 
 /// The name of `operation` in the protocol of the resource.
-pub(super) fn operation_name(operation: Operation, kind: ResourceType) -> &'static str {
+pub fn operation_name(operation: Operation, kind: ResourceType) -> &'static str {
     match (kind, operation) {
         (ResourceType::MqttTopic, Operation::Write) => "publish",
         (ResourceType::MqttTopic, Operation::Read) => "subscribe",
@@ -189,7 +246,7 @@ pub(super) fn operation_name(operation: Operation, kind: ResourceType) -> &'stat
 }
 
 /// Parses the host of a new ACL. A host name would be stored and never match.
-pub(super) fn host(text: &str) -> Result<String, &'static str> {
+pub fn host(text: &str) -> Result<String, &'static str> {
     match text.parse::<IpAddr>() {
         Ok(address) => Ok(address.to_string()),
         Err(_) if text == WILDCARD => Ok(WILDCARD.to_owned()),

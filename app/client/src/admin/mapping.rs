@@ -1,0 +1,119 @@
+//! Changes the rules that map MQTT topic names to Kafka topics.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use highwater_metadata::mapping::{RULES_SETTING, Rule, Rules};
+
+use super::AdminError;
+use crate::kafka::{Client, ConfigResource, TIMEOUT};
+
+/// The pause between two checks whether a broker applies new rules.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The unavailable partitions, in which earlier rules still apply.
+pub type Pending = Vec<(String, u32)>;
+
+/// Adds `rule` at `position`, from 1, or else before the first broader rule. Returns its position
+/// and the rule with the same filter that it replaced.
+///
+/// # Errors
+/// See [`AdminError`].
+pub fn set(
+    client: &mut Client,
+    rule: &Rule,
+    position: Option<u16>,
+) -> Result<((usize, Option<Rule>), Pending), AdminError> {
+    change(client, |rules| {
+        let old = rules
+            .iter()
+            .find(|it| it.filter() == rule.filter())
+            .cloned();
+        Ok((insert(rules, rule, position), old))
+    })
+}
+
+/// Deletes the rules with `filters`, all or none.
+///
+/// # Errors
+/// See [`AdminError`].
+pub fn delete(client: &mut Client, filters: &[String]) -> Result<Pending, AdminError> {
+    let ((), pending) = change(client, |rules| {
+        for filter in filters {
+            let at = rules.iter().position(|it| it.filter() == filter);
+            rules.remove(at.ok_or_else(|| AdminError::UnknownRule(filter.clone()))?);
+        }
+        Ok(())
+    })?;
+    Ok(pending)
+}
+
+/// Waits until the text of the active rules of every live broker satisfies `is_applied`.
+pub fn await_rules(
+    client: &mut Client,
+    is_applied: &dyn Fn(&str) -> bool,
+) -> Result<Pending, AdminError> {
+    let (began, mut pending) = (Instant::now(), Vec::new());
+    for (id, addr) in client.cluster()?.brokers {
+        pending = loop {
+            match client.mapping(Some(&addr)) {
+                Ok(status) if is_applied(&status.active) => break status.pending,
+                // A broker that has just died gets the rules before it serves again.
+                Err(error) if error.is_unreachable() => break pending,
+                Ok(_) if began.elapsed() < TIMEOUT => thread::sleep(POLL_INTERVAL),
+                Ok(_) => return Err(AdminError::RulesNotApplied(id)),
+                Err(error) => return Err(error.into()),
+            }
+        };
+    }
+    Ok(pending)
+}
+
+/// Applies `edit` to the rules, and waits until every live broker applies the result.
+fn change<T>(
+    client: &mut Client,
+    edit: impl FnOnce(&mut Vec<Rule>) -> Result<T, AdminError>,
+) -> Result<(T, Pending), AdminError> {
+    let status = client.mapping(None)?;
+    let rules: Rules = status.configured.unwrap_or(status.active).parse()?;
+    let mut rules = rules.as_slice().to_vec();
+    let result = edit(&mut rules)?;
+    let text = Rules::new(rules)?.to_string();
+    let setting = (RULES_SETTING.to_owned(), Some(text.clone()));
+    client.alter_configs(ConfigResource::AllBrokers, &[setting])?;
+    let pending = await_rules(client, &|active| active == text)?;
+    Ok((result, pending))
+}
+
+/// Adds `rule` to `rules`, in place of one with its filter. Returns its position, from 1.
+fn insert(rules: &mut Vec<Rule>, rule: &Rule, position: Option<u16>) -> usize {
+    let broader = rules.iter().position(|it| it.covers(rule.filter()));
+    rules.retain(|it| it.filter() != rule.filter());
+    let at = position
+        .map(|it| usize::from(it).saturating_sub(1))
+        .or(broader);
+    let at = at.unwrap_or(usize::MAX).min(rules.len());
+    rules.insert(at, rule.clone());
+    at + 1
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rule_replaces_its_filter_or_precedes_the_first_broader_rule() {
+        for (rule, position, expected) in [
+            ("c -> x", None, "a/# -> a,b/# -> b,c -> x"),
+            ("b/1 -> x", None, "a/# -> a,b/1 -> x,b/# -> b"),
+            ("a/# -> x", None, "a/# -> x,b/# -> b"),
+            ("b/# -> x", Some(1), "b/# -> x,a/# -> a"),
+            ("a/# -> x", Some(9), "b/# -> b,a/# -> x"),
+        ] {
+            let parse = |text: &str| text.parse::<Rule>().expect(text);
+            let mut rules = vec![parse("a/# -> a"), parse("b/# -> b")];
+            insert(&mut rules, &parse(rule), position);
+            assert_eq!(Rules::new(rules), expected.parse(), "{rule}");
+        }
+    }
+}

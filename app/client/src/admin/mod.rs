@@ -1,0 +1,65 @@
+//! The administrative operations and the syntax that the command line and the console share.
+
+pub mod acl;
+pub mod mapping;
+pub mod quota;
+pub mod reset;
+
+use std::net::{IpAddr, SocketAddr};
+
+use highwater_metadata::mapping::RuleError;
+
+use crate::kafka::ClientError;
+
+/// A failed operation of several requests.
+#[derive(Debug, thiserror::Error)]
+pub enum AdminError {
+    /// A request failed.
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    /// The mapping rules would be invalid. Nothing changed.
+    #[error(transparent)]
+    Rule(#[from] RuleError),
+    /// No mapping rule has this filter. Nothing changed.
+    #[error(
+        "no rule has the filter {0:?}, so nothing was deleted. `highwater map list` shows the rules."
+    )]
+    UnknownRule(String),
+    /// This broker did not apply the new mapping rules in time.
+    #[error(
+        "the rules were stored, but broker {0} does not apply them: the cluster has no \
+         controller, or another command changed them at the same time. Check `highwater map \
+         list`."
+    )]
+    RulesNotApplied(i32),
+    /// Offsets cannot be reset while the group has members.
+    #[error(
+        "group {group:?} has {count} member{}: stop its consumers first, or their commits would \
+         overwrite the reset",
+        if *.count == 1 { "" } else { "s" }
+    )]
+    GroupNotEmpty {
+        /// The group id.
+        group: String,
+        /// The number of members.
+        count: usize,
+    },
+}
+
+/// Parses `NAME` or `User:NAME`.
+pub fn user_name(text: &str) -> Result<String, &'static str> {
+    match text.strip_prefix("User:").unwrap_or(text) {
+        "" => Err("expected a user name"),
+        name => Ok(name.to_owned()),
+    }
+}
+
+/// Parses `IP` or `IP:PORT`.
+pub fn address(text: &str) -> Result<(IpAddr, Option<u16>), &'static str> {
+    let with_port = text
+        .parse()
+        .map(|it: SocketAddr| (it.ip(), Some(it.port())));
+    with_port
+        .or_else(|_| text.parse().map(|ip| (ip, None)))
+        .map_err(|_| "expected an IP address, optionally with a port")
+}

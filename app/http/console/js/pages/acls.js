@@ -1,0 +1,138 @@
+// The ACLs of Kafka and MQTT clients.
+
+import { post } from "../api.js";
+import { h } from "../dom.js";
+import { action, actionColumn } from "../ui/dialog.js";
+import { adminQuery, listPage } from "../ui/list.js";
+import { chip } from "../ui/widgets.js";
+
+const NAME_HINT = "`NAME*` is a prefix, and `*` is every name.";
+// The label, the usual operations and the syntax of the names.
+const TYPES = {
+  topic: [
+    "Topic",
+    "read, write, create, delete, alter, describe, describe-configs, alter-configs",
+    NAME_HINT,
+  ],
+  group: ["Consumer group", "read, delete, describe, describe-configs, alter-configs", NAME_HINT],
+  txn: ["Transactional id", "write, describe", NAME_HINT],
+  cluster: [
+    "Cluster",
+    "create, delete, alter, describe, describe-configs, alter-configs, idempotent-write",
+  ],
+  mqtt: ["MQTT topic filter", "publish, subscribe", "`%u` is the user, and `%c` the client id."],
+  "client-id": ["MQTT client id", "connect", "`%u` is the user, and `ID*` is a prefix."],
+};
+
+export function aclsPage() {
+  const source = adminQuery("acls");
+  const isOff = source.error?.message.includes("SECURITY_DISABLED");
+  return listPage({
+    title: "ACLs",
+    text: "A deny overrides every allow. Super users are exempt.",
+    actions: !isOff && action("create", "Add ACL", createAcl, "primary"),
+    noun: "ACL",
+    source,
+    rows: isOff ? [] : source.data?.acls.toSorted((a, b) => a.user.localeCompare(b.user)),
+    key: toText,
+    columns: [
+      {
+        title: "Permission",
+        cell: ({ permission }) => chip(permission, permission === "allow" ? "ok" : "bad"),
+      },
+      {
+        title: "User",
+        cell: ({ user }) =>
+          user === "*"
+            ? h("span.absent", "everyone")
+            : h("div.clipped", { title: user }, h("b", user)),
+      },
+      { title: "Operation", cell: ({ operation }) => operation },
+      {
+        title: "Resource",
+        isWide: true,
+        cell: ({ resource }) => h("code", { title: resource }, resource),
+      },
+      {
+        title: "Host",
+        cell: ({ host }) => (host === "*" ? h("span.absent", "any") : h("code", host)),
+      },
+      ...actionColumn((acl) => [["delete", `Delete ${toText(acl)}`, () => deleteAcl(acl)]]),
+    ],
+    empty: isOff
+      ? {
+          icon: "lock",
+          title: "Authorization is off",
+          text: "Every client may do everything. To use ACLs, start the brokers with authorizer.enable=true.",
+        }
+      : { icon: "lock", title: "No ACLs" },
+  });
+}
+
+function toText({ permission, user, operation, resource, host }) {
+  return `${permission} ${user} ${operation} ${resource}${host === "*" ? "" : ` from ${host}`}`;
+}
+
+function createAcl() {
+  return {
+    title: "Add an ACL",
+    label: "Add",
+    values: { permission: "allow", type: "topic" },
+    fields: ({ type }) => [
+      {
+        name: "user",
+        label: "User",
+        required: true,
+        placeholder: "A name, or * for everyone",
+        isHalf: true,
+      },
+      {
+        name: "permission",
+        label: "Permission",
+        options: [
+          ["allow", "Allow"],
+          ["deny", "Deny"],
+        ],
+        isHalf: true,
+      },
+      {
+        name: "type",
+        label: "Resource type",
+        options: Object.entries(TYPES).map(([id, [label]]) => [id, label]),
+        isHalf: true,
+      },
+      type !== "cluster" && {
+        name: "name",
+        label: "Name",
+        required: true,
+        hint: TYPES[type][2],
+        isHalf: true,
+      },
+      {
+        name: "operation",
+        label: "Operations, separated by commas",
+        required: true,
+        hint: `Any of ${TYPES[type][1]}, or all.`,
+      },
+      { name: "host", label: "Client IP address", placeholder: "Any" },
+    ],
+    submit: ({ type, name, host, ...acl }) =>
+      post("admin/acls/create", {
+        ...acl,
+        resource: type === "cluster" ? type : `${type}:${name}`,
+        host: host || "*",
+      }),
+    done: (_, { notes }) => ["Added the ACL.", ...notes].join(" Note: "),
+  };
+}
+
+function deleteAcl(acl) {
+  return {
+    title: "Delete an ACL",
+    label: "Delete",
+    isDangerous: true,
+    text: [h("code", toText(acl)), " stops applying at once, also to open connections."],
+    submit: () => post("admin/acls/delete", acl),
+    done: () => "Deleted the ACL.",
+  };
+}

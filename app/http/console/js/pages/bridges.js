@@ -1,0 +1,105 @@
+// The bridges to other MQTT brokers.
+
+import { post } from "../api.js";
+import { h } from "../dom.js";
+import { count } from "../format.js";
+import { query } from "../store.js";
+import { action, actionColumn } from "../ui/dialog.js";
+import { listPage } from "../ui/list.js";
+import { figure, status } from "../ui/widgets.js";
+
+const OPTIONS_HINT =
+  "One per line: `out=FILTER`, `in=FILTER` or `both=FILTER`, and options such as `remote.prefix`, `local.user`, `user`, `password.file` and `ca.file`. Passwords and keys are files in `mqtt.bridge.files.dir` on the brokers.";
+
+export function bridgesPage() {
+  const source = query("admin/bridges");
+  return listPage({
+    title: "Bridges",
+    text: "A bridge forwards messages to or from another MQTT broker.",
+    actions: action("create", "Add bridge", () => setBridge(null), "primary"),
+    noun: "bridge",
+    source,
+    rows: source.data?.bridges.map(withParts),
+    key: ({ definition }) => definition,
+    columns: [
+      { title: "Bridge", cell: ({ name }) => h("b", name) },
+      { title: "State", cell: stateChip },
+      { title: "Remote broker", cell: ({ address }) => h("code", address) },
+      {
+        title: "Options",
+        isWide: true,
+        cell: ({ options }) => h("code", { title: options.join(" ") }, options.join(" ")),
+      },
+      { title: "Broker", isNumber: true, cell: (row) => figure(count(row.status?.broker)) },
+      {
+        title: "Backlog",
+        isNumber: true,
+        cell: (row) => [
+          row.status?.is_backlog_exact === false && "≥ ",
+          figure(count(row.status?.backlog)),
+        ],
+      },
+      ...actionColumn((row) => [
+        ["edit", `Edit ${row.name}`, () => setBridge(row)],
+        ["delete", `Delete ${row.name}`, () => deleteBridge(row)],
+      ]),
+    ],
+    empty: { icon: "bridges", title: "No bridges" },
+  });
+}
+
+function withParts(bridge) {
+  const [, address, ...options] = bridge.definition.split(/\s+/);
+  return { ...bridge, address, options };
+}
+
+function stateChip(bridge) {
+  if (!bridge.status) return status("Unknown", "neutral");
+  return bridge.status.is_connected ? status("Connected", "ok") : status("Not connected", "bad");
+}
+
+function setBridge(bridge) {
+  return {
+    title: bridge ? `Edit the bridge ${bridge.name}` : "Add a bridge",
+    label: "Save",
+    isDangerous: bridge !== null,
+    text: bridge && "Messages in the backlog that no remaining filter matches are never forwarded.",
+    values: { ...bridge, options: bridge?.options.join("\n") },
+    fields: () => [
+      { name: "name", label: "Name", required: true, disabled: bridge !== null, isHalf: true },
+      {
+        name: "address",
+        label: "Remote broker",
+        required: true,
+        placeholder: "mqtts://broker.example.com",
+        isHalf: true,
+      },
+      {
+        name: "options",
+        label: "Filters and options",
+        rows: 5,
+        required: true,
+        placeholder: "out=sensors/#",
+        hint: OPTIONS_HINT,
+      },
+    ],
+    submit: ({ name, address, options }) =>
+      post("admin/bridges/set", {
+        definition: `${name} ${address} ${options}`.trim().replace(/\s+/g, " "),
+        is_new: !bridge,
+      }),
+    done: ({ name }) => `Saved the bridge \`${name}\`.`,
+  };
+}
+
+function deleteBridge({ name }) {
+  return {
+    title: `Delete the bridge ${name}`,
+    label: "Delete",
+    isDangerous: true,
+    confirm: name,
+    text: "This deletes its session, so the messages in its backlog are never forwarded.",
+    submit: () => post("admin/bridges/delete", { name }),
+    done: () => `Deleted the bridge \`${name}\`.`,
+  };
+}

@@ -1,0 +1,104 @@
+// The dialogs that reset the offsets of a consumer group, and delete it.
+
+import { get, post } from "../api.js";
+import { count, plural, sum } from "../format.js";
+import { link } from "../router.js";
+import { optionalNumber } from "../ui/dialog.js";
+import { table } from "../ui/table.js";
+import { figure, notice } from "../ui/widgets.js";
+
+const POSITIONS = [
+  ["start", "The oldest record"],
+  ["end", "The end"],
+  ["time", "A time"],
+  ["offset", "An offset"],
+  ["before_end", "A number of records before the end"],
+];
+const ARGUMENTS = {
+  time: { label: "Time, in your time zone", type: "datetime-local", step: 1 },
+  offset: { label: "Offset", type: "number", min: 0 },
+  before_end: { label: "Records per partition", type: "number", min: 0 },
+};
+
+export function resetOffsets({ group, offsets }) {
+  const topics = [...new Set(offsets.map(({ topic }) => topic))];
+  return {
+    title: `Reset the offsets of ${group}`,
+    label: "Reset offsets",
+    text: "The group's consumers must be stopped. Nothing changes until you confirm the preview.",
+    values: { topic: topics[0], to: "start" },
+    fields: ({ to }) => [
+      {
+        name: "topic",
+        label: "Topic",
+        required: true,
+        isHalf: true,
+        options: topics.length > 0 && topics.map((topic) => [topic, topic]),
+      },
+      {
+        name: "partition",
+        label: "Partition",
+        type: "number",
+        min: 0,
+        placeholder: "All",
+        isHalf: true,
+      },
+      { name: "to", label: "Reset to", options: POSITIONS, isHalf: true },
+      ARGUMENTS[to] && { name: to, required: true, isHalf: true, ...ARGUMENTS[to] },
+    ],
+    plan: ({ topic, partition, to, ...values }) =>
+      get("admin/groups/reset-plan", {
+        group,
+        topic,
+        partition: optionalNumber(partition),
+        to,
+        value: to === "time" ? new Date(values.time).getTime() : values[to],
+      }),
+    preview,
+    submit: ({ topic }, { partitions }) =>
+      post("admin/groups/reset", {
+        group,
+        topic,
+        offsets: Object.fromEntries(partitions.map((row) => [row.partition, row.offset])),
+      }),
+    done: ({ topic }) => `Reset the offsets in \`${topic}\`.`,
+  };
+}
+
+export function deleteGroup({ group }) {
+  return {
+    title: `Delete the group ${group}`,
+    label: "Delete",
+    isDangerous: true,
+    confirm: group,
+    text: "This deletes all its committed offsets. Its consumers then start where auto.offset.reset says.",
+    submit: async () => {
+      await post("admin/groups/delete", { name: group });
+      location.hash = link("/groups");
+    },
+    done: () => "Deleted the group.",
+  };
+}
+
+function preview({ partitions }) {
+  const moved = (sign) =>
+    sum(partitions, ({ offset, committed }) =>
+      Math.max(0, sign * (offset - (committed ?? offset))),
+    );
+  const column = (title, value) => ({
+    title,
+    isNumber: true,
+    cell: (row) => figure(count(value(row))),
+  });
+  const columns = [
+    { title: "Partition", cell: (row) => row.partition },
+    column("Committed", (row) => row.committed),
+    column("New offset", (row) => row.offset),
+    column("New lag", (row) => row.high_watermark - row.offset),
+  ];
+  return [
+    table(columns, partitions, (row) => row.partition),
+    moved(1) > 0 && notice("warn", `The group skips up to ${plural(moved(1), "record")}.`),
+    moved(-1) > 0 && notice("info", `The group reads up to ${plural(moved(-1), "record")} again.`),
+  ];
+}

@@ -1,0 +1,97 @@
+// The quotas of users, client ids and addresses.
+
+import { post } from "../api.js";
+import { h } from "../dom.js";
+import { action, actionColumn } from "../ui/dialog.js";
+import { adminQuery, listPage } from "../ui/list.js";
+
+const QUOTAS = [
+  { name: "producer_byte_rate", label: "Produce", hint: "Per second, such as `10MiB`." },
+  { name: "consumer_byte_rate", label: "Consume", hint: "Per second, such as `500kB`." },
+  { name: "request_percentage", label: "Request time", hint: "In percent of one core." },
+  { name: "connection_creation_rate", label: "New connections", hint: "Per second." },
+];
+const COMPONENTS = { user: "User", client: "Client id", ip: "IP address" };
+const KINDS = [
+  ["user", "A user"],
+  ["client", "A client id"],
+  ["user client", "A client id of one user"],
+  ["ip", "An IP address"],
+];
+
+export function quotasPage() {
+  const source = adminQuery("quotas");
+  return listPage({
+    title: "Quotas",
+    text: "The most specific entry applies to a Kafka or MQTT client, on each broker separately.",
+    actions: action("create", "Add quota", () => setQuotas(null), "primary"),
+    noun: "quota",
+    source,
+    rows: source.data?.entities,
+    key: toText,
+    columns: [
+      { title: "Applies to", isWide: true, cell: (row) => h("code", toText(row)) },
+      ...QUOTAS.map(({ name, label }) => ({
+        title: label,
+        hint: name,
+        isNumber: true,
+        cell: ({ quotas }) => quotas[name] ?? h("span.absent", "not set"),
+      })),
+      ...actionColumn((row) => [
+        ["edit", `Edit ${toText(row)}`, () => setQuotas(row)],
+        ["delete", `Delete ${toText(row)}`, () => deleteQuotas(row)],
+      ]),
+    ],
+    empty: { icon: "quotas", title: "No quotas" },
+  });
+}
+
+function toText({ entity }) {
+  return entity.join(" ");
+}
+
+function setQuotas(row) {
+  const quotasOf = (kind) =>
+    QUOTAS.filter(({ name }) => (name === "connection_creation_rate") === (kind === "ip"));
+  const entityFields = (kind) => [
+    { name: "kind", label: "Applies to", options: KINDS },
+    ...kind
+      .split(" ")
+      .map((name) => ({
+        name,
+        label: COMPONENTS[name],
+        required: true,
+        hint: "`*` is the default for each one without a quota of its own.",
+      })),
+  ];
+  return {
+    title: row ? `Quotas of ${toText(row)}` : "Add a quota",
+    label: "Save",
+    values: { kind: row?.entity[0].split(":")[0] ?? "user", ...row?.quotas },
+    fields: ({ kind }) => [
+      ...(row ? [] : entityFields(kind)),
+      ...quotasOf(kind).map((one) => ({ ...one, placeholder: "Not set", isHalf: true })),
+    ],
+    submit: ({ kind, ...values }) => {
+      const given = quotasOf(kind).filter(({ name }) => values[name] || row?.quotas[name]);
+      if (given.length === 0) throw new Error("Enter at least one limit.");
+      return post("admin/quotas/set", {
+        entity: row?.entity ?? kind.split(" ").map((name) => `${name}:${values[name]}`),
+        quotas: Object.fromEntries(given.map(({ name }) => [name, values[name] || null])),
+      });
+    },
+    done: () => "Saved the quotas.",
+  };
+}
+
+function deleteQuotas(row) {
+  const quotas = Object.fromEntries(Object.keys(row.quotas).map((name) => [name, null]));
+  return {
+    title: `Delete the quotas of ${toText(row)}`,
+    label: "Delete",
+    isDangerous: true,
+    text: "A less specific quota then applies to these clients, or none.",
+    submit: () => post("admin/quotas/set", { entity: row.entity, quotas }),
+    done: () => "Deleted the quotas.",
+  };
+}

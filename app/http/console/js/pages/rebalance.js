@@ -1,0 +1,208 @@
+// Plans a rebalance or the decommissioning of brokers, and shows its progress.
+
+import { get, post } from "../api.js";
+import { clusterQuery } from "../cluster.js";
+import { h } from "../dom.js";
+import { byteRate, bytes, count, plural, shortTimestamp } from "../format.js";
+import { query } from "../store.js";
+import { action } from "../ui/dialog.js";
+import { modeNotice } from "../ui/list.js";
+import { paged, table } from "../ui/table.js";
+import {
+  apiMessage,
+  card,
+  chip,
+  emptyState,
+  meter,
+  notice,
+  pageHeader,
+  pending,
+  properties,
+  status,
+  topicLink,
+} from "../ui/widgets.js";
+
+const MOVE_COLUMNS = [
+  { title: "Moving", isWide: true, cell: ({ topic }) => topicLink(topic) },
+  { title: "Partition", isNumber: true, cell: ({ partition }) => partition },
+  {
+    title: "Replicas",
+    isNumber: true,
+    cell: ({ from, to }) => `${from.join(", ")} → ${to.join(", ")}`,
+  },
+  { title: "Size", isNumber: true, cell: (move) => bytes(move.bytes) },
+];
+const PHASES = {
+  running: ["Running", "info"],
+  completed: ["Completed", "ok"],
+  cancelled: ["Cancelled", "neutral"],
+};
+
+export function rebalancePage() {
+  const source = query("admin/rebalance");
+  const last = source.data?.rebalance;
+  const brokers = clusterQuery().data?.brokers;
+  const actions =
+    last?.phase === "running"
+      ? action("cancel", "Cancel rebalance", cancel, "danger")
+      : [
+          action("decommission", "Decommission brokers", () => start(true), "danger"),
+          action("rebalance", "Plan a rebalance", () => start(false), "primary"),
+        ];
+  const content = [
+    pageHeader("Rebalance", {
+      text: "Spreads replicas and leaders evenly while the cluster serves clients.",
+      actions: source.data && actions,
+    }),
+    modeNotice(),
+    last?.blocked_by && notice("warn", apiMessage(last.blocked_by)),
+    brokers && distribution(brokers),
+    last
+      ? progress(last)
+      : h(
+          "section.card",
+          source.data
+            ? emptyState({
+                icon: "rebalance",
+                title: "No rebalance has run",
+                text: "Rebalance after adding a broker. You see the plan before anything moves.",
+              })
+            : pending(source),
+        ),
+  ];
+  return { title: "Rebalance", section: "/rebalance", content };
+}
+
+function distribution(brokers) {
+  const most = Math.max(1, ...brokers.map(({ replicas }) => replicas));
+  const columns = [
+    {
+      title: "Broker",
+      cell: ({ id, state }) =>
+        h("div.line", h("b", `Broker ${id}`), state !== "up" && chip(state, "warn")),
+    },
+    {
+      title: h("span.hidden", "Share of the replicas"),
+      isWide: true,
+      cell: ({ replicas }) => meter(replicas / most),
+    },
+    { title: "Replicas", isNumber: true, cell: ({ replicas }) => count(replicas) },
+    { title: "Leaders", isNumber: true, cell: ({ leaders }) => count(leaders) },
+    { title: "Log size", isNumber: true, cell: (broker) => bytes(broker.status?.log_bytes) },
+  ];
+  return h(
+    "section.card.distribution",
+    table(columns, brokers, ({ id }) => id),
+  );
+}
+
+function progress(run) {
+  const fraction = run.bytes_total
+    ? run.bytes_done / run.bytes_total
+    : run.moves_done / run.moves_total;
+  const { items, footer } = paged(run.moving);
+  return card(
+    `Rebalance ${run.id}`,
+    h("div.line", run.is_automatic && chip("automatic"), status(...PHASES[run.phase])),
+    h(
+      "div.part",
+      run.phase === "running" && meter(fraction),
+      properties([
+        ["Partitions", `${count(run.moves_done)} of ${count(run.moves_total)} moved`],
+        ["Copied", `${bytes(run.bytes_done)} of ${bytes(run.bytes_total)}`],
+        ["Throttle", run.throttle ? `${byteRate(run.throttle)} per broker` : "None"],
+        [
+          "Removes",
+          run.decommission.length > 0 && run.decommission.map((id) => `Broker ${id}`).join(", "),
+        ],
+        ["Started", shortTimestamp(run.started_ms)],
+      ]),
+    ),
+    items.length > 0 &&
+      table(MOVE_COLUMNS, items, ({ topic, partition }) => `${topic} ${partition}`),
+    footer,
+  );
+}
+
+function start(isDecommission) {
+  return {
+    title: "Rebalance the cluster",
+    label: "Start",
+    text: "Nothing moves until you confirm the plan.",
+    ...(isDecommission && {
+      title: "Decommission brokers",
+      label: "Decommission",
+      isDangerous: true,
+      confirm: "decommission",
+      text: "Their replicas move to the other brokers, and they leave the cluster. They can only rejoin with an empty data directory.",
+    }),
+    fields: () => [
+      isDecommission && {
+        name: "brokers",
+        label: "Broker ids",
+        required: true,
+        pattern: "\\d+(, *\\d+)*",
+        hint: "Separated by commas.",
+        isHalf: true,
+      },
+      {
+        name: "throttle",
+        label: "Throttle",
+        placeholder: "No limit",
+        hint: "Per broker and second, such as `50MiB`.",
+        isHalf: true,
+      },
+    ],
+    plan: ({ brokers }) => get("admin/rebalance/plan", { decommission: brokers }),
+    preview,
+    submit: ({ throttle }, plan) =>
+      post("admin/rebalance/start", {
+        decommission: plan.brokers.filter((one) => one.is_removed).map(({ id }) => id),
+        throttle: throttle || null,
+      }),
+    done: (_, { id }) => `Started rebalance ${id}.`,
+  };
+}
+
+function preview(plan) {
+  const column = (title, name, format) => ({
+    title,
+    isNumber: true,
+    cell: ({ [name]: [before, after] }) =>
+      before === after
+        ? format(after)
+        : [h("span.muted", `${format(before)} → `), h("b", format(after))],
+  });
+  const columns = [
+    {
+      title: "Broker",
+      cell: ({ id, rack, is_removed }) =>
+        h("div.line", id, rack && chip(rack), is_removed && chip("removed", "bad")),
+    },
+    column("Replicas", "replicas", count),
+    column("Leaders", "leaders", count),
+    column("Size", "bytes", bytes),
+  ];
+  return [
+    table(columns, plan.brokers, ({ id }) => id),
+    notice(
+      "info",
+      plan.move_count + plan.election_count === 0
+        ? "No partition needs to move."
+        : `The plan copies ${plural(plan.copy_count, "replica")} (${bytes(plan.copy_bytes)}) and changes ${plural(plan.election_count, "leader")}.`,
+    ),
+    plan.warnings.map((text) => notice("warn", apiMessage(text))),
+  ];
+}
+
+function cancel() {
+  return {
+    title: "Cancel the rebalance",
+    label: "Stop moving",
+    isDangerous: true,
+    text: "Finished moves are kept. The other partitions stay on their previous brokers.",
+    submit: () => post("admin/rebalance/cancel"),
+    done: (_, { was_running }) =>
+      was_running ? "Cancelled the rebalance." : "The rebalance had already ended.",
+  };
+}

@@ -1,0 +1,123 @@
+// The rules that map MQTT topic names to Kafka topics.
+
+import { post } from "../api.js";
+import { h } from "../dom.js";
+import { action, actionColumn, optionalNumber } from "../ui/dialog.js";
+import { adminQuery, listPage } from "../ui/list.js";
+import { chip, topicLink } from "../ui/widgets.js";
+
+export function rulesPage() {
+  const source = adminQuery("rules");
+  const { data } = source;
+  const rules = data && [
+    ...data.rules,
+    { filter: null, topic: data.default_topic, hashed_levels: [] },
+  ];
+  return listPage({
+    title: "Mapping rules",
+    text: "The first rule that matches an MQTT topic name selects its Kafka topic.",
+    actions: action("create", "Add rule", () => setRule(null), "primary"),
+    warning:
+      data?.pending.length > 0 &&
+      `Earlier rules still apply to these unavailable partitions: ${data.pending.map((one) => one.join("-")).join(", ")}.`,
+    noun: "rule",
+    source,
+    rows: rules?.map((rule, index) => ({ ...rule, position: index + 1 })),
+    key: ({ filter, topic }) => `${filter ?? ""} ${topic}`,
+    columns: [
+      { title: "Position", cell: ({ position }) => position },
+      {
+        title: "MQTT topic filter",
+        isWide: true,
+        cell: ({ filter }) => (filter ? h("code", filter) : h("span.absent", "any other name")),
+      },
+      { title: "Kafka topic", cell: ({ topic }) => topicLink(topic) },
+      {
+        title: "Kind",
+        cell: ({ expose }) => (expose ? chip("expose", "kafka") : chip("store", "mqtt")),
+      },
+      {
+        title: "Hashed levels",
+        cell: (rule) => !rule.expose && (rule.hashed_levels.join(", ") || h("span.absent", "all")),
+      },
+      ...actionColumn((rule) =>
+        rule.filter
+          ? [
+              ["edit", `Edit ${rule.filter}`, () => setRule(rule)],
+              ["delete", `Delete ${rule.filter}`, () => deleteRule(rule)],
+            ]
+          : [],
+      ),
+    ],
+  });
+}
+
+function setRule(rule) {
+  return {
+    title: rule ? `Edit the rule for ${rule.filter}` : "Add a mapping rule",
+    label: "Save",
+    text: "Stored messages are not moved. A rule with the same filter is replaced.",
+    values: {
+      kind: rule?.expose ? "expose" : "store",
+      filter: rule?.expose ? rule.filter.slice(0, -`/${rule.topic}/#`.length) : rule?.filter,
+      topic: rule?.topic,
+      levels: rule?.hashed_levels.join(","),
+      position: rule?.position,
+    },
+    fields: ({ kind }) => [
+      !rule && {
+        name: "kind",
+        label: "Kind",
+        options: [
+          ["store", "Store MQTT messages in a Kafka topic"],
+          ["expose", "Expose a Kafka topic to subscribers as PREFIX/TOPIC/KEY"],
+        ],
+      },
+      {
+        name: "filter",
+        label: kind === "store" ? "MQTT topic filter" : "Prefix",
+        placeholder: kind === "store" ? "sensors/#" : "kafka",
+        required: true,
+        disabled: rule !== null,
+        isHalf: true,
+      },
+      { name: "topic", label: "Kafka topic", required: true, disabled: rule?.expose, isHalf: true },
+      {
+        name: "position",
+        label: "Position",
+        type: "number",
+        min: 1,
+        placeholder: "Before the first broader rule",
+        isHalf: true,
+      },
+      kind === "store" && {
+        name: "levels",
+        label: "Hashed levels",
+        placeholder: "All",
+        pattern: "\\d+(, *\\d+)*",
+        hint: "They select the partition, such as `1,2`.",
+        isHalf: true,
+      },
+    ],
+    submit: ({ kind, filter, topic, levels, position }) =>
+      post("admin/rules/set", {
+        filter,
+        topic,
+        expose: kind === "expose",
+        hashed_levels: levels ? levels.split(",").map(Number) : [],
+        position: optionalNumber(position),
+      }),
+    done: (_, { position }) => `Saved the rule at position ${position}.`,
+  };
+}
+
+function deleteRule({ filter, topic }) {
+  return {
+    title: `Delete the rule for ${filter}`,
+    label: "Delete",
+    isDangerous: true,
+    text: `The next matching rule then applies to new messages. The Kafka topic ${topic} is kept.`,
+    submit: () => post("admin/rules/delete", { filter }),
+    done: () => "Deleted the rule.",
+  };
+}

@@ -1,0 +1,73 @@
+// The page for a list of administered objects, such as users or bridges.
+
+import { sessionQuery } from "../cluster.js";
+import { h } from "../dom.js";
+import { plural } from "../format.js";
+import { route } from "../router.js";
+import { query } from "../store.js";
+import { mayAdminister } from "./dialog.js";
+import { paged, table } from "./table.js";
+import {
+  apiMessage,
+  emptyState,
+  matchesSearch,
+  noMatches,
+  notice,
+  pageHeader,
+  pending,
+  searchField,
+} from "./widgets.js";
+
+// These lists change rarely, and each denied request is an audit record.
+const INTERVAL_MS = 10_000;
+
+/** The query of `/api/admin/PATH`. */
+export function adminQuery(path, params = {}) {
+  return query(`admin/${path}`, params, { intervalMs: INTERVAL_MS });
+}
+
+/** Says why a page has no buttons. */
+export function modeNotice() {
+  const text =
+    sessionQuery().data.mode === "read"
+      ? "This console is read-only (`console.mode=read`)."
+      : "To make changes here, start the broker with `console.mode=admin`.";
+  return !mayAdminister() && notice("info", apiMessage(text));
+}
+
+/** Lists `rows`, which come from the query `source`. `key(row)` is also the text that is searched. */
+export function listPage({
+  title,
+  text,
+  actions,
+  warning,
+  source,
+  rows,
+  key,
+  columns,
+  noun,
+  empty,
+  searchDelayMs,
+}) {
+  const found = rows?.filter((row) => matchesSearch(key(row)));
+  const list = () => {
+    const { items, footer } = paged(found);
+    if (items.length) return [table(columns, items, key), footer];
+    return route.params.get("q") ? noMatches(`${noun}s`) : emptyState(empty);
+  };
+  const content = [
+    pageHeader(title, { text, actions: rows && actions }),
+    modeNotice(),
+    warning && notice("warn", warning),
+    h(
+      "section.card",
+      h(
+        "div.toolbar",
+        searchField(`Search ${noun}s`, searchDelayMs),
+        found && h("span.summary", plural(found.length, noun)),
+      ),
+      found ? list() : pending(source),
+    ),
+  ];
+  return { title, section: route.path, content };
+}

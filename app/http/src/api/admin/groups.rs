@@ -1,0 +1,70 @@
+//! Resets the offsets of consumer groups, and deletes groups.
+
+use std::collections::BTreeMap;
+
+use highwater_client::admin::reset::{self, StartPosition};
+use highwater_client::kafka::{Client, OffsetSpec};
+use serde::Deserialize;
+use serde_json::json;
+
+use super::{Named, Outcome, done, invalid};
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct PlanReset {
+    group: String,
+    topic: String,
+    partition: Option<i32>,
+    to: String,
+    value: Option<i64>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Reset {
+    group: String,
+    topic: String,
+    /// By partition. They are not planned again, so exactly the previewed offsets are committed.
+    offsets: BTreeMap<i32, i64>,
+}
+
+pub(super) fn plan_reset(client: &mut Client, input: PlanReset) -> Outcome {
+    let to = match (input.to.as_str(), input.value) {
+        ("start", None) => StartPosition::Named(OffsetSpec::Start),
+        ("end", None) => StartPosition::Named(OffsetSpec::End),
+        ("time", Some(ms @ 0..)) => StartPosition::Named(OffsetSpec::AtTime(ms)),
+        ("offset", Some(offset @ 0..)) => StartPosition::At(offset),
+        ("before_end", Some(count @ 0..)) => StartPosition::BeforeEnd(count),
+        _ => {
+            return Err(invalid(
+                "`to` must be start or end, or time, offset or before_end with a `value` from 0.",
+            ));
+        }
+    };
+    let plan = reset::plan(
+        client,
+        &input.group,
+        &input.topic,
+        input.partition.as_slice(),
+        to,
+    )?;
+    let partitions = plan.targets.iter().map(|(index, offset)| {
+        json!({
+            "partition": index,
+            "committed": plan.group.committed.get(&(input.topic.clone(), *index)),
+            "offset": offset,
+            "high_watermark": plan.ends.get(index),
+        })
+    });
+    Ok(json!({ "partitions": Vec::from_iter(partitions) }))
+}
+
+pub(super) fn reset(client: &mut Client, input: Reset) -> Outcome {
+    client.set_offsets(&input.group, &input.topic, &input.offsets)?;
+    done()
+}
+
+pub(super) fn delete(client: &mut Client, Named { name }: Named) -> Outcome {
+    client.delete_group(&name)?;
+    done()
+}

@@ -1,0 +1,178 @@
+//! `/api/admin/`: runs the command line's operations for the user of a request.
+//!
+//! ```text
+//!  operation -> Client (blocking, on its own thread) -> API thread -> Kafka front end
+//! ```
+//! The front end applies the ACLs, validates and writes the audit log, as for any other client. An
+//! operation that changes anything must be a POST, which is what `console.mode` restricts.
+
+mod clients;
+mod groups;
+mod mqtt;
+mod security;
+mod topics;
+
+use std::fmt::Display;
+use std::thread;
+
+use axum::extract::{Query, State};
+use axum::http::StatusCode;
+use axum::routing::{MethodRouter, get, post};
+use axum::{Json, Router};
+use highwater_client::admin::AdminError;
+use highwater_client::kafka::{Client, ClientError};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+
+use crate::{ApiError, AppState, User};
+
+/// The body of the response.
+type Outcome = Result<Value, ApiError>;
+
+/// The input of an operation that has none.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Empty {}
+
+/// The input of a deletion. An unknown field such as `dry_run` must not be ignored.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Named {
+    name: String,
+}
+
+pub(crate) fn routes() -> Router<AppState> {
+    let routes = [
+        ("topics/create", change(topics::create)),
+        ("topics/alter", change(topics::alter)),
+        ("topics/delete", change(topics::delete)),
+        ("groups/reset-plan", read(groups::plan_reset)),
+        ("groups/reset", change(groups::reset)),
+        ("groups/delete", change(groups::delete)),
+        ("clients", read(clients::list)),
+        ("clients/disconnect", change(clients::disconnect)),
+        ("sessions/delete", change(clients::delete_session)),
+        ("users", read(security::users)),
+        ("users/set", change(security::set_user)),
+        ("users/delete", change(security::delete_user)),
+        ("acls", read(security::acls)),
+        ("acls/create", change(security::create_acls)),
+        ("acls/delete", change(security::delete_acl)),
+        ("quotas", read(security::quotas)),
+        ("quotas/set", change(security::set_quotas)),
+        ("rules", read(mqtt::rules)),
+        ("rules/set", change(mqtt::set_rule)),
+        ("rules/delete", change(mqtt::delete_rule)),
+        ("bridges", get(mqtt::bridges)),
+        ("bridges/set", post(mqtt::set_bridge)),
+        ("bridges/delete", post(mqtt::delete_bridge)),
+    ];
+    routes
+        .into_iter()
+        .fold(Router::new(), |router, (path, handler)| {
+            router.route(&format!("/api/admin/{path}"), handler)
+        })
+}
+
+/// A GET whose input is the query string.
+fn read<T: DeserializeOwned + Send + 'static>(
+    operation: fn(&mut Client, T) -> Outcome,
+) -> MethodRouter<AppState> {
+    get(move |State(state), user, Query(input)| {
+        run(
+            state,
+            user,
+            Box::new(move |client| operation(client, input)),
+        )
+    })
+}
+
+/// A POST whose input is the body.
+fn change<T: DeserializeOwned + Send + 'static>(
+    operation: fn(&mut Client, T) -> Outcome,
+) -> MethodRouter<AppState> {
+    post(move |State(state), user, Json(input)| {
+        run(
+            state,
+            user,
+            Box::new(move |client| operation(client, input)),
+        )
+    })
+}
+
+/// Runs `operation` to its end. The request holds its permit until then, also if its client
+/// disconnects, so a user's share of the API requests also bounds its threads.
+async fn run(
+    state: AppState,
+    User(who): User,
+    operation: Box<dyn FnOnce(&mut Client) -> Outcome + Send>,
+) -> Result<Json<Value>, ApiError> {
+    let event_loop = Handle::current();
+    let mut client = Client::in_process(who.user().to_owned(), move |address, frame| {
+        let (who, address) = (who.clone(), address.to_owned());
+        let call = state
+            .engine
+            .call(|engine| async move { engine.admin.handle(&who, &address, frame).await });
+        event_loop.block_on(call).ok()?
+    });
+    let (sender, outcome) = oneshot::channel();
+    let builder = thread::Builder::new().name("highwater-admin".to_owned());
+    if let Err(error) = builder.spawn(move || drop(sender.send(operation(&mut client)))) {
+        let message = format!("The broker cannot start a thread: {error}. Retry in a moment.");
+        return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message));
+    }
+    outcome
+        .await
+        .expect("the thread sends its outcome")
+        .map(Json)
+}
+
+fn done() -> Outcome {
+    Ok(json!({}))
+}
+
+fn invalid(why: impl Display) -> ApiError {
+    ApiError::new(StatusCode::BAD_REQUEST, why.to_string())
+}
+
+fn conflict(why: impl Display) -> ApiError {
+    ApiError::new(StatusCode::CONFLICT, why.to_string())
+}
+
+impl From<ClientError> for ApiError {
+    fn from(error: ClientError) -> Self {
+        if error.is_unreachable() {
+            let message = "A broker that this request needs did not respond, so a change may or \
+                           may not have been made. Check the state of the brokers.";
+            return Self::new(StatusCode::GATEWAY_TIMEOUT, message);
+        }
+        let status = if error.is_denied() {
+            StatusCode::FORBIDDEN
+        } else if error.is_unknown_topic() {
+            StatusCode::NOT_FOUND
+        } else if error.may_have_written() {
+            StatusCode::GATEWAY_TIMEOUT
+        } else if error.is_retriable() {
+            StatusCode::SERVICE_UNAVAILABLE
+        } else {
+            StatusCode::BAD_REQUEST
+        };
+        Self::new(status, error.to_string())
+    }
+}
+
+impl From<AdminError> for ApiError {
+    fn from(error: AdminError) -> Self {
+        let status = match error {
+            AdminError::Client(error) => return error.into(),
+            AdminError::Rule(_) => StatusCode::BAD_REQUEST,
+            AdminError::UnknownRule(_) => StatusCode::NOT_FOUND,
+            AdminError::RulesNotApplied(_) => StatusCode::GATEWAY_TIMEOUT,
+            AdminError::GroupNotEmpty { .. } => StatusCode::CONFLICT,
+        };
+        Self::new(status, error.to_string())
+    }
+}

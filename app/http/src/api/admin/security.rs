@@ -1,0 +1,175 @@
+//! Users, ACLs and quotas.
+
+use std::collections::BTreeMap;
+
+use highwater_client::admin::acl::{self, Operations, Resource};
+use highwater_client::admin::{quota, user_name};
+use highwater_client::kafka::Client;
+use highwater_client::units::{ByteRate, duration_ms};
+use highwater_metadata::acl::{Acl, Permission, ResourceType};
+use highwater_metadata::quotas::QuotaKey;
+use highwater_sasl::{Credential, Mechanism};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::{Empty, Named, Outcome, conflict, done, invalid};
+use crate::ApiError;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct SetUser {
+    name: String,
+    password: String,
+    grace: Option<String>,
+    /// Whether to reject the name of an existing user.
+    #[serde(default)]
+    is_new: bool,
+}
+
+/// An ACL in the syntax of `highwater acl`. A creation may list several operations.
+#[derive(Deserialize, Serialize, PartialEq)]
+#[serde(deny_unknown_fields)]
+pub(super) struct AclText {
+    permission: String,
+    user: String,
+    operation: String,
+    resource: String,
+    host: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct SetQuotas {
+    entity: Vec<String>,
+    /// `None` deletes the quota.
+    quotas: BTreeMap<String, Option<String>>,
+}
+
+pub(super) fn users(client: &mut Client, _: Empty) -> Outcome {
+    let users = client.users()?.into_iter().map(|(name, credentials)| {
+        let mechanisms = credentials
+            .into_iter()
+            .map(|(hash, iterations)| match iterations {
+                0 => "imported",
+                _ => Mechanism::Scram(hash).name(),
+            });
+        json!({ "name": name, "mechanisms": Vec::from_iter(mechanisms) })
+    });
+    Ok(json!({ "users": Vec::from_iter(users) }))
+}
+
+pub(super) fn set_user(client: &mut Client, input: SetUser) -> Outcome {
+    let name = user_name(&input.name).map_err(invalid)?;
+    let grace_ms = input
+        .grace
+        .as_deref()
+        .map_or(Ok(0), duration_ms)
+        .map_err(invalid)?;
+    if input.password.is_empty() {
+        return Err(invalid("The password must not be empty."));
+    }
+    // This also keeps a user without rights on the cluster from making the broker hash passwords.
+    let existing = client.users()?.remove(&name);
+    if existing.is_some() && input.is_new {
+        return Err(conflict(format!(
+            "The user `{name}` exists. Change its password instead."
+        )));
+    }
+    // A new password is not hashed with fewer iterations than the old one.
+    let iterations = existing
+        .into_iter()
+        .flatten()
+        .filter_map(|it| u16::try_from(it.1).ok());
+    let iterations = iterations.fold(Credential::ITERATIONS_MIN as u16, u16::max);
+    client.set_password(&name, &input.password, iterations, grace_ms.cast_unsigned())?;
+    done()
+}
+
+pub(super) fn delete_user(client: &mut Client, Named { name }: Named) -> Outcome {
+    client.delete_user(&name)?;
+    done()
+}
+
+pub(super) fn acls(client: &mut Client, _: Empty) -> Outcome {
+    Ok(json!({ "acls": Vec::from_iter(all_acls(client)?.iter().map(to_text)) }))
+}
+
+pub(super) fn create_acls(client: &mut Client, input: AclText) -> Outcome {
+    let permission = [Permission::Allow, Permission::Deny]
+        .into_iter()
+        .find(|it| it.name() == input.permission);
+    let acls = acl::build(
+        permission.ok_or_else(|| invalid("`permission` must be allow or deny."))?,
+        &acl::principal(&input.user).map_err(invalid)?,
+        &Operations::parse(&input.operation).map_err(invalid)?,
+        &[Resource::parse(&input.resource).map_err(invalid)?],
+        Some(&acl::host(&input.host).map_err(invalid)?),
+    )
+    .map_err(invalid)?;
+    for outcome in client.create_acls(&acls)? {
+        outcome?;
+    }
+    Ok(json!({ "notes": acl::notes(&acls) }))
+}
+
+/// Selects the ACL by its text, because other tools can create ACLs that [`acl::build`] rejects.
+pub(super) fn delete_acl(client: &mut Client, input: AclText) -> Outcome {
+    let found = all_acls(client)?
+        .into_iter()
+        .find(|it| to_text(it) == input);
+    let found = found.ok_or_else(|| conflict("The ACL does not exist, so nothing was deleted."))?;
+    for outcome in client.delete_acls(&[found])? {
+        outcome?;
+    }
+    done()
+}
+
+pub(super) fn quotas(client: &mut Client, _: Empty) -> Outcome {
+    let entities = client.quotas()?.into_iter().map(|(entity, values)| {
+        let values = values
+            .iter()
+            .map(|(key, value)| (key, quota::shown(key, *value)));
+        json!({ "entity": quota::entity_texts(&entity), "quotas": BTreeMap::from_iter(values) })
+    });
+    Ok(json!({ "entities": Vec::from_iter(entities) }))
+}
+
+pub(super) fn set_quotas(client: &mut Client, input: SetQuotas) -> Outcome {
+    let entity = quota::parse_entity(&input.entity).map_err(invalid)?;
+    let mut changes = Vec::new();
+    for (name, text) in input.quotas {
+        let key = QuotaKey::ALL.into_iter().find(|it| it.name() == name);
+        let key = key.ok_or_else(|| invalid(format!("There is no quota `{name}`.")))?;
+        changes.push((key, text.map(|it| quota_value(key, &it)).transpose()?));
+    }
+    client.alter_quotas(&entity, &changes)?;
+    done()
+}
+
+fn quota_value(key: QuotaKey, text: &str) -> Result<f64, ApiError> {
+    if let QuotaKey::ProducerByteRate | QuotaKey::ConsumerByteRate = key {
+        return Ok(text.parse::<ByteRate>().map_err(invalid)?.0 as f64);
+    }
+    let number = text.trim_end_matches("/s").trim_end_matches('%');
+    number
+        .parse()
+        .map_err(|_| invalid(format!("`{}` must be a number.", key.name())))
+}
+
+fn all_acls(client: &mut Client) -> Result<Vec<Acl>, ApiError> {
+    let mut acls = client.acls(None)?;
+    for kind in ResourceType::MQTT {
+        acls.extend(client.acls(Some(kind))?);
+    }
+    Ok(acls)
+}
+
+fn to_text(it: &Acl) -> AclText {
+    AclText {
+        permission: it.permission.name().to_owned(),
+        user: acl::user(&it.principal).to_owned(),
+        operation: acl::operation_name(it.operation, it.resource_type).to_owned(),
+        resource: Resource::of(it).to_string(),
+        host: it.host.clone(),
+    }
+}
