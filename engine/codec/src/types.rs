@@ -1,6 +1,7 @@
 //! The encodings of the structs and enums of `highwater-types`.
 
 use bytes::Bytes;
+use highwater_types::RebalancePhase;
 use highwater_types::{
     AcquireSession, BrokerId, CleanOffsets, CompactionState, ConnectionEnd, ConnectionId,
     EndTransaction, Endpoint, EpochEnd, FetchResult, IsrChange, LeaderEpoch, LogEndReport, Offset,
@@ -191,4 +192,12 @@ tagged!(ConnectionEnd {
     2 WithoutWill,
     3 Rejected,
     4 Moved { grace_s },
+});
+
+tagged!(RebalancePhase {
+    0 MovingReplicas,
+    1 RemovingBrokers,
+    2 ElectingLeaders,
+    3 Completed,
+    4 Cancelled,
 });

@@ -15,6 +15,7 @@ mod offset;
 mod plant;
 mod principal;
 mod producer_id;
+mod rebalance_phase;
 mod replica;
 mod sealed;
 mod session_key;
@@ -39,6 +40,7 @@ pub use mqtt_session::{
 pub use offset::{Offset, Position};
 pub use principal::Principal;
 pub use producer_id::{OwnerTag, ProducerId};
+pub use rebalance_phase::RebalancePhase;
 pub use replica::{ReplicaPosition, SegmentBoundary};
 pub use sealed::{SealedReport, SealedSegment};
 pub use session_key::SessionKey;

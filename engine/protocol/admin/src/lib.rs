@@ -21,6 +21,10 @@ use highwater_protocol_peer::{
 pub use clients::{
     ClientCursor, ClientDescription, ClientFilter, ClientPage, DisconnectClients, ListClients,
 };
+pub use highwater_protocol_peer::{
+    BrokerPlan, CancelRebalance, DescribeRebalance, PartitionMove, PlanRebalance, RebalancePlan,
+    RebalanceStatus, StartRebalance,
+};
 pub use requests::{
     AccessQuery, Authorization, DeleteSession, DescribeMapping, DescribeSession, ListSessions,
     MappingStatus, SessionDescription, SkipRetained,

@@ -15,6 +15,7 @@ mod frame;
 mod handlers;
 mod hello;
 mod partition;
+mod rebalance;
 mod replication;
 mod request;
 #[cfg(test)]
@@ -38,6 +39,10 @@ pub use highwater_codec::{BadReason, DecodeError, Field, Input, Output, encoded,
 pub use partition::{
     Append, AppendOnce, AppendOutcome, CommittedEnd, NextSequence, Read, ReadOutcome, SeekQuery,
     SeekResult, SeekTarget,
+};
+pub use rebalance::{
+    BrokerPlan, CancelRebalance, DescribeLogSizes, DescribeRebalance, LogSizes, PartitionMove,
+    PlanRebalance, RebalancePlan, RebalanceStatus, StartRebalance,
 };
 pub use replication::{
     Chunk, CompactedRecords, FetchCompactedRecords, FetchRecords, PartitionFetchResponse,
