@@ -55,6 +55,9 @@ enum Command {
         /// Skip the seeds that have no group with the consumer protocol (KIP-848).
         #[arg(long)]
         consumer_group: bool,
+        /// Skip the seeds that neither rebalance nor decommission.
+        #[arg(long)]
+        rebalancing: bool,
         /// List how often each coverage event occurred, and in how many seeds.
         #[arg(long)]
         coverage: bool,
@@ -276,6 +279,7 @@ fn execute(command: Command) -> Result<u8, String> {
             keyed,
             secure,
             consumer_group,
+            rebalancing,
             coverage,
             first,
             jobs,
@@ -295,6 +299,7 @@ fn execute(command: Command) -> Result<u8, String> {
                 only_keyed: keyed,
                 only_secure: secure,
                 only_consumer_group: consumer_group,
+                only_rebalancing: rebalancing,
                 lists_coverage: coverage,
                 jobs: jobs.count(),
                 mutant: bug.mutant,

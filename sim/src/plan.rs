@@ -259,6 +259,7 @@ impl Plan {
         plan.add_vanishing_clients();
         plan.add_compression();
         plan.add_retention_budget();
+        plan.add_rebalancing();
         plan
     }
 

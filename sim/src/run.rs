@@ -333,6 +333,7 @@ async fn heal_and_check(
     nemesis::heal(workload).await?;
     workload.reassignments_stopped.set(true);
     if !is_single_node {
+        crate::workload::rebalancer::await_end(workload).await?;
         workload.probe().await?;
         let mut recovered = converge::await_full_isr(workload).await;
         if recovered.is_err() && crate::workload::reconfigurer::raise_low_throttles(workload).await

@@ -41,6 +41,8 @@ pub struct Batch {
     pub only_secure: bool,
     /// Whether to skip the seeds that have no group with the consumer protocol.
     pub only_consumer_group: bool,
+    /// Whether to skip the seeds that neither rebalance nor decommission.
+    pub only_rebalancing: bool,
     /// Whether to print the counts of the coverage events.
     pub lists_coverage: bool,
     /// Number of parallel runs.
@@ -62,6 +64,7 @@ pub fn swarm(batch: Batch, format: Format) -> u8 {
             || batch.only_keyed && plan.keyed.is_none()
             || batch.only_secure && plan.secure.is_none()
             || batch.only_consumer_group && plan.clients.consumer_group.is_none()
+            || batch.only_rebalancing && !plan.rebalances()
         {
             return true;
         }

@@ -5,6 +5,8 @@ pub(crate) mod deposed;
 pub(crate) mod direct;
 mod finals;
 mod inspector;
+pub(crate) mod private_api;
+pub(crate) mod rebalancer;
 pub(crate) mod reconfigurer;
 pub(crate) mod records;
 pub(crate) mod route;
@@ -196,6 +198,9 @@ impl Workload {
             ExtraClient::Inspector => self.spawn(name, inspector::run(workload)),
             ExtraClient::Reconfigurer => self.spawn(name, reconfigurer::run(workload)),
             ExtraClient::Repeater => self.spawn(name, repeater::run(workload)),
+            ExtraClient::Rebalancer | ExtraClient::Decommissioner => {
+                self.spawn(name, rebalancer::run(workload))
+            }
         }
     }
 

@@ -48,6 +48,8 @@ const COMMANDS: &[&[&str]] = &[
     &["cluster", "undrain"],
     &["cluster", "transfer-leader"],
     &["cluster", "reassign"],
+    &["cluster", "rebalance"],
+    &["cluster", "decommission"],
     &["cluster", "remove"],
     &["cluster", "elect"],
     &["secure"],

@@ -235,10 +235,12 @@ fn read_secret(path: &str) -> Result<Vec<u8>, NodeError> {
 }
 
 /// Fills in the defaults of `default.replication.factor` and `min.insync.replicas` for a cluster of
-/// `nodes` nodes.
+/// `nodes` nodes; 0 for a broker that no other can join.
 pub(crate) fn with_replicas(settings: StaticSettings, nodes: usize) -> StaticSettings {
     let defaults: &[(&str, &str)] = match nodes {
-        0 | 1 => &[],
+        0 => &[],
+        // Capped by the replication factor, so it applies once the cluster and its topics have grown.
+        1 => &[("min.insync.replicas", "2")],
         2 => &[("default.replication.factor", "2")],
         _ => &[
             ("default.replication.factor", "3"),

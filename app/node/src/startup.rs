@@ -31,7 +31,7 @@ impl Startup {
             reload,
         } = config;
         let members = Members::of(&settings)?;
-        let count = members.as_ref().map_or(1, Members::count);
+        let count = members.as_ref().map_or(0, Members::count);
         let defaults = listeners::defaults(&settings, 0);
         let listeners = ListenerPlan::new(&settings, defaults, members.is_some())?;
         let cluster = members.as_ref().map(Members::config).transpose()?;

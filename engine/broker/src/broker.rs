@@ -32,6 +32,7 @@ use crate::logs::LogManager;
 use crate::membership::registration::Membership;
 use crate::peer::Peers;
 use crate::publisher::MetadataPublisher;
+use crate::rebalance::Rebalancer;
 use crate::recovery::report_loss::LossReporter;
 use crate::repair::Repairer;
 use crate::replication::fetcher::ReplicaFetchers;
@@ -58,6 +59,7 @@ pub struct Broker {
     pub(crate) controller: Arc<Controller>,
     pub(crate) client: Arc<ControllerClient>,
     pub(crate) membership: Arc<Membership>,
+    pub(crate) rebalancer: Arc<Rebalancer>,
     pub(crate) repairer: Arc<Repairer>,
     pub(crate) loss_reporter: Arc<LossReporter>,
     pub(crate) isr_updater: Arc<IsrUpdater>,
@@ -86,6 +88,7 @@ impl Broker {
         let loss_reporter = LossReporter::new(&ctx, &client, &publisher, &repairer);
         Self {
             membership: Membership::new(&ctx, &client, &controller, &publisher, &leadership),
+            rebalancer: Rebalancer::new(&ctx, &client),
             isr_updater: IsrUpdater::new(&ctx, &client, &leadership, &loss_reporter, &isr_changes),
             scheduler: Scheduler::new(
                 &ctx,

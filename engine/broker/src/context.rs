@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use highwater_log::DataDir;
 use highwater_metadata::Metadata;
+use highwater_metadata::rebalance::Rebalance;
 use highwater_metadata::settings::BrokerSettings;
 use highwater_protocol_peer::{Handlers, Pending, Request, Response};
 use highwater_runtime::{Kv, Lock, Runtime, ShareMonitor};
@@ -34,6 +35,7 @@ pub(crate) struct BrokerContext {
     pub(crate) metadata: Metadata,
     settings: Lock<Arc<BrokerSettings>>,
     catalog: Lock<Arc<Catalog>>,
+    throttled_rebalance: Lock<Option<Arc<Rebalance>>>,
     pub(crate) frontends: Frontends,
     /// Set at the beginning of startup, before any request is sent or received.
     pub(crate) handlers: OnceLock<Handlers>,
@@ -84,6 +86,7 @@ impl BrokerContext {
             data_dir,
             metadata,
             catalog: Lock::default(),
+            throttled_rebalance: Lock::default(),
             frontends: Frontends::default(),
             handlers: OnceLock::new(),
             peers,
@@ -107,6 +110,18 @@ impl BrokerContext {
     pub(crate) fn reload_settings(&self) {
         let settings = self.metadata.broker_settings();
         *self.settings.lock() = Arc::new(settings);
+    }
+
+    /// The running rebalance if it has a throttle. It is a snapshot, so that replica fetches do not wait
+    /// for the lock of the metadata.
+    pub(crate) fn throttled_rebalance(&self) -> Option<Arc<Rebalance>> {
+        self.throttled_rebalance.lock().clone()
+    }
+
+    /// Replaces that snapshot with the rebalance in the current metadata.
+    pub(crate) fn reload_throttled_rebalance(&self) {
+        let running = self.metadata.state().running_rebalance().cloned();
+        *self.throttled_rebalance.lock() = running.filter(|it| it.goal.throttle.is_some());
     }
 
     /// The value of `broker.session.timeout.ms`.

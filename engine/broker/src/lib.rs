@@ -20,10 +20,11 @@
 //! | 10 | `broker` | creates the services, and offers them to front ends |
 //! | 9 | `isr_updater` | ISR changes and resignations |
 //! | 8 | `recovery` | data loss reports, unclean recovery |
+//! | 7 | `rebalance` | rebalancing, decommissioning, preferred leaders, growth of replication factors |
 //! | 7 | `repair` | scrubbing and repair of sealed segments |
 //! | 7 | `membership` | bootstrap, registration, heartbeats, controlled shutdown |
 //! | 6 | `controller_client` | finds the controller and sends requests to it |
-//! | 5 | `controller` | broker sessions, fencing, voters, leader balance |
+//! | 5 | `controller` | broker sessions, fencing, voters |
 //! | 5 | `scheduler` | periodic work: retention, flush, checkpoints |
 //! | 4 | `trimmer` | enforces the retention budget |
 //! | 4 | `publisher` | applies committed metadata to local partitions |
@@ -78,6 +79,7 @@ mod proxy_protocol;
 mod publisher;
 mod quotas;
 mod read_cache;
+mod rebalance;
 mod record_cache;
 mod recovery;
 mod repair;
@@ -92,6 +94,7 @@ pub use broker::Broker;
 pub use catalog::{Catalog, HostedPartition, PartitionLookupError, TopicEntry};
 pub use config::{BrokerConfig, ClusterConfig};
 pub use connections::{ClientConnection, ClientInfo, CloseReason, Connections, Cursor};
+pub use controller::quorum_change::{QuorumChangeError, change_quorum, demote_second_voter};
 pub use controller_client::ControllerCallError;
 pub use counters::{BrokerCounters, CleanerCounters, ListenerCounters};
 pub use frontend::Frontend;

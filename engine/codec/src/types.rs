@@ -1,12 +1,11 @@
 //! The encodings of the structs and enums of `highwater-types`.
 
 use bytes::Bytes;
-use highwater_types::RebalancePhase;
 use highwater_types::{
     AcquireSession, BrokerId, CleanOffsets, CompactionState, ConnectionEnd, ConnectionId,
     EndTransaction, Endpoint, EpochEnd, FetchResult, IsrChange, LeaderEpoch, LogEndReport, Offset,
-    ProducerEpoch, ProducerId, ProducerIdAndEpoch, ProducerPage, ReplicaPosition, SaveSession,
-    SealedReport, SealedSegment, SegmentBoundary, SegmentNo, SessionInfo, SessionKey,
+    ProducerEpoch, ProducerId, ProducerIdAndEpoch, ProducerPage, RebalancePhase, ReplicaPosition,
+    SaveSession, SealedReport, SealedSegment, SegmentBoundary, SegmentNo, SessionInfo, SessionKey,
     SessionRequest, SessionResponse, SessionWill, TopicId, TopicIdPartition, TransactionSequence,
 };
 

@@ -6,6 +6,7 @@
 pub mod fuzz;
 mod mapping;
 mod quotas;
+mod rebalance;
 mod security;
 
 use std::collections::BTreeMap;
@@ -42,6 +43,8 @@ const QUOTAS_CHANGED: u8 = 18;
 const GROUP_CONFIGURED: u8 = 19;
 const GRACE_PERIOD_GRANTED: u8 = 20;
 const MOCK_KEY_GENERATED: u8 = 24;
+const REBALANCE_CHANGED: u8 = 30;
+const DECOMMISSION_CHANGED: u8 = 31;
 
 /// The version that this code writes and reads.
 pub const VERSION: u8 = 7;
@@ -150,6 +153,17 @@ pub fn encode(record: &MetadataRecord, out: &mut Vec<u8>) {
             out.put_u8(GRACE_PERIOD_GRANTED);
             security::put_grace_period(period, out);
         }
+        MetadataRecord::RebalanceChanged { rebalance } => {
+            out.put_u8(REBALANCE_CHANGED);
+            rebalance::put_rebalance(rebalance, out);
+        }
+        MetadataRecord::DecommissionChanged {
+            broker,
+            is_decommissioned,
+        } => {
+            out.put_slice(&[DECOMMISSION_CHANGED, u8::from(*is_decommissioned)]);
+            out.put_u32(broker.0);
+        }
         MetadataRecord::BrokerRemoved { broker } => {
             out.put_u8(BROKER_REMOVED);
             out.put_u32(broker.0);
@@ -251,6 +265,13 @@ pub fn decode(input: &mut &[u8]) -> Option<MetadataRecord> {
             broker: BrokerId(input.try_get_u32().ok()?),
             fenced: flag(input)?,
             leaving: flag(input)?,
+        },
+        REBALANCE_CHANGED => MetadataRecord::RebalanceChanged {
+            rebalance: Arc::new(rebalance::rebalance(input)?),
+        },
+        DECOMMISSION_CHANGED => MetadataRecord::DecommissionChanged {
+            is_decommissioned: flag(input)?,
+            broker: BrokerId(input.try_get_u32().ok()?),
         },
         BROKER_REMOVED => MetadataRecord::BrokerRemoved {
             broker: BrokerId(input.try_get_u32().ok()?),
@@ -441,10 +462,7 @@ fn put_partition(state: &PartitionState, out: &mut Vec<u8>) {
         ..
     } = state;
     for brokers in [replicas, in_sync, eligible, adding, removing] {
-        out.put_u16(u16::try_from(brokers.len()).expect("there are few replicas"));
-        for broker in brokers {
-            out.put_u32(broker.0);
-        }
+        put_brokers(brokers, out);
     }
     out.put_u32(state.unclean.0);
     out.put_u32(state.last_known.map_or(NO_BROKER, |broker| broker.0));
@@ -495,6 +513,13 @@ fn unverified(input: &mut &[u8]) -> Option<BTreeMap<BrokerId, Option<Offset>>> {
 fn leader_epoch(input: &mut &[u8]) -> Option<LeaderEpoch> {
     let epoch = input.try_get_u32().ok()?;
     i32::try_from(epoch).is_ok().then_some(LeaderEpoch(epoch))
+}
+
+fn put_brokers(brokers: &[BrokerId], out: &mut Vec<u8>) {
+    out.put_u16(u16::try_from(brokers.len()).expect("there are few brokers"));
+    for broker in brokers {
+        out.put_u32(broker.0);
+    }
 }
 
 fn brokers(input: &mut &[u8]) -> Option<Vec<BrokerId>> {

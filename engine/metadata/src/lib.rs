@@ -14,6 +14,7 @@ mod grace_periods;
 pub mod mapping;
 mod metadata;
 pub mod quotas;
+pub mod rebalance;
 pub mod settings;
 pub mod state;
 mod state_machine;

@@ -22,6 +22,7 @@ mod cluster;
 mod open;
 mod producers;
 mod quotas;
+mod rebalance;
 mod security;
 #[cfg(test)]
 mod tests;

@@ -17,6 +17,7 @@ mod majority;
 mod members;
 mod metrics;
 mod misplaced;
+mod rebalance;
 mod restored_directory;
 mod scrub;
 mod sequence_gaps;

@@ -1,6 +1,7 @@
 //! The encoding of the requests that the front ends, the console and the command line declare.
 
 mod mqtt;
+mod rebalance;
 #[path = "../../protocol/peer/src/tests/sample.rs"]
 mod sample;
 
@@ -19,6 +20,7 @@ const PARTITION: TopicIdPartition = TopicIdPartition::new(TOPIC, 3);
 fn every_message_has_the_bytes_of_its_version() {
     let samples = [
         history_and_bridges(),
+        rebalance::all(),
         kafka(),
         mqtt::sessions(),
         mqtt::others(),

@@ -95,6 +95,10 @@ bugs! {
     CoordinatorIgnoresLease = "coordinator-ignores-lease",
     /// Frame checksums do not cover the partition, so misdirected records are served.
     CrcIgnoresPartition = "crc-ignores-partition",
+    /// The replicas of a decommissioned broker are removed without replacement.
+    DecommissionDropsReplicas = "decommission-drops-replicas",
+    /// A decommissioned broker is unregistered, but remains a voter.
+    DecommissionKeepsVoter = "decommission-keeps-voter",
     /// DeleteRecords does not wait for the followers.
     DeletesOnLeaderOnly = "deletes-on-leader-only",
     /// The session expiry in DISCONNECT is ignored.
@@ -243,6 +247,8 @@ PublisherHeaderUnchecked = "publisher-header-unchecked",
     ReadCacheSkipsGap = "read-cache-skips-gap",
     /// KAFKA-9835: records above the high watermark are served.
     ReadsUncommitted = "reads-uncommitted",
+    /// A rebalance moves no replicas to a new broker.
+    RebalanceOnlyEvacuates = "rebalance-only-evacuates",
     /// Recovery does not verify checksums.
     RecoveryUnchecked = "recovery-unchecked",
     /// KIP-516: replicas are matched by topic name, so a recreated topic has the records of the

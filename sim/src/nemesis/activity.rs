@@ -53,7 +53,7 @@ struct State {
 
 impl FaultActivity {
     /// Runs `fault`, which disturbs `scope` until it returns.
-    pub(super) async fn during<T>(&self, scope: Scope, fault: impl Future<Output = T>) -> T {
+    pub(crate) async fn during<T>(&self, scope: Scope, fault: impl Future<Output = T>) -> T {
         *self.0.borrow_mut().active.entry(scope).or_default() += 1;
         let result = fault.await;
         let mut state = self.0.borrow_mut();

@@ -24,11 +24,15 @@ pub enum ExtraClient {
     Reconfigurer,
     /// A producer and an MQTT client that repeat their payloads.
     Repeater,
+    /// An operator who starts, throttles and cancels rebalances.
+    Rebalancer,
+    /// Like `Rebalancer`, and also decommissions brokers and adds them again with empty disks.
+    Decommissioner,
 }
 
 impl ExtraClient {
     /// Every client.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 9] = [
         Self::AcksZero,
         Self::MinBytes,
         Self::IdleMember,
@@ -36,6 +40,8 @@ impl ExtraClient {
         Self::Inspector,
         Self::Reconfigurer,
         Self::Repeater,
+        Self::Rebalancer,
+        Self::Decommissioner,
     ];
 
     /// The client's `kind` in a scenario file.
@@ -48,6 +54,8 @@ impl ExtraClient {
             Self::Inspector => "inspector",
             Self::Reconfigurer => "reconfigurer",
             Self::Repeater => "repeater",
+            Self::Rebalancer => "rebalancer",
+            Self::Decommissioner => "decommissioner",
         }
     }
 
@@ -81,7 +89,7 @@ impl Plan {
         let rng = &mut stream(self.seed, "plan.clients");
         let extra = ExtraClient::ALL
             .into_iter()
-            .filter(|it| *it != ExtraClient::Repeater);
+            .filter(|it| *it < ExtraClient::Repeater);
         self.clients = ClientsPlan {
             extra: extra.filter(|_| chance(rng, EXTRA_PERMILLE)).collect(),
             newest_versions: chance(rng, 500),
@@ -111,6 +119,36 @@ impl Plan {
                 producer.null_percent = 30;
             }
         }
+    }
+
+    /// Adds an operator who rebalances. A rebalance would wait forever for a failed minority.
+    pub(super) fn add_rebalancing(&mut self) {
+        let rng = &mut stream(self.seed, "plan.rebalancing");
+        let (client, permille) = match self.brokers {
+            _ if self.minority_fails => return,
+            ..=2 => return,
+            3 => (ExtraClient::Rebalancer, 100),
+            4.. => (ExtraClient::Decommissioner, 600),
+        };
+        if chance(rng, permille) {
+            self.clients.extra.insert(client);
+            if chance(rng, 300) {
+                self.settings
+                    .insert("auto.rebalance.enable", "true".to_owned());
+                self.settings
+                    .insert("leader.imbalance.check.interval.seconds", "2".to_owned());
+            }
+        }
+    }
+
+    /// Whether an operator rebalances.
+    pub fn rebalances(&self) -> bool {
+        self.decommissions() || self.clients.extra.contains(&ExtraClient::Rebalancer)
+    }
+
+    /// Whether brokers are decommissioned.
+    pub fn decommissions(&self) -> bool {
+        self.clients.extra.contains(&ExtraClient::Decommissioner)
     }
 
     /// Whether a fault duplicates client requests of `api`.

@@ -98,6 +98,7 @@ impl Plan {
             ExtraClient::Inspector => (1, "inspector"),
             ExtraClient::Reconfigurer => (1, "reconfigurer"),
             ExtraClient::Repeater => (2, "repeater"),
+            ExtraClient::Rebalancer | ExtraClient::Decommissioner => (1, client.kind()),
         });
         let counts = counts.into_iter().chain(extra);
         counts.filter(|(count, _)| *count > 0)

@@ -60,6 +60,15 @@ fn problems(workload: &Workload, node: &Node, broker: &SimBroker) -> Vec<Problem
     let (me, nodes) = (node.number(), workload.cluster.nodes());
     let others = || nodes.iter().filter(|other| other.number() != me);
     let down = others().filter(|other| matches!(other.status(), Status::Down | Status::Ended(_)));
+    // A decommissioned broker is no longer part of the cluster, nor is its successor until it registers.
+    let down = down.filter(|other| {
+        !workload.plan.decommissions()
+            || broker
+                .metadata()
+                .state()
+                .broker(id_of(other.number()))
+                .is_some()
+    });
     let mut problems: Vec<_> = down.map(|other| Problem::Down(other.number())).collect();
     // The only voter is a majority by itself, and keeps its lease.
     let needs_others = || {

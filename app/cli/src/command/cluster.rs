@@ -3,6 +3,7 @@
 mod drain;
 mod elect;
 mod reassign;
+mod rebalance;
 mod remove;
 mod status;
 mod throttle;
@@ -28,6 +29,8 @@ Examples:
   highwater cluster status
   highwater cluster drain 2                          before stopping broker 2
   highwater cluster undrain 2                        after restarting it
+  highwater cluster rebalance                        after adding a broker
+  highwater cluster decommission 4
   highwater cluster reassign orders --to 1,2,4 --wait";
 
 /// The `cluster` subcommands.
@@ -49,7 +52,13 @@ pub enum ClusterCommand {
     /// Reassign the replicas of a topic to other brokers.
     #[command(after_help = reassign::EXAMPLES)]
     Reassign(reassign::ReassignArgs),
-    /// Remove a decommissioned broker from the cluster.
+    /// Spread replicas and leaders evenly over the brokers.
+    #[command(after_help = rebalance::REBALANCE_EXAMPLES)]
+    Rebalance(rebalance::RebalanceArgs),
+    /// Move all replicas off brokers, and remove them from the cluster.
+    #[command(after_help = rebalance::DECOMMISSION_EXAMPLES)]
+    Decommission(rebalance::DecommissionArgs),
+    /// Unregister a stopped broker that has no replicas.
     #[command(after_help = remove::EXAMPLES)]
     Remove(remove::RemoveArgs),
     /// Run a preferred (or unclean) leader election.
@@ -68,6 +77,8 @@ pub fn run(command: ClusterCommand) -> Result<(), Failure> {
         ClusterCommand::Undrain(args) => drain::undrain(&args),
         ClusterCommand::TransferLeader(args) => transfer::run(&args),
         ClusterCommand::Reassign(args) => reassign::run(&args),
+        ClusterCommand::Rebalance(args) => rebalance::rebalance(&args),
+        ClusterCommand::Decommission(args) => rebalance::decommission(&args),
         ClusterCommand::Remove(args) => remove::run(&args),
         ClusterCommand::Elect(args) => elect::run(&args),
     }

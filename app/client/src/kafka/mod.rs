@@ -23,6 +23,7 @@ mod probe;
 mod producer;
 mod producer_state;
 mod quotas;
+mod rebalance;
 mod replicas;
 mod rights;
 mod sizes;

@@ -119,7 +119,7 @@ impl Client {
     }
 
     /// Sends `call`, and retries while the broker reports a transient failure.
-    fn call_admin<R: Request>(
+    pub(super) fn call_admin<R: Request>(
         &mut self,
         addr: Option<&str>,
         call: &R,

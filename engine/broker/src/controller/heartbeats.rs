@@ -11,7 +11,9 @@ use highwater_runtime::{info, warn};
 
 use crate::controller::requests::commit_rejection;
 use crate::controller::sessions::HeartbeatStatus;
-use crate::controller::voters::{ensure_member, membership_rejection, reject_duplicate_id};
+use crate::controller::voters::{
+    ensure_member, membership_rejection, reject_decommissioned, reject_duplicate_id,
+};
 use crate::controller::{Controller, TEXT_MAX};
 use crate::peer::Caller;
 
@@ -47,6 +49,7 @@ impl Controller {
             return Err(PeerRejection::NotController(None));
         }
         reject_duplicate_id(ctx, from).await?;
+        reject_decommissioned(ctx, asked.node)?;
         let (timeout, now) = (ctx.session_timeout(), ctx.runtime.mono());
         if self.sessions.lock().is_superseded(&asked, timeout, now) {
             let why = "another incarnation of this node has an active session".to_owned();

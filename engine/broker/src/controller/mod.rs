@@ -6,8 +6,8 @@
 //! connection is fenced immediately.
 
 mod heartbeats;
-pub(crate) mod leader_balance;
-mod requests;
+pub(crate) mod quorum_change;
+pub(crate) mod requests;
 mod sessions;
 mod voters;
 mod watchdog;

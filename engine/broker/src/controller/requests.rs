@@ -157,7 +157,7 @@ impl Controller {
 }
 
 /// Maps a failed commit to the rejection that the requesting node receives.
-pub(super) fn commit_rejection<E: std::fmt::Display>(error: CommitError<E>) -> PeerRejection {
+pub(crate) fn commit_rejection<E: std::fmt::Display>(error: CommitError<E>) -> PeerRejection {
     match error {
         CommitError::NotController(leader) => PeerRejection::NotController(leader),
         other => PeerRejection::unavailable(other),

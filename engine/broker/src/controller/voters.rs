@@ -39,6 +39,19 @@ pub(super) async fn reject_duplicate_id(
     Ok(())
 }
 
+/// Returns a rejection if `node` was decommissioned.
+pub(super) fn reject_decommissioned(
+    ctx: &BrokerContext,
+    node: BrokerId,
+) -> Result<(), PeerRejection> {
+    if ctx.metadata.state().is_decommissioned(node) {
+        return Err(PeerRejection::Impossible(format!(
+            "broker {node} was decommissioned: stop it. It can rejoin with an empty data directory"
+        )));
+    }
+    Ok(())
+}
+
 /// Adds `node` to the quorum as a learner unless it is already a member.
 ///
 /// A non-member receives no metadata and cannot detect that. It may be missing because a
@@ -81,6 +94,14 @@ pub(super) async fn add_member(
         return Err(PeerRejection::Impossible(why));
     }
     reject_duplicate_id(ctx, from).await?;
+    let is_decommissioning = ctx.metadata.state().decommissioning().contains(&node);
+    if !voter && !is_decommissioning && ctx.metadata.state().is_decommissioned(node) {
+        ctx.metadata
+            .release_broker_id(node)
+            .await
+            .map_err(commit_rejection)?;
+    }
+    reject_decommissioned(ctx, node)?;
     peers.set_address(node, address);
     if !voter && ctx.metadata.state().broker(node).is_some() {
         // Must be committed before the node can register. Otherwise its replicas might stay in
@@ -95,7 +116,10 @@ pub(super) async fn add_member(
     let changes: &[Change] = match member {
         None => &[Change::AddLearner(node)],
         Some(member)
-            if voter && !member.is_voter && may_vote(node, &members, ctx.runtime.mono()) =>
+            if voter
+                && !member.is_voter
+                && !is_decommissioning
+                && may_vote(node, &members, ctx.runtime.mono()) =>
         {
             &[Change::AddVoter(node)]
         }

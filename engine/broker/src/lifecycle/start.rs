@@ -16,7 +16,6 @@ use highwater_types::BrokerId;
 use crate::Broker;
 use crate::config::{BrokerConfig, ClusterConfig};
 use crate::context::BrokerContext;
-use crate::controller::leader_balance::LeaderBalancer;
 use crate::dispatch::PeerDispatcher;
 use crate::frontend::Frontend;
 use crate::jobs::cleaner::LogCleaner;
@@ -159,7 +158,7 @@ fn spawn_cluster_tasks(broker: &Broker, unclean_recovery: UncleanRecovery) {
     let (ctx, runtime) = (&broker.ctx, broker.runtime());
     runtime.spawn("heartbeat", Arc::clone(&broker.membership).run_heartbeats());
     runtime.spawn("follow-metadata", Arc::clone(&broker.publisher).run());
-    runtime.spawn("leader-balancer", LeaderBalancer::new(ctx).run());
+    runtime.spawn("rebalancer", Arc::clone(&broker.rebalancer).run());
     runtime.spawn("alter-isr", Arc::clone(&broker.isr_updater).run());
     let sealed_reporter = SealedReporter::new(ctx, &broker.client, &broker.repairer);
     runtime.spawn("seal", sealed_reporter.run());

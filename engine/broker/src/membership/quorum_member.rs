@@ -187,6 +187,8 @@ impl QuorumMember {
             let mine = members.iter().find(|one| one.id == me);
             let votes = mine.is_some_and(|one| one.is_voter);
             let lost = !votes && self.lost_vote.swap(false, Ordering::Relaxed);
+            // The controller grants this request only if the decommissioning is cancelled.
+            let lost = lost || ctx.metadata.state().decommissioning().contains(&me);
             asks = !votes && (asks || lost || mine.is_some() && members.len() == 2);
             if asks {
                 let call = Join {

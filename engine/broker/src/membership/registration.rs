@@ -27,6 +27,9 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 /// A registered node logs a warning after receiving no metadata for this long.
 const NO_METADATA_LOG_DELAY: Duration = Duration::from_secs(10);
 
+/// The pause after a rejected registration that needs an operator, as of a decommissioned broker.
+const REJECTED_BACKOFF: Duration = Duration::from_secs(1);
+
 /// This broker's registration and session with the controller.
 pub(crate) struct Membership {
     ctx: Arc<BrokerContext>,
@@ -169,6 +172,7 @@ impl Membership {
                         "the controller rejected this node's registration: {rejection}"
                     );
                 }
+                Ok(Err(PeerRejection::Impossible(_))) => ctx.runtime.sleep(REJECTED_BACKOFF).await,
                 Ok(_) => {}
                 Err(error) if may_log() => {
                     let silent = self.unreachable_nodes().await;
@@ -274,9 +278,12 @@ impl Membership {
                 self.leadership.renew_lease(asked_at);
             }
             match beat {
-                Ok(Ok(HeartbeatAck {
-                    may_leave: true, ..
-                }))
+                Ok(
+                    Ok(HeartbeatAck {
+                        may_leave: true, ..
+                    })
+                    | Err(PeerRejection::StaleIncarnation),
+                )
                 | Err(_) => break,
                 Ok(_) => ctx.runtime.sleep(RETRY_BACKOFF).await,
             }

@@ -84,6 +84,11 @@ impl MetadataPublisher {
             MetadataRecord::QuotasChanged { entity, values } => {
                 info!(ctx.runtime, "quotas of {entity} changed: {values}");
             }
+            MetadataRecord::RebalanceChanged { rebalance } if !rebalance.phase.is_running() => {
+                let (id, end, moves) =
+                    (rebalance.id, rebalance.phase.label(), rebalance.done.moves);
+                info!(ctx.runtime, "rebalance {id} was {end} after {moves} moves");
+            }
             MetadataRecord::BrokerRemoved { broker } => {
                 info!(
                     ctx.runtime,
@@ -102,6 +107,8 @@ impl MetadataPublisher {
             | MetadataRecord::ProducerIdsAllocated { .. }
             | MetadataRecord::BrokerRegistered { .. }
             | MetadataRecord::BrokerChanged { .. }
+            | MetadataRecord::RebalanceChanged { .. }
+            | MetadataRecord::DecommissionChanged { .. }
             | MetadataRecord::SegmentsSealed { .. } => {}
         }
         self.no_effect_log.log_record(&ctx.runtime, record);

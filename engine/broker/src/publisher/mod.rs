@@ -64,6 +64,7 @@ impl MetadataPublisher {
     pub(crate) fn publish_initial_settings(&self) {
         let ctx = &self.ctx;
         self.broker_configured();
+        ctx.reload_throttled_rebalance();
         ctx.learn_member_addresses();
         self.log_overridden_settings();
         self.mismatch_log.check(ctx);

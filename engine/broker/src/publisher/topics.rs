@@ -24,6 +24,7 @@ impl MetadataPublisher {
     /// until then requests for it fail with KAFKA_STORAGE_ERROR.
     pub(super) async fn apply(&self, commits: &[Commit]) {
         let ctx = &self.ctx;
+        ctx.reload_throttled_rebalance();
         let mut changed: BTreeSet<TopicId> = BTreeSet::new();
         let (mut settings_changed, mut brokers_came) = (false, false);
         for record in commits.iter().flat_map(|commit| commit.records.iter()) {
@@ -56,6 +57,8 @@ impl MetadataPublisher {
                 MetadataRecord::Cluster { .. }
                 | MetadataRecord::MockKeyGenerated { .. }
                 | MetadataRecord::MappingChanged { .. }
+                | MetadataRecord::RebalanceChanged { .. }
+                | MetadataRecord::DecommissionChanged { .. }
                 | MetadataRecord::AclChanged { .. }
                 | MetadataRecord::CredentialChanged { .. }
                 | MetadataRecord::UsersInitialized

@@ -18,7 +18,7 @@ use highwater_runtime::task::{Either, select_biased};
 use highwater_types::{BrokerId, FetchResult, ReplicaPosition, TopicIdPartition};
 
 use super::compression::decompress;
-use super::throttle::is_throttled_follower;
+use super::throttle::{effective_rate, is_throttled_follower};
 use crate::context::BrokerContext;
 use crate::peer::Link;
 use crate::replication::throttle::ReplicationThrottle;
@@ -179,7 +179,7 @@ impl ReplicaFetchers {
     /// A fetch without partitions. It returns by the time that throttled replicas may fetch again.
     fn fetch_limits(&self, bytes_max: u32) -> ReplicaFetch {
         let (rate, now) = (
-            self.ctx.settings().quotas.follower_rate,
+            effective_rate(&self.ctx, self.ctx.settings().quotas.follower_rate),
             self.ctx.runtime.mono(),
         );
         let allowance = self.throttle.allowance(rate, now);
@@ -227,11 +227,12 @@ impl ReplicaFetchers {
 
     /// Counts the records of throttled replicas, as they were received, against the follower rate.
     fn record_throttled(&self, update: &[PartitionFetchResponse]) {
+        let rebalance = self.ctx.throttled_rebalance();
         let catalog = self.ctx.catalog();
         for one in update {
             let key = TopicIdPartition::new(one.topic, one.partition);
             if let FetchResult::Records { bytes, .. } = &one.result
-                && is_throttled_follower(&self.ctx, &catalog, key)
+                && is_throttled_follower(&self.ctx, &catalog, rebalance.as_deref(), key)
             {
                 self.throttle.record(bytes.len(), self.ctx.runtime.mono());
             }

@@ -14,7 +14,7 @@ use highwater_types::{FetchResult, ReplicaPosition, TopicId, TopicIdPartition};
 use super::compression::compress;
 use super::positions::Positions;
 use super::shared_blocks::SharedBlocks;
-use super::throttle::{Budget, Deferred, Throttled};
+use super::throttle::{Budget, Deferred, Throttled, effective_rate};
 use crate::context::BrokerContext;
 use crate::peer::Caller;
 use crate::replication::throttle::ReplicationThrottle;
@@ -202,7 +202,10 @@ impl FollowerSessions {
         let deadline = ctx.runtime.mono() + wait;
         let (mut follower, mut is_stale) = (fetch.throttled_bytes_max as usize, false);
         loop {
-            let (rate, now) = (ctx.settings().quotas.leader_rate, ctx.runtime.mono());
+            let (rate, now) = (
+                effective_rate(ctx, ctx.settings().quotas.leader_rate),
+                ctx.runtime.mono(),
+            );
             let allowance = self.throttle.allowance(rate, now);
             let budget = Budget {
                 leader: allowance.bytes,
@@ -256,7 +259,9 @@ impl FollowerSessions {
         let (me, now) = (self.ctx.metadata.broker(), self.ctx.runtime.mono());
         let mut of = session.state.lock();
         of.deferred.release(budget, &session.ready);
-        let throttle_of = |key| Throttled::on_leader(&catalog, key, [me, asker]);
+        let rebalance = self.ctx.throttled_rebalance();
+        let throttle_of =
+            |key| Throttled::on_leader(&catalog, rebalance.as_deref(), key, [me, asker]);
         let mut ready = session.ready.take();
         let throttled = ready.extract_if(.., |key| throttle_of(*key).is_some());
         let throttled = round_robin(&throttled.collect(), of.last_throttled);

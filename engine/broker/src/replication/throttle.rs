@@ -6,10 +6,14 @@
 //!
 //! Unlike in Kafka, the bytes of in-sync replicas do not count, so they cannot use up the rate.
 //! The buckets count the bytes as they are sent, after compression.
+//!
+//! The throttle of a rebalance uses the same buckets for the replicas that it adds. It changes no
+//! setting, so it ends with the rebalance.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use highwater_metadata::rebalance::Rebalance;
 use highwater_partition::ReadySet;
 use highwater_runtime::Lock;
 use highwater_types::{BrokerId, TopicIdPartition};
@@ -79,14 +83,17 @@ impl Throttled {
     /// for `follower`.
     pub(super) fn on_leader(
         catalog: &Catalog,
+        rebalance: Option<&Rebalance>,
         key: TopicIdPartition,
         [leader, follower]: [BrokerId; 2],
     ) -> Option<Self> {
         let settings = &catalog.with_id(key.topic)?.settings;
-        let by_leader = settings.throttled_leaders.contains(key.partition, leader);
-        let by_follower = settings
-            .throttled_followers
-            .contains(key.partition, follower);
+        let is_moving = is_added_by(rebalance, key, follower);
+        let by_leader = is_moving || settings.throttled_leaders.contains(key.partition, leader);
+        let by_follower = is_moving
+            || settings
+                .throttled_followers
+                .contains(key.partition, follower);
         let partition = catalog.with_key(key).filter(|_| by_leader || by_follower)?;
         let is_in_sync =
             partition.with_leader_state(|it| it.maximal_isr().any(|id| id == follower))?;
@@ -101,6 +108,7 @@ impl Throttled {
 pub(super) fn is_throttled_follower(
     ctx: &BrokerContext,
     catalog: &Catalog,
+    rebalance: Option<&Rebalance>,
     key: TopicIdPartition,
 ) -> bool {
     let (me, topic) = (ctx.metadata.broker(), catalog.with_id(key.topic));
@@ -109,8 +117,20 @@ pub(super) fn is_throttled_follower(
             .settings
             .throttled_followers
             .contains(key.partition, me)
+            || is_added_by(rebalance, key, me)
     }) && (ctx.metadata.state().partition_by_id(key))
         .is_some_and(|partition| !partition.in_sync.contains(&me))
+}
+
+/// The lower of a `configured` rate and the throttle of the running rebalance.
+pub(super) fn effective_rate(ctx: &BrokerContext, configured: Option<u64>) -> Option<u64> {
+    let throttle = ctx.throttled_rebalance().and_then(|it| it.goal.throttle);
+    configured.into_iter().chain(throttle).min()
+}
+
+fn is_added_by(rebalance: Option<&Rebalance>, key: TopicIdPartition, broker: BrokerId) -> bool {
+    let moving = rebalance.and_then(|it| it.moving.get(&key));
+    moving.is_some_and(|it| it.added().any(|id| id == broker))
 }
 
 /// The bytes that throttled partitions may still add to one response.

@@ -51,6 +51,8 @@ async fn respond(
         admin::DescribeMapping::KEY | admin::ListSessions::KEY | admin::DescribeSession::KEY => {
             require(Operation::Describe)?
         }
+        admin::PlanRebalance::KEY | admin::DescribeRebalance::KEY => require(Operation::Describe)?,
+        admin::StartRebalance::KEY | admin::CancelRebalance::KEY => require(Operation::Alter)?,
         admin::DeleteSession::KEY | admin::SkipRetained::KEY => require(Operation::Alter)?,
         admin::ListClients::KEY => require(Operation::Describe)?,
         admin::DisconnectClients::KEY => require(Operation::Alter)?,

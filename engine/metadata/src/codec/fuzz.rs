@@ -1,12 +1,14 @@
 //! Exposes private decoders to the fuzz targets (`docs/contributors/fuzzing.md`).
 
 use highwater_sasl::{Credential, ScramHash};
+use highwater_types::{RebalancePhase, TopicIdPartition};
 
 use super::*;
 use crate::CredentialChange;
 use crate::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 use crate::mapping::{Boundary, Layout, Mapping, Moves, Routing, TopicHistory, Version};
 use crate::quotas::{QuotaEntity, QuotaKey};
+use crate::rebalance::{Amount, Move, Rebalance, RebalanceGoal};
 use crate::state::MetadataState;
 
 /// Decodes a commit or a snapshot, and applies its records to an empty state.
@@ -160,7 +162,44 @@ pub(super) fn every_record() -> Vec<MetadataRecord> {
         },
         MetadataRecord::TopicDeleted { id },
         quotas_changed(),
+        MetadataRecord::RebalanceChanged {
+            rebalance: Arc::new(rebalance_of(id)),
+        },
+        MetadataRecord::DecommissionChanged {
+            broker: BrokerId(4),
+            is_decommissioned: true,
+        },
     ]
+}
+
+fn rebalance_of(id: TopicId) -> Rebalance {
+    let (partition, from, to) = (
+        TopicIdPartition::new(id, 1),
+        vec![BrokerId(4)],
+        vec![BrokerId(1)],
+    );
+    Rebalance {
+        id: 2,
+        phase: RebalancePhase::RemovingBrokers,
+        goal: RebalanceGoal {
+            decommission: from.clone(),
+            throttle: Some(3),
+            is_automatic: true,
+        },
+        started_ms: 4,
+        done: Amount { moves: 5, bytes: 6 },
+        total: Amount { moves: 7, bytes: 8 },
+        moving: [(
+            partition,
+            Move {
+                partition,
+                from,
+                to,
+                bytes: 9,
+            },
+        )]
+        .into(),
+    }
 }
 
 fn mapping_of(id: TopicId) -> Mapping {

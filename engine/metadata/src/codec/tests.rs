@@ -114,7 +114,14 @@ fn invalid_segment_lists_are_rejected() {
 #[test]
 fn a_state_round_trips_through_its_records() {
     let mut state = MetadataState::default();
-    for record in &every_record()[..11] {
+    let records = every_record();
+    let of_rebalance = records.iter().filter(|it| {
+        matches!(
+            it,
+            MetadataRecord::RebalanceChanged { .. } | MetadataRecord::DecommissionChanged { .. }
+        )
+    });
+    for record in records[..11].iter().chain(of_rebalance) {
         state.apply(record).expect("they fit");
     }
     let mut again = MetadataState::default();

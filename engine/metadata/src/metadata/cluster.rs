@@ -96,6 +96,10 @@ impl Metadata {
     ) -> Result<u64, CommitError<Infallible>> {
         let id = registration.broker.id;
         let command = |draft: &mut Draft<'_>| {
+            if draft.state().is_decommissioned(id) {
+                // The broker learns of this from its next heartbeat.
+                return Ok(());
+            }
             let known = draft.state().broker(id);
             if known.is_some_and(|known| known.incarnation == registration.broker.incarnation) {
                 return Ok(());

@@ -260,7 +260,10 @@ impl Metadata {
     fn placement_brokers(&self, draft: &Draft<'_>) -> PlacementBrokers {
         let state = draft.state();
         let mut racks: std::collections::BTreeMap<Option<&str>, Vec<BrokerId>> = Default::default();
-        for broker in state.brokers() {
+        for broker in state
+            .brokers()
+            .filter(|it| !state.decommissioning().contains(&it.id))
+        {
             racks
                 .entry(broker.rack.as_deref())
                 .or_default()

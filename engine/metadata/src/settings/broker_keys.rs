@@ -29,6 +29,8 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         Some("true"),
         "Whether leadership returns to each partition's preferred (first) replica when that replica is in the ISR. Checked every `leader.imbalance.check.interval.seconds`.",
     ),
+    key("auto.rebalance.enable", bool(), Some("false"), "Whether the controller starts a rebalance when all brokers are up and the replica or leader count of one is more than 10 % from even, as after adding a broker. Checked every `leader.imbalance.check.interval.seconds`. Specific to Highwater."),
+    key("auto.rebalance.throttled.rate", long(0), Some("52428800"), "The bytes per second that each broker may send, and receive, for an automatic rebalance; 0 is no limit. Specific to Highwater."),
     key(
         "broker.drained",
         bool(),

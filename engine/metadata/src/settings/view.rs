@@ -134,6 +134,10 @@ pub struct BrokerSettings {
     pub auto_create_topics: bool,
     /// `auto.leader.rebalance.enable`.
     pub leader_rebalance: bool,
+    /// `auto.rebalance.enable`.
+    pub auto_rebalance: bool,
+    /// `auto.rebalance.throttled.rate`.
+    pub auto_rebalance_rate: u64,
     /// `leader.imbalance.check.interval.seconds`.
     pub leader_check_interval_s: u64,
     /// `forward_writes`.
@@ -399,6 +403,8 @@ impl Layers<'_> {
             authentication_timeout_ms: count("connection.authentication.timeout.ms"),
             auto_create_topics: flag("auto.create.topics.enable"),
             leader_rebalance: flag("auto.leader.rebalance.enable"),
+            auto_rebalance: flag("auto.rebalance.enable"),
+            auto_rebalance_rate: count("auto.rebalance.throttled.rate"),
             leader_check_interval_s: count("leader.imbalance.check.interval.seconds"),
             metrics: self.metrics_settings(),
             forward_writes: flag("forward_writes"),

@@ -177,6 +177,19 @@ impl MetadataState {
                 let broker = Arc::make_mut(self.brokers.get_mut(id).ok_or(unknown)?);
                 (broker.fenced, broker.leaving) = (*fenced, *leaving);
             }
+            MetadataRecord::RebalanceChanged { rebalance } => {
+                self.rebalance = Some(Arc::clone(rebalance))
+            }
+            MetadataRecord::DecommissionChanged {
+                broker,
+                is_decommissioned,
+            } => {
+                if *is_decommissioned {
+                    self.decommissioned.insert(*broker);
+                } else {
+                    self.decommissioned.remove(broker);
+                }
+            }
             MetadataRecord::BrokerRemoved { broker } => {
                 let unknown = Inconsistent::UnknownBroker { broker: *broker };
                 self.brokers.remove(broker).ok_or(unknown)?;
@@ -240,6 +253,17 @@ impl MetadataState {
         records.extend(self.group_configs.records());
         records.extend(self.quotas.records());
         records.extend(self.sealed.records());
+        records.extend(
+            self.rebalance
+                .clone()
+                .map(|rebalance| MetadataRecord::RebalanceChanged { rebalance }),
+        );
+        records.extend(self.decommissioned.iter().map(|&broker| {
+            MetadataRecord::DecommissionChanged {
+                broker,
+                is_decommissioned: true,
+            }
+        }));
         records.extend(self.acls.iter().map(|acl| MetadataRecord::AclChanged {
             acl: Arc::clone(acl),
             is_present: true,

@@ -101,11 +101,13 @@ impl MetadataState {
         }
     }
 
-    /// Whether an operator has set `broker.drained` on `broker`.
+    /// Whether an operator has set `broker.drained` on `broker`, or decommissions it.
     #[must_use]
     pub fn is_drained(&self, broker: BrokerId) -> bool {
         let drained = self.broker_configs(broker).get("broker.drained");
         drained.is_some_and(|value| value == "true")
+            || self.decommissioning().contains(&broker)
+            || self.is_decommissioned(broker)
     }
 
     /// The brokers that new partitions can be placed on: all that are registered.

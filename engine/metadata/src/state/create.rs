@@ -191,12 +191,13 @@ impl MetadataState {
         for &(key, value) in defaults {
             configs.entry(key.to_owned()).or_insert(value.to_owned());
         }
-        // Any client can cause the creation of an internal topic with the default size.
+        // Any client can cause the creation of the broker's own topics with the default size.
         let is_default_size = new.partitions == -1 && new.assignments.is_empty();
+        let is_own = internal || new.replication == -1 && self.is_required_topic(&new.name);
         let creator = new
             .creator
             .as_ref()
-            .filter(|_| !(internal && is_default_size));
+            .filter(|_| !(is_own && is_default_size));
         capacity.admit(&placement, internal, creator, rules)?;
         let topic = Topic {
             creators: creator.map(|it| (0, it.clone())).into_iter().collect(),
@@ -282,6 +283,13 @@ impl MetadataState {
         let replicas = match new.replication {
             -1 => rules.replication_default as usize,
             factor => usize::try_from(factor).unwrap_or(0),
+        };
+        // The creator of an internal topic has also counted the brokers that are being decommissioned.
+        let is_capped = INTERNAL_TOPICS.contains(&&*new.name) && !self.decommissioning().is_empty();
+        let replicas = if is_capped {
+            replicas.min(brokers)
+        } else {
+            replicas
         };
         if replicas == 0 {
             return Err(CreateTopicError::NoReplication);

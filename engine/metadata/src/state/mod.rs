@@ -21,7 +21,7 @@ mod sealed;
 mod tests;
 mod unverified;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use highwater_sasl::MockKey;
@@ -32,6 +32,7 @@ use crate::acl::Acls;
 use crate::grace_periods::GracePeriods;
 use crate::mapping::Mapping;
 use crate::quotas::Quotas;
+use crate::rebalance::Rebalance;
 use crate::settings::{Configs, Layers, StaticSettings};
 use sealed::Sealed;
 
@@ -77,6 +78,8 @@ pub struct MetadataState {
     brokers: BTreeMap<BrokerId, Arc<BrokerState>>,
     /// Stored separately from the partitions, which are copied on every change to their topic.
     sealed: Sealed,
+    pub(crate) rebalance: Option<Arc<Rebalance>>,
+    pub(crate) decommissioned: BTreeSet<BrokerId>,
     mapping: Arc<Mapping>,
     acls: Arc<Acls>,
     users: Option<Arc<Users>>,
@@ -149,6 +152,21 @@ impl MetadataState {
         }: TopicIdPartition,
     ) -> Option<&PartitionState> {
         self.topic_by_id(id)?.partitions.get(partition as usize)
+    }
+
+    /// Every partition, sorted by topic name and index.
+    pub fn all_partitions(&self) -> impl Iterator<Item = (TopicIdPartition, &PartitionState)> {
+        self.topics().flat_map(|topic| {
+            (0..)
+                .map(|index| TopicIdPartition::new(topic.id, index))
+                .zip(&topic.partitions)
+        })
+    }
+
+    /// Whether the broker is registered and not fenced.
+    #[must_use]
+    pub fn is_unfenced(&self, id: BrokerId) -> bool {
+        self.broker(id).is_some_and(|it| !it.fenced)
     }
 
     /// The broker with that id, if it is registered.

@@ -26,6 +26,29 @@ pub enum ReassignError {
          a new topic"
     )]
     EpochsExhausted,
+    /// A new replica would be on a broker that is being removed.
+    #[error("broker {0} is being decommissioned, and gets no new replicas")]
+    Decommissioning(BrokerId),
+}
+
+impl PartitionState {
+    /// Whether a reassignment is in progress.
+    #[must_use]
+    pub fn is_reassigning(&self) -> bool {
+        !self.adding.is_empty() || !self.removing.is_empty()
+    }
+
+    /// The replicas after the reassignment in progress, if any.
+    pub fn target_replicas(&self) -> impl Iterator<Item = BrokerId> {
+        self.replicas
+            .iter()
+            .copied()
+            .filter(|id| !self.removing.contains(id))
+    }
+
+    pub(crate) fn has_target(&self, replicas: &[BrokerId]) -> bool {
+        self.target_replicas().eq(replicas.iter().copied())
+    }
 }
 
 impl MetadataState {
@@ -48,7 +71,7 @@ impl MetadataState {
         let before: Vec<BrokerId> = state.replicas.iter().filter(before).copied().collect();
         let mut next = state.clone();
         let target = match target {
-            None if state.adding.is_empty() && state.removing.is_empty() => {
+            None if !state.is_reassigning() => {
                 return Err(ReassignError::NothingToCancel);
             }
             None => before.clone(),
@@ -56,6 +79,10 @@ impl MetadataState {
                 create::check_replica_list(requested, requested.len(), &self.broker_ids())?
             }
         };
+        let mut leaving = self.decommissioning().iter();
+        if let Some(id) = leaving.find(|id| target.contains(id) && !state.replicas.contains(id)) {
+            return Err(ReassignError::Decommissioning(*id));
+        }
         let is_new = |broker: &&BrokerId| !before.contains(broker);
         next.adding = target.iter().filter(is_new).copied().collect();
         if !next.adding.is_empty() && state.leader_epoch.is_nearly_exhausted() {

@@ -9,6 +9,7 @@ use highwater_types::{BrokerId, Endpoint, LeaderEpoch, Offset, Principal, Sealed
 use crate::acl::Acl;
 use crate::mapping::Mapping;
 use crate::quotas::{QuotaEntity, QuotaValues};
+use crate::rebalance::Rebalance;
 use crate::settings::{Configs, Durability};
 use crate::{CredentialChange, GracePeriod};
 
@@ -113,6 +114,18 @@ pub enum MetadataRecord {
         /// The broker.
         broker: BrokerId,
     },
+    /// A rebalance started, advanced or ended.
+    RebalanceChanged {
+        /// Its whole state, which replaces that of any earlier rebalance.
+        rebalance: Arc<Rebalance>,
+    },
+    /// A broker was decommissioned, or a new broker has taken its id.
+    DecommissionChanged {
+        /// The broker.
+        broker: BrokerId,
+        /// Whether its registration is rejected from now on.
+        is_decommissioned: bool,
+    },
     /// A partition's leader sealed or deleted segments. Scrub and repair compare replicas against
     /// this record. Appends never wait for it.
     SegmentsSealed {
@@ -168,6 +181,8 @@ impl MetadataRecord {
             Self::AclChanged { .. } | Self::CredentialChanged { .. } => true,
             Self::BrokerRegistered { .. }
             | Self::BrokerChanged { .. }
+            | Self::RebalanceChanged { .. }
+            | Self::DecommissionChanged { .. }
             | Self::BrokerRemoved { .. } => true,
             Self::Cluster { .. }
             | Self::MockKeyGenerated { .. }

@@ -19,6 +19,7 @@ use crate::plan::Durability;
 use crate::workload::route::Router;
 use crate::workload::{Phase, Workload, is_retriable};
 
+const INVALID_REPLICA_ASSIGNMENT: i16 = 39;
 const NO_REASSIGNMENT_IN_PROGRESS: i16 = 85;
 
 /// Reassigns partitions until the faults end.
@@ -85,8 +86,10 @@ async fn reassign(
         .and_then(|topic| topic.partitions.first());
     let code = part.map_or(response.error_code, |part| part.error_code);
     workload.log("moves", format!("{place} to {target:?}: error {code}"));
-    let fits =
-        code == 0 || is_retriable(code) || code == NO_REASSIGNMENT_IN_PROGRESS && target.is_none();
+    let fits = code == 0
+        || is_retriable(code)
+        || code == NO_REASSIGNMENT_IN_PROGRESS && target.is_none()
+        || code == INVALID_REPLICA_ASSIGNMENT && workload.plan.decommissions();
     if code == 0 {
         workload.marks.add("workload.reassigned");
     }

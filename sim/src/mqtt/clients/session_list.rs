@@ -3,9 +3,7 @@
 
 use std::time::Duration;
 
-use bytes::BytesMut;
-use highwater_protocol_admin::{ListSessions, SessionDescription, decode_response, encode_request};
-use highwater_runtime::NetBackend;
+use highwater_protocol_admin::{ListSessions, SessionDescription};
 use highwater_runtime::task::{Either, select_biased};
 use highwater_types::SessionKey;
 
@@ -13,8 +11,7 @@ use super::FINISH_LIMIT;
 use crate::exec;
 use crate::history::Failure;
 use crate::mqtt::check::presence;
-use crate::process::PORT;
-use crate::workload::Workload;
+use crate::workload::{Workload, private_api};
 
 const LIST_INTERVAL: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -54,8 +51,7 @@ pub(super) async fn await_expiry(workload: &Workload) -> Result<(), Failure> {
 
 async fn list(workload: &Workload) -> Option<Vec<SessionDescription>> {
     let node = workload.cluster.brokers().next()?.0.number();
-    let address = format!("10.0.0.{node}:{PORT}");
-    let (mut reader, mut writer) = workload.net.connect(&address, REQUEST_TIMEOUT).await.ok()?;
+
     let mut sessions = Vec::<SessionDescription>::new();
     loop {
         let after = sessions
@@ -63,18 +59,7 @@ async fn list(workload: &Workload) -> Option<Vec<SessionDescription>> {
             .map(|one| SessionKey::new(one.client_id.as_str().into(), &one.user))
             .map(|key| key.as_str().to_owned())
             .unwrap_or_default();
-        let mut request = encode_request(&ListSessions { after }, 0);
-        writer.write_all(&mut request).await.ok()?;
-        let mut input = BytesMut::new();
-        while input
-            .first_chunk()
-            .is_none_or(|len| input.len() < 4 + u32::from_be_bytes(*len) as usize)
-        {
-            input.reserve(4_096);
-            reader.read(&mut input).await.ok().filter(|len| *len > 0)?;
-        }
-        // The reply follows the length and the correlation id.
-        match decode_response::<ListSessions>(input.freeze().slice(8..)).ok()? {
+        match private_api::call(workload, node, &ListSessions { after }).await? {
             Ok(page) if page.is_empty() => return Some(sessions),
             Ok(page) => sessions.extend(page),
             _ => return None,

@@ -15,7 +15,7 @@ const REJECTS: Draw = Not("it only rejects requests, and the clients treat that 
 
 /// The broker settings.
 pub const BROKER_SETTINGS: &[SettingsRow] = &[
-    ("auto.leader.rebalance.enable", BOOL),
+    ("auto.leader.rebalance.enable", BOOL), ("auto.rebalance.enable", Planned), ("auto.rebalance.throttled.rate", Not("the rebalancer draws the throttle of the running rebalance")),
     (
         "leader.imbalance.check.interval.seconds",
         OneOf(&["2", "7"]),

@@ -1,4 +1,4 @@
-//! `highwater cluster remove`: unregisters a decommissioned broker.
+//! `highwater cluster remove`: unregisters a stopped broker that has no replicas.
 
 use std::io::{self, Write};
 
@@ -9,11 +9,10 @@ use super::super::failure::Failure;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
-  highwater cluster reassign orders --to 1,2,4 --wait     for each topic with replicas on broker 3
-  highwater cluster remove 3                              once broker 3 is stopped
+  highwater cluster remove 3
 
 The broker is removed from the metadata quorum and gets no replicas of new topics. If it is
-started again, it joins as a new broker.";
+started again, it joins as a new broker. `highwater cluster decommission` also moves its replicas.";
 
 /// Arguments of `cluster remove`.
 #[derive(Args)]

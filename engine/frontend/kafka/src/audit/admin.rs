@@ -16,9 +16,11 @@ use crate::KafkaFrontend;
 const READ_ONLY: &[u16] = &[
     admin::AccessQuery::KEY,
     admin::DescribeMapping::KEY,
+    admin::DescribeRebalance::KEY,
     admin::DescribeSession::KEY,
     admin::ListClients::KEY,
     admin::ListSessions::KEY,
+    admin::PlanRebalance::KEY,
 ];
 
 /// The length prefix and the correlation id of a response.
@@ -69,6 +71,19 @@ pub(crate) fn record(
             CLUSTER,
             &disconnect_details(filter, counts.unwrap_or_default()),
         );
+    } else if let Some((it, _)) = decode::<admin::StartRebalance>(request, response) {
+        let ids = Vec::from_iter(it.decommission.iter().take(1_000).map(|id| id.0));
+        let throttle = it
+            .throttle
+            .map(|rate| format!(", throttle={rate}"))
+            .unwrap_or_default();
+        write(
+            "StartRebalance",
+            CLUSTER,
+            &format!("decommission={ids:?}{throttle}"),
+        );
+    } else if request.is::<admin::CancelRebalance>() {
+        write("CancelRebalance", CLUSTER, "");
     } else {
         write("AdminRequest", CLUSTER, &format!("key={}", request.key));
     }

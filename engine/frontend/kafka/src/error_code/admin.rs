@@ -127,7 +127,9 @@ impl WireCode for ReassignError {
             Self::Unknown => ResponseError::UnknownTopicOrPartition,
             Self::Assignment(error) => error.wire(),
             Self::NothingToCancel => ResponseError::NoReassignmentInProgress,
-            Self::EpochsExhausted => ResponseError::InvalidReplicaAssignment,
+            Self::EpochsExhausted | Self::Decommissioning(_) => {
+                ResponseError::InvalidReplicaAssignment
+            }
         }
     }
 }

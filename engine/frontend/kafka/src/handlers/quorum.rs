@@ -4,9 +4,8 @@
 //! controller, any broker handles DescribeQuorum itself.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use highwater_broker::Broker;
+use highwater_broker::{Broker, QuorumChangeError, change_quorum, demote_second_voter};
 use highwater_metadata::state::MetadataState;
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::describe_quorum_response::{
@@ -30,10 +29,6 @@ const TOPIC: &str = "__cluster_metadata";
 
 /// Maximum number of topics listed in an error message.
 const TOPICS_NAMED_MAX: usize = 5;
-
-/// How long a voter change waits for heartbeat responses, and how often it polls for them.
-const LIVENESS_TIMEOUT: Duration = Duration::from_secs(1);
-const LIVENESS_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Handles DescribeQuorum: returns the leader, the voters and observers, and their log end offsets.
 pub(crate) async fn describe(
@@ -213,53 +208,8 @@ fn other_cluster(broker: &Broker) -> ApiError {
     (ResponseError::InconsistentClusterId, why)
 }
 
-/// Waits until a majority of the voters after `change` has responded to a new heartbeat. Otherwise
-/// the old voters could commit a change that leaves no live majority, which could not be undone.
-async fn check_live_majority(broker: &Broker, change: Change) -> Result<(), ApiError> {
-    let (id, votes) = match change {
-        Change::AddVoter(id) => (id, true),
-        Change::Remove(id) => (id, false),
-        Change::AddLearner(_) => return Ok(()),
-    };
-    let (runtime, me) = (broker.runtime(), broker.metadata().broker());
-    let began = runtime.mono();
-    loop {
-        let status = broker.metadata().quorum().status();
-        let (here, silent): (Vec<Member>, Vec<Member>) = status
-            .members
-            .iter()
-            .filter(|one| if one.id == id { votes } else { one.is_voter })
-            .partition(|one| one.id == me || one.last_contact > Some(began));
-        // The quorum itself rejects a change on a non-leader, and the removal of the last voter.
-        if here.len() > silent.len() || silent.is_empty() || status.leader != Some(me) {
-            return Ok(());
-        }
-        if runtime.mono() >= began + LIVENESS_TIMEOUT {
-            let why = format!(
-                "node {} is not responding, and too few voters would remain to elect a controller: \
-                 start it first, or remove it if it is permanently gone",
-                silent[0].id
-            );
-            return Err((ResponseError::InvalidRequest, why));
-        }
-        runtime.sleep(LIVENESS_POLL_INTERVAL).await;
-    }
-}
-
 async fn change(broker: &Broker, change: Change) -> Result<(), ApiError> {
-    check_live_majority(broker, change).await?;
-    let quorum = broker.metadata().quorum();
-    let changed = quorum.change(change).await;
-    if changed == Err(ChangeError::Transfer) {
-        let status = quorum.status();
-        let others = status
-            .members
-            .iter()
-            .filter(|member| member.is_voter && Some(member.id) != status.leader);
-        if let Some(successor) = others.max_by_key(|member| member.matched) {
-            quorum.transfer(successor.id);
-        }
-    }
+    let changed = change_quorum(broker.runtime(), broker.metadata(), change).await;
     changed.map_err(|error| (error.wire(), error.to_string()))
 }
 
@@ -297,8 +247,8 @@ pub(crate) async fn unregister(
             return rejected(error, why);
         }
     }
-    if is_gone && let Err((error, why)) = demote_second_voter(broker).await {
-        return rejected(error, why);
+    if is_gone && let Err(error) = demote_second_voter(broker.runtime(), broker.metadata()).await {
+        return rejected(error.wire(), error.to_string());
     }
     if known.is_none() {
         return UnregisterBrokerResponse::default().with_error_message(None);
@@ -311,22 +261,6 @@ pub(crate) async fn unregister(
         ),
         Err(error) => rejected(error.wire(), error.to_string()),
     }
-}
-
-/// Demotes one voter to learner when only two nodes remain, because a quorum of two voters needs
-/// both nodes and both disks. The learner requests promotion again once a third node joins.
-async fn demote_second_voter(broker: &Broker) -> Result<(), ApiError> {
-    let members = broker.metadata().quorum().status().members;
-    let me = broker.metadata().broker();
-    if let [one, two] = members[..]
-        && one.is_voter
-        && two.is_voter
-    {
-        let other = if one.id == me { two.id } else { one.id };
-        change(broker, Change::Remove(other)).await?;
-        change(broker, Change::AddLearner(other)).await?;
-    }
-    Ok(())
 }
 
 /// Explains why broker `id` cannot be unregistered yet.
@@ -367,6 +301,15 @@ impl WireCode for ChangeError {
             Self::Transfer => ResponseError::NotController,
             Self::Busy | Self::Behind { .. } => ResponseError::RequestTimedOut,
             Self::LastVoter => ResponseError::InvalidRequest,
+        }
+    }
+}
+
+impl WireCode for QuorumChangeError {
+    fn wire(&self) -> ResponseError {
+        match self {
+            Self::NoLiveMajority(_) => ResponseError::InvalidRequest,
+            Self::Quorum(error) => error.wire(),
         }
     }
 }

@@ -1,0 +1,208 @@
+//! Commands that start, advance and cancel a rebalance, and that decommission a broker.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use highwater_types::{BrokerId, RebalancePhase, TopicIdPartition};
+
+use super::{CommitError, Metadata};
+use crate::rebalance::{Amount, Rebalance, RebalanceError, RebalanceGoal};
+use crate::state::BrokerStatus;
+use crate::state_machine::Draft;
+use crate::{BrokerSettings, MetadataRecord, MetadataState};
+
+impl Metadata {
+    /// Starts a rebalance of about `total` and returns its id, or merges `goal` into the running
+    /// one. A throttle of `None` keeps the current one, and 0 removes it.
+    ///
+    /// # Errors
+    /// [`CommitError`].
+    pub async fn start_rebalance(
+        &self,
+        goal: &RebalanceGoal,
+        total: Amount,
+    ) -> Result<u64, CommitError<RebalanceError>> {
+        let started_ms = self.shared.runtime.wall_ms();
+        let command = |draft: &mut Draft<'_>| {
+            let state = draft.state();
+            let mut next = match state.running_rebalance() {
+                Some(running) if goal.is_automatic => return Ok(running.id),
+                Some(running) => Rebalance::clone(running),
+                None => Rebalance {
+                    id: state.rebalance().map_or(1, |last| last.id.wrapping_add(1)),
+                    phase: RebalancePhase::MovingReplicas,
+                    goal: RebalanceGoal::default(),
+                    started_ms,
+                    done: Amount::default(),
+                    total,
+                    moving: BTreeMap::new(),
+                },
+            };
+            let removed = state.brokers_to_remove(&goal.decommission)?;
+            let drains = removed != state.decommissioning();
+            if drains {
+                state.check_replication_factors(&removed)?;
+                (next.phase, next.goal.decommission) = (RebalancePhase::MovingReplicas, removed);
+            }
+            next.goal.throttle = goal.throttle.or(next.goal.throttle).filter(|it| *it > 0);
+            next.goal.is_automatic = goal.is_automatic;
+            let id = next.id;
+            store(draft, next);
+            if drains {
+                self.reconcile(draft, None);
+            }
+            Ok(id)
+        };
+        Ok(self.run(command, false).await?.0)
+    }
+
+    /// Replaces `current` by `next`, and starts the reassignments of its new moves in the same commit.
+    /// Returns false, and changes nothing, if the stored rebalance is no longer `current`.
+    ///
+    /// # Errors
+    /// [`CommitError`].
+    pub async fn advance_rebalance(
+        &self,
+        current: &Rebalance,
+        next: Rebalance,
+    ) -> Result<bool, CommitError<Infallible>> {
+        let command = |draft: &mut Draft<'_>| {
+            if draft.state().rebalance().is_none_or(|it| **it != *current) {
+                return Ok(false);
+            }
+            for (key, one) in &next.moving {
+                let partition = draft.state().partition_by_id(*key);
+                if current.moving.get(key) != Some(one)
+                    && partition.is_some_and(|it| it.has_target(&one.from))
+                {
+                    self.try_reassign(draft, *key, Some(&one.to));
+                }
+            }
+            store(draft, next);
+            Ok(true)
+        };
+        Ok(self.run(command, false).await?.0)
+    }
+
+    /// Cancels the running rebalance and its moves in progress. Returns whether there was one.
+    ///
+    /// # Errors
+    /// [`CommitError`].
+    pub async fn cancel_rebalance(&self) -> Result<bool, CommitError<RebalanceError>> {
+        let command = |draft: &mut Draft<'_>| {
+            let Some(running) = draft.state().running_rebalance() else {
+                return Ok(false);
+            };
+            if running.phase == RebalancePhase::RemovingBrokers {
+                return Err(RebalanceError::RemovalBegun);
+            }
+            let mut next = Rebalance::clone(running);
+            next.finish_moves(draft.state());
+            next.phase = RebalancePhase::Cancelled;
+            let moving = std::mem::take(&mut next.moving);
+            store(draft, next);
+            for (key, one) in moving {
+                // `from` also restores the preferred leader, unless it was never reached.
+                let was_reached = draft.state().partition_by_id(key).is_some_and(|it| {
+                    one.from
+                        .iter()
+                        .all(|id| it.replicas.contains(id) && !it.adding.contains(id))
+                });
+                self.try_reassign(draft, key, was_reached.then_some(&one.from));
+            }
+            Ok(true)
+        };
+        Ok(self.run(command, false).await?.0)
+    }
+
+    /// Starts the reassignments of [`MetadataState::plan_growth`], and returns their partitions.
+    ///
+    /// # Errors
+    /// [`CommitError`].
+    pub async fn grow_replication(
+        &self,
+        settings: &BrokerSettings,
+    ) -> Result<Vec<TopicIdPartition>, CommitError<Infallible>> {
+        let plan = |state: &MetadataState, status: &dyn Fn(BrokerId) -> BrokerStatus| {
+            let mut live = state.broker_ids();
+            live.retain(|id| status(*id) == BrokerStatus::Live);
+            state.plan_growth(state.layers(self.broker(), self.statics()), settings, &live)
+        };
+        // Even a command without records costs a round trip to the voters.
+        if plan(&self.state(), &|id| self.broker_status(id)).is_empty() {
+            return Ok(Vec::new());
+        }
+        let command = |draft: &mut Draft<'_>| {
+            let moves = self.with_draft_context(draft, |state, it| plan(state, it.broker_status));
+            moves
+                .iter()
+                .for_each(|(key, to)| self.try_reassign(draft, *key, Some(to)));
+            Ok(moves.into_iter().map(|(key, _)| key).collect())
+        };
+        Ok(self.run(command, false).await?.0)
+    }
+
+    /// Unregisters `broker` and prevents its registration, if it is being decommissioned and has no
+    /// replicas.
+    ///
+    /// # Errors
+    /// [`CommitError`].
+    pub async fn decommission(&self, broker: BrokerId) -> Result<(), CommitError<Infallible>> {
+        let command = |draft: &mut Draft<'_>| {
+            let state = draft.state();
+            if state.decommissioning().contains(&broker) && !state.holds_replicas(broker) {
+                let records = state
+                    .broker(broker)
+                    .map(|_| state.unregister_broker(broker));
+                records
+                    .into_iter()
+                    .flatten()
+                    .for_each(|record| draft.add(record));
+                draft.add(MetadataRecord::DecommissionChanged {
+                    broker,
+                    is_decommissioned: true,
+                });
+            }
+            Ok(())
+        };
+        self.run(command, false).await.map(drop)
+    }
+
+    /// Lets a new broker use the id of the decommissioned `broker`.
+    ///
+    /// # Errors
+    /// [`CommitError`].
+    pub async fn release_broker_id(&self, broker: BrokerId) -> Result<(), CommitError<Infallible>> {
+        let command = |draft: &mut Draft<'_>| {
+            draft.add(MetadataRecord::DecommissionChanged {
+                broker,
+                is_decommissioned: false,
+            });
+            Ok(())
+        };
+        self.run(command, false).await.map(drop)
+    }
+
+    /// Starts a reassignment, or cancels it. A rejected one is left to the next plan.
+    fn try_reassign(
+        &self,
+        draft: &mut Draft<'_>,
+        key: TopicIdPartition,
+        target: Option<&[BrokerId]>,
+    ) {
+        let target = target.map(|ids| Vec::from_iter(ids.iter().map(|id| id.0.cast_signed())));
+        let decided = self.with_draft_context(draft, |state, context| {
+            state.reassign(key.topic, key.partition, target.as_deref(), context)
+        });
+        if let Ok(Some(record)) = decided {
+            draft.add(record);
+        }
+    }
+}
+
+fn store(draft: &mut Draft<'_>, rebalance: Rebalance) {
+    draft.add(MetadataRecord::RebalanceChanged {
+        rebalance: Arc::new(rebalance),
+    });
+}
