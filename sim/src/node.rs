@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use highwater_broker::Broker;
 use highwater_log::PAGE_CACHE_TRUST_FILE;
-use highwater_runtime::{DiskBackend, Lock};
+use highwater_runtime::{DiskBackend, Lock, Runtime};
 use highwater_sim_runtime::{DiskEvent, Faults, Image, SimDisk, SimNet, Tear};
 
 use crate::exec::{self, Machine};
@@ -299,13 +299,20 @@ impl Node {
     async fn run(self) {
         self.set(Status::Starting);
         *self.inner.stop.lock() = Stop::default();
+        let ended = process::run(&self, &self.inner.plan, self.new_process()).await;
+        self.inner.net.kill();
+        self.set(Status::Ended(ended));
+    }
+
+    /// The runtime of the next process on this machine: the broker, or an offline tool.
+    pub fn new_process(&self) -> Runtime {
         let disk = {
             let mut disk = self.inner.disk.lock();
             *disk = disk.reboot();
             disk.clone()
         };
         let inner = &*self.inner;
-        let runtime = ProcessEnv {
+        ProcessEnv {
             seed: inner.plan.seed,
             node: inner.number,
             disk,
@@ -317,10 +324,7 @@ impl Node {
             trace: inner.trace.clone(),
             marks: inner.marks.clone(),
         }
-        .into_runtime();
-        let ended = process::run(&self, &inner.plan, runtime).await;
-        self.inner.net.kill();
-        self.set(Status::Ended(ended));
+        .into_runtime()
     }
 
     /// Marks the process as up.

@@ -52,6 +52,7 @@ const COMMANDS: &[&[&str]] = &[
     &["cluster", "decommission"],
     &["cluster", "remove"],
     &["cluster", "elect"],
+    &["cluster", "recover"],
     &["secure"],
     &["secure", "init"],
     &["secure", "cert"],

@@ -21,6 +21,7 @@ mod mqtt_client;
 mod operator;
 mod produce;
 mod quota;
+mod recover;
 mod scrub;
 mod secure;
 mod security;

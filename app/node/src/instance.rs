@@ -14,7 +14,7 @@ use highwater_real_runtime::RealDisk;
 use highwater_real_runtime::net::RealListener;
 use highwater_real_runtime::runtime::RealRuntime;
 use highwater_runtime::ListenerBackend;
-use highwater_server::Server;
+use highwater_server::{Server, unless_superseded};
 use highwater_types::BrokerId;
 
 use crate::bridge_dialer::HostDialer;
@@ -130,7 +130,9 @@ impl Instance {
         http.serve(&server, runtime).await?;
         if let Some((_, cluster)) = &plan.cluster {
             let broker = server.broker();
-            await_unfenced(broker).await;
+            unless_superseded(broker, await_unfenced(broker))
+                .await
+                .map_err(|error| start_error::superseded(&error))?;
             // In a two-node cluster only one node is a voter; a non-voter also serves clients. The
             // configured node list may be stale if the cluster has shrunk.
             let nodes = if report.is_new {
@@ -152,6 +154,15 @@ impl Instance {
             },
             info,
         ))
+    }
+
+    /// Serves clients until `stop` completes.
+    ///
+    /// # Errors
+    /// The cluster was recovered without this node. Drop the instance.
+    pub async fn run_until<T>(&self, stop: impl Future<Output = T>) -> Result<T, NodeError> {
+        let stopped = unless_superseded(self.server.broker(), stop).await;
+        stopped.map_err(|error| start_error::superseded(&error))
     }
 
     /// Begins the shutdown: see [`Server::drain`].

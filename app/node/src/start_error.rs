@@ -106,6 +106,15 @@ pub(crate) fn why(error: &io::Error) -> String {
     }
 }
 
+/// The cluster was recovered without this node, which was starting or running.
+pub(crate) fn superseded(error: &StartError) -> NodeError {
+    NodeError::failed(format!(
+        "{error}. If that recovery used this node's inventory, run `highwater cluster recover` \
+         here too. Otherwise move the data directory aside, because it may hold records that the \
+         cluster has lost, and start the node with an empty one."
+    ))
+}
+
 /// The broker failed to start in `dir`.
 pub(crate) fn startup_failed(error: &StartError, dir: &str) -> NodeError {
     // Any layer can hit a process limit, and each has its own error type. All of them include the
@@ -155,6 +164,8 @@ pub(crate) fn startup_failed(error: &StartError, dir: &str) -> NodeError {
             )
         }
         StartError::MetadataMissing { .. } => (NodeErrorKind::Corrupt, "Nothing was changed"),
+        StartError::RecoveryPending => (NodeErrorKind::Failed, "Run that command again"),
+        StartError::Superseded(_) => return superseded(error),
         StartError::EmptyMember => (
             NodeErrorKind::Failed,
             "List them in --cluster, and this broker will replicate all data from them",

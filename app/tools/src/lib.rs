@@ -11,6 +11,7 @@ pub mod export;
 pub mod import;
 pub mod logs;
 mod observer;
+pub mod recover;
 pub mod repair;
 pub mod sealed;
 mod staging;

@@ -53,7 +53,7 @@ pub use log::{
 pub use meta::{stored_epochs, stored_is_compacted, stored_start};
 pub use offline::{
     Comparison, Difference, DifferenceKind, Finding, HeaderError, OfflineLog, OfflineSegment, Part,
-    SegmentReader, Side, Tail, diff, dump, stored_crc_seed, verify,
+    SegmentReader, Side, Tail, diff, dump, stored_crc_seed, stored_partition, verify,
 };
 pub use packed::{
     BlockCache, BlockCodec, PackStep, PackedSegment, SegmentFile, SegmentPacker, compress_batches,

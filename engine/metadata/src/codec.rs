@@ -20,7 +20,7 @@ use highwater_types::{
 
 use crate::settings::{Configs, Durability};
 use crate::state::{
-    BrokerState, ConfigChange, MetadataRecord, PartitionState, Topic, check_topic_name,
+    BrokerState, ConfigChange, MetadataRecord, PartitionState, RecoveryId, Topic, check_topic_name,
 };
 
 const CLUSTER: u8 = 1;
@@ -43,6 +43,7 @@ const QUOTAS_CHANGED: u8 = 18;
 const GROUP_CONFIGURED: u8 = 19;
 const GRACE_PERIOD_GRANTED: u8 = 20;
 const MOCK_KEY_GENERATED: u8 = 24;
+const CLUSTER_RECOVERED: u8 = 29;
 const REBALANCE_CHANGED: u8 = 30;
 const DECOMMISSION_CHANGED: u8 = 31;
 
@@ -145,6 +146,11 @@ pub fn encode(record: &MetadataRecord, out: &mut Vec<u8>) {
             security::put_change(change, out);
         }
         MetadataRecord::UsersInitialized => out.put_u8(USERS_INITIALIZED),
+        MetadataRecord::ClusterRecovered { id } => {
+            out.put_u8(CLUSTER_RECOVERED);
+            out.put_u32(id.count);
+            out.put_u32(id.checksum);
+        }
         MetadataRecord::MockKeyGenerated { key } => {
             out.put_u8(MOCK_KEY_GENERATED);
             out.put_slice(&key.0);
@@ -284,6 +290,12 @@ pub fn decode(input: &mut &[u8]) -> Option<MetadataRecord> {
             change: security::change(input)?,
         },
         USERS_INITIALIZED => MetadataRecord::UsersInitialized,
+        CLUSTER_RECOVERED => MetadataRecord::ClusterRecovered {
+            id: RecoveryId {
+                count: input.try_get_u32().ok()?,
+                checksum: input.try_get_u32().ok()?,
+            },
+        },
         MOCK_KEY_GENERATED => MetadataRecord::MockKeyGenerated {
             key: MockKey(*input.split_off(..32)?.as_array()?),
         },

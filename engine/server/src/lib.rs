@@ -27,6 +27,7 @@ use highwater_frontend_kafka::KafkaFrontend;
 use highwater_frontend_mqtt::{Hub, MqttFrontend, MqttStats};
 use highwater_metadata::settings::{self, Protocol};
 use highwater_runtime::task::LocalBoxFuture;
+use highwater_runtime::task::{Either, select_biased};
 use highwater_runtime::{DiskError, Listener, Runtime};
 
 use crate::cluster_view::Reporter;
@@ -92,7 +93,7 @@ impl Server {
         );
         let reporter = Reporter::new(&broker, &kafka, &mqtt);
         let frontends: [Arc<dyn Frontend>; 3] = [kafka.clone(), mqtt.clone(), reporter.clone()];
-        let report = startup.run(&frontends, on_registered).await;
+        let report = unless_superseded(&broker, startup.run(&frontends, on_registered)).await?;
         security.audit().start(&broker);
         mqtt.activate_rules().await;
         Ok((
@@ -194,5 +195,23 @@ impl Server {
             self.drain().await;
             self.broker.stop().await
         })
+    }
+}
+
+/// Awaits `task`, unless `broker` first learns that its cluster was recovered without it.
+///
+/// # Errors
+/// [`StartError::Superseded`]. End the process without a clean shutdown: together with other old
+/// nodes, the broker could acknowledge records that the recovered cluster never gets.
+pub async fn unless_superseded<T>(
+    broker: &Broker,
+    task: impl Future<Output = T>,
+) -> Result<T, StartError> {
+    let Some(peers) = broker.peers() else {
+        return Ok(task.await);
+    };
+    match select_biased(peers.superseded(), task).await {
+        Either::First(by) => Err(StartError::Superseded(by)),
+        Either::Second(output) => Ok(output),
     }
 }

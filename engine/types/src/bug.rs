@@ -249,6 +249,14 @@ PublisherHeaderUnchecked = "publisher-header-unchecked",
     ReadsUncommitted = "reads-uncommitted",
     /// A rebalance moves no replicas to a new broker.
     RebalanceOnlyEvacuates = "rebalance-only-evacuates",
+    /// After `cluster recover`, the peer handshake accepts the nodes of the old quorum.
+    RecoverAcceptsOldVoters = "recover-accepts-old-voters",
+    /// `cluster recover` elects a surviving replica without comparing the logs.
+    RecoverElectsAnyReplica = "recover-elects-any-replica",
+    /// `cluster recover` aborts the transactions whose commit markers are partly written.
+    RecoverIgnoresCommits = "recover-ignores-commits",
+    /// `cluster recover` continues with the last leader epoch that the survivors know.
+    RecoverReusesEpochs = "recover-reuses-epochs",
     /// Recovery does not verify checksums.
     RecoveryUnchecked = "recovery-unchecked",
     /// KIP-516: replicas are matched by topic name, so a recreated topic has the records of the

@@ -3,6 +3,7 @@
 mod election;
 mod links;
 mod outage;
+mod recover;
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -161,6 +162,7 @@ impl ClusterNemesis {
                 stagger,
                 tear,
             } => self.outage(step, *down, *stagger, *tear).await,
+            Action::Recover { group, crashes } => self.recover(step, group, *crashes).await,
             Action::ColdStart { disk, ahead, .. } => {
                 self.cold_start(step, machine(), disk, *ahead).await
             }

@@ -230,6 +230,7 @@ impl Action {
             | Self::AtMark(_)
             | Self::CrashVoters { .. }
             | Self::Roll { .. }
+            | Self::Recover { .. }
             | Self::Outage { .. } => None,
         }
     }
@@ -284,6 +285,7 @@ impl fmt::Display for Action {
                 format!("{crash} right after its vote, down for {}", time(down))
             }
             Self::Roll { down } => format!("rolling restart, each down for {}", time(down)),
+            Self::Recover { .. } => "the only survivors of a power loss, recovered".to_owned(),
             Self::Outage { down, stagger, .. } => {
                 let (down, stagger) = (time(down), time(stagger));
                 format!("power loss, down for {down}, restarted {stagger} apart")

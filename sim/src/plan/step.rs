@@ -210,6 +210,15 @@ pub enum Action {
         #[serde(default = "ms::<1_000>")]
         ahead: Duration,
     },
+    /// All machines lose power, and an operator runs `highwater cluster recover` on `group`. The
+    /// other brokers return with their old disks, and then with empty ones.
+    Recover {
+        /// The survivors.
+        group: Vec<Target>,
+        /// How often a crash may interrupt the command on each of them.
+        #[serde(default)]
+        crashes: u32,
+    },
     /// A crash or an I/O error of the first broker that reaches a coverage mark.
     #[serde(skip)]
     AtMark(MarkFault),
@@ -284,7 +293,7 @@ impl Action {
             | Self::Hang { target, .. }
             | Self::ColdStart { target, .. }
             | Self::Blackout { target, .. } => vec![target],
-            Self::Split { group, .. } => group.iter_mut().collect(),
+            Self::Split { group, .. } | Self::Recover { group, .. } => group.iter_mut().collect(),
             Self::Messages(rule) => rule.from.iter_mut().collect(),
             Self::AtMark(_)
             | Self::CrashVoters { .. }
@@ -318,6 +327,7 @@ impl Action {
             Self::CrashVoters { .. } => "voter-crash",
             Self::Roll { .. } => "rolling-restart",
             Self::Outage { .. } => "outage",
+            Self::Recover { .. } => "recover",
             Self::AtMark(fault) => fault.kind(),
             Self::ColdStart { .. } => "cold-start",
             Self::Blackout { .. } => "blackout",

@@ -4,6 +4,7 @@ mod drain;
 mod elect;
 mod reassign;
 mod rebalance;
+mod recover;
 mod remove;
 mod status;
 mod throttle;
@@ -64,6 +65,9 @@ pub enum ClusterCommand {
     /// Run a preferred (or unclean) leader election.
     #[command(after_help = elect::EXAMPLES)]
     Elect(elect::ElectArgs),
+    /// Rebuild a cluster that has lost a majority of its disks.
+    #[command(after_help = recover::EXAMPLES)]
+    Recover(recover::RecoverArgs),
 }
 
 /// Runs a cluster command.
@@ -81,6 +85,7 @@ pub fn run(command: ClusterCommand) -> Result<(), Failure> {
         ClusterCommand::Decommission(args) => rebalance::decommission(&args),
         ClusterCommand::Remove(args) => remove::run(&args),
         ClusterCommand::Elect(args) => elect::run(&args),
+        ClusterCommand::Recover(args) => recover::run(&args),
     }
 }
 

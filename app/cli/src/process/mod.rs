@@ -118,7 +118,8 @@ async fn run_one(process: &Process, startup: &Startup, default_port: bool) -> Re
         default_port,
     }));
     notify::ready();
-    let signal = signals.wait().await;
+    let signal = instance.run_until(signals.wait()).await;
+    let signal = signal.inspect_err(|_| process.ready.iter().for_each(ReadyFile::remove))?;
     process.stop(instance.stop(), signal, &mut signals).await
 }
 

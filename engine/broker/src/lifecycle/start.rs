@@ -33,6 +33,12 @@ use crate::trimmer::Trimmer;
 /// The index store's directory within the data directory.
 pub const KV_DIR: &str = "index";
 
+/// The file with the input of a `highwater cluster recover` that has not finished.
+pub const RECOVERY_PENDING_FILE: &str = "recovery.pending";
+
+/// The name of that file from the end of the recovery until the next startup.
+pub const RECOVERY_DONE_FILE: &str = "recovery.done";
+
 /// The lock file of the data directory. The production runtime creates it before the engine opens
 /// the directory.
 const LOCK_FILE: &str = "LOCK";
@@ -63,6 +69,12 @@ pub enum StartError {
     /// Starting would create a second cluster.
     #[error("it is empty, but other nodes consider this node a member of their cluster")]
     EmptyMember,
+    /// The data directory is partly recovered.
+    #[error("`highwater cluster recover` was interrupted in this data directory")]
+    RecoveryPending,
+    /// The given node was recovered without this one, whose logs and votes are no longer valid.
+    #[error("the cluster was recovered without this node: node {0} is in the new quorum")]
+    Superseded(BrokerId),
     /// This node cannot listen for other nodes.
     #[error("cannot listen for other nodes on {address}: {reason}")]
     Internal {
@@ -186,6 +198,7 @@ impl Broker {
             cluster_id: None,
             ignored: vec![LOCK_FILE.to_owned()],
         };
+        check_recovery_files(&runtime).await?;
         let data_dir = DataDir::open(&runtime, options).await?;
         report.is_new = data_dir.is_new();
         report.was_clean = data_dir.was_clean();
@@ -212,6 +225,24 @@ impl Broker {
             report,
         })
     }
+}
+
+/// Rejects a partly recovered data directory, and removes the input of a finished recovery.
+async fn check_recovery_files(runtime: &Runtime) -> Result<(), StartError> {
+    let disk = runtime.disk();
+    let entries = disk.list("")?;
+    let has = |name| entries.iter().any(|entry| entry.name == name);
+    if has(RECOVERY_PENDING_FILE) {
+        return Err(StartError::RecoveryPending);
+    }
+    if has(RECOVERY_DONE_FILE) {
+        // Otherwise a power loss could undo the rename, and keep the removal.
+        disk.sync_dir("").await?;
+        disk.remove(RECOVERY_DONE_FILE)?;
+        disk.sync_dir("").await?;
+        warn!(runtime, "first startup after `highwater cluster recover`");
+    }
+    Ok(())
 }
 
 fn log_replay(runtime: &Runtime, data_dir: &DataDir) {
@@ -265,7 +296,7 @@ async fn open_metadata(
         if let Ok(Some(state)) = read_state(runtime.disk())
             && state.has_cluster_id()
         {
-            peers.set_cluster_id(state.cluster_id());
+            peers.set_cluster_id(state.cluster_id(), state.recovery_id());
         }
     }
     let transport: Arc<dyn Transport> = match &peers {
@@ -317,6 +348,7 @@ async fn start_peers(
         secret: Secret::new(&config.secret),
         cluster: Arc::default(),
         is_expected_member: dispatcher.expected_member_flag(),
+        superseded: Arc::default(),
     };
     let address = &config.internal;
     let listening = runtime.net().listen(address).await;

@@ -169,13 +169,7 @@ impl LogManager {
             Ok((log, recovery)) => {
                 report.scanned_bytes += recovery.scanned_bytes;
                 report.truncated_bytes += recovery.truncated_bytes;
-                // The log may have lost fsynced records: the corruption was not caused by a power
-                // loss, or the checkpoint does not show how far the log was synced.
-                let is_damaged = recovery.truncated_at.is_some() || recovery.truncated_segments > 0;
-                if recovery.truncated_bytes > 0 && ctx.data_dir.checkpoint_was_corrupt()
-                    || is_damaged && ctx.data_dir.same_boot()
-                    || recovery.missing.is_some()
-                {
+                if ctx.data_dir.is_possible_loss(&recovery) {
                     ctx.data_dir
                         .record_possible_loss(options.topic_id, name.partition)
                         .await;

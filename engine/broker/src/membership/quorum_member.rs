@@ -122,7 +122,8 @@ impl QuorumMember {
             }
             ctx.runtime.sleep(BACKOFF).await;
         }
-        peers.set_cluster_id(ctx.metadata.state().cluster_id());
+        let state = ctx.metadata.state();
+        peers.set_cluster_id(state.cluster_id(), state.recovery_id());
     }
 
     /// Rejoins the quorum after the data directory was restored from an old copy, which lacks votes

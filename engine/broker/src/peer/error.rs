@@ -140,6 +140,21 @@ pub enum HandshakeError {
          from the node list, or let it join with an empty data directory"
     )]
     OtherCluster(BrokerId),
+    /// The cluster was recovered without this node.
+    #[error("node {0} was recovered without this node, which needs an empty data directory")]
+    Superseded(BrokerId),
+    /// The cluster was recovered without the other node.
+    #[error(
+        "node {0} has a data directory from before `highwater cluster recover`; start it with an \
+         empty one"
+    )]
+    NotRecovered(BrokerId),
+    /// The nodes were recovered from different sets of survivors.
+    #[error(
+        "node {0} and this node were recovered separately, and now are two clusters; start the \
+         nodes of one of them with empty data directories"
+    )]
+    RecoveredSeparately(BrokerId),
     /// The nodes have different secrets.
     #[error("node {0} has a different secret; start all nodes of a cluster with the same one")]
     OtherSecret(BrokerId),

@@ -22,6 +22,7 @@ use hmac::{Hmac, Mac};
 use sha2::{Digest, Sha256};
 
 use super::input::Input;
+use super::recovered::{check_recovery, has_other_cluster_id};
 use super::{HandshakeError, Identity};
 
 const PROOF_BYTES: usize = 32;
@@ -77,6 +78,12 @@ pub(super) async fn connect(
     if accepted != [1] || expected_proof.verify_slice(&their_proof).is_err() {
         return Err(HandshakeError::OtherSecret(theirs.node).into());
     }
+    // Only the connector stops: a recovered copy at another address must not stop a live cluster.
+    check_recovery(&mine, &theirs).inspect_err(|error| {
+        if let HandshakeError::Superseded(by) = error {
+            me.superseded.set(*by);
+        }
+    })?;
     match expected {
         Some(expected) if expected != theirs.node => {
             let found = theirs.node;
@@ -116,6 +123,7 @@ pub(super) async fn accept(
     }
     let proof = proof(me, Side::Acceptor, &got, &sent).finalize();
     send(output, &[&[1], &proof.into_bytes()]).await?;
+    check_recovery(&mine, &theirs)?;
     if theirs.cluster != 0 && me.cluster.load(Ordering::Relaxed) == 0 {
         me.is_expected_member.store(true, Ordering::Relaxed);
     }
@@ -173,7 +181,7 @@ fn check(mine: &Hello, theirs: &[u8; HELLO_BYTES]) -> Result<Hello, HandshakeErr
             ours: (mine.oldest, mine.version),
         });
     }
-    if theirs.is_of_other_cluster(mine.cluster) {
+    if has_other_cluster_id(mine, &theirs) {
         return Err(HandshakeError::OtherCluster(node));
     }
     match (theirs.has_secret, mine.has_secret) {

@@ -4,8 +4,10 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use highwater_metadata::state::RecoveryId;
 use highwater_types::BrokerId;
-use sha2::{Digest, Sha256};
+
+use super::recovered::{SupersededSignal, cluster_field};
 
 /// The identity that a node presents to its peers.
 #[derive(Clone, Debug)]
@@ -22,16 +24,15 @@ pub(crate) struct Identity {
     /// Whether a member of a cluster connected while this node had no cluster; shared by all
     /// clones.
     pub is_expected_member: Arc<AtomicBool>,
+    /// Whether the cluster was recovered without this node; shared by all clones.
+    pub superseded: Arc<SupersededSignal>,
 }
 
 impl Identity {
-    /// Sets the cluster id. From now on, nodes of other clusters are rejected.
-    pub(crate) fn set_cluster_id(&self, id: &str) {
-        let hash = Sha256::digest(id);
-        let mark = hash
-            .first_chunk()
-            .map_or(0, |mark| u64::from_be_bytes(*mark));
-        self.cluster.store(mark.max(1), Ordering::Relaxed);
+    /// Sets the cluster id. From now on, nodes of other clusters or recoveries are rejected.
+    pub(crate) fn set_cluster_id(&self, id: &str, recovery: RecoveryId) {
+        self.cluster
+            .store(cluster_field(id, recovery), Ordering::Relaxed);
     }
 }
 

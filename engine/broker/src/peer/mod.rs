@@ -19,6 +19,7 @@ mod input;
 mod keepalive;
 mod link;
 mod peers;
+mod recovered;
 mod run;
 mod serve;
 #[cfg(test)]

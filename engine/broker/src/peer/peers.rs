@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_channel::mpsc::{UnboundedSender, unbounded};
+use highwater_metadata::state::RecoveryId;
 use highwater_protocol_peer::{Frame, Notice, Request, Response};
 use highwater_runtime::task::{Either, select_biased};
 use highwater_runtime::{Lock, LogLimiter, NetError, Runtime, error};
@@ -92,8 +93,13 @@ impl Peers {
     }
 
     /// Sets this node's cluster id: see [`Identity::set_cluster_id`].
-    pub(crate) fn set_cluster_id(&self, id: &str) {
-        self.me.set_cluster_id(id);
+    pub(crate) fn set_cluster_id(&self, id: &str, recovery: RecoveryId) {
+        self.me.set_cluster_id(id, recovery);
+    }
+
+    /// Waits until this node finds a peer that was recovered without it, and returns that peer.
+    pub async fn superseded(&self) -> BrokerId {
+        self.me.superseded.wait().await
     }
 
     /// Whether a member of a cluster connected to this node while it had no cluster.

@@ -101,6 +101,7 @@ impl MetadataPublisher {
             | MetadataRecord::GroupConfigured { .. }
             | MetadataRecord::PartitionChanged { .. }
             | MetadataRecord::Cluster { .. }
+            | MetadataRecord::ClusterRecovered { .. }
             | MetadataRecord::MockKeyGenerated { .. }
             | MetadataRecord::UsersInitialized
             | MetadataRecord::GracePeriodGranted { .. }

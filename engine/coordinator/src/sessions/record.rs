@@ -139,6 +139,45 @@ impl Key {
     }
 }
 
+/// A field of a session that the coordinator stores without interpreting it.
+#[derive(Clone, Copy, Debug)]
+pub enum SessionField<'a> {
+    /// The progress of the session with this key.
+    Progress(&'a SessionKey),
+    /// One subscription.
+    Subscription,
+}
+
+/// Returns `record` with the result of `rewrite` in place of its [`SessionField`]; `None` if it
+/// has no such field, or `rewrite` returns `None`.
+///
+/// # Errors
+/// [`RecordError`]: the record is corrupt, or has another version.
+pub fn rewrite_field(
+    record: &Record,
+    rewrite: impl FnOnce(SessionField<'_>, &Bytes) -> Option<Bytes>,
+) -> Result<Option<Record>, RecordError> {
+    let Some(value) = &record.value else {
+        return Ok(None);
+    };
+    let (key, mut input) = (Key::decode(&record.key)?, Input::after(VERSION, value)?);
+    let (field, old) = match &key {
+        Key::Session(id) => (SessionField::Progress(id), session(&mut input)?.progress),
+        Key::Subscription(..) => (SessionField::Subscription, input.bytes()?),
+        _ => return Ok(None),
+    };
+    input.end()?;
+    Ok(rewrite(field, &old).map(|new| {
+        // In both values, the field and its length come last.
+        let mut out = BytesMut::from(&value[..value.len() - old.len() - size_of::<u32>()]);
+        put_bytes(&mut out, &new);
+        Record {
+            key: record.key.clone(),
+            value: Some(out.freeze()),
+        }
+    }))
+}
+
 fn put_session(out: &mut BytesMut, session: &Session) {
     out.put_u32(session.owner.node.0);
     out.put_u64(session.owner.incarnation);

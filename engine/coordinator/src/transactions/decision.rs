@@ -76,6 +76,29 @@ pub(super) fn decide(
 }
 
 impl TransactionMetadata {
+    /// The id and epoch in the batches of the transaction whose commit markers are being written.
+    #[must_use]
+    pub fn committing_producer(&self) -> Option<ProducerIdAndEpoch> {
+        (self.state == State::PrepareCommit).then(|| self.previous.unwrap_or(self.producer))
+    }
+
+    /// The state after a cluster recovery has ended all transactions. Partitions may know later
+    /// epochs than this state, so all epochs are fenced, and InitProducerId assigns a new id.
+    #[must_use]
+    pub fn recovered(&self) -> Self {
+        Self {
+            producer: ProducerIdAndEpoch {
+                epoch: ProducerEpoch(i16::MAX),
+                ..self.producer
+            },
+            previous: None,
+            state: State::Empty,
+            started_ms: -1,
+            partitions: BTreeSet::new(),
+            ..self.clone()
+        }
+    }
+
     /// The response to a request that leads to this state.
     pub(super) fn granted(&self) -> Granted {
         Granted {

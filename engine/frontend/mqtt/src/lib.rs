@@ -16,6 +16,7 @@
 //! | 12 | `admin` | listings, metrics, and the requests of the console and the command line |
 //! | 11 | `bridge` | sessions that connect to other brokers |
 //! | 10 | `connection` | the shell around a session: socket, WebSocket, login |
+//! | 9 | `recovery` | lowers stored offsets to the log end offsets of a recovered cluster |
 //! | 9 | `frontend` | creates the services of the broker and of each core |
 //! | 8 | `shared_subscription` | dispatchers and members |
 //! | 7 | `store` | stored sessions, wills, takeover |
@@ -46,6 +47,7 @@ mod lifecycle;
 mod mapping;
 pub mod peer;
 mod publish;
+pub mod recovery;
 mod retained;
 mod session;
 mod shared_subscription;

@@ -15,6 +15,7 @@ use highwater_runtime::{Disk, DiskError};
 use highwater_types::{TopicId, TopicIdPartition};
 
 use super::{DataDir, remove_durably};
+use crate::RecoveryReport;
 use crate::coding::{self, Decoder, Opened};
 
 const FILE: &str = "possible-loss";
@@ -24,6 +25,16 @@ const VERSION: u8 = 1;
 pub(super) type PossibleLosses = BTreeSet<TopicIdPartition>;
 
 impl DataDir {
+    /// Whether a log with this `recovery` may have lost fsynced records: the corruption was not
+    /// caused by a power loss, or the checkpoint does not show how far the log was synced.
+    #[must_use]
+    pub fn is_possible_loss(&self, recovery: &RecoveryReport) -> bool {
+        let is_damaged = recovery.truncated_at.is_some() || recovery.truncated_segments > 0;
+        recovery.truncated_bytes > 0 && self.checkpoint_was_corrupt()
+            || is_damaged && self.same_boot()
+            || recovery.missing.is_some()
+    }
+
     /// Records that this partition's log was truncated at corruption. The controller must learn of
     /// this before the replica counts as a member of the ISR or ELR.
     pub async fn record_possible_loss(&self, topic: TopicId, partition: u32) {

@@ -132,19 +132,26 @@ impl OfflineLog {
 /// # Errors
 /// The directory cannot be listed. Files that cannot be read are skipped.
 pub fn stored_crc_seed(disk: &Disk, dir: &str) -> Result<CrcSeed, DiskError> {
+    // If no file identifies the partition, no batch can be verified.
+    let (topic_id, partition) = stored_partition(disk, dir)?.unwrap_or((TopicId::NONE, 0));
+    Ok(CrcSeed::new(topic_id, partition))
+}
+
+/// Returns the topic id and partition index that the files in `dir` record, if any.
+///
+/// # Errors
+/// As [`stored_crc_seed`].
+pub fn stored_partition(disk: &Disk, dir: &str) -> Result<Option<(TopicId, u32)>, DiskError> {
     let content = disk.read(&path_in(dir, meta::FILE)).unwrap_or_default();
     if let MetaRead::Good(meta) = PartitionMeta::decode(&content) {
-        return Ok(CrcSeed::new(meta.topic_id, meta.partition));
+        return Ok(Some((meta.topic_id, meta.partition)));
     }
     let segments = Files::of(&disk.list(dir)?).segments;
     let header = segments.iter().find_map(|(no, _)| {
         let file = SegmentFile::open(disk, &path_in(dir, &name(*no))).ok()?;
         read_header(&file, file.len()).ok()?
     });
-    // If no file identifies the partition, no batch can be verified.
-    let owner = header.map(|header| (header.topic_id, header.partition));
-    let (topic_id, partition) = owner.unwrap_or((TopicId::NONE, 0));
-    Ok(CrcSeed::new(topic_id, partition))
+    Ok(header.map(|header| (header.topic_id, header.partition)))
 }
 
 /// The path of `file` in a directory. The empty string is the disk's root directory.

@@ -101,6 +101,12 @@ pub(super) fn every_record() -> Vec<MetadataRecord> {
             is_present: true,
         },
         MetadataRecord::UsersInitialized,
+        MetadataRecord::ClusterRecovered {
+            id: crate::state::RecoveryId {
+                count: 1,
+                checksum: 7,
+            },
+        },
         MetadataRecord::MockKeyGenerated {
             key: highwater_sasl::MockKey([7; 32]),
         },

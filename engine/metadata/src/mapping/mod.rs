@@ -74,6 +74,23 @@ impl Mapping {
         let stored = self.topics.get(&topic.id).cloned();
         stored.or_else(|| self.rules().uses(&topic.name).then(created))
     }
+
+    /// Lowers all offsets to the log end offsets `end_of`, after a loss of records.
+    pub(crate) fn truncate_to(&mut self, end_of: &dyn Fn(TopicIdPartition) -> Offset) {
+        for boundary in &mut self.routing.boundaries {
+            boundary.ends.retain(|key, offset| {
+                *offset = end_of(*key).min(*offset);
+                *offset > Offset::ZERO
+            });
+        }
+        for (id, history) in &mut self.topics {
+            let versions = Arc::make_mut(history).versions.iter_mut();
+            let starts = versions.flat_map(|it| it.starts.iter_mut().zip(0..));
+            for (start, index) in starts.filter(|(start, _)| **start != PENDING) {
+                *start = end_of(TopicIdPartition::new(*id, index)).min(*start);
+            }
+        }
+    }
 }
 
 impl MetadataState {

@@ -74,6 +74,7 @@ impl MetadataState {
                 }
                 self.cluster_id = Some(Arc::clone(id));
             }
+            MetadataRecord::ClusterRecovered { id } => self.recovery_id = *id,
             MetadataRecord::TopicCreated { topic } => self.insert(topic)?,
             MetadataRecord::TopicDeleted { id } => self.remove(*id)?,
             MetadataRecord::PartitionsAdded {
@@ -226,6 +227,10 @@ impl MetadataState {
             self.mock_key
                 .map(|key| MetadataRecord::MockKeyGenerated { key }),
         );
+        if self.recovery_id.count > 0 {
+            let id = self.recovery_id;
+            records.push(MetadataRecord::ClusterRecovered { id });
+        }
         if self.next_producer_id > 0 {
             let end = self.next_producer_id;
             records.push(MetadataRecord::ProducerIdsAllocated { first: 0, end });

@@ -16,6 +16,7 @@ mod partitions;
 mod placement;
 mod reassign;
 mod record;
+mod recovery;
 mod sealed;
 #[cfg(test)]
 mod tests;
@@ -56,6 +57,7 @@ pub use leaderless::LeaderlessPartitions;
 pub use names::{TOPIC_NAME_BYTES_MAX, check_topic_name};
 pub use reassign::ReassignError;
 pub use record::{BrokerState, ConfigChange, MetadataRecord, PartitionState, Topic};
+pub use recovery::{RecoveryId, SKIPPED_EPOCHS};
 
 /// How many producer ids a broker gets at once; ids that it does not use are lost.
 pub const PRODUCER_ID_BLOCK: i64 = 1_000;
@@ -65,6 +67,7 @@ pub const PRODUCER_ID_BLOCK: i64 = 1_000;
 pub struct MetadataState {
     cluster_id: Option<Arc<str>>,
     mock_key: Option<MockKey>,
+    recovery_id: RecoveryId,
     topics: BTreeMap<Arc<str>, Arc<Topic>>,
     names: BTreeMap<TopicId, Arc<str>>,
     /// Names with `.` or `_`, by their form with `_` for each `.`: names with equal forms collide.

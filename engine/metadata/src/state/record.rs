@@ -21,6 +21,11 @@ pub enum MetadataRecord {
         /// The cluster id, 22 characters.
         id: Arc<str>,
     },
+    /// The quorum was rebuilt from the surviving nodes. Only snapshots contain this record.
+    ClusterRecovered {
+        /// The last recovery.
+        id: super::RecoveryId,
+    },
     /// The key for the mock credentials of unknown users was generated, with the cluster.
     MockKeyGenerated {
         /// The secret key.
@@ -185,6 +190,7 @@ impl MetadataRecord {
             | Self::DecommissionChanged { .. }
             | Self::BrokerRemoved { .. } => true,
             Self::Cluster { .. }
+            | Self::ClusterRecovered { .. }
             | Self::MockKeyGenerated { .. }
             | Self::UsersInitialized
             | Self::GracePeriodGranted { .. }

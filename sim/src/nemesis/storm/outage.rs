@@ -32,7 +32,7 @@ impl ClusterNemesis {
     }
 
     /// Traces and counts the fault of `step`, which always has an effect.
-    fn inject(&self, step: &Step, whom: &str) {
+    pub(super) fn inject(&self, step: &Step, whom: &str) {
         self.trace(step, whom);
         self.workload.faults.count_injected();
         self.workload.faults.count_effective(step.action.kind());
@@ -93,7 +93,7 @@ impl ClusterNemesis {
     }
 
     /// Claims all machines and runs `fault`. Does nothing if another fault keeps its claim on one.
-    async fn with_all(&self, fault: impl Future<Output = ()>) {
+    pub(super) async fn with_all(&self, fault: impl Future<Output = ()>) {
         let world = &self.workload.cluster;
         let claimed = || (world.nodes().iter()).find(|node| !world.is_free(node.number()));
         exec::wait(CLAIM_LIMIT, claimed).await;

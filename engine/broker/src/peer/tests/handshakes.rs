@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use highwater_metadata::state::RecoveryId;
 use highwater_protocol_peer::{Discover, HELLO_BYTES, Hello, PEER_VERSION, PEER_VERSION_OLDEST};
 use highwater_runtime::{NetError, Reader, Writer};
 use highwater_sim_runtime::TestRuntime;
@@ -108,7 +109,7 @@ fn nodes_of_different_clusters_are_rejected() {
     let (three, four) = (pair.one.machine(3), pair.one.machine(4));
     let of = |runtime: &TestRuntime, node, cluster| {
         let identity = identity(runtime, node);
-        identity.set_cluster_id(cluster);
+        identity.set_cluster_id(cluster, RecoveryId::default());
         identity
     };
     pair.one.block_on(async {
@@ -131,12 +132,12 @@ fn a_node_that_joins_a_cluster_disconnects_nodes_of_other_clusters() {
         let newborn = identity(&three, 3);
         let _three = TestService::open(&three, newborn.clone()).await;
         let stranger = identity(&four, 4);
-        stranger.set_cluster_id("b");
+        stranger.set_cluster_id("b", RecoveryId::default());
         let peers = Peers::new(four.handle(), stranger);
         peers.set_address(BrokerId(3), "10.0.0.3:9093");
         let echo = || peers.call(BrokerId(3), ask("echo", b"x"), LONG);
         assert_eq!(echo().await, Ok(response(b"x")));
-        newborn.set_cluster_id("a");
+        newborn.set_cluster_id("a", RecoveryId::default());
         assert!(matches!(echo().await, Err(PeerError::Broken { .. })));
         let rejected = echo().await;
         let reason = HandshakeError::OtherCluster(BrokerId(3));

@@ -27,6 +27,7 @@ pub(super) fn identity(runtime: &TestRuntime, node: u32) -> Identity {
         secret: Secret::new(b"everybody's"),
         cluster: Arc::default(),
         is_expected_member: Arc::default(),
+        superseded: Arc::default(),
     }
 }
 

@@ -48,6 +48,15 @@ impl StartOffsets {
         raised
     }
 
+    /// Lowers the offsets to the log end offsets `end_of`. Returns whether any has changed.
+    pub(crate) fn truncate_to(&mut self, end_of: &dyn Fn(TopicIdPartition) -> Offset) -> bool {
+        let lowered = self
+            .iter()
+            .map(|(key, it)| (key, it.min(end_of(key))))
+            .collect();
+        std::mem::replace(self, lowered) != *self
+    }
+
     /// A copy in which no offset is above the one that `others` have for its partition.
     pub(crate) fn lowered(&self, others: &Self) -> Self {
         let lower = |(partition, offset): (_, Offset)| {

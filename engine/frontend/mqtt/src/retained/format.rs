@@ -32,7 +32,7 @@ pub(crate) struct Source {
 
 /// A decoded record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RetainedRecord<'a> {
+pub(crate) enum RetainedRecord<'a> {
     Set(&'a str, Source),
     Cleared(&'a str),
     Checkpoint(Source),
@@ -42,7 +42,7 @@ pub(super) enum RetainedRecord<'a> {
 
 impl<'a> RetainedRecord<'a> {
     /// Returns `None` for a record that [`RetainedBatches`] did not write.
-    pub(super) fn decode(frame: &FrameView<'a>) -> Option<Self> {
+    pub(crate) fn decode(frame: &FrameView<'a>) -> Option<Self> {
         let (SOURCE_HEADER, Some(source)) = Headers::new(frame.headers).last()? else {
             return None;
         };
@@ -63,7 +63,7 @@ impl<'a> RetainedRecord<'a> {
 
 /// Builds the batches of one round of copying.
 #[derive(Default)]
-pub(super) struct RetainedBatches {
+pub(crate) struct RetainedBatches {
     batches: Vec<StagedBatch>,
     open: Option<BatchBuilder>,
     headers: HeadersBuilder,
@@ -105,7 +105,7 @@ impl RetainedBatches {
     }
 
     /// Ends the round with a checkpoint. It comes last, because a crash can cut off any suffix.
-    pub(super) fn finish(
+    pub(crate) fn finish(
         mut self,
         copied: Source,
         is_truncated: bool,

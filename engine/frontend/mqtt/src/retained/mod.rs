@@ -8,7 +8,7 @@
 pub(crate) mod admission;
 mod copier;
 mod expiry;
-mod format;
+pub(crate) mod format;
 #[cfg(debug_assertions)]
 pub(crate) mod fuzz;
 pub(crate) mod index;

@@ -24,6 +24,7 @@ use super::backlog::Backlog;
 use crate::mapping::offsets::StartOffsets;
 use crate::peer::{MemberReport, SharedSubscriptionMember, SharedSubscriptionResponse};
 pub(super) use config::GroupConfig;
+pub(crate) use format::truncate_group;
 use member::{Assigned, Member, Offer};
 
 /// Every snapshot has all members, which limits their number.

@@ -9,7 +9,7 @@ use highwater_coordinator::coding::{Input, put_bytes};
 use highwater_coordinator::machine::RecordError;
 use highwater_metadata::acl::Identity;
 use highwater_protocol_mqtt::{QoS, SubscriptionOptions};
-use highwater_types::Offset;
+use highwater_types::{Offset, TopicIdPartition};
 
 use crate::mapping::OwnedPublish;
 use crate::mapping::offsets::StartOffsets;
@@ -85,6 +85,21 @@ pub(crate) fn encode_subscription(subscription: &Subscription, positions: &Start
         None => put_offsets(&mut out, starts.above(positions)),
     }
     out.freeze()
+}
+
+/// Lowers the start offsets in a result of [`encode_subscription`]; `None` if none is too high.
+pub(crate) fn truncate_subscription(
+    bytes: &Bytes,
+    end_of: &dyn Fn(TopicIdPartition) -> Offset,
+) -> Option<Bytes> {
+    let (mut input, mut out) = (Input(bytes.clone()), BytesMut::new());
+    out.put_u8(input.u8().ok().filter(|flags| flags & 1 << 4 == 0)?);
+    out.put_u32(input.u32().ok()?);
+    let mut starts = offsets(&mut input).ok()?;
+    starts.truncate_to(end_of).then(|| {
+        put_offsets(&mut out, starts.iter());
+        out.freeze()
+    })
 }
 
 /// Decodes a list of filters, each followed by its value. Empty `bytes` are no subscriptions.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_coordinator::coding::{Input, put_bytes};
 use highwater_coordinator::machine::RecordError;
-use highwater_types::{Offset, plant};
+use highwater_types::{Offset, TopicIdPartition, plant};
 
 use super::assign::RESERVED_SERIALS;
 use super::member::{Assigned, Member, Offer};
@@ -84,6 +84,25 @@ impl SharedSubscription {
         group.index_names();
         input.end().map(|()| group)
     }
+}
+
+/// Removes the offsets beyond `end_of` from a stored group; `None` if it has none.
+pub(crate) fn truncate_group(
+    bytes: &Bytes,
+    end_of: &dyn Fn(TopicIdPartition) -> Offset,
+) -> Option<Bytes> {
+    let mut group =
+        SharedSubscription::decode(bytes, GroupConfig::default(), Duration::ZERO).ok()?;
+    let mut cursors = group.backlog.first_unassigned(&StartOffsets::default());
+    let before = group.encode(&cursors);
+    cursors.truncate_to(end_of);
+    group.qos0_starts.truncate_to(end_of);
+    let exists = |offer: &Offer| offer.record.1 < end_of(offer.record.0);
+    group.waiting.retain(|_, offer| exists(offer));
+    for member in group.members.values_mut() {
+        member.assigned.retain(|_, it| exists(&it.offer));
+    }
+    Some(group.encode(&cursors)).filter(|after| *after != before)
 }
 
 fn member(input: &mut Input, now: Duration) -> Result<(u64, Member), RecordError> {

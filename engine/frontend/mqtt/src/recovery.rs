@@ -1,0 +1,77 @@
+//! Lowers the offsets in MQTT's internal topics to the log end offsets of a recovered cluster.
+//!
+//! New records reuse the offsets of lost ones, so a reader that kept its position would skip them.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use highwater_coordinator::machine::{Record, RecordError};
+use highwater_coordinator::sessions::{SessionField, rewrite_field};
+use highwater_record::{FrameView, StagedBatch};
+use highwater_types::{Offset, TopicIdPartition};
+
+use crate::retained::format::{RetainedBatches, RetainedRecord, Source};
+use crate::shared_subscription::truncate_group;
+use crate::store::format::{Progress, truncate_subscription};
+
+/// Returns the replacement for a `record` of `__mqtt_sessions` that has offsets beyond `end_of`.
+/// A corrupt session is left as it is: the broker reports it when its client connects.
+///
+/// # Errors
+/// [`RecordError`]: no coordinator can load this record.
+pub fn truncate_session(
+    record: &Record,
+    end_of: &dyn Fn(TopicIdPartition) -> Offset,
+) -> Result<Option<Record>, RecordError> {
+    rewrite_field(record, |field, bytes| match field {
+        SessionField::Subscription => truncate_subscription(bytes, end_of),
+        SessionField::Progress(key) if key.internal_name().is_some() => {
+            truncate_group(bytes, end_of)
+        }
+        SessionField::Progress(_) => truncate_progress(bytes, end_of),
+    })
+}
+
+/// Messages in flight stay: their checksums show that a record was replaced.
+fn truncate_progress(bytes: &Bytes, end_of: &dyn Fn(TopicIdPartition) -> Offset) -> Option<Bytes> {
+    let mut progress = Progress::decode(bytes).ok()?;
+    let mut is_changed = progress.positions.truncate_to(end_of);
+    for (_, _, starts) in &mut progress.scans {
+        is_changed |= Rc::make_mut(starts).truncate_to(end_of);
+    }
+    is_changed.then(|| progress.encode())
+}
+
+/// The offsets up to which the retained messages of each partition are copied.
+#[derive(Debug, Default)]
+pub struct RetainedCheckpoints(BTreeMap<TopicIdPartition, Offset>);
+
+impl RetainedCheckpoints {
+    /// Applies the next record of `__mqtt_retained`.
+    pub fn apply(&mut self, frame: &FrameView<'_>) {
+        if let Some(RetainedRecord::Checkpoint(copied) | RetainedRecord::Truncated(copied)) =
+            RetainedRecord::decode(frame)
+        {
+            self.0.insert(copied.partition, copied.offset);
+        }
+    }
+
+    /// The batches that lower the checkpoints beyond `end_of`.
+    #[must_use]
+    pub fn truncations(
+        self,
+        end_of: &dyn Fn(TopicIdPartition) -> Offset,
+        now_ms: i64,
+    ) -> Vec<StagedBatch> {
+        let mut batches = Vec::new();
+        for (partition, copied) in self.0 {
+            let offset = end_of(partition);
+            if offset < copied {
+                let end = Source { partition, offset };
+                batches.extend(RetainedBatches::default().finish(end, true, now_ms));
+            }
+        }
+        batches
+    }
+}

@@ -1,0 +1,229 @@
+//! The loss of the quorum: an operator recovers the cluster from survivors on separate machines.
+//!
+//! This fault allows no loss of records by itself. With an in-sync survivor, all checkers apply.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_broker::RECOVERY_PENDING_FILE;
+use highwater_metadata::MetadataState;
+use highwater_recovery::{Inventory, Plan, RecoveryError, Survivor, plan_recovery, recover};
+use highwater_runtime::{Lock, Runtime};
+use highwater_sim_runtime::Tear;
+use highwater_types::{Offset, TopicIdPartition};
+
+use super::ClusterNemesis;
+use crate::exec::{self, Machine};
+use crate::history::Failure;
+use crate::nemesis::{lose_power, restart};
+use crate::node::{Node, Status};
+use crate::plan::{Step, Target};
+
+const COMPLETES: &str = "cluster recovery: the command completes, and the survivors start";
+const COMPLETE_LOGS: &str = "cluster recovery: the committed records of every survivor are kept";
+const NEW_EPOCHS: &str = "cluster recovery: no epoch and no producer id is used twice";
+const REJECTED: &str = "cluster recovery: a broker exits on an old or partly recovered directory";
+
+/// How long the command, or a startup, may take.
+const LIMIT: Duration = Duration::from_secs(15);
+
+/// A crash comes within this many disk operations of the confirmation.
+const CRASH_OPERATIONS_MAX: u64 = 30;
+
+impl ClusterNemesis {
+    pub(super) async fn recover(&self, step: &Step, group: &[Target], crashes: u32) {
+        let world = &self.workload.cluster;
+        self.with_all(async {
+            let group = Vec::from_iter(group.iter().filter_map(|it| world.resolve(*it)));
+            let (survivors, lost): (Vec<_>, Vec<_>) = world
+                .nodes()
+                .iter()
+                .partition(|it| group.contains(&it.number()));
+            if survivors.is_empty() {
+                return;
+            }
+            self.inject(step, &format!("brokers {group:?}"));
+            let recovered = async {
+                self.recover_directories(&survivors, crashes).await?;
+                self.restart_all(&survivors, &lost).await
+            };
+            if let Err(failure) = recovered.await {
+                self.workload.fail(failure);
+            }
+        })
+        .await;
+    }
+
+    async fn recover_directories(&self, survivors: &[&Node], crashes: u32) -> Result<(), Failure> {
+        let (workload, world) = (&self.workload, &self.workload.cluster);
+        let (old, committed) = (
+            world.latest_metadata().unwrap_or_default(),
+            committed_on(survivors),
+        );
+        for node in world.nodes() {
+            lose_power(workload, node, Tear::default());
+        }
+        let mut inventories = Vec::new();
+        for node in survivors {
+            inventories.extend(run_command(node, None, false).await?.inventories);
+        }
+        for node in survivors {
+            for crash in 0..crashes {
+                let _ = run_command(node, Some(inventories.clone()), true).await;
+                if crash % 2 == 0 {
+                    lose_power(workload, node, Tear::default());
+                }
+                if node.disk().peek(RECOVERY_PENDING_FILE, |_| ()).is_some() {
+                    workload.marks.add("workload.recovery-interrupted");
+                    self.expect_exit(&[node], "was interrupted").await?;
+                }
+            }
+            let plan = run_command(node, Some(inventories.clone()), false).await?;
+            lose_power(workload, node, Tear::default());
+            check_plan(&plan, &old, &committed)?;
+            // The operator has confirmed these elections.
+            for place in workload.partitions() {
+                let topic = plan.metadata.topic(&place.topic_name());
+                if let Some(state) =
+                    topic.and_then(|it| it.partitions.get(place.partition as usize))
+                {
+                    workload
+                        .history
+                        .borrow_mut()
+                        .declared_unclean
+                        .insert(place, state.unclean.0);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn restart_all(&self, survivors: &[&Node], lost: &[&Node]) -> Result<(), Failure> {
+        survivors
+            .iter()
+            .for_each(|node| restart(&self.workload, node));
+        let late = || survivors.iter().find(|node| node.status() != Status::Up);
+        if let Some(node) = exec::wait(LIMIT, late).await {
+            return Err(Failure::liveness(COMPLETES, status_of(node)));
+        }
+        // The clients use the survivors alone for a while.
+        exec::sleep(Duration::from_secs(2)).await;
+        self.expect_exit(lost, "recovered without this node")
+            .await?;
+        for node in lost {
+            node.replace_disk();
+            restart(&self.workload, node);
+        }
+        Ok(())
+    }
+
+    /// Starts `nodes`, whose startup must fail with `reason`.
+    async fn expect_exit(&self, nodes: &[&Node], reason: &str) -> Result<(), Failure> {
+        nodes.iter().for_each(|node| restart(&self.workload, node));
+        for node in nodes {
+            exec::wait(LIMIT, || (node.status() == Status::Starting).then_some(())).await;
+            if !matches!(node.status(), Status::Ended(why) if why.contains(reason)) {
+                return Err(Failure::safety(REJECTED, status_of(node)));
+            }
+            node.kill();
+        }
+        Ok(())
+    }
+}
+
+fn status_of(node: &Node) -> String {
+    format!("broker {}: {:?}", node.number(), node.status())
+}
+
+/// Runs the command in a process of its own: with the inventories `with`, or else to export one.
+async fn run_command(
+    node: &Node,
+    with: Option<Vec<Inventory>>,
+    crashes: bool,
+) -> Result<Plan, Failure> {
+    let result = Arc::new(Lock::new(None));
+    let input = (node.clone(), with, Arc::clone(&result));
+    let process = Machine::start("recover", move || {
+        let (node, with, result) = input.clone();
+        async move {
+            let plan = command(node.new_process(), with, crashes.then_some(&node)).await;
+            *result.lock() = Some(plan);
+        }
+    });
+    exec::wait(LIMIT, || result.lock().is_none().then_some(())).await;
+    process.kill();
+    node.disk().kill();
+    let failure =
+        |why: String| Failure::liveness(COMPLETES, format!("broker {}: {why}", node.number()));
+    let result = result
+        .lock()
+        .take()
+        .ok_or_else(|| failure("timed out".to_owned()))?;
+    result.map_err(|error| failure(error.to_string()))
+}
+
+async fn command(
+    runtime: Runtime,
+    with: Option<Vec<Inventory>>,
+    crashing: Option<&Node>,
+) -> Result<Plan, RecoveryError> {
+    let local = vec![Survivor::open(runtime.clone()).await?];
+    let plan = plan_recovery(&local, with.clone().unwrap_or_default())?;
+    if let Some(node) = crashing {
+        node.disk()
+            .crash_after_operations(1 + runtime.draw("recover.crash") % CRASH_OPERATIONS_MAX);
+    }
+    if with.is_some() {
+        recover(local, &plan).await?;
+    }
+    Ok(plan)
+}
+
+/// For each partition, the highest offset that one of `nodes` knows to be committed and fsynced.
+fn committed_on(nodes: &[&Node]) -> BTreeMap<TopicIdPartition, Offset> {
+    let mut committed = BTreeMap::new();
+    for broker in nodes.iter().filter_map(|node| node.broker()) {
+        for partition in broker.catalog().partitions() {
+            let synced = partition.with_log(|log| log.synced());
+            let known = committed.entry(partition.key()).or_insert(Offset::ZERO);
+            *known = partition.offsets().high_watermark.min(synced).max(*known);
+        }
+    }
+    committed
+}
+
+/// Compares `plan` with the newest metadata of any broker, including the lost ones.
+fn check_plan(
+    plan: &Plan,
+    old: &MetadataState,
+    committed: &BTreeMap<TopicIdPartition, Offset>,
+) -> Result<(), Failure> {
+    let counters = |it: &MetadataState| (it.next_producer_id(), it.routing().epoch());
+    let (before, after) = (counters(old), counters(&plan.metadata));
+    if after.0 < before.0 || after.1 <= before.1 {
+        return Err(Failure::safety(
+            NEW_EPOCHS,
+            format!("{after:?} follows {before:?}"),
+        ));
+    }
+    for (key, election) in &plan.elections {
+        let Some((topic, before)) = old.topic_by_id(key.topic).zip(old.partition_by_id(*key))
+        else {
+            continue;
+        };
+        let (name, end) = (format!("{}-{}", topic.name, key.partition), election.end());
+        let (before, after) = (before.leader_epoch, election.state.leader_epoch);
+        if after <= before {
+            return Err(Failure::safety(
+                NEW_EPOCHS,
+                format!("{name}: epoch {after} follows {before}"),
+            ));
+        }
+        if let Some(committed) = committed.get(key).filter(|it| **it > end) {
+            let what = format!("{name} continues at offset {end}, but a survivor had {committed}");
+            return Err(Failure::safety(COMPLETE_LOGS, what));
+        }
+    }
+    Ok(())
+}
