@@ -218,7 +218,7 @@ def test_every_operation_needs_a_login_and_an_acl(tab, brokers):
         status, response = brokers.api(f"admin/{path}", body, mallory)
         assert status == 403 and "highwater acl allow mallory" in response["error"], (path, response)
 
-    for path in reads:
+    for path in [*reads, "rebalance", "rebalance/plan"]:
         check(path)
     # The right to read does not suffice for a change.
     brokers.run("acl", "allow", "mallory", "describe,describe-configs", "cluster", "topic:*", "group:*")
@@ -234,3 +234,5 @@ def test_every_operation_needs_a_login_and_an_acl(tab, brokers):
     check("quotas/set", {"entity": ["user:admin"], "quotas": {"producer_byte_rate": "1"}})
     check("rules/set", {"filter": "stolen/#", "topic": "stolen"})
     check("bridges/set", {"definition": "stolen mqtt://127.0.0.1:1 out=#"})
+    check("rebalance/start", {})
+    check("rebalance/cancel", {})

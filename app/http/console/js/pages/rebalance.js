@@ -33,7 +33,9 @@ const MOVE_COLUMNS = [
   { title: "Size", isNumber: true, cell: (move) => bytes(move.bytes) },
 ];
 const PHASES = {
-  running: ["Running", "info"],
+  moving_replicas: ["Moving replicas", "info"],
+  removing_brokers: ["Removing brokers", "info"],
+  electing_leaders: ["Electing leaders", "info"],
   completed: ["Completed", "ok"],
   cancelled: ["Cancelled", "neutral"],
 };
@@ -42,13 +44,12 @@ export function rebalancePage() {
   const source = query("admin/rebalance");
   const last = source.data?.rebalance;
   const brokers = clusterQuery().data?.brokers;
-  const actions =
-    last?.phase === "running"
-      ? action("cancel", "Cancel rebalance", cancel, "danger")
-      : [
-          action("decommission", "Decommission brokers", () => start(true), "danger"),
-          action("rebalance", "Plan a rebalance", () => start(false), "primary"),
-        ];
+  const actions = isRunning(last)
+    ? action("cancel", "Cancel rebalance", cancel, "danger")
+    : [
+        action("decommission", "Decommission brokers", () => start(true), "danger"),
+        action("rebalance", "Plan a rebalance", () => start(false), "primary"),
+      ];
   const content = [
     pageHeader("Rebalance", {
       text: "Spreads replicas and leaders evenly while the cluster serves clients.",
@@ -71,6 +72,10 @@ export function rebalancePage() {
         ),
   ];
   return { title: "Rebalance", section: "/rebalance", content };
+}
+
+function isRunning(run) {
+  return Boolean(run) && !["completed", "cancelled"].includes(run.phase);
 }
 
 function distribution(brokers) {
@@ -106,7 +111,7 @@ function progress(run) {
     h("div.line", run.is_automatic && chip("automatic"), status(...PHASES[run.phase])),
     h(
       "div.part",
-      run.phase === "running" && meter(fraction),
+      isRunning(run) && meter(fraction),
       properties([
         ["Partitions", `${count(run.moves_done)} of ${count(run.moves_total)} moved`],
         ["Copied", `${bytes(run.bytes_done)} of ${bytes(run.bytes_total)}`],

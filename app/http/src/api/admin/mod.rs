@@ -9,6 +9,7 @@
 mod clients;
 mod groups;
 mod mqtt;
+mod rebalance;
 mod security;
 mod topics;
 
@@ -69,6 +70,10 @@ pub(crate) fn routes() -> Router<AppState> {
         ("bridges", get(mqtt::bridges)),
         ("bridges/set", post(mqtt::set_bridge)),
         ("bridges/delete", post(mqtt::delete_bridge)),
+        ("rebalance", read(rebalance::status)),
+        ("rebalance/plan", read(rebalance::plan)),
+        ("rebalance/start", change(rebalance::start)),
+        ("rebalance/cancel", change(rebalance::cancel)),
     ];
     routes
         .into_iter()

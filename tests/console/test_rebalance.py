@@ -1,0 +1,42 @@
+"""Three brokers, of which one has all partitions."""
+
+import os
+
+
+def prepare(brokers):
+    brokers.run("topic", "create", "skewed", "-p", 6, "-r", 1)
+    brokers.run("cluster", "reassign", "skewed", "--to", 1)
+    for partition in range(6):
+        brokers.produce("skewed", [{"value": os.urandom(100_000).hex()}] * 10, partition)
+
+
+def await_replicas(tab, counts):
+    tab.rows(lambda rows: [int(row[2]) for row in rows] == counts, within=".distribution")
+
+
+def test_a_rebalance_shows_its_plan_and_progress_and_can_be_cancelled(tab, brokers):
+    tab.go("/rebalance")
+    await_replicas(tab, [6, 0, 0])
+    tab.enter("#rebalance", throttle="1KiB")
+    tab.submit("copies 4 replicas")
+    tab.save("rebalance-plan")
+    assert brokers.api("admin/rebalance") == (200, {"rebalance": None})
+    tab.submit()
+    tab.sees("Moving replicas", "skewed", "1 KiB/s")
+    tab.save("rebalance-running")
+    tab.enter("#cancel")
+    tab.submit()
+    tab.sees("Cancelled")
+
+
+def test_a_broker_is_decommissioned_after_a_confirmation(tab, brokers):
+    tab.go("/rebalance")
+    tab.enter("#decommission", brokers="1,2,3")
+    tab.submit("Cannot plan")
+    tab.enter(brokers=3)
+    tab.submit("Type decommission to confirm")
+    tab.enter(confirm="decommission")
+    tab.save("rebalance-decommission")
+    tab.submit()
+    tab.sees("Completed")
+    await_replicas(tab, [3, 3])
