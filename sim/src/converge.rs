@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use highwater_metadata::state::{MetadataState, Topic};
-use highwater_server::health::{Facts, Status, assess};
+use highwater_server::health::Status;
 use highwater_types::{BrokerId, TopicIdPartition};
 
 use crate::exec;
@@ -23,6 +23,16 @@ const EQUAL_REPLICAS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Timeout for the health checks to agree with the state of the recovered cluster.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The reasons that need not end with the faults: some corruption cannot be repaired, and the
+/// others follow from the workload.
+const LASTING_REASONS: [&str; 5] = [
+    "bridge_down",
+    "corrupt_replicas",
+    "low_replication_factor",
+    "mqtt_backlog_at_risk",
+    "mqtt_topic_missing",
+];
 
 /// Waits until no broker is fenced and every partition has a leader and a full ISR.
 ///
@@ -52,8 +62,7 @@ pub async fn await_equal_replicas(workload: &Workload) -> Result<(), Failure> {
 }
 
 /// Waits until every broker reports `ok`, or, if a minority has failed permanently, `degraded`
-/// because of fenced brokers. The reason `corrupt_replicas` is not judged: some corruption cannot
-/// be repaired.
+/// because of fenced brokers. [`LASTING_REASONS`] are not judged.
 ///
 /// # Errors
 /// A liveness failure with the report of one broker.
@@ -61,11 +70,11 @@ pub async fn await_health(workload: &Workload) -> Result<(), Failure> {
     let world = &workload.cluster;
     let is_whole = !(world.nodes().iter()).any(|node| world.is_permanently_down(node.number()));
     let wrong = || {
-        world.brokers().find_map(|(node, broker)| {
-            let report = assess(&Facts::of(&broker));
+        world.brokers().find_map(|(node, _)| {
+            let report = node.health()?;
             let codes = report.codes();
             let is_right = if is_whole {
-                codes.iter().all(|code| *code == "corrupt_replicas")
+                codes.iter().all(|code| LASTING_REASONS.contains(code))
             } else {
                 report.status == Status::Degraded && codes.contains(&"fenced_brokers")
             };

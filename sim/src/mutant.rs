@@ -72,6 +72,7 @@ const PLANTED: &[(Mutant, ScenarioFile)] = planted! {
     Mutant::NoDirSync => "power-loss/all-brokers",
     Mutant::IgnoreSyncError => "disk-faults/fsync-errors-on-all-brokers",
     Mutant::AckBeforeSync => "power-loss/all-brokers",
+    Mutant::Engine(Bug::HealthKeepsFirstReport) => "disk-faults/low-space-on-follower",
     Mutant::NoDedup => "clients/five-in-flight-batches",
     Mutant::DedupByContent => "admin/changes-under-load",
     Mutant::Engine(Bug::ProducersExpireByWallClock) => "clocks/steps-expire-nothing",

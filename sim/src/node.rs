@@ -8,6 +8,8 @@ use std::time::Duration;
 use highwater_broker::Broker;
 use highwater_log::PAGE_CACHE_TRUST_FILE;
 use highwater_runtime::{DiskBackend, Lock, Runtime};
+use highwater_server::Server;
+use highwater_server::health::Report;
 use highwater_sim_runtime::{DiskEvent, Faults, Image, SimDisk, SimNet, Tear};
 
 use crate::exec::{self, Machine};
@@ -67,7 +69,7 @@ struct Inner {
     losses: Lock<DataLosses>,
     disk_number: Lock<u32>,
     status: Lock<Status>,
-    broker: Lock<Option<SimBroker>>,
+    server: Lock<Option<Server>>,
     stop: Lock<Stop>,
     last_stop: Lock<Option<(u64, Duration)>>,
     machine: Lock<Option<Machine>>,
@@ -140,7 +142,7 @@ impl Node {
             last_stop: Lock::default(),
             disk_number: Lock::default(),
             status: Lock::new(Status::Down),
-            broker: Lock::new(None),
+            server: Lock::new(None),
             stop: Lock::default(),
             machine: Lock::new(None),
         };
@@ -186,7 +188,14 @@ impl Node {
 
     /// The broker, while it is up. Callers must only inspect it.
     pub fn broker(&self) -> Option<SimBroker> {
-        self.inner.broker.lock().clone()
+        let server = self.inner.server.lock();
+        server.as_ref().map(|it| Arc::clone(it.broker()))
+    }
+
+    /// The health that the broker reports, while it is up.
+    pub fn health(&self) -> Option<Report> {
+        let server = self.inner.server.lock().clone();
+        server.map(|it| it.health())
     }
 
     fn trace_line(&self, what: String) {
@@ -200,7 +209,7 @@ impl Node {
     fn set(&self, status: Status) {
         self.trace_line(format!("{status:?}"));
         if status != Status::Up {
-            let gone = self.inner.broker.lock().take();
+            let gone = self.inner.server.lock().take();
             drop(gone);
         }
         *self.inner.status.lock() = status;
@@ -328,8 +337,8 @@ impl Node {
     }
 
     /// Marks the process as up.
-    pub fn set_up(&self, broker: &SimBroker) {
-        *self.inner.broker.lock() = Some(Arc::clone(broker));
+    pub fn set_up(&self, server: &Server) {
+        *self.inner.server.lock() = Some(server.clone());
         self.set(Status::Up);
     }
 

@@ -96,7 +96,7 @@ pub async fn run(node: &Node, plan: &Plan, runtime: Runtime) -> String {
         }
         runtime.spawn("serve", server.clone().serve(listeners));
     }
-    node.set_up(server.broker());
+    node.set_up(&server);
     node.stop_requested().await;
     match server.stop().await {
         Ok(()) => "stopped cleanly".to_owned(),

@@ -34,7 +34,7 @@ def prepare(brokers):
     # With one replica, these partitions go offline when a broker is killed.
     brokers.run("topic", "create", "wide", "-p", COUNT, "-r", 1)
     brokers.produce("wide", [{"value": "in the last partition"}], COUNT - 1)
-    eventually(lambda: brokers.api("cluster")[1]["health"]["status"] == "ok", "all replicas", TIMEOUT)
+    eventually(lambda: brokers.api("cluster")[1]["health"]["status"] == "warning", "all replicas", TIMEOUT)
     brokers.run("group", "reset", "wide-reader", "--topic", "wide", "--to", "start")
     wire.commit_offsets(brokers.ready["brokers"], [(f"reader-{n:04}", topic, 0) for n, topic in enumerate(TOPICS)])
     retain = [{"key": "mqtt.retain", "value": "1"}]

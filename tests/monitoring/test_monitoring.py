@@ -20,7 +20,7 @@ SETTINGS = {"group.initial.rebalance.delay.ms": 0, "log.cleaner.backoff.ms": 500
             "offsets.topic.num.partitions": 3, "transaction.state.log.num.partitions": 3, "mqtt.max.retained.bytes": 65_536}
 NAME = re.compile(r"\bhighwater_\w+")
 # What the death of one of three brokers must fire.
-OUTAGE = {"HighwaterBrokerDown", "HighwaterBrokerFenced", "HighwaterPartitionsUnderReplicated", "HighwaterUnhealthy"}
+OUTAGE = {"HighwaterBrokerDown", "HighwaterBrokerFenced", "HighwaterPartitionsUnderReplicated"}
 # These depend on the machine that runs the test.
 ENVIRONMENTAL = {"HighwaterDiskAlmostFull", "HighwaterSlowFsync"}
 
@@ -40,6 +40,7 @@ def check_load(prometheus):
     for query in (
         "sum(up) == 3",
         "sum(highwater_healthy) == 3",
+        'min(highwater_tolerated_failures{scope="writes"}) == 1',
         "sum(highwater_controller_active) == 1",
         'sum(rate(highwater_received_records_total{protocol="kafka"}[3s])) > 0',
         'sum(rate(highwater_received_records_total{protocol="mqtt"}[3s])) > 0',
@@ -143,10 +144,12 @@ def check_outage(nodes, addresses, prometheus):
     return types
 
 
-def check_bridge(nodes, addresses, binary):
+def check_bridge(nodes, addresses, binary, prometheus):
     """Only the broker that runs a bridge has its metrics. Returns the metrics' types once one does."""
     run(binary, "config", "set", "mqtt.bridges=unreachable mqtt://127.0.0.1:1 out=up", "-b", nodes.bootstrap)
     until("a broker reports the bridge", lambda: any("bridge_down" in health(address)[1] for address in addresses.values()))
+    until("an alert names the reason", lambda: any(
+        alert["annotations"]["summary"].startswith("/health reports bridge_down for broker ") for alert in prometheus.firing()))
     return check_exposition(addresses.values())
 
 
@@ -172,7 +175,7 @@ def test_prometheus_sees_the_load_and_alerts_on_an_outage(launcher):
     types = check_exposition(addresses.values())
     types |= check_outage(nodes, addresses, prometheus)
     check_paused_peer(nodes, addresses)
-    types |= check_bridge(nodes, addresses, launcher.binary)
+    types |= check_bridge(nodes, addresses, launcher.binary, prometheus)
     check_documentation(types)
     check_queries(prometheus, json.loads(run(launcher.binary, "generate", "dashboard")), rules)
     loaded = prometheus.api("rules")["groups"][0]["rules"]

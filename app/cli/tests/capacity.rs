@@ -315,6 +315,10 @@ fn a_nearly_full_disk_rejects_only_produce_and_new_partitions() {
         }
         await_log(&it, "free: rejecting produce requests");
         it.rejects("produce t --delivery-timeout 1", "x", "nearly full");
+        it.rejects("cluster status", "", "Broker 1 is out of disk space");
+        let doctor = it.run("doctor", "");
+        assert_eq!(doctor.status.code(), Some(1));
+        assert!(String::from_utf8_lossy(&doctor.stdout).contains("disk_full"));
         it.rejects("topic create new", "", it.limit.name());
 
         // The first commit creates `__consumer_offsets`.

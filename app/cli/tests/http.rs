@@ -126,8 +126,10 @@ fn each_of_three_brokers_serves_the_probes_and_is_in_the_banner() {
     let (mut urls, ok) = (Vec::new(), json!({"status": "ok", "reasons": []}));
     for (addr, id) in addresses.iter().zip(1..) {
         let client = HttpClient::new(addr.as_str().expect("an address"));
-        for path in ["/live", "/ready", "/health"] {
-            eventually(path, || client.get(path, &[]).json() == ok);
+        let mut health = ok.clone();
+        health["tolerated_failures"] = json!({"quorum": 1, "writes": 1});
+        for (path, expected) in [("/live", &ok), ("/ready", &ok), ("/health", &health)] {
+            eventually(path, || client.get(path, &[]).json() == *expected);
         }
         assert_eq!(client.get("/api/session", &[]).json()["broker"], id);
         urls.push(format!("Console  http://{}", client.addr));

@@ -393,6 +393,31 @@ fn a_changed_or_deleted_password_no_longer_logs_in() {
 }
 
 #[test]
+fn health_names_only_the_topics_that_the_user_may_describe() {
+    let node = Secured::start("127.0.0.1:0", "--nodes 3").with_ann();
+    node.ok(ADMIN, "topic create hidden shown -r 1");
+    node.ok(ADMIN, "cluster status --wait 60");
+    node.fails(
+        ADMIN,
+        "cluster status --strict",
+        1,
+        "Affected: hidden, shown",
+    );
+    let doctor = "doctor --timeout 20s -o json";
+    assert!(
+        node.ok(ANN, doctor)
+            .contains("needs describe on the cluster")
+    );
+    node.ok(ADMIN, "acl allow ann describe cluster");
+    node.ok(ADMIN, "acl allow ann describe topic:shown");
+    let text = node.ok(ANN, doctor);
+    assert!(
+        text.contains("Affected: shown and ") && !text.contains("hidden"),
+        "{text}"
+    );
+}
+
+#[test]
 fn commands_log_in_at_every_broker_of_a_cluster() {
     let node = Secured::start("127.0.0.1:0", "--nodes 3");
     node.ok(ADMIN, "cluster status --wait 60");

@@ -309,7 +309,7 @@ async fn authenticate(
 }
 
 fn probe(report: Report) -> Response {
-    let status = if report.is_ok() {
+    let status = if report.is_healthy() {
         StatusCode::OK
     } else {
         StatusCode::SERVICE_UNAVAILABLE

@@ -49,6 +49,7 @@ pub struct Server {
     mqtt: Arc<MqttFrontend>,
     /// Kept alive here: the core refers to it weakly.
     _reporter: Arc<Reporter>,
+    health: Arc<health::Monitor>,
     topic_appends: Arc<TopicAppends>,
 }
 
@@ -92,9 +93,16 @@ impl Server {
             Arc::clone(&quotas),
         );
         let reporter = Reporter::new(&broker, &kafka, &mqtt);
-        let frontends: [Arc<dyn Frontend>; 3] = [kafka.clone(), mqtt.clone(), reporter.clone()];
+        let health = health::Monitor::new(&broker, &mqtt);
+        let frontends: [Arc<dyn Frontend>; 4] = [
+            kafka.clone(),
+            mqtt.clone(),
+            reporter.clone(),
+            health.clone(),
+        ];
         let report = unless_superseded(&broker, startup.run(&frontends, on_registered)).await?;
         security.audit().start(&broker);
+        health.start();
         mqtt.activate_rules().await;
         Ok((
             Self {
@@ -104,6 +112,7 @@ impl Server {
                 kafka,
                 mqtt,
                 _reporter: reporter,
+                health,
                 topic_appends: Arc::default(),
             },
             report,

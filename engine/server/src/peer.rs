@@ -1,10 +1,10 @@
-//! The read-only requests with which a broker collects the state of the cluster for its HTTP API.
+//! The read-only requests with which a broker collects the state of the cluster.
 //!
 //! The receiver applies no ACLs; the sender filters what it shows to a user.
 
 use bytes::Bytes;
 use highwater_protocol_peer::{encoded, message, tagged};
-use highwater_types::{Offset, TopicId, TopicIdPartition};
+use highwater_types::{BrokerId, Offset, TopicId, TopicIdPartition};
 
 message! {
     /// Requests the receiver's version, disk usage and counters.
@@ -27,6 +27,48 @@ message! {
     /// Requests the group with this id from its coordinator. The response is `None` if it does not
     /// exist.
     key 303, version 1: DescribeGroup(pub String) -> Option<Box<GroupDetails>>;
+
+    /// Requests what only the receiver knows about its health.
+    key 340, version 1: DescribeBrokerHealth {} -> BrokerHealth;
+}
+
+encoded! {
+    /// One broker's input to the health rules. The default has no problem.
+    #[derive(Clone, Debug, Default, PartialEq, Eq)]
+    pub struct BrokerHealth {
+        /// Whether appends are rejected for lack of space.
+        pub is_disk_full: bool,
+        /// The number of replicas that could not be opened, or whose last write failed.
+        pub offline_replicas: u64,
+        /// The number of replicas with a corrupt segment that has not been repaired.
+        pub corrupt_replicas: u64,
+        /// The number of stored MQTT sessions with unread messages that the retention budget
+        /// deletes next.
+        pub sessions_at_risk: u64,
+        /// Why a topic that MQTT needs cannot be created. It names no topic.
+        pub mqtt_topic_error: Option<String>,
+        /// The bridges that cannot reach their remote brokers.
+        pub failing_bridges: Vec<FailingBridge>,
+        /// `default.replication.factor`.
+        pub default_replication_factor: u32,
+        /// The ids in `cluster.nodes`.
+        pub listed_nodes: Vec<BrokerId>,
+        /// The name of each security setting, with a digest of its value.
+        pub security_digests: Vec<(String, u64)>,
+    }
+}
+
+encoded! {
+    /// An MQTT bridge that is not connected.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct FailingBridge {
+        /// The bridge's name.
+        pub name: String,
+        /// The number of messages that it has not forwarded.
+        pub backlog: u64,
+        /// If false, `backlog` is a lower bound.
+        pub is_backlog_exact: bool,
+    }
 }
 
 encoded! {

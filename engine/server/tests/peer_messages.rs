@@ -26,6 +26,7 @@ fn every_message_has_the_bytes_of_its_version() {
         mqtt::others(),
         mqtt::filtered_read(),
         console(),
+        health_checks(),
         command_line(),
         clients(),
     ]
@@ -151,6 +152,39 @@ fn console() -> Vec<Vec<Sample>> {
         exchange(DescribeReplicas(vec![query]), [vec![replica]]),
         exchange(groups, [page]),
         exchange(DescribeGroup("g".into()), [Some(details.into())]),
+    ]
+}
+
+fn health_checks() -> Vec<Vec<Sample>> {
+    let broker = BrokerHealth {
+        is_disk_full: true,
+        offline_replicas: 1,
+        corrupt_replicas: 2,
+        sessions_at_risk: 3,
+        mqtt_topic_error: Some("e".into()),
+        failing_bridges: vec![FailingBridge {
+            name: "b".into(),
+            backlog: 4,
+            is_backlog_exact: true,
+        }],
+        default_replication_factor: 5,
+        listed_nodes: vec![BrokerId(6)],
+        security_digests: vec![("s".into(), 7)],
+    };
+    let mut report = health::Report::down("c", "m");
+    report.tolerated_failures = Some(health::ToleratedFailures {
+        quorum: 2,
+        writes: 1,
+    });
+    let reason = &mut report.reasons[0];
+    (reason.brokers, reason.count) = (vec![3], Some(4));
+    reason.details.push(health::Detail {
+        topic: Some("t".into()),
+        text: "t-0".into(),
+    });
+    vec![
+        exchange(DescribeBrokerHealth {}, [broker]),
+        exchange(health::DescribeHealth {}, [report]),
     ]
 }
 

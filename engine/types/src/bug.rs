@@ -143,6 +143,8 @@ bugs! {
     HealthIgnoresIsolation = "health-ignores-isolation",
     /// `/health` reports only the broker's own problems.
     HealthIgnoresOtherBrokers = "health-ignores-other-brokers",
+    /// A broker never replaces the first health report of another broker.
+    HealthKeepsFirstReport = "health-keeps-first-report",
     /// A heartbeat does not restart the session timeout.
     HeartbeatKeepsDeadline = "heartbeat-keeps-deadline",
     /// `segment.ms` is checked only at an append.

@@ -1,10 +1,11 @@
 //! Truthful health checks: a broker does not report `ok` while it is isolated or another broker is
-//! down. `converge.rs` checks the reverse, that every broker reports `ok` after the faults end.
+//! down or has a full disk. `converge.rs` checks the reverse, that every broker reports `ok`
+//! after the faults end.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use highwater_server::health::{Facts, assess};
+use highwater_server::health::POLL_INTERVAL;
 
 use crate::exec;
 use crate::history::Failure;
@@ -27,6 +28,8 @@ enum Problem {
     Isolated,
     /// The process of this other broker does not run.
     Down(u8),
+    /// This other broker rejects writes for lack of space.
+    DiskFull(u8),
 }
 
 /// Since when each broker has reported `ok` despite a problem.
@@ -42,7 +45,7 @@ impl Unreported {
         let (now, before) = (exec::now(), std::mem::take(&mut self.0));
         for (node, broker) in workload.cluster.brokers() {
             let problems = problems(workload, node, &broker);
-            if problems.is_empty() || !assess(&Facts::of(&broker)).is_ok() {
+            if problems.is_empty() || !node.health().is_some_and(|it| it.is_healthy()) {
                 continue;
             }
             for problem in problems {
@@ -70,6 +73,8 @@ fn problems(workload: &Workload, node: &Node, broker: &SimBroker) -> Vec<Problem
                 .is_some()
     });
     let mut problems: Vec<_> = down.map(|other| Problem::Down(other.number())).collect();
+    let full = others().filter(|other| other.broker().is_some_and(|it| it.disk_is_full()));
+    problems.extend(full.map(|other| Problem::DiskFull(other.number())));
     // The only voter is a majority by itself, and keeps its lease.
     let needs_others = || {
         let members = broker.metadata().quorum().status().members;
@@ -95,9 +100,21 @@ fn judge(
             "health: an isolated broker does not report ok",
             "it is isolated".to_owned(),
         ),
-        Problem::Down(other) => {
+        Problem::Down(other) | Problem::DiskFull(other) => {
+            let (property, state, delay) = match problem {
+                Problem::Down(_) => (
+                    "health: no broker reports ok while another one is down",
+                    "is down",
+                    Duration::ZERO,
+                ),
+                _ => (
+                    "health: no broker reports ok while another one's disk is full",
+                    "has a full disk",
+                    POLL_INTERVAL,
+                ),
+            };
             // A new controller first gives every broker a whole session.
-            let limit = 2 * plan.timeouts.session + plan.commit_time_max() + MARGIN;
+            let limit = 2 * plan.timeouts.session + plan.commit_time_max() + MARGIN + delay;
             let is_disturbed = || {
                 let matters = |scope| ![Scope::Machine(other), Scope::Replication].contains(&scope);
                 let last = workload.faults.last_active(&workload.cluster, matters);
@@ -106,10 +123,7 @@ fn judge(
             if lasted <= limit || is_disturbed() {
                 return Ok(());
             }
-            (
-                "health: no broker reports ok while another one is down",
-                format!("broker {other} is down"),
-            )
+            (property, format!("broker {other} {state}"))
         }
         Problem::Isolated => return Ok(()),
     };

@@ -1,16 +1,16 @@
 //! `highwater demo`: shows MQTT sensors arriving as Kafka records, and a record going back.
 
 mod device;
+mod failover;
 mod screen;
 
 use std::collections::BTreeMap;
+use std::mem;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use clap::Args;
-use highwater_client::kafka::{
-    Acks, Client, ClientError, Cluster, Isolation, Producer, TIMEOUT, Topic,
-};
+use highwater_client::kafka::{Acks, Client, ClientError, Isolation, Producer, TIMEOUT};
 use highwater_client::login::{Login, host, random_bytes};
 use highwater_protocol_kafka::batch::{Codec, WireHeader, WireRecord};
 use highwater_record::partition_for_key;
@@ -22,6 +22,7 @@ use super::scratch::{Scratch, other_cluster};
 use super::{Bootstrap, interrupt};
 use crate::units;
 use device::{Device, Message};
+use failover::Failover;
 use screen::{Located, Screen};
 
 const EXAMPLES: &str = "\
@@ -69,7 +70,7 @@ pub fn run(args: &DemoArgs) -> Result<(), Failure> {
     let (addresses, login) = args.bootstrap.resolve()?;
     let (mqtt, bootstrap) = (args.mqtt.resolve(&addresses, &login)?, addresses.list());
     let mut scratch = Scratch::new("demo", bootstrap.clone(), &login);
-    let client = scratch.connect().map_err(|error| match error {
+    let mut client = scratch.connect().map_err(|error| match error {
         ClientError::Connect { addr, why } => Failure {
             code: exit::NO_CONNECTION,
             message: format!(
@@ -80,11 +81,12 @@ pub fn run(args: &DemoArgs) -> Result<(), Failure> {
         },
         error => error.into(),
     })?;
+    let failover = Failover::new(&mqtt, &bootstrap[0], &client.cluster()?, args.duration == 0);
     let mut demo = Demo {
         screen: Screen::new(),
         name: scratch.name.clone(),
         client,
-        mqtt: &mqtt,
+        failover: &failover,
         login: &login,
         retained: Vec::new(),
     };
@@ -115,7 +117,7 @@ struct Demo<'a> {
     /// The Kafka topic, and the first level of the MQTT topic names.
     name: String,
     client: Client,
-    mqtt: &'a str,
+    failover: &'a Failover,
     login: &'a Login,
     /// The MQTT topic names that may have a retained message.
     retained: Vec<String>,
@@ -126,11 +128,10 @@ impl Demo<'_> {
         // Connect first: without an MQTT listener, nothing is created.
         let mut sensors = Vec::new();
         for (room, _) in ROOMS {
-            sensors.push(self.connect(room)?);
+            sensors.push(Some(self.connect(room)?));
         }
         interrupt::catch()?;
-        let (cluster, topic) =
-            scratch.create_topic(&mut self.client, PARTITION_COUNT, None, &[])?;
+        scratch.create_topic(&mut self.client, PARTITION_COUNT, None, &[])?;
         let names = ROOMS.map(|(room, _)| format!("{}/{room}/temp", self.name));
         let command = format!("{}/garage/heating", self.name);
         let all = [&names[..], std::slice::from_ref(&command)].concat();
@@ -145,31 +146,50 @@ impl Demo<'_> {
             if !self.retained.contains(&names[at]) {
                 self.retained.push(names[at].clone());
             }
-            sensors[at].publish(&message)?;
-            let record = self.fetch(&cluster, &topic, &mut positions, &message)?;
+            let record = self.failover.retry(|| {
+                // After a failure, all sensors connect again.
+                let mut connected = mem::replace(&mut sensors, ROOMS.map(|_| None).into());
+                let sensor = match &mut connected[at] {
+                    Some(sensor) => sensor,
+                    empty => empty.insert(self.connect(ROOMS[at].0)?),
+                };
+                sensor.publish(&message)?;
+                let record = self.fetch(&mut positions, &message)?;
+                sensors = connected;
+                Ok(record)
+            })?;
             self.screen.to_kafka(&message, &self.name, &record)?;
             interrupt::sleep_until(end.map_or(next, |end| end.min(next)));
             if interrupt::is_requested() || end.is_some_and(|end| end <= Instant::now()) {
                 break;
             }
         }
-        sensors.into_iter().for_each(Device::close);
-        self.send_command(scratch.connect()?, command)
+        sensors.into_iter().flatten().for_each(Device::close);
+        let filter = format!("{}/+/heating", self.name);
+        let send = || self.send_command(scratch.connect()?, &command, &filter);
+        let (record, message) = self.failover.retry(send)?;
+        Ok(self
+            .screen
+            .to_mqtt(&self.name, &record, &filter, &message)?)
     }
 
     fn connect(&self, role: &str) -> Result<Device, Failure> {
         let client_id = format!("{}-{role}", self.name);
-        Ok(Device::connect(self.mqtt, self.login, &client_id)?)
+        Ok(Device::connect(
+            self.failover.listener(),
+            self.login,
+            &client_id,
+        )?)
     }
 
     /// Fetches until the record of `message` arrives.
     fn fetch(
         &mut self,
-        cluster: &Cluster,
-        topic: &Topic,
+
         positions: &mut BTreeMap<i32, i64>,
         message: &Message,
     ) -> Result<Located, Failure> {
+        let (cluster, topic) = &self.client.topic(&self.name, false)?;
         let deadline = Instant::now() + ARRIVAL_TIMEOUT;
         while Instant::now() < deadline {
             let isolation = Isolation::ReadUncommitted;
@@ -189,17 +209,21 @@ impl Demo<'_> {
                 }
             }
         }
-        Err(other_cluster(self.mqtt, &topic.name))
+        Err(other_cluster(self.failover.listener(), &topic.name))
     }
 
-    /// Produces a record whose key is the MQTT topic name `key`, and shows it arriving.
-    fn send_command(&mut self, client: Client, key: String) -> Result<(), Failure> {
+    /// Produces a record whose key is the MQTT topic name `key`, and receives it with `filter`.
+    fn send_command(
+        &self,
+        client: Client,
+        key: &str,
+        filter: &str,
+    ) -> Result<(Located, Message), Failure> {
         let mut heater = self.connect("heater")?;
-        let filter = format!("{}/+/heating", self.name);
-        heater.subscribe(&filter)?;
+        heater.subscribe(filter)?;
         let partition = partition_for_key(key.as_bytes(), PARTITION_COUNT as usize) as i32;
         let value = Bytes::from_static(br#"{"on":true,"target":18.0}"#);
-        let mut record = WireRecord::new(now_ms(), Some(key.clone().into()), Some(value));
+        let mut record = WireRecord::new(now_ms(), Some(key.to_owned().into()), Some(value));
         record.headers.push(WireHeader {
             key: Bytes::from_static(b"source"),
             value: Some(Bytes::from_static(b"thermostat")),
@@ -207,12 +231,9 @@ impl Demo<'_> {
         let mut producer = Producer::new(client, &self.name, Acks::All, Codec::None, TIMEOUT)?;
         let written = producer.write(partition, vec![record.clone()])?;
         record.offset = written.base_offset.expect("acks=all returns the offset");
-        let message = heater.receive(&key)?;
+        let message = heater.receive(key)?;
         heater.close();
-        let record = (partition, record);
-        Ok(self
-            .screen
-            .to_mqtt(&self.name, &record, &filter, &message)?)
+        Ok(((partition, record), message))
     }
 
     /// Clears the retained messages, which would outlive the topic.
@@ -235,7 +256,7 @@ impl Demo<'_> {
             device.close();
             Ok(())
         };
-        clear().map_err(|failure| Failure {
+        self.failover.retry(clear).map_err(|failure| Failure {
             code: failure.code,
             message: format!(
                 "cannot clear the retained messages under {}/: {failure}",

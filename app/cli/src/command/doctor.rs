@@ -31,7 +31,7 @@ Examples:
 
 Run it where the failing client runs, with that client's address and login. It checks DNS, TCP,
 TLS, ApiVersions, the login and Metadata for that address, then for the address that each broker
-advertises. It changes nothing, and works with any Kafka broker.
+advertises, and finally the cluster's health. It changes nothing, and works with any Kafka broker.
 
 Exit code of the first broken hop: 3 cannot connect, 4 login failed, 5 no response, 1 other.";
 
@@ -97,6 +97,13 @@ pub fn run(mut args: DoctorArgs) -> Result<(), Failure> {
                 .map(|it| it.join().expect("a panic aborts")),
         );
     });
+    if let Some(entry) = entry
+        && let Some(section) = sections
+            .iter_mut()
+            .find(|it| matches!(it.role, Role::Cluster))
+    {
+        cluster::check_health(section, entry);
+    }
     report::print(&sections, args.output)
 }
 

@@ -86,7 +86,16 @@ impl Scratch {
                 Err(error) if error.is_retriable() && began.elapsed() < TIMEOUT => {
                     thread::sleep(POLL_INTERVAL);
                 }
-                served => return Ok(served?),
+                served => {
+                    let (cluster, topic) = served?;
+                    // The bootstrap brokers may be down when the command ends.
+                    for addr in cluster.brokers.values() {
+                        if !self.bootstrap.contains(addr) {
+                            self.bootstrap.push(addr.clone());
+                        }
+                    }
+                    return Ok((cluster, topic));
+                }
             }
         }
     }

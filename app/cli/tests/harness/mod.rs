@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 #[allow(unused_imports, reason = "each test file uses a part")]
-pub use ports::reserved_addresses;
+pub use ports::{reserved_addresses, reserved_range};
 
 /// How long startup may take on a loaded machine.
 const START_LIMIT: Duration = Duration::from_secs(60);

@@ -15,6 +15,25 @@ pub fn reserved_addresses<const N: usize>() -> [String; N] {
     [(); N].map(|()| reserve(any_port).expect("a free port").to_string())
 }
 
+/// Returns the first of `count` loopback addresses with consecutive reserved ports, for `--nodes`.
+pub fn reserved_range(count: u16) -> String {
+    let loopback = |port| SocketAddr::from(([127, 0, 0, 1], port));
+    // Without `SO_REUSEADDR`, binding also fails on the reservation of another test.
+    let is_free = |port| {
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None);
+        socket
+            .and_then(|it| it.bind(&loopback(port).into()))
+            .is_ok()
+    };
+    loop {
+        let first = reserve(loopback(0)).expect("a free port");
+        let mut others = (1..count).map(|at| first.port().saturating_add(at));
+        if others.all(|port| is_free(port) && reserve(loopback(port)).is_ok()) {
+            return first.to_string();
+        }
+    }
+}
+
 /// Reserves `addr`, and returns it with the port that the system picked if its port is 0.
 ///
 /// # Errors

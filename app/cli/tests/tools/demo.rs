@@ -1,7 +1,10 @@
 //! `demo` shows both directions, and removes only what it has created.
 
+use std::io::{BufRead, BufReader, Write};
+use std::process::Stdio;
+
 use super::{ADMIN, Site, directory, interrupt, wait_until};
-use crate::harness::{failure_of, succeeded};
+use crate::harness::{Broker, failure_of, highwater, reserved_range, stdout_of, succeeded};
 
 impl Site {
     /// The topic names of all retained messages. It adds `last/a`, so the list is never empty.
@@ -117,4 +120,31 @@ fn without_a_broker_it_says_how_to_start_one() {
     let (code, stderr) = failure_of(&["demo", "-b", "127.0.0.1:1"]);
     assert_eq!(code, Some(3));
     assert!(stderr.contains("`highwater start`"), "{stderr}");
+}
+
+#[test]
+fn the_demo_continues_and_cleans_up_after_its_broker_is_killed() {
+    let (dir, kafka, mqtt) = (directory(), reserved_range(3), reserved_range(3));
+    let (typed, mut keys) = std::io::pipe().expect("a pipe");
+    let args = ["--nodes", "3", "--mqtt", &mqtt];
+    let broker =
+        Broker::start_at_terminal(dir.path(), &kafka, &args, Stdio::inherit(), typed.into());
+    stdout_of(&["cluster", "status", "--wait", "60", "-b", &kafka]);
+    let mut demo = highwater(&["demo", "--duration", "60s", "-b", &kafka, "--mqtt", &mqtt]);
+    let mut demo = demo.stdout(Stdio::piped()).spawn().expect("it starts");
+    let stdout = BufReader::new(demo.stdout.take().expect("it is a pipe"));
+    let mut lines = stdout.lines().map_while(Result::ok);
+    let is_reading = |line: String| line.contains("/temp ") && line.contains(" offset ");
+    assert!(lines.any(is_reading));
+
+    writeln!(keys, "1").expect("stdin is open");
+    for sensor in 0..3 {
+        assert!(lines.any(is_reading), "no reading {sensor} after the kill");
+    }
+    succeeded(&["demo"], interrupt(demo));
+    assert!(lines.any(|line| line.contains("property source=thermostat")));
+    for command in ["topic", "map"] {
+        let listed = stdout_of(&[command, "list", "-b", &broker.all[1]]);
+        assert!(!listed.contains("demo-"), "{listed}");
+    }
 }

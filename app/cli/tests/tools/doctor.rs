@@ -79,6 +79,7 @@ fn server(response: &'static str) -> String {
 fn a_healthy_cluster_passes_every_hop_and_is_not_changed() {
     let site = Site::start("--nodes 3");
     let mqtt = format!("--mqtt {}", site.mqtt());
+    site.ok("cluster status --wait 60");
     assert_eq!(site.doctor(&mqtt).0, Some(0));
     let topics = site.ok("topic list --internal");
     assert!(
@@ -169,7 +170,7 @@ fn an_address_that_leads_to_another_cluster_is_found() {
 #[test]
 fn brokers_that_share_or_swap_their_addresses_are_found() {
     let [site, _other] = cluster(|[first, _]| [first.clone(), first]);
-    wait_until(|| site.doctor("").0 != Some(0));
+    wait_until(|| site.doctor("").0 == Some(3));
     site.finds(
         "",
         3,
@@ -204,7 +205,7 @@ fn a_hung_broker_and_the_lost_controller_are_found() {
         "bootstrap ApiVersions no-response",
         "paused, hung or overloaded",
     );
-    wait_until(|| reports("fenced: [3]"));
+    wait_until(|| reports("Broker 3 is fenced"));
     second.broker.send(libc::SIGSTOP);
     wait_until(|| reports("no-controller"));
 }

@@ -12,7 +12,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::{Client, ClientError, Connection, Right};
 
-pub(super) const DESCRIBE_CLUSTER_MAX: i16 = 2;
+const DESCRIBE_CLUSTER_MAX: i16 = 2;
 const DESCRIBE_QUORUM_MAX: i16 = 2;
 const UNREGISTER_BROKER_MAX: i16 = 0;
 

@@ -1,6 +1,7 @@
 //! The requests that only Highwater serves: see [`highwater_protocol_admin`].
 
 use highwater_metadata::acl::Operation;
+use highwater_protocol_admin::health::{DescribeHealth, Report};
 use highwater_protocol_admin::{
     AccessQuery, ClientCursor, ClientFilter, ClientPage, DeleteSession, DescribeMapping,
     DescribeSession, DisconnectClients, ListClients, ListSessions, MappingStatus,
@@ -20,6 +21,14 @@ impl Client {
     pub fn mapping(&mut self, addr: Option<&str>) -> Result<MappingStatus, ClientError> {
         let call = DescribeMapping {};
         self.call_admin(addr, &call, "read the mapping rules")
+    }
+
+    /// The health of the cluster, according to the first reachable broker.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub fn health(&mut self) -> Result<Report, ClientError> {
+        self.call_admin(None, &DescribeHealth {}, "check the cluster's health")
     }
 
     /// The next stored sessions of the cluster after the session key `after`; none after the last.

@@ -1,15 +1,16 @@
 //! Read-only requests that ask one particular broker who it is and what it knows.
 
+use highwater_protocol_admin::health::DescribeHealth;
+use highwater_protocol_peer::Response;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{
-    BrokerId, DescribeClusterRequest, DescribeConfigsRequest, FindCoordinatorRequest,
-    ListOffsetsRequest, MetadataRequest, TopicName,
+    BrokerId, DescribeConfigsRequest, FindCoordinatorRequest, ListOffsetsRequest, MetadataRequest,
+    TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
 
 use super::admin::DESCRIBE_CONFIGS_MAX;
-use super::brokers::DESCRIBE_CLUSTER_MAX;
 use super::cluster::{self, METADATA_MAX};
 use super::coordinator::FIND_COORDINATOR_MAX;
 use super::fetch::LIST_OFFSETS_MAX;
@@ -43,15 +44,12 @@ impl Connection {
         })
     }
 
-    /// Returns the ids of the fenced brokers, which Metadata omits.
+    /// Asks for the health of the cluster. Apache Kafka closes the connection.
     ///
     /// # Errors
-    /// See [`ClientError`]; [`ClientError::Malformed`] if the broker predates KIP-1073.
-    pub fn fenced_brokers(&mut self) -> Result<Vec<i32>, ClientError> {
-        let request = DescribeClusterRequest::default().with_include_fenced_brokers(true);
-        let response = self.call(&request, DESCRIBE_CLUSTER_MAX)?;
-        let fenced = response.brokers.iter().filter(|broker| broker.is_fenced);
-        Ok(fenced.map(|broker| *broker.broker_id).collect())
+    /// See [`ClientError`].
+    pub fn health(&mut self) -> Result<Response<DescribeHealth>, ClientError> {
+        self.call_admin(&DescribeHealth {})
     }
 
     /// Returns which of `ids` this broker is; `None` if the ACLs hide it or it is none of them.

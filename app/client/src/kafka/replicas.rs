@@ -2,21 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use highwater_metadata::state::LeaderlessPartitions;
 use kafka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
-use kafka_protocol::messages::describe_topic_partitions_request::Cursor;
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 use kafka_protocol::messages::{
-    AlterPartitionReassignmentsRequest, BrokerId, DescribeTopicPartitionsRequest,
-    ElectLeadersRequest, ListPartitionReassignmentsRequest, TopicName,
+    AlterPartitionReassignmentsRequest, BrokerId, ElectLeadersRequest,
+    ListPartitionReassignmentsRequest, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
 
 use super::{Client, ClientError, Right, TIMEOUT};
 
-const DESCRIBE_PARTITIONS_MAX: i16 = 0;
 const ELECT_LEADERS_MAX: i16 = 2;
 const ALTER_REASSIGNMENTS_MAX: i16 = 1;
 const LIST_REASSIGNMENTS_MAX: i16 = 0;
@@ -49,39 +46,6 @@ pub struct Reassignment {
 pub type Outcome = ((String, i32), Result<(), ClientError>);
 
 impl Client {
-    /// The partitions without a leader, and the brokers for which they wait: the ISR and ELR
-    /// members other than those that are back after a crash (`LastKnownElr`, KIP-966).
-    ///
-    /// # Errors
-    /// See [`ClientError`].
-    pub fn leaderless_partitions(&mut self) -> Result<LeaderlessPartitions, ClientError> {
-        let mut all = LeaderlessPartitions::default();
-        let mut request = DescribeTopicPartitionsRequest::default();
-        loop {
-            let response = self.call(&request, DESCRIBE_PARTITIONS_MAX)?;
-            for topic in response.topics {
-                let name = topic.name.unwrap_or_default();
-                for partition in topic.partitions.into_iter().filter(|it| it.leader_id.0 < 0) {
-                    let returned = partition.last_known_elr.unwrap_or_default();
-                    let elr = partition.eligible_leader_replicas.unwrap_or_default();
-                    let awaited = (partition.isr_nodes.iter().chain(&elr))
-                        .filter(|id| !returned.contains(id))
-                        .map(|id| highwater_types::BrokerId(id.0.unsigned_abs()));
-                    all.add(
-                        &name,
-                        partition.partition_index.unsigned_abs(),
-                        awaited.collect(),
-                    );
-                }
-            }
-            let Some(next) = response.next_cursor else {
-                return Ok(all);
-            };
-            let cursor = Cursor::default().with_topic_name(next.topic_name);
-            request.cursor = Some(cursor.with_partition_index(next.partition_index));
-        }
-    }
-
     /// Elects leaders for `partitions`, given as topic and index. ELECTION_NOT_NEEDED counts as
     /// success.
     ///

@@ -5,6 +5,7 @@ pub(crate) mod clients;
 use bytes::Bytes;
 use highwater_broker::{Security, access};
 use highwater_metadata::acl::{CLUSTER_NAME, Identity, Operation, ResourceType};
+use highwater_protocol_admin::health::DescribeHealth;
 use highwater_protocol_admin::{self as admin, ADMIN_API_KEY, AccessQuery, Authorization};
 use highwater_protocol_peer::{AnyResponse, EncodedRequest, PeerRejection, Request};
 
@@ -54,6 +55,15 @@ async fn respond(
         admin::PlanRebalance::KEY | admin::DescribeRebalance::KEY => require(Operation::Describe)?,
         admin::StartRebalance::KEY | admin::CancelRebalance::KEY => require(Operation::Alter)?,
         admin::DeleteSession::KEY | admin::SkipRetained::KEY => require(Operation::Alter)?,
+        DescribeHealth::KEY => {
+            require(Operation::Describe)?;
+            let router = access::Router::shared(frontend.broker.clone());
+            let report = router
+                .call_local(request.decode::<DescribeHealth>()?)
+                .await?;
+            let sees = |topic: &str| frontend.access(caller).sees(ResourceType::Topic, topic);
+            return Ok(Box::new(report.restricted(&|topic| topic.is_none_or(sees))));
+        }
         admin::ListClients::KEY => require(Operation::Describe)?,
         admin::DisconnectClients::KEY => require(Operation::Alter)?,
         // The handlers also serve the requests between brokers, which no client may make.

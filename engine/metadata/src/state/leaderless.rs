@@ -1,4 +1,4 @@
-//! The explanation of partitions without a leader, for the log, health and `cluster status`.
+//! The explanation of partitions without a leader, for the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -37,7 +37,7 @@ impl LeaderlessPartitions {
     }
 
     /// Adds a partition, unless `awaited` is empty.
-    pub fn add(&mut self, topic: &str, partition: u32, awaited: BTreeSet<BrokerId>) {
+    fn add(&mut self, topic: &str, partition: u32, awaited: BTreeSet<BrokerId>) {
         if awaited.is_empty() {
             return;
         }

@@ -10,6 +10,7 @@
 #![forbid(unsafe_code)]
 
 mod clients;
+pub mod health;
 mod requests;
 
 use bytes::Bytes;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use highwater_metadata::acl::Operation;
 use highwater_metadata::{BrokerState, state};
 use highwater_types::{BrokerId, Endpoint};
 use serde::Serialize;
@@ -21,7 +22,7 @@ pub struct Cluster {
     pub controller: Option<u32>,
     /// When the overview was made, in ms since the Unix epoch.
     pub time_ms: i64,
-    /// The result of `/health` on this broker.
+    /// The result of `/health` on this broker, with the details that the user may see.
     pub health: Report,
     /// The number of topics, including internal ones.
     pub topics: usize,
@@ -142,7 +143,11 @@ pub(super) fn cluster(
         cluster_id: request.state.cluster_id().to_string(),
         controller: request.local.controller().map(|it| it.0),
         time_ms: request.local.wall_ms(),
-        health: request.local.health(),
+        health: request.local.health().restricted(&|topic| {
+            topic.map_or(shows_status, |name| {
+                rights.on_topic(Operation::Describe, name)
+            })
+        }),
         topics: topics.len(),
         partitions,
         under_replicated: if_current(under_replicated),

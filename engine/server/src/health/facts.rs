@@ -1,50 +1,85 @@
-//! The inputs of the health rules, and how a broker collects them.
+//! The inputs of the health rules, and how they are derived from the metadata.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use highwater_broker::{Broker, HostedPartition};
-use highwater_metadata::state::LeaderlessPartitions;
+use highwater_broker::Broker;
 use highwater_metadata::{MetadataState, PartitionState, Topic};
-use highwater_partition::Status;
-use highwater_types::{BrokerId, plant};
+use highwater_types::BrokerId;
 
-/// Everything that health depends on. The default of each field is its healthy value.
-#[derive(Clone, Debug, Default)]
-pub struct Facts {
-    /// The cluster, according to the metadata.
+use super::{Detail, ToleratedFailures};
+use crate::peer::BrokerHealth;
+
+/// The number of voters with which the quorum tolerates the loss of one.
+pub(super) const VOTERS_MIN: usize = 3;
+
+/// How many partitions, topics or settings one reason names.
+const DETAILS_MAX: usize = 5;
+
+/// What this broker and each responding, unfenced broker know about themselves.
+pub(super) type Brokers = BTreeMap<BrokerId, Arc<BrokerHealth>>;
+
+/// Everything that health depends on.
+pub(super) struct Facts {
+    /// The broker that collected the facts.
+    pub id: BrokerId,
+    /// That broker's membership.
+    pub own: BrokerFacts,
     pub cluster: ClusterFacts,
-    /// This broker's membership.
-    pub broker: BrokerFacts,
-    /// This broker's disk and replicas.
-    pub storage: StorageFacts,
+    pub brokers: Brokers,
 }
 
-/// The state of the cluster. Without a controller the other fields may be stale.
-#[derive(Clone, Debug, Default)]
-pub struct ClusterFacts {
-    /// Whether no controller has been heard from recently.
+/// The state of the cluster. The default has no problem. Lists are in ascending order.
+#[derive(Default)]
+pub(super) struct ClusterFacts {
+    /// Whether no controller has been heard from recently. The other fields may then be stale.
     pub lacks_controller: bool,
     /// The number of nodes: registered brokers and members of the quorum.
     pub node_count: usize,
-    /// The number of nodes that vote in the quorum.
     pub voter_count: usize,
-    /// The nodes that are fenced or have not registered, in ascending order.
+    /// The nodes that are fenced or have not registered.
     pub fenced_brokers: Vec<BrokerId>,
-    /// The unfenced brokers that are shutting down or whose disk hangs, in ascending order.
+    /// The unfenced brokers that are shutting down or whose disk hangs.
     pub leaving_brokers: Vec<BrokerId>,
-    /// The number of partitions that are [`PartitionFacts::is_offline`].
-    pub offline_partitions: usize,
-    /// The brokers for which those partitions wait.
-    pub leaderless: LeaderlessPartitions,
-    /// The number of partitions that are [`PartitionFacts::is_under_min_isr`].
-    pub under_min_isr_partitions: usize,
-    /// The number of partitions that are [`PartitionFacts::is_under_replicated`].
-    pub under_replicated_partitions: usize,
+    /// The other unfenced brokers that do not respond to polls.
+    pub unreachable_brokers: Vec<BrokerId>,
+    /// The ids in any broker's `cluster.nodes` that are neither nodes nor decommissioned.
+    pub unknown_nodes: BTreeSet<BrokerId>,
+    /// The brokers that have a replica.
+    pub hosts: BTreeSet<BrokerId>,
+    pub offline: Affected,
+    /// The brokers for which the offline partitions wait.
+    pub awaited_brokers: BTreeSet<BrokerId>,
+    pub under_min_isr: Affected,
+    pub under_replicated: Affected,
+    /// The highest `default.replication.factor` of any broker, capped at `node_count`.
+    pub default_replica_count: usize,
+    /// The topics with a partition that has fewer replicas than that.
+    pub low_replication: Affected,
+    /// Disregards full disks.
+    pub tolerated_failures: ToleratedFailures,
+}
+
+/// The partitions, topics or settings that have one problem.
+#[derive(Default)]
+pub(super) struct Affected {
+    pub count: u64,
+    pub first: Vec<Detail>,
+}
+
+impl Affected {
+    pub fn add(&mut self, topic: Option<&str>, text: impl FnOnce() -> String) {
+        self.count += 1;
+        if self.first.len() < DETAILS_MAX {
+            let (topic, text) = (topic.map(str::to_owned), text());
+            self.first.push(Detail { topic, text });
+        }
+    }
 }
 
 /// What decides whether a broker serves clients.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct BrokerFacts {
+pub(super) struct BrokerFacts {
     /// Whether the broker is fenced or not registered.
     pub is_fenced: bool,
     /// Whether its leadership lease has expired.
@@ -53,23 +88,21 @@ pub struct BrokerFacts {
     pub is_stopping: bool,
 }
 
-/// The problems of a broker's data directory.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct StorageFacts {
-    /// Whether appends are rejected for lack of space.
-    pub is_disk_full: bool,
-    /// The number of replicas that could not be opened, or whose last write failed.
-    pub offline_replicas: usize,
-    /// The number of replicas with a corrupt segment that has not been repaired.
-    pub corrupt_replicas: usize,
-    /// The number of stored MQTT sessions with unread messages that the retention budget deletes
-    /// next. [`Facts::of`] leaves it 0.
-    pub sessions_at_risk: usize,
+impl BrokerFacts {
+    pub(super) fn of(broker: &Broker) -> Self {
+        let metadata = broker.metadata();
+        let state = metadata.state();
+        Self {
+            is_fenced: state.broker(metadata.broker()).is_none_or(|me| me.fenced),
+            is_lease_expired: broker.lease_expired(),
+            is_stopping: broker.is_stopping(),
+        }
+    }
 }
 
 /// The replication state of one partition.
 #[derive(Clone, Copy, Debug)]
-pub struct PartitionFacts {
+pub(crate) struct PartitionFacts {
     /// Whether the partition has a leader.
     pub has_leader: bool,
     /// The size of the ISR.
@@ -111,92 +144,88 @@ impl PartitionFacts {
     }
 }
 
-impl Facts {
-    /// What `broker` knows now.
-    pub fn of(broker: &Broker) -> Self {
-        let (metadata, catalog) = (broker.metadata(), broker.catalog());
-        let members = metadata.quorum().status().members;
-        let members: Vec<_> = members.iter().map(|it| (it.id, it.is_voter)).collect();
-        let min_isr = |topic: &Topic| match catalog.with_id(topic.id) {
-            Some(entry) => entry.settings.min_insync_replicas,
-            None => metadata.topic_settings(topic).min_insync_replicas,
-        };
-        let mut cluster = ClusterFacts::of(&metadata.state(), &members, &min_isr);
-        cluster.lacks_controller = broker.live_controller().is_none();
-        let own = BrokerFacts::of(broker);
-        plant!(HealthIgnoresIsolation => cluster.lacks_controller = false);
-        plant!(HealthIgnoresIsolation => let own = BrokerFacts {
-            is_lease_expired: false,
-            ..own
-        });
-        plant!(HealthIgnoresOtherBrokers => cluster = ClusterFacts::default());
-        plant!(HealthExpectsReplicasEverywhere => {
-            let state = metadata.state();
-            let partitions = state.topics().flat_map(|topic| topic.partitions.iter());
-            let short = partitions.filter(|it| it.in_sync.len() < cluster.node_count);
-            cluster.under_replicated_partitions = short.count();
-        });
-        let replicas = catalog.topics().flat_map(|topic| &topic.partitions);
-        let offline = replicas.filter(|replica| match replica {
-            HostedPartition::Online(partition) => matches!(partition.status(), Status::Offline(_)),
-            other => other.is_offline(),
-        });
-        Self {
-            cluster,
-            broker: own,
-            storage: StorageFacts {
-                is_disk_full: broker.disk_is_full(),
-                offline_replicas: offline.count(),
-                corrupt_replicas: broker.corrupt_replica_count(),
-                sessions_at_risk: 0,
-            },
-        }
-    }
-}
-
-impl BrokerFacts {
-    pub(super) fn of(broker: &Broker) -> Self {
-        let metadata = broker.metadata();
-        let state = metadata.state();
-        Self {
-            is_fenced: state.broker(metadata.broker()).is_none_or(|me| me.fenced),
-            is_lease_expired: broker.lease_expired(),
-            is_stopping: broker.is_stopping(),
-        }
-    }
-}
-
 impl ClusterFacts {
     /// `members` are the nodes of the quorum, each with whether it votes.
-    fn of(
+    pub fn of(
         state: &MetadataState,
         members: &[(BrokerId, bool)],
+        brokers: &Brokers,
         min_isr: &dyn Fn(&Topic) -> u32,
     ) -> Self {
         let mut nodes: BTreeSet<BrokerId> = state.brokers().map(|it| it.id).collect();
         nodes.extend(members.iter().map(|(id, _)| *id));
+        let voters = || members.iter().filter(|(_, is_voter)| *is_voter);
+        let listed = brokers.values().flat_map(|it| &it.listed_nodes);
+        let listed = listed.filter(|id| !state.is_drained(**id));
+        let factors = brokers.values().map(|it| it.default_replication_factor);
         let mut facts = Self {
             node_count: nodes.len(),
-            voter_count: members.iter().filter(|(_, is_voter)| *is_voter).count(),
-            leaderless: LeaderlessPartitions::of(state),
+            voter_count: voters().count(),
+            unknown_nodes: listed.filter(|id| !nodes.contains(id)).copied().collect(),
+            default_replica_count: nodes.len().min(factors.max().unwrap_or(1) as usize),
             ..Self::default()
         };
+        let mut live = Vec::new();
         for id in nodes {
             match state.broker(id).filter(|broker| !broker.fenced) {
                 None => facts.fenced_brokers.push(id),
                 Some(broker) if broker.leaving => facts.leaving_brokers.push(id),
-                Some(_) => {}
+                Some(_) if !brokers.contains_key(&id) => facts.unreachable_brokers.push(id),
+                Some(_) => live.push(id),
             }
         }
-        for topic in state.topics() {
-            let min_isr = min_isr(topic) as usize;
-            for partition in topic.partitions.iter() {
-                let partition = PartitionFacts::of(partition, min_isr);
-                facts.offline_partitions += usize::from(partition.is_offline());
-                facts.under_min_isr_partitions += usize::from(partition.is_under_min_isr());
-                facts.under_replicated_partitions += usize::from(partition.is_under_replicated());
-            }
+        let live_voters = voters().filter(|(id, _)| live.contains(id)).count();
+        let quorum = live_voters.saturating_sub(facts.voter_count / 2 + 1) as u32;
+        facts.tolerated_failures = ToleratedFailures {
+            quorum,
+            writes: quorum,
+        };
+        // Internal topics come last, so that the details name the users' topics.
+        let topics = |internal| state.topics().filter(move |it| it.internal == internal);
+        for topic in topics(false).chain(topics(true)) {
+            facts.add_topic(topic, min_isr(topic) as usize, &live);
         }
         facts
     }
+
+    fn add_topic(&mut self, topic: &Topic, min_isr: usize, live: &[BrokerId]) {
+        let (name, mut has_few_replicas) = (&*topic.name, false);
+        for (index, state) in topic.partitions.iter().enumerate() {
+            let partition = PartitionFacts::of(state, min_isr);
+            for (is_affected, affected) in [
+                (partition.is_offline(), &mut self.offline),
+                (partition.is_under_min_isr(), &mut self.under_min_isr),
+                (partition.is_under_replicated(), &mut self.under_replicated),
+            ] {
+                if is_affected {
+                    affected.add(Some(name), || format!("{name}-{index}"));
+                }
+            }
+            self.awaited_brokers.extend(state.awaited_brokers());
+            self.hosts.extend(&state.replicas);
+            has_few_replicas |= partition.replica_count < self.default_replica_count;
+            let live_isr = state.in_sync.iter().filter(|id| live.contains(id)).count();
+            let spare = live_isr.saturating_sub(min_isr.min(partition.replica_count));
+            let writes = &mut self.tolerated_failures.writes;
+            *writes = if partition.is_offline() {
+                0
+            } else {
+                (*writes).min(spare as u32)
+            };
+        }
+        if has_few_replicas {
+            self.low_replication.add(Some(name), || name.to_owned());
+        }
+    }
+
+    /// Whether the cluster is new, possibly with imported topics on its first node. Later,
+    /// `cluster.nodes` may include nodes that were removed.
+    pub fn is_forming(&self) -> bool {
+        self.hosts.is_empty() || (self.hosts.len() == 1 && self.node_count < VOTERS_MIN)
+    }
+}
+
+/// `2, 3`.
+pub(super) fn id_list<'a>(ids: impl IntoIterator<Item = &'a BrokerId>) -> String {
+    Vec::from_iter(ids.into_iter().map(BrokerId::to_string)).join(", ")
 }

@@ -1,23 +1,34 @@
-//! Readiness and health: what a broker knows ([`Facts`]), and the rules that judge it ([`assess`]).
+//! Readiness and health. One set of rules serves `/health`, the metrics and their alerts, the
+//! console, `cluster status` and `doctor`.
 //!
-//! No other broker is asked, so a check is as fast with a broker down as without. Reports are public:
-//! they name brokers and bridges, and no topic or group.
+//! ```text
+//!  metadata, quorum, lease ------+
+//!                                +-- Facts -- assess (pure) --> Report
+//!  BrokerHealth of each broker --+
+//!    (polled by the Monitor)
+//! ```
 
 mod facts;
-mod report;
+mod monitor;
 mod rules;
+mod security;
+#[cfg(test)]
+mod tests;
 
 use crate::Server;
-pub use facts::{BrokerFacts, ClusterFacts, Facts, PartitionFacts, StorageFacts};
-pub use report::{Reason, Report, Status};
-pub use rules::{assess, assess_readiness};
+use facts::BrokerFacts;
+pub(crate) use facts::PartitionFacts;
+pub use highwater_protocol_admin::health::{Detail, Reason, Report, Status, ToleratedFailures};
+pub(crate) use monitor::Monitor;
+pub use monitor::POLL_INTERVAL;
+use rules::assess_readiness;
 
 /// The health checks of a running broker. They can be called from any thread.
 pub trait Health: Send + Sync {
     /// See [`Server::readiness`].
     fn readiness(&self) -> Report;
 
-    /// See [`Server::health`].
+    /// [`Server::health`] for anonymous callers: without details, and cached briefly.
     fn health(&self) -> Report;
 }
 
@@ -34,18 +45,10 @@ impl Server {
         report
     }
 
-    /// The health of the cluster as this broker knows it, and of this broker. Takes the lock of each
-    /// local replica briefly.
+    /// The health of the cluster, from the last poll of the other brokers. Visits every partition.
+    /// The details name topics: see [`Report::restricted`].
     pub fn health(&self) -> Report {
-        let mut facts = Facts::of(self.broker());
-        let at_risk = &self.mqtt_stats().sessions_at_risk;
-        facts.storage.sessions_at_risk =
-            at_risk.load(std::sync::atomic::Ordering::Relaxed) as usize;
-        let mut report = assess(&facts);
-        let rejected = highwater_broker::access::rejected_topics(self.broker());
-        rules::assess_mqtt_topics(&rejected, &mut report);
-        rules::assess_bridges(&self.mqtt.bridges(), &mut report);
-        report
+        self.health.report()
     }
 }
 
@@ -55,6 +58,6 @@ impl Health for Server {
     }
 
     fn health(&self) -> Report {
-        Server::health(self)
+        self.health.public_report()
     }
 }

@@ -1,22 +1,20 @@
 //! The rules of readiness and health: pure functions of [`Facts`].
 
-use highwater_frontend_mqtt::BridgeStatus;
-use highwater_metadata::state::{AUDIT_TOPIC, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use highwater_types::BrokerId;
-use std::collections::BTreeMap;
 
-use super::facts::{BrokerFacts, ClusterFacts, Facts, StorageFacts};
-use super::report::{Report, Status};
-
-/// The number of voters with which the quorum tolerates the loss of one.
-const VOTERS_MIN: usize = 3;
+use super::Status::{self, Degraded, Down, Warning};
+use super::facts::{Affected, BrokerFacts, ClusterFacts, Facts, VOTERS_MIN, id_list};
+use super::{Report, security};
+use crate::peer::BrokerHealth;
 
 /// Whether a broker serves clients. Problems of other brokers or of single partitions do not count:
 /// a load balancer would otherwise remove every broker at once.
 #[must_use]
-pub fn assess_readiness(broker: &BrokerFacts) -> Report {
+pub(super) fn assess_readiness(broker: &BrokerFacts) -> Report {
     let mut report = Report::OK;
-    let mut down = |code, message: &str| report.add(Status::Down, code, message.to_owned());
+    let mut down = |code, message: &str| {
+        report.add(Down, code, message.to_owned());
+    };
     if broker.is_stopping {
         down("stopping", "This broker is shutting down.");
     }
@@ -37,121 +35,199 @@ pub fn assess_readiness(broker: &BrokerFacts) -> Report {
 }
 
 /// The health of the cluster and of the broker that collected `facts`.
-#[must_use]
-pub fn assess(facts: &Facts) -> Report {
-    let mut report = assess_readiness(&facts.broker);
+pub(super) fn assess(facts: &Facts) -> Report {
+    let mut report = assess_readiness(&facts.own);
+    for reason in &mut report.reasons {
+        reason.set_brokers(&[facts.id]);
+    }
     if facts.cluster.lacks_controller {
-        let message = "No controller is reachable: a majority of the voters must be up.";
-        report.add(Status::Down, "no_controller", message.to_owned());
+        let message = "No controller is reachable: a majority of the voters must be up. If their \
+                       disks are lost, see `highwater cluster recover --help`.";
+        report.add(Down, "no_controller", message.to_owned());
     }
     // The metadata of a broker that is cut off from the controller may be arbitrarily old.
-    if !facts.cluster.lacks_controller && !facts.broker.is_lease_expired {
-        assess_cluster(&facts.cluster, &mut report);
+    if !facts.cluster.lacks_controller && !facts.own.is_lease_expired {
+        report.tolerated_failures = Some(facts.cluster.tolerated_failures);
+        assess_membership(&facts.cluster, &mut report);
+        assess_partitions(&facts.cluster, &mut report);
     }
-    assess_storage(facts.storage, &mut report);
+    assess_disks(facts, &mut report);
+    for (id, health) in &facts.brokers {
+        assess_broker(*id, health, &mut report);
+    }
+    add_affected(
+        &mut report,
+        (Warning, "security_settings_differ"),
+        (&security::differences(&facts.brokers), "security setting"),
+        "not the same on all brokers, so a client's rights depend on its broker. Correct the \
+         settings files and restart those brokers.",
+    );
     report
 }
 
-fn assess_cluster(cluster: &ClusterFacts, report: &mut Report) {
-    if cluster.offline_partitions > 0 {
-        let subject = counted(cluster.offline_partitions, "partition");
-        let message = format!("{subject} without a leader. {}", cluster.leaderless);
-        report.add(
-            Status::Down,
-            "offline_partitions",
-            message.trim_end().to_owned(),
-        );
-    }
-    let mut degraded = |code, message| report.add(Status::Degraded, code, message);
-    if cluster.under_min_isr_partitions > 0 {
-        let subject = counted(cluster.under_min_isr_partitions, "partition");
-        let message = format!("{subject} under min.insync.replicas: writes with acks=all fail.");
-        degraded("under_min_isr", message);
-    }
-    if !cluster.fenced_brokers.is_empty() {
-        let subject = named(&cluster.fenced_brokers);
-        let message = format!("{subject} fenced: down, unreachable or still starting.");
-        degraded("fenced_brokers", message);
-    }
-    if !cluster.leaving_brokers.is_empty() {
-        let subject = named(&cluster.leaving_brokers);
-        let message = format!("{subject} shutting down or waiting for a disk that hangs.");
-        degraded("leaving_brokers", message);
-    }
-    if cluster.under_replicated_partitions > 0 {
-        let subject = counted(cluster.under_replicated_partitions, "partition");
-        degraded("under_replicated", format!("{subject} under-replicated."));
+fn assess_membership(cluster: &ClusterFacts, report: &mut Report) {
+    let missing = cluster.unknown_nodes.iter().copied();
+    let missing = missing.filter(|_| cluster.is_forming()).collect();
+    for (code, brokers, predicate) in [
+        (
+            "fenced_brokers",
+            &cluster.fenced_brokers,
+            "fenced: down, unreachable or still starting.",
+        ),
+        (
+            "leaving_brokers",
+            &cluster.leaving_brokers,
+            "shutting down or waiting for a disk that hangs.",
+        ),
+        (
+            "unreachable_brokers",
+            &cluster.unreachable_brokers,
+            "not fenced, but not responding to this broker. If this persists, check the network \
+             between the brokers.",
+        ),
+        (
+            "missing_brokers",
+            &missing,
+            "in cluster.nodes, but not in the cluster. Start every node, or correct the setting.",
+        ),
+    ] {
+        if !brokers.is_empty() {
+            let message = format!("{} {predicate}", named(brokers));
+            report.add(Degraded, code, message).set_brokers(brokers);
+        }
     }
     if cluster.node_count >= VOTERS_MIN && cluster.voter_count < VOTERS_MIN {
         let (voters, nodes) = (cluster.voter_count, cluster.node_count);
         let message =
             format!("The quorum cannot lose a voter: it has only {voters} among {nodes} nodes.");
-        degraded("too_few_voters", message);
+        report.add(Degraded, "too_few_voters", message);
     }
 }
 
-fn assess_storage(storage: StorageFacts, report: &mut Report) {
-    let mut degraded = |code, message| report.add(Status::Degraded, code, message);
-    if storage.is_disk_full {
-        let message = "This broker's disk is full, and it rejects writes. Delete topics or \
-                       records, lower retention, or enlarge the disk.";
-        degraded("disk_full", message.to_owned());
+fn assess_partitions(cluster: &ClusterFacts, report: &mut Report) {
+    let offline = match cluster.awaited_brokers.len() {
+        0 => "without a leader.".to_owned(),
+        count => format!(
+            "without a leader, waiting for broker{} {}. No live replica is known to have all \
+             acknowledged records. Start the missing brokers; if they are permanently lost, \
+             `highwater cluster elect TOPIC:PARTITION --unclean` elects a live replica, if there \
+             is one, and may lose records.",
+            if count == 1 { "" } else { "s" },
+            id_list(&cluster.awaited_brokers)
+        ),
+    };
+    let under_min = "under min.insync.replicas: writes with acks=all fail.";
+    for (kind, affected, predicate) in [
+        ((Down, "offline_partitions"), &cluster.offline, &*offline),
+        (
+            (Degraded, "under_min_isr"),
+            &cluster.under_min_isr,
+            under_min,
+        ),
+        (
+            (Degraded, "under_replicated"),
+            &cluster.under_replicated,
+            "under-replicated.",
+        ),
+    ] {
+        add_affected(report, kind, (affected, "partition"), predicate);
     }
-    if storage.sessions_at_risk > 0 {
-        let subject = counted(storage.sessions_at_risk, "stored MQTT session");
+    let factor = cluster.default_replica_count;
+    add_affected(
+        report,
+        (Warning, "low_replication_factor"),
+        (&cluster.low_replication, "topic"),
+        &format!(
+            "below the default replication factor of {factor}. Add replicas with `highwater \
+             cluster reassign TOPIC --to BROKERS --replication-factor {factor}`."
+        ),
+    );
+}
+
+fn assess_disks(facts: &Facts, report: &mut Report) {
+    let full = facts.brokers.iter().filter(|(_, it)| it.is_disk_full);
+    let full: Vec<BrokerId> = full.map(|(id, _)| *id).collect();
+    if full.is_empty() {
+        return;
+    }
+    let are_all = full.len() == facts.brokers.len() && facts.cluster.unreachable_brokers.is_empty();
+    let severity = if are_all { Down } else { Degraded };
+    let message = format!(
+        "{} out of disk space and rejecting writes. Delete topics or records, lower retention, or \
+         enlarge the disk.",
+        named(&full)
+    );
+    report
+        .add(severity, "disk_full", message)
+        .set_brokers(&full);
+    // Such a broker rejects writes as a leader, and any failover may make it one.
+    if let Some(tolerated) = &mut report.tolerated_failures
+        && full.iter().any(|id| facts.cluster.hosts.contains(id))
+    {
+        tolerated.writes = 0;
+    }
+}
+
+fn assess_broker(id: BrokerId, health: &BrokerHealth, report: &mut Report) {
+    let mut degraded = |code, message| report.add(Degraded, code, message).set_brokers(&[id]);
+    if health.sessions_at_risk > 0 {
+        let subject = counted(health.sessions_at_risk, "stored MQTT session");
         let message = format!(
-            "{subject} about to lose unread messages to the retention budget. Raise \
+            "{subject} about to lose unread messages to the retention budget of broker {id}. Raise \
              mqtt.retention.bytes, or delete unused sessions (`highwater session list`)."
         );
         degraded("mqtt_backlog_at_risk", message);
     }
-    if storage.offline_replicas > 0 {
-        let subject = counted(storage.offline_replicas, "replica");
-        let message = format!("{subject} offline on this broker. Its log has the cause.");
+    if health.offline_replicas > 0 {
+        let subject = counted(health.offline_replicas, "replica");
+        let message = format!("{subject} offline on broker {id}. Its log has the cause.");
         degraded("offline_replicas", message);
     }
-    if storage.corrupt_replicas > 0 {
-        let subject = counted(storage.corrupt_replicas, "replica");
+    if health.corrupt_replicas > 0 {
+        let subject = counted(health.corrupt_replicas, "replica");
         let message =
-            format!("{subject} corrupt or unreadable on this broker. Its log names the segments.");
+            format!("{subject} corrupt or unreadable on broker {id}. Its log names the segments.");
         degraded("corrupt_replicas", message);
     }
-}
-
-/// Adds the cause for the first MQTT topic among the `rejected` ones.
-pub(super) fn assess_mqtt_topics(rejected: &[(String, String)], report: &mut Report) {
-    let is_other = |name: &str| [AUDIT_TOPIC, OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&name);
-    if let Some((_, why)) = rejected.iter().find(|(name, _)| !is_other(name)) {
-        let why = why.trim_end_matches('.');
+    if let Some(why) = &health.mqtt_topic_error {
         let message = format!(
-            "MQTT cannot create a topic that it needs, which this broker's log names: {why}. Check \
-             mqtt.num.partitions and default.replication.factor, or delete unused topics."
+            "MQTT cannot create a topic that it needs, which the log of broker {id} names: {}. \
+             Check mqtt.num.partitions and default.replication.factor, or delete unused topics.",
+            why.trim_end_matches('.')
         );
-        report.add(Status::Degraded, "mqtt_topic_missing", message);
+        degraded("mqtt_topic_missing", message);
+    }
+    for bridge in &health.failing_bridges {
+        let bound = if bridge.is_backlog_exact {
+            ""
+        } else {
+            "at least "
+        };
+        let message = format!(
+            "The MQTT bridge {} is not connected, and has a backlog of {bound}{} messages. The log \
+             of broker {id} has the cause.",
+            bridge.name, bridge.backlog
+        );
+        degraded("bridge_down", message);
     }
 }
 
-/// Adds the bridges of this broker that cannot reach their remote brokers.
-pub(super) fn assess_bridges(bridges: &BTreeMap<String, BridgeStatus>, report: &mut Report) {
-    for (name, bridge) in bridges.iter().filter(|(_, it)| it.is_failing) {
-        let (backlog, bound) = (
-            bridge.backlog,
-            if bridge.is_backlog_exact {
-                ""
-            } else {
-                "at least "
-            },
-        );
-        let message = format!(
-            "The MQTT bridge {name} is not connected, and has a backlog of {bound}{backlog} \
-             messages. This broker's log has the cause."
-        );
-        report.add(Status::Degraded, "bridge_down", message);
+/// Adds the reason `2 NOUNs are PREDICATE`, unless nothing is affected.
+fn add_affected(
+    report: &mut Report,
+    (severity, code): (Status, &str),
+    (affected, noun): (&Affected, &str),
+    predicate: &str,
+) {
+    if affected.count > 0 {
+        let message = format!("{} {predicate}", counted(affected.count, noun));
+        let reason = report.add(severity, code, message);
+        (reason.count, reason.details) = (Some(affected.count), affected.first.clone());
     }
 }
 
 /// `1 partition is`, `2 partitions are`.
-fn counted(count: usize, noun: &str) -> String {
+fn counted(count: u64, noun: &str) -> String {
     match count {
         1 => format!("1 {noun} is"),
         _ => format!("{count} {noun}s are"),
@@ -160,9 +236,8 @@ fn counted(count: usize, noun: &str) -> String {
 
 /// `Broker 2 is`, `Brokers 2, 3 are`.
 fn named(brokers: &[BrokerId]) -> String {
-    let ids: Vec<String> = brokers.iter().map(BrokerId::to_string).collect();
-    match &ids[..] {
+    match brokers {
         [id] => format!("Broker {id} is"),
-        _ => format!("Brokers {} are", ids.join(", ")),
+        _ => format!("Brokers {} are", id_list(brokers)),
     }
 }

@@ -46,9 +46,11 @@ metrics! {
     BuildInfo: Gauge "build_info" [version node_id cluster_id]
         "Always 1. The labels identify the broker.";
     Healthy: Gauge "healthy" []
-        "1 if `/health` of this broker reports `ok`, else 0.";
-    HealthReason: Gauge "health_reason" [code]
-        "1 for each reason that `/health` of this broker gives.";
+        "1 if `/health` of this broker reports `ok` or `warning`, else 0.";
+    HealthReason: Gauge "health_reason" [code broker]
+        "1 for each reason that `/health` of this broker gives, and each broker that it applies to.";
+    ToleratedFailures: Gauge "tolerated_failures" [scope]
+        "How many more brokers may fail, for `quorum` and for `writes` with `acks=all`. Every broker reports it.";
     DroppedSeries: Gauge "metrics_dropped_series" [kind]
         "Series of a `group`, `topic` or `partition` that this scrape left out because of `metrics.max.series`, and of `lag` because the value is unknown.";
     ProcessCpu: Counter "process_cpu_seconds_total" []

@@ -12,10 +12,26 @@ use super::{Metric as M, Scrape};
 use crate::health::Report;
 
 pub(super) fn add_health(scrape: &mut Scrape, report: &Report) {
-    scrape.count(M::Healthy, &[], report.is_ok().into());
-    let codes: BTreeSet<_> = report.reasons.iter().map(|it| it.code).collect();
-    for code in codes {
-        scrape.count(M::HealthReason, &[&code], 1);
+    scrape.count(M::Healthy, &[], report.is_healthy().into());
+    let mut series = BTreeSet::new();
+    for reason in &report.reasons {
+        series.extend(
+            reason
+                .brokers
+                .iter()
+                .map(|id| (&reason.code, id.to_string())),
+        );
+        if reason.brokers.is_empty() {
+            series.insert((&reason.code, String::new()));
+        }
+    }
+    for (code, broker) in series {
+        scrape.count(M::HealthReason, &[code, &broker], 1);
+    }
+    if let Some(tolerated) = report.tolerated_failures {
+        for (scope, count) in [("quorum", tolerated.quorum), ("writes", tolerated.writes)] {
+            scrape.count(M::ToleratedFailures, &[&scope], count.into());
+        }
     }
 }
 

@@ -1,7 +1,6 @@
 //! All brokers crash, and the tail of one log is corrupt: that replica must not become the leader.
 
 use highwater_metadata::state::Election;
-use highwater_server::health::{Facts, assess};
 
 use super::*;
 
@@ -118,9 +117,9 @@ fn a_partition_waits_for_a_lost_replica_until_an_operator_elects_a_leader() {
         world.sleep(Duration::from_secs(30)).await;
         assert_eq!(partition(&nodes[0], "u").leader, None);
         assert_eq!(machines[0].marked("partition.awaits-replica"), 1);
-        let health = &assess(&Facts::of(&nodes[0].broker)).reasons[0].message;
-        assert!(health.contains("u-0 waits for broker 2."), "{health}");
-        assert!(health.contains("cluster elect u:0 --unclean"), "{health}");
+        let health = nodes[0].broker.server().health().reasons[0].to_string();
+        assert!(health.contains("waiting for broker 2."), "{health}");
+        assert!(health.contains("Affected: u-0."), "{health}");
         let mut client = client_of_leader(&world, &nodes[..1], "t").await;
         assert_eq!(client.produce("t", &batch_of(&["a"])).await.error_code, 0);
 

@@ -252,7 +252,15 @@ fn corruption_on_all_replicas_remains_until_one_is_healthy() {
                 here.marked("segment.unrepaired") > 0
             })
             .await;
-            assert_eq!(server.health().codes(), ["corrupt_replicas"]);
+            let health = server.health();
+            let own = health
+                .reasons
+                .iter()
+                .filter(|it| it.brokers == [leader as u32 + 1]);
+            assert_eq!(
+                Vec::from_iter(own.map(|it| &*it.code)),
+                ["corrupt_replicas"]
+            );
             assert!(
                 there.sim_disk().corrupt(FILE, 500_000, 5),
                 "the bit is flipped back"
@@ -262,7 +270,8 @@ fn corruption_on_all_replicas_remains_until_one_is_healthy() {
         assert_eq!(nodes[leader].runtime.marked("segment.unrepaired"), 1);
         assert!(rejected > 0, "no fetch hit the corruption");
         assert!(file(&nodes[leader], FILE) != corrupt);
-        assert!(nodes[leader].broker.server().health().is_ok());
+        let is_ok = || nodes[leader].broker.server().health().is_ok();
+        until(&world, "no replica is reported as corrupt", is_ok).await;
     });
 }
 

@@ -1,4 +1,4 @@
-//! `highwater cluster status`: brokers, controller and unhealthy partitions.
+//! `highwater cluster status`: brokers, controller and the health that the controller reports.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -8,14 +8,13 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use highwater_client::kafka::{Client, ClientError, Quorum};
-use highwater_server::health::{ClusterFacts, Facts, Report, assess};
-use highwater_types::BrokerId;
+use highwater_protocol_admin::health::{Report, Status};
 use serde_json::{Value, json};
 
 use super::super::Bootstrap;
 use super::super::failure::{Failure, exit};
 use super::super::output::{self, Output};
-use super::view::{BrokerState, PartitionHealth, View};
+use super::view::{BrokerState, View};
 use super::{NAMED_MAX, abbreviated_list};
 
 pub(super) const EXAMPLES: &str = "\
@@ -24,11 +23,11 @@ Examples:
   highwater cluster status --wait 60                 between the steps of a rolling restart
   highwater cluster status -o json | jq '.partitions.under_replicated.count'
 
-If the cluster is unhealthy, the command says why and exits with 1 (5 with --wait): a node is
-fenced, a partition has no leader or is under-replicated, or the quorum has no leader or too few
-voters. A broker is fenced while it sends no heartbeats or has not caught up, and a decommissioned
-one until `highwater cluster remove`. Without a controller, partition state is null in JSON.
---wait also waits for reassignments. A broker's /health also reports problems of its disk.";
+The command applies the same rules as /health. If the cluster is unhealthy, it says why and exits
+with 1 (5 with --wait): for example, a broker is fenced, a disk is full, or a partition is
+under-replicated. Warnings, such as a topic with too few replicas or security settings that differ
+between brokers, change the exit code only with --strict. Without a controller, partition state is
+null in JSON.";
 
 /// The polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -38,9 +37,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub struct StatusArgs {
     #[command(flatten)]
     bootstrap: Bootstrap,
-    /// Wait up to this long until all nodes are up and every partition has a leader and a full ISR.
+    /// Wait up to this long until the cluster is healthy and no reassignment is in progress.
     #[arg(long, value_name = "DURATION", value_parser = crate::units::seconds::<u64>)]
     wait: Option<u64>,
+    /// Count warnings as unhealthy.
+    #[arg(long)]
+    strict: bool,
     /// Output format.
     #[arg(short, long, value_enum, default_value = "table")]
     output: Output,
@@ -58,35 +60,44 @@ pub(super) fn run(args: &StatusArgs) -> Result<(), Failure> {
             connected => break connected?,
         }
     };
-    let (view, trouble, quorum) = loop {
-        match fetch_status(&mut client) {
+    let worst = if args.strict {
+        Status::Ok
+    } else {
+        Status::Warning
+    };
+    let problem = |it: &Snapshot| {
+        if it.health.status > worst || it.quorum.leader < 0 {
+            Some("the cluster is not healthy")
+        } else {
+            (args.wait.is_some() && !it.moving.is_empty())
+                .then_some("a reassignment is still in progress")
+        }
+    };
+    let snapshot = loop {
+        match Snapshot::fetch(&mut client) {
             // Retry: the broker that was queried may be the one that is restarting.
             Err(error) if began.elapsed() >= limit || !is_transient(&error) => {
                 return Err(error.into());
             }
-            Ok((view, trouble, quorum))
-                if is_settled(&view, trouble.as_ref(), &quorum) || began.elapsed() >= limit =>
-            {
-                break (view, trouble, quorum);
+            Ok(snapshot) if problem(&snapshot).is_none() || began.elapsed() >= limit => {
+                break snapshot;
             }
             _ => thread::sleep(POLL_INTERVAL),
         }
     };
     match args.output {
-        Output::Table => {
-            let text = text(&view, &quorum, trouble.as_ref());
-            io::stdout().write_all(text.as_bytes())?;
-        }
-        Output::Json => output::print_json(&json(&view, &quorum, trouble.as_ref()))?,
+        Output::Table => io::stdout().write_all(text(&snapshot).as_bytes())?,
+        Output::Json => output::print_json(&json(&snapshot))?,
     }
-    let reasons = health(&view, trouble.as_ref(), &quorum).reasons;
-    let reasons: Vec<String> = reasons.into_iter().map(|reason| reason.message).collect();
-    let why = match reasons.is_empty() {
-        true if args.wait.is_none() || is_settled(&view, trouble.as_ref(), &quorum) => {
-            return Ok(());
+    let reasons = snapshot.health.reasons.iter().map(|it| match it.severity {
+        Status::Warning => format!("Warning: {it}"),
+        _ => it.to_string(),
+    });
+    let Some(why) = problem(&snapshot) else {
+        for warning in reasons {
+            writeln!(io::stderr(), "{warning}")?;
         }
-        true => "a reassignment is still in progress".to_owned(),
-        false => "the cluster is not healthy".to_owned(),
+        return Ok(());
     };
     let (code, when) = match args.wait {
         Some(seconds) => (
@@ -95,61 +106,61 @@ pub(super) fn run(args: &StatusArgs) -> Result<(), Failure> {
         ),
         None => (exit::FAILED, String::new()),
     };
-    let lines = [vec![format!("{why}{when}.")], reasons].concat();
+    let lines = [vec![format!("{why}{when}.")], reasons.collect()].concat();
     let message = lines.join("\n  ");
     Err(Failure { code, message })
 }
 
-/// Fetches the current cluster state. Partition health is `None` without a controller, because the
-/// broker's metadata may be stale.
-fn fetch_status(
-    client: &mut Client,
-) -> Result<(View, Option<PartitionHealth>, Quorum), ClientError> {
-    let quorum = client.quorum()?;
-    let mut view = View::of(client)?;
-    // A broker that is back from an isolation knows the controller before it has caught up, and
-    // still describes the healthy cluster that it left. Only the controller is always up to date.
-    if let Some(BrokerState::Live | BrokerState::Drained) = view.states.get(&quorum.leader)
-        && let Some(controller) = view.brokers.brokers.get(&quorum.leader)
-        && client.prefer(&controller.addr)
-    {
-        view = View::of(client)?;
-    }
-    let trouble = PartitionHealth::of(client, &view)?;
-    Ok((view, (quorum.leader >= 0).then_some(trouble), quorum))
+/// What the command shows.
+struct Snapshot {
+    view: View,
+    quorum: Quorum,
+    health: Report,
+    /// The partitions that are being reassigned.
+    moving: Vec<String>,
 }
 
-/// Whether `--wait` is over. A cluster of three or more nodes then tolerates the failure of any one.
-fn is_settled(view: &View, trouble: Option<&PartitionHealth>, quorum: &Quorum) -> bool {
-    health(view, trouble, quorum).is_ok() && trouble.is_some_and(|it| it.reassigning.is_empty())
-}
-
-/// Applies the rules of `/health` to the facts that Kafka's protocol provides.
-fn health(view: &View, trouble: Option<&PartitionHealth>, quorum: &Quorum) -> Report {
-    let mut nodes = all_node_ids(view, quorum);
-    let hosts: BTreeSet<&i32> = view.partitions().flat_map(|it| &it.1.replicas).collect();
-    if hosts.is_empty() || (hosts.len() == 1 && nodes.len() < 3) {
-        // The nodes of a new cluster register one by one, also if the first has imported topics, so
-        // count every node in `cluster.nodes`. Later that list may include nodes that were removed.
-        nodes.extend(&view.listed);
+impl Snapshot {
+    fn fetch(client: &mut Client) -> Result<Self, ClientError> {
+        let mut view = View::of(client)?;
+        let mut quorum = client.quorum()?;
+        // A broker that is back from an isolation knows the controller before it has caught up, and
+        // still describes the healthy cluster that it left. Only the controller is always up to date.
+        let is_reachable = matches!(
+            view.states.get(&quorum.leader),
+            Some(BrokerState::Live | BrokerState::Drained)
+        );
+        let controller = view.brokers.brokers.get(&quorum.leader);
+        let has_switched = is_reachable && controller.is_some_and(|it| client.prefer(&it.addr));
+        let moving = client.reassignments()?.into_keys();
+        let moving = moving
+            .map(|(topic, index)| format!("{topic}-{index}"))
+            .collect();
+        let health = client.health()?;
+        // The table must not show a problem that has ended in the meantime.
+        if has_switched || health.is_healthy() {
+            (view, quorum) = (View::of(client)?, client.quorum()?);
+        }
+        Ok(Self {
+            view,
+            quorum,
+            health,
+            moving,
+        })
     }
-    let is_fenced = |id: &&i32| matches!(view.states.get(id), None | Some(BrokerState::Fenced));
-    let fenced = nodes.iter().filter(is_fenced);
-    let cluster = ClusterFacts {
-        lacks_controller: trouble.is_none(),
-        node_count: nodes.len(),
-        voter_count: quorum.members.values().filter(|it| it.is_voter).count(),
-        fenced_brokers: fenced.map(|id| BrokerId(id.unsigned_abs())).collect(),
-        leaving_brokers: Vec::new(),
-        offline_partitions: trouble.map_or(0, |it| it.leaderless.len()),
-        leaderless: trouble.map(|it| it.awaited.clone()).unwrap_or_default(),
-        under_min_isr_partitions: trouble.map_or(0, |it| it.under_min.len()),
-        under_replicated_partitions: trouble.map_or(0, |it| it.under_replicated.len()),
-    };
-    assess(&Facts {
-        cluster,
-        ..Facts::default()
-    })
+
+    /// Whether leaders and ISRs are known. Without a controller, the metadata may be stale.
+    fn is_current(&self) -> bool {
+        self.quorum.leader >= 0 && self.health.tolerated_failures.is_some()
+    }
+
+    /// The number of partitions to which the reason `code` applies.
+    fn count(&self, code: &str) -> u64 {
+        self.health
+            .reason(code)
+            .and_then(|it| it.count)
+            .unwrap_or(0)
+    }
 }
 
 fn is_transient(error: &ClientError) -> bool {
@@ -180,7 +191,8 @@ fn state(view: &View, quorum: &Quorum, id: i32) -> Option<&'static str> {
     }
 }
 
-fn text(view: &View, quorum: &Quorum, trouble: Option<&PartitionHealth>) -> String {
+fn text(snapshot: &Snapshot) -> String {
+    let Snapshot { view, quorum, .. } = snapshot;
     let mut text = format!("cluster {}, ", view.brokers.cluster_id);
     let _ = match quorum.leader {
         -1 => writeln!(
@@ -212,7 +224,11 @@ fn text(view: &View, quorum: &Quorum, trouble: Option<&PartitionHealth>) -> Stri
                 .and_then(|broker| broker.rack.clone())
                 .unwrap_or_else(dash),
             state(view, quorum, id).unwrap_or("unregistered").to_owned(),
-            trouble.map_or("?".to_owned(), |_| leads.to_string()),
+            if snapshot.is_current() {
+                leads.to_string()
+            } else {
+                "?".to_owned()
+            },
             holds.to_string(),
             role,
         ]
@@ -221,38 +237,47 @@ fn text(view: &View, quorum: &Quorum, trouble: Option<&PartitionHealth>) -> Stri
         "broker", "address", "rack", "state", "leads", "replicas", "quorum",
     ];
     text.push_str(&output::table(&header, &rows.collect::<Vec<_>>()));
+    text + &summary(snapshot)
+}
+
+fn summary(snapshot: &Snapshot) -> String {
+    let Snapshot {
+        view,
+        health,
+        moving,
+        ..
+    } = snapshot;
     let count = output::count(view.partitions().count() as u64, "partition");
-    let Some(trouble) = trouble else {
-        let _ = writeln!(
-            text,
-            "{count}. Leaders and ISRs are unknown without a controller."
-        );
-        return text;
+    let Some(tolerated) = health.tolerated_failures.filter(|_| snapshot.is_current()) else {
+        return format!("{count}. Leaders and ISRs are unknown without a controller.\n");
     };
-    if trouble.is_healthy() {
+    let codes = ["offline_partitions", "under_replicated", "under_min_isr"];
+    let mut text = match codes.map(|code| snapshot.count(code)) {
+        [0, 0, 0] => format!("{count}, none without a leader, all replicas in sync.\n"),
+        [offline, under_replicated, under_min] => format!(
+            "{count}: {offline} without a leader, {under_replicated} under-replicated, {under_min} \
+             under min.insync.replicas.\n"
+        ),
+    };
+    if !moving.is_empty() {
         let _ = writeln!(
             text,
-            "{count}, none without a leader, all replicas in sync."
+            "  {} being reassigned: {}",
+            moving.len(),
+            abbreviated_list(moving)
         );
-    } else {
-        let _ = writeln!(text, "{count}:");
-        named(&mut text, "without a leader", &trouble.leaderless);
-        named(&mut text, "under-replicated", &trouble.under_replicated);
-        named(&mut text, "under min.insync.replicas", &trouble.under_min);
     }
-    if !trouble.reassigning.is_empty() {
-        named(&mut text, "being reassigned", &trouble.reassigning);
-    }
+    let _ = writeln!(text, "Further broker failures tolerated: {tolerated}.");
     text
 }
 
-fn named(text: &mut String, what: &str, partitions: &[String]) {
-    let colon = if partitions.is_empty() { "" } else { ": " };
-    let (count, first) = (partitions.len(), abbreviated_list(partitions));
-    let _ = writeln!(text, "  {count} {what}{colon}{first}");
-}
-
-fn json(view: &View, quorum: &Quorum, trouble: Option<&PartitionHealth>) -> Value {
+fn json(snapshot: &Snapshot) -> Value {
+    let Snapshot {
+        view,
+        quorum,
+        health,
+        moving,
+    } = snapshot;
     let brokers = all_node_ids(view, quorum).into_iter().map(|id| {
         let broker = view.brokers.brokers.get(&id);
         let (leads, holds) = load(view, id);
@@ -262,28 +287,31 @@ fn json(view: &View, quorum: &Quorum, trouble: Option<&PartitionHealth>) -> Valu
             "address": broker.map(|broker| &broker.addr),
             "rack": broker.and_then(|broker| broker.rack.as_ref()),
             "state": state(view, quorum, id),
-            "leads": trouble.map(|_| leads),
+            "leads": snapshot.is_current().then_some(leads),
             "replicas": holds,
             "quorum": member.map(|member| json!({"voter": member.is_voter, "lag": member.lag})),
         })
     });
     // The fields are present even without a controller, so that scripts read null and do not fail.
-    let some = |partitions: fn(&PartitionHealth) -> &Vec<String>| {
-        let partitions = trouble.map(partitions);
-        let first = partitions.map(|names| &names[..names.len().min(NAMED_MAX)]);
-        json!({"count": partitions.map(Vec::len), "first": first})
+    let listed = |count: u64, first: Value| match snapshot.is_current() {
+        true => json!({"count": count, "first": first}),
+        false => json!({"count": null, "first": null}),
+    };
+    let affected = |code| {
+        let first = health.reason(code).map_or(&[][..], |it| &it.details);
+        listed(snapshot.count(code), json!(first))
     };
     json!({
         "cluster_id": view.brokers.cluster_id,
         "controller": (quorum.leader >= 0).then_some(quorum.leader),
-        "health": health(view, trouble, quorum),
+        "health": health,
         "brokers": brokers.collect::<Vec<_>>(),
         "partitions": {
             "count": view.partitions().count(),
-            "without_leader": some(|trouble| &trouble.leaderless),
-            "under_replicated": some(|trouble| &trouble.under_replicated),
-            "under_min_in_sync": some(|trouble| &trouble.under_min),
-            "moving": some(|trouble| &trouble.reassigning),
+            "without_leader": affected("offline_partitions"),
+            "under_replicated": affected("under_replicated"),
+            "under_min_in_sync": affected("under_min_isr"),
+            "moving": listed(moving.len() as u64, json!(moving[..moving.len().min(NAMED_MAX)])),
         },
     })
 }
@@ -293,84 +321,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use highwater_client::kafka::{Brokers, Cluster, Partition, QuorumMember, Topic};
-
-    #[test]
-    fn a_new_cluster_is_unhealthy_until_every_node_has_joined() {
-        let mut view = View {
-            brokers: Brokers {
-                cluster_id: "c".to_owned(),
-                brokers: BTreeMap::new(),
-            },
-            states: BTreeMap::from([(1, BrokerState::Live)]),
-            listed: BTreeSet::from([1, 2, 3]),
-            topics: Cluster::default(),
-        };
-        let member = |is_voter| QuorumMember {
-            is_voter,
-            lag: Some(0),
-        };
-        let mut quorum = Quorum {
-            leader: 1,
-            members: BTreeMap::from([(1, member(true))]),
-        };
-        let check = |view: &View, quorum: &Quorum| health(view, Some(&Default::default()), quorum);
-        let fenced = &check(&view, &quorum).reasons[0].message;
-        assert!(fenced.starts_with("Brokers 2, 3 are fenced"), "{fenced}");
-        view.states
-            .extend([(2, BrokerState::Live), (3, BrokerState::Live)]);
-        quorum
-            .members
-            .extend([(2, member(true)), (3, member(false))]);
-        assert_eq!(
-            check(&view, &quorum).codes(),
-            ["too_few_voters"],
-            "with two voters, no failure is tolerated"
-        );
-        quorum.members.insert(3, member(true));
-        assert!(check(&view, &quorum).is_ok());
-        view.states.insert(2, BrokerState::Fenced);
-        assert_eq!(check(&view, &quorum).codes(), ["fenced_brokers"]);
-    }
-
-    #[test]
-    fn imported_topics_do_not_hide_the_nodes_that_have_not_joined() {
-        let check = |joined: &[i32], replicas: &[i32]| {
-            let partition = Partition {
-                index: 0,
-                leader: 1,
-                leader_epoch: 0,
-                replicas: replicas.to_vec(),
-                isr: replicas.to_vec(),
-            };
-            let topic = Topic {
-                name: "t".to_owned(),
-                id: Default::default(),
-                internal: false,
-                partitions: vec![partition],
-            };
-            let mut view = View {
-                brokers: Brokers {
-                    cluster_id: "c".to_owned(),
-                    brokers: BTreeMap::new(),
-                },
-                states: joined.iter().map(|id| (*id, BrokerState::Live)).collect(),
-                listed: BTreeSet::from([1, 2, 3, 4]),
-                topics: Cluster::default(),
-            };
-            view.topics.topics.insert("t".to_owned(), topic);
-            let voter = || QuorumMember {
-                is_voter: true,
-                lag: Some(0),
-            };
-            let members = joined.iter().map(|id| (*id, voter())).collect();
-            let quorum = Quorum { leader: 1, members };
-            health(&view, Some(&Default::default()), &quorum).is_ok()
-        };
-        assert!(!check(&[1], &[1]));
-        assert!(!check(&[1, 2], &[1]));
-        assert!(check(&[1, 2, 3], &[1, 2, 3]), "node 4 was removed");
-    }
+    use highwater_client::kafka::{Brokers, Cluster, QuorumMember};
 
     #[test]
     fn without_a_controller_the_state_of_partitions_is_unknown() {
@@ -380,7 +331,6 @@ mod tests {
                 brokers: BTreeMap::new(),
             },
             states: BTreeMap::from([(1, BrokerState::Live), (2, BrokerState::Unreachable)]),
-            listed: BTreeSet::new(),
             topics: Cluster::default(),
         };
         let member = QuorumMember {
@@ -391,8 +341,13 @@ mod tests {
             leader: -1,
             members: BTreeMap::from([(1, member), (2, member)]),
         };
-        assert_eq!(health(&view, None, &quorum).codes(), ["no_controller"]);
-        insta::assert_snapshot!(text(&view, &quorum, None), @"
+        let snapshot = Snapshot {
+            view,
+            quorum,
+            health: Report::down("no_controller", ""),
+            moving: Vec::new(),
+        };
+        insta::assert_snapshot!(text(&snapshot), @"
         cluster c, NO CONTROLLER: a majority of the voters must be up. Showing one broker's last known state.
         BROKER  ADDRESS  RACK  STATE        LEADS  REPLICAS  QUORUM
         1       -        -     live         ?      0         voter
@@ -400,7 +355,7 @@ mod tests {
         0 partitions. Leaders and ISRs are unknown without a controller.
         ");
         let unknown = json!({"count": null, "first": null});
-        let partitions = &json(&view, &quorum, None)["partitions"];
+        let partitions = &json(&snapshot)["partitions"];
         assert_eq!(partitions["under_replicated"], unknown);
     }
 }

@@ -1,13 +1,16 @@
-//! Checks what clients need beyond connections: leaders, a group coordinator and a controller.
+//! Checks what clients need beyond connections: leaders, a group coordinator, a controller, and
+//! the health that the broker reports.
 
 use std::time::{Duration, Instant};
 
 use highwater_client::kafka::{ClientError, Cluster, Connection};
+use highwater_protocol_admin::health::Status as Severity;
+use highwater_protocol_peer::PeerRejection;
 
 use super::advertised::Entry;
 use super::report::{Cause, Role, Section, Status};
 use super::route::sentence;
-use crate::command::output::{count, list};
+use crate::command::output::count;
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
@@ -19,7 +22,6 @@ pub fn check(entry: &Entry) -> Section {
     let mut section = Section::new(Role::Cluster, &entry.addr);
     let mut connection = entry.connection.lock();
     let cluster = &entry.overview.cluster;
-    check_fenced(&mut section, &mut connection);
     check_leaders(&mut section, cluster);
     if check_coordinator(&mut section, &mut connection, cluster) {
         check_controller(&mut section, &mut connection, entry.overview.controller);
@@ -27,31 +29,50 @@ pub fn check(entry: &Entry) -> Section {
     section
 }
 
-/// Adds a hop only if a broker is fenced. Not every Kafka version can list such brokers.
-fn check_fenced(section: &mut Section, connection: &mut Connection) {
+/// Adds a hop for each reason of the broker's health report. This must be the last use of the
+/// connection, because Apache Kafka closes it.
+pub fn check_health(section: &mut Section, entry: &Entry) {
     let began = Instant::now();
-    let fenced = connection.fenced_brokers().unwrap_or_default();
-    if !fenced.is_empty() {
-        let advice = "A fenced broker is down, hung or cut off from the controller. Clients do \
-                      not use it, so its address was not checked. Check its process and its log.";
-        let hop = section.add(
-            "brokers",
-            began.elapsed(),
-            format!("fenced: {}", list(&fenced)),
+    let response = entry.connection.lock().health();
+    let elapsed = began.elapsed();
+    let mut skip =
+        |why: &str| section.add("health", elapsed, why.to_owned()).status = Status::Skipped;
+    let report = match response {
+        Ok(Ok(report)) => report,
+        Ok(Err(PeerRejection::Denied(_))) => return skip("needs describe on the cluster"),
+        Ok(Err(_)) | Err(ClientError::Closed { .. } | ClientError::Broken { .. }) => {
+            return skip("not reported by this broker");
+        }
+        Err(error) => {
+            let hop = section.add("health", elapsed, "unknown".to_owned());
+            return hop.fail((Cause::RequestFailed, sentence(&error)));
+        }
+    };
+    if let Some(tolerated) = report.tolerated_failures.filter(|_| report.is_healthy()) {
+        section.add(
+            "health",
+            elapsed,
+            format!("failures tolerated: {tolerated}"),
         );
-        hop.warn((Cause::FencedBroker, advice.to_owned()));
+    }
+    for reason in report.reasons {
+        let hop = section.add("health", elapsed, reason.code.clone());
+        match reason.severity {
+            Severity::Warning => hop.warn((Cause::HealthWarning, reason.to_string())),
+            _ => hop.fail((Cause::Unhealthy, reason.to_string())),
+        }
     }
 }
 
+/// Unlike the health report, this covers leaders that lack the client's listener.
 fn check_leaders(section: &mut Section, cluster: &Cluster) {
-    let (mut total, mut offline, mut under_replicated) = (0, Vec::new(), 0);
+    let (mut total, mut offline) = (0, Vec::new());
     for topic in cluster.topics.values() {
         for partition in &topic.partitions {
             total += 1;
             if !cluster.brokers.contains_key(&partition.leader) {
                 offline.push((&topic.name, partition.index));
             }
-            under_replicated += u64::from(partition.isr.len() < partition.replicas.len());
         }
     }
     let detail = format!(
@@ -68,13 +89,6 @@ fn check_leaders(section: &mut Section, cluster: &Cluster) {
             count(offline.len() as u64, "partition")
         );
         hop.fail((Cause::NoLeader, advice));
-    } else if under_replicated > 0 {
-        let advice = format!(
-            "A replica is out of sync in {}: a broker is down or behind. See `highwater cluster \
-             status`.",
-            count(under_replicated, "partition")
-        );
-        hop.warn((Cause::UnderReplicated, advice));
     } else if total == 0 {
         (hop.status, hop.detail) = (Status::Skipped, "no topic is visible".to_owned());
     }

@@ -57,10 +57,10 @@ pub enum Cause {
     WrongBroker,
     WrongCluster,
     WrongListener,
-    FencedBroker,
     NoController,
     NoLeader,
-    UnderReplicated,
+    Unhealthy,
+    HealthWarning,
     NoCoordinator,
 }
 
@@ -89,10 +89,10 @@ impl Cause {
             Self::WrongBroker => ("wrong-broker", NO_CONNECTION),
             Self::WrongCluster => ("wrong-cluster", NO_CONNECTION),
             Self::WrongListener => ("wrong-listener", NO_CONNECTION),
-            Self::FencedBroker => ("fenced-broker", FAILED),
             Self::NoController => ("no-controller", FAILED),
             Self::NoLeader => ("no-leader", FAILED),
-            Self::UnderReplicated => ("under-replicated", FAILED),
+            Self::Unhealthy => ("unhealthy", FAILED),
+            Self::HealthWarning => ("health-warning", FAILED),
             Self::NoCoordinator => ("no-coordinator", FAILED),
         }
     }

@@ -29,6 +29,7 @@ const HISTORY_INTERVAL_MS = 30_000;
 const TOP_COUNT = 5;
 const HEALTH = {
   ok: { tone: "ok", icon: "ok", title: "The cluster is healthy" },
+  warning: { tone: "warn", icon: "warning", title: "The cluster is healthy, with warnings" },
   degraded: { tone: "warn", icon: "warning", title: "The cluster is degraded" },
   down: { tone: "bad", icon: "warning", title: "The cluster is not fully available" },
 };
@@ -69,7 +70,7 @@ export function overviewPage() {
   return { title: "Overview", section: "/", content };
 }
 
-function health({ health: { status, reasons }, cluster_id }) {
+function health({ health: { status, reasons, tolerated_failures: tolerated }, cluster_id }) {
   const { tone, icon: name, title } = HEALTH[status];
   return h(
     "section.health",
@@ -81,13 +82,24 @@ function health({ health: { status, reasons }, cluster_id }) {
       reasons.length > 0 &&
         h(
           "ul",
-          reasons.map(({ code, message }) =>
-            h("li", apiMessage(message), " ", h("code.muted", code)),
+          reasons.map((reason) =>
+            h("li", apiMessage(reason.message), affected(reason), h("code.muted", reason.code)),
           ),
+        ),
+      tolerated &&
+        h(
+          "div.muted",
+          `Further broker failures tolerated: ${tolerated.writes} for acks=all writes, ` +
+            `${tolerated.quorum} for the quorum.`,
         ),
     ),
     cluster_id && h("span.cluster-id.muted", "Cluster ", h("code", cluster_id)),
   );
+}
+
+function affected({ count: total, details }) {
+  const more = total > details.length ? ` and ${count(total - details.length)} more` : "";
+  return details.length > 0 ? ` Affected: ${details.join(", ")}${more}. ` : " ";
 }
 
 function keyFigures(cluster, topics, groups) {

@@ -11,7 +11,12 @@ import { apiMessage, chip, iconButton, notice, status } from "./widgets.js";
 
 const THEME_KEY = "highwater.theme";
 const THEMES = { system: "Follow the system's theme", light: "Light theme", dark: "Dark theme" };
-const HEALTH = { ok: ["Healthy", "ok"], degraded: ["Degraded", "warn"], down: ["Down", "bad"] };
+const HEALTH = {
+  ok: ["Healthy", "ok"],
+  warning: ["Warnings", "warn"],
+  degraded: ["Degraded", "warn"],
+  down: ["Down", "bad"],
+};
 
 const NAVIGATION = [
   [

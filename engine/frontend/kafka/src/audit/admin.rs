@@ -15,6 +15,7 @@ use crate::KafkaFrontend;
 /// Every other request is recorded, even if it has no rule.
 const READ_ONLY: &[u16] = &[
     admin::AccessQuery::KEY,
+    admin::health::DescribeHealth::KEY,
     admin::DescribeMapping::KEY,
     admin::DescribeRebalance::KEY,
     admin::DescribeSession::KEY,

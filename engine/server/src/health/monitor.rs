@@ -1,0 +1,248 @@
+//! Collects the facts for the health rules: polls the other brokers, and responds to their polls.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use highwater_broker::access::{Router, rejected_topics};
+use highwater_broker::{Broker, Frontend, HostedPartition};
+use highwater_frontend_mqtt::MqttFrontend;
+use highwater_metadata::Topic;
+use highwater_metadata::state::{AUDIT_TOPIC, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use highwater_partition::Status;
+use highwater_protocol_admin::health::DescribeHealth;
+use highwater_protocol_peer::Handlers;
+use highwater_runtime::Lock;
+use highwater_types::{BrokerId, TopicId, plant};
+
+use super::facts::{BrokerFacts, ClusterFacts, Facts};
+use super::rules::assess;
+use super::{Report, security};
+use crate::peer::{BrokerHealth, DescribeBrokerHealth, FailingBridge};
+
+/// The pause between two polls of the other brokers.
+pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long a broker may take to respond to a poll.
+const POLL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A broker whose last response is older counts as unreachable. One missed poll does not suffice.
+const RESPONSE_AGE_MAX: Duration = Duration::from_secs(10);
+
+/// For how long anonymous callers get the same report, unless the metadata changes.
+const CACHE_TIME: Duration = Duration::from_millis(250);
+
+/// The health state of one broker. Shared by all threads.
+pub(crate) struct Monitor {
+    broker: Arc<Broker>,
+    mqtt: Arc<MqttFrontend>,
+    /// Security settings change only with a restart.
+    security_digests: Vec<(String, u64)>,
+    /// Counting locks every replica, so the polls of other brokers get the last count.
+    offline_replicas: AtomicU64,
+    /// The last response of each other broker, with the time at which it was requested.
+    responses: Lock<BTreeMap<BrokerId, (Duration, Arc<BrokerHealth>)>>,
+    public: Lock<Option<CachedReport>>,
+}
+
+struct CachedReport {
+    expires: Duration,
+    metadata_version: u64,
+    report: Report,
+}
+
+impl Monitor {
+    pub(crate) fn new(broker: &Arc<Broker>, mqtt: &Arc<MqttFrontend>) -> Arc<Self> {
+        let (statics, settings) = (broker.metadata().statics(), broker.settings());
+        Arc::new(Self {
+            broker: Arc::clone(broker),
+            mqtt: Arc::clone(mqtt),
+            security_digests: security::digests(statics, settings.security.has_authorizer),
+            offline_replicas: AtomicU64::new(0),
+            responses: Lock::default(),
+            public: Lock::default(),
+        })
+    }
+
+    /// Polls the other brokers in a task of the calling thread, until the broker stops.
+    pub(crate) fn start(self: &Arc<Self>) {
+        if self.broker.is_alone() {
+            return;
+        }
+        let (monitor, runtime) = (Arc::downgrade(self), self.broker.runtime().clone());
+        self.broker.runtime().spawn("health monitor", async move {
+            while let Some(this) = monitor.upgrade().filter(|it| !it.broker.is_stopping()) {
+                this.count_offline_replicas();
+                this.poll().await;
+                drop(this);
+                runtime.sleep(POLL_INTERVAL).await;
+            }
+        });
+    }
+
+    /// See [`crate::Server::health`].
+    pub(super) fn report(&self) -> Report {
+        let now = self.broker.runtime().mono();
+        assess(&self.facts(now.saturating_sub(RESPONSE_AGE_MAX)))
+    }
+
+    /// See [`super::Health::health`].
+    pub(super) fn public_report(&self) -> Report {
+        let (runtime, metadata_version) = (self.broker.runtime(), self.broker.metadata().version());
+        if let Some(cached) = &*self.public.lock()
+            && cached.metadata_version == metadata_version
+            && runtime.mono() < cached.expires
+        {
+            return cached.report.clone();
+        }
+        runtime.mark("health.assessed");
+        let report = self.report().restricted(&|_| false);
+        *self.public.lock() = Some(CachedReport {
+            expires: runtime.mono() + CACHE_TIME,
+            metadata_version,
+            report: report.clone(),
+        });
+        report
+    }
+
+    /// Asks the other unfenced brokers once, concurrently.
+    async fn poll(&self) {
+        let (metadata, began) = (self.broker.metadata(), self.broker.runtime().mono());
+        let others: Vec<BrokerId> = (metadata.state().brokers())
+            .filter(|it| !it.fenced && it.id != metadata.broker())
+            .map(|it| it.id)
+            .collect();
+        self.responses.lock().retain(|id, _| others.contains(id));
+        let calls = others.iter().map(|id| (*id, DescribeBrokerHealth {}));
+        let router = Router::shared(Arc::clone(&self.broker));
+        let received = router.call_each(calls.collect(), POLL_TIMEOUT, false).await;
+        let mut responses = self.responses.lock();
+        for (id, response) in others.into_iter().zip(received) {
+            let previous = responses.get(&id);
+            // Polls can overlap, and end in any order.
+            if let Some(Ok(health)) = response
+                && previous.is_none_or(|(at, _)| *at <= began)
+            {
+                let health = Arc::new(health);
+                plant!(HealthKeepsFirstReport => let health =
+                    Arc::clone(previous.map_or(&health, |it| &it.1)));
+                responses.insert(id, (began, health));
+            }
+        }
+    }
+
+    /// What this broker knows now, with the responses that were requested at `since` or later.
+    fn facts(&self, since: Duration) -> Facts {
+        let (metadata, catalog) = (self.broker.metadata(), self.broker.catalog());
+        let state = metadata.state();
+        let is_unfenced = |id| state.broker(id).is_some_and(|it| !it.fenced);
+        let mut brokers: BTreeMap<_, _> = (self.responses.lock().iter())
+            .filter(|(id, (at, _))| *at >= since && is_unfenced(**id))
+            .map(|(id, (_, health))| (*id, Arc::clone(health)))
+            .collect();
+        self.count_offline_replicas();
+        brokers.insert(metadata.broker(), Arc::new(self.local_health()));
+        let members = metadata.quorum().status().members;
+        let members: Vec<_> = members.iter().map(|it| (it.id, it.is_voter)).collect();
+        let min_isr = |topic: &Topic| match catalog.with_id(topic.id) {
+            Some(entry) => entry.settings.min_insync_replicas,
+            None => metadata.topic_settings(topic).min_insync_replicas,
+        };
+        let mut cluster = ClusterFacts::of(&state, &members, &brokers, &min_isr);
+        cluster.lacks_controller = self.broker.live_controller().is_none();
+        let own = BrokerFacts::of(&self.broker);
+        plant!(HealthIgnoresIsolation => cluster.lacks_controller = false);
+        plant!(HealthIgnoresIsolation => let own = BrokerFacts {
+            is_lease_expired: false,
+            ..own
+        });
+        plant!(HealthIgnoresOtherBrokers => cluster = ClusterFacts::default());
+        plant!(HealthExpectsReplicasEverywhere => {
+            let partitions = state.topics().flat_map(|topic| topic.partitions.iter());
+            let short = partitions.filter(|it| it.in_sync.len() < cluster.node_count);
+            cluster.under_replicated.count = short.count() as u64;
+        });
+        Facts {
+            id: metadata.broker(),
+            own,
+            cluster,
+            brokers,
+        }
+    }
+
+    fn count_offline_replicas(&self) {
+        let catalog = self.broker.catalog();
+        let replicas = catalog.topics().flat_map(|topic| &topic.partitions);
+        let offline = replicas.filter(|replica| match replica {
+            HostedPartition::Online(partition) => matches!(partition.status(), Status::Offline(_)),
+            other => other.is_offline(),
+        });
+        self.offline_replicas
+            .store(offline.count() as u64, Ordering::Relaxed);
+    }
+
+    fn local_health(&self) -> BrokerHealth {
+        let settings = self.broker.settings();
+        let bridges = self.mqtt.bridges().into_iter();
+        let failing = bridges.filter(|(_, it)| it.is_failing);
+        let failing = failing.map(|(name, it)| FailingBridge {
+            name,
+            backlog: it.backlog,
+            is_backlog_exact: it.is_backlog_exact,
+        });
+        let mut security_digests = self.security_digests.clone();
+        if self.broker.metadata().state().users().is_some() {
+            security_digests.retain(|(name, _)| name != security::INITIAL_USERS);
+        }
+        BrokerHealth {
+            is_disk_full: self.broker.disk_is_full(),
+            offline_replicas: self.offline_replicas.load(Ordering::Relaxed),
+            corrupt_replicas: self.broker.corrupt_replica_count() as u64,
+            sessions_at_risk: self.mqtt.stats().sessions_at_risk.load(Ordering::Relaxed),
+            mqtt_topic_error: mqtt_topic_error(rejected_topics(&self.broker)),
+            failing_bridges: failing.collect(),
+            default_replication_factor: settings.default_replication_factor,
+            listed_nodes: settings.cluster_nodes.iter().map(|it| it.id).collect(),
+            security_digests,
+        }
+    }
+}
+
+/// The cause for the first MQTT topic among the `rejected` ones, unless the cause names topics.
+fn mqtt_topic_error(rejected: Vec<(String, String)>) -> Option<String> {
+    let is_other = |name: &str| [AUDIT_TOPIC, OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&name);
+    let (name, why) = rejected.into_iter().find(|(name, _)| !is_other(name))?;
+    Some(if why.contains(&format!("'{name}'")) {
+        "the name cannot be used".to_owned()
+    } else {
+        why
+    })
+}
+
+impl Frontend for Monitor {
+    fn leadership_changed(&self) {}
+
+    fn topic_deleted(&self, _: TopicId) {}
+
+    fn lease_changed(&self, _: bool) {}
+
+    fn release_idle(&self) {}
+
+    fn close(&self) {}
+
+    fn add_handlers(self: Arc<Self>, handlers: &mut Handlers) {
+        handlers.add(&self, async |this, _, _: DescribeBrokerHealth| {
+            Ok(this.local_health())
+        });
+        handlers.add(&self, async |this, _, _: DescribeHealth| {
+            // The status is `down` whatever the others report, and most of them would time out.
+            if this.broker.lease_expired() {
+                return Ok(this.report());
+            }
+            let began = this.broker.runtime().mono();
+            this.poll().await;
+            Ok(assess(&this.facts(began)))
+        });
+    }
+}
