@@ -119,7 +119,7 @@ fn config(plan: &Plan, node: u8) -> BrokerConfig {
     BrokerConfig {
         settings: settings.expect("the simulation's settings are valid"),
         endpoints,
-        cluster: (plan.brokers > 1).then(|| cluster(plan)),
+        cluster: (plan.brokers > 1).then(|| cluster(plan, node)),
         tail_bytes: plan.tail_bytes,
     }
 }
@@ -245,12 +245,13 @@ pub fn settings(plan: &Plan, node: u8) -> BTreeMap<&'static str, String> {
     pairs.into_iter().collect()
 }
 
-fn cluster(plan: &Plan) -> ClusterConfig {
+fn cluster(plan: &Plan, me: u8) -> ClusterConfig {
     let address = |node: u8| format!("10.0.0.{node}:{PEER_PORT}");
     let nodes = (1..=plan.brokers).map(|node| (BrokerId(node.into()), address(node)));
     ClusterConfig {
         nodes: nodes.collect(),
         internal: format!("0.0.0.0:{PEER_PORT}"),
-        secret: b"simulated".to_vec(),
+        // As during a rotation: the nodes have different secrets, and any two have one in common.
+        secrets: vec![vec![b'a' + me % 3], vec![b'a' + (me + 1) % 3]],
     }
 }

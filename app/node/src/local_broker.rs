@@ -78,7 +78,9 @@ impl LocalBroker {
         let settings = settings.clone().overridden_by(own);
         let settings = settings.expect("each setting was validated or is generated here");
         let members = Members::of(&settings)?;
-        let cluster = members.as_ref().map(|it| it.config_with(secret.to_vec()));
+        let cluster = members
+            .as_ref()
+            .map(|it| it.config_with(vec![secret.to_vec()]));
         Ok(Self {
             number,
             directory: dir,

@@ -111,23 +111,23 @@ impl Members {
     /// # Errors
     /// When the file cannot be read, the secret is too short, or a secured cluster has none.
     pub(crate) fn config(&self) -> Result<ClusterConfig, NodeError> {
-        let secret = self.secret_file.as_deref().map(read_secret).transpose()?;
-        if secret.is_none() && self.is_secured {
+        let secrets = self.secret_file.as_deref().map(read_secrets).transpose()?;
+        if secrets.is_none() && self.is_secured {
             return Err(NodeError::usage(format!(
                 "a cluster with ACLs or with TLS between its nodes needs a secret, also on loopback: \
                  without one, a client on this machine could pose as a broker. {CREATE_SECRET_HINT}."
             )));
         }
-        Ok(self.config_with(secret.unwrap_or_default()))
+        Ok(self.config_with(secrets.unwrap_or_default()))
     }
 
-    /// The engine's configuration of the cluster, with `secret`.
-    pub(crate) fn config_with(&self, secret: Vec<u8>) -> ClusterConfig {
+    /// The engine's configuration of the cluster, with `secrets`.
+    pub(crate) fn config_with(&self, secrets: Vec<Vec<u8>>) -> ClusterConfig {
         let nodes = self.nodes.iter();
         ClusterConfig {
             nodes: nodes.map(|node| (node.id, node.address.addr())).collect(),
             internal: self.listener.addr(),
-            secret,
+            secrets,
         }
     }
 
@@ -217,21 +217,42 @@ pub(crate) fn is_loopback(host: &str) -> bool {
     host.eq_ignore_ascii_case("localhost") || ip.is_ok_and(|ip| ip.to_canonical().is_loopback())
 }
 
-fn read_secret(path: &str) -> Result<Vec<u8>, NodeError> {
+fn read_secrets(path: &str) -> Result<Vec<Vec<u8>>, NodeError> {
     let content = fs::read(path).map_err(|error| {
         NodeError::usage(format!(
             "cannot read the cluster's secret from {path}: {error}. {CREATE_SECRET_HINT}."
         ))
     })?;
-    let secret = content.trim_ascii();
-    if secret.len() < SECRET_BYTES_MIN {
+    parse_secrets(path, &content)
+}
+
+/// Each line that is not blank is a secret. There are two during a rotation.
+fn parse_secrets(path: &str, content: &[u8]) -> Result<Vec<Vec<u8>>, NodeError> {
+    let lines = content.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
+    let secrets: Vec<Vec<u8>> = lines
+        .filter(|line| !line.is_empty())
+        .map(Vec::from)
+        .collect();
+    if secrets.len() > 2 {
         return Err(NodeError::usage(format!(
-            "the secret in {path} has {} characters; at least {SECRET_BYTES_MIN} are required to \
-             resist guessing. {CREATE_SECRET_HINT}.",
-            secret.len()
+            "{path} has {} lines, and each line is a cluster secret. Keep one, or the old and the \
+             new one during a rotation.",
+            secrets.len()
         )));
     }
-    Ok(secret.to_vec())
+    let shortest_len = secrets.iter().map(Vec::len).min().unwrap_or(0);
+    if shortest_len < SECRET_BYTES_MIN {
+        let place = if secrets.len() == 2 {
+            "on one line of"
+        } else {
+            "in"
+        };
+        return Err(NodeError::usage(format!(
+            "the secret {place} {path} has {shortest_len} characters; at least {SECRET_BYTES_MIN} \
+             are required to resist guessing. {CREATE_SECRET_HINT}."
+        )));
+    }
+    Ok(secrets)
 }
 
 /// Fills in the defaults of `default.replication.factor` and `min.insync.replicas` for a cluster of
@@ -268,6 +289,22 @@ mod tests {
     }
 
     const THREE: (&str, &str) = ("cluster.nodes", "1@localhost:1,2@127.0.0.1:2,3@[::1]:3");
+
+    #[test]
+    fn a_secret_file_has_one_or_two_long_lines() {
+        let (old, new) = ("o".repeat(16), "n".repeat(16));
+        let parse = |text: &str| parse_secrets("f", text.as_bytes()).ok();
+        let both = [&old, &new].map(|secret| secret.as_bytes().to_vec());
+        assert_eq!(parse(&old), Some(both[..1].to_vec()));
+        assert_eq!(parse(&format!("{old}\r\n\n {new}\n")), Some(both.to_vec()));
+        for invalid in [
+            "\n",
+            &format!("{old}\nshort"),
+            &format!("{old}\n{new}\n{new}"),
+        ] {
+            assert_eq!(parse(invalid), None, "{invalid}");
+        }
+    }
 
     #[test]
     fn a_node_listens_on_its_listed_address_unless_overridden() {

@@ -24,6 +24,7 @@ pub struct ClusterConfig {
     pub nodes: Vec<(BrokerId, String)>,
     /// The address (`host:port`) on which this node listens for peers.
     pub internal: String,
-    /// The secret that all nodes share; may be empty if all of them run on one machine.
-    pub secret: Vec<u8>,
+    /// The secret that all nodes share, or two during a rotation: nodes connect if they have one in
+    /// common. There may be none if all nodes run on one machine.
+    pub secrets: Vec<Vec<u8>>,
 }

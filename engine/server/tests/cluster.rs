@@ -20,6 +20,7 @@ mod misplaced;
 mod rebalance;
 mod restored_directory;
 mod scrub;
+mod secret_rotation;
 mod sequence_gaps;
 mod throttles;
 mod unknown_outcome;

@@ -345,7 +345,7 @@ async fn start_peers(
     let identity = Identity {
         node: me,
         incarnation: runtime.incarnation(),
-        secret: Secret::new(&config.secret),
+        secret: Secret::new(&config.secrets),
         cluster: Arc::default(),
         is_expected_member: dispatcher.expected_member_flag(),
         superseded: Arc::default(),

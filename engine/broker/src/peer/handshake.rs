@@ -4,12 +4,13 @@
 //!  connector                          acceptor
 //!  hello                     ------>
 //!                            <------  hello
-//!  proof [32]                ------>
+//!  proof [32] | proof [32]   ------>
 //!                            <------  accepted u8 | proof [32]
 //! ```
 //! A proof is an HMAC over both hellos and the prover's role. Each hello contains a fresh nonce, so
 //! a recorded proof is invalid on any other connection, and a node's own proof is invalid when
-//! reflected back to it. See `docs/format/peer.md`.
+//! reflected back to it. A node has two secrets during a rotation, so the connector sends a proof
+//! for each, and the acceptor responds with one that both have. See `docs/format/peer.md`.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::Ordering;
@@ -70,12 +71,17 @@ pub(super) async fn connect(
     send(output, &[&sent]).await?;
     let got = read_hello(input).await?;
     let theirs = check(&mine, &got)?;
-    let proof = proof(me, Side::Connector, &sent, &got).finalize();
-    send(output, &[&proof.into_bytes()]).await?;
+    let prove = |key| {
+        proof(key, Side::Connector, &sent, &got)
+            .finalize()
+            .into_bytes()
+    };
+    let [first, second] = me.keys().map(prove);
+    send(output, &[&first, &second]).await?;
     let accepted = read::<1>(input).await?;
     let their_proof = read::<PROOF_BYTES>(input).await?;
-    let expected_proof = self::proof(me, Side::Acceptor, &sent, &got);
-    if accepted != [1] || expected_proof.verify_slice(&their_proof).is_err() {
+    let key = proven_key(me, &[their_proof], Side::Acceptor, &sent, &got);
+    if accepted != [1] || key.is_none() {
         return Err(HandshakeError::OtherSecret(theirs.node).into());
     }
     // Only the connector stops: a recovered copy at another address must not stop a live cluster.
@@ -113,15 +119,14 @@ pub(super) async fn accept(
     if me.secret.is_none() && !is_loopback(from.ip()) {
         return Err(HandshakeError::NeedsSecret.into());
     }
-    let their_proof = read::<PROOF_BYTES>(input).await?;
+    let their_proofs = [read(input).await?, read(input).await?];
     // The connector proves first, so that an unauthenticated client gets no proof against which to
     // test guesses of the secret.
-    let expected = proof(me, Side::Connector, &got, &sent);
-    if expected.verify_slice(&their_proof).is_err() {
+    let Some(key) = proven_key(me, &their_proofs, Side::Connector, &got, &sent) else {
         send(output, &[&[0; 1 + PROOF_BYTES]]).await?;
         return Err(HandshakeError::OtherSecret(theirs.node).into());
-    }
-    let proof = proof(me, Side::Acceptor, &got, &sent).finalize();
+    };
+    let proof = proof(key, Side::Acceptor, &got, &sent).finalize();
     send(output, &[&[1], &proof.into_bytes()]).await?;
     check_recovery(&mine, &theirs)?;
     if theirs.cluster != 0 && me.cluster.load(Ordering::Relaxed) == 0 {
@@ -191,16 +196,31 @@ fn check(mine: &Hello, theirs: &[u8; HELLO_BYTES]) -> Result<Hello, HandshakeErr
     }
 }
 
+/// The first key of `me` with which one of `proofs` was computed.
+fn proven_key<'a>(
+    me: &'a Identity,
+    proofs: &[[u8; PROOF_BYTES]],
+    side: Side,
+    connector: &[u8; HELLO_BYTES],
+    acceptor: &[u8; HELLO_BYTES],
+) -> Option<&'a [u8]> {
+    me.keys().into_iter().find(|key| {
+        let expected = proof(key, side, connector, acceptor);
+        proofs
+            .iter()
+            .any(|got| expected.clone().verify_slice(got).is_ok())
+    })
+}
+
 /// Computes the proof of `side`. Hellos and labels have fixed lengths, so the HMAC input is
 /// unambiguous.
 pub(super) fn proof(
-    me: &Identity,
+    key: &[u8],
     side: Side,
     connector: &[u8; HELLO_BYTES],
     acceptor: &[u8; HELLO_BYTES],
 ) -> Hmac<Sha256> {
-    let secret = me.secret.as_ref().map_or(&[][..], |secret| secret.bytes());
-    let mut mac = Hmac::new_from_slice(secret).expect("HMAC accepts a key of any length");
+    let mut mac = Hmac::new_from_slice(key).expect("HMAC accepts a key of any length");
     mac.update(match side {
         Side::Connector => b"highwater connector",
         Side::Acceptor => b"highwater acceptor ",

@@ -29,6 +29,14 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
+    /// The keys of this node's proofs; empty if it has no secret.
+    pub(super) fn keys(&self) -> [&[u8]; 2] {
+        match &self.secret {
+            Some(Secret([first, second])) => [first, second],
+            None => [&[], &[]],
+        }
+    }
+
     /// Sets the cluster id. From now on, nodes of other clusters or recoveries are rejected.
     pub(crate) fn set_cluster_id(&self, id: &str, recovery: RecoveryId) {
         self.cluster
@@ -36,19 +44,18 @@ impl Identity {
     }
 }
 
-/// The cluster's secret. `Debug` does not show it.
+/// The cluster's secret: the old and the new value during a rotation, and otherwise the same value
+/// twice. `Debug` does not show it.
 #[derive(Clone)]
-pub(crate) struct Secret(Arc<[u8]>);
+pub(crate) struct Secret([Arc<[u8]>; 2]);
 
 impl Secret {
-    /// Wraps `bytes`; returns `None` if they are empty. Anyone who receives a proof can test
-    /// guesses against it, so the secret should be long and random.
-    pub(crate) fn new(bytes: &[u8]) -> Option<Self> {
-        (!bytes.is_empty()).then(|| Self(bytes.into()))
-    }
-
-    pub(super) fn bytes(&self) -> &[u8] {
-        &self.0
+    /// Wraps one or two values; returns `None` if there is none. Anyone who receives a proof can
+    /// test guesses against it, so each should be long and random.
+    pub(crate) fn new(values: &[impl AsRef<[u8]>]) -> Option<Self> {
+        assert!(values.len() <= 2, "{} cluster secrets", values.len());
+        let pair = [values.first()?, values.last()?];
+        Some(Self(pair.map(|value| value.as_ref().into())))
     }
 }
 

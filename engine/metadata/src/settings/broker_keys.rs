@@ -67,7 +67,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "cluster.secret.file",
         Kind::Text,
         None,
-        "The file that holds the shared secret with which the nodes authenticate each other. It must be the same on all nodes. Without it, nodes communicate over loopback addresses only, without TLS and without `authorizer.enable`.",
+        "The file that holds the shared secret with which the nodes authenticate each other. During a rotation it has two secrets, one on each line; nodes connect if they have one in common. Without it, nodes communicate over loopback addresses only, without TLS and without `authorizer.enable`.",
     )
     .at_start(),
     key("compression.gzip.level", Kind::GzipLevel, Some("-1"), "Default of the topic setting `compression.gzip.level`."),

@@ -28,19 +28,49 @@ async fn handshake_error(runtime: &TestRuntime, me: Identity, address: &str) -> 
 fn nodes_with_different_secrets_are_rejected() {
     let pair = Pair::new(1);
     let three = pair.one.machine(3);
-    let with = |secret: &[u8]| Identity {
+    let with = |secret: &[&str]| Identity {
         secret: Secret::new(secret),
         ..identity(&three, 3)
     };
     pair.one.block_on(async {
-        let other = handshake_error(&three, with(b"another"), TWO_AT).await;
+        let other = handshake_error(&three, with(&["another"]), TWO_AT).await;
         assert_eq!(other, HandshakeError::OtherSecret(TWO));
-        let none = handshake_error(&three, with(b""), "127.0.0.1:9093");
+        let none = handshake_error(&three, with(&[]), "127.0.0.1:9093");
         let _three = TestService::open(&three, identity(&three, 2)).await;
         assert_eq!(none.await, HandshakeError::NoSecretHere(TWO));
     });
     assert!(pair.service.seen().is_empty());
-    assert_eq!(format!("{:?}", Secret::new(b"abc")), "Some(Secret(..))");
+    assert_eq!(format!("{:?}", Secret::new(&["abc"])), "Some(Secret(..))");
+}
+
+#[test]
+fn nodes_connect_exactly_if_they_have_a_secret_in_common() {
+    let lists: [&[&str]; 6] = [
+        &["a"],
+        &["b"],
+        &["a", "b"],
+        &["b", "a"],
+        &["c", "b"],
+        &["c", "d"],
+    ];
+    for (ours, theirs) in lists
+        .iter()
+        .flat_map(|ours| lists.map(|theirs| (*ours, theirs)))
+    {
+        let one = TestRuntime::new(1);
+        let two = one.machine(2);
+        let with = |runtime: &TestRuntime, node, secrets: &[&str]| Identity {
+            secret: Secret::new(secrets),
+            ..identity(runtime, node)
+        };
+        one.block_on(async {
+            let _service = TestService::open(&two, with(&two, 2, theirs)).await;
+            let peers = Peers::new(one.handle(), with(&one, 1, ours));
+            let echo = peers.call_at(TWO_AT, ask("echo", b"x"), LONG).await;
+            let has_common = ours.iter().any(|secret| theirs.contains(secret));
+            assert_eq!(echo.is_ok(), has_common, "{ours:?} and {theirs:?}");
+        });
+    }
 }
 
 #[test]
@@ -174,8 +204,8 @@ async fn mirror(runtime: TestRuntime, change: fn(&mut Hello)) {
     let mut hello = Hello::decode(&hello).expect("a hello");
     change(&mut hello);
     write(&mut writer, &hello.encode()).await;
-    if let Some(proof) = read::<32>(&mut reader).await {
-        write(&mut writer, &[&[1], &proof[..]].concat()).await;
+    if let Some(proof) = read::<64>(&mut reader).await {
+        write(&mut writer, &[&[1], &proof[..32]].concat()).await;
     }
 }
 
@@ -233,8 +263,8 @@ fn a_replayed_handshake_is_rejected() {
         write(&mut writer, &hello).await;
         let theirs = read::<HELLO_BYTES>(&mut reader).await.expect("a hello");
         let me = identity(one, 1);
-        let recorded = proof(&me, Side::Connector, &hello, &theirs).finalize();
-        let recorded = recorded.into_bytes();
+        let recorded = proof(me.keys()[0], Side::Connector, &hello, &theirs).finalize();
+        let recorded = recorded.into_bytes().repeat(2);
         write(&mut writer, &recorded).await;
         assert_eq!(read::<33>(&mut reader).await.map(|got| got[0]), Some(1));
 

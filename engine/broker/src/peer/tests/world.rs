@@ -24,7 +24,7 @@ pub(super) fn identity(runtime: &TestRuntime, node: u32) -> Identity {
     Identity {
         node: BrokerId(node),
         incarnation: runtime.incarnation(),
-        secret: Secret::new(b"everybody's"),
+        secret: Secret::new(&["everybody's"]),
         cluster: Arc::default(),
         is_expected_member: Arc::default(),
         superseded: Arc::default(),
