@@ -55,6 +55,7 @@ const COMMANDS: &[&[&str]] = &[
     &["cluster", "recover"],
     &["secure"],
     &["secure", "init"],
+    &["secure", "node"],
     &["secure", "cert"],
     &["client"],
     &["client", "list"],

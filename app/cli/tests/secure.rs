@@ -23,11 +23,12 @@ fn only_the_owner_can_read_the_files_other_than_certificates() {
     let printed = stdout_of(&["secure", "init", &text(dir.path())]);
     stdout_of(&["secure", "cert", &text(dir.path()), "ann"]);
     let files = contents(dir.path());
-    assert_eq!(files.len(), 14);
+    assert_eq!(files.len(), 16);
     for name in files.keys() {
         let metadata = fs::metadata(dir.path().join(name)).expect("it exists");
         let is_private = metadata.permissions().mode() & 0o077 == 0;
-        let is_certificate = ["ca.pem", "server.pem", "ann.pem"].contains(&name.as_str());
+        let is_certificate =
+            ["ca.pem", "crl.pem", "server.pem", "ann.pem"].contains(&name.as_str());
         assert!(is_private || is_certificate, "{name}");
     }
     let password = String::from_utf8_lossy(&files["admin.password"]);
@@ -51,12 +52,52 @@ fn init_writes_nothing_if_one_of_its_files_exists() {
 
 #[test]
 fn the_broker_settings_are_valid_for_any_host_and_path() {
-    for host in ["broker.example", "192.0.2.7", "2001:db8::7"] {
+    for host in [
+        "broker.example",
+        "192.0.2.7",
+        "2001:db8::7",
+        "*.brokers.example",
+    ] {
         let parent = tempfile::tempdir().expect("a temporary directory");
         let dir = parent.path().join(r#"a "b\ä"#);
         stdout_of(&["secure", "init", &text(&dir), "--host", host]);
         stdout_of(&["config", "check", &text(&dir.join("broker.toml"))]);
     }
+}
+
+#[test]
+fn each_node_gets_its_own_key_and_no_secret_of_the_administrator() {
+    let temporary = tempfile::tempdir().expect("a temporary directory");
+    let dir = text(temporary.path());
+    stdout_of(&["secure", "init", &dir, "--node", "a", "--node", "b"]);
+    let [one, two] = ["node-1", "node-2"].map(|name| contents(&temporary.path().join(name)));
+    let (shared, own): (Vec<_>, Vec<_>) = one.keys().partition(|name| one[*name] == two[*name]);
+    assert_eq!(shared, ["ca.pem", "cluster.secret", "crl.pem"]);
+    assert_eq!(own, ["highwater.toml", "server-key.pem", "server.pem"]);
+    let client = fs::read_to_string(temporary.path().join("client.properties"));
+    assert!(
+        client
+            .expect("it exists")
+            .contains("servers=a:9092,b:9092\n")
+    );
+}
+
+#[test]
+fn an_added_node_has_the_settings_of_the_last_one_except_for_its_identity() {
+    let temporary = tempfile::tempdir().expect("a temporary directory");
+    let dir = text(temporary.path());
+    stdout_of(&["secure", "init", &dir, "--node", "a", "--node", "b"]);
+    let path = |id: u8| temporary.path().join(format!("node-{id}/highwater.toml"));
+    let last = fs::read_to_string(path(2)).expect("it exists") + "num.partitions = 7\n";
+    fs::write(path(2), format!("{last}broker.rack = 'r'\n")).expect("it is writable");
+    stdout_of(&["secure", "node", &dir, "c"]);
+    let expected = last
+        .replace(r#""node.id" = 2"#, r#""node.id" = 3"#)
+        .replace("2@b:7001", "2@b:7001,3@c:7001")
+        .replace("://b:", "://c:");
+    assert_eq!(fs::read_to_string(path(3)).expect("it exists"), expected);
+    let (_, message) = failure_of(&["secure", "node", &dir, "a"]);
+    assert!(message.contains("already the host of node 1"), "{message}");
 }
 
 #[test]

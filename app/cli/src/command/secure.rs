@@ -2,6 +2,7 @@
 
 mod authority;
 mod files;
+mod node;
 mod settings;
 
 use std::io::{self, Write};
@@ -16,6 +17,7 @@ use super::failure::Failure;
 use crate::units::{self, Unit, UnitError};
 use authority::{Authority, Subject};
 use files::{Directory, NewFile};
+use node::Node;
 use settings::Settings;
 
 const EXAMPLES: &str = "\
@@ -29,15 +31,25 @@ These commands only write files; no broker needs to run. See docs/operators/secu
 const INIT_EXAMPLES: &str = "\
 Examples:
   highwater secure init secure                           for clients on this machine
-  highwater secure init /etc/highwater --host broker.example --host 192.0.2.7
+  highwater secure init secure --host broker.example --host 192.0.2.7
+  highwater secure init secure --node a.example --node b.example --node c.example
 
 The broker's settings turn on TLS, login and ACLs, with the super user admin. With --host the
-broker listens on all interfaces and advertises the first host. No file is overwritten.";
+broker listens on all interfaces and advertises the first host. No file is overwritten.
+With --node, DIR/node-ID has the files for /etc/highwater on that node, and DIR itself stays on
+your machine. See docs/operators/secured-cluster.md.";
+
+const NODE_EXAMPLES: &str = "\
+Examples:
+  highwater secure node secure d.example
+
+The node gets the next id, its own key, and the settings of the node with the highest id, except
+for broker.rack. The other nodes need no change. See docs/operators/secured-cluster.md.";
 
 const CERT_EXAMPLES: &str = "\
 Examples:
   highwater secure cert secure sensor-7                  a client certificate, for User:sensor-7
-  highwater secure cert secure node-2 --host b.example   a certificate for another broker
+  highwater secure cert secure node-2 --renew            extend the certificate of a node
   highwater secure cert secure server --renew            extend the broker's certificate
   highwater secure cert secure server --renew --host new.example
 
@@ -46,9 +58,6 @@ the certificate, so a running broker never reads a certificate and a key that do
 
 /// The name of the certificate that `init` issues.
 const SERVER: &str = "server";
-
-/// The hosts of every broker certificate.
-const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 /// The longest validity that Apple's systems accept for a server certificate.
 const DAYS_DEFAULT: u16 = 825;
@@ -60,6 +69,9 @@ pub enum SecureCommand {
     /// Create a CA, a broker certificate, an admin user, and settings for the broker and clients.
     #[command(after_help = INIT_EXAMPLES)]
     Init(InitArgs),
+    /// Create the files of one more node of a cluster from `secure init --node`.
+    #[command(after_help = NODE_EXAMPLES)]
+    Node(NodeArgs),
     /// Issue or renew a certificate with the CA from `secure init`.
     #[command(after_help = CERT_EXAMPLES)]
     Cert(CertArgs),
@@ -71,7 +83,23 @@ pub struct InitArgs {
     /// The directory for the files; created if it is missing.
     dir: PathBuf,
     /// A DNS name or IP address of the brokers, in addition to loopback; may be repeated.
-    #[arg(long = "host", value_name = "NAME", value_parser = host)]
+    #[arg(long = "host", value_name = "NAME", value_parser = host_pattern)]
+    hosts: Vec<String>,
+    /// The DNS name or IP address of one node of a cluster; repeat it for nodes 1, 2, 3 and so on.
+    #[arg(long = "node", value_name = "HOST", value_parser = host)]
+    nodes: Vec<String>,
+}
+
+/// Arguments of `secure node`.
+#[derive(Args)]
+pub struct NodeArgs {
+    /// The directory that `secure init` wrote.
+    dir: PathBuf,
+    /// The node's DNS name or IP address.
+    #[arg(value_name = "HOST", value_parser = host)]
+    node: String,
+    /// Another name for its certificate, such as that of a load balancer; may be repeated.
+    #[arg(long = "host", value_name = "NAME", value_parser = host_pattern)]
     hosts: Vec<String>,
 }
 
@@ -84,7 +112,7 @@ pub struct CertArgs {
     #[arg(value_parser = name)]
     name: String,
     /// Make it a broker's certificate for this DNS name or IP address; may be repeated.
-    #[arg(long = "host", value_name = "NAME", value_parser = host)]
+    #[arg(long = "host", value_name = "NAME", value_parser = host_pattern)]
     hosts: Vec<String>,
     /// Replace the existing certificate.
     #[arg(long)]
@@ -106,6 +134,7 @@ fn days(text: &str) -> Result<u16, UnitError> {
 pub fn run(command: SecureCommand) -> Result<(), Failure> {
     match command {
         SecureCommand::Init(args) => init(&args),
+        SecureCommand::Node(args) => add_node(&args),
         SecureCommand::Cert(args) => cert(&args),
     }
 }
@@ -113,49 +142,72 @@ pub fn run(command: SecureCommand) -> Result<(), Failure> {
 fn init(args: &InitArgs) -> Result<(), Failure> {
     let dir = Directory::new(&args.dir)?;
     let (authority, ca_files) = Authority::generate()?;
-    let mut subject = Subject::generate(SERVER)?;
-    subject.add_hosts(
-        LOOPBACK
-            .into_iter()
-            .chain(args.hosts.iter().map(String::as_str)),
-    );
-    let certificate = authority.issue(&subject, DAYS_DEFAULT)?;
-    let settings = Settings {
-        dir: &dir,
-        host: args.hosts.first().map(String::as_str),
-        password: &random_hex::<16>(),
-    };
     let mut files = Vec::from(ca_files);
-    files.extend(subject.files(certificate.pem));
-    files.extend(settings.files());
-    dir.create(&files)?;
+    let next_step = if args.nodes.is_empty() {
+        let host = args
+            .hosts
+            .iter()
+            .find(|host| !host.starts_with('*'))
+            .cloned();
+        let settings = Settings::generate(&dir, host.as_slice());
+        let broker = settings.broker(&dir, host.as_deref());
+        files.extend(broker_certificate(&authority, SERVER, &args.hosts)?);
+        files.push(NewFile::secret(
+            "broker.toml",
+            "the broker's settings",
+            broker,
+        ));
+        files.extend(settings.files());
+        dir.create(&files)?;
+        let path = word(&args.dir.join("broker.toml"));
+        format!("Start the broker:\n  highwater start --config {path}")
+    } else {
+        let settings = Settings::generate(&dir, &args.nodes);
+        let nodes = Node::initial(&settings, &args.nodes)?;
+        for node in &nodes {
+            files.extend(node.files(&authority, &args.hosts)?);
+        }
+        files.extend(settings.files());
+        dir.create(&files)?;
+        nodes.iter().try_for_each(|node| node.link(&dir))?;
+        node::instructions(&args.dir, &nodes)
+    };
     let mut out = io::stdout().lock();
     writeln!(out, "wrote {}:", args.dir.display())?;
     for file in &files {
         writeln!(out, "  {:19} {}", file.name, file.purpose)?;
     }
-    let path = |name| word(&args.dir.join(name));
-    writeln!(
+    Ok(writeln!(
         out,
-        "\nThe broker's certificate expires at {}; `highwater secure cert` renews it.\n\n\
-         Start the broker:\n  highwater start --config {}\n\n\
+        "\nA broker's certificate expires in {DAYS_DEFAULT} days; `highwater secure cert` renews it.\n\n\
+         {next_step}\n\n\
          Then, as admin, create a user and give it rights:\n  \
          export HIGHWATER_CLIENT_CONFIG={}\n  \
          highwater user set alice\n  \
          highwater acl allow alice create,write,read topic:orders\n  \
          highwater acl allow alice publish,subscribe 'mqtt:sensors/#'",
-        rfc3339(certificate.expiry_ms),
-        path("broker.toml"),
         shell_word(&dir.path("client.properties")),
-    )?;
-    if args.hosts.len() > 1 {
-        writeln!(
-            out,
-            "\nbroker.toml advertises the first host. In a cluster, start each broker with its own \
-             --node-id\nand --advertised HOST:PORT; see \"A cluster\" in docs/operators/security.md."
-        )?;
-    }
-    Ok(())
+    )?)
+}
+
+/// The files of a new key and its certificate.
+fn broker_certificate(
+    authority: &Authority,
+    name: &str,
+    hosts: &[String],
+) -> Result<[NewFile; 2], Failure> {
+    let mut subject = Subject::generate(name)?;
+    subject.add_hosts(hosts);
+    Ok(subject.files(authority.issue(&subject, DAYS_DEFAULT)?.pem))
+}
+
+fn add_node(args: &NodeArgs) -> Result<(), Failure> {
+    let dir = Directory::new(&args.dir)?;
+    let node = Node::next(&dir, &args.node)?;
+    dir.create(&node.files(&Authority::load(&dir)?, &args.hosts)?)?;
+    node.link(&dir)?;
+    let instructions = node::instructions(&args.dir, &[node]);
+    Ok(writeln!(io::stdout(), "{instructions}")?)
 }
 
 fn cert(args: &CertArgs) -> Result<(), Failure> {
@@ -167,11 +219,7 @@ fn cert(args: &CertArgs) -> Result<(), Failure> {
         Subject::generate(&args.name)?
     };
     if args.name == SERVER || !args.hosts.is_empty() {
-        subject.add_hosts(
-            LOOPBACK
-                .into_iter()
-                .chain(args.hosts.iter().map(String::as_str)),
-        );
+        subject.add_hosts(&args.hosts);
     }
     let certificate = authority.issue(&subject, args.days)?;
     let files: [NewFile; 2] = subject.files(certificate.pem);
@@ -206,6 +254,14 @@ fn random_hex<const LEN: usize>() -> String {
     random_bytes::<LEN>()
         .map(|byte| format!("{byte:02x}"))
         .concat()
+}
+
+/// A host, or `*.DOMAIN` for all hosts directly below a domain.
+fn host_pattern(text: &str) -> Result<String, &'static str> {
+    match text.strip_prefix("*.") {
+        Some(domain) => host(&format!("x.{domain}")).map(|name| name.replacen('x', "*", 1)),
+        None => host(text),
+    }
 }
 
 fn host(text: &str) -> Result<String, &'static str> {

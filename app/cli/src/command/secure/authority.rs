@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use highwater_client::login::{provider, random_bytes};
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, SerialNumber, date_time_ymd,
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName,
+    DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose,
+    SerialNumber, date_time_ymd,
 };
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject;
@@ -29,6 +30,9 @@ const CA: &str = "ca.pem";
 const CA_KEY: &str = "ca-key.pem";
 const CA_VALIDITY: Duration = DAY.saturating_mul(3_650);
 const DAY: Duration = Duration::from_secs(86_400);
+
+/// The hosts of every broker certificate.
+const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 /// A CA with its private key.
 pub(super) struct Authority {
@@ -53,13 +57,23 @@ pub(super) struct Issued {
 }
 
 impl Authority {
-    /// Creates a CA, and the files of its certificate and its key.
-    pub(super) fn generate() -> Result<(Self, [NewFile; 2]), Failure> {
+    /// Creates a CA, and the files of its certificate, its key and an empty revocation list.
+    pub(super) fn generate() -> Result<(Self, [NewFile; 3]), Failure> {
         let key = KeyPair::generate().map_err(failed)?;
         let expiry = now() + CA_VALIDITY;
         // A unique name, so that a trust store can hold an old and a new CA during a rotation.
         let params = ca_params(&format!("Highwater CA {}", random_hex::<4>()), expiry)?;
         let certificate = params.self_signed(&key).map_err(failed)?;
+        let revocations = CertificateRevocationListParams {
+            this_update: params.not_before,
+            next_update: params.not_after,
+            crl_number: SerialNumber::from(0_u64),
+            issuing_distribution_point: None,
+            revoked_certs: Vec::new(),
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        let issuer = Issuer::new(params, key);
+        let revocations = revocations.signed_by(&issuer).and_then(|list| list.pem());
         let files = [
             NewFile::public(
                 CA,
@@ -69,11 +83,16 @@ impl Authority {
             NewFile::secret(
                 CA_KEY,
                 "the CA's key; brokers do not need it",
-                key.serialize_pem(),
+                issuer.key().serialize_pem(),
+            ),
+            NewFile::public(
+                "crl.pem",
+                "the revoked certificates, none so far",
+                revocations.map_err(failed)?,
             ),
         ];
         let authority = Self {
-            issuer: Issuer::new(params, key),
+            issuer,
             certificate: certificate.der().clone(),
             expiry,
         };
@@ -154,9 +173,9 @@ impl Subject {
         })
     }
 
-    /// Adds those of `hosts` that it does not have.
-    pub(super) fn add_hosts<'a>(&mut self, hosts: impl Iterator<Item = &'a str>) {
-        for host in hosts {
+    /// Makes it a broker, for loopback and `hosts` in addition to the hosts that it has.
+    pub(super) fn add_hosts(&mut self, hosts: &[String]) {
+        for host in LOOPBACK.into_iter().chain(hosts.iter().map(String::as_str)) {
             if !self.hosts.iter().any(|known| known == host) {
                 self.hosts.push(host.to_owned());
             }

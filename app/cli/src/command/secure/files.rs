@@ -2,7 +2,7 @@
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown, symlink};
 use std::path::{self, Path, PathBuf};
 
 use highwater_client::login::reason;
@@ -108,6 +108,26 @@ impl Directory {
                 let _ = fs::remove_file(path);
             }
         })
+    }
+
+    /// Creates the subdirectory `name` with symbolic links to files of this directory. `links` are
+    /// pairs of a link's name and its target.
+    pub(super) fn create_links(&self, name: &str, links: &[(&str, &str)]) -> Result<(), Failure> {
+        let dir = Self(self.0.join(name));
+        dir.create(&[])?;
+        for (link, target) in links {
+            let path = dir.0.join(link);
+            let linked = symlink(Path::new("..").join(target), &path);
+            linked.map_err(|error| failed("create", &path, &error))?;
+        }
+        dir.sync().and_then(|()| self.sync())
+    }
+
+    /// The names of the directory's entries.
+    pub(super) fn names(&self) -> Result<Vec<String>, Failure> {
+        let name = |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().display().to_string());
+        let names = fs::read_dir(&self.0).and_then(|entries| entries.map(name).collect());
+        names.map_err(|error| failed("read", &self.0, &error))
     }
 
     /// Replaces an existing file atomically. It keeps its owner and permissions, so that a broker

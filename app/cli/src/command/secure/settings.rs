@@ -1,6 +1,6 @@
 //! The settings files that `highwater secure init` writes for the broker and for clients.
 
-use highwater_client::login::{random_bytes, shell_word};
+use highwater_client::login::random_bytes;
 use highwater_sasl::{Credential, ScramHash};
 use serde_json::json;
 
@@ -15,20 +15,41 @@ const HTTPS_PORT: u16 = 9640;
 
 /// What the settings files are made from.
 pub(super) struct Settings<'a> {
-    pub(super) dir: &'a Directory,
-    /// The advertised host; `None` for a broker on loopback.
-    pub(super) host: Option<&'a str>,
+    dir: &'a Directory,
+    /// The advertised host of each broker; empty for a broker on loopback.
+    hosts: &'a [String],
     /// The admin's password. It needs no escaping.
-    pub(super) password: &'a str,
+    password: String,
+    /// The value of `sasl.initial.users`, which must be the same on all brokers.
+    initial_users: String,
 }
 
-impl Settings<'_> {
+impl<'a> Settings<'a> {
+    /// Generates the admin's password.
+    pub(super) fn generate(dir: &'a Directory, hosts: &'a [String]) -> Self {
+        let password = random_hex::<16>();
+        let credentials = ScramHash::ALL.map(|hash| {
+            let (password, iterations) = (password.as_bytes(), Credential::ITERATIONS_MIN);
+            let salt: [u8; Credential::SALT_LEN] = random_bytes();
+            let credential = Credential::from_password(hash, password, &salt, iterations);
+            let credential = credential.expect("the salt and the iteration count are valid");
+            format!("{ADMIN}={}", credential.to_text())
+        });
+        Self {
+            dir,
+            hosts,
+            password,
+            initial_users: credentials.join(","),
+        }
+    }
+
+    /// The secrets and the clients' settings.
     pub(super) fn files(&self) -> [NewFile; 8] {
-        let (password, secret) = (self.password, random_hex::<32>());
+        let (password, secret) = (&self.password, random_hex::<32>());
         [
             (
                 "cluster.secret",
-                "for --secret-file, in a cluster of several machines",
+                "the secret with which brokers authenticate each other",
                 secret + "\n",
             ),
             (
@@ -36,7 +57,11 @@ impl Settings<'_> {
                 "the password of the super user admin",
                 format!("{password}\n"),
             ),
-            ("broker.toml", "the broker's settings", self.broker()),
+            (
+                "admin.scram",
+                "its salted hashes, for the Helm chart",
+                self.initial_users.clone(),
+            ),
             (
                 "client.properties",
                 "admin's login for highwater, kcat and librdkafka",
@@ -67,45 +92,32 @@ impl Settings<'_> {
     }
 
     fn host(&self) -> &str {
-        self.host.unwrap_or("127.0.0.1")
-    }
-
-    /// The host as a part of an address.
-    fn bracketed_host(&self) -> String {
-        match self.host() {
-            host if host.contains(':') => format!("[{host}]"),
-            host => host.to_owned(),
-        }
+        self.hosts.first().map_or("127.0.0.1", String::as_str)
     }
 
     fn bootstrap(&self) -> String {
-        format!("{}:{KAFKA_PORT}", self.bracketed_host())
+        let others = self.hosts.iter().skip(1).map(String::as_str);
+        let hosts = [self.host()].into_iter().chain(others);
+        let addresses: Vec<String> = hosts
+            .map(|host| format!("{}:{KAFKA_PORT}", bracketed(host)))
+            .collect();
+        addresses.join(",")
     }
 
-    fn broker(&self) -> String {
-        let path = |name| toml::Value::from(self.dir.path(name));
-        let (bind, advertised) = match self.host {
+    /// The settings of a broker that advertises `host`, and reads its other files from `dir`.
+    pub(super) fn broker(&self, dir: &Directory, host: Option<&str>) -> String {
+        let path = |name| toml::Value::from(dir.path(name));
+        let (bind, advertised) = match host {
             None => ("127.0.0.1", String::new()),
             Some(host) => (
-                if host.contains(':') {
-                    "[::]"
-                } else {
-                    "0.0.0.0"
-                },
+                any_address(host),
                 format!(
                     "# Port 0 stands for the port that the listener is bound to.\n\
                      \"advertised.listeners\" = \"SASL_SSL://{}:0\"\n",
-                    self.bracketed_host()
+                    bracketed(host)
                 ),
             ),
         };
-        let credentials = ScramHash::ALL.map(|hash| {
-            let (password, iterations) = (self.password.as_bytes(), Credential::ITERATIONS_MIN);
-            let salt: [u8; Credential::SALT_LEN] = random_bytes();
-            let credential = Credential::from_password(hash, password, &salt, iterations);
-            let credential = credential.expect("the salt and the iteration count are valid");
-            format!("{ADMIN}={}", credential.to_text())
-        });
         format!(
             r#"# For `highwater start --config`. See docs/operators/security.md and docs/operators/listeners.md.
 
@@ -118,10 +130,10 @@ impl Settings<'_> {
 "ssl.keystore.location" = {certificate}
 "ssl.key.location" = {key}
 "ssl.truststore.location" = {ca}
+"ssl.crl.location" = {crl}
 # On a listener that authenticates by certificate, CN=alice is User:alice.
 "ssl.principal.mapping.rules" = "RULE:^CN=([^,]+)$/$1/,DEFAULT"
 
-# The nodes of a cluster also need --secret-file {secret}
 "security.inter.broker.protocol" = "SSL"
 
 "authorizer.enable" = true
@@ -132,8 +144,8 @@ impl Settings<'_> {
             certificate = path("server.pem"),
             key = path("server-key.pem"),
             ca = path("ca.pem"),
-            secret = shell_word(&self.dir.path("cluster.secret")),
-            users = credentials.join(","),
+            crl = path("crl.pem"),
+            users = self.initial_users,
         )
     }
 
@@ -221,6 +233,24 @@ PAHO_MQTT = {{
             self.dir.path("ca.pem"),
             self.password
         )
+    }
+}
+
+/// `host` as a part of an address.
+pub(super) fn bracketed(host: &str) -> String {
+    if host.contains(':') {
+        format!("[{host}]")
+    } else {
+        host.to_owned()
+    }
+}
+
+/// The listen address for all interfaces, in the address family of `host`.
+pub(super) fn any_address(host: &str) -> &'static str {
+    if host.contains(':') {
+        "[::]"
+    } else {
+        "0.0.0.0"
     }
 }
 
