@@ -29,6 +29,8 @@ jobs:
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - if: matrix.steps == 'real_brokers'
+        uses: mamba-org/setup-micromamba@v2
       - run: ci/nightly build ${{ matrix.steps }}
         env:
           # If it is empty, ci/nightly derives new seeds from the date.

@@ -8,7 +8,7 @@ import threading
 import yaml
 
 from dockerfile import Image, build_script
-from machine import REPOSITORY, Machine, Process, equal, run
+from machine import REPOSITORY, Bridge, Machine, Process, equal, run
 
 # What `Container` implements, and what only a container engine can apply.
 KNOWN_KEYS = {"build", "entrypoint", "environment", "ports", "volumes", "read_only", "depends_on",
@@ -47,7 +47,7 @@ class Container(Machine):
 
 
 def publish(port, target):
-    """Forwards a loopback port of this process's network to `target`."""
+    """Forwards a loopback port of this process's network to the address that `target` returns."""
     listener = socket.create_server(("127.0.0.1", port))
 
     def forward(source, sink):
@@ -57,34 +57,29 @@ def publish(port, target):
         with contextlib.suppress(OSError):
             sink.shutdown(socket.SHUT_WR)
 
+    def serve(client):
+        with client, contextlib.suppress(OSError), socket.create_connection(target()) as server:
+            threading.Thread(target=forward, args=(client, server), daemon=True).start()
+            forward(server, client)
+
     def accept():
         while True:
-            client, _ = listener.accept()
-            try:
-                server = socket.create_connection(target)
-            except OSError:
-                client.close()
-                continue
-            for pair in (client, server), (server, client):
-                threading.Thread(target=forward, args=pair, daemon=True).start()
+            threading.Thread(target=serve, args=listener.accept()[:1], daemon=True).start()
 
     threading.Thread(target=accept, daemon=True).start()
 
 
 def connect(containers):
     """Joins the containers by a bridge, under their service names, and publishes their ports."""
-    run("sh", "-ec", "ip link set lo up; ip link add name bridge0 up type bridge; ip address add 10.9.0.1/24 dev bridge0")
-    addresses = {name: f"10.9.0.{number}" for number, name in enumerate(containers, 2)}
+    bridge = Bridge()
+    addresses = {name: bridge.attach(container.network) for name, container in containers.items()}
     hosts = "127.0.0.1 localhost\n" + "".join(f"{address} {name}\n" for name, address in addresses.items())
-    for number, (name, container) in enumerate(containers.items()):
-        run("ip", "link", "add", "name", f"veth{number}", "up", "master", "bridge0", "type", "veth",
-            "peer", "name", "eth0", "netns", str(container.network.holder.pid))
-        container.network.run("sh", "-ec", f"ip address add {addresses[name]}/24 dev eth0; ip link set eth0 up")
+    for name, container in containers.items():
         container.path("/etc/hosts").write_text(hosts)
         for host, outer, inner in (port.split(":") for port in container.service.get("ports", [])):
             equal(host, "127.0.0.1")
             assert int(inner) in container.image.ports, f"the image does not expose {inner}"
-            publish(int(outer), (addresses[name], int(inner)))
+            publish(int(outer), lambda target=(addresses[name], int(inner)): target)
 
 
 def the_image_serves_as_an_ordinary_user_and_keeps_its_volume(base, work):

@@ -1,5 +1,6 @@
 """A machine or container: a writable copy of the fresh system, with a network namespace."""
 
+import itertools
 import json
 import os
 import subprocess
@@ -55,6 +56,29 @@ class Network:
         equal(json.loads(self.get(f"http://127.0.0.1:{http}/ready"))["status"], "ok")
 
 
+class Bridge:
+    """Joins network namespaces to that of this process, which has the address 10.9.0.1."""
+
+    def __init__(self):
+        run("sh", "-ec", "ip link set lo up; ip link add name bridge0 address 02:00:00:00:00:01 up type bridge;"
+                         "ip address add 10.9.0.1/24 dev bridge0")
+        self.numbers = itertools.count(2)
+
+    def attach(self, network):
+        """Returns the new address of `network`."""
+        number = next(self.numbers)
+        run("ip", "link", "add", "name", f"veth{number}", "up", "master", "bridge0", "type", "veth",
+            "peer", "name", "eth0", "netns", str(network.holder.pid))
+        network.run("sh", "-ec", f"ip address add 10.9.0.{number}/24 dev eth0; ip link set eth0 up")
+        return f"10.9.0.{number}"
+
+
+def set_hosts(work, lines):
+    """Replaces /etc/hosts in the mount namespace of the tests."""
+    (work / "hosts").write_text("127.0.0.1 localhost\n" + lines)
+    run("mount", "--bind", work / "hosts", "/etc/hosts")
+
+
 class Machine:
     """An overlay of `layers`, the topmost first. `layers` of the result include its own changes."""
 
@@ -90,7 +114,7 @@ class Machine:
 
 
 class Process:
-    """A broker in the background."""
+    """A server in the background."""
 
     def __init__(self, command):
         self.log = tempfile.TemporaryFile("a+")
@@ -101,7 +125,7 @@ class Process:
 
     def until(self, what, condition):
         def check():
-            assert self.child.poll() is None, f"the broker exited before {what}:\n{self.output()}"
+            assert self.child.poll() is None, f"the process exited before {what}:\n{self.output()}"
             return condition()
 
         until(what, check)

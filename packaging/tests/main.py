@@ -1,6 +1,6 @@
 """Runs the packaging tests concurrently. `packaging/test` starts it, in namespaces of its own.
 
-    main.py BASE WORK      the root of the fresh system, and the directory with the archives
+    main.py BASE WORK [OPTION]    the root of the fresh system, the directory with the archives, the option of packaging/test
 """
 
 import sys
@@ -11,6 +11,8 @@ from pathlib import Path
 
 import containers
 import debian
+import helm
+import secured_cluster
 
 CASES = [
     debian.the_package_installs_serves_upgrades_and_purges,
@@ -20,12 +22,17 @@ CASES = [
     containers.the_image_serves_as_an_ordinary_user_and_keeps_its_volume,
     containers.the_compose_file_forms_a_cluster_for_the_host_and_for_containers,
 ]
+# Each of these needs the network to itself.
+GUIDES = {
+    "--helm": [helm.the_chart_installs_restarts_and_scales_a_cluster],
+    "--secured-cluster": [secured_cluster.the_guide_sets_up_grows_and_rotates_a_secured_cluster],
+}
 
 
 def passes(case):
     began, failure = time.monotonic(), ""
     try:
-        case(*map(Path, sys.argv[1:]))
+        case(*map(Path, sys.argv[1:3]))
     except Exception:
         failure = "\n" + traceback.format_exc()
     verdict = "FAILED" if failure else "ok"
@@ -34,7 +41,8 @@ def passes(case):
 
 
 if __name__ == "__main__":
-    with ThreadPoolExecutor(len(CASES)) as pool:
-        results = list(pool.map(passes, CASES))
-    print(f"packaging: {sum(results)} of {len(CASES)} passed")
+    cases = GUIDES.get(sys.argv[-1], CASES)
+    with ThreadPoolExecutor(len(cases)) as pool:
+        results = list(pool.map(passes, cases))
+    print(f"packaging: {sum(results)} of {len(cases)} passed")
     sys.exit(0 if all(results) else 1)

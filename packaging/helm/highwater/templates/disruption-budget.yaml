@@ -1,0 +1,10 @@
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ .Release.Name }}
+  labels: {{- include "highwater.labels" . | nindent 4 }}
+spec:
+  # A partition with three replicas and min.insync.replicas=2 tolerates one, in a cluster of any size.
+  maxUnavailable: 1
+  selector:
+    matchLabels: {{- include "highwater.selector" . | nindent 6 }}

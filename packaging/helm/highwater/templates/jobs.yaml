@@ -1,0 +1,67 @@
+{{- $jobs := list }}
+{{- $users := dict }}
+{{- with .Values.auth.usersSecretName }}{{ $_ := set $users "users" . }}{{ end }}
+{{- if .Values.serviceMonitor.enabled }}{{ $_ := set $users "metrics" .Values.serviceMonitor.secretName }}{{ end }}
+{{- if or $users .Values.provisioning }}
+  {{- $script := print (.Files.Get "scripts/provision.sh") .Values.provisioning }}
+  {{- $jobs = append $jobs (dict "name" "provision" "hook" "post-install,post-upgrade" "retries" 3 "script" $script "secrets" $users) }}
+{{- end }}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name | dig "spec" "replicas" 0 }}
+{{- if gt (int $running) (int .Values.replicas) }}
+  {{- $script := .Files.Get "scripts/check-scale-in.sh" }}
+  {{- $jobs = append $jobs (dict "name" "check-scale-in" "hook" "pre-upgrade" "retries" 0 "script" $script "secrets" dict) }}
+{{- end }}
+{{- range $jobs }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $.Release.Name }}-{{ .name }}
+  labels: {{- include "highwater.labels" $ | nindent 4 }}
+  annotations:
+    helm.sh/hook: {{ .hook }}
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  backoffLimit: {{ .retries }}
+  template:
+    metadata:
+      labels: {{- include "highwater.labels" $ | nindent 8 }}
+    spec:
+      {{- include "highwater.pod" $ | nindent 6 }}
+      restartPolicy: Never
+      containers:
+        - name: admin
+          {{- include "highwater.container" $ | nindent 10 }}
+          command:
+            - bash
+            - -euc
+            - |
+              export HIGHWATER_PASSWORD=$(</secrets/auth/admin.password)
+              {{- .script | trim | nindent 14 }}
+          env:
+            - {name: HIGHWATER_CLIENT_CONFIG, value: /etc/highwater/client.properties}
+            - {name: REPLICAS, value: {{ quote $.Values.replicas }}}
+          resources:
+            requests: {cpu: 100m, memory: 64Mi}
+          volumeMounts:
+            - {name: settings, mountPath: /etc/highwater, readOnly: true}
+            {{- range concat (list "tls" "auth") (keys .secrets | sortAlpha) }}
+            - {name: {{ . }}, mountPath: /secrets/{{ . }}, readOnly: true}
+            {{- end }}
+      volumes:
+        - name: settings
+          configMap: {name: {{ $.Release.Name }}}
+        - name: tls
+          secret:
+            secretName: {{ $.Values.tls.secretName }}
+            items: [{key: ca.crt, path: ca.crt}]
+        - name: auth
+          secret:
+            secretName: {{ $.Values.auth.secretName }}
+            defaultMode: 0440
+            items: [{key: admin.password, path: admin.password}]
+        {{- range $name, $secret := .secrets }}
+        - name: {{ $name }}
+          secret: {secretName: {{ $secret }}, defaultMode: 0440}
+        {{- end }}
+{{- end }}

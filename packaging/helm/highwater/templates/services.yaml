@@ -1,0 +1,28 @@
+# For Kafka's bootstrap, MQTT and the HTTP API: any ready broker.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name }}
+  labels: {{- include "highwater.labels" . | nindent 4 }}
+spec:
+  selector: {{- include "highwater.selector" . | nindent 4 }}
+  ports:
+    - {name: kafka, port: 9092, targetPort: kafka}
+    - {name: mqtt, port: 8883, targetPort: mqtt}
+    - {name: https, port: 9640, targetPort: https}
+---
+# The DNS name of each broker.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name }}-brokers
+  labels: {{- include "highwater.selector" . | nindent 4 }}
+spec:
+  clusterIP: None
+  # Brokers must reach each other to become ready, and to hand over leaderships when they stop.
+  publishNotReadyAddresses: true
+  selector: {{- include "highwater.selector" . | nindent 4 }}
+  ports:
+    - {name: kafka, port: 9092, targetPort: kafka}
+    - {name: https, port: 9640, targetPort: https}
+    - {name: peer, port: 7001, targetPort: peer}
