@@ -19,7 +19,7 @@ use crate::world::CLIENTS;
 
 /// Lengths in bytes of the handshakes that the connecting and the listening side send before their
 /// first frame. See `docs/format/peer.md`.
-const HANDSHAKE_LENS: (usize, usize) = (57 + 32, 57 + 33);
+const HANDSHAKE_LENS: (usize, usize) = (57 + 64, 57 + 33);
 
 /// The kind of the calls about transactions. A later one may overtake them, as the retry on a new
 /// connection does after the caller has given up on the old one.
