@@ -70,7 +70,6 @@ def follow(guide, api, node):
     assert not node.pods("highwater-4")[-1].is_deleted
     guide.follow("Removing brokers")
     equal([broker["id"] for broker in brokers(guide)], [1, 2, 3])
-    equal(guide.remaining, [])
     ledger.verify()
 
     # After a full stop, all brokers have new addresses and none is ready.
@@ -78,6 +77,10 @@ def follow(guide, api, node):
     await_ready(node, 3)
     guide.shell("hw cluster status --wait 120")
     equal(sorted(ledger.read("orders")), sorted(ledger.produced))
+
+    guide.follow("Recovering from the loss of a majority")
+    equal(sorted(ledger.read("orders")), sorted(ledger.produced))
+    equal(guide.remaining, [])
 
 
 def brokers(guide):

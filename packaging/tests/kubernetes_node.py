@@ -175,14 +175,14 @@ class Pod(Machine):
         self.network.run("ip", "link", "delete", "eth0")
 
     def probe_until_deleted(self):
-        readiness, liveness = self.container["readinessProbe"], self.container["livenessProbe"]
+        readiness, liveness = self.container["readinessProbe"], self.container.get("livenessProbe")
         failures, was_ready = readiness["failureThreshold"], False
         for second in itertools.count(1):
             time.sleep(1)
             if self.is_deleted:
                 return
             assert self.process.child.poll() is None, f"{self.name} exited:\n{self.process.output()}"
-            if second % liveness["periodSeconds"] == 0:
+            if liveness and second % liveness["periodSeconds"] == 0:
                 assert self.passes(liveness), f"{self.name} is not live"
             if second % readiness["periodSeconds"] == 0:
                 failures = 0 if self.passes(readiness) else failures + 1

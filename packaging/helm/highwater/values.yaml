@@ -45,6 +45,9 @@ resources:
 # How long a terminating pod keeps serving while partitions are under-replicated.
 replicationWaitSeconds: 300
 
+# Pods mount their volumes but start no broker, for `highwater cluster recover` and `highwater log`.
+maintenance: false
+
 # Listeners for clients outside Kubernetes. The certificate must name their hosts.
 external:
   # One Service for each broker. In `host` and `annotations`, {id} stands for the broker id.

@@ -53,7 +53,11 @@ spec:
           command:
             - bash
             - -euc
+            {{- if .Values.maintenance }}
+            - trap 'exit 0' TERM; sleep infinity & wait
+            {{- else }}
             - | {{- .Files.Get "scripts/start.sh" | trim | nindent 14 }}
+            {{- end }}
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: PEER_DOMAIN, value: {{ quote $domain }}}
@@ -79,12 +83,14 @@ spec:
             - {name: mqtt, containerPort: 8883}
             - {name: https, containerPort: 9640}
             - {name: peer, containerPort: 7001}
+          {{- if not .Values.maintenance }}
           # /live also responds during log recovery and without a quorum, so there is no startup probe.
           livenessProbe:
             httpGet: {path: /live, port: https, scheme: HTTPS}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+          {{- end }}
           readinessProbe:
             httpGet: {path: /ready, port: https, scheme: HTTPS}
             periodSeconds: 2
