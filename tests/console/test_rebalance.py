@@ -10,13 +10,13 @@ def prepare(brokers):
         brokers.produce("skewed", [{"value": os.urandom(100_000).hex()}] * 10, partition)
 
 
-def await_replicas(tab, counts):
-    tab.rows(lambda rows: [int(row[2]) for row in rows] == counts, within=".distribution")
+def leaders(brokers):
+    return sorted(partition["leader"] for partition in brokers.api("topic?name=skewed")[1]["partitions"])
 
 
 def test_a_rebalance_shows_its_plan_and_progress_and_can_be_cancelled(tab, brokers):
     tab.go("/rebalance")
-    await_replicas(tab, [6, 0, 0])
+    assert leaders(brokers) == [1] * 6
     tab.enter("#rebalance", throttle="1KiB")
     tab.submit("copies 4 replicas")
     tab.save("rebalance-plan")
@@ -39,4 +39,5 @@ def test_a_broker_is_decommissioned_after_a_confirmation(tab, brokers):
     tab.save("rebalance-decommission")
     tab.submit()
     tab.sees("Completed")
-    await_replicas(tab, [3, 3])
+    tab.rows(lambda rows: len(rows) == 2, within=".distribution")
+    assert leaders(brokers) == [1, 1, 1, 2, 2, 2]

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_protocol_peer::{Request as AdminRequest, Response as AdminResponse};
@@ -15,6 +16,9 @@ use crate::login::Login;
 
 /// The address for the requests that any broker can handle.
 pub(super) const LOCAL_ADDRESS: &str = "this broker";
+
+/// How long a request is retried. The reason must reach a browser before that times out.
+pub(super) const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The size of a length prefix.
 const LEN_BYTES: usize = 4;

@@ -163,9 +163,13 @@ impl Client {
         mut attempt: impl FnMut(&mut Self) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
         let began = Instant::now();
+        let limit = match self.in_process {
+            Some(_) => in_process::RETRY_TIMEOUT,
+            None => TIMEOUT,
+        };
         loop {
             match attempt(self) {
-                Err(error) if error.is_retriable() && began.elapsed() < TIMEOUT => {
+                Err(error) if error.is_retriable() && began.elapsed() < limit => {
                     thread::sleep(RETRY_PAUSE);
                 }
                 result => return result,

@@ -34,10 +34,7 @@ export function bridgesPage() {
       {
         title: "Backlog",
         isNumber: true,
-        cell: (row) => [
-          row.status?.is_backlog_exact === false && "≥ ",
-          figure(count(row.status?.backlog)),
-        ],
+        cell: (row) => figure(backlog(row.status)),
       },
       ...actionColumn((row) => [
         ["edit", `Edit ${row.name}`, () => setBridge(row)],
@@ -51,6 +48,11 @@ export function bridgesPage() {
 function withParts(bridge) {
   const [, address, ...options] = bridge.definition.split(/\s+/);
   return { ...bridge, address, options };
+}
+
+function backlog(report) {
+  if (report?.is_backlog_exact) return count(report.backlog);
+  return report?.backlog ? `≥ ${count(report.backlog)}` : count(null);
 }
 
 function stateChip(bridge) {

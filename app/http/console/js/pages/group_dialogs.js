@@ -12,7 +12,7 @@ const POSITIONS = [
   ["end", "The end"],
   ["time", "A time"],
   ["offset", "An offset"],
-  ["before_end", "A number of records before the end"],
+  ["before_end", "The last records"],
 ];
 const ARGUMENTS = {
   time: { label: "Time, in your time zone", type: "datetime-local", step: 1 },

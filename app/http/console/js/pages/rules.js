@@ -28,10 +28,10 @@ export function rulesPage() {
       { title: "Position", cell: ({ position }) => position },
       {
         title: "MQTT topic filter",
-        isWide: true,
+
         cell: ({ filter }) => (filter ? h("code", filter) : h("span.absent", "any other name")),
       },
-      { title: "Kafka topic", cell: ({ topic }) => topicLink(topic) },
+      { title: "Kafka topic", isWide: true, cell: ({ topic }) => topicLink(topic) },
       {
         title: "Kind",
         cell: ({ expose }) => (expose ? chip("expose", "kafka") : chip("store", "mqtt")),

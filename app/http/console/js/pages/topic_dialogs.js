@@ -95,7 +95,9 @@ export function editSetting({ name }, setting) {
 export function deleteTopic({ name, partitions, mqtt_filters }) {
   const records = sum(partitions, (one) => difference(one.high_watermark, one.log_start));
   const amount =
-    records === null ? "an unknown number of records" : `up to ${plural(records, "record")}`;
+    records === null
+      ? "an unknown number of records"
+      : `${records ? "up to " : ""}${plural(records, "record")}`;
   return {
     title: `Delete the topic ${name}`,
     label: "Delete",
