@@ -20,9 +20,10 @@ class Load:
     """Starts the threads; `stop` ends them and waits for what is still in flight.
 
     With several `replicas` every acknowledgement is that of at least two brokers. If the cluster `grows`, the topics
-    get more replicas later."""
+    get more replicas later, and the producers never exceed `rate`, because every move copies their records."""
 
     def __init__(self, bootstrap, book, rate, replicas=1, grows=False):
+        self.grows = grows
         self.weakest_acks = "1" if replicas == 1 and not grows else "all"
         self.bootstrap, self.book, self.rate, self.replicas = bootstrap, book, rate, replicas
         self.pauses = Pauses()
@@ -118,7 +119,8 @@ class Load:
                 break
             ahead = begun + number / self.rate - time.monotonic()
             if ahead > 0:
-                producer.poll(min(ahead, 0.1))
+                # `poll` returns at the first delivery report.
+                (time.sleep if self.grows else producer.poll)(min(ahead, 0.1))
         self.counts["sent"] += number
         producer.flush(70)
 

@@ -1,6 +1,7 @@
 """Under the Kafka and MQTT ledgers, a cluster goes from 1 to 3 to 5 to 3 nodes, and is then recovered from one disk."""
 
 import collections
+import json
 import shutil
 import time
 
@@ -19,7 +20,7 @@ from .mqtt_load import MqttLoad
 from .test_cluster import SETTINGS
 from .test_single_node import commits, summary, verify
 
-RECORDS_PER_S = 40  # of each producer
+RECORDS_PER_S = 70  # of each producer
 # Gives the cluster enough partitions to be within 10 % of even, and a throttled move enough bytes to take seconds.
 BULK = [("bulk", partition) for partition in range(40)]
 BULK_VALUES = [str(number) * 20_000 for number in range(10)]
@@ -111,6 +112,18 @@ def grow_to_three(operator):
     operator.run("cluster rebalance --yes")
 
 
+def drain_and_undrain(operator):
+    def mqtt_clients():
+        clients = json.loads(operator.run("client list --protocol mqtt -o json"))
+        return [it for it in clients if it["broker"] == 1 and it["client_id"]]
+
+    assert mqtt_clients()
+    operator.run("cluster drain 1 --rate 8")
+    equal(mqtt_clients(), [], "the clients of the drained broker")
+    operator.run("cluster undrain 1")
+    eventually(mqtt_clients, "a client of the undrained broker")
+
+
 def grow_to_five_and_kill_the_controller(operator, launcher):
     nodes = operator.nodes
     operator.set_members(1, 2, 3, 4, 5)
@@ -122,9 +135,6 @@ def grow_to_five_and_kill_the_controller(operator, launcher):
     eventually(lambda: all(it["LeaderId"] != controller for it in operator.partitions()), "the failover")
     nodes.start(controller)
     assert rebalance.popen.wait(120) == 0, rebalance.tail()
-    # The restarted broker would otherwise get its leaderships back only within five minutes.
-    nodes.await_whole()
-    operator.run("cluster elect")
 
 
 def shrink_to_three(operator):
@@ -157,7 +167,7 @@ def test_nothing_is_lost_while_a_cluster_grows_shrinks_and_is_recovered(launcher
         print(f"{time.monotonic() - began:.0f} s: brokers {list(nodes.brokers)}, acknowledged {counts()}", flush=True)
 
     await_progress()
-    for step in (grow_to_three, lambda it: grow_to_five_and_kill_the_controller(it, launcher), shrink_to_three):
+    for step in (grow_to_three, drain_and_undrain, lambda it: grow_to_five_and_kill_the_controller(it, launcher), shrink_to_three):
         step(operator)
         operator.expect_even()
         await_progress()

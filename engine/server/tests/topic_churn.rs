@@ -15,7 +15,7 @@ use highwater_testkit::TestCluster;
 
 use crate::support::{KafkaClient, batch_of, name};
 
-const TOPICS_PER_ROUND: usize = 100;
+const TOPICS_PER_ROUND: usize = 250;
 
 thread_local! {
     static ALLOCATIONS: Cell<isize> = const { Cell::new(0) };
@@ -91,17 +91,19 @@ fn deleted_topics_leave_no_allocations() {
             clients.push(cluster.kafka_client(node).await);
         }
         clients[0].auto_create("__consumer_offsets").await;
-        let mut counts = [0; 5];
+        let mut counts = [0; 3];
         for (round, count) in counts.iter_mut().enumerate() {
             use_and_delete(&cluster, &mut clients, round).await;
-            world.sleep(Duration::from_secs(40)).await;
+            // Lets the periodic jobs run.
+            world.sleep(Duration::from_secs(70)).await;
             for broker in cluster.brokers() {
                 drop(broker.machine().take_events());
             }
             *count = ALLOCATIONS.get();
+            eprintln!("round {round}: {count} allocations");
         }
         // The Raft log grows by two entries per round. A `BTreeMap` in each broker that kept an
-        // entry per topic would add more than 100 nodes.
-        assert!(counts[4] - counts[1] < 80, "{counts:?}");
+        // entry per topic would add about 200 nodes.
+        assert!(counts[2] - counts[0] < 130, "{counts:?}");
     });
 }
