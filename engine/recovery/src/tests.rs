@@ -327,6 +327,7 @@ fn partitions_without_a_surviving_replica_restart_empty() {
 #[test]
 fn a_running_old_majority_is_stopped_and_its_replacements_restore_the_replicas() {
     with_cluster(async |world, cluster| {
+        commit(world, &cluster, "g", 1).await;
         let [first, second, third] = kill_all(&cluster);
         run(&[&third]).await.expect("no fault");
         let mut old = start(world, [(1, &first), (2, &second)]).await;
@@ -343,6 +344,8 @@ fn a_running_old_majority_is_stopped_and_its_replacements_restore_the_replicas()
         }
         produce(world, survivor, "t", "b").await;
         assert_eq!(records(world, survivor).await, "ab");
+        let state = survivor.metadata().state();
+        assert!(state.all_partitions().all(|(_, it)| it.replicas.len() == 3));
         start(world, [(1, &first.kill()), (2, &second.kill())]).await;
         let state = survivor.metadata().state();
         let partition = &state.topic("t").expect("it exists").partitions[0];

@@ -112,8 +112,8 @@ impl LogManager {
             warn!(
                 self.ctx.runtime,
                 "{} directories belong to no partition of this broker, such as {first:?}: their \
-                 topics were deleted or reassigned while it was down. To reclaim the space, stop \
-                 the broker and remove them",
+                 topics were deleted or reassigned while it was down, or lost in a recovery. If \
+                 their records are not needed, stop the broker and remove them",
                 names.len()
             );
         }

@@ -104,6 +104,10 @@ impl MetadataState {
         if !state.is_reassigning() {
             return (state.replicas.len() < factor).then(|| state.replicas.clone());
         }
+        // After a recovery, the lost replicas wait for their brokers unless others can take them all.
+        if self.recovery_id().count > 0 && factor < state.replicas.len() {
+            return None;
+        }
         // A new replica whose broker is down may never catch up, so it is replaced. One that is in
         // the ISR stays: it may soon be the only one with all committed records.
         let is_stuck = |id: &BrokerId| {
