@@ -30,7 +30,7 @@ const OPEN_FILES_MAX: i32 = 64;
 const LOG_FILE_BYTES_MAX: usize = 1024 * 1024;
 
 /// A memtable is flushed after this many range tombstones, of which each deleted partition or
-/// segment adds one. Reads and flushes build an index of them that is several times their size.
+/// segment can add one. Reads and flushes build an index of them that is several times their size.
 const RANGE_TOMBSTONES_MAX: usize = 1_024;
 
 /// Free space required before RocksDB may write: two full write buffers, their compaction, and
@@ -51,7 +51,7 @@ pub struct RealKv {
     pool: Blocking,
 }
 
-/// Opens the store in `dir` of `disk`. A missing store reads as empty, and the first write
+/// Opens the store in `dir` of `disk`. A missing store reads as empty, and the first put
 /// creates it: that costs nine syncs, and a broker needs no store before a segment is full.
 ///
 /// # Errors
@@ -100,6 +100,14 @@ impl Store {
 
     /// Applies `batch` atomically. May block on the device.
     fn write(&self, batch: &[KvOp]) -> Result<(), KvError> {
+        let put_keys = batch.iter().filter_map(|it| match it {
+            KvOp::Put { key, .. } => Some(key),
+            _ => None,
+        });
+        let put_keys: Vec<_> = put_keys.collect();
+        if put_keys.is_empty() && self.db.get().is_none() {
+            return Ok(());
+        }
         let db = self.get_or_create("write")?;
         let mut changes = WriteBatch::default();
         for operation in batch {
@@ -108,6 +116,11 @@ impl Store {
                 KvOp::Delete { key } => changes.delete(key),
                 // RocksDB rejects an inverted range; here it is treated as empty.
                 KvOp::DeleteRange { from, to } if from >= to => {}
+                // A small partition has no entries. Its tombstone would stay in
+                // the block cache long after compaction has dropped it.
+                KvOp::DeleteRange { from, to }
+                    if is_empty(db, from, to)
+                        && !put_keys.iter().any(|key| (from..to).contains(key)) => {}
                 KvOp::DeleteRange { from, to } => {
                     self.range_tombstones.fetch_add(1, Ordering::Relaxed);
                     changes.delete_range(from, to);
@@ -150,6 +163,15 @@ impl Drop for Store {
             std::mem::forget(db);
         }
     }
+}
+
+/// Whether `db` certainly has no key from `from` up to `to`.
+fn is_empty(db: &DB, from: &[u8], to: &[u8]) -> bool {
+    let mut options = ReadOptions::default();
+    options.set_iterate_upper_bound(to);
+    let mut cursor = db.raw_iterator_opt(options);
+    cursor.seek(from);
+    !cursor.valid() && cursor.status().is_ok()
 }
 
 fn options() -> Options {

@@ -15,8 +15,6 @@ use highwater_testkit::TestCluster;
 
 use crate::support::{KafkaClient, batch_of, name};
 
-const TOPICS_PER_ROUND: usize = 250;
-
 thread_local! {
     static ALLOCATIONS: Cell<isize> = const { Cell::new(0) };
 }
@@ -42,10 +40,13 @@ unsafe impl GlobalAlloc for Counting {
     }
 }
 
-async fn use_and_delete(cluster: &TestCluster, clients: &mut [KafkaClient], round: usize) {
-    let names: Vec<_> = (0..TOPICS_PER_ROUND)
-        .map(|it| format!("t.{round}.{it}"))
-        .collect();
+async fn use_and_delete(
+    cluster: &TestCluster,
+    clients: &mut [KafkaClient],
+    round: usize,
+    count: usize,
+) {
+    let names: Vec<_> = (0..count).map(|it| format!("t.{round}.{it}")).collect();
     let topics = names.iter().map(|it| {
         CreatableTopic::default()
             .with_name(name(it))
@@ -91,9 +92,11 @@ fn deleted_topics_leave_no_allocations() {
             clients.push(cluster.kafka_client(node).await);
         }
         clients[0].auto_create("__consumer_offsets").await;
-        let mut counts = [0; 3];
+        let mut counts = [0; 2];
         for (round, count) in counts.iter_mut().enumerate() {
-            use_and_delete(&cluster, &mut clients, round).await;
+            use_and_delete(&cluster, &mut clients, round, [20, 400][round]).await;
+            // Some state remains until the next deletion, so both rounds end with an equal one.
+            use_and_delete(&cluster, &mut clients, round, 1).await;
             // Lets the periodic jobs run.
             world.sleep(Duration::from_secs(70)).await;
             for broker in cluster.brokers() {
@@ -102,8 +105,8 @@ fn deleted_topics_leave_no_allocations() {
             *count = ALLOCATIONS.get();
             eprintln!("round {round}: {count} allocations");
         }
-        // The Raft log grows by two entries per round. A `BTreeMap` in each broker that kept an
-        // entry per topic would add about 200 nodes.
-        assert!(counts[2] - counts[0] < 130, "{counts:?}");
+        // The Raft log grows by four entries per round. A `BTreeMap` in each broker that kept an
+        // entry per topic would add about 150 nodes.
+        assert!(counts[1] - counts[0] < 130, "{counts:?}");
     });
 }
