@@ -95,18 +95,26 @@ fn deleted_topics_leave_no_allocations() {
         let mut counts = [0; 2];
         for (round, count) in counts.iter_mut().enumerate() {
             use_and_delete(&cluster, &mut clients, round, [20, 400][round]).await;
-            // Some state remains until the next deletion, so both rounds end with an equal one.
-            use_and_delete(&cluster, &mut clients, round, 1).await;
+
             // Lets the periodic jobs run.
             world.sleep(Duration::from_secs(70)).await;
             for broker in cluster.brokers() {
+                // The simulated disk frees deleted files only after this many directory syncs.
+                for _ in 0..64 {
+                    broker
+                        .machine()
+                        .disk()
+                        .sync_dir("")
+                        .await
+                        .expect("no fault is injected");
+                }
                 drop(broker.machine().take_events());
             }
             *count = ALLOCATIONS.get();
             eprintln!("round {round}: {count} allocations");
         }
-        // The Raft log grows by four entries per round. A `BTreeMap` in each broker that kept an
+        // The Raft log grows by two entries per round. A `BTreeMap` in each broker that kept an
         // entry per topic would add about 150 nodes.
-        assert!(counts[1] - counts[0] < 130, "{counts:?}");
+        assert!(counts[1] - counts[0] < 120, "{counts:?}");
     });
 }
