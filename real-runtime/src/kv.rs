@@ -23,7 +23,9 @@ use crate::resources::limit_of;
 use write_queue::WriteQueue;
 
 const WRITE_BUFFER_BYTES: usize = 8 * 1024 * 1024;
-const BLOCK_CACHE_BYTES: usize = 16 * 1024 * 1024;
+/// Small, because the tables are uncompressed and in the page cache, and because the tombstone
+/// blocks of deleted tables stay here until they are evicted.
+const BLOCK_CACHE_BYTES: usize = 1024 * 1024;
 /// RocksDB's default is 4 MiB, far more than the manifest of a small index needs.
 const MANIFEST_PREALLOCATION_BYTES: usize = 64 * 1024;
 const OPEN_FILES_MAX: i32 = 64;
