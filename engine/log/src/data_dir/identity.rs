@@ -13,7 +13,7 @@ use crate::coding::{self, Decoder, Opened};
 
 const MAGIC: [u8; 4] = *b"HWDD";
 /// The format version of the whole directory. No other version is read.
-const VERSION: u8 = 8;
+const VERSION: u8 = 9;
 const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,10 +9,10 @@
 use highwater_types::BrokerId;
 
 /// The newest supported peer protocol version.
-pub const PEER_VERSION: u16 = 21;
+pub const PEER_VERSION: u16 = 22;
 
 /// The oldest supported peer protocol version.
-pub const PEER_VERSION_OLDEST: u16 = 21;
+pub const PEER_VERSION_OLDEST: u16 = 22;
 
 /// Size of an encoded [`Hello`] in bytes.
 pub const HELLO_BYTES: usize = 57;
