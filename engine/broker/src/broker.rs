@@ -14,6 +14,7 @@ use highwater_runtime::{Listener, Lock, Reader, Runtime, ShareMonitor, Writer, e
 use highwater_types::{BrokerId, LeaderEpoch, TopicId, TopicIdPartition, plant};
 
 use crate::accepted::Accepted;
+use crate::backup::Backups;
 use crate::catalog::{Catalog, PartitionLookupError};
 use crate::connections::{ClientConnection, Connections};
 use crate::context::BrokerContext;
@@ -34,10 +35,12 @@ use crate::peer::Peers;
 use crate::publisher::MetadataPublisher;
 use crate::rebalance::Rebalancer;
 use crate::recovery::report_loss::LossReporter;
+use crate::remote::RemoteStore;
 use crate::repair::Repairer;
 use crate::replication::fetcher::ReplicaFetchers;
 use crate::replication::follower_fetch::FollowerSessions;
 use crate::scheduler::Scheduler;
+use crate::tiering::Tiers;
 use crate::usage::Usage;
 
 /// How many corruption messages are remembered, so that each is logged once.
@@ -60,6 +63,8 @@ pub struct Broker {
     pub(crate) client: Arc<ControllerClient>,
     pub(crate) membership: Arc<Membership>,
     pub(crate) rebalancer: Arc<Rebalancer>,
+    pub(crate) tiers: Arc<Tiers>,
+    pub(crate) backups: Arc<Backups>,
     pub(crate) repairer: Arc<Repairer>,
     pub(crate) loss_reporter: Arc<LossReporter>,
     pub(crate) isr_updater: Arc<IsrUpdater>,
@@ -84,11 +89,14 @@ impl Broker {
             MetadataPublisher::new(&ctx, &logs, &fetchers, &follower_sessions, &connections);
         let controller = Controller::new(&ctx, &publisher, &leadership);
         let client = ControllerClient::new(&ctx, &controller);
+        let store = RemoteStore::new(&ctx);
         let repairer = Repairer::new(&ctx, &client, &corruption);
         let loss_reporter = LossReporter::new(&ctx, &client, &publisher, &repairer);
         Self {
             membership: Membership::new(&ctx, &client, &controller, &publisher, &leadership),
             rebalancer: Rebalancer::new(&ctx, &client),
+            tiers: Tiers::new(&ctx, &client, &store),
+            backups: Backups::new(&ctx, &client, &store),
             isr_updater: IsrUpdater::new(&ctx, &client, &leadership, &loss_reporter, &isr_changes),
             scheduler: Scheduler::new(
                 &ctx,
@@ -226,6 +234,11 @@ impl Broker {
     /// The limit on retained messages from Kafka clients.
     pub fn ownerless_retained(&self) -> &OwnerlessRetained {
         &self.ctx.ownerless_retained
+    }
+
+    /// The tiered records of the partitions, and the object store.
+    pub fn tiers(&self) -> &Tiers {
+        &self.tiers
     }
 
     /// The free-space watermarks.

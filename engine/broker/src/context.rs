@@ -8,9 +8,10 @@ use highwater_log::DataDir;
 use highwater_metadata::Metadata;
 use highwater_metadata::rebalance::Rebalance;
 use highwater_metadata::settings::BrokerSettings;
+use highwater_metadata::settings::TierSettings;
 use highwater_protocol_peer::{Handlers, Pending, Request, Response};
 use highwater_runtime::{Kv, Lock, Runtime, ShareMonitor};
-use highwater_types::{Endpoint, TopicIdPartition};
+use highwater_types::{Endpoint, Offset, TopicIdPartition};
 
 use crate::catalog::Catalog;
 use crate::config::BrokerConfig;
@@ -141,6 +142,26 @@ impl BrokerContext {
         change(&mut changed);
         *catalog = Arc::new(changed);
         self.budget.wake();
+    }
+
+    /// The offset from which the leader must keep the records of a partition on disk: a front end
+    /// needs them, or they are not uploaded yet.
+    pub(crate) fn local_retention_limit(&self, key: TopicIdPartition) -> Offset {
+        let limit = self.frontends.retention_limit(key);
+        let Some(tiering) = self.tier_settings(key) else {
+            return limit;
+        };
+        let tier = self.metadata.state().tier(key).cloned().unwrap_or_default();
+        if tier.log.is_empty() && !tiering.uploads {
+            limit
+        } else {
+            limit.min(tier.log.end)
+        }
+    }
+
+    /// `None` unless the topic of `key` is tiered.
+    pub(crate) fn tier_settings(&self, key: TopicIdPartition) -> Option<TierSettings> {
+        self.catalog().with_id(key.topic)?.settings.tiering
     }
 
     /// Whether this is a single-node broker. It cannot join a cluster without a restart.

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_protocol_peer::{
-    AlterIsr, Discover, Discovered, Heartbeat, Join, PeerRejection, Registration, ReportLogEnds,
-    ReportLost, ReportSealed, ReportUnreadable, Request, Response,
+    AlterIsr, Caller, Discover, Discovered, Heartbeat, Join, PeerRejection, Registration,
+    ReportLogEnds, ReportLost, ReportSealed, ReportUnreadable, Request, Response,
 };
 use highwater_runtime::task::{Either, select_biased, timeout};
 use highwater_runtime::{DiskError, LogLimiter, error};
@@ -32,6 +32,8 @@ const NO_CONTROLLER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for one request to the controller.
 pub(crate) const CALL_LIMIT: Duration = Duration::from_secs(5);
 
+/// How long a broker waits for the controller's response to a client's request.
+pub(crate) const FORWARD_TIMEOUT: Duration = Duration::from_secs(15);
 /// A controller that has sent nothing for longer than this may be down.
 const SILENT_MAX: Duration = Duration::from_secs(3);
 
@@ -151,6 +153,28 @@ impl ControllerClient {
             // elected just before it.
             timeout(&ctx.runtime, RETRY_BACKOFF, ctx.metadata.next_event()).await;
         }
+    }
+
+    /// Awaits `handle` if this node is the controller, or else forwards the request of a local client.
+    pub(crate) async fn on_controller<R: Request>(
+        &self,
+        from: Caller,
+        request: &R,
+        handle: impl Future<Output = Response<R>>,
+    ) -> Response<R> {
+        let metadata = &self.ctx.metadata;
+        if metadata.is_still_controller().await {
+            return handle.await;
+        }
+        if from.node != metadata.broker() {
+            return Err(PeerRejection::NotController(metadata.controller()));
+        }
+        if metadata.is_controller() {
+            return Err(PeerRejection::unavailable(ControllerCallError::NoMajority));
+        }
+        self.call(request.clone(), FORWARD_TIMEOUT)
+            .await
+            .map_err(PeerRejection::unavailable)?
     }
 
     /// Whether the address of `node` is known.

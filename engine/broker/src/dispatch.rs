@@ -112,6 +112,8 @@ pub(crate) fn set_handlers(broker: &Arc<Broker>, frontends: &[Arc<dyn Frontend>]
     });
     broker.controller.add_handlers(&mut handlers);
     broker.rebalancer.add_handlers(&mut handlers);
+    broker.tiers.add_handlers(&mut handlers);
+    broker.backups.add_handlers(&mut handlers);
     repair::serve::add_handlers(&broker.ctx, &mut handlers);
     access::add_handlers(broker, &mut handlers);
     for frontend in frontends {

@@ -141,7 +141,7 @@ impl IsrUpdater {
             let state = ctx.metadata.state();
             for (partition, _) in behind {
                 if let Some(wanted) = state.partition(partition.name()) {
-                    partition.apply_partition_state(wanted);
+                    partition.apply_partition_state(wanted, state.tier(partition.key()));
                 }
             }
         }

@@ -21,11 +21,14 @@
 //! | 9 | `isr_updater` | ISR changes and resignations |
 //! | 8 | `recovery` | data loss reports, unclean recovery |
 //! | 7 | `rebalance` | rebalancing, decommissioning, preferred leaders, growth of replication factors |
+//! | 7 | `tiering` | uploads, expires and reads the tiered records |
+//! | 7 | `backup` | takes backups, and deletes the objects that nothing refers to |
 //! | 7 | `repair` | scrubbing and repair of sealed segments |
 //! | 7 | `membership` | bootstrap, registration, heartbeats, controlled shutdown |
 //! | 6 | `controller_client` | finds the controller and sends requests to it |
 //! | 5 | `controller` | broker sessions, fencing, voters |
 //! | 5 | `scheduler` | periodic work: retention, flush, checkpoints |
+//! | 4 | `remote` | the object store, and building chunks from a log |
 //! | 4 | `trimmer` | enforces the retention budget |
 //! | 4 | `publisher` | applies committed metadata to local partitions |
 //! | 3 | `replication` | replica fetchers, follower fetch sessions |
@@ -53,6 +56,7 @@
 mod accepted;
 pub mod access;
 pub mod audit;
+mod backup;
 mod broker;
 mod catalog;
 mod config;
@@ -82,10 +86,12 @@ mod read_cache;
 mod rebalance;
 mod record_cache;
 mod recovery;
+mod remote;
 mod repair;
 mod replication;
 mod scheduler;
 mod security;
+mod tiering;
 mod trimmer;
 mod usage;
 
@@ -112,5 +118,7 @@ pub use logs::start_report::StartReport;
 pub use peer::{PeerError, Peers};
 pub use quotas::{ClientQuotas, QuotaClient, Throttle};
 pub use record_cache::{RecordBlock, RecordCache};
+pub use remote::{Activity, RemoteCounters, RemoteError, RemoteStore};
 pub use security::{Authenticated, Login, LoginFailed, Security, SecurityCounters, Step};
+pub use tiering::{Loading, Miss, TierRead, Tiers};
 pub use usage::Usage;

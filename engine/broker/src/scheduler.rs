@@ -158,7 +158,7 @@ impl Scheduler {
                 partition.apply_retention(
                     now_ms,
                     may_roll,
-                    ctx.frontends.retention_limit(partition.key()),
+                    ctx.local_retention_limit(partition.key()),
                 );
             }
         }

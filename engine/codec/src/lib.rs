@@ -9,6 +9,7 @@ mod field;
 mod input;
 mod macros;
 mod output;
+mod remote_types;
 mod types;
 
 pub use field::Field;

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut};
+use highwater_codec::{Field, Input, Output};
 use highwater_sasl::MockKey;
 use highwater_types::{
     BrokerId, Endpoint, LeaderEpoch, Offset, Principal, SealedSegment, SegmentNo, TopicId,
@@ -46,6 +47,8 @@ const MOCK_KEY_GENERATED: u8 = 24;
 const CLUSTER_RECOVERED: u8 = 29;
 const REBALANCE_CHANGED: u8 = 30;
 const DECOMMISSION_CHANGED: u8 = 31;
+const TIER_CHANGED: u8 = 32;
+const BACKUPS_CHANGED: u8 = 33;
 
 /// The version that this code writes and reads.
 pub const VERSION: u8 = 7;
@@ -158,6 +161,15 @@ pub fn encode(record: &MetadataRecord, out: &mut Vec<u8>) {
         MetadataRecord::GracePeriodGranted { period } => {
             out.put_u8(GRACE_PERIOD_GRANTED);
             security::put_grace_period(period, out);
+        }
+        MetadataRecord::TierChanged { partition, tier } => {
+            out.put_u8(TIER_CHANGED);
+            put_field(partition, out);
+            put_field(&**tier, out);
+        }
+        MetadataRecord::BackupsChanged { backups } => {
+            out.put_u8(BACKUPS_CHANGED);
+            put_field(&**backups, out);
         }
         MetadataRecord::RebalanceChanged { rebalance } => {
             out.put_u8(REBALANCE_CHANGED);
@@ -272,6 +284,13 @@ pub fn decode(input: &mut &[u8]) -> Option<MetadataRecord> {
             fenced: flag(input)?,
             leaving: flag(input)?,
         },
+        TIER_CHANGED => MetadataRecord::TierChanged {
+            partition: field(input)?,
+            tier: Arc::new(field(input)?),
+        },
+        BACKUPS_CHANGED => MetadataRecord::BackupsChanged {
+            backups: Arc::new(field(input)?),
+        },
         REBALANCE_CHANGED => MetadataRecord::RebalanceChanged {
             rebalance: Arc::new(rebalance::rebalance(input)?),
         },
@@ -333,6 +352,22 @@ fn topic_id(input: &mut &[u8]) -> Option<TopicId> {
     let (id, rest) = input.split_first_chunk()?;
     *input = rest;
     Some(TopicId(*id))
+}
+
+/// Writes `value` in the encoding of the peer protocol, after its length.
+fn put_field(value: &impl Field, out: &mut Vec<u8>) {
+    let mut encoded = Output::new();
+    value.put(&mut encoded);
+    out.put_u32(encoded.written() as u32);
+    encoded
+        .into_parts()
+        .iter()
+        .for_each(|part| out.put_slice(part));
+}
+
+fn field<T: Field>(input: &mut &[u8]) -> Option<T> {
+    let len = input.try_get_u32().ok()? as usize;
+    Input::decode(input.split_off(..len)?.to_vec().into(), T::take).ok()
 }
 
 fn put_broker(broker: &BrokerState, out: &mut Vec<u8>) {

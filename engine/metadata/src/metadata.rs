@@ -23,6 +23,7 @@ mod open;
 mod producers;
 mod quotas;
 mod rebalance;
+mod remote;
 mod security;
 #[cfg(test)]
 mod tests;

@@ -42,6 +42,7 @@ mod sync_state;
 mod tail;
 #[cfg(test)]
 mod tests;
+mod tier;
 mod timestamps;
 mod transactions;
 mod verification;

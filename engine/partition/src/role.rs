@@ -16,7 +16,7 @@ use highwater_log::Log;
 use highwater_metadata::PartitionState;
 use highwater_replication::{IsrState, LeaderState, ReplicaOffsets};
 use highwater_runtime::{error, warn};
-use highwater_types::{BrokerId, IsrChange, LeaderEpoch, Offset, ProducerId, plant};
+use highwater_types::{BrokerId, IsrChange, LeaderEpoch, Offset, ProducerId, Tier, plant};
 
 use crate::partition::State;
 use crate::sync_state::DiskHealth;
@@ -64,8 +64,13 @@ const RESIGN_AGAIN_PAUSE: Duration = Duration::from_secs(10);
 
 impl Partition {
     /// Applies the partition state `wanted` from the metadata, becoming leader or follower as
-    /// needed. A state with an older leader epoch is ignored.
-    pub fn apply_partition_state(self: &Arc<Self>, wanted: &PartitionState) {
+    /// needed. A state with an older leader epoch is ignored. `tier` is the partition's tier, from
+    /// metadata that is no older than `wanted`.
+    pub fn apply_partition_state(
+        self: &Arc<Self>,
+        wanted: &PartitionState,
+        tier: Option<&Arc<Tier>>,
+    ) {
         let mut state = self.lock();
         if state.lifecycle.is_deleted() {
             return;
@@ -98,7 +103,13 @@ impl Partition {
                 partition_epoch, ..
             } if same_epoch => *partition_epoch = wanted.partition_epoch,
             Role::Following(leader) if same_epoch && !leads => *leader = wanted.leader,
-            _ if leads => self.become_leader(&mut state, wanted),
+            _ if leads => {
+                if tier.is_none_or(|tier| self.continue_from_tier(&mut state, tier)) {
+                    self.become_leader(&mut state, wanted);
+                } else {
+                    self.decline_leadership(&mut state, wanted);
+                }
+            }
             _ => self.become_follower(&mut state, wanted),
         }
         state.subscribers.notify(self.key());
@@ -139,12 +150,7 @@ impl Partition {
                 "partition {}: cannot become leader: {error}",
                 self.name()
             );
-            self.become_follower(state, wanted);
-            state.role = Role::Resigned {
-                partition_epoch: wanted.partition_epoch,
-                ask_at: self.runtime.mono(),
-            };
-            return;
+            return self.decline_leadership(state, wanted);
         }
         if lacks_committed {
             self.report_unclean_election(wanted, end, is_copying);
@@ -222,6 +228,15 @@ impl Partition {
             self.start_sync(state);
         }
         self.advance_high_watermark(state);
+    }
+
+    /// Asks the controller for another election, without having led in this epoch.
+    fn decline_leadership(self: &Arc<Self>, state: &mut State, wanted: &PartitionState) {
+        self.become_follower(state, wanted);
+        state.role = Role::Resigned {
+            partition_epoch: wanted.partition_epoch,
+            ask_at: self.runtime.mono(),
+        };
     }
 
     /// Logs what an unclean election of a log that ends at `end` loses. `is_copying` is set if the

@@ -113,7 +113,7 @@ fn exchange(leader: &TestPartition, follower: &TestPartition) -> bool {
 fn a_batch_synced_while_offline_is_committed_after_recovery() {
     let rt = TestRuntime::with_sync_time(1, SYNC);
     let partition = create(&rt, ONE);
-    partition.apply_partition_state(&led_by(ONE, 1, &[ONE]));
+    partition.apply_partition_state(&led_by(ONE, 1, &[ONE]), None);
     rt.advance(SYNC * 9);
     let ack = append(&partition, 0, "a").expect("space");
     rt.advance(SYNC / 2);
@@ -134,7 +134,7 @@ fn batches_in_flight_after_a_rejected_batch_are_rejected_too() {
     let rt = TestRuntime::with_sync_time(1, SYNC);
     let partition = create(&rt, TWO);
     // A log that starts at offset 100 does not know what producers wrote below it.
-    partition.apply_partition_state(&led_by(ONE, 1, &[ONE, TWO]));
+    partition.apply_partition_state(&led_by(ONE, 1, &[ONE, TWO]), None);
     let update = FetchResult::OutOfRange {
         start: Offset(100),
         end: Offset(100),
@@ -145,7 +145,7 @@ fn batches_in_flight_after_a_rejected_batch_are_rejected_too() {
     append(&partition, 40, "a").expect_err("it does not lead");
     let place = batch(40, "a").facts().producer;
     partition.record_rejection(&place.expect("it has one"));
-    partition.apply_partition_state(&led_by(TWO, 2, &[TWO]));
+    partition.apply_partition_state(&led_by(TWO, 2, &[TWO]), None);
     append(&partition, 41, "b").expect_err("the batch before it was rejected");
     append(&partition, 40, "a").expect("it leads");
     append(&partition, 41, "b").expect("it is next");
@@ -155,13 +155,13 @@ fn batches_in_flight_after_a_rejected_batch_are_rejected_too() {
 fn delayed_produces_complete_when_the_awaited_replica_is_removed() {
     let rt = TestRuntime::with_sync_time(1, SYNC);
     let leader = create(&rt, ONE);
-    leader.apply_partition_state(&led_by(ONE, 1, &[ONE, TWO]));
+    leader.apply_partition_state(&led_by(ONE, 1, &[ONE, TWO]), None);
     let Ok(Ack::Wait(mut ack)) = append(&leader, 0, "a") else {
         panic!("the follower does not have it");
     };
     rt.advance(SYNC * 9);
     assert_eq!(ack.try_recv(), Ok(None));
-    leader.apply_partition_state(&led_by(ONE, 2, &[ONE]));
+    leader.apply_partition_state(&led_by(ONE, 2, &[ONE]), None);
     assert_eq!(ack.try_recv(), Ok(Some(Ok(()))));
 }
 
@@ -171,11 +171,14 @@ fn a_replica_that_lost_records_does_not_lead_while_an_elr_member_has_them() {
     let follower = corrupted(&other, follower, |file| {
         other.disk().remove(file).expect("it is there");
     });
-    follower.apply_partition_state(&PartitionState {
-        in_sync: vec![TWO],
-        eligible: vec![ONE],
-        ..led_by(TWO, 2, &[ONE, TWO])
-    });
+    follower.apply_partition_state(
+        &PartitionState {
+            in_sync: vec![TWO],
+            eligible: vec![ONE],
+            ..led_by(TWO, 2, &[ONE, TWO])
+        },
+        None,
+    );
     assert!(!follower.is_leader());
 }
 
@@ -205,11 +208,14 @@ fn a_consumer_that_returns_from_its_read_replica_is_served_by_the_leader() {
     }
     rt.advance(Duration::from_secs(60));
     assert_eq!(near(), Some(TWO));
-    leader.apply_partition_state(&PartitionState {
-        in_sync: vec![ONE],
-        partition_epoch: 2,
-        ..led_by(ONE, 1, &[ONE, TWO])
-    });
+    leader.apply_partition_state(
+        &PartitionState {
+            in_sync: vec![ONE],
+            partition_epoch: 2,
+            ..led_by(ONE, 1, &[ONE, TWO])
+        },
+        None,
+    );
     assert_eq!(
         leader.preferred_read_replica(reader, Offset(1), &[TWO], None),
         None,
@@ -222,8 +228,8 @@ fn acks_all_is_rejected_after_an_isolated_leader_failed_its_delayed_produces() {
     let rt = TestRuntime::with_sync_time(1, SYNC);
     let (leader, follower) = (create(&rt, ONE), create(&rt.isolated_machine(2, SYNC), TWO));
     let state = led_by(ONE, 1, &[ONE, TWO]);
-    leader.apply_partition_state(&state);
-    follower.apply_partition_state(&state);
+    leader.apply_partition_state(&state, None);
+    follower.apply_partition_state(&state, None);
     let Ok(Ack::Wait(ack)) = append(&leader, 0, "a") else {
         panic!("the follower does not have it");
     };
@@ -243,13 +249,16 @@ fn acks_all_is_rejected_after_an_isolated_leader_failed_its_delayed_produces() {
 fn producers_continue_after_an_unclean_election_lost_their_records() {
     let rt = TestRuntime::with_sync_time(1, SYNC);
     let partition = create(&rt, TWO);
-    partition.apply_partition_state(&led_by(TWO, 1, &[TWO]));
+    partition.apply_partition_state(&led_by(TWO, 1, &[TWO]), None);
     append(&partition, 3, "a").expect_err("a new producer begins at 0");
-    partition.apply_partition_state(&led_by(ONE, 2, &[ONE, TWO]));
-    partition.apply_partition_state(&PartitionState {
-        unclean: LeaderEpoch(3),
-        ..led_by(TWO, 3, &[TWO])
-    });
+    partition.apply_partition_state(&led_by(ONE, 2, &[ONE, TWO]), None);
+    partition.apply_partition_state(
+        &PartitionState {
+            unclean: LeaderEpoch(3),
+            ..led_by(TWO, 3, &[TWO])
+        },
+        None,
+    );
     append(&partition, 3, "a").expect("the ones before it are lost");
 }
 
@@ -258,13 +267,13 @@ fn a_new_leader_reports_no_offsets_until_its_high_watermark_has_caught_up() {
     let rt = TestRuntime::with_sync_time(1, SYNC);
     let (old, new) = (create(&rt, ONE), create(&rt.isolated_machine(2, SYNC), TWO));
     let state = led_by(ONE, 1, &[ONE, TWO]);
-    old.apply_partition_state(&state);
-    new.apply_partition_state(&state);
+    old.apply_partition_state(&state, None);
+    new.apply_partition_state(&state, None);
     append(&old, 0, "a").expect("space");
     assert!(exchange(&old, &new));
     rt.advance(SYNC * 10);
     // The new leader has the record, but its high watermark is still below it.
-    new.apply_partition_state(&led_by(TWO, 2, &[ONE, TWO]));
+    new.apply_partition_state(&led_by(TWO, 2, &[ONE, TWO]), None);
     let unknown = new
         .watermarks(None)
         .expect_err("the record may be committed");
@@ -279,8 +288,8 @@ fn nothing_is_appended_after_close() {
     let rt = TestRuntime::with_sync_time(1, SYNC);
     let (leader, follower) = (create(&rt, ONE), create(&rt.isolated_machine(2, SYNC), TWO));
     let state = led_by(ONE, 1, &[ONE, TWO]);
-    leader.apply_partition_state(&state);
-    follower.apply_partition_state(&state);
+    leader.apply_partition_state(&state, None);
+    follower.apply_partition_state(&state, None);
     append(&leader, 0, "a").expect("space");
     assert!(exchange(&leader, &follower));
     rt.block_on(follower.close());
@@ -306,8 +315,8 @@ fn a_leader_that_lost_unsynced_records_resigns_in_the_next_epoch_too() {
     leader.reconfigure(from_memory.clone());
     follower.reconfigure(from_memory);
     let state = led_by(ONE, 1, &[ONE, TWO]);
-    leader.apply_partition_state(&state);
-    follower.apply_partition_state(&state);
+    leader.apply_partition_state(&state, None);
+    follower.apply_partition_state(&state, None);
     append(&leader, 0, "a").expect("space");
     assert!(exchange(&leader, &follower));
     let disk = rt.sim_disk();
@@ -316,9 +325,9 @@ fn a_leader_that_lost_unsynced_records_resigns_in_the_next_epoch_too() {
     leader.flush();
     rt.advance(Duration::from_secs(2));
     assert_eq!(leader.with_log(|log| log.end()), Offset(0), "it is lost");
-    leader.apply_partition_state(&led_by(ONE, 2, &[ONE, TWO]));
+    leader.apply_partition_state(&led_by(ONE, 2, &[ONE, TWO]), None);
     assert!(!leader.is_leader(), "the follower would truncate its log");
-    leader.apply_partition_state(&led_by(ONE, 3, &[ONE]));
+    leader.apply_partition_state(&led_by(ONE, 3, &[ONE]), None);
     assert!(leader.is_leader(), "it is the only replica");
 }
 
@@ -328,8 +337,8 @@ fn a_clean_shutdown_does_not_hide_records_lost_by_a_failed_sync() {
     let other = rt.isolated_machine(2, SYNC);
     let (leader, follower) = (create(&rt, ONE), create(&other, TWO));
     let state = led_by(ONE, 1, &[ONE, TWO]);
-    leader.apply_partition_state(&state);
-    follower.apply_partition_state(&state);
+    leader.apply_partition_state(&state, None);
+    follower.apply_partition_state(&state, None);
     let revert = |reverts| {
         let disk = other.sim_disk();
         disk.set_faults(|faults| (faults.write_back_permille, faults.cache_reverts) = (0, reverts));
@@ -344,7 +353,7 @@ fn a_clean_shutdown_does_not_hide_records_lost_by_a_failed_sync() {
     assert!(!rt.block_on(follower.close()).clean);
 
     let back = create(&rt.isolated_machine(3, SYNC), TWO);
-    back.apply_partition_state(&state);
+    back.apply_partition_state(&state, None);
     assert!(exchange(&leader, &back));
     assert!(rt.block_on(back.close()).clean, "it lacks nothing");
 }
@@ -355,8 +364,8 @@ fn delete_records_completes_once_it_is_durable_on_the_follower() {
     let slow = rt.isolated_machine(2, SYNC * 100);
     let (leader, follower) = (create(&rt, ONE), create(&slow, TWO));
     let state = led_by(ONE, 1, &[ONE, TWO]);
-    leader.apply_partition_state(&state);
-    follower.apply_partition_state(&state);
+    leader.apply_partition_state(&state, None);
+    follower.apply_partition_state(&state, None);
     append(&leader, 0, "a").expect("space");
     while exchange(&leader, &follower) {
         rt.advance(SYNC * 1000);
@@ -401,10 +410,10 @@ fn delete_records_completes_once_it_is_durable_on_the_follower() {
 fn a_leader_keeps_its_epoch_after_rolling_back_its_first_records() {
     let rt = TestRuntime::new(1);
     let partition = create(&rt, ONE);
-    partition.apply_partition_state(&led_by(ONE, 1, &[ONE]));
+    partition.apply_partition_state(&led_by(ONE, 1, &[ONE]), None);
     append(&partition, 0, "a").expect("space");
     rt.advance(SYNC);
-    partition.apply_partition_state(&led_by(ONE, 2, &[ONE]));
+    partition.apply_partition_state(&led_by(ONE, 2, &[ONE]), None);
     rt.sim_disk().set_free(500);
     let long = "b".repeat(400);
     let mut batches = [batch(1, "b"), batch(2, &long)];
@@ -423,7 +432,7 @@ fn a_leader_that_lost_synced_records_resigns() {
         missing: Some((Offset(0), Offset(1))),
         ..RecoveryReport::default()
     });
-    partition.apply_partition_state(&led_by(ONE, 1, &[ONE, TWO]));
+    partition.apply_partition_state(&led_by(ONE, 1, &[ONE, TWO]), None);
     assert!(!partition.is_leader());
     assert_eq!(
         partition
@@ -431,7 +440,7 @@ fn a_leader_that_lost_synced_records_resigns() {
             .map(|change| change.in_sync),
         Some(Vec::new())
     );
-    partition.apply_partition_state(&led_by(ONE, 2, &[ONE, TWO]));
+    partition.apply_partition_state(&led_by(ONE, 2, &[ONE, TWO]), None);
     assert!(partition.is_leader(), "no other replica is available");
 }
 
@@ -447,8 +456,8 @@ fn replicated() -> (TestRuntime, TestRuntime, TestPartition, TestPartition) {
     let rt = TestRuntime::new(1);
     let other = rt.isolated_machine(2, SYNC);
     let (leader, follower) = (create(&rt, ONE), create(&other, TWO));
-    leader.apply_partition_state(&led_by(ONE, 1, &[ONE, TWO]));
-    follower.apply_partition_state(&led_by(ONE, 1, &[ONE, TWO]));
+    leader.apply_partition_state(&led_by(ONE, 1, &[ONE, TWO]), None);
+    follower.apply_partition_state(&led_by(ONE, 1, &[ONE, TWO]), None);
     append(&leader, 0, "a").expect("space");
     replicate(&rt, &leader, &follower);
     (rt, other, leader, follower)
@@ -490,17 +499,17 @@ fn corrupted(
 fn a_log_newer_than_the_metadata_resigns_until_the_leader_epoch_catches_up() {
     let rt = TestRuntime::new(1);
     let partition = create(&rt, ONE);
-    partition.apply_partition_state(&led_by(ONE, 5, &[ONE]));
+    partition.apply_partition_state(&led_by(ONE, 5, &[ONE]), None);
     append(&partition, 0, "a").expect("space");
     rt.advance(SYNC);
     let checkpoint = partition.with_log(Log::checkpoint);
     drop(partition);
     let (partition, _) = reopened(&rt, ONE, checkpoint);
     let mut epoch = 2;
-    partition.apply_partition_state(&led_by(ONE, epoch, &[ONE]));
+    partition.apply_partition_state(&led_by(ONE, epoch, &[ONE]), None);
     while partition.next_isr_change(|_| true).is_some() {
         epoch += 1;
-        partition.apply_partition_state(&led_by(ONE, epoch, &[ONE]));
+        partition.apply_partition_state(&led_by(ONE, epoch, &[ONE]), None);
     }
     assert!(partition.is_leader());
     assert_eq!(epoch, 5);
@@ -512,7 +521,7 @@ fn the_last_isr_member_with_a_failed_disk_does_not_keep_bumping_the_epoch() {
     let partition = create(&rt, ONE);
     let mut state = led_by(ONE, 1, &[ONE, TWO]);
     state.in_sync = vec![ONE];
-    partition.apply_partition_state(&state);
+    partition.apply_partition_state(&state, None);
     rt.sim_disk().set_faults(|faults| faults.read_only = true);
     append(&partition, 0, "a").expect_err("the disk is read-only");
     let mut pass = |seconds: u64| {
@@ -522,7 +531,7 @@ fn the_last_isr_member_with_a_failed_disk_does_not_keep_bumping_the_epoch() {
                 // The controller finds no other replica that can lead.
                 state.leader_epoch.0 += 1;
                 state.partition_epoch += 1;
-                partition.apply_partition_state(&state);
+                partition.apply_partition_state(&state, None);
             }
         }
         state.leader_epoch
@@ -539,8 +548,8 @@ fn a_follower_with_a_full_disk_appends_nothing_and_refetches() {
     let rt = TestRuntime::new(1);
     let (leader, follower) = (create(&rt, ONE), create(&rt.machine(2), TWO));
     let state = led_by(ONE, 1, &[ONE, TWO]);
-    leader.apply_partition_state(&state);
-    follower.apply_partition_state(&state);
+    leader.apply_partition_state(&state, None);
+    follower.apply_partition_state(&state, None);
     let full = config();
     full.disk_full.store(true, Ordering::Relaxed);
     follower.reconfigure(full);
@@ -569,8 +578,8 @@ fn corrupt_records_can_be_dropped_once_all_followers_start_after_them() {
     let (leader, follower) = (create(&rt, ONE), create(&rt.isolated_machine(2, SYNC), TWO));
     leader.reconfigure(small);
     let state = led_by(ONE, 1, &[ONE, TWO]);
-    leader.apply_partition_state(&state);
-    follower.apply_partition_state(&state);
+    leader.apply_partition_state(&state, None);
+    follower.apply_partition_state(&state, None);
     for sequence in 0..6 {
         append(&leader, sequence, "a").expect("space");
         rt.advance(SYNC * 9);
@@ -595,7 +604,7 @@ fn corrupt_records_can_be_dropped_once_all_followers_start_after_them() {
     position.log_start = end;
     leader.update_follower(TWO, 1, &position);
     assert_eq!(leader.followers_start_after(start), Some(end));
-    leader.apply_partition_state(&led_by(TWO, 2, &[ONE, TWO]));
+    leader.apply_partition_state(&led_by(TWO, 2, &[ONE, TWO]), None);
     assert_eq!(
         leader.followers_start_after(start),
         None,
@@ -607,14 +616,14 @@ fn corrupt_records_can_be_dropped_once_all_followers_start_after_them() {
 fn a_leader_does_not_serve_an_unknown_replica() {
     let rt = TestRuntime::new(1);
     let (leader, newcomer) = (create(&rt, ONE), create(&rt.isolated_machine(2, SYNC), TWO));
-    leader.apply_partition_state(&led_by(ONE, 1, &[ONE]));
+    leader.apply_partition_state(&led_by(ONE, 1, &[ONE]), None);
     let mut grown = led_by(ONE, 1, &[ONE, TWO]);
     (grown.in_sync, grown.partition_epoch) = (vec![ONE], 2);
-    newcomer.apply_partition_state(&grown);
+    newcomer.apply_partition_state(&grown, None);
     rt.advance(SYNC);
     append(&leader, 0, "a").expect("space");
     assert!(!exchange(&leader, &newcomer), "it may lose this and go on");
-    leader.apply_partition_state(&grown);
+    leader.apply_partition_state(&grown, None);
     assert!(exchange(&leader, &newcomer));
     assert_eq!(newcomer.offsets().end, Offset(1));
 }
@@ -623,7 +632,7 @@ fn a_leader_does_not_serve_an_unknown_replica() {
 fn a_follower_refetches_if_the_leader_does_not_know_its_epoch() {
     let rt = TestRuntime::new(1);
     let partition = create(&rt, TWO);
-    partition.apply_partition_state(&led_by(ONE, 1, &[ONE, TWO]));
+    partition.apply_partition_state(&led_by(ONE, 1, &[ONE, TWO]), None);
     rt.advance(Duration::from_secs(1));
     let ready_set = ReadySet::new();
     partition.subscribe(&ready_set);
@@ -639,8 +648,8 @@ fn a_joining_follower_that_stops_fetching_holds_back_commits_only_briefly() {
     let (leader, follower) = (create(&rt, ONE), create(&rt.isolated_machine(2, SYNC), TWO));
     let mut state = led_by(ONE, 1, &[ONE, TWO]);
     state.in_sync = vec![ONE];
-    leader.apply_partition_state(&state);
-    follower.apply_partition_state(&state);
+    leader.apply_partition_state(&state, None);
+    follower.apply_partition_state(&state, None);
     rt.advance(SYNC);
     let position = follower.position().expect("it follows");
     leader.update_follower(TWO, 22, &position);
@@ -656,7 +665,7 @@ fn a_joining_follower_that_stops_fetching_holds_back_commits_only_briefly() {
 fn delete_records_succeeds_on_retry_after_a_failed_sync() {
     let rt = TestRuntime::with_sync_time(1, SYNC);
     let partition = create(&rt, ONE);
-    partition.apply_partition_state(&led_by(ONE, 1, &[ONE]));
+    partition.apply_partition_state(&led_by(ONE, 1, &[ONE]), None);
     append(&partition, 0, "a").expect("space");
     append(&partition, 1, "b").expect("space");
     rt.advance(SYNC * 9);
@@ -691,8 +700,8 @@ fn segment_files_match_again_after_a_truncation_once_the_leader_rolls() {
     let (rt, other, one, two) = replicated();
     let both = [ONE, TWO];
     append(&one, 1, "of the old leader alone").expect("space");
-    two.apply_partition_state(&led_by(TWO, 2, &both));
-    one.apply_partition_state(&led_by(TWO, 2, &both));
+    two.apply_partition_state(&led_by(TWO, 2, &both), None);
+    one.apply_partition_state(&led_by(TWO, 2, &both), None);
     append(&two, 1, "b").expect("space");
     replicate(&rt, &two, &one);
     assert_eq!(one.offsets().end, two.offsets().end);
@@ -713,18 +722,18 @@ fn idle_producers_expire_even_with_unlimited_retention() {
     for leader in [ONE, TWO] {
         let rt = TestRuntime::with_sync_time(1, SYNC);
         let partition = create(&rt, ONE);
-        partition.apply_partition_state(&led_by(ONE, 1, &[ONE, TWO]));
+        partition.apply_partition_state(&led_by(ONE, 1, &[ONE, TWO]), None);
         let mut forever = config();
         forever.log.retention_ms = None;
         forever.log.producer_expiry_ms = 1;
         partition.reconfigure(forever);
         append(&partition, 0, "a").expect("space");
         append(&partition, 9, "b").expect_err("a gap");
-        partition.apply_partition_state(&led_by(leader, 2, &[ONE, TWO]));
+        partition.apply_partition_state(&led_by(leader, 2, &[ONE, TWO]), None);
         partition.apply_retention(NOW_MS, true, Offset::MAX);
         rt.block_on(rt.sleep(Duration::from_millis(2)));
         partition.apply_retention(NOW_MS, true, Offset::MAX);
-        partition.apply_partition_state(&led_by(ONE, 3, &[ONE, TWO]));
+        partition.apply_partition_state(&led_by(ONE, 3, &[ONE, TWO]), None);
         append(&partition, 9, "b").expect("the producer has expired");
     }
 }
@@ -740,14 +749,14 @@ fn a_follower_that_diverged_below_the_leaders_log_start_truncates_fully() {
         in_sync: vec![TWO],
         ..led_by(TWO, 2, &both)
     };
-    two.apply_partition_state(&alone);
-    one.apply_partition_state(&alone);
+    two.apply_partition_state(&alone, None);
+    one.apply_partition_state(&alone, None);
     append(&two, 1, "b").expect("space");
     rt.advance(SYNC * 10);
     let trimmed = rt.block_on(two.delete_records(Some(Offset(2)), Duration::ZERO));
     trimmed.expect("it is committed");
     replicate(&rt, &two, &one);
     assert_eq!(one.offsets().start, Offset(2));
-    one.apply_partition_state(&led_by(ONE, 3, &both));
+    one.apply_partition_state(&led_by(ONE, 3, &both), None);
     append(&one, 2, "c").expect("what came before it was acknowledged");
 }

@@ -19,6 +19,7 @@ pub mod log;
 mod lru_cache;
 pub mod metrics;
 mod net;
+mod objects;
 mod runtime;
 mod share_monitor;
 mod shared_pool;
@@ -35,6 +36,9 @@ pub use lock::Lock;
 pub use log::{LogEvent, LogLimiter};
 pub use lru_cache::LruCache;
 pub use net::{Listener, ListenerBackend, Net, NetBackend, NetError, NetFuture};
+pub use objects::{
+    ObjectError, ObjectErrorKind, ObjectFuture, Objects, ObjectsBackend, ObjectsConfig,
+};
 pub use runtime::{Pool, Runtime, RuntimeBackend};
 pub use share_monitor::ShareMonitor;
 pub use shared_pool::{Charge, SharedPool};

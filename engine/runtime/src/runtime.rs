@@ -153,6 +153,21 @@ pub trait RuntimeBackend: Send + Sync + 'static {
     /// [`KvError::Disk`] if the directory cannot be removed.
     fn destroy_kv(&self, dir: &str) -> Result<(), KvError>;
 
+    /// Creates a client of the object store that `config` names. Sends no request.
+    ///
+    /// # Errors
+    /// [`crate::ObjectErrorKind::Rejected`]: the operator must correct the settings.
+    fn open_objects(
+        &self,
+        config: &crate::ObjectsConfig,
+    ) -> Result<crate::Objects, crate::ObjectError> {
+        Err(crate::ObjectError {
+            op: "open",
+            url: config.url.clone(),
+            kind: crate::ObjectErrorKind::Rejected("this runtime has no object store".to_owned()),
+        })
+    }
+
     /// Returns the monotonic time since process start. Use it for timeouts and leases.
     fn mono(&self) -> Duration;
 

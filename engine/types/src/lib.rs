@@ -2,6 +2,7 @@
 
 #![forbid(unsafe_code)]
 
+mod backup;
 #[cfg(feature = "planted-bugs")]
 mod bug;
 mod compaction;
@@ -16,6 +17,7 @@ mod plant;
 mod principal;
 mod producer_id;
 mod rebalance_phase;
+mod remote_log;
 mod replica;
 mod sealed;
 mod session_key;
@@ -23,6 +25,7 @@ mod shares;
 mod topic_id_partition;
 mod transaction;
 
+pub use backup::{BackupFailure, BackupState, BackupSummary, LogCopy, RunningBackup};
 #[cfg(feature = "planted-bugs")]
 pub use bug::Bug;
 pub use compaction::{CleanOffsets, CompactionState};
@@ -41,6 +44,7 @@ pub use offset::{Offset, Position};
 pub use principal::Principal;
 pub use producer_id::{OwnerTag, ProducerId};
 pub use rebalance_phase::RebalancePhase;
+pub use remote_log::{Extent, ObjectKind, ObjectName, ObjectWriter, RemoteLog, Tier};
 pub use replica::{ReplicaPosition, SegmentBoundary};
 pub use sealed::{SealedReport, SealedSegment};
 pub use session_key::SessionKey;

@@ -246,7 +246,10 @@ pub(crate) async fn handle_seek(broker: &Arc<Broker>, query: SeekQuery) -> Respo
         if let (Some(replica), SeekTarget::Time(time)) = (&replica, target) {
             replica.prefetch_time(Some(*time)).await;
         }
-        let mut result = replica.as_ref().and_then(|it| resolve(it, *target));
+        let mut result = match &replica {
+            Some(replica) => resolve(broker, replica, *target).await,
+            None => None,
+        };
         match replica.as_ref().zip(result.as_mut()) {
             Some((replica, result)) if result.offset < result.end => {
                 fetch.wake();
@@ -274,18 +277,23 @@ pub(crate) async fn handle_seek(broker: &Arc<Broker>, query: SeekQuery) -> Respo
 }
 
 /// Returns `None` unless `replica` is a leader that serves reads.
-fn resolve(replica: &Partition, target: SeekTarget) -> Option<SeekResult> {
+async fn resolve(broker: &Broker, replica: &Partition, target: SeekTarget) -> Option<SeekResult> {
     let (offsets, epoch) = replica.watermarks(None).ok()?;
     let offset = match target {
         SeekTarget::Offset(offset) if offset <= offsets.end => offset,
         SeekTarget::Offset(_) | SeekTarget::End => offsets.last_stable,
         SeekTarget::Time(time) => {
             let found = replica.find_time(time, Isolation::ReadCommitted, Some(epoch), false);
-            found.ok()?.map_or(offsets.last_stable, |it| it.offset)
+            broker
+                .tiers
+                .find_time(replica, Some(time), found.ok()?, None)
+                .await
+                .ok()?
+                .map_or(offsets.last_stable, |it| it.offset)
         }
     };
     Some(SeekResult {
-        offset: offset.max(offsets.start),
+        offset: offset.max(broker.tiers.log_start(replica.key(), offsets.start)),
         end: offsets.last_stable,
         timestamp: None,
     })

@@ -282,7 +282,7 @@ impl Router {
     }
 }
 
-/// Like [`Router::read`], on the local `replica` only. Returns `None` if it cannot serve the read.
+/// Like [`Router::read`], on the disk of `replica` only. Returns `None` if it cannot serve the read.
 pub async fn read_local(
     broker: &Broker,
     replica: &Arc<Partition>,
@@ -293,13 +293,39 @@ pub async fn read_local(
     let bytes = read_replica(broker, replica, from, bytes_max, wait)
         .await
         .ok()?;
+    verified(broker, replica, &bytes, from)
+}
+
+/// Verifies what was read from `replica` at `from`, and reports corruption.
+pub(super) fn verified(
+    broker: &Broker,
+    replica: &Partition,
+    bytes: &Bytes,
+    from: Offset,
+) -> Option<Records> {
     let TopicIdPartition { topic, partition } = replica.key();
-    let verified = Records::verify(&bytes, CrcSeed::new(topic, partition), from);
+    let verified = Records::verify(bytes, CrcSeed::new(topic, partition), from);
     let report = |corrupt: &Corrupt| {
         broker.log_corrupt(&replica.name().to_string(), corrupt);
         replica.suspect_at(from);
     };
     verified.inspect_err(report).ok()
+}
+
+/// Like [`read_replica`], but a leader also reads from the object store.
+pub(super) async fn read_any(
+    broker: &Broker,
+    replica: &Arc<Partition>,
+    from: Offset,
+    bytes_max: u32,
+    wait: Duration,
+) -> Result<Bytes, OffsetError> {
+    let tier = match read_replica(broker, replica, from, bytes_max, wait).await {
+        Ok(bytes) => return Ok(bytes),
+        Err(error) => broker.tiers.redirect(replica, from, error, None)?,
+    };
+    let (bytes, aborted) = Box::pin(tier.wait_for(|it| it.read(from, bytes_max as usize))).await?;
+    Ok(without_aborted(bytes, tier.seed(), &aborted))
 }
 
 /// Reads from a leader or an in-sync follower, and waits up to `wait` if there is nothing to read.
@@ -389,7 +415,7 @@ pub(crate) async fn handle_read(broker: &Arc<Broker>, read: Read) -> Response<Re
     let Some(replica) = broker.catalog().with_key(key).cloned() else {
         return Err(PeerRejection::unavailable(NO_REPLICA));
     };
-    match read_replica(broker, &replica, from, bytes_max, wait).await {
+    match read_any(broker, &replica, from, bytes_max, wait).await {
         Ok(bytes) => Ok(ReadOutcome::Batches(bytes)),
         // A deposed leader lacks the records of its successor.
         Err(OffsetError::OutOfRange { start, end, .. })

@@ -8,7 +8,7 @@ use highwater_partition::Partition;
 use highwater_runtime::task::yield_now;
 use highwater_types::{Offset, TopicIdPartition};
 
-use super::{Records, read_local};
+use super::read::{Records, read_any, verified};
 use crate::key_index::{FileName, ReadPlan};
 use crate::{Broker, KeyFilter, RecordBlock};
 
@@ -37,16 +37,21 @@ pub async fn read_by_key(
     let replica = broker.catalog().with_key(partition).cloned()?;
     let (offsets, epoch) = replica.replica_watermarks(None).ok()?;
     let (from, limit) = (range.start, range.end.min(offsets.last_stable));
-    if !(offsets.start..limit).contains(&from) {
+    if from >= limit {
         return None;
     }
+    let plan = if from < offsets.start {
+        Box::pin(plan_tiered(broker, &replica, from, filter)).await?
+    } else {
+        broker.key_index.plan(&replica, from..limit, filter).await
+    };
     let mut reader = Reader {
         broker,
         replica: &replica,
         frames: Vec::new(),
         read_len: 0,
     };
-    let end = match broker.key_index.plan(&replica, from..limit, filter).await {
+    let end = match plan {
         ReadPlan::Offsets(file, offsets) => {
             broker.runtime().mark("key-index.read");
             let [first, end] = [from, limit].map(|bound| offsets.partition_point(|it| *it < bound));
@@ -67,6 +72,25 @@ pub async fn read_by_key(
     // In a new leader epoch, the log may have been truncated since the files were checked.
     replica.replica_watermarks(Some(epoch)).ok()?;
     (end > from).then(|| Records::from_frames(reader.frames.into(), from..end))
+}
+
+/// Plans a read at `from` with the key index of its chunk; `None` unless `replica` can read that.
+async fn plan_tiered(
+    broker: &Broker,
+    replica: &Partition,
+    from: Offset,
+    filter: &Arc<dyn KeyFilter>,
+) -> Option<ReadPlan> {
+    replica.check_epoch(None).ok()?;
+    let tier = broker
+        .tiers
+        .begin_read(replica, None)
+        .filter(|it| it.offsets.start <= from)?;
+    broker.runtime().mark("tier.read-by-key");
+    Some(match tier.wait_for(|it| it.key_index(from)).await.ok()? {
+        Ok(index) => broker.key_index.plan_in_chunk(index, from, filter).await,
+        Err(end) => ReadPlan::Scan(from..end),
+    })
 }
 
 /// The state of one call.
@@ -124,8 +148,10 @@ impl Reader<'_> {
         if self.read_len > 0 {
             yield_now().await;
         }
-        let records =
-            read_local(self.broker, self.replica, from, bytes_max, Duration::ZERO).await?;
+        let bytes = read_any(self.broker, self.replica, from, bytes_max, Duration::ZERO)
+            .await
+            .ok()?;
+        let records = verified(self.broker, self.replica, &bytes, from)?;
         self.read_len += records.stored_len();
         (records.end() > from).then_some(records)
     }

@@ -16,7 +16,7 @@ const KEY_BYTES_TOTAL_MAX: usize = 6 << 20;
 const LOG_BYTES_MAX: u64 = 256 << 20;
 
 /// The keys of the records up to [`Builder::end`].
-pub(super) struct Builder {
+pub(crate) struct Builder {
     /// The offsets that are still to be added.
     rest: Range<Offset>,
     /// The size of the batches that were added.
@@ -34,7 +34,7 @@ pub(super) struct Builder {
 }
 
 impl Builder {
-    pub(super) fn new(range: Range<Offset>, hash_key: u64) -> Self {
+    pub(crate) fn new(range: Range<Offset>, hash_key: u64) -> Self {
         Self {
             rest: range,
             log_len: 0,
@@ -51,12 +51,12 @@ impl Builder {
         clippy::misnamed_getters,
         reason = "the added offsets end where the rest starts"
     )]
-    pub(super) fn end(&self) -> Offset {
+    pub(crate) fn end(&self) -> Offset {
         self.rest.start
     }
 
     /// Whether the builder is full, or has reached the end of its range.
-    pub(super) fn is_done(&self) -> bool {
+    pub(crate) fn is_done(&self) -> bool {
         self.rest.is_empty()
             || self.offsets.len() >= RECORDS_MAX
             || self.keys.len() >= KEYS_MAX
@@ -65,7 +65,7 @@ impl Builder {
     }
 
     /// Adds the unverified batches of a read at [`Builder::end`], up to the first corrupt frame.
-    pub(super) fn add_batches(&mut self, mut bytes: &[u8], seed: CrcSeed) {
+    pub(crate) fn add_batches(&mut self, mut bytes: &[u8], seed: CrcSeed) {
         while !self.is_done()
             && let Ok(Some(batch)) = StoredBatch::parse(bytes, Position(0), seed)
             && (batch.head.base_offset()..batch.head.end_offset()).contains(&self.rest.start)
@@ -105,7 +105,7 @@ impl Builder {
     }
 
     /// Encodes the file `name`.
-    pub(super) fn finish(self, name: FileName) -> Vec<u8> {
+    pub(crate) fn finish(self, name: FileName) -> Vec<u8> {
         // A counting sort groups the offsets by key. `bounds[id]` moves from the end of a group to
         // its start.
         let mut bounds = vec![0u32; self.keys.len() + 1];

@@ -1,5 +1,6 @@
 //! Searches and merges index files. Every call may block on the disk, so it belongs on a thread pool.
 
+use bytes::Bytes;
 use highwater_record::crc;
 use highwater_runtime::{Disk, File};
 use highwater_types::{Offset, plant};
@@ -20,10 +21,38 @@ const SEEKS_MAX: u64 = 1 << 20;
 /// A merge passes the offsets of a key to the encoder once it has this many.
 const MERGED_OFFSETS_MAX: usize = 4_096;
 
+/// The bytes of an index: a local file, or a download from the object store.
+pub(super) enum Source {
+    File(File),
+    Memory(Bytes),
+}
+
+impl Source {
+    fn len(&self) -> u64 {
+        match self {
+            Self::File(file) => file.len(),
+            Self::Memory(bytes) => bytes.len() as u64,
+        }
+    }
+
+    /// A read beyond the end is found by its CRC.
+    fn read_at(&self, at: u64, out: &mut [u8]) -> Result<(), FileError> {
+        match self {
+            Self::File(file) => _ = file.read_at(at, out)?,
+            Self::Memory(bytes) => {
+                if let Some(found) = bytes.get(at as usize..at as usize + out.len()) {
+                    out.copy_from_slice(found);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
 /// A position in an open index file.
 pub(super) struct Cursor {
     name: FileName,
-    file: File,
+    file: Source,
     root: Pointer,
     /// The node that was last read on each level, from the root down.
     path: Vec<(Option<Pointer>, Node)>,
@@ -34,7 +63,11 @@ pub(super) struct Cursor {
 
 impl Cursor {
     pub(super) fn open(disk: &Disk, name: FileName) -> Result<Self, FileError> {
-        let (file, mut footer) = (disk.open(&name.path())?, [0; FOOTER_BYTES]);
+        Self::new(Source::File(disk.open(&name.path())?), name)
+    }
+
+    pub(super) fn new(file: Source, name: FileName) -> Result<Self, FileError> {
+        let mut footer = [0; FOOTER_BYTES];
         let at = file.len().saturating_sub(FOOTER_BYTES as u64);
         file.read_at(at, &mut footer)?;
         let (root, height) = name.decode_footer(&footer).ok_or(FileError::Corrupt(at))?;

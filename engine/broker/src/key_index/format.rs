@@ -54,6 +54,21 @@ pub(crate) struct FileName {
 }
 
 impl FileName {
+    /// The name of the index in a chunk that the leader of `epoch` uploaded. No local file has it.
+    pub(crate) fn in_chunk(
+        partition: TopicIdPartition,
+        Range { start, end }: Range<Offset>,
+        epoch: LeaderEpoch,
+    ) -> Self {
+        Self {
+            partition,
+            start,
+            end,
+            epoch,
+            restart_epoch: LeaderEpoch(u32::MAX),
+        }
+    }
+
     pub(super) fn path(&self) -> String {
         let TopicIdPartition { topic, partition } = self.partition;
         let Self {

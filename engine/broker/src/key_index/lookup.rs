@@ -3,12 +3,13 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use highwater_partition::Partition;
 use highwater_runtime::Disk;
 use highwater_types::{Offset, TopicIdPartition, plant};
 use sha2::{Digest, Sha256};
 
-use super::cursor::Cursor;
+use super::cursor::{Cursor, Source};
 use super::format::{FileError, FileName};
 use super::{KeyIndex, is_current};
 
@@ -100,6 +101,31 @@ impl KeyIndex {
         self.ctx.counters.key_index.lookups.add(1);
         plant!(KeyIndexErrorIgnored => let found = Ok(found.unwrap_or(Some(Vec::new()))));
         let found = found.inspect_err(|error| self.discard(file, error));
+        self.plan_from_search((file, digest), from, found)
+    }
+
+    /// Like [`KeyIndex::plan`], with the `index` of a chunk, which covers `from`.
+    pub(crate) async fn plan_in_chunk(
+        &self,
+        (file, index): (FileName, Bytes),
+        from: Offset,
+        filter: &Arc<dyn KeyFilter>,
+    ) -> ReadPlan {
+        let (key, filter) = ((file, digest(&**filter)), Arc::clone(filter));
+        if let Some(cached) = self.matches.get(key).filter(|it| it.from <= from) {
+            return cached.into_plan(file, from);
+        }
+        let search = move || Cursor::new(Source::Memory(index), file)?.search(&*filter, from);
+        self.ctx.counters.key_index.lookups.add(1);
+        self.plan_from_search(key, from, self.ctx.runtime.compute(search).await)
+    }
+
+    fn plan_from_search(
+        &self,
+        (file, digest): (FileName, [u8; 32]),
+        from: Offset,
+        found: Result<Option<Vec<Offset>>, FileError>,
+    ) -> ReadPlan {
         let Ok(offsets) = found.map(|it| it.map(Arc::<[Offset]>::from)) else {
             return ReadPlan::Scan(from.max(file.start)..file.end);
         };

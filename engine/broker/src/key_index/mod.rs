@@ -29,6 +29,7 @@ use highwater_partition::Partition;
 use highwater_runtime::{DiskErrorKind, Lock, LogLimiter, LruCache, warn};
 use highwater_types::{Offset, TopicIdPartition};
 
+pub(crate) use builder::Builder as KeyIndexBuilder;
 use file_set::FileSet;
 pub use format::DIR;
 use format::FileError;

@@ -160,6 +160,8 @@ impl Startup {
         let packer = JobRunner::run(Arc::clone(ctx), Packer::new(ctx));
         runtime.spawn("packer", packer);
         broker.key_index.start();
+        broker.tiers.start();
+        broker.backups.start();
         runtime.spawn("trimmer", Trimmer::new(ctx, &broker.key_index).run());
         self.report
     }

@@ -41,14 +41,19 @@ pub(crate) struct BudgetState {
 impl RetentionBudget {
     /// The budget of a broker in bytes; `None` for no limit. May cost a system call.
     pub fn bytes(runtime: &Runtime, settings: &BrokerSettings) -> Option<u64> {
-        let limited = |bytes: u64| (bytes < u64::MAX).then_some(bytes);
         match settings.retention_budget_bytes {
-            Some(bytes) => limited(bytes),
-            // A file system without a limit may report the size 0.
-            None => limited(runtime.limits()?.total_bytes)
-                .filter(|it| *it > 0)
-                .map(|it| it / VOLUME_DIVISOR),
+            Some(bytes) => (bytes < u64::MAX).then_some(bytes),
+            None => Self::default_bytes(runtime),
         }
+    }
+
+    /// The budget that follows from the size of the volume. Costs a system call.
+    pub(crate) fn default_bytes(runtime: &Runtime) -> Option<u64> {
+        // A file system without a limit may report the size 0.
+        let total = runtime.limits()?.total_bytes;
+        (1..u64::MAX)
+            .contains(&total)
+            .then_some(total / VOLUME_DIVISOR)
     }
 
     /// The bytes on this broker that count against the budget.

@@ -133,7 +133,10 @@ impl LogManager {
                 }
                 plant!(LostHeadUnreported => let found = Default::default());
                 partition.record_loss(&found);
-                partition.apply_partition_state(&topic.partitions[index]);
+                partition.apply_partition_state(
+                    &topic.partitions[index],
+                    self.ctx.metadata.state().tier(partition.key()),
+                );
                 Some(partition)
             }
             Err(error) => {

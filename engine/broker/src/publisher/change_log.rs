@@ -110,7 +110,9 @@ impl MetadataPublisher {
             | MetadataRecord::BrokerChanged { .. }
             | MetadataRecord::RebalanceChanged { .. }
             | MetadataRecord::DecommissionChanged { .. }
-            | MetadataRecord::SegmentsSealed { .. } => {}
+            | MetadataRecord::SegmentsSealed { .. }
+            | MetadataRecord::TierChanged { .. }
+            | MetadataRecord::BackupsChanged { .. } => {}
         }
         self.no_effect_log.log_record(&ctx.runtime, record);
     }

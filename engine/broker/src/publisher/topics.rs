@@ -67,7 +67,9 @@ impl MetadataPublisher {
                 | MetadataRecord::GroupConfigured { .. }
                 | MetadataRecord::QuotasChanged { .. }
                 | MetadataRecord::ProducerIdsAllocated { .. }
-                | MetadataRecord::SegmentsSealed { .. } => {}
+                | MetadataRecord::SegmentsSealed { .. }
+                | MetadataRecord::TierChanged { .. }
+                | MetadataRecord::BackupsChanged { .. } => {}
             }
         }
         if commits.iter().any(|commit| commit.is_snapshot) {
@@ -153,9 +155,8 @@ impl MetadataPublisher {
             for (index, state) in topic.partitions.iter().enumerate() {
                 let wanted = state.replicas.contains(&ctx.metadata.broker());
                 match (&entry.partitions[index], wanted) {
-                    (HostedPartition::Online(partition), true) => {
-                        partition.apply_partition_state(state)
-                    }
+                    (HostedPartition::Online(partition), true) => partition
+                        .apply_partition_state(state, ctx.metadata.state().tier(partition.key())),
                     (HostedPartition::None, true) => {
                         let place = self.create_partition(&entry, index, state).await;
                         created.extend(place.online().cloned());
@@ -219,7 +220,7 @@ impl MetadataPublisher {
                 let (runtime, kv, me) = (&ctx.runtime, ctx.kv.as_ref(), ctx.metadata.broker());
                 let partition = Partition::new(me, runtime, kv, log, config);
                 partition.record_loss(&recovery);
-                partition.apply_partition_state(state);
+                partition.apply_partition_state(state, ctx.metadata.state().tier(partition.key()));
                 HostedPartition::Online(partition)
             }
             Err(error) => {

@@ -2,23 +2,18 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use highwater_metadata::rebalance::{Amount, Move, Plan, RebalanceError, RebalanceGoal};
 use highwater_metadata::{CommitError, MetadataState};
 use highwater_protocol_peer::{
-    BrokerPlan, Caller, CancelRebalance, DescribeLogSizes, DescribeRebalance, Handlers,
-    PartitionMove, PeerRejection, PlanRebalance, RebalancePlan, RebalanceStatus, Request, Response,
-    StartRebalance,
+    BrokerPlan, CancelRebalance, DescribeLogSizes, DescribeRebalance, Handlers, PartitionMove,
+    PeerRejection, PlanRebalance, RebalancePlan, RebalanceStatus, Response, StartRebalance,
 };
 use highwater_runtime::task::timeout;
 use highwater_types::BrokerId;
 
 use super::{Rebalancer, elect_preferred_leaders, plan, sizes};
-use crate::controller_client::ControllerCallError;
-
-/// How long a broker waits for the controller's response.
-const FORWARD_TIMEOUT: Duration = Duration::from_secs(15);
+use crate::controller_client::FORWARD_TIMEOUT;
 
 /// The number of moves that the response to [`PlanRebalance`] lists.
 const LISTED_MAX: usize = 1_000;
@@ -33,43 +28,26 @@ impl Rebalancer {
         });
         handlers.add(self, async |this, from, request: PlanRebalance| {
             check_length(&request.decommission)?;
-            this.on_controller(from, &request, this.describe_plan(&request))
+            this.client
+                .on_controller(from, &request, this.describe_plan(&request))
                 .await
         });
         handlers.add(self, async |this, from, request: StartRebalance| {
             check_length(&request.decommission)?;
-            this.on_controller(from, &request, this.start(&request))
+            this.client
+                .on_controller(from, &request, this.start(&request))
                 .await
         });
         handlers.add(self, async |this, from, request: DescribeRebalance| {
-            this.on_controller(from, &request, this.status()).await
+            this.client
+                .on_controller(from, &request, this.status())
+                .await
         });
         handlers.add(self, async |this, from, request: CancelRebalance| {
-            this.on_controller(from, &request, this.cancel()).await
+            this.client
+                .on_controller(from, &request, this.cancel())
+                .await
         });
-    }
-
-    /// Awaits `handle` if this node is the controller, or else forwards the request of a local client.
-    async fn on_controller<R: Request>(
-        &self,
-        from: Caller,
-        request: &R,
-        handle: impl Future<Output = Response<R>>,
-    ) -> Response<R> {
-        let metadata = &self.ctx.metadata;
-        if metadata.is_still_controller().await {
-            return handle.await;
-        }
-        if from.node != metadata.broker() {
-            return Err(PeerRejection::NotController(metadata.controller()));
-        }
-        if metadata.is_controller() {
-            return Err(PeerRejection::unavailable(ControllerCallError::NoMajority));
-        }
-        self.client
-            .call(request.clone(), FORWARD_TIMEOUT)
-            .await
-            .map_err(PeerRejection::unavailable)?
     }
 
     fn brokers_to_remove(&self, requested: &[BrokerId]) -> Result<Vec<BrokerId>, PeerRejection> {

@@ -114,13 +114,22 @@ impl Trimmer {
         let (catalog, now) = (ctx.catalog(), ctx.runtime.mono());
         // A leader without a limit still applies the budgets of its followers.
         let has_reports = !ctx.budget.state.lock().reports.is_empty();
-        let Some(budget) = budget.or(has_reports.then_some(u64::MAX)) else {
+        let topics = catalog.topics().filter(|it| {
+            !it.settings.is_in_budget
+                && it
+                    .settings
+                    .tiering
+                    .is_some_and(|it| it.uploads && it.local_retention_bytes.is_none())
+        });
+        let tiered: Vec<_> = topics.flat_map(|it| it.online_partitions()).collect();
+        let Some(budget) = budget.or((has_reports || !tiered.is_empty()).then_some(u64::MAX))
+        else {
             self.replicas.clear();
             *ctx.budget.state.lock() = BudgetState::default();
             return false;
         };
         let topics = catalog.topics().filter(|it| it.settings.is_in_budget);
-        let trimmed: Vec<_> = topics.flat_map(|it| it.online_partitions()).collect();
+        let mut trimmed: Vec<_> = topics.flat_map(|it| it.online_partitions()).collect();
         let topics = [RETAINED_TOPIC, SESSIONS_TOPIC].map(|name| catalog.named(name));
         let compacted: Vec<_> = topics
             .iter()
@@ -128,7 +137,15 @@ impl Trimmer {
             .flat_map(|it| it.online_partitions())
             .collect();
 
-        let (mut plans, is_freeing) = self.plan_trimmed(budget, &trimmed);
+        let (mut plans, is_freeing, used_bytes) = self.plan_trimmed(budget, &trimmed);
+        ctx.budget.state.lock().used_bytes = used_bytes;
+        // The other tiered topics have a budget of their own, so that they displace no MQTT messages.
+        if !tiered.is_empty()
+            && let Some(budget) = RetentionBudget::default_bytes(&ctx.runtime)
+        {
+            plans.extend(self.plan_trimmed(budget, &tiered).0);
+            trimmed.extend(tiered);
+        }
         self.force_cleaning(&compacted);
         let (rolls, is_cleaning) = self.plan_compacted(budget, &compacted);
         // On a full disk the watermarks apply instead.
@@ -151,16 +168,20 @@ impl Trimmer {
         for (at, (partition, own)) in all.enumerate() {
             partition.subscribe(&ctx.budget.changed);
             let Some(plan) = self.with_reports(partition, own) else {
-                followed.extend((budget < u64::MAX).then_some(own));
+                followed.extend((own.budget_bytes < u64::MAX).then_some(own));
                 continue;
             };
             if ctx.disk_space.allows_idle_rolls() {
                 partition.roll_at_size(plan.segment_bytes);
             }
             if at < trimmed.len() {
-                self.delete(partition, &plan);
                 throttled.extend(plan.is_throttled.then_some(plan.partition));
-                warn_before.insert(plan.partition, plan.warn_before);
+                if ctx.tier_settings(plan.partition).is_some() {
+                    self.delete_uploaded(partition, &plan);
+                } else {
+                    self.delete(partition, &plan);
+                    warn_before.insert(plan.partition, plan.warn_before);
+                }
             }
         }
         self.reporter.send(&ctx, followed);
@@ -183,12 +204,12 @@ impl Trimmer {
         is_throttled || !state.throttled.is_empty()
     }
 
-    /// Plans the replicas in the budget. Also returns whether space is about to be freed.
+    /// Plans the replicas in the budget. Also returns whether space is about to be freed, and their size.
     fn plan_trimmed(
         &mut self,
         budget: u64,
         replicas: &[&Arc<Partition>],
-    ) -> (Vec<ReplicaBudget>, bool) {
+    ) -> (Vec<ReplicaBudget>, bool, u64) {
         let (mut is_freeing, mut plans, mut logs) = (false, Vec::new(), Vec::new());
         for partition in replicas {
             is_freeing |= partition.free_deleted_segments();
@@ -202,7 +223,7 @@ impl Trimmer {
             ));
             logs.push(usage);
         }
-        self.ctx.budget.state.lock().used_bytes = logs.iter().map(LogUsage::bytes).sum();
+
         let (now, next) = (
             plan::deletions(budget, &logs),
             plan::deletions(budget / 4 * 3, &logs),
@@ -211,7 +232,7 @@ impl Trimmer {
             (plan.delete_before, plan.warn_before) = (now[at], next[at].max(now[at]));
             is_freeing |= now[at] > Offset::ZERO;
         }
-        (plans, is_freeing)
+        (plans, is_freeing, logs.iter().map(LogUsage::bytes).sum())
     }
 
     /// Plans the rolls of the compacted replicas, and wakes the log cleaner at half of their
@@ -310,6 +331,21 @@ impl Trimmer {
             }
         }
         Some(plan)
+    }
+
+    /// On a tiered topic the budget limits only the local bytes, so no message is lost.
+    fn delete_uploaded(&self, partition: &Arc<Partition>, plan: &ReplicaBudget) {
+        let (ctx, key) = (&self.ctx, plan.partition);
+        if ctx.frontends.retention_limit(key) < plan.warn_before {
+            ctx.budget.limit_awaited.notify(key);
+        }
+        let to = plan.delete_before.min(ctx.local_retention_limit(key));
+        if partition
+            .delete_segments_before(to, plan.leader_epoch)
+            .is_some()
+        {
+            partition.free_deleted_segments();
+        }
     }
 
     /// Deletes as much of what `plan` requires as the front ends allow.

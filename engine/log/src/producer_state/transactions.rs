@@ -22,7 +22,7 @@ pub struct AbortedTransaction {
     /// The offset of the abort marker.
     pub marker_offset: Offset,
     /// No transaction that began below this offset was still open after the marker.
-    pub(crate) stable_after: Offset,
+    pub stable_after: Offset,
 }
 
 /// A range in which the outcome of transactional batches is unknown, because corruption hid batch

@@ -65,14 +65,18 @@ impl Metadata {
             let mut responses = Vec::with_capacity(topics.len());
             for (new, id) in topics.iter().zip(&ids) {
                 let record = draft.state().create_topic(new, *id, &rules, &mut capacity);
-                responses.push(record.map(|record| {
+                responses.push(record.and_then(|record| {
                     let record = self.with_initial_elr(draft.state(), record);
                     let MetadataRecord::TopicCreated { topic } = &record else {
                         unreachable!("creating a topic gives no other record")
                     };
+                    topic.check_tiering(
+                        false,
+                        draft.state().layers(self.broker(), self.statics()),
+                    )?;
                     let topic = Arc::clone(topic);
                     draft.add(record);
-                    topic
+                    Ok(topic)
                 }));
             }
             Ok(responses)
@@ -184,6 +188,13 @@ impl Metadata {
                     .state()
                     .replace_topic_configs(name, configs, limits, default)?,
             };
+            if let (Some(old), MetadataRecord::TopicConfigured { changes, .. }) =
+                (draft.state().topic(name), &record)
+            {
+                let mut new = Topic::clone(old);
+                crate::state::configure(&mut new.configs, changes);
+                new.check_tiering(old.is_tiered(), layers)?;
+            }
             let from_memory = |draft: &Draft<'_>| {
                 let topic = draft.state().topic(name);
                 topic.is_some_and(|topic| self.acks_before_fsync(draft.state(), topic))

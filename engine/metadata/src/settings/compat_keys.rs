@@ -21,7 +21,6 @@ const NEW_GROUPS: &str = "share groups and streams groups are not implemented";
 const NO_METRICS: &str = "there are no metrics reporters";
 const NO_PLUGINS: &str = "the broker cannot load Java classes";
 const NO_MUTATION_QUOTA: &str = "the quota `controller_mutation_rate` is not enforced";
-const NO_TIERS: &str = "there is no tiered storage";
 const ONE_DIRECTORY: &str = "a broker has one data directory";
 const QUORUM: &str = "the metadata quorum has its own timeouts and log format";
 const RACKS: &str = "consumers that set `client.rack` always fetch from a replica in their rack";
@@ -50,14 +49,7 @@ const JITTER_SYNONYMS: &[Synonym] = &[
 pub(super) static TOPIC: &[Key] = &[
     no_effect("compression.lz4.level", LZ4_LEVEL, Some("9"), LZ4)
         .synonyms(&[same("compression.lz4.level")]),
-    no_effect("local.retention.bytes", long(-2), Some("-2"), NO_TIERS)
-        .synonyms(&[same("log.local.retention.bytes")]),
-    no_effect("local.retention.ms", long(-2), Some("-2"), NO_TIERS)
-        .synonyms(&[same("log.local.retention.ms")]),
     no_effect("preallocate", bool(), Some("false"), FILES).synonyms(&[same("log.preallocate")]),
-    no_effect("remote.log.copy.disable", bool(), Some("false"), NO_TIERS),
-    no_effect("remote.log.delete.on.disable", bool(), Some("false"), NO_TIERS),
-    only("remote.storage.enable", bool(), "false", NO_TIERS),
     no_effect("segment.index.bytes", int(4), Some("10485760"), FILES)
         .synonyms(&[same("log.index.size.max.bytes")]),
     no_effect("segment.jitter.ms", long(0), Some("0"), FILES).synonyms(JITTER_SYNONYMS),
@@ -98,7 +90,7 @@ pub(super) static BROKER: &[Key] = &[
         .at_start(),
     no_effect("fetch.purgatory.purge.interval.requests", int(-1), Some("1000"), INTERNALS)
         .at_start(),
-    only("follower.fetch.last.tiered.offset.enable", bool(), "false", NO_TIERS),
+    only("follower.fetch.last.tiered.offset.enable", bool(), "false", "a new replica copies the local log of its leader"),
     no_effect("group.consumer.assignment.interval.ms", int(0), Some("1000"), ASSIGNMENTS),
     no_effect("group.consumer.max.assignment.interval.ms", int(0), Some("15000"), ASSIGNMENTS)
         .at_start(),
@@ -167,8 +159,6 @@ pub(super) static BROKER: &[Key] = &[
     no_effect("log.flush.start.offset.checkpoint.interval.ms", int(0), Some("60000"), INTERNALS)
         .at_start(),
     no_effect("log.index.size.max.bytes", int(4), Some("10485760"), FILES),
-    no_effect("log.local.retention.bytes", long(-2), Some("-2"), NO_TIERS),
-    no_effect("log.local.retention.ms", long(-2), Some("-2"), NO_TIERS),
     no_effect("log.preallocate", bool(), Some("false"), FILES),
     no_effect("log.roll.jitter.hours", int(0), Some("0"), FILES)
         .at_start()
@@ -202,7 +192,8 @@ pub(super) static BROKER: &[Key] = &[
     no_effect("producer.purgatory.purge.interval.requests", int(-1), Some("1000"), INTERNALS)
         .at_start(),
     no_effect("queued.max.requests", int(1), Some("500"), INTERNALS).at_start(),
-    only("remote.log.storage.system.enable", bool(), "false", NO_TIERS).at_start(),
+    no_effect("remote.log.manager.task.interval.ms", long(1), Some("30000"), "uploads start as soon as records are ready"),
+    no_effect("remote.log.storage.system.enable", bool(), Some("false"), "`remote.storage.url` enables tiered storage").at_start(),
     no_effect("replica.alter.log.dirs.io.max.bytes.per.second", long(0), None, ONE_DIRECTORY),
     no_effect("replica.fetch.backoff.ms", int(0), Some("1000"), REPLICATION).at_start(),
     no_effect("replica.fetch.max.bytes", int(0), Some("1048576"), REPLICATION).at_start(),

@@ -11,7 +11,7 @@ const NO_ZOOKEEPER: Reason = "metadata is stored in the data directory, not in Z
 const NO_CONTROLLER: Reason = "any broker can become the controller without configuration";
 const NO_REPLICATION: Reason = "replication does not need it";
 const NO_JAAS: Reason = "the SASL mechanisms are built in; `highwater user` manages users";
-const NO_TIERS: Reason = "there is no tiered storage";
+const BUILT_IN_TIERING: Reason = "tiered storage is built in: set remote.storage.url";
 
 /// Broker keys, sorted.
 const BROKER: &[(&str, Reason)] = &[
@@ -65,7 +65,7 @@ const BROKER_PREFIXES: &[(&str, Reason)] = &[
         "metadata is stored in the data directory",
     ),
     ("password.encoder.", NO_ZOOKEEPER),
-    ("remote.", NO_TIERS),
+    ("remote.", BUILT_IN_TIERING),
     ("sasl.client.", NO_JAAS),
     ("sasl.jaas.", NO_JAAS),
     ("sasl.kerberos.", "Kerberos is not supported"),

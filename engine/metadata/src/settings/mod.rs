@@ -25,6 +25,7 @@ mod nodes;
 mod principal_mapping;
 mod quota_keys;
 mod registry;
+mod remote_keys;
 mod security_keys;
 mod statics;
 #[cfg(test)]
@@ -55,6 +56,7 @@ pub use quota_keys::{QuotaSettings, ThrottledReplicas};
 pub use registry::{
     broker_key, effective_broker_keys, group_key, shown_value, topic_key, topic_keys,
 };
+pub use remote_keys::{RemoteSettings, STORE_CREDENTIAL_KEYS, TierSettings};
 pub use security_keys::SecuritySettings;
 pub use statics::{Configs, StaticSettings};
 pub(crate) use topic_keys::LONG_MAX;

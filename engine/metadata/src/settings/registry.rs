@@ -73,6 +73,7 @@ pub fn topic_keys() -> impl Iterator<Item = &'static Key> + Clone {
     TOPIC_KEYS
         .iter()
         .chain(quota_keys::TOPIC)
+        .chain(super::remote_keys::TOPIC)
         .chain(compat_keys::TOPIC)
 }
 
@@ -86,6 +87,7 @@ pub fn effective_broker_keys() -> impl Iterator<Item = &'static Key> + Clone {
         SECURITY_KEYS,
         quota_keys::BROKER,
         METRICS_KEYS,
+        super::remote_keys::BROKER,
     ]
     .into_iter()
     .flatten()

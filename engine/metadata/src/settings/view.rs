@@ -117,6 +117,8 @@ pub struct TopicSettings {
     pub segment_compression_delay_ms: u64,
     /// `segment.ms`.
     pub segment_ms: u64,
+    /// `None` unless `remote.storage.enable` is set.
+    pub tiering: Option<super::TierSettings>,
     /// `follower.replication.throttled.replicas`.
     pub throttled_followers: ThrottledReplicas,
     /// `leader.replication.throttled.replicas`.
@@ -252,6 +254,8 @@ pub struct BrokerSettings {
     pub peer_compression: Compression,
     /// `replica.lag.time.max.ms`.
     pub replica_lag_ms_max: u64,
+    /// The object store and backups.
+    pub remote: super::RemoteSettings,
     /// `producer.id.expiration.ms`.
     pub producer_id_expiration_ms: u64,
     /// `producer.state.max.entries`.
@@ -328,6 +332,11 @@ impl Layers<'_> {
             compact: policy.split(',').any(|word| word == "compact"),
         };
         let deletes = cleanup_policy.delete;
+        let tiering = topic.is_tiered().then(|| super::TierSettings {
+            uploads: !cleanup_policy.compact && text("remote.log.copy.disable") != "true",
+            local_retention_bytes: limit("local.retention.bytes"),
+            local_retention_ms: limit("local.retention.ms"),
+        });
         let dirty_ratio = text("min.cleanable.dirty.ratio").parse::<f64>();
         let dirty_ratio = dirty_ratio.expect("values are checked when they are set");
         TopicSettings {
@@ -371,10 +380,15 @@ impl Layers<'_> {
                 && self.topic_value("retention.bytes", overrides).source == super::Source::Default,
             retention_bytes: limit("retention.bytes").filter(|_| deletes),
             retention_ms: limit("retention.ms").filter(|_| deletes),
-            segment_bytes: count("segment.bytes"),
+            segment_bytes: count("segment.bytes").min(
+                tiering
+                    .and_then(|it| it.segment_bytes_max())
+                    .unwrap_or(u64::MAX),
+            ),
             segment_compression: block_compression(&text("segment.compression")),
             segment_compression_delay_ms: count("segment.compression.delay.ms"),
             segment_ms: count("segment.ms"),
+            tiering,
             throttled_followers: self
                 .throttled_replicas("follower.replication.throttled.replicas", overrides),
             throttled_leaders: self
@@ -526,6 +540,7 @@ impl Layers<'_> {
                 },
             },
             quotas: self.quota_settings(),
+            remote: self.remote_settings(),
             peer_compression: block_compression(&text("peer.compression")),
             replica_lag_ms_max: count("replica.lag.time.max.ms"),
             producer_id_expiration_ms: count("producer.id.expiration.ms"),

@@ -131,6 +131,9 @@ impl MetadataState {
                 let topic = self.topic_mut(*id)?;
                 configure(&mut topic.configs, changes);
                 topic.default_durability = *default_durability;
+                if !topic.is_tiered() {
+                    self.remote.clear_tiers(*id);
+                }
             }
             MetadataRecord::GroupConfigured {
                 group,
@@ -191,6 +194,14 @@ impl MetadataState {
                     self.decommissioned.remove(broker);
                 }
             }
+            MetadataRecord::TierChanged { partition, tier } => {
+                self.partition_by_id(*partition)
+                    .ok_or(Inconsistent::UnknownTopic {
+                        id: partition.topic,
+                    })?;
+                self.remote.set_tier(*partition, tier);
+            }
+            MetadataRecord::BackupsChanged { backups } => self.remote.backups = Arc::clone(backups),
             MetadataRecord::BrokerRemoved { broker } => {
                 let unknown = Inconsistent::UnknownBroker { broker: *broker };
                 self.brokers.remove(broker).ok_or(unknown)?;
@@ -258,6 +269,7 @@ impl MetadataState {
         records.extend(self.group_configs.records());
         records.extend(self.quotas.records());
         records.extend(self.sealed.records());
+        records.extend(self.remote.records());
         records.extend(
             self.rebalance
                 .clone()
@@ -333,6 +345,7 @@ impl MetadataState {
         }
         self.partition_count -= topic.partitions.len() as u64;
         self.sealed.remove_topic(id);
+        self.remote.remove_topic(id);
         Ok(())
     }
 
@@ -356,7 +369,7 @@ pub(super) fn as_changes(configs: &Configs) -> Vec<ConfigChange> {
     configs.iter().map(change).collect()
 }
 
-pub(super) fn configure(configs: &mut Configs, changes: &[ConfigChange]) {
+pub(crate) fn configure(configs: &mut Configs, changes: &[ConfigChange]) {
     for ConfigChange { key, value } in changes {
         match value {
             Some(value) => configs.insert(key.clone(), value.clone()),

@@ -266,6 +266,12 @@ pub enum AlterConfigError {
     /// The key or the value is invalid.
     #[error(transparent)]
     Setting(#[from] SettingError),
+    /// The settings of tiered storage conflict with others.
+    #[error("Invalid settings for tiered storage (remote.storage.enable): {why}")]
+    Tiering {
+        /// The conflict, and what to do.
+        why: &'static str,
+    },
     /// No client may change the settings of the audit log.
     #[error(
         "The settings of __audit_log are static: see audit.topic.retention.ms and audit.topic.retention.bytes."

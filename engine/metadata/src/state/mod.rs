@@ -17,6 +17,7 @@ mod placement;
 mod reassign;
 mod record;
 mod recovery;
+mod remote;
 mod sealed;
 #[cfg(test)]
 mod tests;
@@ -39,6 +40,7 @@ use sealed::Sealed;
 
 pub use alter_isr::AlterIsrError;
 pub use apply::Inconsistent;
+pub(crate) use apply::configure;
 pub use brokers::{Loss, Registration, ResponsiveBrokers};
 pub(crate) use brokers::{NO_INCARNATION, lacks_incarnation};
 pub(crate) use capacity::Capacity;
@@ -81,6 +83,7 @@ pub struct MetadataState {
     brokers: BTreeMap<BrokerId, Arc<BrokerState>>,
     /// Stored separately from the partitions, which are copied on every change to their topic.
     sealed: Sealed,
+    remote: remote::RemoteState,
     pub(crate) rebalance: Option<Arc<Rebalance>>,
     pub(crate) decommissioned: BTreeSet<BrokerId>,
     mapping: Arc<Mapping>,

@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use highwater_sasl::MockKey;
-use highwater_types::{BrokerId, Endpoint, LeaderEpoch, Offset, Principal, SealedSegment, TopicId};
+use highwater_types::{
+    BackupState, BrokerId, Endpoint, LeaderEpoch, Offset, Principal, SealedSegment, Tier, TopicId,
+    TopicIdPartition,
+};
 
 use crate::acl::Acl;
 use crate::mapping::Mapping;
@@ -124,6 +127,18 @@ pub enum MetadataRecord {
         /// Its whole state, which replaces that of any earlier rebalance.
         rebalance: Arc<Rebalance>,
     },
+    /// A leader changed the tiered part of its partition.
+    TierChanged {
+        /// The partition.
+        partition: TopicIdPartition,
+        /// The whole tier.
+        tier: Arc<Tier>,
+    },
+    /// A backup started or ended.
+    BackupsChanged {
+        /// The whole state.
+        backups: Arc<BackupState>,
+    },
     /// A broker was decommissioned, or a new broker has taken its id.
     DecommissionChanged {
         /// The broker.
@@ -195,6 +210,8 @@ impl MetadataRecord {
             | Self::UsersInitialized
             | Self::GracePeriodGranted { .. }
             | Self::ProducerIdsAllocated { .. }
+            | Self::TierChanged { .. }
+            | Self::BackupsChanged { .. }
             | Self::SegmentsSealed { .. } => false,
         }
     }

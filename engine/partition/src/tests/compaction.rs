@@ -355,6 +355,6 @@ fn a_replica_without_producer_state_does_not_lead_while_the_isr_has_another_memb
     let replicas = [BrokerId(1), BrokerId(2)];
     world
         .at(1)
-        .apply_partition_state(&led_by(BrokerId(2), 9, &replicas));
+        .apply_partition_state(&led_by(BrokerId(2), 9, &replicas), None);
     assert!(!world.at(1).is_leader() && world.at(1).must_leave_isr());
 }

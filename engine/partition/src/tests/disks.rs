@@ -10,14 +10,14 @@ fn a_replica_that_lost_the_head_of_its_log_refetches_it_before_it_leads() {
         other.disk().remove(file).expect("it is there");
     });
     assert_eq!(follower.offsets().start, Offset(1));
-    follower.apply_partition_state(&led_by(TWO, 2, &both));
+    follower.apply_partition_state(&led_by(TWO, 2, &both), None);
     assert!(!follower.is_leader());
-    leader.apply_partition_state(&led_by(ONE, 3, &both));
-    follower.apply_partition_state(&led_by(ONE, 3, &both));
+    leader.apply_partition_state(&led_by(ONE, 3, &both), None);
+    follower.apply_partition_state(&led_by(ONE, 3, &both), None);
     replicate(&rt, &leader, &follower);
     let offsets = follower.offsets();
     assert_eq!((offsets.start, offsets.end), (Offset(0), Offset(1)));
-    follower.apply_partition_state(&led_by(TWO, 4, &both));
+    follower.apply_partition_state(&led_by(TWO, 4, &both), None);
     assert!(follower.is_leader());
 }
 
@@ -29,8 +29,8 @@ fn a_replica_that_lost_the_head_of_its_log_joins_the_isr_once_it_is_refetched() 
     });
     let mut state = led_by(ONE, 2, &[ONE, TWO]);
     state.in_sync = vec![ONE];
-    leader.apply_partition_state(&state);
-    follower.apply_partition_state(&state);
+    leader.apply_partition_state(&state, None);
+    follower.apply_partition_state(&state, None);
     let position = follower.position().expect("it follows");
     assert!(position.end >= leader.offsets().high_watermark);
     assert!(!leader.update_follower(TWO, 22, &position));
@@ -51,12 +51,12 @@ fn a_replica_that_lost_records_keeps_the_later_ones() {
         file.truncate(len).expect("a sound disk");
     });
     // The replica is still in the ISR. If it truncated, its shorter log could be elected next.
-    follower.apply_partition_state(&led_by(ONE, 2, &both));
+    follower.apply_partition_state(&led_by(ONE, 2, &both), None);
     assert_eq!(follower.offsets().end, Offset(2));
     assert_eq!(follower.take_suspects().len(), 1, "it is queued for repair");
-    follower.apply_partition_state(&led_by(TWO, 3, &[TWO]));
+    follower.apply_partition_state(&led_by(TWO, 3, &[TWO]), None);
     assert!(follower.is_leader(), "it is the only replica");
-    follower.apply_partition_state(&led_by(ONE, 4, &both));
+    follower.apply_partition_state(&led_by(ONE, 4, &both), None);
     assert_eq!(follower.offsets().end, Offset(2));
 }
 
@@ -64,7 +64,7 @@ fn a_replica_that_lost_records_keeps_the_later_ones() {
 fn hanging(looks: &[Duration]) -> (TestPartition, Vec<Option<InSync>>) {
     let rt = TestRuntime::with_sync_time(1, SYNC * 100_000);
     let partition = create(&rt, ONE);
-    partition.apply_partition_state(&led_by(ONE, 1, &[ONE, TWO]));
+    partition.apply_partition_state(&led_by(ONE, 1, &[ONE, TWO]), None);
     append(&partition, 0, "a").expect("space");
     let proposals = looks.iter().map(|pause| {
         rt.advance(*pause);

@@ -9,7 +9,7 @@ fn appended_during_a_flush(rt: &TestRuntime) -> TestPartition {
         fsync: false,
         ..config()
     });
-    partition.apply_partition_state(&led_by(ONE, 1, &[ONE]));
+    partition.apply_partition_state(&led_by(ONE, 1, &[ONE]), None);
     rt.advance(SYNC * 10);
     append(&partition, 0, "a").expect("space");
     partition.flush();

@@ -21,7 +21,7 @@ fn journaled(rt: &TestRuntime, count: u32) -> (Arc<GroupCommit>, Vec<TestPartiti
             ..config()
         };
         let partition = Partition::new(ONE, rt, None, log.expect("a new directory"), config);
-        partition.apply_partition_state(&led_by(ONE, 0, &[ONE]));
+        partition.apply_partition_state(&led_by(ONE, 0, &[ONE]), None);
         rt.block_on(partition.sync_now());
         partition
     }));

@@ -23,7 +23,8 @@ pub use clients::{
     ClientCursor, ClientDescription, ClientFilter, ClientPage, DisconnectClients, ListClients,
 };
 pub use highwater_protocol_peer::{
-    BrokerPlan, CancelRebalance, DescribeRebalance, PartitionMove, PlanRebalance, RebalancePlan,
+    BackupProgress, BackupStatus, BrokerPlan, CancelRebalance, CreateBackup, DeleteBackup,
+    DescribeBackup, DescribeRebalance, ListBackups, PartitionMove, PlanRebalance, RebalancePlan,
     RebalanceStatus, StartRebalance,
 };
 pub use requests::{

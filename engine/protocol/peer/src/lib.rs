@@ -16,6 +16,7 @@ mod handlers;
 mod hello;
 mod partition;
 mod rebalance;
+mod remote;
 mod replication;
 mod request;
 #[cfg(test)]
@@ -43,6 +44,10 @@ pub use partition::{
 pub use rebalance::{
     BrokerPlan, CancelRebalance, DescribeLogSizes, DescribeRebalance, LogSizes, PartitionMove,
     PlanRebalance, RebalancePlan, RebalanceStatus, StartRebalance,
+};
+pub use remote::{
+    BackupProgress, BackupStatus, CommitTier, CopyPartition, CopyStep, CreateBackup, Cut,
+    DeleteBackup, DescribeBackup, ListBackups, ReadProbe,
 };
 pub use replication::{
     Chunk, CompactedRecords, FetchCompactedRecords, FetchRecords, PartitionFetchResponse,

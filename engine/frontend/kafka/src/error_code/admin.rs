@@ -167,6 +167,7 @@ pub(crate) fn topic_config(error: &AlterConfigError) -> ResponseError {
         AlterConfigError::UnknownTopic(error) => error.wire(),
         AlterConfigError::Setting(_)
         | AlterConfigError::Internal { .. }
+        | AlterConfigError::Tiering { .. }
         | AlterConfigError::NotList { .. } => ResponseError::InvalidConfig,
         AlterConfigError::TooManyGroups(_) | AlterConfigError::AuditTopic => {
             ResponseError::PolicyViolation

@@ -364,12 +364,16 @@ async fn alter_one(
                 .await,
             topic_config,
         ),
-        Resource::Broker(id) => (
-            metadata
-                .alter_broker_configs(id, change, validate_only)
-                .await,
-            broker_config,
-        ),
+        Resource::Broker(id) => {
+            let checked = Box::pin(broker.tiers().store().check_change(id, change)).await;
+            checked.map_err(|error| (ResponseError::InvalidConfig, error.to_string()))?;
+            (
+                metadata
+                    .alter_broker_configs(id, change, validate_only)
+                    .await,
+                broker_config,
+            )
+        }
     };
     if let Err(CommitError::Rejected(error)) = &done
         && is_unsupported_setting(error)

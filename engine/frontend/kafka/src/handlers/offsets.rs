@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use highwater_broker::Broker;
+use highwater_broker::{Broker, Tiers};
 use highwater_metadata::acl::Operation;
 use highwater_partition::{Isolation, OffsetError, Partition};
 use highwater_protocol_kafka::message::messages::list_offsets_request::ListOffsetsPartition;
@@ -20,7 +20,7 @@ use highwater_protocol_kafka::message::messages::{
     ListOffsetsRequest, ListOffsetsResponse, OffsetForLeaderEpochRequest,
     OffsetForLeaderEpochResponse,
 };
-use highwater_types::LeaderEpoch;
+use highwater_types::{LeaderEpoch, Offset};
 
 use crate::KafkaFrontend;
 use crate::context::Context;
@@ -62,7 +62,7 @@ pub(crate) async fn list(
         _ => Isolation::ReadUncommitted,
     };
     let any_replica = request.replica_id.0 == DEBUGGING_CONSUMER;
-    let version = context.version();
+
     let mut counts: BTreeMap<(&str, i32), usize> = BTreeMap::new();
     for topic in &request.topics {
         for partition in &topic.partitions {
@@ -104,7 +104,15 @@ pub(crate) async fn list(
                 partition.prefetch_time(timestamp).await;
             }
             let found = match partition {
-                Ok(partition) => match find(&partition, requested, isolation, any_replica, version)
+                Ok(partition) => match find(
+                    broker.tiers(),
+                    context,
+                    &partition,
+                    requested,
+                    isolation,
+                    any_replica,
+                )
+                .await
                 {
                     // Another broker may be the leader by now and have newer records, which the
                     // client would skip.
@@ -136,13 +144,15 @@ fn error_response(index: i32, error: ResponseError) -> ListOffsetsPartitionRespo
         .with_offset(-1)
 }
 
-fn find(
+async fn find(
+    tiers: &Tiers,
+    context: &Context<'_>,
     partition: &Partition,
     asked: &ListOffsetsPartition,
     isolation: Isolation,
     any_replica: bool,
-    version: i16,
 ) -> ListOffsetsPartitionResponse {
+    let (key, version) = (partition.key(), context.version());
     let index = asked.partition_index;
     let fence = LeaderEpoch::from_wire(asked.current_leader_epoch);
     let answer = |timestamp: i64, offset: i64, epoch: Option<LeaderEpoch>| {
@@ -177,17 +187,31 @@ fn find(
         }
         Err(error) => return error_response(index, error.wire()),
     };
+    let answer_at = |offset: Offset| answer(-1, offset.wire(), tiers.epoch_at(partition, offset));
     let found = match asked.timestamp {
         LATEST if any_replica => return answer(-1, offsets.end.wire(), Some(epoch)),
         LATEST => return answer(-1, isolation.limit(&offsets).wire(), Some(epoch)),
-        EARLIEST | EARLIEST_LOCAL => {
-            return answer(-1, offsets.start.wire(), partition.epoch_at(offsets.start));
+        EARLIEST => return answer_at(tiers.log_start(key, offsets.start)),
+        EARLIEST_LOCAL => return answer_at(offsets.start),
+        LAST_TIERED | PENDING_UPLOAD => {
+            return match tiers.tier(key) {
+                Some(tier) => answer_at(Offset(
+                    tier.log.end.0 - u64::from(asked.timestamp == LAST_TIERED),
+                )),
+                None => answer(-1, -1, None),
+            };
         }
-        LAST_TIERED | PENDING_UPLOAD => return answer(-1, -1, None),
         MAX_TIMESTAMP => partition.find_max_time(isolation, fence, any_replica),
         timestamp => partition.find_time(timestamp, isolation, fence, any_replica),
     };
-    match found {
+    let timestamp = Some(asked.timestamp).filter(|it| *it >= 0);
+    match async {
+        tiers
+            .find_time(partition, timestamp, found?, Some(context.principal()))
+            .await
+    }
+    .await
+    {
         Ok(Some(found)) => answer(found.timestamp, found.offset.wire(), Some(found.epoch)),
         Ok(None) => answer(-1, -1, None),
         Err(error) => error_response(index, error.wire()),
@@ -249,7 +273,7 @@ fn epoch_end(
     let Some(epoch) = LeaderEpoch::from_wire(asked.leader_epoch) else {
         return response;
     };
-    match partition.epoch_end(epoch, fence) {
+    match broker.tiers().epoch_end(partition, epoch, fence) {
         Ok(Some(end)) => response
             .with_leader_epoch(end.epoch.wire())
             .with_end_offset(end.end_offset.wire()),

@@ -56,7 +56,9 @@ pub(crate) async fn delete(
                 Ok(Deletion::AwaitingFollowers(partition, start)) => {
                     let left = deadline.saturating_sub(broker.runtime().mono());
                     let followed = partition.delete_records(Some(start), left).await;
-                    followed.map_err(|error| error.wire())
+                    followed
+                        .map(|low| broker.tiers().log_start(partition.key(), low))
+                        .map_err(|error| error.wire())
                 }
                 // Another broker may be the leader by now and have the offset.
                 Err(ResponseError::OffsetOutOfRange) if broker.lease_expired() => {
@@ -117,8 +119,13 @@ async fn delete_one(
         (_, None) => return Err(ResponseError::OffsetOutOfRange),
     };
     let to = await_retention_limit(broker, &partition, to, limit_deadline).await?;
+    let tiers = broker.tiers();
+    let to = tiers
+        .delete_records(&partition, to, limit_deadline)
+        .await
+        .map_err(|error| error.wire())?;
     match partition.delete_records(to, Duration::ZERO).await {
-        Ok(low) => Ok(Deletion::Done(low)),
+        Ok(low) => Ok(Deletion::Done(tiers.log_start(partition.key(), low))),
         Err(OffsetError::DeleteNotReplicated) => {
             let start = to.unwrap_or(partition.offsets().start);
             Ok(Deletion::AwaitingFollowers(partition, start))

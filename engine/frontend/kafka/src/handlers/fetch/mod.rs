@@ -8,6 +8,7 @@ mod read_result;
 mod response;
 mod stored;
 mod stream;
+mod tiered;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -142,6 +143,7 @@ pub(crate) async fn handle(
     // Records that are written after the login has expired need a new login.
     let wait = (context.login_end).map_or(wait, |end| wait.min(end.saturating_sub(runtime.mono())));
     let mut found = fetch.read_or_wait(wait).await;
+    fetch.lower_log_starts(&mut found);
     if is_checked && !wait.is_zero() {
         // The client chooses how long it waits, and may have lost its right meanwhile.
         let mut reader = ReadAccess::new(broker, context.access);
@@ -268,6 +270,8 @@ struct FetchTarget {
     partition: Result<Arc<Partition>, ResponseError>,
     /// The topic's `compression.type`.
     compression: Compression,
+    /// The topic's `remote.storage.enable`.
+    is_tiered: bool,
 }
 
 /// Looks up the partitions to read. As in Kafka, those that do not exist come last.
@@ -295,6 +299,7 @@ impl FetchTarget {
         Self {
             key,
             params: asked,
+            is_tiered: topic.is_ok_and(|it| it.settings.tiering.is_some()),
             partition: partition.map_err(|error| error.wire()),
             compression: compression.unwrap_or(Compression::Uncompressed),
         }

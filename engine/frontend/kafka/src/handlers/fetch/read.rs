@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use highwater_broker::Reservation;
+use highwater_broker::{Reservation, Tiers};
 use highwater_log::ReadError;
 use highwater_partition::{
     DelayedFetch, Fetching, Lookup, OffsetError, Offsets, Partition, ReadBudget, Readable,
@@ -15,11 +15,12 @@ use highwater_partition::{
 };
 use highwater_protocol_kafka::batch::{self, HEADER_BYTES};
 use highwater_record::Corrupt;
-use highwater_runtime::task::timeout;
+use highwater_runtime::task::{select_biased, timeout};
 use highwater_types::{LeaderEpoch, Offset, plant};
 
 use super::codecs::Codecs;
 use super::stored::StoredRead;
+use super::tiered;
 use super::{Fetch, FetchTarget, ReadResult, Records};
 use crate::error_code::ResponseError;
 use crate::fetch_session::FetchParams;
@@ -67,6 +68,7 @@ impl Fetch<'_> {
                 || to_compress.sum::<usize>() >= COMPRESSED_BYTES_MAX
                 || left.is_zero()
                 || is_early
+                || found.iter().any(|it| it.tiered_len > 0 && it.len > 0)
                 || bytes > 0 && self.lacks_memory(&found);
             if is_due || urgent || found.is_empty() || self.reads_older_segment(&found) {
                 if left.is_zero() {
@@ -89,9 +91,14 @@ impl Fetch<'_> {
                     Some(partition.park(&waiter, self.isolation, seen))
                 })
                 .collect();
-            drop(found);
+            let loads: Vec<_> = found.into_iter().filter_map(|it| it.loading).collect();
             // After a wakeup or a timeout alike, the next iteration reads whatever is available.
-            let _ = timeout(runtime, left, waiter.woken()).await;
+            let _ = timeout(
+                runtime,
+                left,
+                select_biased(waiter.woken(), tiered::any(loads)),
+            )
+            .await;
             drop(parked);
         }
     }
@@ -146,6 +153,7 @@ impl Fetch<'_> {
         let (mut loads, mut prefetched_end) = (BTreeMap::new(), 0);
         let (mut loadable, mut to_compress) = (LOADED_BYTES_MAX, 0);
         let (mut none_yet, mut work) = (true, 0);
+        let mut tiered_len = 0;
         // Updated before each await, so that concurrent fetches do not claim the same room.
         let (mut reservation, mut len) = (Reservation::default(), 0);
         for (at, planned) in self.plan.iter().enumerate() {
@@ -169,7 +177,7 @@ impl Fetch<'_> {
                     left = left.min(memory.room(principal));
                 }
                 let at_least_one = none_yet && memory.allows_oversize(principal);
-                let mut found = self.read_one(planned, left, at_least_one, stall);
+                let mut found = self.read_one(planned, left, at_least_one, stall, tiered_len);
                 load = found.fetching.take();
                 if load.is_none() {
                     break found;
@@ -194,6 +202,7 @@ impl Fetch<'_> {
             };
             none_yet &= found.len == 0;
             len += found.len;
+            tiered_len += found.tiered_len;
             // Parsing the batch headers of a remainder costs a fraction of encoding it.
             work += found.records.encoded_len() + found.records.remainder_len() / 8;
             results.push(found);
@@ -233,6 +242,7 @@ impl Fetch<'_> {
         left: usize,
         at_least_one: bool,
         stall: bool,
+        tiered_len: usize,
     ) -> ReadResult {
         let partition = match &planned.partition {
             Ok(partition) => partition,
@@ -246,7 +256,7 @@ impl Fetch<'_> {
         let Some(from) = Offset::from_wire(requested.fetch_offset) else {
             return ReadResult::failed(ResponseError::OffsetOutOfRange);
         };
-        match diverging(partition, requested, from) {
+        match diverging(self.broker.tiers(), partition, requested, from) {
             Ok(None) => {}
             Ok(Some(diverging)) => {
                 return ReadResult {
@@ -279,6 +289,15 @@ impl Fetch<'_> {
             any_replica: self.version >= ANY_REPLICA_SINCE,
             stall,
         };
+        let failed = |error| match self.broker.tiers().redirect(
+            partition,
+            from,
+            error,
+            Some(self.holder.principal()),
+        ) {
+            Ok(tier) => self.read_tiered(planned, &tier, from, budget, tiered_len),
+            Err(error) => self.read_failed(planned, error),
+        };
         match partition.read_unverified(from, budget, self.isolation, fence) {
             Ok(Lookup::Cold { fetching, offsets }) => ReadResult {
                 fetching: Some(fetching),
@@ -287,14 +306,14 @@ impl Fetch<'_> {
                 ..ReadResult::empty(Some(offsets))
             },
             Ok(Lookup::Done(readable)) => self
-                .encode(planned, partition, readable, from)
+                .encode(planned, Some(partition), readable, from)
                 .unwrap_or_else(|corrupt| {
                     let budget = ReadBudget {
                         stall: true,
                         ..budget
                     };
                     match partition.read(from, budget, self.isolation, fence) {
-                        Err(error) => self.read_failed(planned, error),
+                        Err(error) => failed(error),
                         Ok(_) => {
                             self.broker.log_corrupt(&planned.label(), &corrupt);
                             planned.request_scrub();
@@ -302,15 +321,15 @@ impl Fetch<'_> {
                         }
                     }
                 }),
-            Err(error) => self.read_failed(planned, error),
+            Err(error) => failed(error),
         }
     }
 
     /// Converts the batches that were read to v2 batches. Fails if the first one is corrupt.
-    fn encode(
+    pub(super) fn encode(
         &self,
         planned: &FetchTarget,
-        partition: &Arc<Partition>,
+        partition: Option<&Arc<Partition>>,
         readable: Readable,
         from: Offset,
     ) -> Result<ReadResult, Corrupt> {
@@ -401,6 +420,7 @@ impl Fetch<'_> {
 /// Returns the epoch and end offset at which the client's log diverges from this one, if it does.
 /// Requires the request's `last_fetched_epoch` (KIP-595).
 fn diverging(
+    tiers: &Tiers,
     partition: &Partition,
     asked: &FetchParams,
     from: Offset,
@@ -409,7 +429,7 @@ fn diverging(
         return Ok(None);
     };
     let fence = LeaderEpoch::from_wire(asked.current_epoch);
-    let Some(end) = partition.epoch_end(last, fence)? else {
+    let Some(end) = tiers.epoch_end(partition, last, fence)? else {
         let Offsets { start, end, .. } = partition.offsets();
         return Err(OffsetError::OutOfRange {
             asked: from,

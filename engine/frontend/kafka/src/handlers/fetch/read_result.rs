@@ -1,6 +1,7 @@
 //! The result of reading one partition for a Fetch request.
 
 use bytes::Bytes;
+use highwater_broker::Loading;
 use highwater_log::AbortedTransaction;
 use highwater_partition::{Fetching, OffsetError, Offsets};
 use highwater_types::{BrokerId, LeaderEpoch, Offset};
@@ -25,6 +26,10 @@ pub(super) struct ReadResult {
     pub(super) aborted: Vec<AbortedTransaction>,
     /// Set if the bytes are not in the page cache. The fetch awaits this load before it responds.
     pub(super) fetching: Option<Fetching>,
+    /// Set while tiered records are loading. The fetch may respond without them.
+    pub(super) loading: Option<Loading>,
+    /// The bytes that were read or requested from the tier.
+    pub(super) tiered_len: usize,
     /// Number of bytes read, in their stored format.
     pub(super) len: usize,
     /// Whether the read has fewer than `min_bytes` and leaves out readable records.
@@ -43,6 +48,8 @@ impl ReadResult {
             records: Records::default(),
             aborted: Vec::new(),
             fetching: None,
+            loading: None,
+            tiered_len: 0,
             len: 0,
             is_short: false,
         }

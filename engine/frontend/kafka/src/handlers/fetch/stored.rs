@@ -31,7 +31,8 @@ const BATCH_COUNT_MAX: usize = 16 << 10;
 
 /// Unverified batches that were read from a partition.
 pub(super) struct StoredRead<'a> {
-    pub(super) partition: &'a Arc<Partition>,
+    /// Where a [`Remainder`] reads the batches again; `None` if they are not on disk.
+    pub(super) partition: Option<&'a Arc<Partition>>,
     /// Not empty.
     pub(super) bytes: &'a [u8],
     pub(super) seed: CrcSeed,
@@ -121,7 +122,7 @@ impl StoredRead<'_> {
             .filter(|it| it.bytes.len() <= PIECE_BYTES_MAX)?;
         codecs.push(&first.head);
         let mut rest = Remainder {
-            partition: Arc::clone(self.partition),
+            partition: Arc::clone(self.partition?),
             seed: self.seed,
             next: first.head.end_offset(),
             len: 0,

@@ -1,0 +1,194 @@
+//! Deletes the objects that no tier and no backup refers to. Nothing else deletes chunks or manifests.
+//!
+//! An object is deleted if two passes find it unreferenced, and its writer is finished. Only a backup
+//! that began before the end of the first pass can refer to it again, so the second waits for those.
+//! This covers expired chunks, old manifests, deleted topics and backups, and failed uploads alike.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use highwater_metadata::MetadataState;
+use highwater_protocol_peer::PeerRejection;
+use highwater_remote::{CONTENTS_DIR, ClusterStore, ObjectId};
+use highwater_runtime::{ObjectError, ObjectErrorKind};
+use highwater_types::{Extent, ObjectName, TopicIdPartition};
+
+use crate::context::BrokerContext;
+use crate::remote::{Activity, RemoteError, RemoteStore};
+
+const TICK: Duration = Duration::from_millis(500);
+/// A pass remembers about this many objects, in 60 MiB. Later passes find the rest.
+const CANDIDATES_MAX: usize = 1_000_000;
+const CONCURRENT_DELETES: usize = 16;
+/// Every so many passes also list the directories whose references have not changed.
+const FULL_PASS_EVERY: u64 = 24;
+
+/// The roots of the manifests in one directory, by name.
+type Roots = BTreeMap<ObjectName, Extent>;
+
+pub(super) struct Collector {
+    ctx: Arc<BrokerContext>,
+    store: Arc<RemoteStore>,
+    /// What the previous pass found unreferenced.
+    candidates: BTreeMap<TopicIdPartition, BTreeSet<ObjectName>>,
+    /// The last backup that had begun at the end of that pass.
+    awaited_backup: u64,
+    /// The directories that had only referenced objects, each with a digest of its roots.
+    clean: BTreeMap<TopicIdPartition, u64>,
+    pass_count: u64,
+}
+
+impl Collector {
+    pub(super) fn new(ctx: &Arc<BrokerContext>, store: &Arc<RemoteStore>) -> Self {
+        Self {
+            ctx: Arc::clone(ctx),
+            store: Arc::clone(store),
+            candidates: BTreeMap::new(),
+            awaited_backup: 0,
+            clean: BTreeMap::new(),
+            pass_count: 0,
+        }
+    }
+
+    /// Runs until the broker stops.
+    pub(super) async fn run(mut self) {
+        let (ctx, mut passed_at) = (Arc::clone(&self.ctx), None);
+        while !ctx.is_stopping() {
+            let delay = Duration::from_millis(ctx.settings().remote.delete_delay_ms);
+            if !ctx.metadata.is_controller() {
+                (self, passed_at) = (Self::new(&ctx, &self.store), None);
+            } else if passed_at.is_none_or(|at| ctx.runtime.mono() - at >= delay)
+                && !self.awaits_backup(&ctx.metadata.state())
+            {
+                match self.pass().await {
+                    Ok(()) | Err(RemoteError::Peer(_) | RemoteError::NotConfigured) => {}
+                    Err(error) => self.store.report(Activity::Cleanup, error),
+                }
+                passed_at = Some(ctx.runtime.mono());
+            }
+            ctx.runtime.sleep(TICK).await;
+        }
+    }
+
+    fn awaits_backup(&self, state: &MetadataState) -> bool {
+        state
+            .backups()
+            .running
+            .as_ref()
+            .is_some_and(|it| it.id <= self.awaited_backup)
+    }
+
+    async fn pass(&mut self) -> Result<(), RemoteError> {
+        let store = self.store.open()?;
+        // In this order, a partition that the state lacks was deleted, and a backup that the state
+        // shows as finished is listed.
+        let partitions = store.partitions().await?;
+        let state = self.current_state().await?;
+        let (mut roots, contents) = references(&store, &state).await?;
+        self.pass_count += 1;
+        let (mut candidates, mut clean, mut count) = (BTreeMap::new(), BTreeMap::new(), 0);
+        for key in partitions {
+            let roots = roots.remove(&key).unwrap_or_default();
+            let digest = roots.keys().fold(state.backups().last_id, |sum, it| {
+                sum.wrapping_add(it.nonce)
+            });
+            if self.clean.get(&key) == Some(&digest)
+                && !roots.is_empty()
+                && !self.pass_count.is_multiple_of(FULL_PASS_EVERY)
+            {
+                clean.insert(key, digest);
+                continue;
+            }
+            let live = if key == CONTENTS_DIR {
+                contents.clone()
+            } else {
+                BTreeSet::new()
+            };
+            let mut names = match unreferenced(&store, key, &roots, live).await {
+                // Nothing in a directory with a damaged manifest is deleted.
+                Err(error)
+                    if matches!(
+                        error.kind,
+                        ObjectErrorKind::NotFound | ObjectErrorKind::Corrupt
+                    ) =>
+                {
+                    self.store.report(Activity::Cleanup, error);
+                    continue;
+                }
+                names => names?,
+            };
+            clean.extend(names.is_empty().then_some((key, digest)));
+            names.retain(|it| state.is_writer_finished(key, it.writer));
+            let earlier = self.candidates.remove(&key).unwrap_or_default();
+            let (due, mut new): (Vec<_>, _) =
+                names.into_iter().partition(|it| earlier.contains(it));
+            for names in due.chunks(CONCURRENT_DELETES) {
+                self.ctx.runtime.mark("remote.deleting");
+                try_join_all(names.iter().map(|it| store.delete(ObjectId(key, *it)))).await?;
+                self.store.counters.deleted_objects.add(names.len() as u64);
+            }
+            new.truncate(CANDIDATES_MAX - count);
+            count += new.len();
+            candidates.insert(key, BTreeSet::from_iter(new));
+        }
+        self.awaited_backup = self.current_state().await?.backups().last_id;
+        (self.candidates, self.clean) = (candidates, clean);
+        Ok(())
+    }
+
+    /// The metadata with everything that was committed before this call.
+    async fn current_state(&self) -> Result<Arc<MetadataState>, PeerRejection> {
+        let metadata = &self.ctx.metadata;
+        if metadata.is_still_controller().await {
+            Ok(metadata.state())
+        } else {
+            Err(PeerRejection::NotController(None))
+        }
+    }
+}
+
+/// The roots of all tiers and backups, and the contents objects of the backups.
+async fn references(
+    store: &ClusterStore,
+    state: &MetadataState,
+) -> Result<(BTreeMap<TopicIdPartition, Roots>, BTreeSet<ObjectName>), ObjectError> {
+    let (mut roots, mut contents) = (BTreeMap::<_, Roots>::new(), BTreeSet::new());
+    let mut add = |key, root: Option<Extent>| {
+        roots
+            .entry(key)
+            .or_default()
+            .extend(root.map(|it| (it.object, it)))
+    };
+    state.tiers().for_each(|(key, it)| add(key, it.log.root));
+    for id in store.backup_ids().await? {
+        let summary = match store.backup_summary(id).await {
+            Err(error) if error.kind == ObjectErrorKind::NotFound => continue,
+            summary => summary?,
+        };
+        contents.insert(summary.contents);
+        for (key, copy) in store.backup_contents(&summary).await?.partitions {
+            add(key, copy.tiered.root);
+            add(key, copy.log.root);
+        }
+    }
+    Ok((roots, contents))
+}
+
+/// The objects of `key` that are neither in `live` nor under one of `roots`.
+async fn unreferenced(
+    store: &ClusterStore,
+    key: TopicIdPartition,
+    roots: &Roots,
+    mut live: BTreeSet<ObjectName>,
+) -> Result<Vec<ObjectName>, ObjectError> {
+    for root in roots.values() {
+        store
+            .extents(key, Some(*root), |it| live.insert(it.object))
+            .await?;
+    }
+    let mut names = store.names(key).await?;
+    names.retain(|it| !live.contains(it));
+    Ok(names)
+}

@@ -1,0 +1,91 @@
+//! The requests that create, describe, list and delete backups.
+
+use std::sync::Arc;
+
+use highwater_protocol_peer::{
+    BackupStatus, CopyPartition, CreateBackup, DeleteBackup, DescribeBackup, Handlers, ListBackups,
+    PeerRejection,
+};
+use highwater_types::BackupState;
+
+use super::{Backups, list};
+use crate::controller::requests::commit_rejection;
+use crate::remote::RemoteError;
+
+impl Backups {
+    pub(crate) fn add_handlers(self: &Arc<Self>, handlers: &mut Handlers) {
+        handlers.add(self, async |this, _, request: CopyPartition| {
+            Ok(this.copier.step(request).await?)
+        });
+        handlers.add(self, async |this, _, _: ListBackups| {
+            Ok(list(&this.store.open()?).await?)
+        });
+        handlers.add(self, async |this, from, request: CreateBackup| {
+            let create = async {
+                Ok(this
+                    .begin(&this.store.check_again().await?, false, request.is_full)
+                    .await?)
+            };
+            this.client.on_controller(from, &request, create).await
+        });
+        handlers.add(self, async |this, from, request: DescribeBackup| {
+            this.client
+                .on_controller(from, &request, async { Ok(this.status()) })
+                .await
+        });
+        handlers.add(self, async |this, from, request: DeleteBackup| {
+            this.client
+                .on_controller(from, &request, async { Ok(this.delete(request.id).await?) })
+                .await
+        });
+    }
+
+    fn status(&self) -> BackupStatus {
+        let state = BackupState::clone(self.ctx.metadata.state().backups());
+        BackupStatus {
+            url: self
+                .ctx
+                .settings()
+                .remote
+                .store
+                .as_ref()
+                .map(|it| it.url.clone()),
+            state,
+            progress: self.progress.lock().clone(),
+        }
+    }
+
+    async fn delete(&self, id: u64) -> Result<bool, RemoteError> {
+        let metadata = &self.ctx.metadata;
+        if self.abandon(id, None).await? {
+            return Ok(true);
+        }
+        if metadata
+            .state()
+            .backups()
+            .running
+            .as_ref()
+            .is_some_and(|it| it.id == id)
+        {
+            return Err(PeerRejection::unavailable("the backup is about to complete").into());
+        }
+        let store = self.store.open()?;
+        let (found, others): (Vec<_>, _) =
+            list(&store).await?.into_iter().partition(|it| it.0 == id);
+        // First, so that the age of the last backup is never that of a deleted one.
+        let changed = metadata.change_backups(|state| {
+            if state.last.as_ref().is_some_and(|it| it.id == id) {
+                state.last = others.into_iter().rev().find_map(|(_, it)| it.ok());
+            }
+            state
+                .failure
+                .take_if(|it| it.id == id && it.error.is_some())
+                .is_some()
+        });
+        let had_failed = changed.await.map_err(commit_rejection)?;
+        if !found.is_empty() {
+            store.delete_backup(id).await?;
+        }
+        Ok(had_failed || !found.is_empty())
+    }
+}

@@ -1,0 +1,79 @@
+//! Commands that change tiers and the state of backups.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use highwater_runtime::ObjectsConfig;
+use highwater_types::{BackupState, BrokerId, LeaderEpoch, Tier, TopicIdPartition};
+
+use super::{CommitError, ConfigsChange, Metadata};
+use crate::state_machine::Draft;
+use crate::{MetadataRecord, MetadataState};
+
+impl Metadata {
+    /// Replaces a tier if [`MetadataState::accepts_tier`], and returns whether it did.
+    ///
+    /// # Errors
+    /// [`CommitError`].
+    pub async fn commit_tier(
+        &self,
+        partition: TopicIdPartition,
+        leader_epoch: LeaderEpoch,
+        tier: Tier,
+    ) -> Result<bool, CommitError<Infallible>> {
+        let command = |draft: &mut Draft<'_>| {
+            let is_accepted = draft
+                .state()
+                .accepts_tier(partition, leader_epoch, tier.sequence);
+            if is_accepted {
+                draft.add(MetadataRecord::TierChanged {
+                    partition,
+                    tier: Arc::new(tier),
+                });
+            }
+            Ok(is_accepted)
+        };
+        Ok(self.run(command, false).await?.0)
+    }
+
+    /// Applies `change` to the latest state of backups, and returns its result.
+    ///
+    /// # Errors
+    /// [`CommitError`].
+    pub async fn change_backups<T>(
+        &self,
+        change: impl FnOnce(&mut BackupState) -> T,
+    ) -> Result<T, CommitError<Infallible>> {
+        let command = |draft: &mut Draft<'_>| {
+            let mut backups = Arc::clone(draft.state().backups());
+            let result = change(Arc::make_mut(&mut backups));
+            if backups != *draft.state().backups() {
+                draft.add(MetadataRecord::BackupsChanged { backups });
+            }
+            Ok(result)
+        };
+        Ok(self.run(command, false).await?.0)
+    }
+
+    /// The object store of `broker`, or of all with `None`, before and after `change`. Returns `None`
+    /// if the change is invalid.
+    #[must_use]
+    pub fn stores_around(
+        &self,
+        broker: Option<BrokerId>,
+        change: ConfigsChange<'_>,
+    ) -> Option<[Option<ObjectsConfig>; 2]> {
+        let (before, statics) = (self.state(), self.statics());
+        let record = match change {
+            ConfigsChange::Ops(ops) => before.alter_broker_configs(broker, ops, statics),
+            ConfigsChange::Replace(all) => before.replace_broker_configs(broker, all, statics),
+        };
+        let mut after = MetadataState::clone(&before);
+        after.apply(&record.ok()?).ok()?;
+        Some([&*before, &after].map(|it| {
+            it.layers(broker.unwrap_or(self.broker()), statics)
+                .remote_settings()
+                .store
+        }))
+    }
+}

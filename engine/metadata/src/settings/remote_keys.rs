@@ -1,0 +1,95 @@
+//! The settings of the object store, of backups and of tiered storage.
+
+use highwater_runtime::ObjectsConfig;
+
+use super::key::{bool, int, key, long, same};
+use super::{Key, Kind, Layers};
+
+/// The keys that a backup leaves out.
+pub const STORE_CREDENTIAL_KEYS: [&str; 2] = [
+    "remote.storage.s3.access.key.id",
+    "remote.storage.s3.secret.access.key",
+];
+
+/// Sorted by name.
+#[rustfmt::skip]
+pub(super) static TOPIC: &[Key] = &[
+    key("local.retention.bytes", long(-2), Some("-2"), "On a tiered topic, the local size of a partition above which uploaded segments are deleted from disk. Topics with a negative value share a quarter of the volume.").synonyms(&[same("log.local.retention.bytes")]),
+    key("local.retention.ms", long(-2), Some("-2"), "On a tiered topic, an uploaded segment is deleted from disk when its newest record reaches this age. With a negative value, `retention.ms` applies.").synonyms(&[same("log.local.retention.ms")]),
+    key("remote.log.copy.disable", bool(), Some("false"), "Stops the uploads of a tiered topic. Its tiered records stay readable until they expire."),
+    key("remote.log.delete.on.disable", bool(), Some("false"), "Confirms that turning off `remote.storage.enable` deletes the records that are no longer on disk."),
+    key("remote.storage.enable", bool(), Some("false"), "Whether the topic is tiered: its records are uploaded to `remote.storage.url`, and read from there once they are deleted from disk. Not for compacted topics."),
+];
+
+/// Sorted by name.
+#[rustfmt::skip]
+pub(super) static BROKER: &[Key] = &[
+    key("backup.interval.ms", long(0), Some("0"), "The time between the starts of two backups to `remote.storage.url`; 0 for no schedule. Specific to Highwater."),
+    key("backup.retention.count", int(1), Some("30"), "How many scheduled backups are kept. Those from `highwater backup create` stay until they are deleted. Specific to Highwater."),
+    key("log.local.retention.bytes", long(-2), Some("-2"), "The default of `local.retention.bytes`."),
+    key("log.local.retention.ms", long(-2), Some("-2"), "The default of `local.retention.ms`."),
+    key("remote.log.manager.copier.thread.pool.size", Kind::Int { min: 1, max: 64 }, Some("2"), "How many partitions a broker uploads at once for tiering, and how many for a backup. Each takes up to 16 MiB of memory.").at_start(),
+    key("remote.storage.delete.delay.ms", long(100), Some("3600000"), "An object is deleted once nothing has referred to it for at least this long, so that reads in progress can finish. Specific to Highwater."),
+    key(STORE_CREDENTIAL_KEYS[0], Kind::Password, None, "The access key id. Without it, the credentials come from the `AWS_` environment variables, or from the role of the instance or pod. Specific to Highwater."),
+    key("remote.storage.s3.endpoint", Kind::Text, None, "The `http://` or `https://` URL of an S3-compatible server. Unset for AWS. Specific to Highwater."),
+    key("remote.storage.s3.region", Kind::Text, None, "The region of the bucket. The default is `AWS_REGION`, or else `us-east-1`. Specific to Highwater."),
+    key(STORE_CREDENTIAL_KEYS[1], Kind::Password, None, "The secret of the access key. Specific to Highwater."),
+    key("remote.storage.url", Kind::Text, None, "Where backups and tiered records are stored: `s3://BUCKET/PREFIX`, or `file:///DIRECTORY` with a directory that all brokers share. Specific to Highwater."),
+];
+
+/// The settings of a tiered topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TierSettings {
+    /// False with `remote.log.copy.disable`, or if a broker default makes the topic compacted.
+    pub uploads: bool,
+    /// `local.retention.bytes`, unless it is negative.
+    pub local_retention_bytes: Option<u64>,
+    /// `local.retention.ms`, unless it is negative.
+    pub local_retention_ms: Option<u64>,
+}
+
+impl TierSettings {
+    /// The size at which segments roll at the latest, because only sealed ones can be deleted.
+    pub(super) fn segment_bytes_max(&self) -> Option<u64> {
+        self.local_retention_bytes
+            .map(|bytes| bytes.clamp(1 << 20, 16 << 20).max(bytes / 4))
+    }
+}
+
+/// A broker's settings for the object store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RemoteSettings {
+    /// `None` without `remote.storage.url`.
+    pub store: Option<ObjectsConfig>,
+    /// `remote.storage.delete.delay.ms`.
+    pub delete_delay_ms: u64,
+    /// `remote.log.manager.copier.thread.pool.size`.
+    pub uploads_max: usize,
+    /// `backup.interval.ms`, unless it is 0.
+    pub backup_interval_ms: Option<i64>,
+    /// `backup.retention.count`.
+    pub backups_kept: usize,
+}
+
+impl Layers<'_> {
+    /// The effective settings for the object store.
+    #[must_use]
+    pub fn remote_settings(&self) -> RemoteSettings {
+        let text = |name| self.broker_value(name).map(|it| it.value);
+        RemoteSettings {
+            store: text("remote.storage.url").map(|url| ObjectsConfig {
+                url,
+                endpoint: text("remote.storage.s3.endpoint"),
+                region: text("remote.storage.s3.region"),
+                access_key_id: text(STORE_CREDENTIAL_KEYS[0]),
+                secret_access_key: text(STORE_CREDENTIAL_KEYS[1]),
+            }),
+            delete_delay_ms: self
+                .number("remote.storage.delete.delay.ms")
+                .cast_unsigned(),
+            uploads_max: self.number("remote.log.manager.copier.thread.pool.size") as usize,
+            backup_interval_ms: Some(self.number("backup.interval.ms")).filter(|it| *it > 0),
+            backups_kept: self.number("backup.retention.count") as usize,
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! The tiers of the partitions, and the state of backups (ADR 43).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use highwater_types::{BackupState, LeaderEpoch, ObjectWriter, Tier, TopicId, TopicIdPartition};
+
+use super::{AlterConfigError, MetadataRecord, MetadataState, Topic};
+use crate::settings::{Layers, STORE_CREDENTIAL_KEYS};
+
+/// What the metadata knows about the object store.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct RemoteState {
+    tiers: BTreeMap<TopicId, Arc<BTreeMap<u32, Arc<Tier>>>>,
+    pub(super) backups: Arc<BackupState>,
+}
+
+impl RemoteState {
+    pub(super) fn set_tier(&mut self, key: TopicIdPartition, tier: &Arc<Tier>) {
+        Arc::make_mut(self.tiers.entry(key.topic).or_default())
+            .insert(key.partition, Arc::clone(tier));
+    }
+
+    /// Keeps the sequence numbers, so that an upload in progress cannot commit if tiering is enabled
+    /// again.
+    pub(super) fn clear_tiers(&mut self, topic: TopicId) {
+        for tier in self
+            .tiers
+            .get_mut(&topic)
+            .into_iter()
+            .flat_map(|it| Arc::make_mut(it).values_mut())
+        {
+            *tier = Arc::new(Tier {
+                sequence: tier.sequence.wrapping_add(1),
+                ..Tier::default()
+            });
+        }
+    }
+
+    pub(super) fn remove_topic(&mut self, topic: TopicId) {
+        self.tiers.remove(&topic);
+    }
+
+    pub(super) fn records(&self) -> impl Iterator<Item = MetadataRecord> {
+        let tiers = self
+            .tiers()
+            .map(|(partition, tier)| MetadataRecord::TierChanged {
+                partition,
+                tier: Arc::clone(tier),
+            });
+        let backups = Some(Arc::clone(&self.backups)).filter(|it| **it != BackupState::default());
+        tiers.chain(backups.map(|backups| MetadataRecord::BackupsChanged { backups }))
+    }
+
+    fn tiers(&self) -> impl Iterator<Item = (TopicIdPartition, &Arc<Tier>)> {
+        self.tiers.iter().flat_map(|(topic, tiers)| {
+            tiers
+                .iter()
+                .map(|(index, tier)| (TopicIdPartition::new(*topic, *index), tier))
+        })
+    }
+}
+
+impl Topic {
+    /// The value of `remote.storage.enable`.
+    #[must_use]
+    pub fn is_tiered(&self) -> bool {
+        self.has_flag("remote.storage.enable")
+    }
+
+    /// Validates the settings of tiered storage after a change. Source: KIP-405, KIP-950.
+    pub(crate) fn check_tiering(
+        &self,
+        was_tiered: bool,
+        layers: Layers<'_>,
+    ) -> Result<(), AlterConfigError> {
+        let reject = |why| Err(AlterConfigError::Tiering { why });
+        if !self.is_tiered() {
+            if was_tiered && !self.has_flag("remote.log.delete.on.disable") {
+                return reject(
+                    "disabling it deletes the tiered records. Set remote.log.delete.on.disable=true to \
+                    confirm that, or remote.log.copy.disable=true to keep them and stop uploading",
+                );
+            }
+            return Ok(());
+        }
+        let settings = layers.topic_settings(self);
+        let exceeds = |key: &str, total: Option<u64>| {
+            let local = self.configs.get(key).and_then(|it| it.parse::<i64>().ok());
+            local
+                .zip(total)
+                .is_some_and(|(local, total)| local != -2 && local.cast_unsigned() > total)
+        };
+        if self.internal || settings.cleanup_policy.compact {
+            reject("it is not available for compacted or internal topics")
+        } else if !was_tiered && layers.remote_settings().store.is_none() {
+            reject("no object store is configured. Set the broker setting remote.storage.url first")
+        } else if exceeds("local.retention.ms", settings.retention_ms) {
+            reject("local.retention.ms must not exceed retention.ms")
+        } else if exceeds("local.retention.bytes", settings.retention_bytes) {
+            reject("local.retention.bytes must not exceed retention.bytes")
+        } else {
+            Ok(())
+        }
+    }
+
+    fn has_flag(&self, key: &str) -> bool {
+        self.configs.get(key).is_some_and(|it| it == "true")
+    }
+}
+
+impl MetadataState {
+    /// The tier of a partition, which may be empty; `None` before its first change.
+    #[must_use]
+    pub fn tier(&self, key: TopicIdPartition) -> Option<&Arc<Tier>> {
+        self.remote.tiers.get(&key.topic)?.get(&key.partition)
+    }
+
+    /// All tiers.
+    pub fn tiers(&self) -> impl Iterator<Item = (TopicIdPartition, &Arc<Tier>)> {
+        self.remote.tiers()
+    }
+
+    /// The running backup and the last one.
+    #[must_use]
+    pub fn backups(&self) -> &Arc<BackupState> {
+        &self.remote.backups
+    }
+
+    /// Whether the leader of `leader_epoch` may commit a tier with the number `sequence`.
+    #[must_use]
+    pub fn accepts_tier(
+        &self,
+        key: TopicIdPartition,
+        leader_epoch: LeaderEpoch,
+        sequence: u64,
+    ) -> bool {
+        self.topic_by_id(key.topic).is_some_and(|it| it.is_tiered())
+            && self
+                .partition_by_id(key)
+                .is_some_and(|it| it.leader_epoch == leader_epoch)
+            && self.tier(key).map_or(0, |it| it.sequence).wrapping_add(1) == sequence
+    }
+
+    /// Whether `writer` can no longer commit anything for `key`. This state must be recent enough to
+    /// have had the partition.
+    #[must_use]
+    pub fn is_writer_finished(&self, key: TopicIdPartition, writer: ObjectWriter) -> bool {
+        match writer {
+            ObjectWriter::Tier {
+                leader_epoch,
+                sequence,
+            } => {
+                self.partition_by_id(key)
+                    .is_none_or(|it| it.leader_epoch > leader_epoch)
+                    || self.tier(key).is_some_and(|it| it.sequence >= sequence)
+            }
+            ObjectWriter::Backup(id) => {
+                id <= self.backups().last_id
+                    && self.backups().running.as_ref().is_none_or(|it| it.id != id)
+            }
+        }
+    }
+
+    /// The snapshot for a backup: without the store's credentials, tiers, backups and sealed segments.
+    #[must_use]
+    pub fn to_backup_snapshot(&self) -> Bytes {
+        let mut state = Self {
+            remote: RemoteState::default(),
+            sealed: super::Sealed::default(),
+            ..self.clone()
+        };
+        for configs in state
+            .broker_configs
+            .values_mut()
+            .chain([&mut state.cluster_configs])
+        {
+            configs.retain(|key, _| !STORE_CREDENTIAL_KEYS.contains(&key.as_str()));
+        }
+        state.to_snapshot()
+    }
+}

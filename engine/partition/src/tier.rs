@@ -1,0 +1,75 @@
+//! What tiered storage and backups need from a partition (ADR 43).
+//!
+//! Nothing else in this crate knows about tiers: its log start offset is the local one.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use highwater_log::{AbortedTransaction, CleanError, ReadError};
+use highwater_runtime::warn;
+use highwater_types::{Offset, Tier};
+
+use crate::partition::State;
+use crate::{OffsetError, Partition};
+
+impl Partition {
+    /// The aborted transactions that overlap `offsets`, which are below the last stable offset.
+    ///
+    /// # Errors
+    /// [`OffsetError`] if the log no longer has all of them, or corruption hides a marker.
+    pub fn aborted_transactions(
+        &self,
+        offsets: Range<Offset>,
+    ) -> Result<Vec<AbortedTransaction>, OffsetError> {
+        let found = self.with_log(|log| {
+            if offsets.start < log.start() {
+                return Err(ReadError::OutOfRange {
+                    requested: offsets.start,
+                    start: log.start(),
+                    end: log.end(),
+                });
+            }
+            log.aborted_transactions(offsets.start, offsets.end)
+        });
+        found.map_err(|error| self.on_read_error(error))
+    }
+
+    /// Waits until the records before `end` are fsynced.
+    ///
+    /// # Errors
+    /// [`CleanError`] if the disk fails or takes too long.
+    pub async fn await_synced(self: &Arc<Self>, end: Offset) -> Result<(), CleanError> {
+        self.await_log(|state| Ok(state.log.synced() >= end)).await
+    }
+
+    /// Restarts a log that is shorter than `tier`, or diverges from it, at the end of the tier.
+    /// Returns false if that failed, so that this replica must not lead.
+    pub(crate) fn continue_from_tier(self: &Arc<Self>, state: &mut State, tier: &Tier) -> bool {
+        let (end, own_end) = (tier.log.end, state.log.end());
+        let own_epoch = state.log.epoch_at(Offset(end.0.saturating_sub(1)));
+        let diverges = state.unclean > tier.extended_in
+            && own_epoch
+                .zip(tier.log.last_epoch())
+                .is_some_and(|(own, last)| own != last);
+        if own_end >= end && !diverges {
+            return true;
+        }
+        if own_end >= end && state.log.epoch_newest() > Some(tier.extended_in) {
+            // The records after the tier come from a leader that continued it, and may be committed.
+            let start = state
+                .log
+                .delete_before(end)
+                .expect("the log reaches that offset");
+            state.offsets.advance_start(start);
+            return true;
+        }
+        self.runtime.mark("partition.continues-from-tier");
+        warn!(
+            self.runtime, topic = %self.name().topic, partition = self.name().partition,
+            "partition {}: the local log, which ends at offset {own_end}, lacks tiered records; \
+             restarting it at offset {end}, the end of the tier",
+            self.name()
+        );
+        self.truncate_fully_and_start_at(state, end)
+    }
+}

@@ -1,0 +1,77 @@
+//! The two objects that describe a backup. A backup exists if and only if its summary does.
+
+use bytes::Bytes;
+use highwater_codec::encoded;
+use highwater_runtime::{ObjectError, ObjectFuture};
+use highwater_types::{
+    BackupSummary, LogCopy, ObjectKind, ObjectName, ObjectWriter, TopicId, TopicIdPartition,
+};
+
+use crate::{ClusterStore, ObjectId};
+
+/// The contents of backups are in the directory of this partition, which no topic has.
+pub const CONTENTS_DIR: TopicIdPartition = TopicIdPartition {
+    topic: TopicId::NONE,
+    partition: 0,
+};
+
+encoded! {
+    /// What a restore needs.
+    #[derive(Clone, Debug, Default, PartialEq, Eq)]
+    pub struct BackupContents {
+        /// A snapshot of the metadata from after the last copy, without the store's credentials.
+        pub metadata: Bytes,
+        /// Ordered by partition. A partition of `metadata` that is not listed is restored empty.
+        pub partitions: Vec<(TopicIdPartition, LogCopy)>,
+    }
+}
+
+impl ClusterStore {
+    /// The ids of the complete backups, ascending.
+    pub async fn backup_ids(&self) -> Result<Vec<u64>, ObjectError> {
+        let names = self.objects().list(&self.key("backups")).await?;
+        let mut ids = Vec::from_iter(names.iter().filter_map(|it| it.parse::<u64>().ok()));
+        ids.sort_unstable();
+        Ok(ids)
+    }
+
+    /// Reads the summary of the backup `id`.
+    pub async fn backup_summary(&self, id: u64) -> Result<BackupSummary, ObjectError> {
+        self.read(&path_of(id)).await
+    }
+
+    /// Reads the contents of a backup.
+    pub async fn backup_contents(
+        &self,
+        summary: &BackupSummary,
+    ) -> Result<BackupContents, ObjectError> {
+        self.read(&ObjectId(CONTENTS_DIR, summary.contents).path())
+            .await
+    }
+
+    /// Writes the contents of the backup `id`.
+    pub async fn write_backup_contents(
+        &self,
+        id: u64,
+        contents: &BackupContents,
+    ) -> Result<ObjectName, ObjectError> {
+        let name = self.new_name(ObjectWriter::Backup(id), ObjectKind::Manifest);
+        self.write(&ObjectId(CONTENTS_DIR, name).path(), contents)
+            .await?;
+        Ok(name)
+    }
+
+    /// Writes a summary that the metadata quorum has committed, so a repeated write has the same bytes.
+    pub fn write_backup_summary(&self, summary: &BackupSummary) -> ObjectFuture<()> {
+        self.write(&path_of(summary.id), summary)
+    }
+
+    /// Deletes the summary of the backup `id`. The cluster later deletes what nothing else refers to.
+    pub fn delete_backup(&self, id: u64) -> ObjectFuture<()> {
+        self.objects().delete(&self.key(&path_of(id)))
+    }
+}
+
+fn path_of(id: u64) -> String {
+    format!("backups/{id}")
+}

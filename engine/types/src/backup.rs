@@ -1,0 +1,82 @@
+//! Describes backups, for the metadata quorum, the peer protocol and the object store (ADR 43).
+//! Times are in ms since the Unix epoch.
+
+use crate::{CompactionState, LeaderEpoch, ObjectName, RemoteLog};
+
+/// What the metadata quorum knows about backups. The list of backups is in the object store.
+///
+/// ```text
+///  none --create--> running --all copied--> running, with its summary --summary stored--> last
+///                      '--cancelled, or no progress--> failure
+/// ```
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BackupState {
+    /// The highest id that was assigned. Ids start at 1.
+    pub last_id: u64,
+    /// The backup in progress, whose id is `last_id`.
+    pub running: Option<RunningBackup>,
+    /// The newest complete backup.
+    pub last: Option<BackupSummary>,
+    /// The last failure, until a backup completes.
+    pub failure: Option<BackupFailure>,
+}
+
+/// A backup in progress.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RunningBackup {
+    /// Its id.
+    pub id: u64,
+    /// When it began.
+    pub started_ms: i64,
+    /// Whether `backup.interval.ms` started it.
+    pub is_scheduled: bool,
+    /// Whether it refers to no chunk of an earlier backup.
+    pub is_full: bool,
+    /// Set once everything is copied. The backup can then no longer fail.
+    pub summary: Option<BackupSummary>,
+}
+
+/// A complete backup.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BackupSummary {
+    /// Its id.
+    pub id: u64,
+    /// When it began. It has everything that was committed before.
+    pub started_ms: i64,
+    /// When everything was copied.
+    pub finished_ms: i64,
+    /// Whether `backup.interval.ms` started it, so that `backup.retention.count` applies.
+    pub is_scheduled: bool,
+    /// The number of topics, without the internal ones.
+    pub topic_count: u64,
+    /// The length of all chunks to which it refers.
+    pub stored_len: u64,
+    /// The length of the chunks that it added.
+    pub uploaded_len: u64,
+    /// The object with the metadata and the list of partitions.
+    pub contents: ObjectName,
+}
+
+/// A backup that did not complete.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BackupFailure {
+    /// Its id.
+    pub id: u64,
+    /// When it ended.
+    pub at_ms: i64,
+    /// The last error; `None` if an operator cancelled the backup.
+    pub error: Option<String>,
+}
+
+/// One partition in a backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LogCopy {
+    /// The partition's tier, whose chunks the backup shares. Unless it is empty, it ends at `log.start`.
+    pub tiered: RemoteLog,
+    /// The records that the backups have copied. Transactions may be open at their end.
+    pub log: RemoteLog,
+    /// The epoch of the leader that last extended the copy.
+    pub leader_epoch: LeaderEpoch,
+    /// What compaction has done to `log`.
+    pub compaction: CompactionState,
+}
