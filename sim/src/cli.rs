@@ -58,6 +58,9 @@ enum Command {
         /// Skip the seeds that neither rebalance nor decommission.
         #[arg(long)]
         rebalancing: bool,
+        /// Skip the seeds that have neither tiered storage nor backups.
+        #[arg(long)]
+        remote: bool,
         /// List how often each coverage event occurred, and in how many seeds.
         #[arg(long)]
         coverage: bool,
@@ -280,6 +283,7 @@ fn execute(command: Command) -> Result<u8, String> {
             secure,
             consumer_group,
             rebalancing,
+            remote,
             coverage,
             first,
             jobs,
@@ -300,6 +304,7 @@ fn execute(command: Command) -> Result<u8, String> {
                 only_secure: secure,
                 only_consumer_group: consumer_group,
                 only_rebalancing: rebalancing,
+                only_remote: remote,
                 lists_coverage: coverage,
                 jobs: jobs.count(),
                 mutant: bug.mutant,

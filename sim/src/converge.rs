@@ -74,7 +74,11 @@ pub async fn await_health(workload: &Workload) -> Result<(), Failure> {
             let report = node.health()?;
             let codes = report.codes();
             let is_right = if is_whole {
-                codes.iter().all(|code| LASTING_REASONS.contains(code))
+                // A clock that has stepped ahead stays there.
+                let is_by_clock = |code| code == "backup_overdue" && workload.plan.steps_clocks();
+                codes
+                    .iter()
+                    .all(|code| LASTING_REASONS.contains(code) || is_by_clock(*code))
             } else {
                 report.status == Status::Degraded && codes.contains(&"fenced_brokers")
             };
@@ -209,7 +213,8 @@ fn difference(workload: &Workload) -> Option<String> {
 
 /// Whether anything in this run deletes old records of the partition.
 fn may_be_shortened(workload: &Workload, topic: &Topic, partition: u32) -> bool {
-    *topic.name == *Expiring::Record.topic()
+    topic.is_tiered()
+        || *topic.name == *Expiring::Record.topic()
         || (workload.plan.place(&topic.name, partition))
             .is_some_and(|place| workload.may_advance_log_start(place))
 }

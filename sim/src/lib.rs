@@ -32,6 +32,7 @@ mod panic;
 pub mod plan;
 mod process;
 mod quorum;
+mod remote;
 mod replay;
 pub mod report;
 pub mod run;

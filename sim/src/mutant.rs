@@ -198,6 +198,14 @@ const PLANTED: &[(Mutant, ScenarioFile)] = planted! {
     Mutant::Engine(Bug::MqttClientIdUnchecked) => "security/mqtt-tenants",
     Mutant::Engine(Bug::MqttDeliveryUnchecked) => "security/mqtt-tenants",
     Mutant::Engine(Bug::MqttSessionOwnerIgnored) => "security/mqtt-tenants",
+    Mutant::Engine(Bug::ObjectKeyReused) => "remote/backup-of-sessions",
+    Mutant::Engine(Bug::TierDeletesBeforeCommit) => "remote/retention-across-failovers",
+    Mutant::Engine(Bug::TierBytesCountedTwice) => "remote/retention-across-failovers",
+    Mutant::Engine(Bug::TierStartsConfused) => "remote/transactions-across-failovers",
+    Mutant::Engine(Bug::TierAbortsFromLocalLog) => "remote/transactions-across-failovers",
+    Mutant::Engine(Bug::BackupCutsDataFirst) => "remote/backup-of-sessions",
+    Mutant::Engine(Bug::RestoreKeepsProducerIds) => "remote/backup-of-sessions",
+    Mutant::Engine(Bug::BackupIgnoresCleaner) => "remote/backup-during-compaction",
 };
 
 /// The single-node seeds that `.ci/run` runs.

@@ -10,7 +10,7 @@ use highwater_log::PAGE_CACHE_TRUST_FILE;
 use highwater_runtime::{DiskBackend, Lock, Runtime};
 use highwater_server::Server;
 use highwater_server::health::Report;
-use highwater_sim_runtime::{DiskEvent, Faults, Image, SimDisk, SimNet, Tear};
+use highwater_sim_runtime::{DiskEvent, Faults, Image, SimDisk, SimNet, SimObjects, Tear};
 
 use crate::exec::{self, Machine};
 use crate::latency::Device;
@@ -57,6 +57,7 @@ struct Inner {
     number: u8,
     plan: Plan,
     net: SimNet,
+    objects: SimObjects,
     device: Device,
     machine_state: MachineState,
     trace: Trace,
@@ -94,7 +95,14 @@ impl Node {
     }
 
     /// Creates the machine `number` with an empty disk. [`Node::start`] starts it.
-    pub fn new(number: u8, plan: Plan, net: &SimNet, trace: Trace, marks: Marks) -> Self {
+    pub fn new(
+        number: u8,
+        plan: Plan,
+        net: &SimNet,
+        objects: &SimObjects,
+        trace: Trace,
+        marks: Marks,
+    ) -> Self {
         let seed = seed_of(plan.seed, number);
         let device = Device::new(seed, plan.sync_mean);
         let disk = SimDisk::with_latency(seed, device.latency());
@@ -131,6 +139,7 @@ impl Node {
             number,
             plan,
             net: net.machine(number),
+            objects: objects.clone(),
             device,
             machine_state: MachineState::default(),
             trace,
@@ -184,6 +193,11 @@ impl Node {
     /// This machine's handle to the network.
     pub fn net(&self) -> &SimNet {
         &self.inner.net
+    }
+
+    /// The object store, which all machines share.
+    pub fn objects(&self) -> &SimObjects {
+        &self.inner.objects
     }
 
     /// The broker, while it is up. Callers must only inspect it.
@@ -326,6 +340,7 @@ impl Node {
             node: inner.number,
             disk,
             net: inner.net.clone(),
+            objects: inner.objects.clone(),
             clock: inner.plan.clock_of(inner.number),
             machine_state: inner.machine_state.clone(),
             buggify: inner.plan.buggify,

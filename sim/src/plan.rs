@@ -38,6 +38,7 @@ pub use crate::mqtt::bridge_plan::BridgePlan;
 pub use crate::mqtt::plan::{MqttClientPlan, MqttPlan, PublishPlan, SubscribePlan};
 pub use crate::mqtt::qos2_step::Qos2Step;
 pub use crate::mqtt::session_plan::{SessionPlan, SharedSubscriptionPlan};
+pub use crate::remote::plan::RemotePlan;
 pub use crate::security::plan::{Attack, SecurePlan};
 pub use bad_disks::DiskChange;
 pub use clients::{ClientsPlan, ExtraClient};
@@ -156,6 +157,8 @@ pub struct Plan {
     pub keyed: Option<KeyedPlan>,
     /// The users, ACLs and quotas, if the run has them.
     pub secure: Option<SecurePlan>,
+    /// Tiered storage and backups, if the run has an object store.
+    pub remote: Option<RemotePlan>,
     /// Producers.
     pub producers: Vec<ProducerPlan>,
     /// Number of consumers.
@@ -260,6 +263,7 @@ impl Plan {
         plan.add_compression();
         plan.add_retention_budget();
         plan.add_rebalancing();
+        plan.add_remote();
         plan
     }
 

@@ -13,7 +13,7 @@ use highwater_types::{BrokerId, Endpoint};
 
 use crate::log::clients::repeater;
 use crate::node::Node;
-use crate::plan::{Expiring, Plan, counted};
+use crate::plan::{Expiring, Plan, RemotePlan, counted};
 use crate::security;
 
 /// The directory of the broker's index store.
@@ -229,6 +229,9 @@ pub fn settings(plan: &Plan, node: u8) -> BTreeMap<&'static str, String> {
         pairs.extend(security::clients::broker_settings(secure));
         let protocols = "MQTT_SASL:SASL_PLAINTEXT".to_owned();
         pairs.push(("listener.security.protocol.map", protocols));
+    }
+    if plan.remote.is_some() {
+        pairs.extend(RemotePlan::SETTINGS.map(|(key, value)| (key, value.to_owned())));
     }
     if plan.racks {
         pairs.push(("broker.rack", format!("rack{node}")));

@@ -90,6 +90,8 @@ impl Totals {
             .chain(due(OF_SECURITY, self.clusters, IN_CLUSTERS_SEEDS))
             .chain(due(OF_CONSUMER_GROUPS, single_node, RARELY_SEEDS))
             .chain(due(OF_CONSUMER_GROUPS, self.clusters, IN_CLUSTERS_SEEDS))
+            .chain(due(OF_REMOTE, single_node, RARELY_SEEDS))
+            .chain(due(OF_REMOTE, self.clusters, IN_CLUSTERS_SEEDS))
             .chain(due(&API_EVENTS, self.clusters, IN_CLUSTERS_SEEDS))
             .collect()
     }
@@ -265,6 +267,19 @@ pub const OF_SECURITY: &[&str] = &[
     "workload.resource-exhausted",
     "workload.throttled",
     "workload.unauthenticated-closed",
+];
+
+/// The events of tiered storage and backups.
+const OF_REMOTE: &[&str] = &[
+    "backup.incremental",
+    "remote.deleting",
+    "tier.deleted-locally",
+    "tier.expired",
+    "tier.read",
+    "tier.read-failed",
+    "workload.backup-deleted",
+    "workload.backup-restored",
+    "workload.store-outage",
 ];
 
 /// Coverage events of the consumer protocol (KIP-848), which are required along with both [`RARELY`]

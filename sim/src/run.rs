@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
-use highwater_sim_runtime::{DiskCounts, SimNet};
+use highwater_sim_runtime::{DiskCounts, SimNet, SimObjects};
 
 use crate::check::{self, CheckInput, Judged};
 use crate::exec::{self, VirtualTime};
@@ -19,7 +19,7 @@ use crate::security::clients::SecureWorkload;
 use crate::trace::{CLIENTS_START, Event, PLAN, Trace, VIOLATION};
 use crate::workload::{Phase, Workload};
 use crate::world::SimCluster;
-use crate::{converge, keyed, mqtt, quorum, watch};
+use crate::{converge, keyed, mqtt, quorum, remote, watch};
 
 /// The virtual time after which a run fails. No healthy run comes close.
 const VIRTUAL_LIMIT: Duration = Duration::from_secs(600);
@@ -218,7 +218,17 @@ pub(crate) fn build(plan: Plan, trace: &Trace, marks: &Marks) -> Rc<Workload> {
         exec::now(),
         Event::Fault(format!("{PLAN} {seed}: {plan:?}").into()),
     );
-    let node = |number| Node::new(number, plan.clone(), &net, trace.clone(), marks.clone());
+    let objects = SimObjects::new(seed, Arc::new(VirtualTime));
+    let node = |number| {
+        Node::new(
+            number,
+            plan.clone(),
+            &net,
+            &objects,
+            trace.clone(),
+            marks.clone(),
+        )
+    };
     let nodes: Vec<Node> = (1..=plan.brokers).map(node).collect();
     let world = Rc::new(SimCluster::new(&plan, nodes, net, trace, marks));
     Workload::new(plan, world, trace.clone(), marks.clone())
@@ -330,6 +340,7 @@ async fn heal_and_check(
     secure: Option<SecureWorkload>,
 ) -> Result<Judged, Failure> {
     let is_single_node = workload.cluster.is_single_node();
+    let objects = remote::heal(workload);
     nemesis::heal(workload).await?;
     workload.reassignments_stopped.set(true);
     if !is_single_node {
@@ -362,6 +373,7 @@ async fn heal_and_check(
     }
     mqtt::clients::finish(workload).await?;
     let keyed = keyed::clients::finish(workload).await?;
+    remote::await_settled(workload, objects).await?;
     if !is_single_node {
         converge::await_equal_replicas(workload).await?;
     }
@@ -382,5 +394,6 @@ async fn heal_and_check(
         failures.extend(violations.map(|violation| Failure::safety(property, violation)));
     }
     let first = failures.into_iter().next();
-    first.map_or_else(|| Ok(Judged::of(&evidence)), Err)
+    first.map_or_else(|| remote::check(workload, &evidence), Err)?;
+    Ok(Judged::of(&evidence))
 }

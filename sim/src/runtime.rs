@@ -8,8 +8,11 @@ use std::time::Duration;
 
 use highwater_broker::audit::Category;
 use highwater_runtime::task::LocalBoxFuture;
-use highwater_runtime::{Disk, Kv, KvError, Lock, LogEvent, Net, Pool, Runtime, RuntimeBackend};
-use highwater_sim_runtime::{SimDisk, SimKv, SimNet, chance, stream};
+use highwater_runtime::{
+    Disk, Kv, KvError, Lock, LogEvent, Net, ObjectError, Objects, ObjectsConfig, Pool, Runtime,
+    RuntimeBackend,
+};
+use highwater_sim_runtime::{SimDisk, SimKv, SimNet, SimObjects, chance, stream};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
@@ -158,6 +161,8 @@ pub struct ProcessEnv {
     pub disk: SimDisk,
     /// The machine's handle to the network.
     pub net: SimNet,
+    /// The object store.
+    pub objects: SimObjects,
     /// The machine's clock.
     pub clock: Clock,
     /// The state of the machine, which may change while the process runs.
@@ -240,6 +245,10 @@ impl RuntimeBackend for Process {
 
     fn destroy_kv(&self, dir: &str) -> Result<(), KvError> {
         SimKv::destroy(&self.env.disk, dir)
+    }
+
+    fn open_objects(&self, config: &ObjectsConfig) -> Result<Objects, ObjectError> {
+        self.env.objects.open(config)
     }
 
     fn mono(&self) -> Duration {

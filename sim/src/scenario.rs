@@ -19,7 +19,7 @@ use kafka_protocol::messages::ApiKey;
 
 use crate::history::{MQTT_TOPIC, TopicPartition, topic_name};
 use crate::plan::{
-    Attack, Expiring, ExtraClient, Plan, ProducerPlan, SecurePlan, Target, TopicPlan,
+    Attack, Expiring, ExtraClient, Plan, ProducerPlan, RemotePlan, SecurePlan, Target, TopicPlan,
 };
 use crate::workload::CODECS;
 use crate::{groups, keyed, mqtt};
@@ -87,6 +87,10 @@ impl Scenario {
             add_settings(&mut plan, &settings)?;
         }
         plan.secure = file.table("secure")?.map(|it| secure(&it)).transpose()?;
+        plan.remote = file
+            .table("remote")?
+            .map(|it| RemotePlan::parse(&it))
+            .transpose()?;
         for step in file.tables("at")? {
             match plan.brokers {
                 1 => plan.sequential_faults.push(at::read_sequential(&step)?),

@@ -43,6 +43,8 @@ pub struct Batch {
     pub only_consumer_group: bool,
     /// Whether to skip the seeds that neither rebalance nor decommission.
     pub only_rebalancing: bool,
+    /// Whether to skip the seeds that have no object store.
+    pub only_remote: bool,
     /// Whether to print the counts of the coverage events.
     pub lists_coverage: bool,
     /// Number of parallel runs.
@@ -65,6 +67,7 @@ pub fn swarm(batch: Batch, format: Format) -> u8 {
             || batch.only_secure && plan.secure.is_none()
             || batch.only_consumer_group && plan.clients.consumer_group.is_none()
             || batch.only_rebalancing && !plan.rebalances()
+            || batch.only_remote && plan.remote.is_none()
         {
             return true;
         }

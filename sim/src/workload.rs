@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use highwater_sim_runtime::SimNet;
 use highwater_testkit::{ClientError, Connector};
+use highwater_types::{Offset, TopicIdPartition};
 
 use crate::exemption::Exemptions;
 use crate::groups::clients::{commits, consumer_group, group, idle_member, static_members};
@@ -30,6 +31,7 @@ use crate::log::clients::{
 };
 use crate::nemesis::FaultActivity;
 use crate::plan::{Durability, ExtraClient, Plan};
+use crate::remote::watch::StoreWatch;
 use crate::runtime::Marks;
 use crate::trace::{Event, Trace, VIOLATION};
 use crate::watch::{LossTracker, Retention};
@@ -97,6 +99,8 @@ pub struct Workload {
     pub(crate) losses: RefCell<LossTracker>,
     /// Decides which records may be deleted.
     pub(crate) retention: RefCell<Retention>,
+    /// The tiers and backups in the object store.
+    pub(crate) remote: RefCell<StoreWatch>,
 }
 
 impl Workload {
@@ -121,6 +125,7 @@ impl Workload {
             faults: FaultActivity::default(),
             losses: RefCell::default(),
             retention: RefCell::default(),
+            remote: RefCell::default(),
         })
     }
 
@@ -186,6 +191,7 @@ impl Workload {
         vanishing::start(self);
         mqtt::clients::start(self);
         keyed::clients::start(self);
+        crate::remote::start(self);
     }
 
     fn start_extra(self: &Rc<Self>, client: ExtraClient) {
@@ -304,11 +310,15 @@ impl Workload {
         self.plan
             .partitions()
             .for_each(|place| self.observe_log(place));
+        if self.plan.remote.is_some() && self.first_violation().is_none() {
+            let checked = self.remote.borrow_mut().check(self);
+            checked.unwrap_or_else(|failure| self.fail(failure));
+        }
     }
 
     fn observe_log(&self, place: TopicPartition) {
         self.losses.borrow_mut().observe(self, place);
-        if self.may_advance_log_start(place) && self.first_violation().is_none() {
+        if self.may_advance_local_start(place) && self.first_violation().is_none() {
             let checked = self.retention.borrow_mut().check(self, place);
             checked.unwrap_or_else(|failure| self.fail(failure));
         }
@@ -331,6 +341,29 @@ impl Workload {
     /// Whether the log start offset of `place` may advance.
     pub fn may_advance_log_start(&self, place: TopicPartition) -> bool {
         self.plan.topic(place).may_advance_log_start() || self.reported_head_losses(place) > 0
+    }
+
+    /// Whether the replicas of `place` may delete their oldest records, which the tier may still have.
+    pub fn may_advance_local_start(&self, place: TopicPartition) -> bool {
+        self.may_advance_log_start(place) || self.plan.is_tiered(self.plan.topic(place))
+    }
+
+    /// `offset`, or the end of the records from there that an unclean election has lost before their
+    /// upload. The tier has a placeholder for those.
+    pub fn skip_tier_gap(&self, place: TopicPartition, offset: i64) -> i64 {
+        let gap_end = || {
+            let key = TopicIdPartition::new(
+                self.cluster.topic_id(&place.topic_name()).0?,
+                place.partition as u32,
+            );
+            self.remote
+                .borrow_mut()
+                .gap_end(self, key, Offset::from_wire(offset)?)
+        };
+        let end = (self.reported_head_losses(place) > 0)
+            .then(gap_end)
+            .flatten();
+        end.map_or(offset, |end| self.skip_tier_gap(place, end.wire()))
     }
 
     /// How often a leader has logged that it lacks its oldest segments, if the topic of `place`

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use highwater_metadata::state::{MetadataState, PartitionState};
 use highwater_partition::Partition;
-use highwater_sim_runtime::SimNet;
+use highwater_sim_runtime::{SimNet, SimObjects};
 use highwater_types::{BrokerId, LeaderEpoch, TopicId, TopicIdPartition};
 
 pub use self::budget::Damage;
@@ -117,6 +117,11 @@ impl SimCluster {
     /// The network.
     pub fn net(&self) -> &SimNet {
         &self.net
+    }
+
+    /// The object store.
+    pub fn objects(&self) -> &SimObjects {
+        self.nodes[0].objects()
     }
 
     /// Every machine that may send to the broker `node`.
@@ -236,7 +241,27 @@ impl SimCluster {
 
     /// The log start offset of `place` on broker `node`, if it is up.
     pub fn log_start(&self, node: u8, place: TopicPartition) -> Option<i64> {
+        Some(self.log_start_of(&*self.replica(node, place)?))
+    }
+
+    /// The log start offset of `replica`, including the tier in the newest metadata.
+    pub fn log_start_of(&self, replica: &Partition) -> i64 {
+        let (local, truth) = (replica.offsets().start, self.latest_metadata());
+        let tier = truth
+            .as_ref()
+            .and_then(|it| it.tier(replica.key()))
+            .filter(|it| !it.log.is_empty());
+        tier.map_or(local, |it| it.log.start.min(local)).wire()
+    }
+
+    /// The first offset of `place` on the disk of broker `node`, if it is up.
+    pub fn local_start(&self, node: u8, place: TopicPartition) -> Option<i64> {
         Some(self.replica(node, place)?.offsets().start.wire())
+    }
+
+    /// Whether broker `node` has `offset` of `place` only in the object store.
+    pub fn is_only_tiered(&self, node: u8, place: TopicPartition, offset: i64) -> bool {
+        (self.log_start(node, place)..self.local_start(node, place)).contains(&Some(offset))
     }
 
     /// The high watermark of `place` on broker `node`, if it is up.

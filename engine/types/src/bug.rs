@@ -62,6 +62,10 @@ bugs! {
     AuditSkipsForwarded = "audit-skips-forwarded",
     /// A resumed session waits to resend a lost record at the log end offset.
     AwaitsLostRecord = "awaits-lost-record",
+    /// A backup copies the data before the topics with positions.
+    BackupCutsDataFirst = "backup-cuts-data-first",
+    /// The log cleaner runs during a backup, and the copy lacks the records that it relied on.
+    BackupIgnoresCleaner = "backup-ignores-cleaner",
     /// A lagging MQTT session reads past a routing boundary.
     BoundaryIgnoredByCatchUp = "boundary-ignored-by-catch-up",
     /// The copier of retained messages reads past a routing boundary.
@@ -203,6 +207,8 @@ bugs! {
     MqttDeliveryUnchecked = "mqtt-delivery-unchecked",
     /// All users share one set of client ids.
     MqttSessionOwnerIgnored = "mqtt-session-owner-ignored",
+    /// Redpanda PRs 9404, 9597: a repeated upload has the key of an earlier one.
+    ObjectKeyReused = "object-key-reused",
     /// QoS 0 messages are kept for an offline session.
     OfflineQos0Delivered = "offline-qos0-delivered",
     /// A clock step expires committed offsets.
@@ -280,6 +286,8 @@ PublisherHeaderUnchecked = "publisher-header-unchecked",
     RespondsBeforeDurable = "responds-before-durable",
     /// KAFKA-9491: the high watermark stays behind after a full truncation.
     RestartKeepsWatermark = "restart-keeps-watermark",
+    /// A restored MQTT session keeps its producer id, so new messages are taken for duplicates.
+    RestoreKeepsProducerIds = "restore-keeps-producer-ids",
     /// A retained message is deleted before it expires.
     RetainedExpiresEarly = "retained-expires-early",
     /// Retained messages are read before their copy has caught up.
@@ -335,6 +343,14 @@ PublisherHeaderUnchecked = "publisher-header-unchecked",
     TakeoverLocalOnly = "takeover-local-only",
     /// After a restart, the term is taken from the last entry.
     TermForgotten = "term-forgotten",
+    /// Redpanda PR 7819: a read from the tier lists only the aborts that the local log has.
+    TierAbortsFromLocalLog = "tier-aborts-from-local-log",
+    /// KAFKA-20732: `retention.bytes` counts uploaded segments both on disk and in the tier.
+    TierBytesCountedTwice = "tier-bytes-counted-twice",
+    /// Redpanda PR 10099: an expired chunk is deleted while the committed manifest lists it.
+    TierDeletesBeforeCommit = "tier-deletes-before-commit",
+    /// KAFKA-15351: a new leader takes its local start offset for the log start offset.
+    TierStartsConfused = "tier-starts-confused",
     /// Transactional ids never expire.
     TransactionalIdsStay = "transactional-ids-stay",
     /// KAFKA-1211, KIP-101: a follower truncates to its high watermark.

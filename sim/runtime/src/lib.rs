@@ -1,4 +1,4 @@
-//! An in-memory disk, index store and network with fault injection.
+//! An in-memory disk, index store, network and object store with fault injection.
 //!
 //! Everything is deterministic: there is no real clock, thread or file, and all randomness comes
 //! from ChaCha8 streams seeded by the caller. [`SimDisk`] models a page cache over durable storage,
@@ -17,6 +17,7 @@ mod inode;
 mod kv;
 mod namespace;
 mod net;
+mod objects;
 mod pipe;
 mod ranges;
 mod rng;
@@ -33,5 +34,6 @@ pub use faults::{
 };
 pub use kv::SimKv;
 pub use net::{Delivery, Framing, InFlightMessage, Interceptor, NetFaults, SimNet, VirtualClock};
+pub use objects::{ObjectCounts, ObjectFaults, SimObjects};
 pub use rng::{between, chance, stream};
 pub use test_runtime::TestRuntime;

@@ -6,7 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_runtime::task::LocalBoxFuture;
-use highwater_runtime::{Disk, Kv, KvError, Lock, LogEvent, Net, Pool, Runtime, RuntimeBackend};
+use highwater_runtime::{
+    Disk, Kv, KvError, Lock, LogEvent, Net, ObjectError, Objects, ObjectsConfig, Pool, Runtime,
+    RuntimeBackend,
+};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
@@ -15,6 +18,7 @@ use crate::executor::Executor;
 use crate::faults::{DiskOp, Latency, Tear};
 use crate::kv::SimKv;
 use crate::net::{SimNet, VirtualClock};
+use crate::objects::SimObjects;
 use crate::rng::stream;
 
 /// 2026-01-01T00:00:00Z.
@@ -38,6 +42,7 @@ struct Process {
     started: Duration,
     disk: SimDisk,
     net: SimNet,
+    objects: SimObjects,
     shared: Arc<Lock<Shared>>,
 }
 
@@ -65,6 +70,7 @@ impl TestRuntime {
     /// others.
     pub fn isolated_machine(&self, seed: u64, sync: Duration) -> Self {
         Self::with_sync_time_on(seed, sync, self.process.executor.new_process())
+            .with_objects(self.sim_objects())
     }
 
     fn with_sync_time_on(seed: u64, sync: Duration, executor: Executor) -> Self {
@@ -84,6 +90,16 @@ impl TestRuntime {
             executor,
             SimDisk::new(seed),
         )
+        .with_objects(self.sim_objects())
+    }
+
+    /// Replaces the object store of a machine that has not run anything yet.
+    #[must_use]
+    pub fn with_objects(self, objects: &SimObjects) -> Self {
+        Self::of(Process {
+            objects: objects.clone(),
+            ..self.process
+        })
     }
 
     fn with(seed: u64, executor: Executor, disk: SimDisk) -> Self {
@@ -100,6 +116,7 @@ impl TestRuntime {
         };
         let started = executor.now();
         Self::of(Process {
+            objects: SimObjects::new(seed, Arc::new(executor.clone())),
             seed,
             executor,
             started,
@@ -131,6 +148,11 @@ impl TestRuntime {
     /// Returns the network, to inject faults and inspect it.
     pub fn sim_net(&self) -> &SimNet {
         &self.process.net
+    }
+
+    /// Returns the object store that all machines share, to inject faults and inspect it.
+    pub fn sim_objects(&self) -> &SimObjects {
+        &self.process.objects
     }
 
     /// Runs `main` and every spawned task until `main` is ready.
@@ -221,6 +243,10 @@ impl RuntimeBackend for Process {
 
     fn destroy_kv(&self, dir: &str) -> Result<(), KvError> {
         SimKv::destroy(&self.disk, dir)
+    }
+
+    fn open_objects(&self, config: &ObjectsConfig) -> Result<Objects, ObjectError> {
+        self.objects.open(config)
     }
 
     fn mono(&self) -> Duration {

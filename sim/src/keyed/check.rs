@@ -3,6 +3,7 @@
 //! They need no copy of the logs. A producer commits only after all its records are acknowledged,
 //! so the history has the offset of every committed record, also after compaction has removed it.
 
+pub(crate) mod backups;
 mod fencing;
 mod fetches;
 mod newest;

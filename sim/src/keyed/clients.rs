@@ -4,7 +4,7 @@
 
 mod application;
 mod consumer;
-mod fetch;
+pub(crate) mod fetch;
 mod finals;
 mod producer;
 mod subscriber;

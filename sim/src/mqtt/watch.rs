@@ -4,11 +4,14 @@
 use std::collections::BTreeMap;
 
 use highwater_partition::Partition;
+use highwater_record::StoredBatch;
+use highwater_types::Offset;
 
 use crate::exec;
 use crate::history::{MAPPED_TOPIC, MQTT_TOPIC, TopicPartition, topic_name};
 use crate::mqtt::history::MqttHistory;
 use crate::node::Node;
+use crate::remote::watch::batches;
 use crate::watch::{Cursor, read_batches};
 use crate::workload::Workload;
 
@@ -37,8 +40,9 @@ pub fn observe(workload: &Workload) {
             };
             let offsets = partition.offsets();
             let log = history.logs.entry(place).or_default();
-            if offsets.start.wire() > log.start_at(exec::now()) {
-                log.starts.push((offsets.start.wire(), exec::now()));
+            let start = workload.cluster.log_start_of(partition);
+            if start > log.start_at(exec::now()) {
+                log.starts.push((start, exec::now()));
             }
             if offsets.high_watermark.wire() <= log.end {
                 continue;
@@ -50,11 +54,11 @@ pub fn observe(workload: &Workload) {
                 // The broker may have rewritten its files after a restart.
                 *cursor = (incarnation, Cursor::default());
             }
-            read(node, (place, partition), &mut cursor.1, history);
+            read(workload, node, (place, partition), &mut cursor.1, history);
             if history.logs[&place].end == before {
                 cursor.1 = Cursor::default();
                 let resume = resumes.entry(place).or_insert(i64::MAX);
-                *resume = offsets.start.wire().min(*resume);
+                *resume = start.min(*resume);
             }
         }
     }
@@ -69,6 +73,7 @@ pub fn observe(workload: &Workload) {
 
 /// Appends the records that `partition` has committed beyond the recorded log.
 fn read(
+    workload: &Workload,
     node: &Node,
     (place, partition): (TopicPartition, &Partition),
     cursor: &mut Cursor,
@@ -80,13 +85,29 @@ fn read(
     let (disk, dir) = (node.disk(), place.to_string());
     let to = partition.offsets().high_watermark.0;
     let (mut found, mut timestamps) = (Vec::new(), Vec::new());
-    read_batches(&disk, &dir, &segments, seed, cursor, to, |_, stored| {
+    let mut take = |stored: &StoredBatch<'_>| {
         let frames = stored.frames().map_while(Result::ok);
         found.extend(frames.filter_map(|frame| {
             timestamps.push((frame.offset.wire(), frame.timestamp));
             Some((frame.offset.wire(), history.find(frame.key?, frame.value?)?))
         }));
-    });
+    };
+    if cursor.offset < partition.offsets().start.0 {
+        let chunks =
+            workload
+                .remote
+                .borrow_mut()
+                .tiered(workload, partition.key(), Offset(cursor.offset));
+        for stored in batches(partition.key(), &chunks) {
+            if (stored.head.base_offset()..stored.head.end_offset())
+                .contains(&Offset(cursor.offset))
+            {
+                take(&stored);
+                *cursor = Cursor::at(stored.head.end_offset().0);
+            }
+        }
+    }
+    read_batches(&disk, &dir, &segments, seed, cursor, to, |_, it| take(it));
     let log = history.logs.get_mut(&place).expect("the caller added it");
     for (offset, message) in found.into_iter().filter(|(offset, _)| *offset >= log.end) {
         log.messages.push((offset, message));

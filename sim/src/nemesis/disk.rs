@@ -117,7 +117,7 @@ async fn make_unreadable(workload: &Workload, node: &Node, files: Files, down: D
     // The producer state of deleted records cannot be rebuilt, so its loss counts like that of data.
     let may_lose_snapshots = |dir: &str| {
         let mut places = workload.plan.partitions();
-        !places.any(|place| place.to_string() == dir && workload.may_advance_log_start(place))
+        !places.any(|place| place.to_string() == dir && workload.may_advance_local_start(place))
             || (workload.cluster).try_charge(node.number(), Damage::Replica(dir))
     };
     let spoil = || {

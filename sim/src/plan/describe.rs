@@ -42,6 +42,7 @@ impl Plan {
                 ),
                 (topic.unclean, "unclean elections"),
                 (topic.compaction.is_some(), "compacted"),
+                (self.is_tiered(topic), "tiered"),
                 (has_retention, "retention"),
                 (topic.deletes_records, "DeleteRecords"),
             ];
@@ -88,6 +89,13 @@ impl Plan {
             (mqtt + subscribers, "MQTT client"),
             (self.secure.map_or(0, |it| it.client_count()), "SASL client"),
             (self.clients.vanishing.len(), "vanishing client"),
+            (
+                self.remote
+                    .and_then(|it| it.backup_pause_max)
+                    .is_some()
+                    .into(),
+                "backup operator",
+            ),
             (admins.into_iter().map(usize::from).sum(), "admin client"),
         ];
         let extra = self.clients.extra.iter().map(|client| match client {

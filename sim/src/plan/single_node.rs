@@ -47,6 +47,7 @@ impl Plan {
             mqtt: None,
             keyed: None,
             secure: None,
+            remote: None,
             settings: Default::default(),
             compression: Default::default(),
             producers,

@@ -52,6 +52,7 @@ pub(super) fn base_plan(cluster: &Fields<'_>) -> Result<Plan, String> {
         mqtt: None,
         keyed: None,
         secure: None,
+        remote: None,
         settings: Default::default(),
         compression: CompressionPlan {
             segments: choice("segment_compression", &CompressionPlan::SEGMENTS)?,

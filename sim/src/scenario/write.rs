@@ -9,8 +9,8 @@ use super::{CODEC_NAMES, at};
 use crate::groups;
 use crate::history::{MQTT_TOPIC, topic_name};
 use crate::plan::{
-    BridgePlan, Durability, KeyedPlan, MqttClientPlan, Plan, ProducerPlan, SecurePlan, TopicPlan,
-    TransactionVersion, WriterPlan,
+    BridgePlan, Durability, KeyedPlan, MqttClientPlan, Plan, ProducerPlan, RemotePlan, SecurePlan,
+    TopicPlan, TransactionVersion, WriterPlan,
 };
 use crate::workload::CODECS;
 
@@ -43,6 +43,7 @@ impl Document {
         }
         tables.extend(plan.keyed.iter().map(keyed_settings));
         tables.extend(plan.secure.map(secure));
+        tables.extend(plan.remote.map(RemotePlan::write));
         let settings = plan.settings.iter();
         tables.push(
             settings.fold(Table::new("[settings]"), |table, (key, value)| {

@@ -82,7 +82,16 @@ impl Retention {
             }
             if replica.leader.is_some() {
                 deletable.leaders.insert(replica.node.number());
-                highest = highest.max((replica.offsets.start as i64, replica.node.number()));
+                // The tier may expire records that are still on disk.
+                let tier = workload
+                    .cluster
+                    .latest_metadata()
+                    .and_then(|it| Some(it.tier(replica.key)?.log.start.wire()));
+                let start = workload
+                    .cluster
+                    .log_start_of(replica.partition)
+                    .max(tier.unwrap_or(0));
+                highest = highest.max((start, replica.node.number()));
             }
         });
         if deletable.in_flight > 0 {
@@ -123,7 +132,22 @@ impl Deletable {
     /// Why the retention limits do not justify the log start offset `start`, if they do not.
     fn objection(&self, workload: &Workload, place: TopicPartition, start: i64) -> Option<String> {
         let topic = workload.plan.topic(place);
-        let by_size = (topic.retention_bytes).map_or(0, |limit| self.start_max_by_size(limit));
+        let by_size = topic.retention_bytes.map_or(0, |limit| {
+            let boundary = self.start_max_by_size(limit);
+            // A chunk may end within that segment.
+            let is_split =
+                workload.plan.is_tiered(topic) && self.segment_bytes.values().sum::<u64>() >= limit;
+            let next = self
+                .segment_bytes
+                .range(boundary + 1..)
+                .next()
+                .map_or(self.committed_end, |it| *it.0);
+            if is_split {
+                boundary.max(next - 1)
+            } else {
+                boundary
+            }
+        });
         let from = self.start_max.max(by_size);
         if start <= from {
             return None;

@@ -29,6 +29,8 @@ pub struct FinalLog {
     pub records: Vec<ReadRecord>,
     /// The high watermark.
     pub high_watermark: i64,
+    /// The start and end of each range that [`Workload::skip_tier_gap`] has skipped.
+    pub gaps: BTreeMap<i64, i64>,
 }
 
 /// The final state of the cluster, as clients see it.
@@ -127,6 +129,9 @@ async fn read_log(
             .records
             .last()
             .map_or(log.log_start, |record| record.offset + 1);
+        let (gap_start, next) = (next, workload.skip_tier_gap(place, next));
+        log.gaps
+            .extend((gap_start < next).then_some((gap_start, next)));
         let requested = FetchPosition {
             topic_partition: place,
             offset: next,
@@ -162,7 +167,7 @@ async fn read_log(
             .records
             .last()
             .map_or(log.log_start, |record| record.offset + 1);
-        if end >= log.high_watermark {
+        if end.max(next) >= log.high_watermark {
             return Ok(());
         }
         if log.records.len() == before {

@@ -5,6 +5,7 @@ mod faults;
 mod kv;
 mod links;
 mod names;
+mod objects;
 mod runtime;
 
 use std::future::Future;

@@ -23,10 +23,7 @@ pub fn check(
             ));
         }
         let found = table(committed, content.records.iter().copied());
-        let expected = table(
-            committed,
-            committed.between(place, content.log_start, i64::MAX),
-        );
+        let expected = table(committed, committed.between(place, content.from, i64::MAX));
         let mut keys = found.keys().chain(expected.keys());
         let Some(key) = keys.find(|key| found.get(*key) != expected.get(*key)) else {
             continue;

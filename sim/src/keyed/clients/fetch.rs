@@ -18,7 +18,7 @@ use crate::workload::route::Router;
 use crate::workload::{Workload, is_retriable};
 
 /// The `isolation_level` of a Fetch request.
-pub(super) const READ_COMMITTED: i8 = 1;
+pub(crate) const READ_COMMITTED: i8 = 1;
 
 pub(super) const OFFSET_OUT_OF_RANGE: i16 = 1;
 
@@ -55,7 +55,10 @@ pub(super) async fn once(
         offset,
         epoch: -1,
     };
-    let request = fetch_request(&[position], 1 << 20, 0).with_isolation_level(READ_COMMITTED);
+    // A download from the tier takes time.
+    let is_tiered = workload.cluster.is_only_tiered(broker, place, offset);
+    let request = fetch_request(&[position], 1 << 20, if is_tiered { 500 } else { 0 })
+        .with_isolation_level(READ_COMMITTED);
     let sent = exec::now();
     let correlation = route.send(broker, 12, &request).await?;
     let response = route
@@ -133,7 +136,10 @@ pub(super) fn take(
 
 /// Drops the control batches and the batches of the `aborted` transactions, each of which is a
 /// first offset and a producer id. Source: KIP-98; `CompletedFetch` in the Java client.
-fn committed_records(batches: Vec<WireBatch>, mut aborted: Vec<(i64, i64)>) -> Vec<ReadRecord> {
+pub(crate) fn committed_records(
+    batches: Vec<WireBatch>,
+    mut aborted: Vec<(i64, i64)>,
+) -> Vec<ReadRecord> {
     aborted.sort_unstable();
     let mut aborted = aborted.into_iter().peekable();
     let (mut aborting, mut records) = (BTreeSet::new(), Vec::new());

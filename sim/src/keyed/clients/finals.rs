@@ -36,6 +36,8 @@ pub struct KeyedFinals {
 pub struct ReplicaContent {
     /// The log start offset.
     pub log_start: i64,
+    /// Where the consumer began: the log start offset on the leader, the local one on a follower.
+    pub from: i64,
     /// The offset and index of each record.
     pub records: Vec<(i64, usize)>,
 }
@@ -180,9 +182,18 @@ async fn read_replica(
     place: TopicPartition,
     node: u8,
 ) -> Result<ReplicaContent, ClientError> {
-    let log_start = workload.cluster.log_start(node, place);
+    let cluster = &workload.cluster;
+    let starts = cluster
+        .log_start(node, place)
+        .zip(cluster.local_start(node, place));
+    let (log_start, local_start) = starts.ok_or(ClientError::NoLeader)?;
     let mut content = ReplicaContent {
-        log_start: log_start.ok_or(ClientError::NoLeader)?,
+        log_start,
+        from: if cluster.acts_as_leader(node, place) {
+            log_start
+        } else {
+            local_start
+        },
         records: Vec::new(),
     };
     let acked = workload
@@ -193,7 +204,7 @@ async fn read_replica(
         .get(&place)
         .copied();
     let acked = acked.filter(|_| !workload.may_lose(place)).unwrap_or(0);
-    let mut next = content.log_start;
+    let mut next = content.from;
     loop {
         let delivered = match fetch::once(workload, route, Some(node), place, next).await? {
             Ok(delivered) => delivered,

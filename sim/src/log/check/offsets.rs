@@ -7,20 +7,22 @@ use crate::history::Failure;
 /// Checks every partition's final log.
 pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
     for (place, log) in &evidence.final_state.logs {
-        for (due, record) in (log.log_start..).zip(&log.records) {
+        let skip_gap = |offset| log.gaps.get(&offset).copied().unwrap_or(offset);
+        let mut due = skip_gap(log.log_start);
+        for record in &log.records {
             if record.offset != due {
                 return Err(Failure::safety(
                     "offset contiguity: a partition's offsets have no gaps or duplicates",
                     format!("{place}: found offset {}, expected {due}", record.offset),
                 ));
             }
+            due = skip_gap(due + 1);
         }
-        let end = log.log_start + log.records.len() as i64;
-        if end != log.high_watermark {
+        if due != log.high_watermark {
             return Err(Failure::safety(
                 "readability: every offset below the high watermark can be fetched",
                 format!(
-                    "{place}: records end at {end}, high watermark {}",
+                    "{place}: records end at {due}, high watermark {}",
                     log.high_watermark
                 ),
             ));

@@ -68,6 +68,8 @@ pub(crate) async fn create_planned_topics(workload: &Rc<Workload>) -> Result<(),
                 ("min.compaction.lag.ms", ms(compaction.lag_min)),
                 ("min.cleanable.dirty.ratio", ratio.to_string()),
             ]);
+        } else {
+            configs.extend(workload.plan.tiering_setting());
         }
         topics.push((number, (plan.partitions, plan.replicas.into()), configs));
     }
@@ -109,7 +111,13 @@ fn client_topics(plan: &Plan) -> impl Iterator<Item = (&str, Vec<(&'static str, 
         kinds.filter_map(|kind| Some((kind.topic(), vanishing::topic_settings(plan, *kind)?)));
     let repeated = repeater::TOPICS.into_iter().filter(|_| plan.has_repeater());
     let routing = plan.mqtt.as_ref().and_then(|it| it.routing_pause_max);
-    let mapped = routing.map(|_| (MAPPED_TOPIC_NAME, vec![("retention.ms", "-1".to_owned())]));
+    let mapped = routing.map(|_| {
+        let configs = [("retention.ms", "-1".to_owned())].into_iter();
+        (
+            MAPPED_TOPIC_NAME,
+            configs.chain(plan.tiering_setting()).collect(),
+        )
+    });
     expiring
         .chain(repeated.map(|name| (name, Vec::new())))
         .chain(mapped)
@@ -185,7 +193,11 @@ pub(super) async fn apply(
     let (code, already) = match change {
         TopicChange::Create => {
             let shape = (partitions, workload.replication());
-            (create(route, name, shape, &[]).await, TOPIC_ALREADY_EXISTS)
+            let tiering = workload.plan.tiering_setting();
+            (
+                create(route, name, shape, tiering.as_slice()).await,
+                TOPIC_ALREADY_EXISTS,
+            )
         }
         TopicChange::Delete => (delete(route, name).await, UNKNOWN_TOPIC_OR_PARTITION),
     };

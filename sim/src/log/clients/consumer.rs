@@ -392,6 +392,9 @@ impl Consumer {
         let reads = decode(records).map_err(|why| {
             ClientError::Malformed(format!("{place} at offset {}: {why}", cursor.next))
         })?;
+        if reads.is_empty() {
+            cursor.next = self.workload.skip_tier_gap(place, cursor.next);
+        }
         let mut count = 0;
         for read in reads {
             // A fetch from the middle of a batch returns the whole batch.

@@ -196,9 +196,18 @@ impl MinBytesConsumer {
             let disturbed = workload.faults.last_active(&workload.cluster, |_| true);
             let undisturbed = previous.filter(|(since, _)| disturbed < Some(*since));
             let limit = WAIT_MAX + READ_TIME * fetched.records.len() as u32;
+            // A manifest, a table and a block may take longer to download than the fetch waits.
+            let is_loading = workload
+                .plan
+                .remote
+                .is_some_and(|it| it.latency > WAIT / 10)
+                && fetched.records.is_empty()
+                && workload
+                    .cluster
+                    .is_only_tiered(fetched.broker, place, fetched.offset);
             match undisturbed {
                 Some(_) if elapsed > limit => Some("max_wait_ms: a fetch returns in time"),
-                Some((_, committed)) if end < committed => {
+                Some((_, committed)) if end < committed && !is_loading => {
                     Some("min_bytes: a fetch does not wait while it leaves out committed records")
                 }
                 _ => None,

@@ -149,6 +149,16 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
         "proxy.protocol.trusted.addresses",
         Not("no simulated client is behind a proxy"),
     ),
+    (
+        "backup.interval.ms backup.retention.count log.local.retention.bytes log.local.retention.ms
+         remote.log.manager.copier.thread.pool.size remote.storage.delete.delay.ms remote.storage.url",
+        Planned,
+    ),
+    (
+        "remote.storage.s3.access.key.id remote.storage.s3.endpoint remote.storage.s3.region
+         remote.storage.s3.secret.access.key",
+        Not("the simulated object store has no endpoint and no credentials"),
+    ),
     ("audit.topic.enable", Planned),
     (
         "audit.topic.retention.bytes audit.topic.retention.ms",
@@ -188,6 +198,11 @@ pub const TOPIC_SETTINGS: &[SettingsRow] = &[
         "compression.type",
         ForRepeater(&["uncompressed", "gzip", "snappy", "lz4", "zstd"]),
     ),
+    ("remote.storage.enable", Planned),
+    (
+        "remote.log.copy.disable remote.log.delete.on.disable",
+        Not("the checkers assume that a tiered topic stays tiered"),
+    ),
     ("flush.messages", ForRepeater(&["1"])),
     ("message.timestamp.type", ForRepeater(&["LogAppendTime"])),
     (
@@ -202,7 +217,8 @@ pub const TOPIC_SETTINGS: &[SettingsRow] = &[
         REJECTS,
     ),
     (
-        "consumer.heartbeat.interval.ms consumer.session.timeout.ms",
+        "consumer.heartbeat.interval.ms consumer.session.timeout.ms local.retention.bytes
+         local.retention.ms",
         Not("the broker's default is drawn instead"),
     ),
 ];

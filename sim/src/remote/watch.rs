@@ -1,0 +1,338 @@
+//! The invariants of the object store and of the tiers, checked during the run.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use bytes::Bytes;
+use highwater_metadata::MetadataState;
+use highwater_partition::Partition;
+use highwater_record::{BatchKind, CrcSeed, StoredBatch};
+use highwater_remote::{CONTENTS_DIR, ClusterStore, ObjectId};
+use highwater_runtime::ObjectError;
+use highwater_sim_runtime::TestRuntime;
+use highwater_types::{Extent, ObjectKind, Offset, Position, RemoteLog, TopicIdPartition};
+
+use super::backup::{Backup, PartitionCopy};
+use crate::exec;
+use crate::exemption::Exemption;
+use crate::history::Failure;
+use crate::workload::Workload;
+
+const LOCAL_START: &str =
+    "local retention: the local start offset never passes the end of the tier";
+
+/// What was committed at one time.
+#[derive(Clone, Default)]
+pub(crate) struct Watermarks {
+    pub at: Duration,
+    /// The highest high watermark of each partition until then.
+    pub ends: BTreeMap<TopicIdPartition, Offset>,
+}
+
+/// What the simulator has seen of the store.
+#[derive(Default)]
+pub(crate) struct StoreWatch {
+    /// A client that meets no faults.
+    store: Option<ClusterStore>,
+    /// The batches of the chunks that were verified and still exist.
+    chunks: BTreeMap<ObjectId, Bytes>,
+    ids: BTreeMap<String, ObjectId>,
+    tiers: BTreeMap<TopicIdPartition, RemoteLog>,
+    committed: Watermarks,
+    /// The watermarks from just before each backup began, by its id less one.
+    before_backups: Vec<Watermarks>,
+    /// Every backup that was ever listed.
+    pub backups: BTreeMap<u64, Backup>,
+    /// The ids of those that still are, ascending.
+    pub listed: Vec<u64>,
+}
+
+impl StoreWatch {
+    /// Checks what has changed since the last call.
+    ///
+    /// # Errors
+    /// The first violation.
+    pub fn check(&mut self, workload: &Workload) -> Result<(), Failure> {
+        let Some(truth) = workload
+            .plan
+            .remote
+            .and_then(|_| workload.cluster.latest_metadata())
+        else {
+            return Ok(());
+        };
+        if let Some(url) = workload.cluster.objects().rewritten() {
+            return Err(Failure::safety(
+                "immutable objects: no key is written twice with other bytes",
+                url,
+            ));
+        }
+        while (self.before_backups.len() as u64) < truth.backups().last_id {
+            self.before_backups.push(self.committed.clone());
+        }
+        self.committed.at = exec::now();
+        for (node, broker) in workload.cluster.brokers() {
+            for partition in broker.catalog().partitions().filter(|it| it.is_leader()) {
+                let end = self.committed.ends.entry(partition.key()).or_default();
+                *end = partition.offsets().high_watermark.max(*end);
+                check_leader(workload, &truth, node.number(), partition)?;
+            }
+        }
+        let deleted = workload.cluster.objects().take_deleted();
+        for id in deleted.iter().filter_map(|url| self.ids.remove(url)) {
+            self.chunks.remove(&id);
+        }
+        let store = self.store(workload);
+        for (key, tier) in truth.tiers() {
+            let (new, old) = (
+                &tier.log,
+                self.tiers.insert(key, tier.log.clone()).unwrap_or_default(),
+            );
+            if new.start < old.start || new.end < old.end {
+                let what = format!("{}: {new:?} after {old:?}", truth.partition_name(key));
+                return Err(Failure::safety(
+                    "tier monotonicity: its start and its end never decrease",
+                    what,
+                ));
+            }
+            if *new != old || !deleted.is_empty() {
+                self.read(&store, key, new, Offset::ZERO)
+                    .map_err(unreadable)?;
+            }
+        }
+        self.read_backups(&store, !deleted.is_empty())
+            .map_err(unreadable)
+    }
+
+    /// The chunks of the tier of `key` that end after `from`. [`StoreWatch::check`] reports errors.
+    pub fn tiered(
+        &mut self,
+        workload: &Workload,
+        key: TopicIdPartition,
+        from: Offset,
+    ) -> Vec<Bytes> {
+        let tier = workload
+            .cluster
+            .latest_metadata()
+            .and_then(|it| it.tier(key).cloned());
+        tier.and_then(|tier| {
+            let store = self.store(workload);
+            self.read(&store, key, &tier.log, from).ok()
+        })
+        .unwrap_or_default()
+    }
+
+    /// The end of the placeholder with which the tier has replaced a lost record at `offset`.
+    pub fn gap_end(
+        &mut self,
+        workload: &Workload,
+        key: TopicIdPartition,
+        offset: Offset,
+    ) -> Option<Offset> {
+        let chunks = self.tiered(workload, key, offset);
+        let head = batches(key, &chunks).next()?.head;
+        (head.facts.kind == BatchKind::Placeholder && head.base_offset() <= offset)
+            .then(|| head.end_offset())
+    }
+
+    /// Those of `urls` that exist, although no tier or backup refers to them or still can.
+    pub fn unreferenced(&mut self, workload: &Workload, urls: &[String]) -> Vec<String> {
+        let (store, truth) = (
+            self.store(workload),
+            workload.cluster.latest_metadata().unwrap_or_default(),
+        );
+        let listed = || self.listed.iter().map(|id| &self.backups[id]);
+        let mut live = BTreeSet::from_iter(listed().map(|it| ObjectId(CONTENTS_DIR, it.contents)));
+        let copies = listed()
+            .flat_map(|it| &it.partitions)
+            .flat_map(|(key, it)| [(*key, it.copy.tiered.root), (*key, it.copy.log.root)]);
+        for (key, root) in truth
+            .tiers()
+            .map(|(key, it)| (key, it.log.root))
+            .chain(copies)
+        {
+            let _ = ready(store.extents(key, root, |it| live.insert(ObjectId(key, it.object))));
+        }
+        let mut found = workload.cluster.objects().urls("/probe-");
+        for key in ready(store.partitions()).unwrap_or_default() {
+            let all = ready(store.names(key))
+                .unwrap_or_default()
+                .into_iter()
+                .map(|it| ObjectId(key, it));
+            let dead =
+                all.filter(|it| !live.contains(it) && truth.is_writer_finished(key, it.1.writer));
+            found.extend(dead.map(|it| url_of(&store, it)));
+        }
+        found.retain(|it| urls.binary_search(it).is_ok());
+        found.sort();
+        found
+    }
+
+    fn store(&mut self, workload: &Workload) -> ClusterStore {
+        let open = || {
+            let runtime = TestRuntime::new(0).with_objects(&workload.cluster.objects().direct());
+            let truth = workload
+                .cluster
+                .latest_metadata()
+                .expect("the brokers have started");
+            ClusterStore::open(&runtime, &super::store_config(), truth.cluster_id())
+                .expect("the URL is valid")
+        };
+        self.store.get_or_insert_with(open).clone()
+    }
+
+    /// Reads the new backups, or with `rereads` all that are listed.
+    fn read_backups(&mut self, store: &ClusterStore, rereads: bool) -> Result<(), ObjectError> {
+        let known = std::mem::replace(&mut self.listed, ready(store.backup_ids())?);
+        for id in self
+            .listed
+            .clone()
+            .into_iter()
+            .filter(|it| rereads || !known.contains(it))
+        {
+            let summary = ready(store.backup_summary(id))?;
+            let (contents, mut partitions) =
+                (ready(store.backup_contents(&summary))?, BTreeMap::new());
+            for (key, copy) in contents.partitions {
+                let mut chunks = self.read(store, key, &copy.tiered, Offset::ZERO)?;
+                chunks.extend(self.read(store, key, &copy.log, Offset::ZERO)?);
+                partitions.insert(key, PartitionCopy { key, copy, chunks });
+            }
+            self.backups.entry(id).or_insert_with(|| Backup {
+                id,
+                contents: summary.contents,
+                partitions,
+                metadata: MetadataState::from_snapshot(&contents.metadata)
+                    .expect("a backup has a valid snapshot"),
+                before: self
+                    .before_backups
+                    .get(id as usize - 1)
+                    .cloned()
+                    .unwrap_or_default(),
+            });
+        }
+        Ok(())
+    }
+
+    /// The batches of each chunk of `log` that ends after `from`.
+    fn read(
+        &mut self,
+        store: &ClusterStore,
+        key: TopicIdPartition,
+        log: &RemoteLog,
+        from: Offset,
+    ) -> Result<Vec<Bytes>, ObjectError> {
+        let extents = ready(store.extents(key, log.root, |it| it.end > from))?.into_iter();
+        extents
+            .filter(|it| it.object.kind == ObjectKind::Chunk)
+            .map(|it| self.chunk(store, key, it))
+            .collect()
+    }
+
+    fn chunk(
+        &mut self,
+        store: &ClusterStore,
+        key: TopicIdPartition,
+        chunk: Extent,
+    ) -> Result<Bytes, ObjectError> {
+        let id = ObjectId(key, chunk.object);
+        if let Some(known) = self.chunks.get(&id) {
+            return Ok(known.clone());
+        }
+        let (stored, mut plain) = (
+            ready(store.read_range(id, 0..chunk.stored_len))?,
+            Vec::new(),
+        );
+        for block in ready(store.table(key, chunk))?.blocks {
+            let unpacked = block
+                .section
+                .verified(&stored, 0)
+                .and_then(|it| block.unpack(it));
+            plain.extend(unpacked.ok_or_else(|| store.corrupt(id))?);
+        }
+        self.ids.insert(url_of(store, id), id);
+        Ok(self.chunks.entry(id).or_insert(plain.into()).clone())
+    }
+}
+
+/// Parses the unpacked `chunks` of the partition `key`.
+pub(crate) fn batches(
+    key: TopicIdPartition,
+    chunks: &[Bytes],
+) -> impl Iterator<Item = StoredBatch<'_>> {
+    let seed = CrcSeed::new(key.topic, key.partition);
+    chunks.iter().flat_map(move |chunk| {
+        let mut rest = &chunk[..];
+        std::iter::from_fn(move || {
+            let batch = StoredBatch::parse(rest, Position(0), seed)
+                .expect("only valid batches are uploaded")?;
+            rest = &rest[batch.bytes.len()..];
+            Some(batch)
+        })
+    })
+}
+
+/// The log of the current leader continues the tier, also after an unclean election.
+fn check_leader(
+    workload: &Workload,
+    truth: &MetadataState,
+    node: u8,
+    partition: &Partition,
+) -> Result<(), Failure> {
+    let (key, name, local) = (partition.key(), partition.name(), partition.offsets());
+    let is_current = truth
+        .partition_by_id(key)
+        .is_some_and(|it| it.leader_epoch == partition.epoch());
+    if !is_current
+        || truth
+            .topic_by_id(key.topic)
+            .is_none_or(|it| !it.is_tiered())
+    {
+        return Ok(());
+    }
+    let (end, epoch) = truth
+        .tier(key)
+        .map_or((Offset::ZERO, None), |it| (it.log.end, it.log.last_epoch()));
+    let has_lost_head = || {
+        workload
+            .plan
+            .place(&name.topic, name.partition)
+            .is_some_and(|it| workload.reported_head_losses(it) > 0)
+    };
+    let property = if local.start > end
+        && !workload
+            .exemptions
+            .excuses(Exemption::UncleanElection, has_lost_head())
+    {
+        LOCAL_START
+    } else if local.end < end
+        || local.start < end && epoch.is_some() && partition.epoch_at(Offset(end.0 - 1)) != epoch
+    {
+        "tier continuity: the log of a leader reaches the end of the tier, and agrees with it"
+    } else {
+        return Ok(());
+    };
+    Err(Failure::safety(
+        property,
+        format!("{name} on broker {node} has {local:?}; the tier ends at {end} in epoch {epoch:?}"),
+    ))
+}
+
+fn unreadable(error: ObjectError) -> Failure {
+    Failure::safety(
+        "object references: every object of a committed tier or a listed backup is intact",
+        error.to_string(),
+    )
+}
+
+fn url_of(store: &ClusterStore, id: ObjectId) -> String {
+    format!("{}/{}", super::URL, store.key(&id.path()))
+}
+
+fn ready<T>(request: impl Future<Output = T>) -> T {
+    match pin!(request).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(result) => result,
+        Poll::Pending => unreachable!("direct requests complete at once"),
+    }
+}
