@@ -10,6 +10,7 @@ pub mod heap;
 pub mod kv;
 mod lookup;
 pub mod net;
+mod objects;
 mod poll;
 pub mod resources;
 pub mod runtime;

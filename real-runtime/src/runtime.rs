@@ -10,8 +10,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use highwater_runtime::task::LocalBoxFuture;
 use highwater_runtime::{
-    Disk, DiskBackend, DiskErrorKind, Kv, KvError, Net, Pool, ResourceLimits, Runtime,
-    RuntimeBackend,
+    Disk, DiskBackend, DiskErrorKind, Kv, KvError, Net, ObjectError, Objects, ObjectsConfig, Pool,
+    ResourceLimits, Runtime, RuntimeBackend,
 };
 use highwater_types::{BrokerId, Principal};
 use rand_chacha::ChaCha8Rng;
@@ -224,6 +224,10 @@ impl RuntimeBackend for Backend {
             Err(error) if error.kind != DiskErrorKind::NotFound => Err(KvError::Disk(error)),
             _ => Ok(()),
         }
+    }
+
+    fn open_objects(&self, config: &ObjectsConfig) -> Result<Objects, ObjectError> {
+        crate::objects::open(config, self.disk.locked_root())
     }
 
     fn mono(&self) -> Duration {

@@ -135,6 +135,11 @@ impl RealDisk {
         }
     }
 
+    /// The data directory, unless it was opened read-only.
+    pub(crate) fn locked_root(&self) -> Option<PathBuf> {
+        self.inner.lock.as_ref().map(|_| self.inner.root.clone())
+    }
+
     /// The thread pool for this disk's blocking calls.
     #[must_use]
     pub fn pool(&self) -> &Blocking {

@@ -7,6 +7,7 @@ pub mod direct;
 pub mod disk;
 pub mod kv;
 pub mod net;
+pub mod objects;
 pub mod power;
 pub mod runtime;
 mod worlds;

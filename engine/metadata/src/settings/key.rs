@@ -137,7 +137,11 @@ impl Key {
     /// `value`, or a placeholder if it is secret.
     #[must_use]
     pub fn shown<'a>(&self, value: &'a str) -> &'a str {
-        if self.kind.is_secret() { HIDDEN } else { value }
+        if self.kind.is_secret() || self.kind.has_credentials(value) {
+            HIDDEN
+        } else {
+            value
+        }
     }
 
     /// The description for users, including any restriction.

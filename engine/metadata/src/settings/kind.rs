@@ -63,6 +63,10 @@ pub enum Kind {
     Nodes,
     /// The path of one directory. It has no comma, which separates directories in `log.dirs`.
     Directory,
+    /// The location of an object store, without credentials.
+    StoreUrl,
+    /// The URL of a server, without credentials.
+    HttpUrl,
     /// Any non-empty string.
     Text,
     /// A comma-separated list of any strings; may be empty.
@@ -114,7 +118,7 @@ impl Kind {
             Self::ProtocolMap | Self::PrincipalMapping => ValueType::String,
             Self::Choice { .. } | Self::Address | Self::Directory | Self::Text => ValueType::String,
             Self::List | Self::MappingRules | Self::Bridges => ValueType::List,
-            Self::Principals => ValueType::String,
+            Self::Principals | Self::StoreUrl | Self::HttpUrl => ValueType::String,
             Self::Password | Self::Users => ValueType::Password,
         }
     }
@@ -123,6 +127,11 @@ impl Kind {
     #[must_use]
     pub fn is_secret(self) -> bool {
         self.value_type() == ValueType::Password
+    }
+
+    /// Whether `value` is a URL with a part that may hold a password or a token.
+    pub(super) fn has_credentials(self, value: &str) -> bool {
+        matches!(self, Self::StoreUrl | Self::HttpUrl) && value.contains(['@', '?', '#'])
     }
 
     /// Whether the APPEND and SUBTRACT operations of IncrementalAlterConfigs apply.
@@ -207,6 +216,14 @@ impl Kind {
             Self::Bridges => Ok(crate::bridges::parse(value).map(|_| value.trim().to_owned())?),
             Self::MappingRules => Ok(value.parse::<Rules>()?.to_string()),
             Self::Principals => check_principals(value),
+            Self::StoreUrl | Self::HttpUrl if self.has_credentials(value) => {
+                Err(BadValue::Unsupported {
+                    why: "it must not contain `@`, `?` or `#`; give credentials in \
+                      remote.storage.s3.access.key.id and remote.storage.s3.secret.access.key",
+                })
+            }
+            Self::StoreUrl => super::remote_keys::check_store_url(value),
+            Self::HttpUrl => super::remote_keys::check_http_url(value),
             Self::Password => Ok(value.to_owned()),
             Self::Users => {
                 value.parse::<Users>()?;
@@ -262,6 +279,7 @@ impl Kind {
             Self::Address => "`HOST:PORT`".to_owned(),
             Self::Nodes => "comma-separated `ID@HOST:PORT`".to_owned(),
             Self::Directory | Self::Text => "text".to_owned(),
+            Self::StoreUrl | Self::HttpUrl => "URL".to_owned(),
             Self::List => "comma-separated list".to_owned(),
             Self::Principals => "`User:NAME`, separated by `;`".to_owned(),
             Self::Password => "secret text".to_owned(),

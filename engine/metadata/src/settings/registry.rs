@@ -58,7 +58,7 @@ pub fn shown_value<'a>(name: &str, value: &'a str) -> &'a str {
     match broker_key(name.trim()) {
         Ok(key) => key.shown(value),
         Err(_)
-            if ["password", "secret", "sasl."]
+            if ["password", "secret", "sasl.", "remote.", "access.key"]
                 .iter()
                 .any(|it| name.contains(it)) =>
         {

@@ -2,6 +2,7 @@
 
 use highwater_runtime::ObjectsConfig;
 
+use super::error::BadValue;
 use super::key::{bool, int, key, long, same};
 use super::{Key, Kind, Layers};
 
@@ -31,10 +32,10 @@ pub(super) static BROKER: &[Key] = &[
     key("remote.log.manager.copier.thread.pool.size", Kind::Int { min: 1, max: 64 }, Some("2"), "How many partitions a broker uploads at once for tiering, and how many for a backup. Each takes up to 16 MiB of memory.").at_start(),
     key("remote.storage.delete.delay.ms", long(100), Some("3600000"), "An object is deleted once nothing has referred to it for at least this long, so that reads in progress can finish. Specific to Highwater."),
     key(STORE_CREDENTIAL_KEYS[0], Kind::Password, None, "The access key id. Without it, the credentials come from the `AWS_` environment variables, or from the role of the instance or pod. Specific to Highwater."),
-    key("remote.storage.s3.endpoint", Kind::Text, None, "The `http://` or `https://` URL of an S3-compatible server. Unset for AWS. Specific to Highwater."),
+    key("remote.storage.s3.endpoint", Kind::HttpUrl, None, "The `http://` or `https://` URL of an S3-compatible server. Unset for AWS. Specific to Highwater."),
     key("remote.storage.s3.region", Kind::Text, None, "The region of the bucket. The default is `AWS_REGION`, or else `us-east-1`. Specific to Highwater."),
     key(STORE_CREDENTIAL_KEYS[1], Kind::Password, None, "The secret of the access key. Specific to Highwater."),
-    key("remote.storage.url", Kind::Text, None, "Where backups and tiered records are stored: `s3://BUCKET/PREFIX`, or `file:///DIRECTORY` with a directory that all brokers share. Specific to Highwater."),
+    key("remote.storage.url", Kind::StoreUrl, None, "Where backups and tiered records are stored: `s3://BUCKET/PREFIX`, or `file:///DIRECTORY` with a directory that all brokers share. Specific to Highwater."),
 ];
 
 /// The settings of a tiered topic.
@@ -92,4 +93,32 @@ impl Layers<'_> {
             backups_kept: self.number("backup.retention.count") as usize,
         }
     }
+}
+
+pub(super) fn check_store_url(value: &str) -> Result<String, BadValue> {
+    match value.trim_end_matches('/').split_once("://") {
+        Some(("s3", rest)) if has_authority(rest, "-_.") => Ok(value.to_owned()),
+        Some(("file", path)) if path.starts_with('/') => Ok(value.to_owned()),
+        _ => Err(BadValue::Syntax {
+            expected: "s3://BUCKET, s3://BUCKET/PREFIX or file:///DIRECTORY",
+        }),
+    }
+}
+
+pub(super) fn check_http_url(value: &str) -> Result<String, BadValue> {
+    match value.split_once("://") {
+        Some(("http" | "https", rest)) if has_authority(rest, "-_.:[]") => Ok(value.to_owned()),
+        _ => Err(BadValue::Syntax {
+            expected: "https://HOST[:PORT] or http://HOST[:PORT]",
+        }),
+    }
+}
+
+/// Whether `rest` starts with letters, digits and `punctuation` up to its first slash.
+fn has_authority(rest: &str, punctuation: &str) -> bool {
+    let authority = rest.split('/').next().unwrap_or_default();
+    !authority.is_empty()
+        && authority
+            .chars()
+            .all(|it| it.is_ascii_alphanumeric() || punctuation.contains(it))
 }
