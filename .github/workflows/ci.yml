@@ -32,6 +32,7 @@ jobs:
           path: |
             ~/.cache/highwater-ci/compiler
             ~/.cache/highwater-ci/target
+      - uses: mamba-org/setup-micromamba@v2
       - run: .ci/run
 
   advisories:

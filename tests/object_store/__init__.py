@@ -1,0 +1,1 @@
+"""Backup, restore and tiered storage, with a real S3 server."""
