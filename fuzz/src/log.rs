@@ -1,4 +1,4 @@
-//! The files of a partition and of the data directory, the journal and the key index.
+//! The files of a partition and of the data directory, the journal, the key index and remote objects.
 
 use bytes::BytesMut;
 use highwater_journal::Journal;
@@ -25,6 +25,7 @@ pub const DECODERS: &[Decoder] = &[
         highwater_broker::fuzz::key_index(TestRuntime::new(1).disk(), input)
     })
     .with_mib(4),
+    Decoder::new("remote-object", highwater_remote::fuzz::object),
 ];
 
 /// The directory of the only partition.

@@ -153,6 +153,22 @@ def check_bridge(nodes, addresses, binary, prometheus):
     return check_exposition(addresses.values())
 
 
+def check_backups(nodes, addresses, launcher, prometheus):
+    """A schedule alerts until it has a store. Returns the metrics' types with a backup and a tiered topic."""
+    def is_alerting():
+        return any(alert["labels"]["alertname"] == "HighwaterBackupTooOld" for alert in prometheus.firing())
+
+    store = launcher.directory / "store"
+    store.mkdir()
+    run(launcher.binary, "config", "set", "backup.interval.ms=3600000", "-b", nodes.bootstrap)
+    until("the missing backup alerts", is_alerting)
+    run(launcher.binary, "config", "set", f"remote.storage.url=file://{store}", "-b", nodes.bootstrap)
+    run(launcher.binary, "topic", "create", "tiered", "-c", "remote.storage.enable=true", "-b", nodes.bootstrap)
+    until("a backup completes", lambda: prometheus.query("highwater_backup_age_seconds") and not is_alerting())
+    assert "local start" in run(launcher.binary, "topic", "describe", "tiered", "-b", nodes.bootstrap).lower()
+    return check_exposition(addresses.values())
+
+
 def exceed_share(nodes):
     """The metric of shares has no series until a principal is limited."""
     client = Raw(nodes.brokers[1].addresses["mqtt"])
@@ -169,10 +185,12 @@ def test_prometheus_sees_the_load_and_alerts_on_an_outage(launcher):
     nodes.start()
     prometheus.start(run(launcher.binary, "generate", "scrape", *addresses.values()), rules)
     nodes.await_whole()
+    # Before the load, because a backup would wait for its open transaction.
+    types = check_backups(nodes, addresses, launcher, prometheus)
     Load(nodes).start()
     check_load(prometheus)
     exceed_share(nodes)
-    types = check_exposition(addresses.values())
+    types |= check_exposition(addresses.values())
     types |= check_outage(nodes, addresses, prometheus)
     check_paused_peer(nodes, addresses)
     types |= check_bridge(nodes, addresses, launcher.binary, prometheus)

@@ -2,7 +2,7 @@
 
 use highwater_types::{
     BackupFailure, BackupState, BackupSummary, CompactionState, Extent, LeaderEpoch, LogCopy,
-    ObjectKind, ObjectName, ObjectWriter, Offset, RemoteLog, RunningBackup, Tier,
+    ObjectKind, ObjectName, ObjectWriter, Offset, RemoteLog, RunningBackup, Tier, VerifyStep,
 };
 
 use crate::{fields, tagged};
@@ -84,4 +84,9 @@ fields!(LogCopy {
     log: RemoteLog,
     leader_epoch: LeaderEpoch,
     compaction: CompactionState,
+});
+fields!(VerifyStep {
+    next: Option<(u64, Offset)>,
+    remaining_len: u64,
+    damaged: Vec<(String, String)>,
 });

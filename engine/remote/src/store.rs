@@ -11,6 +11,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_codec::{Field, Input, Output};
@@ -19,11 +20,12 @@ use highwater_runtime::{
     ObjectError, ObjectErrorKind, ObjectFuture, Objects, ObjectsConfig, Runtime,
 };
 use highwater_types::{
-    LeaderEpoch, ObjectKind, ObjectName, ObjectWriter, TopicId, TopicIdPartition,
+    LeaderEpoch, ObjectKind, ObjectName, ObjectWriter, TopicId, TopicIdPartition, plant,
 };
 
 const MAGIC: &[u8; 4] = b"HWOB";
 const VERSION: u8 = 1;
+const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 
 /// The part of an object store that belongs to one cluster. Cheap to clone.
 ///
@@ -80,6 +82,41 @@ impl ClusterStore {
         })
     }
 
+    /// The objects of another cluster in the same store.
+    #[must_use]
+    pub fn of_cluster(&self, cluster_id: &str) -> Self {
+        Self {
+            cluster_id: cluster_id.into(),
+            ..self.clone()
+        }
+    }
+
+    /// The cluster to which the objects belong.
+    #[must_use]
+    pub fn cluster_id(&self) -> &str {
+        &self.cluster_id
+    }
+
+    /// Repeats `request` for up to `limit` while the store is unavailable, and twice after corrupt
+    /// bytes, which may have changed in transit.
+    pub async fn retry<T>(
+        &self,
+        limit: Duration,
+        request: impl AsyncFn() -> Result<T, ObjectError>,
+    ) -> Result<T, ObjectError> {
+        let (deadline, mut corrupt_count) = (self.runtime.mono() + limit, 0);
+        loop {
+            let result = request().await;
+            match result.as_ref().err().map(|it| &it.kind) {
+                Some(ObjectErrorKind::Corrupt) if corrupt_count < 2 => corrupt_count += 1,
+                Some(ObjectErrorKind::Unavailable(_)) if self.runtime.mono() < deadline => {
+                    self.runtime.sleep(RETRY_BACKOFF).await
+                }
+                _ => return result,
+            }
+        }
+    }
+
     /// Whether both are clones of one result of [`ClusterStore::open`].
     #[must_use]
     pub fn is_same_client(&self, other: &Self) -> bool {
@@ -118,6 +155,7 @@ impl ClusterStore {
     #[must_use]
     pub fn new_name(&self, writer: ObjectWriter, kind: ObjectKind) -> ObjectName {
         let nonce = self.runtime.draw("remote.object-name") ^ self.runtime.incarnation();
+        plant!(ObjectKeyReused => let nonce = 0);
         ObjectName {
             writer,
             nonce,
@@ -195,7 +233,7 @@ pub(crate) fn decode<T: Field>(path: &str, bytes: &Bytes) -> Result<T, ObjectErr
     }
 }
 
-fn checksum(path: &str, body: &[u8]) -> [u8; 4] {
+pub(crate) fn checksum(path: &str, body: &[u8]) -> [u8; 4] {
     crc::append(crc::crc32c(path.as_bytes()), body).to_be_bytes()
 }
 

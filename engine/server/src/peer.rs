@@ -55,6 +55,10 @@ encoded! {
         pub listed_nodes: Vec<BrokerId>,
         /// The name of each security setting, with a digest of its value.
         pub security_digests: Vec<(String, u64)>,
+        /// The activities that currently fail on the object store. The errors may name topics and buckets.
+        pub failing_store_activities: Vec<String>,
+        /// Whether a topic is tiered, although this broker has no `remote.storage.url`.
+        pub lacks_store: bool,
     }
 }
 

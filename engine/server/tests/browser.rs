@@ -208,7 +208,7 @@ impl World {
     }
 }
 
-fn query(topic: &str, seek: Seek) -> RecordQuery {
+pub fn query(topic: &str, seek: Seek) -> RecordQuery {
     RecordQuery {
         topic: topic.to_owned(),
         partition: None,

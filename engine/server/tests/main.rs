@@ -15,6 +15,7 @@ mod packed_fetch;
 mod peer_messages;
 mod quotas;
 mod random_requests;
+mod remote;
 mod security;
 mod serving;
 mod streaming;

@@ -2,6 +2,7 @@
 
 mod mqtt;
 mod rebalance;
+mod remote;
 #[path = "../../protocol/peer/src/tests/sample.rs"]
 mod sample;
 
@@ -29,6 +30,7 @@ fn every_message_has_the_bytes_of_its_version() {
         health_checks(),
         command_line(),
         clients(),
+        remote::all(),
     ]
     .concat()
     .concat();
@@ -170,6 +172,8 @@ fn health_checks() -> Vec<Vec<Sample>> {
         default_replication_factor: 5,
         listed_nodes: vec![BrokerId(6)],
         security_digests: vec![("s".into(), 7)],
+        failing_store_activities: vec!["a".into()],
+        lacks_store: true,
     };
     let mut report = health::Report::down("c", "m");
     report.tolerated_failures = Some(health::ToleratedFailures {

@@ -165,7 +165,7 @@ fn unsupported_settings_of_a_new_topic_are_logged_but_invalid_values_are_not() {
     let events = logged_by(async |world, address| {
         let mut client = KafkaClient::connect(world, address).await;
         let settings = [
-            ("remote.storage.enable", "true"),
+            ("confluent.tier.enable", "true"),
             ("retention.ms", "soon"),
             ("no.such.key", "1"),
         ];
@@ -182,7 +182,7 @@ fn unsupported_settings_of_a_new_topic_are_logged_but_invalid_values_are_not() {
             call(&mut client, ApiKey::CreateTopics, 7, &request).await;
         }
     });
-    assert_messages(&events, &["remote.storage.enable", "no.such.key"]);
+    assert_messages(&events, &["confluent.tier.enable", "no.such.key"]);
     assert_eq!(fields(&events, "client_id"), ["test"; 2]);
 }
 
@@ -194,7 +194,7 @@ fn unsupported_settings_in_both_alter_configs_apis_are_logged() {
     let events = logged_by(async |world, address| {
         let mut client = KafkaClient::connect(world, address).await;
         let config = alter_configs_request::AlterableConfig::default()
-            .with_name(text("remote.storage.enable"))
+            .with_name(text("confluent.tier.enable"))
             .with_value(Some(text("true")));
         let resource = alter_configs_request::AlterConfigsResource::default()
             .with_resource_type(TOPIC)
@@ -215,7 +215,7 @@ fn unsupported_settings_in_both_alter_configs_apis_are_logged() {
     });
     assert_messages(
         &events,
-        &["remote.storage.enable", "ssl.protocol", "resource type 8"],
+        &["confluent.tier.enable", "ssl.protocol", "resource type 8"],
     );
 }
 

@@ -53,6 +53,9 @@ pub fn add(seeds: &mut Seeds) {
     seeds.add("small-file", b"HWDB\x010123456789abcdef\0\0\0\0crc_");
     seeds.add("small-file", b"HWST\x0101234567crc_");
     seeds.add_parts("journal", &highwater_journal::fuzz::sample(JOURNALED_FILE));
+    for sample in highwater_remote::fuzz::samples() {
+        seeds.add("remote-object", sample);
+    }
     for key_count in [3, 24] {
         seeds.add(
             "key-index",

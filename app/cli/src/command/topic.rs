@@ -204,6 +204,10 @@ fn shown_id(id: uuid::Uuid) -> String {
     TopicId::from_uuid(id).kafka_text()
 }
 
+fn shown_offset(offset: Option<&i64>) -> String {
+    offset.map_or("?".to_owned(), i64::to_string)
+}
+
 fn shown_size(bytes: Option<u64>) -> String {
     bytes.map_or("?".to_owned(), output::size)
 }
@@ -224,16 +228,15 @@ fn describe_one(client: &mut Client, name: &str) -> Result<(serde_json::Value, S
     for partition in &topic.partitions {
         let (start, end) = (starts.get(&partition.index), ends.get(&partition.index));
         let size = sizes.of_partition(&topic, partition.index);
-        let shown = |offset: Option<&i64>| offset.map_or("?".to_owned(), i64::to_string);
         rows.push(vec![
             partition.index.to_string(),
             partition.leader.to_string(),
             partition.leader_epoch.to_string(),
             output::list(&partition.replicas),
             output::list(&partition.isr),
-            shown(start),
-            shown(end),
-            shown(stable.get(&partition.index)),
+            shown_offset(start),
+            shown_offset(end),
+            shown_offset(stable.get(&partition.index)),
             shown_size(size),
         ]);
         partitions.push(json!({
@@ -252,7 +255,7 @@ fn describe_one(client: &mut Client, name: &str) -> Result<(serde_json::Value, S
         .iter()
         .map(|config| json!({"name": config.name, "value": config.value, "source": config.source}))
         .collect();
-    let json = json!({
+    let mut json = json!({
         "name": topic.name,
         "id": shown_id(topic.id),
         "internal": topic.internal,
@@ -276,6 +279,17 @@ fn describe_one(client: &mut Client, name: &str) -> Result<(serde_json::Value, S
         header.remove(column);
         for row in &mut rows {
             row.remove(column);
+        }
+    }
+    if configs
+        .iter()
+        .any(|it| it.name == "remote.storage.enable" && it.value.as_deref() == Some("true"))
+    {
+        let starts = client.known_offsets(&cluster, &topic, OffsetSpec::LocalStart)?;
+        header.push("local start");
+        for (at, partition) in topic.partitions.iter().enumerate() {
+            rows[at].push(shown_offset(starts.get(&partition.index)));
+            json["partitions"][at]["local_start_offset"] = json!(starts.get(&partition.index));
         }
     }
     let size = shown_size(sizes.of_topic(&topic));

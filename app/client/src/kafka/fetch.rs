@@ -14,7 +14,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::fetched::{Aborted, Fetched};
 use super::{Client, ClientError, Cluster, RETRY_PAUSE, Right, Topic};
 
-pub(super) const LIST_OFFSETS_MAX: i16 = 7;
+pub(super) const LIST_OFFSETS_MAX: i16 = 8;
 /// This version identifies topics by id, so a fetch never continues in a re-created topic.
 const FETCH_MAX: i16 = 13;
 
@@ -26,6 +26,8 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 pub enum OffsetSpec {
     /// The log start offset.
     Start,
+    /// The first offset on the leader's disk. Earlier records of a tiered topic are in the object store.
+    LocalStart,
     /// The offset after the last readable record.
     End,
     /// The last stable offset: the start of the oldest open transaction, or the end offset.
@@ -123,6 +125,7 @@ impl Client {
     ) -> Result<BTreeMap<i32, i64>, ClientError> {
         let (timestamp, isolation) = match spec {
             OffsetSpec::Start => (-2, Isolation::ReadUncommitted),
+            OffsetSpec::LocalStart => (-4, Isolation::ReadUncommitted),
             OffsetSpec::End => (-1, Isolation::ReadUncommitted),
             OffsetSpec::LastStable => (-1, Isolation::ReadCommitted),
             OffsetSpec::AtTime(ms) => (ms, Isolation::ReadUncommitted),

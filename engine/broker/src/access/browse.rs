@@ -7,6 +7,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::{StreamExt, stream};
 use highwater_log::AppendError;
 use highwater_metadata::acl::Identity;
 use highwater_metadata::quotas::QuotaKey;
@@ -40,6 +41,12 @@ const TIMESTAMPS_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// A seek yields to the other tasks of its core after this many partitions.
 const TURN_PARTITIONS: usize = 32;
+
+/// How many partitions a seek looks up at once. A lookup by time may wait for the object store.
+const CONCURRENT_LOOKUPS: usize = 8;
+
+/// How long a leader may take to report its local start offset.
+const LOCAL_START_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a request to browse or write failed. The texts are whole sentences for the user. Nothing was
 /// written, except possibly after [`BrowseError::OutcomeUnknown`].
@@ -133,11 +140,37 @@ impl Router {
         replies
     }
 
-    /// Asks the leader of `partition` once for its log start offset.
-    pub async fn log_start(&self, partition: TopicIdPartition, limit: Duration) -> Option<Offset> {
+    /// If a read at `from` would wait for the object store, the offset from which reads do not. This
+    /// call never waits for the store, but may ask the leader.
+    pub async fn tiered_until(&self, partition: TopicIdPartition, from: Offset) -> Option<Offset> {
+        let tier = self
+            .broker
+            .tiers
+            .tier(partition)
+            .filter(|it| (it.log.start..it.log.end).contains(&from))?;
+        let local = self
+            .broker
+            .catalog()
+            .with_key(partition)
+            .and_then(|it| it.replica_watermarks(None).ok());
+        let start = match local {
+            Some((offsets, _)) => offsets.start,
+            None => Box::pin(self.local_start(partition, LOCAL_START_TIMEOUT))
+                .await
+                .unwrap_or(tier.log.end),
+        };
+        (from < start).then_some(start)
+    }
+
+    /// Asks the leader of `partition` once for the first offset on its disk.
+    pub async fn local_start(
+        &self,
+        partition: TopicIdPartition,
+        limit: Duration,
+    ) -> Option<Offset> {
         let query = SeekQuery {
             topic: partition.topic,
-            partitions: vec![(partition.partition, SeekTarget::Offset(Offset::ZERO))],
+            partitions: vec![(partition.partition, SeekTarget::LocalStart)],
             is_backward: false,
             // A query that may wait reads no timestamp from disk.
             wait_ms: 1,
@@ -238,18 +271,22 @@ pub(crate) async fn handle_seek(broker: &Arc<Broker>, query: SeekQuery) -> Respo
     let (runtime, fetch) = (broker.runtime(), DelayedFetch::new(0));
     let deadline = runtime.mono() + TIMESTAMPS_TIMEOUT;
     let (mut results, mut parked) = (Vec::new(), Vec::new());
-    for (index, target) in &query.partitions {
+    let look_up = async |(index, target)| {
         let replica = broker
             .catalog()
-            .with_key(TopicIdPartition::new(query.topic, *index))
-            .cloned();
-        if let (Some(replica), SeekTarget::Time(time)) = (&replica, target) {
-            replica.prefetch_time(Some(*time)).await;
+            .with_key(TopicIdPartition::new(query.topic, index))
+            .cloned()?;
+        if let SeekTarget::Time(time) = target {
+            replica.prefetch_time(Some(time)).await;
         }
-        let mut result = match &replica {
-            Some(replica) => resolve(broker, replica, *target).await,
-            None => None,
-        };
+        let result = resolve(broker, &replica, target).await?;
+        Some((replica, result))
+    };
+    let mut lookups = stream::iter(&query.partitions)
+        .map(|it| look_up(*it))
+        .buffered(CONCURRENT_LOOKUPS);
+    while let Some(found) = lookups.next().await {
+        let (replica, mut result) = found.unzip();
         match replica.as_ref().zip(result.as_mut()) {
             Some((replica, result)) if result.offset < result.end => {
                 fetch.wake();
@@ -281,6 +318,7 @@ async fn resolve(broker: &Broker, replica: &Partition, target: SeekTarget) -> Op
     let (offsets, epoch) = replica.watermarks(None).ok()?;
     let offset = match target {
         SeekTarget::Offset(offset) if offset <= offsets.end => offset,
+        SeekTarget::LocalStart => offsets.start,
         SeekTarget::Offset(_) | SeekTarget::End => offsets.last_stable,
         SeekTarget::Time(time) => {
             let found = replica.find_time(time, Isolation::ReadCommitted, Some(epoch), false);

@@ -16,6 +16,7 @@ use highwater_runtime::metrics::{Counter, KeyedCounter};
 use highwater_runtime::{Lock, LogLimiter, ObjectError, ObjectsConfig, error};
 use highwater_types::BrokerId;
 
+pub(crate) use self::check::PROBE_PREFIX;
 pub(crate) use self::chunk_source::ChunkSource;
 use crate::context::BrokerContext;
 
@@ -82,6 +83,15 @@ pub enum Activity {
 }
 
 impl Activity {
+    /// All variants.
+    pub const ALL: [Self; 5] = [
+        Self::Check,
+        Self::Upload,
+        Self::Read,
+        Self::Backup,
+        Self::Cleanup,
+    ];
+
     /// The name in metrics and log lines.
     #[must_use]
     pub fn name(self) -> &'static str {
@@ -104,7 +114,7 @@ pub struct RemoteCounters {
     pub downloaded_bytes: Counter,
     /// The objects deleted.
     pub deleted_objects: Counter,
-    /// A gauge: about how many committed bytes this leader has not uploaded yet.
+    /// A gauge: about how many bytes are due for upload in the partitions that this broker leads.
     pub upload_lag_bytes: Counter,
     /// The failed attempts.
     pub errors: KeyedCounter<Activity>,

@@ -18,7 +18,7 @@ use highwater_record::{CrcSeed, write_placeholder};
 use highwater_remote::{ChunkBuilder, LogEditor, NewChunk, ObjectId};
 use highwater_runtime::error;
 use highwater_runtime::task::{Semaphore, yield_now};
-use highwater_types::{LeaderEpoch, ObjectWriter, Offset, Tier, TopicIdPartition};
+use highwater_types::{LeaderEpoch, ObjectWriter, Offset, Tier, TopicIdPartition, plant};
 
 use super::Tiers;
 use super::plan::{Expiry, LocalLog};
@@ -98,7 +98,9 @@ impl Uploader {
                             .await;
                     }
                     if let Some(work) = self.apply_local_size(partition) {
-                        lag += work.local.size_of(work.tier.log.end..work.local.stable_end);
+                        if work.upload.is_some() {
+                            lag += work.local.size_of(work.tier.log.end..work.local.stable_end);
+                        }
                         if work.is_due() && self.busy.borrow_mut().insert(partition.key()) {
                             runtime.spawn(
                                 "tier-upload",
@@ -161,7 +163,8 @@ impl Uploader {
             by_size.unwrap_or_default().max(tier.log.start),
             epoch,
         );
-        let untiered = local.size_of(tier.log.end..offsets.end);
+        let untiered = local.size_from(tier.log.end);
+        plant!(TierBytesCountedTwice => let untiered = local.size_from(local.start));
         Some(Work {
             upload: local.next_upload(&tier.log).filter(|_| tiering.uploads),
             expiry: Expiry {
@@ -238,6 +241,9 @@ impl Uploader {
         if log.is_empty() {
             log.advance_start(work.local.start);
         }
+        plant!(TierStartsConfused => if work.tier.extended_in != work.epoch {
+            log.advance_start(work.local.start);
+        });
         let store = tiers.store.writable().await?;
         let writer = ObjectWriter::Tier {
             leader_epoch: work.epoch,

@@ -1,7 +1,7 @@
 //! Exposes private decoders to the fuzz targets (`docs/contributors/fuzzing.md`).
 
 use highwater_sasl::{Credential, ScramHash};
-use highwater_types::{RebalancePhase, TopicIdPartition};
+use highwater_types::{BackupState, RebalancePhase, Tier, TopicIdPartition};
 
 use super::*;
 use crate::CredentialChange;
@@ -174,6 +174,19 @@ pub(super) fn every_record() -> Vec<MetadataRecord> {
         MetadataRecord::DecommissionChanged {
             broker: BrokerId(4),
             is_decommissioned: true,
+        },
+        MetadataRecord::TierChanged {
+            partition: TopicIdPartition::new(id, 0),
+            tier: Arc::new(Tier {
+                sequence: 3,
+                ..Tier::default()
+            }),
+        },
+        MetadataRecord::BackupsChanged {
+            backups: Arc::new(BackupState {
+                last_id: 2,
+                ..BackupState::default()
+            }),
         },
     ]
 }

@@ -115,13 +115,16 @@ fn invalid_segment_lists_are_rejected() {
 fn a_state_round_trips_through_its_records() {
     let mut state = MetadataState::default();
     let records = every_record();
-    let of_rebalance = records.iter().filter(|it| {
+    let later = records.iter().filter(|it| {
         matches!(
             it,
-            MetadataRecord::RebalanceChanged { .. } | MetadataRecord::DecommissionChanged { .. }
+            MetadataRecord::RebalanceChanged { .. }
+                | MetadataRecord::DecommissionChanged { .. }
+                | MetadataRecord::TierChanged { .. }
+                | MetadataRecord::BackupsChanged { .. }
         )
     });
-    for record in records[..11].iter().chain(of_rebalance) {
+    for record in records[..11].iter().chain(later) {
         state.apply(record).expect("they fit");
     }
     let mut again = MetadataState::default();

@@ -327,7 +327,11 @@ fn a_broker_key_is_also_described_under_its_kafka_name() {
 #[test]
 fn a_missing_feature_can_be_turned_off_but_not_on() {
     for (name, off, on) in [
-        ("remote.log.storage.system.enable", " FALSE ", "true"),
+        (
+            "follower.fetch.last.tiered.offset.enable",
+            " FALSE ",
+            "true",
+        ),
         ("process.roles", "controller, broker", "broker"),
         ("create.topic.policy.class.name", "", "com.example.Policy"),
         ("max.connection.creation.rate", "2147483647", "100"),

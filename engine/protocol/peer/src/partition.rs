@@ -113,12 +113,15 @@ pub enum SeekTarget {
     End,
     /// The first record with at least this timestamp, in ms; the end if there is none.
     Time(i64),
+    /// The first offset on the leader's disk. Earlier ones may be in the object store.
+    LocalStart,
 }
 
 tagged!(SeekTarget {
     1 Offset(offset),
     2 End,
     3 Time(timestamp),
+    4 LocalStart,
 });
 
 encoded! {

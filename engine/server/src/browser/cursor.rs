@@ -93,7 +93,9 @@ impl Cursor {
                 put(TIME, &mut out);
                 put(time.cast_unsigned(), &mut out);
             }
-            SeekTarget::End => unreachable!("the fallback for the end is a time"),
+            SeekTarget::End | SeekTarget::LocalStart => {
+                unreachable!("a fallback is an offset or a time")
+            }
         }
         for position in &self.positions {
             put(

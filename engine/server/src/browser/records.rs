@@ -114,10 +114,17 @@ impl Browser {
     async fn scan_round(&self, who: &Identity, scan: &mut Scan, first: Option<SeekTarget>) -> bool {
         let broker = &self.server.broker;
         let seeks = Seeks::new(scan, &broker.metadata().state(), first, None);
-        let replies = self
-            .router
-            .call_each(seeks.calls, SEEK_TIMEOUT, false)
-            .await;
+        // A lookup by time may have to download records.
+        let is_tiered = broker
+            .catalog()
+            .with_id(scan.cursor.topic)
+            .is_some_and(|it| it.settings.tiering.is_some());
+        let limit = if is_tiered {
+            READ_TIMEOUT
+        } else {
+            SEEK_TIMEOUT
+        };
+        let replies = self.router.call_each(seeks.calls, limit, false).await;
         scan.start(ranges(scan, seeks.slots, replies));
         let _permit = self.scans.acquire_for(who.owner()).await;
         let runtime = broker.runtime();

@@ -36,6 +36,8 @@ pub struct Cluster {
     pub offline: Option<usize>,
     /// The number of groups; `None` while a coordinator is unavailable.
     pub groups: Option<usize>,
+    /// When the newest complete backup began; needs DESCRIBE on the cluster.
+    pub last_backup_ms: Option<i64>,
     /// The registered brokers, ordered by id.
     pub brokers: Vec<BrokerInfo>,
 }
@@ -154,6 +156,13 @@ pub(super) fn cluster(
         under_min_isr: if_current(under_min_isr),
         offline: if_current(offline),
         groups: groups.is_complete.then(|| visible_groups.count()),
+        last_backup_ms: request
+            .state
+            .backups()
+            .last
+            .as_ref()
+            .filter(|_| shows_status)
+            .map(|it| it.started_ms),
         brokers: brokers.collect(),
     }
 }

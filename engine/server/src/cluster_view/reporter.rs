@@ -14,7 +14,7 @@ use highwater_partition::Partition;
 use highwater_protocol_peer::{Handlers, PeerRejection, Response};
 use highwater_runtime::Lock;
 use highwater_runtime::task::{timeout, yield_now};
-use highwater_types::{Offset, TopicId};
+use highwater_types::{Offset, RemoteLog, TopicId};
 
 use super::group_pages;
 use super::history::History;
@@ -111,18 +111,31 @@ impl Reporter {
             let offsets = led.map_or_else(|| replica.offsets(), |(offsets, _)| offsets);
             let (bytes, clean) = replica.with_log(|log| (log.size(), log.compaction().clean));
             let mut timestamps = Vec::new();
+            let tier = self
+                .broker
+                .tiers()
+                .tier(query.partition)
+                .filter(|it| it.log.start < offsets.start);
             if let Some((_, epoch)) = led {
                 for committed in query.committed {
                     let range = (committed.max(offsets.start), offsets.last_stable);
                     let version = LogVersion { epoch, clean };
                     let found = self.first_timestamp(replica, version, range, deadline);
-                    timestamps.extend(found.await.map(|found| (committed, found)));
+                    let tiered = tier
+                        .as_ref()
+                        .filter(|_| committed < offsets.start)
+                        .and_then(|it| timestamp_bound(&it.log, committed));
+                    timestamps.extend(
+                        found
+                            .await
+                            .map(|local| (committed, local.into_iter().chain(tiered).min())),
+                    );
                 }
             }
             reports.push(ReplicaReport {
                 partition: query.partition,
                 is_leader: led.is_some(),
-                log_start: offsets.start,
+                log_start: tier.map_or(offsets.start, |it| it.log.start),
                 last_stable: offsets.last_stable,
                 high_watermark: offsets.high_watermark,
                 log_end: offsets.end,
@@ -167,6 +180,12 @@ impl Reporter {
             self.timestamps.lock().put(key, version, search);
         }
     }
+}
+
+/// An upper bound on the timestamp of the tiered record at `offset`, from the metadata alone.
+fn timestamp_bound(tier: &RemoteLog, offset: Offset) -> Option<i64> {
+    let oldest = tier.oldest.filter(|it| offset.max(tier.start) < it.end);
+    oldest.or(tier.root).map(|it| it.max_timestamp)
 }
 
 fn traffic_report(traffic: ProtocolTraffic) -> TrafficReport {

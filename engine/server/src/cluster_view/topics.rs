@@ -71,6 +71,8 @@ pub struct TopicInfo {
     pub can_publish: bool,
     /// All settings, ordered by name; needs DESCRIBE_CONFIGS.
     pub settings: Option<Vec<Setting>>,
+    /// The size in the object store, if the topic is tiered; needs DESCRIBE on the cluster.
+    pub tiered_bytes: Option<u64>,
     /// The partitions, in order.
     pub partitions: Vec<PartitionInfo>,
 }
@@ -233,6 +235,8 @@ pub(super) fn describe(
             }
         }
     }
+    let tiers = (0..topic.partitions.len() as u32)
+        .filter_map(|it| request.state.tier(TopicIdPartition::new(topic.id, it)));
     TopicInfo {
         time_ms: request.local.wall_ms(),
         is_complete: groups.is_complete && !request.is_stale,
@@ -244,6 +248,8 @@ pub(super) fn describe(
         can_write: may(Operation::Write) && !topic.internal,
         can_publish: rights.authorizer.could_publish(rights.who),
         settings: shows_settings.then(|| settings(request, topic)),
+        tiered_bytes: (topic.is_tiered() && rights.describes_cluster())
+            .then(|| tiers.map(|it| it.log.stored_len()).sum()),
         partitions,
     }
 }

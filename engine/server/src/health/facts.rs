@@ -7,6 +7,7 @@ use highwater_broker::Broker;
 use highwater_metadata::{MetadataState, PartitionState, Topic};
 use highwater_types::BrokerId;
 
+use super::remote::BackupFacts;
 use super::{Detail, ToleratedFailures};
 use crate::peer::BrokerHealth;
 
@@ -58,6 +59,7 @@ pub(super) struct ClusterFacts {
     pub low_replication: Affected,
     /// Disregards full disks.
     pub tolerated_failures: ToleratedFailures,
+    pub backups: BackupFacts,
 }
 
 /// The partitions, topics or settings that have one problem.

@@ -10,6 +10,7 @@
 
 mod facts;
 mod monitor;
+mod remote;
 mod rules;
 mod security;
 #[cfg(test)]

@@ -17,6 +17,7 @@ use highwater_runtime::Lock;
 use highwater_types::{BrokerId, TopicId, plant};
 
 use super::facts::{BrokerFacts, ClusterFacts, Facts};
+use super::remote::BackupFacts;
 use super::rules::assess;
 use super::{Report, security};
 use crate::peer::{BrokerHealth, DescribeBrokerHealth, FailingBridge};
@@ -151,6 +152,11 @@ impl Monitor {
         };
         let mut cluster = ClusterFacts::of(&state, &members, &brokers, &min_isr);
         cluster.lacks_controller = self.broker.live_controller().is_none();
+        cluster.backups = BackupFacts {
+            state: Arc::clone(state.backups()),
+            interval_ms: self.broker.settings().remote.backup_interval_ms,
+            now_ms: self.broker.runtime().wall_ms(),
+        };
         let own = BrokerFacts::of(&self.broker);
         plant!(HealthIgnoresIsolation => cluster.lacks_controller = false);
         plant!(HealthIgnoresIsolation => let own = BrokerFacts {
@@ -195,6 +201,7 @@ impl Monitor {
         if self.broker.metadata().state().users().is_some() {
             security_digests.retain(|(name, _)| name != security::INITIAL_USERS);
         }
+        let store_problems = self.broker.tiers().store().problems();
         BrokerHealth {
             is_disk_full: self.broker.disk_is_full(),
             offline_replicas: self.offline_replicas.load(Ordering::Relaxed),
@@ -205,6 +212,16 @@ impl Monitor {
             default_replication_factor: settings.default_replication_factor,
             listed_nodes: settings.cluster_nodes.iter().map(|it| it.id).collect(),
             security_digests,
+            failing_store_activities: store_problems
+                .iter()
+                .map(|(it, _)| it.name().to_owned())
+                .collect(),
+            lacks_store: settings.remote.store.is_none()
+                && self
+                    .broker
+                    .catalog()
+                    .topics()
+                    .any(|it| it.settings.tiering.is_some()),
         }
     }
 }

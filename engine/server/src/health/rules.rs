@@ -4,7 +4,7 @@ use highwater_types::BrokerId;
 
 use super::Status::{self, Degraded, Down, Warning};
 use super::facts::{Affected, BrokerFacts, ClusterFacts, Facts, VOTERS_MIN, id_list};
-use super::{Report, security};
+use super::{Report, remote, security};
 use crate::peer::BrokerHealth;
 
 /// Whether a broker serves clients. Problems of other brokers or of single partitions do not count:
@@ -50,10 +50,12 @@ pub(super) fn assess(facts: &Facts) -> Report {
         report.tolerated_failures = Some(facts.cluster.tolerated_failures);
         assess_membership(&facts.cluster, &mut report);
         assess_partitions(&facts.cluster, &mut report);
+        facts.cluster.backups.assess(&mut report);
     }
     assess_disks(facts, &mut report);
     for (id, health) in &facts.brokers {
         assess_broker(*id, health, &mut report);
+        remote::assess_store(*id, health, &mut report);
     }
     add_affected(
         &mut report,

@@ -239,6 +239,23 @@ metrics! {
     KeyIndexFailures: Counter "key_index_failures_total" []
         "Key index files that were corrupt, or could not be read or written. They are rebuilt.";
 
+    RemoteUploaded: Counter "remote_uploaded_bytes_total" []
+        "The size of the chunks that were written to the object store, for tiered topics and backups.";
+    RemoteDownloaded: Counter "remote_downloaded_bytes_total" []
+        "The size of the blocks and key indexes that were read from the object store.";
+    RemoteDeleted: Counter "remote_deleted_objects_total" []
+        "Unreferenced objects that this broker deleted as the controller.";
+    RemoteErrors: Counter "remote_errors_total" [activity]
+        "Failed attempts of a `check` of the object store, an `upload`, a `read`, a `backup` or a `cleanup`.";
+    RemoteUploadLag: Gauge "remote_upload_lag_bytes" []
+        "Bytes that are due for upload, in the tiered partitions that this broker leads.";
+    TieredBytes: Gauge "cluster_tiered_bytes" []
+        "The size of all tiered topics in the object store. Controller only.";
+    BackupAge: Gauge "backup_age_seconds" []
+        "The time since the newest complete backup began; absent without one. Controller only.";
+    BackupSize: Gauge "backup_size_bytes" []
+        "The size of that backup, including the chunks that it shares. Controller only.";
+
     Groups: Gauge "groups" [state group_type]
         "Groups that this broker coordinates. The type is `classic` or `consumer` (KIP-848).";
     TransactionalIds: Gauge "transactional_ids" []
@@ -264,6 +281,8 @@ metrics! {
         "The size of those records in the log.";
     TopicSize: Gauge "topic_size_bytes" [topic]
         "The size of the topic's replicas on this broker.";
+    TopicTiered: Gauge "topic_tiered_bytes" [topic]
+        "For a tiered topic, the size in the object store of the partitions that this broker leads.";
     LogStart: Gauge "partition_log_start_offset" [topic partition]
         "The log start offset. Leader only.";
     LastStable: Gauge "partition_last_stable_offset" [topic partition]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use highwater_broker::{Broker, BrokerCounters};
+use highwater_broker::{Activity, Broker, BrokerCounters, RemoteCounters};
 use highwater_metadata::MetadataState;
 use highwater_quorum::Status;
 use highwater_runtime::metrics::Counter;
@@ -105,4 +105,27 @@ pub(super) fn add_journal(scrape: &mut Scrape, broker: &Broker) {
     scrape.count(M::JournalCommits, &[], journal.commits);
     scrape.count(M::JournalRejected, &[], journal.rejected);
     scrape.count(M::JournalErrors, &[], journal.errors);
+}
+
+pub(super) fn add_store(scrape: &mut Scrape, counters: &RemoteCounters) {
+    scrape.count(M::RemoteUploaded, &[], counters.uploaded_bytes.get());
+    scrape.count(M::RemoteDownloaded, &[], counters.downloaded_bytes.get());
+    scrape.count(M::RemoteDeleted, &[], counters.deleted_objects.get());
+    scrape.count(M::RemoteUploadLag, &[], counters.upload_lag_bytes.get());
+    let errors = counters.errors.get();
+    for activity in Activity::ALL {
+        let count = errors.get(&activity).copied().unwrap_or(0);
+        scrape.count(M::RemoteErrors, &[&activity.name()], count);
+    }
+}
+
+/// Adds what the controller reports about tiers and backups.
+pub(super) fn add_store_contents(scrape: &mut Scrape, state: &MetadataState, now_ms: i64) {
+    let tiered = state.tiers().map(|(_, it)| it.log.stored_len());
+    scrape.count(M::TieredBytes, &[], tiered.sum());
+    if let Some(last) = &state.backups().last {
+        let age_ms = now_ms.saturating_sub(last.started_ms).max(0);
+        scrape.add(M::BackupAge, &[], age_ms as f64 / 1e3);
+        scrape.count(M::BackupSize, &[], last.stored_len);
+    }
 }

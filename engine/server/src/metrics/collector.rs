@@ -2,7 +2,7 @@
 
 use std::pin::Pin;
 
-use highwater_broker::TopicEntry;
+use highwater_broker::{Tiers, TopicEntry};
 use highwater_metadata::settings::MetricsDetail;
 
 use super::topics::{self, TopicSample};
@@ -52,6 +52,7 @@ impl Collector {
         cluster::add_health(scrape, &self.server.health());
         cluster::add_counters(scrape, broker.counters());
         cluster::add_journal(scrape, broker);
+        cluster::add_store(scrape, &broker.tiers().store().counters);
         clients::add_connections(scrape, broker.counters(), self.server.security.counters());
         clients::add_kafka(scrape, kafka.counters());
         clients::add_mqtt(scrape, &mqtt.totals(), mqtt.publishes(), mqtt.stats());
@@ -68,7 +69,10 @@ impl Collector {
         let now_ms = broker.runtime().wall_ms();
         coordinators::add_transactions(scrape, &kafka.transaction_totals(), now_ms);
         let catalog = broker.catalog();
-        let samples: Vec<_> = catalog.topics().map(|it| sample(it, has_lease)).collect();
+        let samples: Vec<_> = catalog
+            .topics()
+            .map(|it| sample(it, broker.tiers(), has_lease))
+            .collect();
         topics::add(scrape, &samples, &self.server.topic_appends, settings);
         all
     }
@@ -90,6 +94,7 @@ impl Collector {
         scrape.count(M::QuorumApplied, &[], quorum.applied);
         if is_controller {
             cluster::add_controller(scrape, me, &state, &quorum);
+            cluster::add_store_contents(scrape, &state, broker.runtime().wall_ms());
         }
     }
 
@@ -112,10 +117,17 @@ impl Collector {
 }
 
 /// Takes each partition's lock once.
-fn sample(topic: &TopicEntry, has_lease: bool) -> TopicSample {
+fn sample(topic: &TopicEntry, tiers: &Tiers, has_lease: bool) -> TopicSample {
+    let mut tiered_bytes = topic.settings.tiering.map(|_| 0);
     let replicas = topic.online_partitions().map(|partition| {
         let mut sample = partition.take_sample();
         sample.leader.take_if(|_| !has_lease);
+        if let Some(bytes) = tiered_bytes.as_mut().filter(|_| sample.leader.is_some())
+            && let Some(tier) = tiers.tier(partition.key())
+        {
+            *bytes += tier.log.stored_len();
+            sample.offsets.start = sample.offsets.start.min(tier.log.start);
+        }
         (partition.name().partition, sample)
     });
     TopicSample {
@@ -123,6 +135,7 @@ fn sample(topic: &TopicEntry, has_lease: bool) -> TopicSample {
         id: topic.id,
         is_internal: topic.internal,
         replicas: replicas.collect(),
+        tiered_bytes,
         unopened_count: topic.partitions.iter().filter(|it| it.is_offline()).count(),
     }
 }

@@ -19,6 +19,8 @@ pub(super) struct TopicSample {
     pub(super) is_internal: bool,
     /// The open replicas, each with its partition index.
     pub(super) replicas: Vec<(u32, ReplicaSample)>,
+    /// For a tiered topic, the size of the tiers of the partitions that this broker leads.
+    pub(super) tiered_bytes: Option<u64>,
     /// The number of replicas that could not be opened.
     pub(super) unopened_count: usize,
 }
@@ -111,8 +113,12 @@ fn add_topic(
     // Most topics never get an MQTT message.
     let protocols = appended.map_or(0, |it| 1 + usize::from(it.records[1] > 0));
     let has_replicas = !topic.replicas.is_empty();
-    if !limit.admit(2 * protocols + usize::from(has_replicas)) {
+    let sizes = usize::from(has_replicas) + usize::from(topic.tiered_bytes.is_some());
+    if !limit.admit(2 * protocols + sizes) {
         return;
+    }
+    if let Some(bytes) = topic.tiered_bytes {
+        scrape.count(M::TopicTiered, &[&topic.name], bytes);
     }
     if has_replicas {
         let bytes = topic.replicas.iter().map(|(_, it)| it.bytes).sum();

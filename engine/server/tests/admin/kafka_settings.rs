@@ -85,11 +85,7 @@ fn flush_messages_and_replicated_durability_exclude_each_other() {
 
 #[test]
 fn settings_without_effect_are_described_as_set_and_logged_once() {
-    let configs = [
-        ("preallocate", "true"),
-        ("remote.storage.enable", "false"),
-        ("segment.index.bytes", "1024"),
-    ];
+    let configs = [("preallocate", "true"), ("segment.index.bytes", "1024")];
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start_with(&world, &[("num.io.threads", "4")]).await;
@@ -125,8 +121,12 @@ fn a_setting_that_promises_a_missing_feature_is_rejected() {
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
         let mut client = KafkaClient::connect(&world, &address).await;
-        let config = ("remote.storage.enable", "true");
-        assert_eq!(create_with(&mut client, "t", &[config]).await, 40);
+        let set = change(
+            BROKER,
+            "",
+            &[("follower.fetch.last.tiered.offset.enable", 0, Some("true"))],
+        );
+        assert_eq!(alter(&mut client, vec![set]).await, [42]);
     });
 }
 

@@ -102,7 +102,7 @@ impl Producer {
 }
 
 /// Reads the topic `t` as a `read_committed` consumer. Also returns whether a transaction is open.
-async fn read_committed(client: &mut KafkaClient) -> (Vec<String>, bool) {
+pub async fn read_committed(client: &mut KafkaClient) -> (Vec<String>, bool) {
     let (mut values, mut from) = (Vec::new(), 0);
     loop {
         let partition = FetchPartition::default()
@@ -113,6 +113,8 @@ async fn read_committed(client: &mut KafkaClient) -> (Vec<String>, bool) {
             .with_partitions(vec![partition]);
         let request = FetchRequest::default()
             .with_isolation_level(1)
+            .with_min_bytes(1)
+            .with_max_wait_ms(1)
             .with_topics(vec![topic]);
         client.send(ApiKey::Fetch, 12, &request).await;
         let data = client.fetched().await;

@@ -70,7 +70,8 @@ export function overviewPage() {
   return { title: "Overview", section: "/", content };
 }
 
-function health({ health: { status, reasons, tolerated_failures: tolerated }, cluster_id }) {
+function health({ health: report, cluster_id, time_ms, last_backup_ms }) {
+  const { status, reasons, tolerated_failures: tolerated } = report;
   const { tone, icon: name, title } = HEALTH[status];
   return h(
     "section.health",
@@ -92,6 +93,8 @@ function health({ health: { status, reasons, tolerated_failures: tolerated }, cl
           `Further broker failures tolerated: ${tolerated.writes} for acks=all writes, ` +
             `${tolerated.quorum} for the quorum.`,
         ),
+      last_backup_ms != null &&
+        h("div.muted", `Last backup: ${duration((time_ms - last_backup_ms) / 1000)} ago.`),
     ),
     cluster_id && h("span.cluster-id.muted", "Cluster ", h("code", cluster_id)),
   );

@@ -145,7 +145,11 @@ function keyFigures(topic, earlier) {
         perSecond(watermarks(earlier), watermarks(topic), topic.time_ms - earlier?.time_ms),
       ),
     },
-    { label: "Size", value: bytes(sum(partitions, leaderBytes)) },
+    {
+      label: "Size",
+      value: bytes(sum(partitions, leaderBytes)),
+      note: topic.tiered_bytes != null && `${bytes(topic.tiered_bytes)} in the object store`,
+    },
     {
       label: "Replicas",
       value: [

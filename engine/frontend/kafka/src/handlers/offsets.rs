@@ -4,7 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures_util::{StreamExt, stream};
 use highwater_broker::{Broker, Tiers};
 use highwater_metadata::acl::Operation;
 use highwater_partition::{Isolation, OffsetError, Partition};
@@ -20,6 +22,7 @@ use highwater_protocol_kafka::message::messages::{
     ListOffsetsRequest, ListOffsetsResponse, OffsetForLeaderEpochRequest,
     OffsetForLeaderEpochResponse,
 };
+use highwater_runtime::task::timeout;
 use highwater_types::{LeaderEpoch, Offset};
 
 use crate::KafkaFrontend;
@@ -50,6 +53,11 @@ fn special_since(timestamp: i64) -> Option<i16> {
     }
 }
 
+/// How many lookups of one request wait for the object store at once.
+const TIERED_LOOKUPS_MAX: usize = 16;
+/// How long all of them may take. The client retries the others. Below its default request timeout.
+const TIERED_LOOKUPS_TIMEOUT: Duration = Duration::from_secs(20);
+
 /// Handles ListOffsets: looks up offsets by timestamp, and the earliest and latest offsets.
 pub(crate) async fn list(
     frontend: &Arc<KafkaFrontend>,
@@ -57,11 +65,7 @@ pub(crate) async fn list(
     request: ListOffsetsRequest,
 ) -> ListOffsetsResponse {
     let broker = &frontend.broker;
-    let isolation = match request.isolation_level {
-        1 => Isolation::ReadCommitted,
-        _ => Isolation::ReadUncommitted,
-    };
-    let any_replica = request.replica_id.0 == DEBUGGING_CONSUMER;
+    let mut tiered = Vec::new();
 
     let mut counts: BTreeMap<(&str, i32), usize> = BTreeMap::new();
     for topic in &request.topics {
@@ -88,9 +92,7 @@ pub(crate) async fn list(
                 }
                 continue;
             }
-            // A lookup by timestamp scans batches.
-            let reads = requested.timestamp >= 0 || requested.timestamp == MAX_TIMESTAMP;
-            if std::mem::replace(&mut has_read, reads) {
+            if std::mem::replace(&mut has_read, scans(requested)) {
                 broker.runtime().yield_to_io().await;
             }
             let partition = || {
@@ -98,29 +100,14 @@ pub(crate) async fn list(
                     .partition_by_name(&topic.name, index)
                     .map_err(|error| error.wire())
             };
-            let partition = allowed.and_then(|()| partition());
-            if reads && let Ok(partition) = &partition {
-                let timestamp = Some(requested.timestamp).filter(|it| *it >= 0);
-                partition.prefetch_time(timestamp).await;
-            }
-            let found = match partition {
-                Ok(partition) => match find(
-                    broker.tiers(),
-                    context,
-                    &partition,
-                    requested,
-                    isolation,
-                    any_replica,
-                )
-                .await
+            let found = match allowed.and_then(|()| partition()) {
+                Ok(partition)
+                    if scans(requested) && broker.tiers().tier(partition.key()).is_some() =>
                 {
-                    // Another broker may be the leader by now and have newer records, which the
-                    // client would skip.
-                    found if is_not_found(&found) && broker.lease_expired() => {
-                        error_response(index, ResponseError::NotLeaderOrFollower)
-                    }
-                    found => found,
-                },
+                    tiered.push(((topics.len(), partitions.len()), partition, requested));
+                    error_response(index, ResponseError::KafkaStorageError)
+                }
+                Ok(partition) => look_up(frontend, context, &request, &partition, requested).await,
                 Err(error) => error_response(index, error),
             };
             partitions.push(found);
@@ -128,7 +115,58 @@ pub(crate) async fn list(
         let response = ListOffsetsTopicResponse::default().with_name(topic.name.clone());
         topics.push(response.with_partitions(partitions));
     }
+    if !tiered.is_empty() {
+        let lookups = stream::iter(tiered).map(async |(place, partition, requested)| {
+            (
+                place,
+                look_up(frontend, context, &request, &partition, requested).await,
+            )
+        });
+        let mut lookups = lookups.buffer_unordered(TIERED_LOOKUPS_MAX);
+        let all = async {
+            while let Some(((topic, partition), found)) = lookups.next().await {
+                topics[topic].partitions[partition] = found;
+                broker.runtime().yield_to_io().await;
+            }
+        };
+        timeout(broker.runtime(), TIERED_LOOKUPS_TIMEOUT, all).await;
+    }
     ListOffsetsResponse::default().with_topics(topics)
+}
+
+/// Whether the lookup is by timestamp, which scans batches.
+fn scans(requested: &ListOffsetsPartition) -> bool {
+    requested.timestamp >= 0 || requested.timestamp == MAX_TIMESTAMP
+}
+
+async fn look_up(
+    frontend: &KafkaFrontend,
+    context: &Context<'_>,
+    request: &ListOffsetsRequest,
+    partition: &Arc<Partition>,
+    requested: &ListOffsetsPartition,
+) -> ListOffsetsPartitionResponse {
+    let isolation = match request.isolation_level {
+        1 => Isolation::ReadCommitted,
+        _ => Isolation::ReadUncommitted,
+    };
+    let (tiers, any_replica) = (
+        frontend.broker.tiers(),
+        request.replica_id.0 == DEBUGGING_CONSUMER,
+    );
+    if scans(requested) {
+        let timestamp = Some(requested.timestamp).filter(|it| *it >= 0);
+        partition.prefetch_time(timestamp).await;
+    }
+    let found = find(tiers, context, partition, requested, isolation, any_replica).await;
+    // Another broker may be the leader by now and have newer records, which the client would skip.
+    if is_not_found(&found) && frontend.broker.lease_expired() {
+        return error_response(
+            requested.partition_index,
+            ResponseError::NotLeaderOrFollower,
+        );
+    }
+    found
 }
 
 /// Whether the lookup succeeded but found no record.

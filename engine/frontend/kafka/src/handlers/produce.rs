@@ -253,7 +253,13 @@ impl Shared<'_> {
             Err(error) => Err(BatchRejection::from(error)),
         };
         match appended {
-            Ok(appended) => {
+            Ok(mut appended) => {
+                if let Ok(entry) = entry
+                    && entry.settings.tiering.is_some()
+                {
+                    let key = TopicIdPartition::new(entry.id, data.index.cast_unsigned());
+                    appended.log_start = self.broker.tiers().log_start(key, appended.log_start);
+                }
                 let response = accepted(self.version, data.index, &appended);
                 if let Ack::Wait(ack) = appended.ack {
                     undecided.acks.push(PendingAck {

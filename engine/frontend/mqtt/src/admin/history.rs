@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Duration;
 
+use futures_util::{StreamExt, stream};
 use highwater_broker::access::{BROWSER_CLIENT_ID, BrowseError, ReadFailure, Records, Router};
 use highwater_metadata::acl::Identity;
 use highwater_runtime::task::{timeout, yield_now};
@@ -25,6 +26,9 @@ const PAYLOAD_BYTES_MAX: usize = 16 << 10;
 
 /// The number of offsets that are searched first.
 const FIRST_WINDOW: u64 = 1_024;
+
+/// How many partitions are searched in the object store at once.
+const CONCURRENT_TIERS: usize = 16;
 
 /// One stored message of a topic name.
 #[derive(Debug)]
@@ -74,7 +78,7 @@ impl MqttFrontend {
         let runtime = self.ctx.broker.runtime();
         let (deadline, mut all, mut is_complete) =
             (runtime.mono() + SEARCH_TIMEOUT, Vec::new(), true);
-        for (partition, _) in partitions {
+        let search = async |(partition, tier_end)| {
             let (search, mut found) = (
                 Search {
                     router,
@@ -85,21 +89,48 @@ impl MqttFrontend {
                 Vec::new(),
             );
             let left = deadline.saturating_sub(runtime.mono());
-            is_complete &= timeout(runtime, left, search.run(&mut found))
-                .await
-                .flatten()
-                .is_some();
-            // Partitions are merged by time, but each keeps the order of its offsets.
-            let mut time = i64::MAX;
-            for message in found {
-                time = time.min(message.timestamp);
-                all.push((time, message));
-            }
-            all.sort_by_key(|(time, _)| Reverse(*time));
-            all.truncate(limit);
+            (
+                timeout(runtime, left, search.run(tier_end, &mut found))
+                    .await
+                    .flatten(),
+                found,
+            )
+        };
+        // The disks come first, because the tier of a partition without the name can take all the time.
+        let mut tiers = Vec::new();
+        for (partition, _) in partitions {
+            let (tier_end, found) = search((partition, None)).await;
+            is_complete &= tier_end.is_some();
+            tiers.extend((tier_end > Some(Offset::ZERO)).then_some((partition, tier_end)));
+            merge(&mut all, found, limit);
+        }
+        let mut searches = stream::iter(tiers)
+            .map(&search)
+            .buffer_unordered(CONCURRENT_TIERS);
+        while all.len() < limit
+            && let Some((searched, found)) = searches.next().await
+        {
+            is_complete &= searched.is_some();
+            merge(&mut all, found, limit);
         }
         Ok((all.into_iter().map(|(_, it)| it).collect(), is_complete))
     }
+}
+
+/// Adds older messages of one partition. Partitions are merged by time, but each keeps the order of
+/// its offsets.
+fn merge(all: &mut Vec<(i64, HistoryMessage)>, found: Vec<HistoryMessage>, limit: usize) {
+    for message in found {
+        let newer = all
+            .iter()
+            .rfind(|(_, it)| it.partition == message.partition);
+        all.push((
+            newer.map_or(i64::MAX, |it| it.0).min(message.timestamp),
+            message,
+        ));
+    }
+    all.sort_by_key(|(time, _)| Reverse(*time));
+    all.truncate(limit);
 }
 
 /// The search of one partition. The log is read forwards, so it takes windows from the end. A window
@@ -112,8 +143,13 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Adds the newest messages to `found`, newest first. Returns `None` if the partition is unavailable.
-    async fn run(&self, found: &mut Vec<HistoryMessage>) -> Option<()> {
+    /// Adds the newest messages to `found`, newest first: those before `tier_end`, or else those on disk.
+    /// Returns the end of the tiered offsets that it left out, or 0; `None` if the partition is unavailable.
+    async fn run(
+        &self,
+        tier_end: Option<Offset>,
+        found: &mut Vec<HistoryMessage>,
+    ) -> Option<Offset> {
         let Self {
             router,
             partition,
@@ -121,13 +157,23 @@ impl Search<'_> {
             limit,
         } = *self;
         let runtime = router.broker().runtime();
-        let mut end =
-            timeout(runtime, END_OFFSET_TIMEOUT, router.committed_end(partition)).await??;
+        let mut end = match tier_end {
+            Some(end) => end,
+            None => timeout(runtime, END_OFFSET_TIMEOUT, router.committed_end(partition)).await??,
+        };
+        let mut left_out = Offset::ZERO;
         let (mut log_start, mut window) = (Offset::ZERO, FIRST_WINDOW);
         while log_start < end && found.len() < limit {
             let first = Offset(end.0.saturating_sub(window)).max(log_start);
             let (mut from, mut newest, mut count) = (first, VecDeque::new(), 0);
             while from < end && count <= 2 * limit {
+                if tier_end.is_none()
+                    && let Some(until) = router.tiered_until(partition, from).await
+                {
+                    (from, log_start, left_out) = (until, until, until.min(end));
+                    newest.clear();
+                    continue;
+                }
                 match filtered::read(router, partition, from..end, &[name]).await {
                     Ok(records) if records.end() > from => {
                         count += self.collect(&records, from..end, &mut newest);
@@ -148,7 +194,7 @@ impl Search<'_> {
                 (end, window) = (first, window.saturating_mul(2));
             }
         }
-        Some(())
+        Some(left_out)
     }
 
     /// Keeps the last messages of `records` within `range` at the front of `newest`. Returns their number.

@@ -4,9 +4,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_protocol_mqtt::ReasonCode;
-use highwater_runtime::task::{select_biased, yield_now};
+use highwater_runtime::task::{Either, select_biased, yield_now};
 
 use super::{Connection, until};
+use crate::delivery::catch_up::NeedsTier;
 use crate::delivery::message_set::MessageSetBuilder;
 use crate::delivery::queue::{Deliveries, Delivery, Page, QueuedSet, RetainedScan};
 use crate::delivery::trie::Matches;
@@ -56,22 +57,46 @@ pub(super) async fn run(connection: Rc<Connection>) -> Result<(), Rejection> {
         hub.levels.update(subscriber);
         return Ok(());
     }
-    let _permit = hub
-        .read_permit(&hub.catch_up_reads, subscriber.identity.owner())
-        .await;
-    if needs_load {
-        Box::pin(load_references(&connection)).await;
-    } else {
-        // A read may complete without waiting, and the permits must limit such reads too.
-        yield_now().await;
-        let rewind_count = queue.borrow().rewind_count;
-        select_biased(
-            until(|| queue.borrow().rewind_count != rewind_count),
-            Box::pin(catch_up::read_once(hub, subscriber)),
-        )
-        .await;
+    let owner = subscriber.identity.owner();
+    let permit = hub.read_permit(&hub.catch_up_reads, owner).await;
+    if let Err(NeedsTier) = read_log(&connection, needs_load, false).await {
+        drop(permit);
+        // This wait can last as long as an outage of the store, so the session's other reads end it.
+        let has_other_work = until(|| {
+            let queue = queue.borrow();
+            subscriber.has_revoked_member.get()
+                || !needs_load && (queue.needs_load() || queue.next_scan().is_some())
+        });
+        let turn = select_biased(hub.read_permit(&hub.tiered_reads, owner), has_other_work);
+        if let Either::First(_permit) = Box::pin(turn).await {
+            let _ = read_log(&connection, needs_load, true).await;
+        }
     }
     Ok(())
+}
+
+async fn read_log(
+    connection: &Connection,
+    needs_load: bool,
+    may_read_tier: bool,
+) -> Result<(), NeedsTier> {
+    if needs_load {
+        return Box::pin(load_references(connection, may_read_tier)).await;
+    }
+    // A read may complete without waiting, and the permits must limit such reads too.
+    yield_now().await;
+    let (hub, subscriber) = (&connection.hub.delivery, &connection.subscriber);
+    let rewind_count = subscriber.queue.borrow().rewind_count;
+    let rewound = until(|| subscriber.queue.borrow().rewind_count != rewind_count);
+    match select_biased(
+        rewound,
+        Box::pin(catch_up::read_once(hub, subscriber, may_read_tier)),
+    )
+    .await
+    {
+        Either::First(()) => Ok(()),
+        Either::Second(read) => read,
+    }
 }
 
 async fn read_retained(
@@ -97,23 +122,25 @@ async fn read_retained(
 }
 
 /// Reads the messages of the session's first references.
-async fn load_references(connection: &Connection) {
+async fn load_references(connection: &Connection, may_read_tier: bool) -> Result<(), NeedsTier> {
     let Connection {
         hub, subscriber, ..
     } = connection;
     let references = subscriber.queue.borrow_mut().references().to_load();
-    let frames = catch_up::read_offsets(
-        &hub.delivery,
-        references.iter().map(|it| (it.partition, it.offset)),
-    )
-    .await;
+    let wanted = references.iter().map(|it| (it.partition, it.offset));
+    let frames = hub
+        .delivery
+        .blocks
+        .read(&hub.router, wanted, may_read_tier)
+        .await?;
     if frames.len() == 0 {
-        return hub.runtime().sleep(RETRY_BACKOFF).await;
+        hub.runtime().sleep(RETRY_BACKOFF).await;
+        return Ok(());
     }
     let mut queue = subscriber.queue.borrow_mut();
     let queued = queue.references();
     if !queued.starts_with(&references) {
-        return;
+        return Ok(());
     }
     let (mut set, mut deliveries) = (MessageSetBuilder::default(), Deliveries::default());
     let mut mapper = None;
@@ -153,6 +180,7 @@ async fn load_references(connection: &Connection) {
         deliveries,
         &hub.delivery.memory,
     );
+    Ok(())
 }
 
 /// Adds the delivery of a referenced message, with the session's current subscription identifiers.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use highwater_broker::access::{ReadFailure, Records, Router, read_by_key};
 use highwater_broker::{Broker, KeyFilter};
+use highwater_metadata::mapping::TopicHistory;
 use highwater_record::crc;
 use highwater_types::{Offset, TopicIdPartition};
 
@@ -44,8 +45,7 @@ pub(crate) async fn read(
     if let Some(history) = history
         && !offsets.is_empty()
     {
-        // The catch-all topic also has the wills whose names were exposed after their CONNECT.
-        if history.name() != MESSAGES_TOPIC && !topics::may_match(&history, filters) {
+        if !may_match(&history, filters) {
             return Ok(Records::none_before(offsets.end));
         }
         if history.next_mapped(partition.partition, from) == Some(from)
@@ -56,6 +56,30 @@ pub(crate) async fn read(
         }
     }
     source::read(router, partition, from, READ_BYTES, Duration::ZERO).await
+}
+
+/// Like [`Router::tiered_until`], for a [`read`].
+pub(crate) async fn tiered_until(
+    router: &Router,
+    partition: TopicIdPartition,
+    from: Offset,
+    filters: &[&str],
+) -> Option<Offset> {
+    let until = router.tiered_until(partition, from).await?;
+    let history = router
+        .broker()
+        .metadata()
+        .state()
+        .topic_history(partition.topic);
+    let is_read = history.is_none_or(|it| {
+        may_match(&it, filters) && it.next_mapped(partition.partition, from) == Some(from)
+    });
+    is_read.then_some(until)
+}
+
+/// The catch-all topic also has the wills whose names were exposed after their CONNECT.
+fn may_match(history: &TopicHistory, filters: &[&str]) -> bool {
+    history.name() == MESSAGES_TOPIC || topics::may_match(history, filters)
 }
 
 /// Returns `None` if neither a local replica nor the leader has a record to serve at the start.

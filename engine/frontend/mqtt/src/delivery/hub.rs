@@ -35,7 +35,7 @@ use crate::session::Session;
 /// How often a hub with sessions looks for new partitions and at its memory.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How many sessions may read the log, and how many may read retained messages, at once.
+/// How many sessions may read at once from each of the log, the object store and the retained messages.
 const CONCURRENT_READS_MAX: usize = 8;
 
 /// How long a SUBSCRIBE waits for the partitions' leaders.
@@ -58,6 +58,8 @@ pub(crate) struct DeliveryHub {
     pub(crate) memory: DeliveryMemory,
     pub(crate) counters: Arc<CoreCounters>,
     pub(crate) catch_up_reads: Semaphore,
+    /// For the reads that wait for the object store, so that they delay no others.
+    pub(crate) tiered_reads: Semaphore,
     pub(crate) retained_reads: Semaphore,
     /// Held by the few sessions that poll for memory, while the others wait.
     memory_polls: Semaphore,
@@ -87,6 +89,7 @@ impl DeliveryHub {
             memory: DeliveryMemory::new(ctx.settings.queued_bytes_max),
             counters: ctx.sys.cores.add_core(),
             catch_up_reads: Semaphore::new(CONCURRENT_READS_MAX),
+            tiered_reads: Semaphore::new(CONCURRENT_READS_MAX),
             retained_reads: Semaphore::new(CONCURRENT_READS_MAX),
             memory_polls: Semaphore::new(CONCURRENT_READS_MAX),
             levels: FilterLevels::new(ctx),

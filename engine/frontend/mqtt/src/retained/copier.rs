@@ -243,7 +243,14 @@ impl RetainedCopier {
             .state()
             .routing()
             .has_boundary(source, checkpoint, end);
-        if round.is_some() || is_truncated || has_boundary || *unchecked_bytes >= CHECKPOINT_BYTES {
+        // Nor must it need the object store, because subscribers wait for the copy.
+        let passes_tier = self
+            .broker
+            .tiers()
+            .tier(source)
+            .is_some_and(|it| checkpoint < it.log.end && it.log.end <= end);
+        let is_due = has_boundary || passes_tier || *unchecked_bytes >= CHECKPOINT_BYTES;
+        if round.is_some() || is_truncated || is_due {
             let copied = Source {
                 partition: source,
                 offset: end,

@@ -11,12 +11,13 @@ use std::time::Duration;
 
 use highwater_broker::access::{ReadFailure, Records, Router};
 use highwater_runtime::task::{Permit, Semaphore, oneshot, select_biased, yield_now};
-use highwater_types::{Offset, Principal, TopicIdPartition, plant};
+use highwater_types::{Offset, TopicIdPartition, plant};
 
 use super::SharedSubscriptionDispatchers;
 use super::backlog::MatchedRecords;
 use super::dispatcher::Dispatcher;
 use super::group::SharedSubscription;
+use crate::delivery::filtered;
 use crate::delivery::match_budget::{Exclusion, MatchBudget};
 use crate::delivery::tailer::{READ_BYTES, report_deleted};
 use crate::delivery::trie::{Matches, Scope, SubscriptionTrie};
@@ -48,9 +49,12 @@ pub(super) struct Readers {
     /// Dropping a sender ends the reader's task.
     partitions: RefCell<BTreeMap<TopicIdPartition, (Rc<Reader>, oneshot::Sender<()>)>>,
     positions: RefCell<StartOffsets>,
+    /// For the reads that wait for the object store, so that they delay no others.
+    tiered_reads: Semaphore,
 }
 
 struct Reader {
+    /// The first offset on the leader's disk.
     log_start: Cell<Offset>,
     catch_up_reads: Semaphore,
 }
@@ -66,6 +70,7 @@ impl Readers {
             trie: RefCell::default(),
             partitions: RefCell::default(),
             positions: RefCell::default(),
+            tiered_reads: Semaphore::new(CATCH_UP_READS_MAX),
         })
     }
 
@@ -123,21 +128,35 @@ impl Readers {
         }
     }
 
-    /// Waits for a turn to read `partition`. Returns `None` if it is deleted.
+    /// Waits for the turn of `dispatcher` to read `partition` at `from`. Returns `None` if it is deleted.
     pub(super) async fn catch_up_permit(
         &self,
+        dispatcher: &Dispatcher,
         partition: TopicIdPartition,
-        owner: Option<&Principal>,
+        from: Offset,
     ) -> Option<Permit> {
         let reader = Rc::clone(&self.partitions.borrow().get(&partition)?.0);
-        Some(match owner {
-            Some(owner) => reader.catch_up_reads.acquire_for(owner).await,
-            None => reader.catch_up_reads.acquire().await,
-        })
+        let acquire = async |reads: &Semaphore| match &dispatcher.owner {
+            Some(owner) => reads.acquire_for(owner).await,
+            None => reads.acquire().await,
+        };
+        let (permit, filters) = (
+            acquire(&reader.catch_up_reads).await,
+            [topic_filter(&dispatcher.filter)],
+        );
+        if filtered::tiered_until(&self.router, partition, from, &filters)
+            .await
+            .is_none()
+        {
+            return Some(permit);
+        }
+        drop(permit);
+        Some(acquire(&self.tiered_reads).await)
     }
 
     /// Whether retention has deleted, or may soon delete, the first of the `unsaved` offsets that a
-    /// group has passed. Its next dispatcher would report them as deleted before they were read.
+    /// group has passed. Its next dispatcher would report them as deleted before they were read, or
+    /// depend on the object store.
     pub(super) fn is_near_log_start(
         &self,
         partition: TopicIdPartition,
@@ -196,7 +215,7 @@ impl Readers {
                 .runtime()
                 .sleep(LOG_START_INTERVAL)
                 .await;
-            if let Some(start) = self.router.log_start(partition, LOG_START_INTERVAL).await {
+            if let Some(start) = self.router.local_start(partition, LOG_START_INTERVAL).await {
                 reader.log_start.set(start);
             }
         }

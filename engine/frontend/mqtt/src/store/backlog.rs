@@ -93,6 +93,14 @@ async fn count(
         .collect();
     let filters: Vec<&str> = owned.iter().map(String::as_str).collect();
     while from < end && runtime.mono() < deadline {
+        // A count is not worth downloads, and bridges repeat theirs every few seconds.
+        if let Some(until) = filtered::tiered_until(router, partition, from, &filters).await {
+            for (session, own) in sessions.iter_mut().zip(starts) {
+                session.description.is_backlog_exact &= *own >= until;
+            }
+            from = until;
+            continue;
+        }
         match filtered::read(router, partition, from..end, &filters).await {
             // A follower may not know yet that these records are committed.
             Ok(records) if records.end() <= from => runtime.sleep(topics::RETRY_BACKOFF).await,

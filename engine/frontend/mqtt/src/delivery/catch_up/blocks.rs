@@ -9,6 +9,8 @@ use highwater_broker::{RecordBlock, RecordCache};
 use highwater_record::FrameView;
 use highwater_types::{Offset, Position, TopicIdPartition, plant};
 
+use super::NeedsTier;
+
 /// Above this size, the oldest blocks are dropped.
 const CACHE_BYTES_MAX: usize = 16 << 20;
 
@@ -70,11 +72,12 @@ impl BlockCache {
 
     /// Reads the first of the committed records `wanted`. If the result has none, retry after a
     /// backoff.
-    pub(super) async fn read(
+    pub(crate) async fn read(
         &self,
         router: &Router,
         wanted: impl Iterator<Item = (TopicIdPartition, Offset)>,
-    ) -> Frames {
+        may_read_tier: bool,
+    ) -> Result<Frames, NeedsTier> {
         let (mut frames, mut missed_bytes) = (Frames::default(), 0);
         let mut last: Option<(TopicIdPartition, Arc<RecordBlock>)> = None;
         for (partition, offset) in wanted {
@@ -89,6 +92,13 @@ impl BlockCache {
                 break;
             }
             if block.is_none() {
+                if !may_read_tier && router.tiered_until(partition, offset).await.is_some() {
+                    return if frames.len() > 0 {
+                        Ok(frames)
+                    } else {
+                        Err(NeedsTier)
+                    };
+                }
                 match router
                     .read(partition, offset, RecordBlock::READ_BYTES, READ_WAIT)
                     .await
@@ -119,7 +129,7 @@ impl BlockCache {
             }
             last = block.map(|block| (partition, block));
         }
-        frames
+        Ok(frames)
     }
 }
 

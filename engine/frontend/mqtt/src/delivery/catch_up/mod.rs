@@ -21,18 +21,18 @@ use crate::filter::topic_filter;
 
 use crate::mapping::topics::RETRY_BACKOFF;
 
-pub(crate) use blocks::{BlockCache, Frames};
+pub(crate) use blocks::BlockCache;
 
-/// Reads the first of the committed records `wanted`. If the result has none, retry after a backoff.
-pub(crate) async fn read_offsets(
-    hub: &DeliveryHub,
-    wanted: impl Iterator<Item = (TopicIdPartition, Offset)>,
-) -> Frames {
-    hub.blocks.read(&hub.router, wanted).await
-}
+/// Nothing was read, because the records are only in the object store. Repeat the call with
+/// `may_read_tier`, under a permit of [`DeliveryHub::tiered_reads`].
+pub(crate) struct NeedsTier;
 
 /// Reads once for a lagging `subscriber`, in the partition in which it lags most. Its queue is empty.
-pub(crate) async fn read_once(hub: &DeliveryHub, subscriber: &Rc<Subscriber>) {
+pub(crate) async fn read_once(
+    hub: &DeliveryHub,
+    subscriber: &Rc<Subscriber>,
+    may_read_tier: bool,
+) -> Result<(), NeedsTier> {
     let runtime = hub.runtime();
     runtime.mark("mqtt.catch-up");
     let Some((partition, from, tail)) = next_cursor(hub, subscriber) else {
@@ -40,7 +40,7 @@ pub(crate) async fn read_once(hub: &DeliveryHub, subscriber: &Rc<Subscriber>) {
         if !subscriber.queue.borrow().cursors.is_empty() {
             runtime.sleep(RETRY_BACKOFF).await;
         }
-        return;
+        return Ok(());
     };
     let owned: Vec<String> = subscriber
         .subscriptions()
@@ -48,6 +48,13 @@ pub(crate) async fn read_once(hub: &DeliveryHub, subscriber: &Rc<Subscriber>) {
         .map(|(it, _)| topic_filter(it).to_owned())
         .collect();
     let filters: Vec<&str> = owned.iter().map(String::as_str).collect();
+    if !may_read_tier
+        && filtered::tiered_until(&hub.router, partition, from, &filters)
+            .await
+            .is_some()
+    {
+        return Err(NeedsTier);
+    }
     let next = from;
     plant!(CatchUpSkipsRecord => let next = from.plus(1));
     let read = filtered::read(&hub.router, partition, next..tail, &filters).await;
@@ -58,7 +65,7 @@ pub(crate) async fn read_once(hub: &DeliveryHub, subscriber: &Rc<Subscriber>) {
         .map(|(it, _)| topic_filter(it))
         .eq(filters)
     {
-        return;
+        return Ok(());
     }
     match read {
         Ok(records) if records.end() > from => advance(
@@ -73,6 +80,7 @@ pub(crate) async fn read_once(hub: &DeliveryHub, subscriber: &Rc<Subscriber>) {
         // A new leader or a follower may not know yet that these records are committed.
         Ok(_) | Err(_) => runtime.sleep(RETRY_BACKOFF).await,
     }
+    Ok(())
 }
 
 /// Queues `frames`, the session's records in `[from, end)`, and moves its cursor.

@@ -63,9 +63,7 @@ impl Dispatcher {
                 Some(Some(from))
             });
             let from = next.await??;
-            let _permit = readers
-                .catch_up_permit(partition, self.owner.as_ref())
-                .await?;
+            let _permit = readers.catch_up_permit(self, partition, from).await?;
             yield_now().await;
             let tail = readers.positions().get(partition)?;
             let result = match from.cmp(&tail) {
@@ -114,7 +112,8 @@ impl Dispatcher {
         }
         self.runtime().mark("mqtt.share-catch-up");
         let is_busy = self.update(|group| group.backlog.begin_read(partition)) == Some(true);
-        let records = if is_busy && tail.since(from) <= SCANNED_LAG_MAX {
+        let is_scanned = is_busy && tail.since(from) <= SCANNED_LAG_MAX;
+        let records = if is_scanned && router.tiered_until(partition, from).await.is_none() {
             source::read(router, partition, from, 2 * READ_BYTES, Duration::ZERO).await?
         } else {
             filtered::read(router, partition, offsets, &[topic_filter(&self.filter)]).await?
