@@ -384,3 +384,33 @@ fn a_cluster_needs_its_in_sync_replicas_and_the_longest_log_wins_after_a_crash()
     );
     assert_eq!(fixture.exported("partition", "log_end"), [1]);
 }
+
+#[test]
+fn an_import_of_an_export_keeps_topic_settings_and_group_offsets() {
+    let (fixture, consume) = (Fixture::new(), "consume c -g a,\"b --offset start -e");
+    let start = || fixture.start(&["-cgroup.initial.rebalance.delay.ms=0"]);
+    let broker = start();
+    command(
+        &broker,
+        "topic create c -p 2 -c cleanup.policy=compact,delete -c retention.ms=30d",
+    );
+    produce(&broker, "c -K =", "a=0");
+    assert_eq!(command(&broker, consume), "0\n");
+    produce(&broker, "c -K =", "b=1");
+    broker.stop();
+    fixture.export(&[]);
+    let topics = fixture.read("out/topics.txt");
+    assert!(topics.contains("compact"), "{topics}");
+
+    let [data, out] = ["data", "out"].map(|it| text(&fixture.path(it)));
+    fs::remove_dir_all(&data).expect("it exists");
+    stdout_of(&["import", "--kafka-log-dir", &out, "-d", &data]);
+    fs::remove_dir_all(&out).expect("it exists");
+    fixture.export(&[]);
+    assert_eq!(fixture.read("out/topics.txt"), topics);
+    assert_eq!(command(&start(), consume), "1\n");
+
+    fs::write(fixture.path("out/group-offsets.csv"), "\"g\",c,0").expect("it is writable");
+    let (_, message) = failure_of(&["import", "--kafka-log-dir", &out, "-d", &format!("{data}2")]);
+    assert!(message.contains("group-offsets.csv: line 1"), "{message}");
+}

@@ -37,6 +37,20 @@ pub struct GroupOffset {
     written_at: Offset,
 }
 
+impl GroupOffset {
+    /// A commit of which only the offset is known.
+    #[must_use]
+    pub fn at(offset: i64) -> Self {
+        Self {
+            offset,
+            leader_epoch: -1,
+            metadata: Box::default(),
+            topic_id: TopicId::NONE,
+            written_at: Offset::ZERO,
+        }
+    }
+}
+
 /// The offsets in one partition of `__consumer_offsets`, as far as its records were applied.
 #[derive(Debug, Default)]
 pub struct GroupOffsets {

@@ -84,7 +84,20 @@ pub fn export(args: &ExportOptions<'_>, observer: Rc<dyn Observer>) -> Result<Ex
                 keeps_epochs: args.keeps_epochs,
                 now_ms: now_ms(),
             };
-            let committing = decisions.committing(TopicIdPartition::new(topic.id, partition));
+            let key = TopicIdPartition::new(topic.id, partition);
+            if let Some(tier) = source.state().tier(key)
+                && !tier.log.is_empty()
+                && tier.log.start < log.start()
+            {
+                observer.note(&format!(
+                    "warning: {} is tiered, and only its local records are exported. Those from \
+                     offset {} to {} are only in the object store: copy them with MirrorMaker 2",
+                    log.name(),
+                    tier.log.start,
+                    log.start()
+                ));
+            }
+            let committing = decisions.committing(key);
             let dir = staging.path().join(format!("{}-{partition}", topic.name));
             let log = copier.copy(log, &dir, options, committing)?;
             let topic = Arc::clone(&topic.name);

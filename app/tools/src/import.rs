@@ -6,7 +6,9 @@
 //! The design is in ADR 28.
 
 mod coordinators;
+mod exported;
 mod internal_topic;
+mod loader;
 mod metadata;
 mod partition;
 mod replicas;
@@ -22,11 +24,12 @@ use highwater_metadata::settings::Configs;
 use highwater_metadata::state::ConfigChange;
 use highwater_metadata::{MetadataRecord, MetadataState, Topic};
 use highwater_real_runtime::disk::META_FILE;
+use highwater_recovery::BulkLoadError;
 use highwater_types::{BrokerId, ProducerId};
 
-use crate::bulk_load::{BulkLoadError, BulkLoader};
 use crate::staging::{Layout, Staging};
 use crate::{Observer, ToolError};
+use loader::BlockingLoader;
 use replicas::ReplicaReader;
 use report::Report;
 use source::Source;
@@ -111,13 +114,19 @@ fn write(
         report.faults(&dir.path, None, &dir.faults)?;
     }
 
-    let kafka = metadata::read(&ReplicaReader { source, report })?;
+    let exported = exported::metadata(source)?;
+    let is_export = exported.is_some();
+    let kafka = if is_export {
+        exported
+    } else {
+        metadata::read(&ReplicaReader { source, report })?
+    };
     if let Some(kafka) = &kafka {
         source.mark_compacted(kafka);
     }
     let reader = ReplicaReader { source, report };
     let defaults = settings::cluster_defaults(kafka.as_ref(), report);
-    let loader = BulkLoader::create(staging.path(), node)?;
+    let loader = BlockingLoader::create(staging.path(), node)?;
     let mut importer = Importer::new(&reader, kafka.as_ref(), &defaults, loader, node);
     importer.import_topics()?;
     let (topic_count, partition_count) = (importer.topics.len(), importer.partition_count);
@@ -126,8 +135,8 @@ fn write(
     let producer_ids = importer.producer_ids.iter().map(|id| id.serial().0);
     let used = producer_ids.filter(|id| *id < PRODUCER_IDS_END).max();
     let next_producer_id = match (&kafka, used) {
-        (Some(kafka), _) => used.map_or(0, |id| id + 1).max(kafka.next_producer_id),
-        (None, used) => used.unwrap_or(0) + PRODUCER_IDS_MARGIN,
+        (Some(kafka), _) if !is_export => used.map_or(0, |id| id + 1).max(kafka.next_producer_id),
+        (_, used) => used.unwrap_or(0) + PRODUCER_IDS_MARGIN,
     };
     let topics = importer.topics.into_values().collect();
     let state = metadata_state(topics, &defaults, next_producer_id.min(PRODUCER_IDS_END));

@@ -1,9 +1,9 @@
-//! The offline tools: import, export, and reading, comparing and repairing data directories.
+//! The offline tools: import, export, restore, and reading, comparing and repairing data directories.
 //!
 //! They need no broker and print nothing: results are returned, and progress goes to an
 //! [`Observer`].
 
-mod bulk_load;
+pub mod backup;
 pub mod diff;
 pub mod directory;
 mod error;

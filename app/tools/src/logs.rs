@@ -2,10 +2,12 @@
 //!
 //! A broker may be running on the directory; data appended after a file was opened is not seen.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use highwater_log::OfflineLog;
+use highwater_metadata::read_state;
 use highwater_real_runtime::disk::{META_FILE, OpenError, RealDisk};
 use highwater_runtime::{Disk, DiskError, DiskErrorKind};
 
@@ -95,6 +97,28 @@ impl Logs {
     pub fn partitions(&self) -> &[(String, OfflineLog)] {
         &self.partitions
     }
+}
+
+/// The topics in `dir`, a data directory or a partition directory, that have tiered records. Empty
+/// if its metadata cannot be read.
+#[must_use]
+pub fn tiered_topics(dir: &Path) -> BTreeSet<String> {
+    let read = || {
+        let dir = fs::canonicalize(dir).ok()?;
+        let root = dir
+            .ancestors()
+            .take(2)
+            .find(|it| it.join(META_FILE).is_file())?;
+        let state = read_state(&Disk::new(RealDisk::open_read_only(root).ok()?)).ok()??;
+        let tiers = state.tiers().filter(|(_, it)| !it.log.is_empty());
+        let names = tiers.filter_map(|(key, _)| {
+            let name = &state.topic_by_id(key.topic)?.name;
+            let path = root.join(format!("{name}-{}", key.partition));
+            (path.starts_with(&dir) && path.exists()).then(|| name.to_string())
+        });
+        Some(names.collect())
+    };
+    read().unwrap_or_default()
 }
 
 /// Returns the first data directory (by name) directly inside `dir`, unless `dir` is one

@@ -1,4 +1,4 @@
-//! Progress reports and cancellation of an import or an export.
+//! Progress reports and cancellation of an import, an export or a restore.
 
 use std::io;
 use std::path::Path;

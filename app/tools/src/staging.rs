@@ -1,4 +1,4 @@
-//! Makes an import or an export atomic, also across a kill or a power loss.
+//! Makes an import, an export or a restore atomic, also across a kill or a power loss.
 //!
 //! The result is written in a subdirectory of `OUT`, because `OUT` may be a mount point, which
 //! cannot be renamed. Its entries are then moved up, [`Layout::commit_file`] last. The result is

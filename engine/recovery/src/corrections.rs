@@ -8,8 +8,9 @@ use bytes::Bytes;
 use highwater_coordinator::groups::{Committed, Key};
 use highwater_coordinator::machine::{Record, RecordError};
 use highwater_coordinator::transactions::decode_record;
-use highwater_frontend_mqtt::recovery::{RetainedCheckpoints, truncate_session};
+use highwater_frontend_mqtt::recovery::{RetainedCheckpoints, restore_session, truncate_session};
 use highwater_log::Log;
+use highwater_metadata::MetadataState;
 use highwater_metadata::state::{
     OFFSETS_TOPIC, RETAINED_TOPIC, SESSIONS_TOPIC, TRANSACTIONS_TOPIC,
 };
@@ -17,10 +18,10 @@ use highwater_record::{
     BatchBuilder, BatchKind, CrcSeed, Flags, FrameView, NewRecord, StagedBatch, StoredBatch,
     TransactionMarker, TransactionOutcome,
 };
-use highwater_types::{Position, ProducerIdAndEpoch, TopicIdPartition};
+use highwater_types::{Offset, Position, ProducerIdAndEpoch, TopicIdPartition};
 
+use crate::ReplicaLog;
 use crate::error::ReadLogError;
-use crate::{Plan, ReplicaLog};
 
 const READ_BYTES: usize = 1 << 20;
 
@@ -43,6 +44,26 @@ pub struct Corrections {
     pub transactional_ids: usize,
 }
 
+/// The logs to which the corrections adapt the internal topics.
+pub(crate) struct LogEnds<'a> {
+    pub(crate) metadata: &'a MetadataState,
+    /// The log end offset before any marker; `None` without a log.
+    pub(crate) of: &'a dyn Fn(TopicIdPartition) -> Option<Offset>,
+    pub(crate) is_from_backup: bool,
+}
+
+impl LogEnds<'_> {
+    /// The highest valid position of a consumer in `partition`.
+    fn position_max(&self, partition: TopicIdPartition) -> Offset {
+        match (self.of)(partition) {
+            Some(end) => end,
+            // The partition may be added again, whereas a topic id is never reused.
+            None if self.metadata.topic_by_id(partition.topic).is_some() => Offset::ZERO,
+            None => Offset::MAX,
+        }
+    }
+}
+
 impl Corrections {
     /// Whether an elected log may need markers or corrections.
     pub(crate) fn may_apply_to(replica: &ReplicaLog) -> bool {
@@ -53,19 +74,24 @@ impl Corrections {
     pub(crate) fn build(
         &mut self,
         log: &Log,
-        replica: &ReplicaLog,
-        plan: &Plan,
+        ends: &LogEnds<'_>,
         now_ms: i64,
     ) -> Result<Vec<StagedBatch>, ReadLogError> {
-        let (key, end_of) = (replica.key, |key| plan.end_of(key));
-        let (count, records) = match &*replica.topic {
+        let key = TopicIdPartition::new(log.topic_id(), log.name().partition);
+        let end_of = |key| ends.position_max(key);
+        let correct_session = if ends.is_from_backup {
+            restore_session
+        } else {
+            truncate_session
+        };
+        let (count, records) = match &*log.name().topic {
             OFFSETS_TOPIC => (
                 &mut self.group_offsets,
-                map_latest(log, key, |it| truncate_offset(it, plan))?,
+                map_latest(log, key, |it| truncate_offset(it, ends))?,
             ),
             SESSIONS_TOPIC => (
                 &mut self.mqtt_positions,
-                map_latest(log, key, |it| truncate_session(it, &end_of))?,
+                map_latest(log, key, |it| correct_session(it, &end_of))?,
             ),
             TRANSACTIONS_TOPIC => (&mut self.transactional_ids, map_latest(log, key, fence)?),
             RETAINED_TOPIC => {
@@ -100,12 +126,11 @@ pub(crate) fn open_transactions(log: &Log) -> impl Iterator<Item = (ProducerIdAn
 /// The markers that end all open transactions in `log`. No coordinator may know about them.
 pub(crate) fn markers(
     log: &Log,
-    key: TopicIdPartition,
-    plan: &Plan,
+    commits: impl Fn(ProducerIdAndEpoch) -> bool,
     now_ms: i64,
 ) -> Vec<StagedBatch> {
     let markers = open_transactions(log).map(|(producer, coordinator_epoch)| {
-        let outcome = if plan.commits(key, producer) {
+        let outcome = if commits(producer) {
             TransactionOutcome::Commit
         } else {
             TransactionOutcome::Abort
@@ -140,7 +165,7 @@ pub(crate) fn pending_commits(
 }
 
 /// New records reuse the offsets of lost ones, so a group beyond the log end would skip them.
-fn truncate_offset(record: &Record, plan: &Plan) -> Result<Option<Record>, RecordError> {
+fn truncate_offset(record: &Record, ends: &LogEnds<'_>) -> Result<Option<Record>, RecordError> {
     let (
         Key::Offset {
             group,
@@ -153,8 +178,8 @@ fn truncate_offset(record: &Record, plan: &Plan) -> Result<Option<Record>, Recor
         return Ok(None);
     };
     let mut committed = Committed::decode(value)?;
-    let end = plan
-        .end_of(TopicIdPartition::new(committed.topic_id, partition))
+    let end = ends
+        .position_max(TopicIdPartition::new(committed.topic_id, partition))
         .wire();
     Ok((committed.offset > end).then(|| {
         (committed.offset, committed.leader_epoch) = (end, -1);

@@ -172,7 +172,7 @@ impl<'a> Logs<'a> {
     }
 }
 
-fn disk_full(name: &TopicPartition) -> DiskError {
+pub(crate) fn disk_full(name: &TopicPartition) -> DiskError {
     DiskError {
         op: "sync",
         path: name.to_string(),

@@ -104,16 +104,6 @@ impl Plan {
             .contains(&(partition, producer.id, producer.epoch))
     }
 
-    /// The highest valid position of a consumer in `partition`.
-    pub(crate) fn end_of(&self, partition: TopicIdPartition) -> Offset {
-        match self.elections.get(&partition) {
-            Some(election) => election.end(),
-            // The partition may be added again, whereas a topic id is never reused.
-            None if self.metadata.topic_by_id(partition.topic).is_some() => Offset::ZERO,
-            None => Offset::MAX,
-        }
-    }
-
     /// The start of the new Raft log, and the learners. As in a new cluster, the first node is the
     /// only voter, and promotes the others once there are three.
     pub(crate) fn quorum(&self) -> (RaftLogEnd, Vec<BrokerId>) {

@@ -13,7 +13,7 @@ use highwater_quorum::{RaftLogEnd, replace_raft_log, sync_raft_log};
 use highwater_runtime::{DiskErrorKind, Kv, Runtime};
 use highwater_types::BrokerId;
 
-use crate::corrections::markers;
+use crate::corrections::{LogEnds, markers};
 use crate::logs::Logs;
 use crate::{Corrections, Inventory, Plan, RecoveryError};
 
@@ -151,6 +151,11 @@ impl Survivor {
         }
         logs.remove_checkpoints(|key| plan.elections.get(key).is_none_or(|it| it.log.is_none()))
             .await?;
+        let ends = LogEnds {
+            metadata: &plan.metadata,
+            of: &|key| Some(plan.elections.get(&key)?.end()),
+            is_from_backup: false,
+        };
         for election in plan.elections.values().filter(|it| it.leader == self.node) {
             let Some(replica) = election
                 .log
@@ -161,9 +166,9 @@ impl Survivor {
             };
             let (name, epoch) = (replica.name(), election.state.leader_epoch);
             let mut log = logs.open_log(&name, replica.key).await?;
-            let markers = markers(&log, replica.key, plan, now_ms);
+            let markers = markers(&log, |it| plan.commits(replica.key, it), now_ms);
             logs.append((&mut log, &name), epoch, markers).await?;
-            let batches = corrections.build(&log, replica, plan, now_ms);
+            let batches = corrections.build(&log, &ends, now_ms);
             let batches = batches.map_err(|error| error.of(&name))?;
             logs.append((&mut log, &name), epoch, batches).await?;
         }

@@ -1,5 +1,7 @@
 //! Recovers clusters of whole brokers on simulated machines.
 
+mod backups;
+
 use std::time::Duration;
 
 use bytes::Bytes;

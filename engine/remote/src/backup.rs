@@ -1,8 +1,9 @@
 //! The two objects that describe a backup. A backup exists if and only if its summary does.
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use highwater_codec::encoded;
-use highwater_runtime::{ObjectError, ObjectFuture};
+use highwater_runtime::{ObjectError, ObjectErrorKind, ObjectFuture};
 use highwater_types::{
     BackupSummary, LogCopy, ObjectKind, ObjectName, ObjectWriter, TopicId, TopicIdPartition,
 };
@@ -26,7 +27,28 @@ encoded! {
     }
 }
 
+/// The id of a backup, with its summary or why that cannot be decoded.
+pub type ListedBackup = (u64, Result<BackupSummary, String>);
+
 impl ClusterStore {
+    /// The complete backups, ascending by id.
+    pub async fn backups(&self) -> Result<Vec<ListedBackup>, ObjectError> {
+        let mut all = Vec::new();
+        for ids in self.backup_ids().await?.chunks(32) {
+            let summaries = join_all(ids.iter().map(|id| self.backup_summary(*id)));
+            for (id, summary) in ids.iter().zip(summaries.await) {
+                match summary {
+                    Err(error) if error.kind == ObjectErrorKind::NotFound => {}
+                    Err(error) if matches!(error.kind, ObjectErrorKind::Unavailable(_)) => {
+                        return Err(error);
+                    }
+                    summary => all.push((*id, summary.map_err(|it| it.to_string()))),
+                }
+            }
+        }
+        Ok(all)
+    }
+
     /// The ids of the complete backups, ascending.
     pub async fn backup_ids(&self) -> Result<Vec<u64>, ObjectError> {
         let names = self.objects().list(&self.key("backups")).await?;

@@ -79,6 +79,14 @@ encoded! {
     }
 }
 
+/// A chunk that was downloaded and verified.
+pub struct Chunk {
+    /// The object.
+    pub id: ObjectId,
+    /// Each block with the argument for [`Block::unpack`].
+    pub blocks: Vec<(Block, Bytes)>,
+}
+
 impl Section {
     /// The positions in the chunk.
     #[must_use]
@@ -133,9 +141,44 @@ impl ClusterStore {
     ) -> Result<ChunkTable, ObjectError> {
         let id = ObjectId(partition, chunk.object);
         let at = chunk.stored_len.saturating_sub(chunk.table_len.into());
-        let (path, bytes) = (id.path(), self.read_range(id, at..chunk.stored_len).await?);
+        self.decode_table(id, chunk, &self.read_range(id, at..chunk.stored_len).await?)
+    }
+
+    /// Reads all of `chunk`, and verifies its length and all checksums.
+    pub async fn read_chunk(
+        &self,
+        partition: TopicIdPartition,
+        chunk: Extent,
+    ) -> Result<Chunk, ObjectError> {
+        let id = ObjectId(partition, chunk.object);
+        let bytes = self.read_range(id, 0..chunk.stored_len).await?;
+        let at = bytes.len().saturating_sub(chunk.table_len as usize);
+        let table = self.decode_table(id, chunk, &bytes.slice(at..))?;
+        let verified = self.runtime.compute(move || {
+            if let Some(index) = table.key_index {
+                index.section.verified(&bytes, 0)?;
+            }
+            let blocks = table
+                .blocks
+                .into_iter()
+                .map(|it| Some((it, bytes.slice_ref(it.section.verified(&bytes, 0)?))));
+            Some(Chunk {
+                id,
+                blocks: blocks.collect::<Option<_>>()?,
+            })
+        });
+        verified.await.ok_or_else(|| self.corrupt(id))
+    }
+
+    fn decode_table(
+        &self,
+        id: ObjectId,
+        chunk: Extent,
+        bytes: &Bytes,
+    ) -> Result<ChunkTable, ObjectError> {
+        let path = id.path();
         let table: ChunkTable =
-            store::decode(&path, &bytes).map_err(|kind| self.error("read", &path, kind))?;
+            store::decode(&path, bytes).map_err(|kind| self.error("read", &path, kind))?;
         let is_valid = table.blocks.last().is_some_and(|it| it.end == chunk.end)
             && table.blocks.is_sorted_by(|one, next| {
                 one.end < next.end && one.section.range().end == next.section.range().start
@@ -232,7 +275,7 @@ impl ChunkBuilder {
             (self.next, at) = (offsets.end, at + head.len());
         }
         self.size += if compression_balance > 0 {
-            stored.len()
+            stored.len().min(batches.len())
         } else {
             batches.len()
         } as u64;

@@ -2,7 +2,7 @@
 
 use highwater_codec::encoded;
 use highwater_runtime::ObjectError;
-use highwater_types::{Extent, ObjectKind, ObjectWriter, RemoteLog, TopicIdPartition};
+use highwater_types::{Extent, ObjectKind, ObjectWriter, RemoteLog, TopicIdPartition, plant};
 
 use crate::{ClusterStore, NewChunk, ObjectId};
 
@@ -134,6 +134,7 @@ impl<'a> LogEditor<'a> {
                 && is_due(chunk, size.saturating_sub(chunk.size))
             {
                 self.log.advance_start(chunk.end);
+                plant!(TierDeletesBeforeCommit => drop(self.store.delete(ObjectId(self.partition, chunk.object))));
                 (kept, size) = (rest, size.saturating_sub(chunk.size));
             }
             self.log.oldest = kept.first().copied();
@@ -208,7 +209,7 @@ impl<'a> LogEditor<'a> {
     }
 }
 
-fn is_chunk(extent: &Extent) -> bool {
+pub(crate) fn is_chunk(extent: &Extent) -> bool {
     extent.object.kind == ObjectKind::Chunk
 }
 

@@ -1,7 +1,7 @@
 //! Describes backups, for the metadata quorum, the peer protocol and the object store (ADR 43).
 //! Times are in ms since the Unix epoch.
 
-use crate::{CompactionState, LeaderEpoch, ObjectName, RemoteLog};
+use crate::{CompactionState, LeaderEpoch, ObjectName, Offset, RemoteLog};
 
 /// What the metadata quorum knows about backups. The list of backups is in the object store.
 ///
@@ -79,4 +79,19 @@ pub struct LogCopy {
     pub leader_epoch: LeaderEpoch,
     /// What compaction has done to `log`.
     pub compaction: CompactionState,
+}
+
+/// How far the verification of a backup is: the number of a log in it, and an offset. The default
+/// is the beginning.
+pub type VerifyCursor = (u64, Offset);
+
+/// The result of one step of the verification of a backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct VerifyStep {
+    /// Where to continue; `None` after the last step.
+    pub next: Option<VerifyCursor>,
+    /// The length of the chunks that are not verified yet.
+    pub remaining_len: u64,
+    /// The URL of each damaged object, with the damage. A later step may repeat one.
+    pub damaged: Vec<(String, String)>,
 }

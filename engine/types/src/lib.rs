@@ -25,7 +25,9 @@ mod shares;
 mod topic_id_partition;
 mod transaction;
 
-pub use backup::{BackupFailure, BackupState, BackupSummary, LogCopy, RunningBackup};
+pub use backup::{
+    BackupFailure, BackupState, BackupSummary, LogCopy, RunningBackup, VerifyCursor, VerifyStep,
+};
 #[cfg(feature = "planted-bugs")]
 pub use bug::Bug;
 pub use compaction::{CleanOffsets, CompactionState};

@@ -63,7 +63,8 @@ pub fn run(args: &ExportArgs) -> Result<(), Failure> {
         keeps_epochs: args.keep_epochs,
         allows_missing_replicas: args.allow_missing_replicas,
     };
-    let exported = export(&options, Rc::new(Progress::of_export())).map_err(Failure::from);
+    let exported =
+        export(&options, Rc::new(Progress::with_lines("exported"))).map_err(Failure::from);
     let exported = exported.map_err(|failure| Failure {
         message: format!("{} Nothing was exported.", failure.message),
         ..failure

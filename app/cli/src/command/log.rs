@@ -9,8 +9,11 @@ mod scrub;
 mod text;
 mod verify;
 
+use std::path::Path;
+
 use clap::Subcommand;
 use highwater_tools::ToolError;
+use highwater_tools::logs::tiered_topics;
 
 use super::failure::Failure;
 use super::output;
@@ -61,4 +64,14 @@ pub fn run(command: LogCommand) -> Result<(), Failure> {
 /// Reports a partition that cannot be read; the command continues with the others.
 fn print_error(error: &ToolError) {
     output::note(&format!("error: {error}"));
+}
+
+/// Says which topics have records that a command on `dir` does not see.
+fn note_tiered(dir: &Path) {
+    for topic in tiered_topics(dir) {
+        output::note(&format!(
+            "note: topic {topic} is tiered. This command reads only its local records, not those in \
+             the object store."
+        ));
+    }
 }

@@ -4,6 +4,7 @@
 //! [`failure`].
 
 pub mod acl;
+mod backup;
 pub mod bench;
 mod bootstrap;
 pub mod client;
@@ -45,6 +46,7 @@ mod terminal;
 pub mod topic;
 pub mod txn;
 pub mod user;
+mod wait;
 
 use std::io::{self, Write};
 
@@ -125,6 +127,11 @@ enum Command {
     /// Show cluster status, transfer leadership and reassign replicas.
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
+    /// Create, list, verify and delete backups of a running cluster.
+    #[command(subcommand)]
+    Backup(backup::BackupCommand),
+    /// Create a data directory from a backup.
+    Restore(backup::restore::RestoreArgs),
     /// Create a CA, certificates and the settings of a broker with TLS, login and ACLs.
     #[command(subcommand)]
     Secure(secure::SecureCommand),
@@ -239,6 +246,8 @@ pub fn run(cli: Cli) -> Result<(), Failure> {
         Command::Txn(command) => txn::run(command),
         Command::Quota(command) => quota::run(command),
         Command::Cluster(command) => cluster::run(command),
+        Command::Backup(command) => backup::run(&command),
+        Command::Restore(args) => backup::restore::run(&args),
         Command::Secure(command) => secure::run(command),
         Command::User(command) => user::run(command),
         Command::Acl(command) => acl::run(command),

@@ -1,4 +1,4 @@
-//! Shows the progress, notes and faults of an import or an export.
+//! Shows the progress, notes and faults of an import, an export, a restore or a verification.
 
 use std::cell::{Cell, RefCell};
 use std::io::{self, Write};
@@ -12,12 +12,14 @@ use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
 use super::{interrupt, output};
 
-/// How often an export prints its progress if standard error is not a terminal.
-const PRINT_INTERVAL: Duration = Duration::from_secs(10);
+/// How often the progress is printed if standard error is not a terminal.
+pub(super) const PRINT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A progress bar on standard error, which is drawn only on a terminal.
 pub(super) struct Progress {
     template: &'static str,
+    /// The first word of a line of progress.
+    verb: &'static str,
     has_json_faults: bool,
     /// When the progress was last printed as a line; `None` if it never is.
     printed_at: Cell<Option<Instant>>,
@@ -29,15 +31,18 @@ impl Progress {
     pub(super) fn of_import(has_json_faults: bool) -> Self {
         Self {
             template: "[{bar:24}] {percent:>3}%  {bytes_per_sec}, {eta} left  {wide_msg}",
+            verb: "imported",
             has_json_faults,
             printed_at: Cell::new(None),
             bar: RefCell::new(None),
         }
     }
 
-    pub(super) fn of_export() -> Self {
+    /// Without a terminal, prints lines that begin with `verb`.
+    pub(super) fn with_lines(verb: &'static str) -> Self {
         Self {
             template: "[{bar:24}] {percent:>3}%  {eta}  {msg}",
+            verb,
             has_json_faults: false,
             printed_at: Cell::new(Some(Instant::now())),
             bar: RefCell::new(None),
@@ -83,7 +88,11 @@ impl Observer for Progress {
             .is_some_and(|at| at.elapsed() >= PRINT_INTERVAL)
         {
             let total = output::size(bar.length().unwrap_or(0));
-            output::note(&format!("exported {} of {total}", output::size(done_len)));
+            output::note(&format!(
+                "{} {} of {total}",
+                self.verb,
+                output::size(done_len)
+            ));
             self.printed_at.set(Some(Instant::now()));
         }
     }

@@ -6,6 +6,7 @@
 mod acls;
 mod admin;
 mod assignor;
+mod backups;
 mod brokers;
 mod cluster;
 mod connection;

@@ -14,10 +14,15 @@ use highwater_real_runtime::text;
 use super::coordinators::GroupOffsets;
 use super::source::Source;
 
-/// Settings that Kafka lacks, or that name brokers of the exported cluster.
-const OMITTED_SETTINGS: [&str; 7] = [
+/// Settings that Kafka lacks, or that need the brokers or the object store of the exported cluster.
+const OMITTED_SETTINGS: [&str; 12] = [
     "durability",
     "inflated.batch.bytes.max",
+    "local.retention.bytes",
+    "local.retention.ms",
+    "remote.log.copy.disable",
+    "remote.log.delete.on.disable",
+    "remote.storage.enable",
     "retention.budget.enable",
     "segment.compression",
     "segment.compression.delay.ms",

@@ -61,6 +61,10 @@ pub(super) fn import(importer: &mut Importer<'_>) -> Result<usize, ToolError> {
             offsets.write_if_full(importer)?;
         }
     }
+    for (key, offset) in super::exported::group_offsets(importer.reader.source)? {
+        add_offset(importer, &key, GroupOffset::at(offset), &mut offsets);
+        offsets.write_if_full(importer)?;
+    }
     let count = offsets.record_count;
     offsets.finish(importer, LeaderEpoch(0))?;
     Ok(count)

@@ -2,15 +2,16 @@
 
 use std::mem;
 
+use highwater_broker::coordinator::partition_of;
 use highwater_coordinator::machine::Record;
 use highwater_metadata::Topic;
 use highwater_metadata::settings::{Configs, InternalTopicSettings};
 use highwater_record::{BatchBuilder, CrcSeed, Flags, NewRecord};
+use highwater_recovery::BulkLog;
 use highwater_types::{LeaderEpoch, Offset, TopicPartition};
 
 use super::topics::{Importer, TopicReplicas};
 use crate::ToolError;
-use crate::bulk_load::{BulkLog, partition_of};
 
 /// The most records in one batch.
 const BATCH_RECORDS: usize = 100;

@@ -3,15 +3,16 @@
 use highwater_kafka_log::convert::{Chunk, ConvertError, Converted, Converter};
 use highwater_kafka_log::{Batch, Partition, Summary};
 use highwater_record::CrcSeed;
+use highwater_recovery::BulkLog;
 use highwater_types::{Offset, TopicId, TopicPartition};
 
+use super::loader::BlockingLoader;
 use super::replicas::{Stop, Target};
 use super::{ToolError, write_failure};
-use crate::bulk_load::{BulkLoader, BulkLog};
 
 /// The log of a partition that is being imported.
 pub(super) struct PartitionWriter<'a> {
-    loader: &'a mut BulkLoader,
+    loader: &'a mut BlockingLoader,
     name: &'a TopicPartition,
     topic_id: TopicId,
     segment_bytes: u64,
@@ -24,7 +25,7 @@ pub(super) struct PartitionWriter<'a> {
 
 impl<'a> PartitionWriter<'a> {
     pub(super) fn new(
-        loader: &'a mut BulkLoader,
+        loader: &'a mut BlockingLoader,
         name: &'a TopicPartition,
         topic_id: TopicId,
         segment_bytes: u64,
@@ -79,7 +80,7 @@ impl Target for PartitionWriter<'_> {
 }
 
 fn append(
-    loader: &BulkLoader,
+    loader: &BlockingLoader,
     log: &mut BulkLog,
     chunk: &Chunk<'_>,
 ) -> Result<(), Box<dyn std::error::Error>> {

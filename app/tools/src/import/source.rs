@@ -156,7 +156,7 @@ impl Source {
 }
 
 /// Opens a file for reading, without blocking if it is a FIFO.
-fn open(path: &Path) -> io::Result<File> {
+pub(super) fn open(path: &Path) -> io::Result<File> {
     File::options()
         .read(true)
         .custom_flags(libc::O_NONBLOCK)

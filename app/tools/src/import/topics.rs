@@ -11,12 +11,12 @@ use highwater_metadata::state::{
 use highwater_metadata::{PartitionState, StaticSettings, Topic};
 use highwater_types::{BrokerId, LeaderEpoch, ProducerId, TopicId, TopicPartition};
 
+use super::loader::BlockingLoader;
 use super::partition::PartitionWriter;
 use super::replicas::{Outcome, ReplicaReader};
 use super::settings::{self, Defaults, Extent};
 use super::source::Replica;
 use crate::ToolError;
-use crate::bulk_load::BulkLoader;
 
 /// Internal topics whose records would mean nothing, or something else, to Highwater.
 const SKIPPED_TOPICS: [&str; 5] = [
@@ -31,7 +31,7 @@ const SKIPPED_TOPICS: [&str; 5] = [
 pub(super) struct Importer<'a> {
     pub(super) reader: &'a ReplicaReader<'a>,
     pub(super) defaults: Defaults<'a>,
-    pub(super) loader: BulkLoader,
+    pub(super) loader: BlockingLoader,
     node: BrokerId,
     kafka: Option<&'a ClusterMetadata>,
     /// The topics in Kafka's metadata, by name.
@@ -71,7 +71,7 @@ impl<'a> Importer<'a> {
         reader: &'a ReplicaReader<'a>,
         kafka: Option<&'a ClusterMetadata>,
         cluster: &'a Configs,
-        loader: BulkLoader,
+        loader: BlockingLoader,
         node: BrokerId,
     ) -> Self {
         let (statics, mut known) = (StaticSettings::default(), BTreeMap::new());

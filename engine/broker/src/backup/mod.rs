@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use highwater_protocol_peer::{BackupProgress, PeerRejection};
 use highwater_remote::ClusterStore;
-use highwater_runtime::{Lock, ObjectErrorKind, error, info};
+use highwater_runtime::task::Semaphore;
+use highwater_runtime::{Lock, error, info};
 use highwater_types::{BackupFailure, BackupState, BackupSummary, RunningBackup};
 
 use self::attempt::Attempt;
@@ -33,6 +34,8 @@ pub(crate) struct Backups {
     store: Arc<RemoteStore>,
     copier: Copier,
     progress: Lock<BackupProgress>,
+    /// One verification step at a time bounds their memory.
+    verifying: Semaphore,
 }
 
 impl Backups {
@@ -47,6 +50,7 @@ impl Backups {
             store: Arc::clone(store),
             copier: Copier::new(ctx, store),
             progress: Lock::default(),
+            verifying: Semaphore::new(1),
         })
     }
 
@@ -194,7 +198,8 @@ impl Backups {
             summary.stored_len,
             summary.uploaded_len
         );
-        let all = list(&store)
+        let all = store
+            .backups()
             .await?
             .into_iter()
             .rev()
@@ -211,27 +216,6 @@ impl Backups {
         }
         Ok(())
     }
-}
-
-/// The backups by id, each with its summary or why that cannot be decoded.
-async fn list(
-    store: &ClusterStore,
-) -> Result<Vec<(u64, Result<BackupSummary, String>)>, RemoteError> {
-    let mut all = Vec::new();
-    for ids in store.backup_ids().await?.chunks(32) {
-        let summaries =
-            futures_util::future::join_all(ids.iter().map(|id| store.backup_summary(*id)));
-        for (id, summary) in ids.iter().zip(summaries.await) {
-            match summary {
-                Err(error) if error.kind == ObjectErrorKind::NotFound => {}
-                Err(error) if matches!(error.kind, ObjectErrorKind::Unavailable(_)) => {
-                    return Err(error.into());
-                }
-                summary => all.push((*id, summary.map_err(|it| it.to_string()))),
-            }
-        }
-    }
-    Ok(all)
 }
 
 fn is_copying(state: &BackupState, id: u64) -> bool {

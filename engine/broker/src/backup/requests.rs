@@ -1,14 +1,15 @@
-//! The requests that create, describe, list and delete backups.
+//! The requests that create, describe, list, verify and delete backups.
 
 use std::sync::Arc;
 
 use highwater_protocol_peer::{
     BackupStatus, CopyPartition, CreateBackup, DeleteBackup, DescribeBackup, Handlers, ListBackups,
-    PeerRejection,
+    PeerRejection, VerifyBackup,
 };
+use highwater_runtime::ObjectErrorKind;
 use highwater_types::BackupState;
 
-use super::{Backups, list};
+use super::Backups;
 use crate::controller::requests::commit_rejection;
 use crate::remote::RemoteError;
 
@@ -18,7 +19,20 @@ impl Backups {
             Ok(this.copier.step(request).await?)
         });
         handlers.add(self, async |this, _, _: ListBackups| {
-            Ok(list(&this.store.open()?).await?)
+            Ok(this
+                .store
+                .open()?
+                .backups()
+                .await
+                .map_err(RemoteError::from)?)
+        });
+        handlers.add(self, async |this, _, VerifyBackup { id, cursor }| {
+            let _permit = this.verifying.acquire().await;
+            let step = this.store.open()?.verify_step(id, cursor).await;
+            step.map_err(|error| match error.kind {
+                ObjectErrorKind::Unavailable(_) => PeerRejection::unavailable(error),
+                _ => PeerRejection::impossible(error),
+            })
         });
         handlers.add(self, async |this, from, request: CreateBackup| {
             let create = async {
@@ -70,8 +84,11 @@ impl Backups {
             return Err(PeerRejection::unavailable("the backup is about to complete").into());
         }
         let store = self.store.open()?;
-        let (found, others): (Vec<_>, _) =
-            list(&store).await?.into_iter().partition(|it| it.0 == id);
+        let (found, others): (Vec<_>, _) = store
+            .backups()
+            .await?
+            .into_iter()
+            .partition(|it| it.0 == id);
         // First, so that the age of the last backup is never that of a deleted one.
         let changed = metadata.change_backups(|state| {
             if state.last.as_ref().is_some_and(|it| it.id == id) {

@@ -9,10 +9,10 @@ use bytes::Bytes;
 use highwater_coordinator::machine::{Record, RecordError};
 use highwater_coordinator::sessions::{SessionField, rewrite_field};
 use highwater_record::{FrameView, StagedBatch};
-use highwater_types::{Offset, TopicIdPartition};
+use highwater_types::{Offset, TopicIdPartition, plant};
 
 use crate::retained::format::{RetainedBatches, RetainedRecord, Source};
-use crate::shared_subscription::truncate_group;
+use crate::shared_subscription::{reset_member_epochs, truncate_group};
 use crate::store::format::{Progress, truncate_subscription};
 
 /// Returns the replacement for a `record` of `__mqtt_sessions` that has offsets beyond `end_of`.
@@ -31,6 +31,37 @@ pub fn truncate_session(
         }
         SessionField::Progress(_) => truncate_progress(bytes, end_of),
     })
+}
+
+/// Like [`truncate_session`], for a session from a backup, which is older than the logs. It also
+/// forgets its producers and inbound QoS 2 packet ids: with their numbers, new messages would be
+/// taken for duplicates.
+///
+/// A stored round of wills keeps its producer, which numbers no other batch after a restart.
+///
+/// # Errors
+/// As [`truncate_session`].
+pub fn restore_session(
+    record: &Record,
+    end_of: &dyn Fn(TopicIdPartition) -> Offset,
+) -> Result<Option<Record>, RecordError> {
+    let truncated = truncate_session(record, end_of)?;
+    plant!(RestoreKeepsProducerIds => return Ok(truncated));
+    let cleared = rewrite_field(
+        truncated.as_ref().unwrap_or(record),
+        |field, bytes| match field {
+            SessionField::Progress(key) if key.internal_name().is_none() => clear_ledger(bytes),
+            SessionField::Progress(_) => reset_member_epochs(bytes),
+            SessionField::Subscription => None,
+        },
+    )?;
+    Ok(cleared.or(truncated))
+}
+
+fn clear_ledger(bytes: &Bytes) -> Option<Bytes> {
+    let mut progress = Progress::decode(bytes).ok()?;
+    let old = std::mem::take(&mut progress.ledger);
+    (old != progress.ledger).then(|| progress.encode())
 }
 
 /// Messages in flight stay: their checksums show that a record was replaced.

@@ -25,7 +25,7 @@ pub use clients::{
 pub use highwater_protocol_peer::{
     BackupProgress, BackupStatus, BrokerPlan, CancelRebalance, CreateBackup, DeleteBackup,
     DescribeBackup, DescribeRebalance, ListBackups, PartitionMove, PlanRebalance, RebalancePlan,
-    RebalanceStatus, StartRebalance,
+    RebalanceStatus, StartRebalance, VerifyBackup,
 };
 pub use requests::{
     AccessQuery, Authorization, DeleteSession, DescribeMapping, DescribeSession, ListSessions,

@@ -47,7 +47,7 @@ pub use rebalance::{
 };
 pub use remote::{
     BackupProgress, BackupStatus, CommitTier, CopyPartition, CopyStep, CreateBackup, Cut,
-    DeleteBackup, DescribeBackup, ListBackups, ReadProbe,
+    DeleteBackup, DescribeBackup, ListBackups, ReadProbe, VerifyBackup,
 };
 pub use replication::{
     Chunk, CompactedRecords, FetchCompactedRecords, FetchRecords, PartitionFetchResponse,

@@ -3,7 +3,8 @@
 
 use highwater_codec::{encoded, tagged};
 use highwater_types::{
-    BackupState, BackupSummary, LeaderEpoch, LogCopy, Offset, Tier, TopicIdPartition,
+    BackupState, BackupSummary, LeaderEpoch, LogCopy, Offset, Tier, TopicIdPartition, VerifyCursor,
+    VerifyStep,
 };
 
 use crate::message;
@@ -58,6 +59,14 @@ message! {
         /// The backup.
         pub id: u64,
     } -> bool;
+
+    /// Downloads and checks the objects of a backup for a few seconds. The client keeps the state.
+    key 464, version 1: VerifyBackup {
+        /// The backup.
+        pub id: u64,
+        /// From the previous response.
+        pub cursor: VerifyCursor,
+    } -> VerifyStep;
 }
 
 /// Where the copy of a partition ends.

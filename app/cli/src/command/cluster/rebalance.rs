@@ -3,19 +3,17 @@
 mod report;
 
 use std::io::{self, Write};
-use std::thread;
-use std::time::{Duration, Instant};
 
 use clap::Args;
-use highwater_client::kafka::{Client, ClientError};
+use highwater_client::kafka::Client;
 use highwater_protocol_admin::{RebalancePlan, RebalanceStatus};
 use highwater_types::{BrokerId, RebalancePhase};
-use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use serde_json::json;
 
 use super::super::confirm::confirmed;
 use super::super::failure::Failure;
 use super::super::output::{self, Output};
+use super::super::wait::{Polled, wait_for};
 use super::ChangeOptions;
 use crate::units::ByteRate;
 
@@ -37,14 +35,6 @@ Examples:
 This is a rebalance without these brokers, which may be running or down: see `highwater cluster
 rebalance` for --status and --cancel. Stop them afterwards. They can rejoin only with an empty data
 directory.";
-
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
-
-/// How often the progress is printed if standard error is not a terminal.
-const PRINT_INTERVAL: Duration = Duration::from_secs(10);
-
-/// For how long the cluster may be unreachable before the command stops waiting.
-const OUTAGE_MAX: Duration = Duration::from_secs(300);
 
 #[derive(Args)]
 struct StartOptions {
@@ -180,46 +170,21 @@ fn wait(client: &mut Client, id: u64) -> Result<RebalanceStatus, Failure> {
     output::note(&format!(
         "waiting for rebalance {id}, which continues if this command is interrupted"
     ));
-    let style =
-        ProgressStyle::with_template("[{bar:24}] {wide_msg}").expect("the template is valid");
-    let bar = ProgressBar::new(1)
-        .with_style(style.progress_chars("=> "))
-        .with_finish(ProgressFinish::AndClear);
-    let (mut responded_at, mut printed_at) = (Instant::now(), Instant::now());
-    loop {
-        let line = match client.rebalance_status() {
-            Ok(Some(status)) if status.id == id => {
-                if !status.phase.is_running() {
-                    return Ok(status);
-                }
-                responded_at = Instant::now();
-                bar.set_length(status.bytes_total.saturating_add(status.moves_total));
-                bar.set_position(status.bytes_done.saturating_add(status.moves_done));
-                status.blocked_by.as_ref().map_or_else(
-                    || report::progress(&status),
-                    |why| format!("waiting: {why}"),
-                )
-            }
-            Ok(_) => {
-                return Err(Failure::failed(format!(
-                    "rebalance {id} has ended and another has started, so its result is unknown. \
-                     Run this command again."
-                )));
-            }
-            Err(error) if is_outage(&error) && responded_at.elapsed() < OUTAGE_MAX => {
-                format!("waiting: {error}")
-            }
-            Err(error) => return Err(error.into()),
-        };
-        if bar.is_hidden() && printed_at.elapsed() >= PRINT_INTERVAL {
-            printed_at = Instant::now();
-            output::note(&line);
-        }
-        bar.set_message(line);
-        thread::sleep(POLL_INTERVAL);
-    }
-}
-
-fn is_outage(error: &ClientError) -> bool {
-    error.is_retriable() || matches!(error, ClientError::Connect { .. })
+    let ended = wait_for(|| {
+        Ok(match client.rebalance_status()?.filter(|it| it.id == id) {
+            Some(status) if status.phase.is_running() => Polled::Running {
+                done: status.bytes_done.saturating_add(status.moves_done),
+                total: status.bytes_total.saturating_add(status.moves_total),
+                line: report::progress(&status),
+                blocked_by: status.blocked_by,
+            },
+            ended => Polled::Ended(ended),
+        })
+    })?;
+    ended.ok_or_else(|| {
+        Failure::failed(format!(
+            "rebalance {id} has ended and another has started, so its result is unknown. Run this \
+             command again."
+        ))
+    })
 }

@@ -4,13 +4,14 @@ use std::io::{self, Write};
 
 use clap::Args;
 use highwater_client::kafka::{Config, ConfigResource};
+use highwater_client::login::read_secret;
 use highwater_metadata::settings::{Support, broker_key};
 use serde_json::json;
 
 use super::super::Bootstrap;
 use super::super::failure::Failure;
 use super::super::output::{self, Output};
-use super::super::topic::setting;
+use super::super::topic::{key_value, setting};
 use crate::units::setting::to_readable;
 
 pub(super) const GET_EXAMPLES: &str = "\
@@ -24,6 +25,7 @@ Examples:
   highwater config set num.partitions=3
   highwater config set log.retention.ms=1d log.segment.bytes=64MiB
   highwater config set --delete num.partitions
+  highwater config set --from-file remote.storage.s3.secret.access.key=secret.txt
 
 `highwater config default` shows which settings can be changed at runtime. Put the others in the
 file passed to `start --config`.";
@@ -46,13 +48,16 @@ pub struct GetArgs {
 
 /// Arguments of `config set`.
 #[derive(Args)]
-#[group(id = "changes", required = true, multiple = true, args = ["settings", "delete"])]
+#[group(id = "changes", required = true, multiple = true, args = ["settings", "from_file", "delete"])]
 pub struct SetArgs {
     #[command(flatten)]
     bootstrap: Bootstrap,
     /// The settings to change.
     #[arg(value_name = "KEY=VALUE", value_parser = setting)]
     settings: Vec<(String, String)>,
+    /// Read a secret value from a file, such as /dev/stdin; may be repeated.
+    #[arg(long, value_name = "KEY=FILE", value_parser = key_value)]
+    from_file: Vec<(String, String)>,
     /// Remove a dynamic override; may be repeated.
     #[arg(long, value_name = "KEY")]
     delete: Vec<String>,
@@ -108,10 +113,17 @@ pub(super) fn set(args: &SetArgs) -> Result<(), Failure> {
     for key in &args.delete {
         broker_key(key).map_err(|error| Failure::usage(error.to_string()))?;
     }
+    let mut set = args.settings.clone();
+    for (key, file) in &args.from_file {
+        set.push((
+            key.clone(),
+            read_secret(file.as_ref(), "the file of --from-file")?,
+        ));
+    }
     let mut client = args.bootstrap.connect()?;
-    let set = args.settings.iter().cloned();
     let taken = args.delete.iter().cloned();
     let changes: Vec<_> = set
+        .into_iter()
         .map(|(key, value)| (key, Some(value)))
         .chain(taken.map(|key| (key, None)))
         .collect();

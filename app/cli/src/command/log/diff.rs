@@ -34,6 +34,7 @@ pub struct DiffArgs {
 }
 
 pub(super) fn run(args: &DiffArgs) -> Result<(), Failure> {
+    super::note_tiered(&args.left);
     let compared = compare(&args.left, &args.right)?;
     let (mut rows, mut json, mut differ) = (Vec::new(), Vec::new(), Vec::new());
     for (name, found) in &compared.partitions {

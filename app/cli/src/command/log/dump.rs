@@ -74,6 +74,7 @@ fn timestamp(text: &str) -> Result<i64, &'static str> {
 }
 
 pub(super) fn run(args: &DumpArgs) -> Result<(), Failure> {
+    super::note_tiered(&args.directory);
     let directory = Directory::open(&args.directory)?;
     let start = match (args.offset, args.timestamp) {
         (Some(offset), _) => Start::Offset(Offset::from_wire(offset).unwrap_or_default()),

@@ -38,6 +38,7 @@ pub struct RepairArgs {
 }
 
 pub(super) fn run(args: &RepairArgs) -> Result<(), Failure> {
+    super::note_tiered(&args.directory);
     let repaired = repair(&args.directory, &args.from)?;
     let (mut rows, mut json, mut left) = (Vec::new(), Vec::new(), Vec::new());
     for (one, outcome) in &repaired.corrupt {

@@ -33,6 +33,7 @@ pub struct ScrubArgs {
 }
 
 pub(super) fn run(args: &ScrubArgs) -> Result<(), Failure> {
+    super::note_tiered(&args.directory);
     let all = scrub(&args.directory)?;
     if all.is_empty() && args.output == Output::Table {
         writeln!(

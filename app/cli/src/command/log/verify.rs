@@ -60,6 +60,7 @@ enum VerifyOutput {
 }
 
 pub(super) fn run(args: &VerifyArgs) -> Result<(), Failure> {
+    super::note_tiered(&args.directory);
     let directory = Directory::open(&args.directory)?;
     let mut report = Report {
         output: args.output,

@@ -15,13 +15,16 @@ use crate::KafkaFrontend;
 /// Every other request is recorded, even if it has no rule.
 const READ_ONLY: &[u16] = &[
     admin::AccessQuery::KEY,
+    admin::DescribeBackup::KEY,
     admin::health::DescribeHealth::KEY,
     admin::DescribeMapping::KEY,
     admin::DescribeRebalance::KEY,
     admin::DescribeSession::KEY,
+    admin::ListBackups::KEY,
     admin::ListClients::KEY,
     admin::ListSessions::KEY,
     admin::PlanRebalance::KEY,
+    admin::VerifyBackup::KEY,
 ];
 
 /// The length prefix and the correlation id of a response.
@@ -85,6 +88,14 @@ pub(crate) fn record(
         );
     } else if request.is::<admin::CancelRebalance>() {
         write("CancelRebalance", CLUSTER, "");
+    } else if let Some((admin::CreateBackup { is_full }, id)) = decode(request, response) {
+        let id = id.flatten().map_or("none".to_owned(), |it| it.to_string());
+        write("CreateBackup", CLUSTER, &format!("id={id}, full={is_full}"));
+    } else if let Some((admin::DeleteBackup { id }, existed)) = decode(request, response) {
+        let existed = existed
+            .map(|it| format!(", existed={it}"))
+            .unwrap_or_default();
+        write("DeleteBackup", CLUSTER, &format!("id={id}{existed}"));
     } else {
         write("AdminRequest", CLUSTER, &format!("key={}", request.key));
     }

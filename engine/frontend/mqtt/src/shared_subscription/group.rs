@@ -24,7 +24,7 @@ use super::backlog::Backlog;
 use crate::mapping::offsets::StartOffsets;
 use crate::peer::{MemberReport, SharedSubscriptionMember, SharedSubscriptionResponse};
 pub(super) use config::GroupConfig;
-pub(crate) use format::truncate_group;
+pub(crate) use format::{reset_member_epochs, truncate_group};
 use member::{Assigned, Member, Offer};
 
 /// Every snapshot has all members, which limits their number.

@@ -105,6 +105,16 @@ pub(crate) fn truncate_group(
     Some(group.encode(&cursors)).filter(|after| *after != before)
 }
 
+/// Makes a stored group accept the next connection of each member, whose session may have returned
+/// to an earlier epoch.
+pub(crate) fn reset_member_epochs(bytes: &Bytes) -> Option<Bytes> {
+    let mut group =
+        SharedSubscription::decode(bytes, GroupConfig::default(), Duration::ZERO).ok()?;
+    group.members.values_mut().for_each(|it| it.epoch = 0);
+    let cursors = group.backlog.first_unassigned(&StartOffsets::default());
+    Some(group.encode(&cursors))
+}
+
 fn member(input: &mut Input, now: Duration) -> Result<(u64, Member), RecordError> {
     let id = input.u64()?;
     let properties = SharedSubscriptionMember {

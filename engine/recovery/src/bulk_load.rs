@@ -1,26 +1,24 @@
-//! Writes a new data directory without running a broker, for `highwater import` (ADR 28).
+//! Writes a new data directory without running a broker, for an import (ADR 28) or a restore.
 //!
 //! Batches take the path of a follower's appends, which verifies them and derives indexes, leader
 //! epochs and producer state. The result is a directory after a clean shutdown.
 
-use std::io;
 use std::ops::Range;
-use std::path::Path;
 
 use highwater_broker::KV_DIR;
-pub use highwater_broker::coordinator::partition_of;
 use highwater_log::{
     AppendError, DataDir, DataDirError, DataDirOptions, Log, LogCheckpoint, LogConfig, LogError,
     ReplicaError, delete_partition_index,
 };
 use highwater_metadata::{MetadataRecord, MetadataState, bootstrap_raft_log};
-use highwater_runtime::{DiskError, Kv, KvError};
+use highwater_record::StagedBatch;
+use highwater_runtime::{DiskError, Kv, KvError, Runtime};
 use highwater_types::{
     BrokerId, CompactionState, EpochEnd, LeaderEpoch, Offset, ProducerId, SegmentNo, TopicId,
     TopicPartition,
 };
 
-use highwater_real_runtime::{OpenError, RealDisk, RealRuntime};
+use crate::logs::disk_full;
 
 /// A log is fsynced after this many bytes or rolls, which bounds its unwritten index entries and
 /// open files.
@@ -34,10 +32,6 @@ const PRODUCERS_MAX: usize = 100_000;
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "each variant wraps the error of its name")]
 pub enum BulkLoadError {
-    #[error(transparent)]
-    Io(#[from] io::Error),
-    #[error(transparent)]
-    Open(#[from] OpenError),
     #[error(transparent)]
     DataDir(#[from] DataDirError),
     #[error(transparent)]
@@ -54,8 +48,7 @@ pub enum BulkLoadError {
 
 /// A data directory that is being written. It is not usable before [`BulkLoader::finish`].
 pub struct BulkLoader {
-    tokio: tokio::runtime::Runtime,
-    runtime: RealRuntime,
+    runtime: Runtime,
     data_dir: DataDir,
     kv: Kv,
     checkpoints: Vec<(TopicId, u32, LogCheckpoint)>,
@@ -64,7 +57,7 @@ pub struct BulkLoader {
 /// A log that is being written. End it with [`BulkLoader::close_log`] or
 /// [`BulkLoader::discard_log`].
 pub struct BulkLog {
-    log: Log,
+    pub(crate) log: Log,
     name: TopicPartition,
     topic_id: TopicId,
     segment_bytes: u64,
@@ -77,26 +70,29 @@ pub struct BulkLog {
 }
 
 impl BulkLoader {
-    /// Initializes the empty directory `root` for the node `node_id` of a new cluster.
+    /// Initializes the empty directory of `runtime` for the node `node_id` of a new cluster.
     ///
     /// # Errors
     /// [`BulkLoadError`].
-    pub fn create(root: &Path, node_id: BrokerId) -> Result<Self, BulkLoadError> {
-        let tokio = tokio::runtime::Builder::new_current_thread().build()?;
-        let runtime = RealRuntime::new(RealDisk::open(root)?)?;
+    pub async fn create(runtime: Runtime, node_id: BrokerId) -> Result<Self, BulkLoadError> {
         let options = DataDirOptions {
             node_id,
             cluster_id: Some(random_id(&runtime).kafka_text()),
             ignored: Vec::new(),
         };
-        let data_dir = tokio.block_on(DataDir::open(&runtime, options))?;
+        let data_dir = DataDir::open(&runtime, options).await?;
         Ok(Self {
             kv: runtime.open_kv(KV_DIR)?,
-            tokio,
             runtime,
             data_dir,
             checkpoints: Vec::new(),
         })
+    }
+
+    /// The id of the new cluster.
+    #[must_use]
+    pub fn cluster_id(&self) -> &str {
+        self.data_dir.cluster_id()
     }
 
     /// A new topic id.
@@ -122,8 +118,8 @@ impl BulkLoader {
         segment_bytes: u64,
     ) -> Result<BulkLog, BulkLoadError> {
         let config = LogConfig {
-            // Nothing is read, so no index is needed in memory; the index store gets its entries.
-            index_bytes: 1 << 32,
+            // Only sequential reads of 1 MiB need the index in memory.
+            index_bytes: 1 << 20,
             ..LogConfig::default()
         };
         let (kv, now_ms) = (Some(&self.kv), self.now_ms());
@@ -145,7 +141,7 @@ impl BulkLoader {
     ///
     /// # Errors
     /// [`BulkLoadError`].
-    pub fn append(
+    pub async fn append(
         &self,
         bulk: &mut BulkLog,
         base: Offset,
@@ -156,7 +152,7 @@ impl BulkLoader {
         if !bulk.has_batches && base > Offset::ZERO {
             bulk.log.reset_to(base, now_ms)?;
             bulk.log.accept_producer_loss();
-            self.sync(bulk)?;
+            self.sync(bulk).await?;
         }
         bulk.has_batches = true;
         if (rolls || bulk.active_len + len > bulk.segment_bytes) && bulk.log.roll(now_ms)? {
@@ -177,9 +173,40 @@ impl BulkLoader {
         bulk.active_len += len;
         bulk.unsynced_len += len;
         if bulk.unsynced_len > UNSYNCED_BYTES_MAX || bulk.unsynced_roll_count > UNSYNCED_ROLLS_MAX {
-            self.sync(bulk)?;
+            self.sync(bulk).await?;
         }
         Ok(())
+    }
+
+    /// Appends new `batches` in `epoch`, to a log that has batches.
+    pub(crate) async fn append_new(
+        &self,
+        bulk: &mut BulkLog,
+        epoch: LeaderEpoch,
+        batches: Vec<StagedBatch>,
+    ) -> Result<(), BulkLoadError> {
+        for mut batch in batches {
+            let base = bulk.log.end();
+            batch.assign(bulk.log.crc_seed(), base, epoch);
+            self.append(bulk, base, batch.bytes(), false).await?;
+        }
+        Ok(())
+    }
+
+    /// Declares that the batches so far are compacted as in `state`, which is valid.
+    pub(crate) async fn adopt_compaction(
+        &self,
+        bulk: &mut BulkLog,
+        state: CompactionState,
+    ) -> Result<(), BulkLoadError> {
+        if state.basis.is_none() || !bulk.has_batches {
+            return Ok(());
+        }
+        // The cleaner changes only sealed segments.
+        self.append(bulk, bulk.log.end(), &[], true).await?;
+        bulk.log.adopt_compaction(state);
+        bulk.log.expect_old_producers(ProducerId(i64::MAX));
+        self.sync(bulk).await
     }
 
     /// Makes the log durable with the log start offset `start`, and returns its size in bytes. No
@@ -188,7 +215,7 @@ impl BulkLoader {
     ///
     /// # Errors
     /// [`BulkLoadError`].
-    pub fn close_log(
+    pub async fn close_log(
         &mut self,
         mut bulk: BulkLog,
         start: Offset,
@@ -216,7 +243,7 @@ impl BulkLoader {
             log.become_leader(epoch)?;
         }
         log.close();
-        self.sync(&mut bulk)?;
+        self.sync(&mut bulk).await?;
         let checkpoint = bulk.log.checkpoint();
         self.checkpoints
             .push((bulk.topic_id, bulk.name.partition, checkpoint));
@@ -257,37 +284,38 @@ impl BulkLoader {
     ///
     /// # Errors
     /// [`BulkLoadError`].
-    pub fn finish(self, mut state: MetadataState) -> Result<(), BulkLoadError> {
+    pub async fn finish(self, mut state: MetadataState) -> Result<(), BulkLoadError> {
         let id = self.data_dir.cluster_id().into();
         let applied = state.apply(&MetadataRecord::Cluster { id });
         applied.expect("the state has no cluster id");
         let (path, raft_log) = bootstrap_raft_log(&self.runtime, self.data_dir.node_id(), &state);
         let disk = self.runtime.disk();
         disk.create_dir(path.split_once('/').expect("it is in a directory").0)?;
-        self.tokio.block_on(async {
-            self.kv.sync().await?;
-            disk.publish(&path, raft_log).await?;
-            Ok(self.data_dir.close(self.checkpoints).await?)
-        })
+        self.kv.sync().await?;
+        disk.publish(&path, raft_log).await?;
+        Ok(self.data_dir.close(self.checkpoints).await?)
     }
 
-    fn sync(&self, bulk: &mut BulkLog) -> Result<(), BulkLoadError> {
+    async fn sync(&self, bulk: &mut BulkLog) -> Result<(), BulkLoadError> {
         while let Some(job) = bulk.log.begin_sync() {
-            bulk.log.finish_sync(self.tokio.block_on(job.run())?);
+            bulk.log.finish_sync(job.run().await?);
         }
         (bulk.unsynced_len, bulk.unsynced_roll_count) = (0, 0);
         // A job succeeds even if there is no space for `partition.meta`, and none starts after a
         // file could not be opened.
         if bulk.log.needs_sync() || bulk.log.checkpoint().epoch_newest > Some(LeaderEpoch::MAX) {
-            let name = &bulk.name;
-            return Err(io::Error::other(format!("cannot fsync all files of {name}")).into());
+            let failure = bulk.log.failure().cloned();
+            return Err(failure.unwrap_or_else(|| disk_full(&bulk.name)).into());
         }
         Ok(())
     }
 }
 
 /// 128 random bits. Their text does not start with a dash, which Kafka's tools take for an option.
-fn random_id(runtime: &RealRuntime) -> TopicId {
-    let (high, low) = (runtime.draw("id"), runtime.draw("id"));
+fn random_id(runtime: &Runtime) -> TopicId {
+    let (high, low) = (
+        runtime.draw("id"),
+        runtime.draw("id") ^ runtime.incarnation(),
+    );
     TopicId((u128::from(high >> 1 | 1) << 64 | u128::from(low)).to_be_bytes())
 }

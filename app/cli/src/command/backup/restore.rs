@@ -1,0 +1,147 @@
+//! `highwater restore`: creates the data directory of a new cluster from a backup.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use highwater_metadata::StaticSettings;
+use highwater_tools::backup::{RestoreOptions, Restored, restore};
+use highwater_types::BrokerId;
+use serde_json::json;
+
+use super::source::StoreArgs;
+use crate::command::failure::Failure;
+use crate::command::interrupt;
+use crate::command::output::{self, Output, count, size};
+use crate::command::progress::Progress;
+
+const EXAMPLES: &str = "\
+Examples:
+  highwater restore s3://bucket/prefix --data-dir /var/lib/highwater
+  highwater restore file:///mnt/backups --data-dir drill --backup 7 --topic orders --drill
+
+Restores records, dynamic settings, users, ACLs, quotas, group offsets, MQTT sessions and retained
+messages. The result is one node of a new cluster, which others can join. The backup is only read.
+An interrupted restore leaves no usable data directory: run it again. Exit code 6 if an object is
+corrupt or missing. See docs/operators/backup.md.";
+
+/// Arguments of `restore`.
+#[derive(Args)]
+#[command(after_help = EXAMPLES)]
+pub(in crate::command) struct RestoreArgs {
+    /// The remote.storage.url of the cluster that took the backup.
+    url: String,
+    /// The data directory to create. It must be missing or empty.
+    #[arg(short, long, value_name = "DIR")]
+    data_dir: PathBuf,
+    /// The backup [default: the newest].
+    #[arg(long, value_name = "ID")]
+    backup: Option<u64>,
+    #[command(flatten)]
+    store: StoreArgs,
+    /// Restore only this topic and the internal ones; may be repeated.
+    #[arg(long, value_name = "NAME")]
+    topic: Vec<String>,
+    /// The node id of the broker that will use the data directory.
+    #[arg(long, value_name = "NUMBER", default_value = "1")]
+    #[arg(value_parser = clap::value_parser!(u32).range(..=i64::from(i32::MAX)))]
+    node_id: u32,
+    /// Turn off MQTT bridges and scheduled backups, to run beside the original cluster.
+    #[arg(long)]
+    drill: bool,
+    /// Output format.
+    #[arg(short, long, value_enum, default_value = "table")]
+    output: Output,
+}
+
+pub(in crate::command) fn run(args: &RestoreArgs) -> Result<(), Failure> {
+    interrupt::catch()?;
+    let (store, backups) = args.store.open(&args.url)?;
+    let options = RestoreOptions {
+        store,
+        cluster_id: Some(backups.cluster_id().to_owned()),
+        backup: args.backup,
+        topics: args.topic.clone(),
+        node_id: BrokerId(args.node_id),
+        is_drill: args.drill,
+    };
+    let restored = restore(&options, &args.data_dir, &Progress::with_lines("restored"));
+    let restored = restored.map_err(|error| Failure {
+        message: format!("{error} Nothing was restored."),
+        ..error.into()
+    })?;
+    let Restored {
+        cluster_id,
+        source_cluster_id,
+        backup,
+        metadata,
+        local_len,
+        ..
+    } = &restored;
+    let topic_count = metadata.topics().filter(|it| !it.internal).count() as u64;
+    let tiered_len = metadata.tiers().map(|(_, it)| it.log.stored_len()).sum();
+    let json = json!({
+        "backup": super::summary_json(backup),
+        "source_cluster_id": source_cluster_id,
+        "cluster_id": cluster_id,
+        "topics": topic_count,
+        "local_bytes": local_len,
+        "tiered_bytes": tiered_len,
+    });
+    let text = format!(
+        "restored backup {} from {} as the new cluster {cluster_id}: {}, {} on disk, {} tiered",
+        backup.id,
+        super::time(backup.started_ms),
+        count(topic_count, "topic"),
+        size(*local_len),
+        size(tiered_len)
+    );
+    super::print(args.output, &json, &text)?;
+    print_notes(args, &restored);
+    Ok(())
+}
+
+/// Says what the broker will do once it starts, and how to start it.
+fn print_notes(args: &RestoreArgs, restored: &Restored) {
+    let statics = StaticSettings::default();
+    let settings = restored
+        .metadata
+        .layers(BrokerId(args.node_id), &statics)
+        .broker_settings();
+    if let Some(store) = &settings.remote.store {
+        output::note(&format!(
+            "note: the URL and any -c options are now dynamic settings. The new cluster writes only \
+             below {}/{}.",
+            store.url.trim_end_matches('/'),
+            restored.cluster_id
+        ));
+        if store.url.starts_with("s3:") && store.access_key_id.is_none() {
+            output::note(
+                "note: the broker needs the same AWS_* variables or role as this command.",
+            );
+        }
+    }
+    if settings.remote.backup_interval_ms.is_some() {
+        output::note("note: backup.interval.ms is set, so the broker begins with a full backup.");
+    }
+    if !settings.mqtt_bridges.is_empty() {
+        output::note(
+            "warning: the broker will connect its MQTT bridges, and may forward messages again. If \
+             the original cluster is running, restore with --drill instead.",
+        );
+    }
+    if !restored.expiring_topics.is_empty() {
+        output::note(&format!(
+            "warning: the broker will delete the records that are older than retention.ms in: {}. \
+             To keep them, see docs/operators/backup.md#old-backups.",
+            restored.expiring_topics.join(", ")
+        ));
+    }
+    output::note(&format!(
+        "Start the broker with: highwater start --data-dir {} --node-id {}\n\
+         Add --config with the original settings file: a backup does not have its listeners, \
+         security and retention settings.\n\
+         Each partition has one replica. Restart all clients.",
+        args.data_dir.display(),
+        args.node_id
+    ));
+}

@@ -1,0 +1,161 @@
+//! Writes a backup into an empty data directory, as the only node of a new cluster (ADR 43).
+//!
+//! ```text
+//!  contents --> plan --> local logs, with corrections --> copies of the tiers --> metadata
+//! ```
+//! The source cluster's objects are only read, so that cluster may still be running.
+
+mod error;
+mod plan;
+mod transfer;
+
+use std::time::Duration;
+
+use highwater_metadata::MetadataState;
+use highwater_remote::{CONTENTS_DIR, ClusterStore, ObjectId};
+use highwater_runtime::{ObjectsConfig, Runtime};
+use highwater_types::{BackupSummary, BrokerId};
+
+pub use self::error::RestoreError;
+use self::plan::RestorePlan;
+use self::transfer::Transfer;
+use crate::BulkLoader;
+
+/// For how long a request is repeated while the store is unavailable.
+const RETRY_LIMIT: Duration = Duration::from_secs(60);
+
+/// What to restore.
+#[derive(Clone, Debug)]
+pub struct RestoreOptions {
+    /// The store with the backup.
+    pub store: ObjectsConfig,
+    /// The cluster that took the backup; `None` if only one has backups in the store.
+    pub cluster_id: Option<String>,
+    /// The id of the backup; `None` for the newest.
+    pub backup: Option<u64>,
+    /// The topics to restore besides the internal ones; if empty, all.
+    pub topics: Vec<String>,
+    /// The id of the broker that will use the data directory.
+    pub node_id: BrokerId,
+    /// Whether to turn off MQTT bridges and scheduled backups.
+    pub is_drill: bool,
+}
+
+/// The result of a restore.
+#[derive(Clone, Debug)]
+pub struct Restored {
+    /// The id of the new cluster.
+    pub cluster_id: String,
+    /// The id of the cluster that took the backup.
+    pub source_cluster_id: String,
+    /// The backup.
+    pub backup: BackupSummary,
+    /// The metadata of the new cluster, without its id.
+    pub metadata: MetadataState,
+    /// The size of the local logs, in bytes.
+    pub local_len: u64,
+    /// The topics that have chunks beyond `retention.ms`, if no static setting changes that.
+    pub expiring_topics: Vec<String>,
+}
+
+/// Opens the objects of `cluster_id`, or of the only cluster that has backups in the store.
+/// Requests are repeated for `retry_limit`.
+///
+/// # Errors
+/// [`RestoreError`], also if that cluster has no backup.
+pub async fn open_backups(
+    runtime: &Runtime,
+    config: &ObjectsConfig,
+    cluster_id: Option<&str>,
+    retry_limit: Duration,
+) -> Result<ClusterStore, RestoreError> {
+    let root = ClusterStore::open(runtime, config, "")?;
+    let names = match cluster_id {
+        Some(id) => vec![id.to_owned()],
+        None => {
+            let mut names = root
+                .retry(retry_limit, async || root.objects().list("").await)
+                .await?;
+            // Other entries, such as `lost+found`, may be unreadable.
+            names.retain(|it| it.len() == 22 && !it.contains('.'));
+            names
+        }
+    };
+    let mut found = Vec::new();
+    for store in names.iter().map(|it| root.of_cluster(it)) {
+        let ids = store
+            .retry(retry_limit, async || store.backup_ids().await)
+            .await?;
+        found.extend(ids.last().map(|newest| (store, *newest)));
+    }
+    match &found[..] {
+        [] => Err(RestoreError::NoBackups(config.url.clone())),
+        [(only, _)] => Ok(only.clone()),
+        several => {
+            let mut clusters = Vec::new();
+            for (store, newest) in several {
+                clusters.push((
+                    store.cluster_id().to_owned(),
+                    store.backup_summary(*newest).await.ok(),
+                ));
+            }
+            Err(RestoreError::SeveralClusters(clusters))
+        }
+    }
+}
+
+/// Restores a backup to the empty disk of `runtime`. `progress` gets the length of the chunks that
+/// are done and of all chunks, and returns whether to continue.
+///
+/// # Errors
+/// [`RestoreError`]. As after a crash, the caller must discard what was written to the disk.
+pub async fn restore(
+    runtime: &Runtime,
+    options: &RestoreOptions,
+    progress: &dyn Fn(u64, u64) -> bool,
+) -> Result<Restored, RestoreError> {
+    let source = open_backups(
+        runtime,
+        &options.store,
+        options.cluster_id.as_deref(),
+        RETRY_LIMIT,
+    )
+    .await?;
+    let ids = source
+        .retry(RETRY_LIMIT, async || source.backup_ids().await)
+        .await?;
+    let id = options.backup.or(ids.last().copied()).unwrap_or_default();
+    if !ids.contains(&id) {
+        return Err(RestoreError::UnknownBackup(id));
+    }
+    let backup = source
+        .retry(RETRY_LIMIT, async || source.backup_summary(id).await)
+        .await?;
+    let contents = source
+        .retry(RETRY_LIMIT, async || source.backup_contents(&backup).await)
+        .await?;
+    let plan = RestorePlan::new(contents, options)?
+        .ok_or_else(|| source.corrupt(ObjectId(CONTENTS_DIR, backup.contents)))?;
+
+    let mut loader = BulkLoader::create(runtime.clone(), options.node_id).await?;
+    let target = source.of_cluster(loader.cluster_id());
+    let transfer = Transfer::new(runtime, &source, &plan, progress);
+    let local_len = transfer.write_logs(&mut loader).await?;
+    let finish = async {
+        transfer.copy_tiers(&target).await?;
+        Ok(loader.finish(plan.metadata.clone()).await?)
+    };
+    if let Err(error) = finish.await {
+        // No cluster would ever delete the copies. The first error is the one to report.
+        let _ = transfer.delete_tiers(&target).await;
+        return Err(error);
+    }
+    Ok(Restored {
+        cluster_id: target.cluster_id().to_owned(),
+        source_cluster_id: source.cluster_id().to_owned(),
+        backup,
+        local_len,
+        expiring_topics: plan.expiring_topics(runtime.wall_ms()),
+        metadata: plan.metadata,
+    })
+}

@@ -1,0 +1,37 @@
+//! The errors of a restore.
+
+use highwater_runtime::ObjectError;
+use highwater_types::{BackupSummary, TopicPartition};
+
+use crate::BulkLoadError;
+use crate::error::ReadLogError;
+
+/// Why a restore failed. Remove the cause, and run it again.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum RestoreError {
+    #[error(transparent)]
+    Store(#[from] ObjectError),
+    #[error(
+        "no backup was found at {0}. The URL must be the value of remote.storage.url, without the \
+         cluster id. Check any --cluster-id too"
+    )]
+    NoBackups(String),
+    /// Each cluster id, with its newest backup if that is readable.
+    #[error("{} clusters have backups at this URL. Choose one with --cluster-id", .0.len())]
+    SeveralClusters(Vec<(String, Option<BackupSummary>)>),
+    #[error("backup {0} does not exist. `highwater backup list --url URL` shows the backups")]
+    UnknownBackup(u64),
+    #[error("the backup has no topic {0:?}. Check the name, or choose another --backup")]
+    UnknownTopic(String),
+    #[error("the backup's metadata has another format. Use the release of Highwater that wrote it")]
+    MetadataFormat,
+    #[error("cannot write the data directory: {0}. Check the disk and its free space")]
+    Write(#[from] BulkLoadError),
+    #[error(
+        "cannot read the restored partition {0}: {1}. Check the disk, or choose another --backup"
+    )]
+    Unreadable(TopicPartition, Box<ReadLogError>),
+    #[error("interrupted")]
+    Interrupted,
+}

@@ -1,0 +1,241 @@
+//! All decisions of a restore, as a pure function of the backup's contents.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use highwater_metadata::settings::STORE_CREDENTIAL_KEYS;
+use highwater_metadata::state::{ConfigChange, SKIPPED_EPOCHS};
+use highwater_metadata::{MetadataRecord, MetadataState, PartitionState, StaticSettings};
+use highwater_remote::BackupContents;
+use highwater_types::{
+    CompactionState, Extent, LeaderEpoch, LogCopy, Offset, RemoteLog, Tier, TopicIdPartition,
+    TopicPartition,
+};
+
+use super::{RestoreError, RestoreOptions};
+
+const URL_KEY: &str = "remote.storage.url";
+
+/// The state with which the new cluster starts.
+pub(super) struct RestorePlan {
+    /// It has the tiers, but no cluster id.
+    pub(super) metadata: MetadataState,
+    /// The partitions that ever had a record.
+    pub(super) logs: BTreeMap<TopicIdPartition, PlannedLog>,
+}
+
+/// The local log of one partition.
+pub(super) struct PlannedLog {
+    pub(super) name: TopicPartition,
+    pub(super) start: Offset,
+    pub(super) end: Offset,
+    /// The manifests of its chunks, in order.
+    pub(super) roots: Vec<Extent>,
+    pub(super) compaction: CompactionState,
+    /// No broker leads in this epoch, in which the restore appends.
+    pub(super) epoch: LeaderEpoch,
+    pub(super) segment_bytes: u64,
+    /// When the oldest chunk exceeds `retention.ms`.
+    expires_ms: Option<i64>,
+}
+
+impl RestorePlan {
+    /// Returns `None` if `contents` contradict themselves.
+    pub(super) fn new(
+        contents: BackupContents,
+        options: &RestoreOptions,
+    ) -> Result<Option<Self>, RestoreError> {
+        let old =
+            MetadataState::from_snapshot(&contents.metadata).ok_or(RestoreError::MetadataFormat)?;
+        if let Some(name) = options.topics.iter().find(|it| old.topic(it).is_none()) {
+            return Err(RestoreError::UnknownTopic(name.clone()));
+        }
+        let copies = BTreeMap::from_iter(contents.partitions);
+        if !copies.values().all(is_valid) {
+            return Ok(None);
+        }
+        let mut plan = Self {
+            metadata: new_metadata(&old, &copies, options),
+            logs: BTreeMap::new(),
+        };
+        let statics = StaticSettings::default();
+        for (key, mut copy) in copies
+            .into_iter()
+            .filter(|(_, it)| it.log.end > Offset::ZERO)
+        {
+            let state = &plan.metadata;
+            let Some((topic, partition)) =
+                state.topic_by_id(key.topic).zip(state.partition_by_id(key))
+            else {
+                continue;
+            };
+            let settings = state
+                .layers(options.node_id, &statics)
+                .topic_settings(topic);
+            let retention_ms = settings
+                .retention_ms
+                .filter(|_| settings.cleanup_policy.delete && !topic.internal);
+            let oldest = copy.tiered.oldest.or(copy.log.oldest);
+            // If tiering was turned off during the backup, the tiered records become local ones.
+            let tiered = if topic.is_tiered() {
+                std::mem::take(&mut copy.tiered)
+            } else {
+                RemoteLog::default()
+            };
+            let log = PlannedLog {
+                name: TopicPartition {
+                    topic: Arc::clone(&topic.name),
+                    partition: key.partition,
+                },
+                start: if copy.tiered.is_empty() {
+                    copy.log.start
+                } else {
+                    copy.tiered.start
+                },
+                end: copy.log.end,
+                roots: copy.tiered.root.into_iter().chain(copy.log.root).collect(),
+                compaction: copy.compaction,
+                epoch: partition.leader_epoch,
+                segment_bytes: settings.segment_bytes,
+                expires_ms: oldest
+                    .zip(retention_ms)
+                    .map(|(it, ms)| it.max_timestamp.saturating_add_unsigned(ms)),
+            };
+            if !tiered.is_empty() {
+                let tier = Arc::new(Tier {
+                    sequence: 1,
+                    extended_in: log.epoch,
+                    log: tiered,
+                });
+                let applied = plan.metadata.apply(&MetadataRecord::TierChanged {
+                    partition: key,
+                    tier,
+                });
+                applied.expect("the partition exists");
+            }
+            plan.logs.insert(key, log);
+        }
+        Ok(Some(plan))
+    }
+
+    /// The root of each tier.
+    pub(super) fn tier_roots(&self) -> impl Iterator<Item = (TopicIdPartition, Extent)> {
+        self.metadata
+            .tiers()
+            .filter_map(|(key, it)| Some((key, it.log.root?)))
+    }
+
+    /// The roots of the local logs, in order.
+    pub(super) fn local_roots(&self) -> impl Iterator<Item = (TopicIdPartition, Extent)> {
+        self.logs
+            .iter()
+            .flat_map(|(key, log)| log.roots.iter().map(|it| (*key, *it)))
+    }
+
+    pub(super) fn expiring_topics(&self, now_ms: i64) -> Vec<String> {
+        let expiring = self
+            .logs
+            .values()
+            .filter(|log| log.expires_ms.is_some_and(|it| it < now_ms));
+        Vec::from_iter(BTreeSet::from_iter(
+            expiring.map(|it| it.name.topic.to_string()),
+        ))
+    }
+}
+
+fn is_valid(
+    LogCopy {
+        tiered,
+        log,
+        compaction,
+        ..
+    }: &LogCopy,
+) -> bool {
+    let is_covered = |log: &RemoteLog| match log.root {
+        Some(root) => root.base <= log.start && log.start < log.end && root.end == log.end,
+        None => log.start == log.end,
+    };
+    is_covered(tiered)
+        && is_covered(log)
+        && (tiered.is_empty() || tiered.end == log.start)
+        && compaction.is_valid()
+        && compaction.end() <= log.end
+}
+
+/// Raises the epochs and producer ids as a recovery does, moves all partitions to one node, and
+/// leaves out the identity and the brokers of the old cluster.
+fn new_metadata(
+    old: &MetadataState,
+    copies: &BTreeMap<TopicIdPartition, LogCopy>,
+    options: &RestoreOptions,
+) -> MetadataState {
+    let state_of = |key| {
+        let epoch = old.partition_by_id(key).map_or(0, |it| it.leader_epoch.0);
+        PartitionState {
+            leader_epoch: LeaderEpoch(epoch.saturating_add(SKIPPED_EPOCHS)).min(LeaderEpoch::MAX),
+            ..PartitionState::new(vec![options.node_id], &[])
+        }
+    };
+    let end_of = |key| copies.get(&key).map_or(Offset::ZERO, |it| it.log.end);
+    let is_selected =
+        |name: &str| options.topics.is_empty() || options.topics.iter().any(|it| it == name);
+    let overrides = setting_overrides(old, options);
+    let mut records = old.clone().recovered(0, &[], &state_of, &end_of).records();
+    records.retain_mut(|record| match record {
+        MetadataRecord::Cluster { .. }
+        | MetadataRecord::ClusterRecovered { .. }
+        | MetadataRecord::MockKeyGenerated { .. }
+        | MetadataRecord::BrokerRegistered { .. }
+        | MetadataRecord::DecommissionChanged { .. }
+        | MetadataRecord::GracePeriodGranted { .. }
+        | MetadataRecord::TierChanged { .. }
+        | MetadataRecord::BackupsChanged { .. } => false,
+        MetadataRecord::TopicCreated { topic } => topic.internal || is_selected(&topic.name),
+        MetadataRecord::BrokerConfigured { changes, .. } => {
+            changes.retain(|change| overrides.iter().all(|it| it.key != change.key));
+            true
+        }
+        _ => true,
+    });
+    records.push(MetadataRecord::BrokerConfigured {
+        broker: None,
+        changes: overrides,
+    });
+    let mut state = MetadataState::default();
+    for record in &records {
+        state.apply(record).expect("no record needs an omitted one");
+    }
+    state
+}
+
+/// The dynamic settings that replace those of the backup, on all brokers.
+fn setting_overrides(old: &MetadataState, options: &RestoreOptions) -> Vec<ConfigChange> {
+    let (mut settings, store) = (vec![("broker.drained", None)], &options.store);
+    // The backup may have been moved, and has no credentials.
+    if old.topics().any(|it| it.is_tiered())
+        || [old.cluster_configs(), old.broker_configs(options.node_id)]
+            .iter()
+            .any(|it| it.contains_key(URL_KEY))
+    {
+        settings.extend([
+            (URL_KEY, Some(&*store.url)),
+            ("remote.storage.s3.endpoint", store.endpoint.as_deref()),
+            ("remote.storage.s3.region", store.region.as_deref()),
+            (STORE_CREDENTIAL_KEYS[0], store.access_key_id.as_deref()),
+            (STORE_CREDENTIAL_KEYS[1], store.secret_access_key.as_deref()),
+        ]);
+    }
+    if options.is_drill {
+        settings.extend([
+            ("mqtt.bridges", Some("")),
+            ("backup.interval.ms", Some("0")),
+        ]);
+    }
+    settings
+        .into_iter()
+        .map(|(key, value)| ConfigChange {
+            key: key.to_owned(),
+            value: value.map(str::to_owned),
+        })
+        .collect()
+}

@@ -1,0 +1,151 @@
+//! Verifies and restores a backup of a simulated cluster.
+
+use highwater_metadata::ConfigsChange;
+use highwater_runtime::ObjectsConfig;
+use highwater_types::VerifyCursor;
+
+use super::*;
+
+const URL: &str = "s3://bucket";
+
+/// Runs `test` on a backup of `t`, which has "abcdef" in six tiered chunks and "g" only locally.
+fn with_backup(test: impl AsyncFnOnce(&TestRuntime, &TestRuntime, RestoreOptions)) {
+    let world = TestRuntime::new(1);
+    let pairs = |all: &[(&str, &str)]| {
+        Vec::from_iter(
+            all.iter()
+                .map(|it| (it.0.to_owned(), Some(it.1.to_owned()))),
+        )
+    };
+    let settings = [
+        ("remote.storage.url", URL),
+        ("log.retention.check.interval.ms", "1000"),
+    ];
+    world.block_on(async {
+        let cluster = TestCluster::start(&world, 1, &settings).await;
+        let (broker, tiered) = (cluster.broker(1), ("remote.storage.enable", "true"));
+        let configure = async |setting| {
+            let all = pairs(&[tiered, setting]);
+            let changed =
+                broker
+                    .metadata()
+                    .alter_topic_configs("t", ConfigsChange::Replace(&all), false);
+            changed.await.expect("it is valid");
+        };
+        produce(&world, broker, "t", "a").await;
+        configure(("local.retention.ms", "1000")).await;
+        for value in ["b", "c", "d", "e", "f"] {
+            produce(&world, broker, "t", value).await;
+        }
+        world.sleep(SETTLE).await;
+        configure(("remote.log.copy.disable", "true")).await;
+        produce(&world, broker, "t", "g").await;
+        let schedule = pairs(&[("backup.interval.ms", "3600000")]);
+        let changed =
+            broker
+                .metadata()
+                .alter_broker_configs(None, ConfigsChange::Replace(&schedule), false);
+        changed.await.expect("it is valid");
+        world.sleep(SETTLE).await;
+        assert_eq!(world.sim_objects().urls(".chunk").len(), 7);
+        let options = RestoreOptions {
+            store: ObjectsConfig {
+                url: URL.to_owned(),
+                ..ObjectsConfig::default()
+            },
+            cluster_id: None,
+            backup: None,
+            topics: Vec::new(),
+            node_id: BrokerId(1),
+            is_drill: true,
+        };
+        test(&world, &wiped(broker.machine()), options).await;
+    });
+}
+
+fn wiped(machine: &TestRuntime) -> TestRuntime {
+    machine.kill().sim_disk().kill();
+    machine.sim_disk().wipe();
+    machine.kill()
+}
+
+/// The damaged objects, and the number of steps.
+async fn verify(world: &TestRuntime, options: &RestoreOptions) -> (Vec<String>, usize) {
+    let store = open_backups(world, &options.store, None, SETTLE)
+        .await
+        .expect("there is a backup");
+    let (mut next, mut damaged, mut step_count) = (Some(VerifyCursor::default()), Vec::new(), 0);
+    while let Some(cursor) = next {
+        let step = store.verify_step(1, cursor).await.expect("the store is up");
+        damaged.extend(step.damaged.into_iter().map(|it| it.0));
+        (next, step_count) = (step.next, step_count + 1);
+    }
+    damaged.dedup();
+    (damaged, step_count)
+}
+
+#[test]
+fn a_restore_survives_store_errors_and_a_power_loss_and_then_needs_no_object_of_the_source() {
+    with_backup(async |world, machine, options| {
+        let objects = world.sim_objects();
+        let source = objects.urls("");
+        objects.set_faults(|it| it.fail_permille = 400);
+        let restored = restore(machine, &options, &|_, _| true)
+            .await
+            .expect("errors are retried");
+        objects.set_faults(|it| it.fail_permille = 0);
+        assert_eq!(objects.urls(&restored.source_cluster_id), source);
+        source.iter().for_each(|it| drop(objects.remove(it)));
+
+        let machine = machine.power_loss(Tear::default());
+        let broker = TestBroker::start(&machine, NodeConfig::single_node(&[])).await;
+        produce(world, &broker, "t", "h").await;
+        assert_eq!(records(world, &broker).await, "abcdefgh");
+        assert_eq!(
+            objects.urls("/backups/").len(),
+            0,
+            "a drill has no schedule"
+        );
+    });
+}
+
+#[test]
+fn verify_and_restore_name_any_damaged_object() {
+    with_backup(async |world, machine, options| {
+        let (objects, mut machine, mut named_count) = (world.sim_objects(), machine.clone(), 0);
+        objects.set_faults(|it| it.latency = Duration::from_secs(4));
+        assert_eq!(verify(world, &options).await, (Vec::new(), 2));
+        for url in objects.urls("") {
+            let intact = objects.read(&url).expect("it exists");
+            for damage in 0..4 {
+                match damage {
+                    0 => objects.corrupt(&url, 0),
+                    1 => objects.corrupt(&url, intact.len() - 1),
+                    2 if !url.contains("/backups/") => drop(objects.remove(&url)),
+                    _ => objects.insert(&url, intact.slice(..intact.len() / 2)),
+                }
+                machine = wiped(&machine);
+                let named = match restore(&machine, &options, &|_, _| true).await {
+                    Err(RestoreError::Store(error)) => vec![error.url],
+                    other => other.map(|_| Vec::new()).expect("only objects are damaged"),
+                };
+                assert_eq!(verify(world, &options).await.0, named, "{url}");
+                named_count += usize::from(named == [url.as_str()]);
+                objects.insert(&url, intact.clone());
+            }
+        }
+        // Seven chunks, two roots, the contents and the summary. The others are outdated roots.
+        assert_eq!(named_count, 4 * 11);
+    });
+}
+
+#[test]
+fn an_interrupted_restore_deletes_its_copies() {
+    with_backup(async |world, machine, options| {
+        let objects = world.sim_objects();
+        let before = objects.urls("");
+        let restored = restore(machine, &options, &|_, _| objects.urls("") == before).await;
+        assert!(matches!(restored, Err(RestoreError::Interrupted)));
+        assert_eq!(objects.urls(""), before);
+    });
+}

@@ -1,0 +1,123 @@
+//! Downloads and checks every object of a backup, in steps that each fit into an admin request.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use highwater_runtime::{ObjectError, ObjectErrorKind};
+use highwater_types::{Extent, TopicIdPartition, VerifyCursor, VerifyStep};
+
+use crate::ClusterStore;
+use crate::manifest::is_chunk;
+
+/// A step starts no downloads after this time, and retries each for as long.
+const STEP_DURATION: Duration = Duration::from_secs(2);
+const CONCURRENT_READS: usize = 4;
+
+/// An object that is not checked yet.
+#[derive(Clone, Copy)]
+struct Pending {
+    /// The number of its log in the backup.
+    log: u64,
+    partition: TopicIdPartition,
+    extent: Extent,
+}
+
+impl ClusterStore {
+    /// Checks the objects of the backup `id` from `cursor` on. A missing or corrupt object is part
+    /// of the result. The chunks that a damaged manifest lists cannot be checked.
+    pub async fn verify_step(
+        &self,
+        id: u64,
+        cursor: VerifyCursor,
+    ) -> Result<VerifyStep, ObjectError> {
+        let mut step = VerifyStep::default();
+        let read = async || self.backup_contents(&self.backup_summary(id).await?).await;
+        let contents = note_damage(self.retry(STEP_DURATION, read).await, &mut step)?;
+        let logs = contents
+            .partitions
+            .iter()
+            .flat_map(|(key, it)| [(*key, it.tiered.root), (*key, it.log.root)]);
+        let roots = logs.zip(0..).filter_map(|((partition, root), log)| {
+            Some(Pending {
+                log,
+                partition,
+                extent: root?,
+            })
+        });
+        let is_unchecked = |it: &Pending| (it.log, it.extent.end) > cursor;
+        let mut stack = Vec::from_iter(roots.filter(is_unchecked));
+        stack.reverse();
+
+        let deadline = self.runtime.mono() + STEP_DURATION;
+        while let Some(&Pending { log, extent, .. }) = stack.last() {
+            if (log, extent.base) > cursor && self.runtime.mono() >= deadline {
+                step.next = Some((log, extent.base));
+                break;
+            }
+            // No chunk is checked before those of an earlier manifest, so one cursor is enough.
+            let alike = stack
+                .iter()
+                .rev()
+                .take_while(|it| is_chunk(&it.extent) == is_chunk(&extent));
+            let count = alike.take(CONCURRENT_READS).count();
+            let objects = stack.split_off(stack.len() - count);
+            let checks = objects
+                .iter()
+                .map(|&it| self.retry(STEP_DURATION, async move || self.check_object(it).await));
+            for (parent, listed) in objects.iter().zip(join_all(checks).await) {
+                let listed = note_damage(listed, &mut step)?.into_iter().rev();
+                stack.extend(
+                    listed
+                        .map(|extent| Pending { extent, ..*parent })
+                        .filter(is_unchecked),
+                );
+            }
+        }
+        step.remaining_len = stack
+            .iter()
+            .map(|it| it.extent.stored_len)
+            .fold(0, u64::saturating_add);
+        Ok(step)
+    }
+
+    /// Returns the objects that this one lists.
+    async fn check_object(
+        &self,
+        Pending {
+            partition, extent, ..
+        }: Pending,
+    ) -> Result<Vec<Extent>, ObjectError> {
+        if !is_chunk(&extent) {
+            return Ok(self.manifest(partition, extent).await?.extents);
+        }
+        let chunk = self.read_chunk(partition, extent).await?;
+        for (block, stored) in chunk.blocks {
+            if self
+                .runtime
+                .compute(move || block.unpack(&stored).is_none())
+                .await
+            {
+                return Err(self.corrupt(chunk.id));
+            }
+        }
+        Ok(Vec::new())
+    }
+}
+
+/// Adds a damaged object to `step`, and treats it as empty.
+fn note_damage<T: Default>(
+    read: Result<T, ObjectError>,
+    step: &mut VerifyStep,
+) -> Result<T, ObjectError> {
+    match read {
+        Err(ObjectError {
+            url,
+            kind: kind @ (ObjectErrorKind::NotFound | ObjectErrorKind::Corrupt),
+            ..
+        }) => {
+            step.damaged.push((url, kind.to_string()));
+            Ok(T::default())
+        }
+        read => read,
+    }
+}
