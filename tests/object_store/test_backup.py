@@ -28,6 +28,7 @@ def back_up_while_the_controller_is_killed(nodes, store):
     controller = nodes.await_whole()["controller"]
     cli(nodes, "backup", "create", "--no-wait")
     store.process.send_signal(signal.SIGSTOP)
+    eventually(lambda: "backup 2 is running" in nodes.brokers[controller].log.read_text(), "the start of the backup")
     nodes.kill(controller)
     store.process.send_signal(signal.SIGCONT)
     equal(len(store.sizes("/backups/")), 1, "complete backups at the time of the kill")
