@@ -18,7 +18,7 @@ use highwater_protocol_peer::{BackupProgress, CopyPartition, CopyStep, Cut, Peer
 use highwater_remote::BackupContents;
 use highwater_runtime::task::timeout;
 use highwater_runtime::{ObjectErrorKind, info};
-use highwater_types::{BackupSummary, LogCopy, RunningBackup, TopicIdPartition};
+use highwater_types::{BackupSummary, LogCopy, RunningBackup, TopicIdPartition, plant};
 
 use super::{Backups, is_copying};
 use crate::context::BrokerContext;
@@ -64,6 +64,7 @@ impl<'a> Attempt<'a> {
             BTreeMap::from_iter(self.retry(async || self.previous().await).await?.partitions);
         let mut partitions = Vec::new();
         for has_positions in [true, false] {
+            plant!(BackupCutsDataFirst => let has_positions = !has_positions);
             ctx.runtime.mark("backup.phase");
             // Stale metadata could name a leader that lacks records from before this phase.
             self.confirm_controller().await?;

@@ -16,7 +16,7 @@ use highwater_runtime::{ObjectError, ObjectErrorKind};
 use highwater_types::{Extent, ObjectName, TopicIdPartition};
 
 use crate::context::BrokerContext;
-use crate::remote::{Activity, RemoteError, RemoteStore};
+use crate::remote::{Activity, PROBE_PREFIX, RemoteError, RemoteStore};
 
 const TICK: Duration = Duration::from_millis(500);
 /// A pass remembers about this many objects, in 60 MiB. Later passes find the rest.
@@ -37,6 +37,8 @@ pub(super) struct Collector {
     awaited_backup: u64,
     /// The directories that had only referenced objects, each with a digest of its roots.
     clean: BTreeMap<TopicIdPartition, u64>,
+    /// The objects of store checks that the previous pass found.
+    probes: Vec<String>,
     pass_count: u64,
 }
 
@@ -48,6 +50,7 @@ impl Collector {
             candidates: BTreeMap::new(),
             awaited_backup: 0,
             clean: BTreeMap::new(),
+            probes: Vec::new(),
             pass_count: 0,
         }
     }
@@ -135,6 +138,23 @@ impl Collector {
         }
         self.awaited_backup = self.current_state().await?.backups().last_id;
         (self.candidates, self.clean) = (candidates, clean);
+        Ok(self.delete_probes(&store).await?)
+    }
+
+    /// Deletes the objects that interrupted checks of the store have left behind.
+    async fn delete_probes(&mut self, store: &ClusterStore) -> Result<(), ObjectError> {
+        let mut names = store
+            .objects()
+            .list(store.key("").trim_end_matches('/'))
+            .await?;
+        names.retain(|it| it.starts_with(PROBE_PREFIX));
+        for name in names
+            .iter()
+            .filter(|it| self.probes.binary_search(it).is_ok())
+        {
+            store.objects().delete(&store.key(name)).await?;
+        }
+        self.probes = names;
         Ok(())
     }
 

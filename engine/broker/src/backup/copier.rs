@@ -12,7 +12,9 @@ use highwater_remote::LogEditor;
 use highwater_replication::state_after_repair;
 use highwater_runtime::task::Semaphore;
 use highwater_runtime::{Lock, ObjectErrorKind};
-use highwater_types::{LeaderEpoch, LogCopy, ObjectWriter, Offset, RemoteLog, TopicIdPartition};
+use highwater_types::{
+    LeaderEpoch, LogCopy, ObjectWriter, Offset, RemoteLog, TopicIdPartition, plant,
+};
 
 use super::is_copying;
 use crate::context::BrokerContext;
@@ -85,6 +87,7 @@ impl Copier {
         self.pauses
             .lock()
             .insert(key, (backup, partition.pause_cleaning()));
+        plant!(BackupIgnoresCleaner => self.pauses.lock().clear());
         let is_first = !matches!(known, Some(Cut::At(_)));
         let (old_root, mut copy) = (
             copy.log.root,
@@ -244,5 +247,6 @@ fn can_continue(copy: &LogCopy, log: &Log, epoch: LeaderEpoch) -> bool {
 }
 
 fn is_complete(copy: &LogCopy, cut: Offset) -> bool {
+    plant!(BackupIgnoresCleaner => return copy.log.end >= cut);
     copy.log.end >= cut.max(copy.compaction.end())
 }

@@ -184,6 +184,10 @@ impl Backups {
     /// Stores the committed `summary`, and applies `backup.retention.count`.
     async fn publish(&self, summary: &BackupSummary) -> Result<(), RemoteError> {
         let (ctx, store, id) = (&self.ctx, self.store.open()?, summary.id);
+        // A deposed controller would bring back a backup that was completed and deleted since.
+        if !ctx.metadata.is_still_controller().await {
+            return Err(PeerRejection::NotController(None).into());
+        }
         ctx.runtime.mark("backup.publishing");
         store.write_backup_summary(summary).await?;
         let completed = ctx.metadata.change_backups(|state| {

@@ -17,6 +17,8 @@ use super::{RemoteError, RemoteStore};
 /// Below the timeouts of admin requests, so that the client gets the reason.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(8);
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The name of the object that a check writes begins with this.
+pub(crate) const PROBE_PREFIX: &str = "probe-";
 
 impl RemoteStore {
     pub(crate) fn add_handlers(self: &Arc<Self>, handlers: &mut Handlers) {
@@ -191,5 +193,5 @@ impl RemoteStore {
 }
 
 fn probe_path(nonce: u64) -> String {
-    format!("probe-{nonce:016x}")
+    format!("{PROBE_PREFIX}{nonce:016x}")
 }

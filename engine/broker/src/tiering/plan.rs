@@ -44,6 +44,15 @@ impl LocalLog {
         self.segments.iter().map(share).sum()
     }
 
+    /// The size of the whole segments from `offset` on. An estimate could make retention delete too much.
+    pub(super) fn size_from(&self, offset: Offset) -> u64 {
+        self.segments
+            .iter()
+            .filter(|it| it.start >= offset)
+            .map(size)
+            .sum()
+    }
+
     /// The start of the newest segment from which on the log has at least `bytes`.
     pub(super) fn start_keeping(&self, bytes: u64) -> Offset {
         let mut kept = 0;

@@ -13,7 +13,7 @@ use highwater_record::{CrcSeed, StoredBatch};
 use highwater_remote::{Block, ChunkTable, Manifest, ObjectId, Section};
 use highwater_runtime::Lock;
 use highwater_runtime::task::timeout;
-use highwater_types::{Extent, ObjectKind, Offset, Position, Principal, TopicIdPartition};
+use highwater_types::{Extent, ObjectKind, Offset, Position, Principal, TopicIdPartition, plant};
 
 use super::Tiers;
 use super::loads::{Miss, Part, STORED_BYTES_MAX, Value};
@@ -98,7 +98,11 @@ impl TierRead<'_> {
             .map(|it| it.section.len as usize);
         self.read_ahead(from, end, passed.sum(), max_bytes);
         self.tiers.ctx.runtime.mark("tier.read");
-        Ok((parts.concat().into(), table.aborted(from..end)))
+        let aborted = table.aborted(from..end);
+        plant!(TierAbortsFromLocalLog => let aborted = self.tiers.ctx.catalog().with_key(self.key)
+            .and_then(|it| it.aborted_transactions(from..end).ok())
+            .unwrap_or_default());
+        Ok((parts.concat().into(), aborted))
     }
 
     /// Repeats `attempt` until nothing is loading. Fails if a load does, or after a few seconds.
