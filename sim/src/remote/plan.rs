@@ -69,7 +69,7 @@ impl RemotePlan {
 impl Plan {
     /// Adds tiering, backups or both to a share of the plans.
     pub(crate) fn add_remote(&mut self) {
-        let rng = &mut stream(self.seed, "plan.remote");
+        let rng = &mut stream(self.seed, "plan.tiering");
         if !chance(rng, REMOTE_PERMILLE) {
             return;
         }

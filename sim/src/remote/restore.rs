@@ -1,6 +1,6 @@
 //! Restores a backup onto a new machine, and checks what a broker serves from it.
 //!
-//! The machine has a clock of its own, so the original cluster stands still meanwhile.
+//! The machine has a clock of its own, so the original cluster is paused meanwhile.
 
 use std::time::Duration;
 
