@@ -64,7 +64,8 @@ impl Fetch<'_> {
             let is_early = runtime.buggify("fetch.early-response");
             plant!(MinBytesIgnored => let is_early = is_early || bytes > 0);
             let to_compress = found.iter().map(|found| found.records.len_to_compress());
-            let is_due = bytes >= self.bytes_min
+            let is_loading = bytes == 0 && found.iter().any(|it| it.loading.is_some());
+            let is_due = bytes >= self.bytes_min && !is_loading
                 || to_compress.sum::<usize>() >= COMPRESSED_BYTES_MAX
                 || left.is_zero()
                 || is_early
