@@ -126,6 +126,7 @@ def test_no_consumer_or_stored_session_skips_a_record_after_a_restore(launcher):
     expect_session_receives(address, "offline", messages - sent_before_subscription | {*NEW_PAYLOADS})
     expect_session_receives(address, "stored-subscriber", messages - received | {*NEW_PAYLOADS})
     check_retained(mqtt_before, devices.book, {1: read_retained(address, mqtt_before)})
+    assert "wills from before the restart" not in restored.brokers[1].log.read_text()
     history.consumer().read_to(history.end)
     assert "7" in cli(restored, "config", "get", "num.partitions").split()
     assert "alice" in cli(restored, "user", "list")

@@ -55,8 +55,10 @@ impl WillRecovery {
         let (this, runtime) = (&store.will_recovery, store.broker.runtime());
         let (began, mut fewest) = (runtime.mono(), usize::MAX);
         let mut progressed = began;
+        // After a restore, the connections of former brokers end only after their grace period.
+        let mut suspects = BTreeMap::new();
         while !this.is_done() && !store.broker.is_stopping() {
-            store.end_lost_connections(&mut BTreeMap::new()).await;
+            store.end_lost_connections(&mut suspects).await;
             let now = runtime.mono();
             match due_count(&store) {
                 Ok(0) => break,
