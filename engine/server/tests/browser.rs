@@ -107,6 +107,8 @@ impl World {
             partitions,
             replication,
             configs: configs.iter().map(config).collect(),
+            // Without a creator, the replication factor would grow with the cluster.
+            creator: Some(self.admin.owner().clone()),
             ..NewTopic::named(name)
         };
         let created = self.controller().create_topics(&[topic], false).await;

@@ -96,7 +96,9 @@ mod tests {
         let seeds = (0..100).chain(CLUSTER_SEEDS..CLUSTER_SEEDS + 100);
         let all = Vec::from_iter(seeds.map(Plan::draw).map(|plan| {
             let mut settings = crate::process::settings(&plan, 1);
-            // An admin client sets this one during the run.
+            // Admin clients set these during the run.
+            let drains = plan.mqtt.as_ref().and_then(|it| it.drain_time_max);
+            settings.extend(drains.map(|_| ("broker.drained", "true".to_owned())));
             let bridge = plan.mqtt.and_then(|it| it.bridge);
             settings.extend(bridge.map(|it| ("mqtt.bridges", it.definition("remote"))));
             settings

@@ -135,10 +135,15 @@ impl SimCluster {
         let Data::Partition(key) = data else {
             return is_back;
         };
-        let state = truth.partition_by_id(key);
-        let Some(state) = state.filter(|state| state.replicas.contains(&id_of(node))) else {
+        let Some(state) = truth.partition_by_id(key) else {
             return true;
         };
+        if !state.replicas.contains(&id_of(node)) {
+            // A broker that was down during the reassignment keeps the directory, and may use it again.
+            return self
+                .corrupt_files(node, &truth.partition_name(key))
+                .is_empty();
+        }
         let replica = (machine.broker()).and_then(|broker| broker.catalog().with_key(key).cloned());
         is_back
             && state.leader.is_some()

@@ -102,13 +102,13 @@ fn a_wrong_identity_a_newer_format_and_corruption_are_rejected_with_the_file_nam
         open(&rt).err(),
         Some(DataDirError::Corrupt { file: file() })
     );
-    let newer = coding_of(9);
+    let newer = coding_of(99);
     rt.block_on(rt.disk().publish(META, newer)).expect("space");
     assert_eq!(
         open(&rt).err(),
         Some(DataDirError::Newer {
             file: file(),
-            version: 9
+            version: 99
         })
     );
 }
