@@ -93,6 +93,8 @@ fn a_cluster_is_recovered_from_one_disk_and_grows_back() {
     let [survivor] = nodes.start(["3"]);
     produce(&survivor, "c\n");
     assert_eq!(consume(&survivor), "b\nc\n");
+    let (_, status) = failure_of(&["cluster", "status", "-b", &survivor.addr]);
+    assert!(status.contains("under-replicated"), "{status}");
     let start = ["start", "--kafka", "127.0.0.1:0", "--data-dir", &old];
     let (code, rejected) =
         failure_of(&[&start[..], &["--node-id", "1", "--cluster", &nodes.list]].concat());

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use highwater_protocol_peer::{
-    AnyResponse, Discover, Discovered, EncodedRequest, Handlers, Notice, PeerRejection, Pending,
-    ReplicaFetch, ReportBudget,
+    AnyResponse, Discover, Discovered, EncodedRequest, Handlers, HasMqttClients, Notice,
+    PeerRejection, Pending, ReplicaFetch, ReportBudget,
 };
 use highwater_types::BrokerId;
 
@@ -109,6 +109,9 @@ pub(crate) fn set_handlers(broker: &Arc<Broker>, frontends: &[Arc<dyn Frontend>]
         ctx.budget
             .on_report(from.node, replicas, ctx.runtime.mono());
         Ok(())
+    });
+    handlers.add(broker, async |broker, _, _: HasMqttClients| {
+        Ok(broker.connections().has_mqtt_clients())
     });
     broker.controller.add_handlers(&mut handlers);
     broker.rebalancer.add_handlers(&mut handlers);

@@ -8,6 +8,8 @@ use std::time::Duration;
 use highwater_metadata::settings::{Update, broker_key};
 use highwater_sim_runtime::{chance, stream};
 use highwater_testkit::ClientError;
+use highwater_types::BrokerId;
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::CreatePartitionsRequest;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use rand_chacha::ChaCha8Rng;
@@ -233,9 +235,24 @@ impl Reconfigurer {
         event: &'static str,
     ) -> Result<(), ClientError> {
         let what = format!("{key} of {:?} to {value:?}", resource.1);
+        let was_removed = self.is_removed_broker(resource);
         let code = alter_resource(&mut self.route, resource, key, value).await?;
-        self.check(&what, code, event);
+        if code != ResponseError::InvalidRequest.code()
+            || !(was_removed || self.is_removed_broker(resource))
+        {
+            self.check(&what, code, event);
+        }
         Ok(())
+    }
+
+    /// Whether the resource is a decommissioned broker, which has no settings.
+    fn is_removed_broker(&self, (kind, name): (i8, &str)) -> bool {
+        let state = self.workload.cluster.latest_metadata().unwrap_or_default();
+        kind == BROKER
+            && self.workload.plan.decommissions()
+            && name
+                .parse()
+                .is_ok_and(|id| state.broker(BrokerId(id)).is_none())
     }
 
     fn check(&self, what: &str, code: i16, event: &'static str) {

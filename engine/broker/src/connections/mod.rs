@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use highwater_metadata::CredentialStatus;
 use highwater_metadata::acl::Identity;
-use highwater_metadata::settings::Listener;
+use highwater_metadata::settings::{Listener, Protocol};
 use highwater_runtime::{Lock, LogLimiter, info};
 use highwater_types::{Principal, plant};
 
@@ -164,6 +164,13 @@ impl Connections {
             self.grace_ends.lock().remove(&entry);
             self.close_revoked(Some(&entry.1)).await;
         }
+    }
+
+    /// Whether an MQTT client is connected. One whose CONNECT was rejected has no client id.
+    pub(crate) fn has_mqtt_clients(&self) -> bool {
+        let registry = self.registry.lock();
+        let mut clients = registry.after(None, None).map(|it| it.info());
+        clients.any(|it| it.protocol == Protocol::Mqtt && it.client_id.is_some())
     }
 
     /// The number of open client connections.

@@ -7,7 +7,7 @@ use highwater_runtime::{ResourceLimits, Runtime, error, info};
 
 /// Below this much free space, Produce is rejected. The rest is reserved for checkpoints, metadata,
 /// consumer groups and deletion.
-const FREE_BYTES_MIN: u64 = 64 << 20;
+pub(crate) const FREE_BYTES_MIN: u64 = 64 << 20;
 
 /// Below this much free space, MQTT wills and presence records wait. Clients can cause any number of
 /// them, which must not stop replication.

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use highwater_metadata::rebalance::{Amount, DiskUsage, Plan, RebalanceGoal};
 use highwater_metadata::state::{BrokerStatus, Election};
-use highwater_protocol_peer::PeerRejection;
+use highwater_protocol_peer::{Discover, PeerRejection};
 use highwater_runtime::Lock;
 use highwater_runtime::task::Semaphore;
 use highwater_types::{BrokerId, TopicIdPartition};
@@ -76,6 +76,7 @@ impl Rebalancer {
                 self.grow_replication(&mut growing).await;
                 // The next check retries this.
                 let _ = removal::remove_learners(ctx).await;
+                contact_lost_brokers(ctx);
             }
             if now - checked_at >= Duration::from_secs(settings.leader_check_interval_s) {
                 checked_at = now;
@@ -149,6 +150,24 @@ impl Rebalancer {
                 .start_rebalance(&goal, Amount::default().plus(&plan.moves))
                 .await;
         }
+    }
+}
+
+/// Connects to the brokers that a recovery has removed from the quorum. Their empty replacements then
+/// do not bootstrap a second cluster, even if their `cluster.nodes` lists no survivor.
+fn contact_lost_brokers(ctx: &BrokerContext) {
+    let state = ctx.metadata.state();
+    let Some(peers) = ctx.peers.as_ref().filter(|_| state.recovery_id().count > 0) else {
+        return;
+    };
+    let members = ctx.metadata.quorum().status().members;
+    for lost in state
+        .brokers()
+        .filter(|broker| members.iter().all(|it| it.id != broker.id))
+    {
+        let response = peers.call(lost.id, Discover {}, GROWTH_INTERVAL);
+        ctx.runtime
+            .spawn("contact-lost-broker", async { drop(response.await) });
     }
 }
 

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use highwater_protocol_peer::PeerRejection;
+use highwater_protocol_peer::{HasMqttClients, PeerRejection};
 use highwater_quorum::{Change, Member};
 use highwater_types::{BrokerId, plant};
 
@@ -54,6 +54,18 @@ pub(super) async fn step(ctx: &BrokerContext, removed: &[BrokerId]) -> Result<bo
             return Err(PeerRejection::unavailable(why));
         }
         (None, Some(&id)) => {
+            // An unregistered broker would lose its clients at once, and their wills would be published.
+            if let Some(peers) = ctx
+                .peers
+                .as_ref()
+                .filter(|_| metadata.state().is_unfenced(id))
+                && let Ok(Ok(true)) = peers.call(id, HasMqttClients {}, LIVENESS_WINDOW).await
+            {
+                return Err(PeerRejection::Unavailable(format!(
+                    "broker {id} is moving its MQTT clients away, at mqtt.drain.clients.per.second"
+                )));
+            }
+
             if metadata.state().is_unfenced(id) && members.iter().all(|it| it.id != id) {
                 change(ctx, Change::AddLearner(id)).await?;
             }

@@ -155,7 +155,7 @@ impl Rebalancer {
         let Some(rebalance) = self.ctx.metadata.state().rebalance().cloned() else {
             return Ok(None);
         };
-        let copied = sizes::copied_bytes(&self.ctx, &rebalance).await;
+        let (copied, full) = sizes::copied_bytes(&self.ctx, &rebalance).await;
         let state = self.ctx.metadata.state();
         let is_leaderless = |key: &&_| {
             state
@@ -171,7 +171,9 @@ impl Rebalancer {
             (_, Some(key)) => {
                 Some(RebalanceError::NoLeader(state.partition_name(*key)).to_string())
             }
-            _ => self.obstacle.lock().clone(),
+            _ => full
+                .map(|id| format!("the disk of broker {id} is full: free space there, or cancel"))
+                .or_else(|| self.obstacle.lock().clone()),
         };
         Ok(Some(RebalanceStatus {
             id: rebalance.id,

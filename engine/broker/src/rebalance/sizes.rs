@@ -9,6 +9,7 @@ use highwater_runtime::task::join_all;
 use highwater_types::{BrokerId, TopicIdPartition};
 
 use crate::context::BrokerContext;
+use crate::limits::disk_space::FREE_BYTES_MIN;
 
 /// How long a plan waits for a broker.
 const PLAN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -63,8 +64,12 @@ pub(super) async fn disk_usage(ctx: &BrokerContext) -> Result<DiskUsage, PeerRej
     merged.await
 }
 
-/// The bytes that the moves in progress have copied, as far as the brokers respond.
-pub(super) async fn copied_bytes(ctx: &BrokerContext, rebalance: &Rebalance) -> u64 {
+/// The bytes that the moves in progress have copied, as far as the brokers respond, and a target
+/// whose disk is full.
+pub(super) async fn copied_bytes(
+    ctx: &BrokerContext,
+    rebalance: &Rebalance,
+) -> (u64, Option<BrokerId>) {
     let mut requests = BTreeMap::<BrokerId, Vec<TopicIdPartition>>::new();
     for one in rebalance.moving.values() {
         one.added()
@@ -72,12 +77,17 @@ pub(super) async fn copied_bytes(ctx: &BrokerContext, rebalance: &Rebalance) -> 
     }
     let requests = requests.into_iter().map(|(id, keys)| (id, Some(keys)));
     let responses = call_unfenced(ctx, requests, PROGRESS_TIMEOUT).await;
+    let full = responses
+        .iter()
+        .find_map(|(id, sizes)| (sizes.as_ref()?.free_bytes? < FREE_BYTES_MIN).then_some(*id));
     let logs = responses
         .into_iter()
         .filter_map(|(_, sizes)| sizes)
         .flat_map(|it| it.logs);
-    logs.filter_map(|(key, bytes)| Some(rebalance.moving.get(&key)?.bytes.min(bytes)))
-        .sum()
+    let copied = logs
+        .filter_map(|(key, bytes)| Some(rebalance.moving.get(&key)?.bytes.min(bytes)))
+        .sum();
+    (copied, full)
 }
 
 async fn call_unfenced(

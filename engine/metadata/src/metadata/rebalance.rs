@@ -76,7 +76,7 @@ impl Metadata {
                 if current.moving.get(key) != Some(one)
                     && partition.is_some_and(|it| it.has_target(&one.from))
                 {
-                    self.try_reassign(draft, *key, Some(&one.to));
+                    self.try_reassign(draft, *key, &one.to);
                 }
             }
             store(draft, next);
@@ -103,13 +103,8 @@ impl Metadata {
             let moving = std::mem::take(&mut next.moving);
             store(draft, next);
             for (key, one) in moving {
-                // `from` also restores the preferred leader, unless it was never reached.
-                let was_reached = draft.state().partition_by_id(key).is_some_and(|it| {
-                    one.from
-                        .iter()
-                        .all(|id| it.replicas.contains(id) && !it.adding.contains(id))
-                });
-                self.try_reassign(draft, key, was_reached.then_some(&one.from));
+                // `from` also restores the preferred leader, and any reassignment that the move replaced.
+                self.try_reassign(draft, key, &one.from);
             }
             Ok(true)
         };
@@ -137,7 +132,7 @@ impl Metadata {
             let moves = self.with_draft_context(draft, |state, it| plan(state, it.broker_status));
             moves
                 .iter()
-                .for_each(|(key, to)| self.try_reassign(draft, *key, Some(to)));
+                .for_each(|(key, to)| self.try_reassign(draft, *key, to));
             Ok(moves.into_iter().map(|(key, _)| key).collect())
         };
         Ok(self.run(command, false).await?.0)
@@ -184,16 +179,11 @@ impl Metadata {
         self.run(command, false).await.map(drop)
     }
 
-    /// Starts a reassignment, or cancels it. A rejected one is left to the next plan.
-    fn try_reassign(
-        &self,
-        draft: &mut Draft<'_>,
-        key: TopicIdPartition,
-        target: Option<&[BrokerId]>,
-    ) {
-        let target = target.map(|ids| Vec::from_iter(ids.iter().map(|id| id.0.cast_signed())));
+    /// Starts a reassignment. A rejected one is left to the next plan.
+    fn try_reassign(&self, draft: &mut Draft<'_>, key: TopicIdPartition, target: &[BrokerId]) {
+        let target = Vec::from_iter(target.iter().map(|id| id.0.cast_signed()));
         let decided = self.with_draft_context(draft, |state, context| {
-            state.reassign(key.topic, key.partition, target.as_deref(), context)
+            state.reassign(key.topic, key.partition, Some(&target), context)
         });
         if let Ok(Some(record)) = decided {
             draft.add(record);

@@ -41,8 +41,8 @@ pub use partition::{
     SeekResult, SeekTarget,
 };
 pub use rebalance::{
-    BrokerPlan, CancelRebalance, DescribeLogSizes, DescribeRebalance, LogSizes, PartitionMove,
-    PlanRebalance, RebalancePlan, RebalanceStatus, StartRebalance,
+    BrokerPlan, CancelRebalance, DescribeLogSizes, DescribeRebalance, HasMqttClients, LogSizes,
+    PartitionMove, PlanRebalance, RebalancePlan, RebalanceStatus, StartRebalance,
 };
 pub use replication::{
     Chunk, CompactedRecords, FetchCompactedRecords, FetchRecords, PartitionFetchResponse,

@@ -1,4 +1,4 @@
-//! The requests of rebalancing and decommissioning (ADR 41). All but [`DescribeLogSizes`] are admin
+//! The requests of rebalancing and decommissioning (ADR 41). Those from key 420 on are admin
 //! requests too, which any broker forwards to the controller.
 
 use highwater_codec::encoded;
@@ -34,6 +34,9 @@ message! {
         /// The partitions; `None` for those that the receiver leads.
         pub partitions: Option<Vec<TopicIdPartition>>,
     } -> LogSizes;
+
+    /// Asks whether MQTT clients are connected to the receiver.
+    key 26, version 1: HasMqttClients {} -> bool;
 }
 
 encoded! {

@@ -43,6 +43,8 @@ pub(super) struct ClusterFacts {
     pub leaving_brokers: Vec<BrokerId>,
     /// The other unfenced brokers that do not respond to polls.
     pub unreachable_brokers: Vec<BrokerId>,
+    /// The live brokers, if all of them are drained.
+    pub drained_brokers: Vec<BrokerId>,
     /// The ids in any broker's `cluster.nodes` that are neither nodes nor decommissioned.
     pub unknown_nodes: BTreeSet<BrokerId>,
     /// The brokers that have a replica.
@@ -86,6 +88,8 @@ pub(super) struct BrokerFacts {
     pub is_lease_expired: bool,
     /// Whether it is shutting down.
     pub is_stopping: bool,
+    /// Whether it was removed from the cluster.
+    pub is_decommissioned: bool,
 }
 
 impl BrokerFacts {
@@ -96,6 +100,7 @@ impl BrokerFacts {
             is_fenced: state.broker(metadata.broker()).is_none_or(|me| me.fenced),
             is_lease_expired: broker.lease_expired(),
             is_stopping: broker.is_stopping(),
+            is_decommissioned: state.is_decommissioned(metadata.broker()),
         }
     }
 }
@@ -109,6 +114,8 @@ pub(crate) struct PartitionFacts {
     pub isr_count: usize,
     /// The number of replicas, without those that a reassignment is adding. Source: KIP-352.
     pub replica_count: usize,
+    /// The number of replicas after any reassignment.
+    pub target_count: usize,
     /// `min.insync.replicas`.
     pub min_isr: usize,
 }
@@ -121,6 +128,7 @@ impl PartitionFacts {
             has_leader: partition.leader.is_some(),
             isr_count: partition.in_sync.len(),
             replica_count: partition.replicas.len() - partition.adding.len(),
+            target_count: partition.replicas.len() - partition.removing.len(),
             min_isr,
         }
     }
@@ -137,10 +145,11 @@ impl PartitionFacts {
         self.isr_count < self.min_isr.min(self.replica_count)
     }
 
-    /// Whether the ISR is smaller than the replication factor.
+    /// Whether the ISR is smaller than the replication factor. New replicas count only up to
+    /// `min.insync.replicas`: until then, as after a recovery, writes get fewer copies than that.
     #[must_use]
     pub fn is_under_replicated(self) -> bool {
-        self.isr_count < self.replica_count
+        self.isr_count < self.replica_count.max(self.min_isr.min(self.target_count))
     }
 }
 
@@ -174,6 +183,9 @@ impl ClusterFacts {
                 Some(_) => live.push(id),
             }
         }
+        if live.iter().all(|id| state.is_drained(*id)) {
+            facts.drained_brokers.clone_from(&live);
+        }
         let live_voters = voters().filter(|(id, _)| live.contains(id)).count();
         let quorum = live_voters.saturating_sub(facts.voter_count / 2 + 1) as u32;
         facts.tolerated_failures = ToleratedFailures {
@@ -203,7 +215,7 @@ impl ClusterFacts {
             }
             self.awaited_brokers.extend(state.awaited_brokers());
             self.hosts.extend(&state.replicas);
-            has_few_replicas |= partition.replica_count < self.default_replica_count;
+            has_few_replicas |= partition.target_count < self.default_replica_count;
             let live_isr = state.in_sync.iter().filter(|id| live.contains(id)).count();
             let spare = live_isr.saturating_sub(min_isr.min(partition.replica_count));
             let writes = &mut self.tolerated_failures.writes;

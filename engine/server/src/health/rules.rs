@@ -15,6 +15,9 @@ pub(super) fn assess_readiness(broker: &BrokerFacts) -> Report {
     let mut down = |code, message: &str| {
         report.add(Down, code, message.to_owned());
     };
+    if broker.is_decommissioned {
+        return Report::down("decommissioned", "This broker was decommissioned. Stop it.");
+    }
     if broker.is_stopping {
         down("stopping", "This broker is shutting down.");
     }
@@ -84,6 +87,11 @@ fn assess_membership(cluster: &ClusterFacts, report: &mut Report) {
             &cluster.unreachable_brokers,
             "not fenced, but not responding to this broker. If this persists, check the network \
              between the brokers.",
+        ),
+        (
+            "all_brokers_drained",
+            &cluster.drained_brokers,
+            "drained, and no other broker is ready for clients. Run `highwater cluster undrain`.",
         ),
         (
             "missing_brokers",

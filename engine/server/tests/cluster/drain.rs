@@ -4,6 +4,7 @@ use highwater_protocol_mqtt::{Connect, Packet, Properties, QoS, Version, Will};
 use highwater_testkit::MqttClient;
 
 use super::grown::set;
+use super::rebalance::{call_broker, removing};
 use super::*;
 
 const SETTINGS: &[(&str, &str)] = &[
@@ -119,9 +120,41 @@ fn drained_brokers_serve_clients_if_no_other_broker_can() {
         for node in ["1", "2", "3"] {
             set(&mut admin, node, "broker.drained", "true").await;
         }
+        world.sleep(Duration::from_secs(5)).await;
+        assert_eq!(
+            cluster.broker(3).server().health().codes(),
+            ["all_brokers_drained"]
+        );
         assert_eq!(
             connect(&world, 3, "a", "CONNACK 00").await.next().await,
             "nothing"
+        );
+    });
+}
+
+#[test]
+fn a_decommissioned_broker_is_removed_after_its_clients_have_moved() {
+    let world = TestRuntime::new(4);
+    world.block_on(async {
+        let cluster = TestCluster::start(&world, 4, SETTINGS).await;
+        let mut clients = Vec::new();
+        for id in 0..60 {
+            clients.push(connect(&world, 3, &id.to_string(), "CONNACK 00").await);
+        }
+        let first = cluster.broker(1).server().broker();
+        call_broker(first, removing(&[3], None))
+            .await
+            .expect("it starts");
+        for is_removed in [false, true] {
+            world.sleep(Duration::from_secs(20)).await;
+            assert_eq!(
+                first.metadata().state().is_decommissioned(BrokerId(3)),
+                is_removed
+            );
+        }
+        assert_eq!(
+            cluster.broker(3).server().readiness().codes()[0],
+            "decommissioned"
         );
     });
 }

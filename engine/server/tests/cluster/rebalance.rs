@@ -9,14 +9,21 @@ use super::grown::set;
 use super::*;
 
 async fn call<R: Request>(node: &Node, request: R) -> Response<R> {
+    call_broker(&node.broker, request).await
+}
+
+pub(super) async fn call_broker<R: Request>(
+    broker: &highwater_broker::Broker,
+    request: R,
+) -> Response<R> {
     let frame = bytes::Bytes::from(encode_request(&request, 0).concat());
     let (_, request) = decode_request(frame.slice(4..)).expect("it is valid");
-    let response = highwater_broker::access::call_encoded(&node.broker, request).await;
+    let response = highwater_broker::access::call_encoded(broker, request).await;
     let frame = bytes::Bytes::from(encode_response(&response, 0).concat());
     decode_response::<R>(frame.slice(8..)).expect("it is valid")
 }
 
-fn removing(ids: &[u32], throttle: Option<u64>) -> StartRebalance {
+pub(super) fn removing(ids: &[u32], throttle: Option<u64>) -> StartRebalance {
     StartRebalance {
         decommission: ids.iter().copied().map(BrokerId).collect(),
         throttle,
@@ -222,5 +229,47 @@ fn a_new_broker_gets_replicas_automatically_only_if_that_is_enabled() {
             .unwrap();
         assert_eq!((status.id, status.phase), (1, RebalancePhase::Completed));
         assert!(status.is_automatic && state(&nodes[0]).holds_replicas(BrokerId(4)));
+    });
+}
+
+#[test]
+fn a_cancellation_restores_the_reassignment_that_a_move_replaced() {
+    let world = TestRuntime::new(5);
+    world.block_on(async {
+        let mut nodes = three_with_topic(&world).await;
+        let mut client = client_of_leader(&world, &nodes, "t").await;
+        for _ in 0..50 {
+            client.produce("t", &batch_of(&[&"x".repeat(1_000)])).await;
+        }
+        add_node(&world, &mut nodes).await;
+        add_node(&world, &mut nodes).await;
+        nodes.remove(4).runtime.kill();
+        until(&world, "it is fenced", || {
+            !state(&nodes[0]).is_unfenced(BrokerId(5))
+        })
+        .await;
+        let controller = nodes
+            .iter()
+            .map(|it| it.broker.metadata())
+            .find(|it| it.is_controller())
+            .expect("there is one");
+        let topic = controller.state().topic("t").expect("it exists").id;
+        controller
+            .reassign(&[(topic, 0, Some(vec![1, 2, 3, 5]))])
+            .await
+            .expect("it is committed");
+        call(&nodes[0], removing(&[5], Some(1_000)))
+            .await
+            .expect("it starts");
+        until(&world, "the move begins", || {
+            partition(&nodes[0], "t").adding == [BrokerId(4)]
+        })
+        .await;
+        assert_eq!(call(&nodes[0], CancelRebalance {}).await, Ok(true));
+        world.sleep(Duration::from_secs(1)).await;
+        assert_eq!(
+            partition(&nodes[0], "t").replicas,
+            [1, 2, 3, 5].map(BrokerId)
+        );
     });
 }

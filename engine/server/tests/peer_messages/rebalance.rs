@@ -1,6 +1,6 @@
 //! Samples of the requests of rebalancing.
 
-use highwater_protocol_peer::{DescribeLogSizes, LogSizes};
+use highwater_protocol_peer::{DescribeLogSizes, HasMqttClients, LogSizes};
 
 use super::*;
 
@@ -70,5 +70,6 @@ pub(super) fn all() -> Vec<Vec<Sample>> {
             },
             [sizes],
         ),
+        exchange(HasMqttClients {}, [true]),
     ]
 }

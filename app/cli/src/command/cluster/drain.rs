@@ -161,6 +161,11 @@ pub(super) fn undrain(args: &UndrainArgs) -> Result<(), Failure> {
     let (id, moving) = (args.broker, &args.moving);
     let mut client = moving.bootstrap.connect()?;
     let view = view_with(&mut client, id)?;
+    if super::view::decommissioning(&mut client)?.contains(&id) {
+        return Err(Failure::failed(format!(
+            "broker {id} is being decommissioned: run `highwater cluster rebalance --cancel` to keep it"
+        )));
+    }
     let due = view
         .partitions()
         .filter(|(_, one)| one.replicas.first() == Some(&id) && one.leader != id);

@@ -184,7 +184,8 @@ fn describe_next_steps(plan: &Plan, local_count: usize) -> String {
     ));
     if !lost.is_empty() {
         steps.push(format!(
-            "Then start {} with empty data directories.\nUntil they are in sync, acks=all \
+            "Then start {} with empty data directories, and with a survivor in \
+             cluster.nodes.\nUntil they are in sync, acks=all \
              may store fewer copies than min.insync.replicas.",
             nodes(&lost)
         ));

@@ -66,7 +66,19 @@ pub(super) fn run(args: &StatusArgs) -> Result<(), Failure> {
         Status::Warning
     };
     let problem = |it: &Snapshot| {
-        if it.health.status > worst || it.quorum.leader < 0 {
+        // A rolling restart need not wait for remote MQTT brokers or absent devices.
+        let is_external = |code: &str| {
+            args.wait.is_some()
+                && !args.strict
+                && ["bridge_down", "mqtt_backlog_at_risk"].contains(&code)
+        };
+        if it
+            .health
+            .reasons
+            .iter()
+            .any(|it| it.severity > worst && !is_external(&it.code))
+            || it.quorum.leader < 0
+        {
             Some("the cluster is not healthy")
         } else {
             (args.wait.is_some() && !it.moving.is_empty())
@@ -133,13 +145,22 @@ impl Snapshot {
         let controller = view.brokers.brokers.get(&quorum.leader);
         let has_switched = is_reachable && controller.is_some_and(|it| client.prefer(&it.addr));
         let moving = client.reassignments()?.into_keys();
-        let moving = moving
+        let moving: Vec<_> = moving
             .map(|(topic, index)| format!("{topic}-{index}"))
             .collect();
         let health = client.health()?;
         // The table must not show a problem that has ended in the meantime.
         if has_switched || health.is_healthy() {
             (view, quorum) = (View::of(client)?, client.quorum()?);
+        }
+        if !moving.is_empty() && health.tolerated_failures.is_some() {
+            for id in super::view::decommissioning(client)? {
+                view.states.entry(id).and_modify(|it| {
+                    if *it == BrokerState::Live {
+                        *it = BrokerState::Drained
+                    }
+                });
+            }
         }
         Ok(Self {
             view,
@@ -293,9 +314,12 @@ fn json(snapshot: &Snapshot) -> Value {
         })
     });
     // The fields are present even without a controller, so that scripts read null and do not fail.
-    let listed = |count: u64, first: Value| match snapshot.is_current() {
-        true => json!({"count": count, "first": first}),
-        false => json!({"count": null, "first": null}),
+    let listed = |count: u64, first: Value| {
+        if snapshot.is_current() {
+            json!({"count": count, "first": first})
+        } else {
+            json!({"count": null, "first": null})
+        }
     };
     let affected = |code| {
         let first = health.reason(code).map_or(&[][..], |it| &it.details);

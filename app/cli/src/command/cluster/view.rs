@@ -106,6 +106,18 @@ impl View {
     }
 }
 
+/// The brokers that the running rebalance removes, and therefore drains.
+pub(super) fn decommissioning(client: &mut Client) -> Result<Vec<i32>, ClientError> {
+    let running = client
+        .rebalance_status()?
+        .filter(|it| it.phase.is_running());
+    Ok(running
+        .into_iter()
+        .flat_map(|it| it.decommission)
+        .map(|id| id.0.cast_signed())
+        .collect())
+}
+
 /// Queries the state of broker `id`.
 fn broker_state(client: &mut Client, id: i32) -> Result<BrokerState, ClientError> {
     let configs = match client.configs(ConfigResource::Broker(id)) {

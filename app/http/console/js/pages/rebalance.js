@@ -44,12 +44,11 @@ export function rebalancePage() {
   const source = query("admin/rebalance");
   const last = source.data?.rebalance;
   const brokers = clusterQuery().data?.brokers;
-  const actions = isRunning(last)
-    ? action("cancel", "Cancel rebalance", cancel, "danger")
-    : [
-        action("decommission", "Decommission brokers", () => start(true), "danger"),
-        action("rebalance", "Plan a rebalance", () => start(false), "primary"),
-      ];
+  const actions = [
+    isRunning(last) && action("cancel", "Cancel rebalance", cancel, "danger"),
+    action("decommission", "Decommission brokers", () => start(true), "danger"),
+    action("rebalance", "Plan a rebalance", () => start(false), "primary"),
+  ];
   const content = [
     pageHeader("Rebalance", {
       text: "Spreads replicas and leaders evenly while the cluster serves clients.",
