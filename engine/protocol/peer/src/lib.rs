@@ -42,8 +42,8 @@ pub use partition::{
     SeekResult, SeekTarget,
 };
 pub use rebalance::{
-    BrokerPlan, CancelRebalance, DescribeLogSizes, DescribeRebalance, LogSizes, PartitionMove,
-    PlanRebalance, RebalancePlan, RebalanceStatus, StartRebalance,
+    BrokerPlan, CancelRebalance, DescribeLogSizes, DescribeRebalance, HasMqttClients, LogSizes,
+    PartitionMove, PlanRebalance, RebalancePlan, RebalanceStatus, StartRebalance,
 };
 pub use remote::{
     BackupProgress, BackupStatus, CommitTier, CopyPartition, CopyStep, CreateBackup, Cut,
