@@ -261,11 +261,11 @@ impl<'a> Attempt<'a> {
     }
 
     async fn confirm_controller(&self) -> Result<(), Stop> {
-        let confirm = async || match self.ctx.metadata.is_still_controller().await {
-            true => Ok(()),
-            false => {
-                Err(PeerRejection::unavailable("the controller cannot reach a majority").into())
+        let confirm = async || {
+            if self.ctx.metadata.is_still_controller().await {
+                return Ok(());
             }
+            Err(PeerRejection::unavailable("the controller cannot reach a majority").into())
         };
         self.retry(confirm).await
     }

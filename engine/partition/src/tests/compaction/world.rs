@@ -139,7 +139,7 @@ impl World {
             ..led_by(broker(leader), self.epoch, &all)
         };
         for replica in &self.replicas {
-            replica.partition.apply_partition_state(&state);
+            replica.partition.apply_partition_state(&state, None);
         }
         self.settle();
     }
