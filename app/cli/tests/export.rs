@@ -392,7 +392,7 @@ fn an_import_of_an_export_keeps_topic_settings_and_group_offsets() {
     let broker = start();
     command(
         &broker,
-        "topic create c -p 2 -c cleanup.policy=compact,delete -c retention.ms=30d",
+        "topic create c -p 2 -c cleanup.policy=compact,delete -c retention.ms=30d -c segment.compression=zstd",
     );
     produce(&broker, "c -K =", "a=0");
     assert_eq!(command(&broker, consume), "0\n");
@@ -408,6 +408,11 @@ fn an_import_of_an_export_keeps_topic_settings_and_group_offsets() {
     fs::remove_dir_all(&out).expect("it exists");
     fixture.export(&[]);
     assert_eq!(fixture.read("out/topics.txt"), topics);
+    assert!(
+        fixture
+            .read("out/highwater-settings.txt")
+            .contains("segment.compression=zstd")
+    );
     assert_eq!(command(&start(), consume), "1\n");
 
     fs::write(fixture.path("out/group-offsets.csv"), "\"g\",c,0").expect("it is writable");

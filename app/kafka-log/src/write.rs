@@ -24,12 +24,14 @@ pub mod restore_file {
     pub const SCRIPT: &str = "restore.sh";
     /// One line of arguments for `kafka-topics.sh --create` per topic.
     pub const TOPICS: &str = "topics.txt";
+    /// Like [`TOPICS`], with the settings that only Highwater has.
+    pub const OWN_SETTINGS: &str = "highwater-settings.txt";
     /// One group id per line.
     pub const GROUPS: &str = "groups.txt";
     /// The input of `kafka-consumer-groups.sh --reset-offsets --from-file`.
     pub const GROUP_OFFSETS: &str = "group-offsets.csv";
 
-    pub(crate) const ALL: [&str; 4] = [SCRIPT, TOPICS, GROUPS, GROUP_OFFSETS];
+    pub(crate) const ALL: [&str; 5] = [SCRIPT, TOPICS, OWN_SETTINGS, GROUPS, GROUP_OFFSETS];
 }
 
 /// Why a partition directory could not be written. The directory is incomplete: remove it.

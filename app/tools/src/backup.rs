@@ -116,7 +116,7 @@ impl From<RestoreError> for ToolError {
                 kind: ToolErrorKind::Corrupt,
                 message: format!(
                     "{error}. `highwater backup verify --url URL` names all damaged objects. Choose \
-                     another --backup, or the intact topics with --topic."
+                     another --backup, or restore the records after the damage with --salvage."
                 ),
             },
             _ => Self::failed(format!("{error}.")),

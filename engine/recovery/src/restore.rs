@@ -14,7 +14,7 @@ use std::time::Duration;
 use highwater_metadata::MetadataState;
 use highwater_remote::{CONTENTS_DIR, ClusterStore, ObjectId};
 use highwater_runtime::{ObjectsConfig, Runtime};
-use highwater_types::{BackupSummary, BrokerId};
+use highwater_types::{BackupSummary, BrokerId, Offset, RemoteLog};
 
 pub use self::error::RestoreError;
 use self::plan::RestorePlan;
@@ -39,6 +39,8 @@ pub struct RestoreOptions {
     pub node_id: BrokerId,
     /// Whether to turn off MQTT bridges and scheduled backups.
     pub is_drill: bool,
+    /// Whether a partition with damaged objects starts after the last of them.
+    pub salvages: bool,
 }
 
 /// The result of a restore.
@@ -56,6 +58,8 @@ pub struct Restored {
     pub local_len: u64,
     /// The topics that have chunks beyond `retention.ms`, if no static setting changes that.
     pub expiring_topics: Vec<String>,
+    /// The partitions that were salvaged, each with the offset before which its records are lost.
+    pub salvaged: Vec<(String, Offset)>,
 }
 
 /// Opens the objects of `cluster_id`, or of the only cluster that has backups in the store.
@@ -131,9 +135,20 @@ pub async fn restore(
     let backup = source
         .retry(RETRY_LIMIT, async || source.backup_summary(id).await)
         .await?;
-    let contents = source
+    let mut contents = source
         .retry(RETRY_LIMIT, async || source.backup_contents(&backup).await)
         .await?;
+    let mut salvaged = Vec::new();
+    for (key, copy) in contents.partitions.iter_mut().filter(|_| options.salvages) {
+        if let Some(start) = source.damage_end(*key, &copy.log, RETRY_LIMIT).await? {
+            copy.tiered = RemoteLog::default();
+            copy.log.advance_start(start);
+            salvaged.push((*key, start));
+        } else if let Some(start) = source.damage_end(*key, &copy.tiered, RETRY_LIMIT).await? {
+            copy.tiered.advance_start(start);
+            salvaged.push((*key, start));
+        }
+    }
     let plan = RestorePlan::new(contents, options)?
         .ok_or_else(|| source.corrupt(ObjectId(CONTENTS_DIR, backup.contents)))?;
 
@@ -156,6 +171,11 @@ pub async fn restore(
         backup,
         local_len,
         expiring_topics: plan.expiring_topics(runtime.wall_ms()),
+        salvaged: salvaged
+            .into_iter()
+            .filter(|it| plan.logs.contains_key(&it.0))
+            .map(|(key, start)| (plan.metadata.partition_name(key), start))
+            .collect(),
         metadata: plan.metadata,
     })
 }

@@ -51,9 +51,13 @@ async fn produce(world: &TestRuntime, broker: &TestBroker, topic: &str, value: &
 }
 
 async fn records(world: &TestRuntime, broker: &TestBroker) -> String {
+    records_from(world, broker, 0).await
+}
+
+async fn records_from(world: &TestRuntime, broker: &TestBroker, offset: u64) -> String {
     let mut client = KafkaClient::connect(world, &broker.kafka_address()).await;
     client
-        .read("t", 0)
+        .read("t", offset.cast_signed())
         .await
         .into_iter()
         .map(|it| it.1)

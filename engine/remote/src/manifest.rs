@@ -124,7 +124,8 @@ impl<'a> LogEditor<'a> {
             return Ok(());
         }
         while let Some(&first) = self.extents.first() {
-            let chunks = if is_chunk(&first) {
+            // A deleted page is not read, because its damage may be the reason for the deletion.
+            let chunks = if is_chunk(&first) || first.end <= self.log.start {
                 vec![first]
             } else {
                 self.store.manifest(self.partition, first).await?.extents

@@ -1,10 +1,12 @@
 //! Downloads and checks every object of a backup, in steps that each fit into an admin request.
 
+use std::cell::LazyCell;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use highwater_metadata::MetadataState;
 use highwater_runtime::{ObjectError, ObjectErrorKind};
-use highwater_types::{Extent, TopicIdPartition, VerifyCursor, VerifyStep};
+use highwater_types::{Extent, Offset, RemoteLog, TopicIdPartition, VerifyCursor, VerifyStep};
 
 use crate::ClusterStore;
 use crate::manifest::is_chunk;
@@ -32,7 +34,13 @@ impl ClusterStore {
     ) -> Result<VerifyStep, ObjectError> {
         let mut step = VerifyStep::default();
         let read = async || self.backup_contents(&self.backup_summary(id).await?).await;
-        let contents = note_damage(self.retry(STEP_DURATION, read).await, &mut step)?;
+        let contents = note_damage(
+            self.retry(STEP_DURATION, read).await,
+            &mut step,
+            String::new,
+        )?;
+        let metadata =
+            LazyCell::new(|| MetadataState::from_snapshot(&contents.metadata).unwrap_or_default());
         let logs = contents
             .partitions
             .iter()
@@ -65,7 +73,14 @@ impl ClusterStore {
                 .iter()
                 .map(|&it| self.retry(STEP_DURATION, async move || self.check_object(it).await));
             for (parent, listed) in objects.iter().zip(join_all(checks).await) {
-                let listed = note_damage(listed, &mut step)?.into_iter().rev();
+                let Extent { base, end, .. } = parent.extent;
+                let place = || {
+                    format!(
+                        " ({}, offsets from {base} and before {end})",
+                        metadata.partition_name(parent.partition)
+                    )
+                };
+                let listed = note_damage(listed, &mut step, place)?.into_iter().rev();
                 stack.extend(
                     listed
                         .map(|extent| Pending { extent, ..*parent })
@@ -78,6 +93,36 @@ impl ClusterStore {
             .map(|it| it.extent.stored_len)
             .fold(0, u64::saturating_add);
         Ok(step)
+    }
+
+    /// The offset after the last damaged object of `log`, if there is one. Downloads all later ones, and
+    /// repeats each request for `retry_limit`.
+    pub async fn damage_end(
+        &self,
+        partition: TopicIdPartition,
+        log: &RemoteLog,
+        retry_limit: Duration,
+    ) -> Result<Option<Offset>, ObjectError> {
+        let (mut stack, mut found) = (Vec::from_iter(log.root), VerifyStep::default());
+        while let Some(extent) = stack.pop().filter(|it| it.end > log.start) {
+            let check = async || {
+                self.check_object(Pending {
+                    log: 0,
+                    partition,
+                    extent,
+                })
+                .await
+            };
+            stack.extend(note_damage(
+                self.retry(retry_limit, check).await,
+                &mut found,
+                String::new,
+            )?);
+            if !found.damaged.is_empty() {
+                return Ok(Some(extent.end));
+            }
+        }
+        Ok(None)
     }
 
     /// Returns the objects that this one lists.
@@ -108,6 +153,7 @@ impl ClusterStore {
 fn note_damage<T: Default>(
     read: Result<T, ObjectError>,
     step: &mut VerifyStep,
+    place: impl FnOnce() -> String,
 ) -> Result<T, ObjectError> {
     match read {
         Err(ObjectError {
@@ -115,7 +161,7 @@ fn note_damage<T: Default>(
             kind: kind @ (ObjectErrorKind::NotFound | ObjectErrorKind::Corrupt),
             ..
         }) => {
-            step.damaged.push((url, kind.to_string()));
+            step.damaged.push((url, format!("{kind}{}", place())));
             Ok(T::default())
         }
         read => read,

@@ -41,6 +41,7 @@ pub(super) fn check(
         topics: Vec::new(),
         node_id: BrokerId(1),
         is_drill: false,
+        salvages: false,
     };
     let restored = machine.block_on(restore(&machine, &options, &|_, _| true));
     let machine = machine.power_loss(Default::default());

@@ -14,30 +14,34 @@ use highwater_real_runtime::text;
 use super::coordinators::GroupOffsets;
 use super::source::Source;
 
-/// Settings that Kafka lacks, or that need the brokers or the object store of the exported cluster.
-const OMITTED_SETTINGS: [&str; 12] = [
+/// Settings that Kafka lacks.
+const OWN_SETTINGS: [&str; 5] = [
     "durability",
     "inflated.batch.bytes.max",
+    "retention.budget.enable",
+    "segment.compression",
+    "segment.compression.delay.ms",
+];
+
+/// Settings that need the brokers or the object store of the exported cluster.
+const OMITTED_SETTINGS: [&str; 7] = [
     "local.retention.bytes",
     "local.retention.ms",
     "remote.log.copy.disable",
     "remote.log.delete.on.disable",
     "remote.storage.enable",
-    "retention.budget.enable",
-    "segment.compression",
-    "segment.compression.delay.ms",
     "follower.replication.throttled.replicas",
     "leader.replication.throttled.replicas",
 ];
 
 /// Writes `topics.txt`: for each topic, one line of arguments for `kafka-topics.sh --create`. No
-/// name or value contains white space.
+/// name or value contains white space. The settings that Kafka lacks go to a file of the same form.
 pub(super) fn write_topics(
     dir: &Path,
     source: &Source,
     topics: &[Arc<Topic>],
 ) -> Result<(), WriteError> {
-    let (mut text, mut unlimited_count) = (String::new(), 0);
+    let (mut text, mut own_text, mut unlimited_count) = (String::new(), String::new(), 0);
     for topic in topics {
         let mut settings = settings_of(source, topic);
         // The retention in the broker's settings file is unknown here, and Kafka's default of seven
@@ -47,11 +51,16 @@ pub(super) fn write_topics(
             unlimited_count += 1;
         }
         let (name, partitions) = (&topic.name, topic.partitions.len());
-        let _ = write!(text, "--topic={name} --partitions={partitions}");
-        for (key, value) in &settings {
-            let _ = write!(text, " --config={key}={}", value.replace(' ', ""));
+        for (text, is_own) in [(&mut text, false), (&mut own_text, true)] {
+            let _ = write!(text, "--topic={name} --partitions={partitions}");
+            for (key, value) in settings
+                .iter()
+                .filter(|it| OWN_SETTINGS.contains(&it.0.as_str()) == is_own)
+            {
+                let _ = write!(text, " --config={key}={}", value.replace(' ', ""));
+            }
+            text.push('\n');
         }
-        text.push('\n');
     }
     if unlimited_count > 0 {
         source.observer().note(&format!(
@@ -60,10 +69,11 @@ pub(super) fn write_topics(
             text::count(unlimited_count, "topic")
         ));
     }
+    write_file(&dir.join(restore_file::OWN_SETTINGS), own_text.as_bytes())?;
     write_file(&dir.join(restore_file::TOPICS), text.as_bytes())
 }
 
-/// The overrides of `topic` and the dynamic broker defaults, as far as Kafka accepts them.
+/// The overrides of `topic` and the dynamic broker defaults, as far as another cluster can use them.
 fn settings_of(source: &Source, topic: &Topic) -> Configs {
     let mut settings = topic.configs.clone();
     for key in TOPIC_KEYS {
@@ -132,7 +142,7 @@ pub(super) fn write_script(dir: &Path) -> Result<(), WriteError> {
 mod tests {
     use highwater_metadata::settings::TOPIC_KEYS;
 
-    use super::OMITTED_SETTINGS;
+    use super::OWN_SETTINGS;
 
     #[test]
     fn every_topic_setting_that_kafka_lacks_is_omitted() {
@@ -140,7 +150,7 @@ mod tests {
             .iter()
             .filter(|key| key.doc.contains("Specific to Highwater"));
         for key in own {
-            assert!(OMITTED_SETTINGS.contains(&key.name), "{}", key.name);
+            assert!(OWN_SETTINGS.contains(&key.name), "{}", key.name);
         }
     }
 }

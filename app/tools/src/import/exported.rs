@@ -24,6 +24,12 @@ pub(super) fn metadata(source: &Source) -> Result<Option<ClusterMetadata>, ToolE
             .topics
             .extend(replicas.find_map(|it| it.topic_id).map(|id| (id, topic)));
     }
+    for (topic, own) in read_lines(source, restore_file::OWN_SETTINGS, parse_topic)? {
+        metadata
+            .topic_configs
+            .entry(topic.name)
+            .and_modify(|it| it.extend(own));
+    }
     Ok(Some(metadata).filter(|it| !it.topic_configs.is_empty()))
 }
 

@@ -6,7 +6,7 @@
 //! Each phase ends before the next begins, so no position is ahead of its data.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -15,10 +15,10 @@ use highwater_metadata::state::{
     OFFSETS_TOPIC, RETAINED_TOPIC, SESSIONS_TOPIC, TRANSACTIONS_TOPIC,
 };
 use highwater_protocol_peer::{BackupProgress, CopyPartition, CopyStep, Cut, PeerRejection};
-use highwater_remote::BackupContents;
+use highwater_remote::{BackupContents, ObjectId};
 use highwater_runtime::task::timeout;
 use highwater_runtime::{ObjectErrorKind, info};
-use highwater_types::{BackupSummary, LogCopy, RunningBackup, TopicIdPartition, plant};
+use highwater_types::{BackupSummary, LogCopy, RemoteLog, RunningBackup, TopicIdPartition, plant};
 
 use super::{Backups, is_copying};
 use crate::context::BrokerContext;
@@ -36,7 +36,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 pub(super) enum Stop {
     /// This node is no longer the controller, or the backup was cancelled.
     Superseded,
-    /// The backup has made no progress for this reason.
+    /// The backup cannot complete, or has made no progress, for this reason.
     Failed(String),
 }
 
@@ -203,8 +203,46 @@ impl<'a> Attempt<'a> {
                 break;
             }
         }
+        self.check_tier(partition, &copy.tiered).await?;
         progress.lock().partitions_done += 1;
         Ok((partition, copy))
+    }
+
+    /// Fails if the manifest of `tier` is missing or, for a full backup, any of its objects. Otherwise
+    /// backups that cannot be restored would replace those that can.
+    async fn check_tier(&self, key: TopicIdPartition, tier: &RemoteLog) -> Result<(), Stop> {
+        let Some(root) = tier.root else { return Ok(()) };
+        let find = async || {
+            let store = self.backups.store.open()?;
+            if !self.running.is_full {
+                return match store.manifest(key, root).await {
+                    Err(error) if error.kind == ObjectErrorKind::NotFound => Ok(Some(root)),
+                    read => Ok(read.map(|_| None)?),
+                };
+            }
+            let names = BTreeSet::from_iter(store.names(key).await?);
+            let mut missing = None;
+            store
+                .extents(key, tier.root, |it| {
+                    let exists = names.contains(&it.object);
+                    if !exists && it.end > tier.start {
+                        missing = Some(*it);
+                    }
+                    exists
+                })
+                .await?;
+            Ok(missing)
+        };
+        let Some(missing) = self.retry(find).await? else {
+            return Ok(());
+        };
+        Err(Stop::Failed(format!(
+            "the tiered object {} is missing. Put back a copy, or delete the records of {} before offset {} with \
+             `highwater topic delete-records`",
+            ObjectId(key, missing.object).path(),
+            self.ctx.metadata.state().partition_name(key),
+            missing.end
+        )))
     }
 
     async fn call_leader(&self, request: CopyPartition) -> Result<CopyStep, PeerRejection> {

@@ -19,6 +19,8 @@ use crate::context::BrokerContext;
 use crate::remote::{Activity, PROBE_PREFIX, RemoteError, RemoteStore};
 
 const TICK: Duration = Duration::from_millis(500);
+/// A failed pass is repeated within this time.
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// A pass remembers about this many objects, in 60 MiB. Later passes find the rest.
 const CANDIDATES_MAX: usize = 1_000_000;
 const CONCURRENT_DELETES: usize = 16;
@@ -57,16 +59,38 @@ impl Collector {
 
     /// Runs until the broker stops.
     pub(super) async fn run(mut self) {
-        let (ctx, mut passed_at) = (Arc::clone(&self.ctx), None);
+        let (ctx, mut passed_at, mut pause_max) = (Arc::clone(&self.ctx), None, Duration::MAX);
         while !ctx.is_stopping() {
-            let delay = Duration::from_millis(ctx.settings().remote.delete_delay_ms);
+            let (now, delay) = (
+                ctx.runtime.mono(),
+                Duration::from_millis(ctx.settings().remote.delete_delay_ms),
+            );
             if !ctx.metadata.is_controller() {
+                self.store.end_cleanup_problem(now);
                 (self, passed_at) = (Self::new(&ctx, &self.store), None);
-            } else if passed_at.is_none_or(|at| ctx.runtime.mono() - at >= delay)
+            } else if passed_at.is_none_or(|at| now - at >= delay.min(pause_max))
                 && !self.awaits_backup(&ctx.metadata.state())
             {
-                match self.pass().await {
-                    Ok(()) | Err(RemoteError::Peer(_) | RemoteError::NotConfigured) => {}
+                let passed = self.pass().await;
+                pause_max = if passed.is_ok() {
+                    Duration::MAX
+                } else {
+                    RETRY_INTERVAL
+                };
+                match passed {
+                    Ok(()) | Err(RemoteError::Peer(_) | RemoteError::NotConfigured) => {
+                        self.store.end_cleanup_problem(now)
+                    }
+                    Err(RemoteError::Store(error))
+                        if matches!(
+                            error.kind,
+                            ObjectErrorKind::NotFound | ObjectErrorKind::Corrupt
+                        ) =>
+                    {
+                        let advice = "No object is deleted until that backup is: see `highwater backup list` and `backup delete`";
+                        self.store
+                            .report(Activity::Cleanup, format!("{error}. {advice}"));
+                    }
                     Err(error) => self.store.report(Activity::Cleanup, error),
                 }
                 passed_at = Some(ctx.runtime.mono());
@@ -136,9 +160,10 @@ impl Collector {
             count += new.len();
             candidates.insert(key, BTreeSet::from_iter(new));
         }
+        self.delete_probes(&store).await?;
         self.awaited_backup = self.current_state().await?.backups().last_id;
         (self.candidates, self.clean) = (candidates, clean);
-        Ok(self.delete_probes(&store).await?)
+        Ok(())
     }
 
     /// Deletes the objects that interrupted checks of the store have left behind.

@@ -95,28 +95,34 @@ impl Copier {
         );
         let mut uploaded_len = 0;
         let has_deleted_chunks = copy.log.oldest.is_some_and(|it| it.end <= copy.log.start);
-        if !is_complete(&copy, cut) || has_deleted_chunks {
-            match self
-                .extend(&partition, backup, &mut copy, committed.high_watermark)
-                .await
-            {
-                // The previous backup is damaged, so the next step copies the partition again.
-                Err(RemoteError::Store(error))
-                    if old_root.is_some()
-                        && matches!(
-                            error.kind,
-                            ObjectErrorKind::NotFound | ObjectErrorKind::Corrupt
-                        ) =>
-                {
-                    self.store.report(Activity::Backup, error);
-                    copy = LogCopy::default();
-                }
-                Err(error @ RemoteError::Store(_)) => {
-                    self.store.report(Activity::Backup, &error);
-                    return Err(error);
-                }
-                extended => uploaded_len = extended?,
+        let extend = async {
+            if !is_complete(&copy, cut) || has_deleted_chunks {
+                return self
+                    .extend(&partition, backup, &mut copy, committed.high_watermark)
+                    .await;
             }
+            if let Some(root) = copy.log.root {
+                self.store.open()?.manifest(key, root).await?;
+            }
+            Ok(0)
+        };
+        match extend.await {
+            // The previous backup is damaged, so the next step copies the partition again.
+            Err(RemoteError::Store(error))
+                if old_root.is_some()
+                    && matches!(
+                        error.kind,
+                        ObjectErrorKind::NotFound | ObjectErrorKind::Corrupt
+                    ) =>
+            {
+                self.store.report(Activity::Backup, error);
+                copy = LogCopy::default();
+            }
+            Err(error @ RemoteError::Store(_)) => {
+                self.store.report(Activity::Backup, &error);
+                return Err(error);
+            }
+            extended => uploaded_len = extended?,
         }
         let is_done = is_complete(&copy, cut);
         if is_done {

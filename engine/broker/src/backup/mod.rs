@@ -34,6 +34,8 @@ pub(crate) struct Backups {
     store: Arc<RemoteStore>,
     copier: Copier,
     progress: Lock<BackupProgress>,
+    /// The store in which this node has last looked for the newest backup.
+    listed: Lock<Option<ClusterStore>>,
     /// One verification step at a time bounds their memory.
     verifying: Semaphore,
 }
@@ -50,6 +52,7 @@ impl Backups {
             store: Arc::clone(store),
             copier: Copier::new(ctx, store),
             progress: Lock::default(),
+            listed: Lock::default(),
             verifying: Semaphore::new(1),
         })
     }
@@ -92,6 +95,14 @@ impl Backups {
         if !ctx.metadata.is_controller() {
             return Ok(());
         }
+        if self
+            .listed
+            .lock()
+            .as_ref()
+            .is_none_or(|it| !it.is_same_client(store))
+        {
+            self.reload_last(store).await?;
+        }
         if ctx
             .settings()
             .remote
@@ -120,6 +131,30 @@ impl Backups {
             Some(summary) => self.publish(summary).await,
             None => Ok(()),
         }
+    }
+
+    /// After a change of the store, the schedule and the age must not rely on a backup in the old one.
+    async fn reload_last(&self, store: &ClusterStore) -> Result<(), RemoteError> {
+        let metadata = &self.ctx.metadata;
+        let known = metadata.state().backups().last.clone();
+        if let Some(known) = known
+            && !store.backup_ids().await?.contains(&known.id)
+        {
+            let newest = store
+                .backups()
+                .await?
+                .into_iter()
+                .rev()
+                .find_map(|(_, it)| it.ok());
+            let changed = metadata.change_backups(|state| {
+                if state.last == Some(known) {
+                    state.last = newest;
+                }
+            });
+            changed.await.map_err(commit_rejection)?;
+        }
+        *self.listed.lock() = Some(store.clone());
+        Ok(())
     }
 
     /// Returns the id of the new backup; `None` if another is running.

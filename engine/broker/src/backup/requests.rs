@@ -11,7 +11,7 @@ use highwater_types::BackupState;
 
 use super::Backups;
 use crate::controller::requests::commit_rejection;
-use crate::remote::RemoteError;
+use crate::remote::{Activity, RemoteError};
 
 impl Backups {
     pub(crate) fn add_handlers(self: &Arc<Self>, handlers: &mut Handlers) {
@@ -36,9 +36,12 @@ impl Backups {
         });
         handlers.add(self, async |this, from, request: CreateBackup| {
             let create = async {
-                Ok(this
-                    .begin(&this.store.check_again().await?, false, request.is_full)
-                    .await?)
+                let store = this.store.check_again().await.inspect_err(|error| {
+                    if matches!(error, RemoteError::Store(_) | RemoteError::NotShared(_)) {
+                        this.store.report(Activity::Backup, error);
+                    }
+                })?;
+                Ok(this.begin(&store, false, request.is_full).await?)
             };
             this.client.on_controller(from, &request, create).await
         });

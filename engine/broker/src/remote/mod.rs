@@ -14,13 +14,13 @@ use highwater_record::Corrupt;
 use highwater_remote::ClusterStore;
 use highwater_runtime::metrics::{Counter, KeyedCounter};
 use highwater_runtime::{Lock, LogLimiter, ObjectError, ObjectsConfig, error};
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, TopicIdPartition};
 
 pub(crate) use self::check::PROBE_PREFIX;
 pub(crate) use self::chunk_source::ChunkSource;
 use crate::context::BrokerContext;
 
-/// A failure counts as a current problem for this long. Every activity retries sooner.
+/// A failure counts as a current problem for this long. All activities but the cleanup retry sooner.
 const PROBLEM_LIFETIME: Duration = Duration::from_secs(10);
 
 /// Why an operation on the object store failed. Nothing is lost; retry once the cause is gone.
@@ -152,9 +152,9 @@ impl RemoteStore {
     /// The last failure of each activity that has failed in the last seconds.
     pub fn problems(&self) -> Vec<(Activity, String)> {
         let (problems, now) = (self.problems.lock(), self.ctx.runtime.mono());
-        let current = problems
-            .iter()
-            .filter(|(_, it)| now < it.at + PROBLEM_LIFETIME);
+        let current = problems.iter().filter(|(activity, it)| {
+            **activity == Activity::Cleanup || now < it.at + PROBLEM_LIFETIME
+        });
         current
             .map(|(activity, it)| (*activity, it.message.clone()))
             .collect()
@@ -188,8 +188,33 @@ impl RemoteStore {
         )?)
     }
 
+    /// Ends the problem of [`Activity::Cleanup`], unless it was reported at or after `since`.
+    pub(crate) fn end_cleanup_problem(&self, since: Duration) {
+        self.problems
+            .lock()
+            .retain(|activity, it| *activity != Activity::Cleanup || it.at >= since);
+    }
+
     /// Counts and logs a failure.
     pub(crate) fn report(&self, activity: Activity, error: impl Display) {
+        self.record(activity, "", &error);
+    }
+
+    /// Like [`RemoteStore::report`]. Only the log names the partition, because problems are public.
+    pub(crate) fn report_for(
+        &self,
+        activity: Activity,
+        key: TopicIdPartition,
+        error: impl Display,
+    ) {
+        self.record(
+            activity,
+            &format!(" of {}", self.ctx.metadata.state().partition_name(key)),
+            &error,
+        );
+    }
+
+    fn record(&self, activity: Activity, subject: &str, error: &dyn Display) {
         let runtime = &self.ctx.runtime;
         self.counters.errors.increment(activity);
         let mut problems = self.problems.lock();
@@ -198,7 +223,7 @@ impl RemoteStore {
         if problem.log.allows(problem.at) {
             error!(
                 runtime,
-                "object store: {} failed, and will be retried: {error}",
+                "object store: {}{subject} failed, and will be retried: {error}",
                 activity.name()
             );
         }

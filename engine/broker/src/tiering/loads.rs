@@ -18,10 +18,13 @@ use crate::remote::{Activity, RemoteError, RemoteStore};
 const TABLES_BYTES_MAX: usize = 8 << 20;
 pub(super) const STORED_BYTES_MAX: usize = 24 << 20;
 const PLAIN_BYTES_MAX: usize = 12 << 20;
+/// A larger unpacked block is kept only until the next one, so that it does not evict the others.
+pub(super) const LARGE_BLOCK_BYTES: usize = 2 << 20;
 /// The memory of an entry, without its value.
 const ENTRY_BYTES: usize = 384;
-/// How many downloads run at once. Principals take turns.
+/// How many loads download, and how many unpack, at once. Principals take turns.
 const DOWNLOADS_MAX: usize = 8;
+const UNPACKS_MAX: usize = 2;
 /// A principal with this many unfinished loads waits before it starts another.
 const LOADS_PER_PRINCIPAL_MAX: usize = 32;
 const BUSY_BACKOFF: Duration = Duration::from_millis(20);
@@ -63,7 +66,9 @@ pub(super) struct Loads {
     store: Arc<RemoteStore>,
     /// One for each kind of [`Part`]. An error is the time at which the load failed.
     caches: [LruCache<Key, Result<Value, Duration>>; 3],
+    large_block: LruCache<Key, Result<Value, Duration>>,
     downloads: Semaphore,
+    unpacks: Semaphore,
     running: Lock<Running>,
 }
 
@@ -80,7 +85,9 @@ impl Loads {
             runtime: runtime.clone(),
             store: Arc::clone(store),
             caches: [TABLES_BYTES_MAX, STORED_BYTES_MAX, PLAIN_BYTES_MAX].map(LruCache::new),
+            large_block: LruCache::new(0),
             downloads: Semaphore::new(DOWNLOADS_MAX),
+            unpacks: Semaphore::new(UNPACKS_MAX),
             running: Lock::default(),
         })
     }
@@ -88,7 +95,11 @@ impl Loads {
     /// Returns the cached value, or `None` if the caller must start a load.
     pub(super) fn get(&self, id: ObjectId, part: Part) -> Result<Option<Value>, Miss> {
         let mut running = self.running.lock();
-        match self.cache(part).get((id, part)) {
+        match self
+            .large_block
+            .get((id, part))
+            .or_else(|| self.cache(part).get((id, part)))
+        {
             Some(Ok(value)) => Ok(Some(value)),
             Some(Err(at)) if self.runtime.mono() < at + FAILURE_BACKOFF => Err(Miss::Failed),
             _ => running
@@ -118,10 +129,14 @@ impl Loads {
         let miss = wait(running.waiters.entry((id, parts[0])).or_default());
         drop(running);
         self.runtime.spawn("tier-load", async move {
-            let _permit = match (parts[0], &reader) {
-                (Part::Plain(_), _) => None,
-                (_, Some(reader)) => Some(this.downloads.acquire_for(reader).await),
-                (_, None) => Some(this.downloads.acquire().await),
+            let permits = if matches!(parts[0], Part::Plain(_)) {
+                &this.unpacks
+            } else {
+                &this.downloads
+            };
+            let _permit = match &reader {
+                Some(reader) => permits.acquire_for(reader).await,
+                None => permits.acquire().await,
             };
             let mut values = Vec::new();
             let loaded = async {
@@ -135,7 +150,7 @@ impl Loads {
             };
             if let Err(error) = loaded.await {
                 this.runtime.mark("tier.read-failed");
-                this.store.report(Activity::Read, error);
+                this.store.report_for(Activity::Read, id.0, error);
             }
             values.resize(parts.len(), None);
             this.finish(id, parts.into_iter().zip(values), reader);
@@ -145,6 +160,7 @@ impl Loads {
 
     pub(super) fn release_idle(&self) {
         self.caches.iter().for_each(LruCache::release_idle);
+        self.large_block.release_idle();
     }
 
     fn finish(
@@ -164,8 +180,13 @@ impl Loads {
             if matches!(part, Part::Stored(_)) {
                 self.store.counters.downloaded_bytes.add(len as u64);
             }
-            self.cache(part)
-                .insert((id, part), value.ok_or(now), ENTRY_BYTES + len);
+            let is_large = matches!(part, Part::Plain(_)) && len > LARGE_BLOCK_BYTES;
+            let cache = if is_large {
+                &self.large_block
+            } else {
+                self.cache(part)
+            };
+            cache.insert((id, part), value.ok_or(now), ENTRY_BYTES + len);
             running.waiters.remove(&(id, part));
         }
         if let Some(count @ 2..) = running.counts.remove(&reader) {

@@ -97,6 +97,19 @@ impl Tiers {
             .map_or(local_start, |it| it.log.start.min(local_start))
     }
 
+    /// Like [`Tiers::log_start`], for any replica of a tiered topic. A follower may have deleted records
+    /// whose upload its metadata does not show yet.
+    pub fn replica_log_start(&self, partition: &Partition, local_start: Offset) -> Offset {
+        if partition.check_epoch(None).is_ok() {
+            return self.log_start(partition.key(), local_start);
+        }
+        self.ctx
+            .metadata
+            .state()
+            .tier(partition.key())
+            .map_or(Offset::ZERO, |it| it.log.start.min(local_start))
+    }
+
     /// Like [`Partition::epoch_at`], also for tiered records.
     pub fn epoch_at(&self, partition: &Partition, offset: Offset) -> Option<LeaderEpoch> {
         let tier = self.tier(partition.key()).filter(|it| offset < it.log.end);

@@ -16,10 +16,10 @@ use highwater_runtime::task::timeout;
 use highwater_types::{Extent, ObjectKind, Offset, Position, Principal, TopicIdPartition, plant};
 
 use super::Tiers;
-use super::loads::{Miss, Part, STORED_BYTES_MAX, Value};
+use super::loads::{LARGE_BLOCK_BYTES, Miss, Part, STORED_BYTES_MAX, Value};
 
 /// A read returns at most this many bytes, or one batch.
-const READ_BYTES_MAX: usize = 2 << 20;
+const READ_BYTES_MAX: usize = LARGE_BLOCK_BYTES;
 /// One download reads ahead at most about this many bytes.
 const RANGE_BYTES_MAX: usize = 4 << 20;
 /// Blocks are also unpacked ahead while there are at most this many sequential readers.
@@ -102,7 +102,11 @@ impl TierRead<'_> {
         plant!(TierAbortsFromLocalLog => let aborted = self.tiers.ctx.catalog().with_key(self.key)
             .and_then(|it| it.aborted_transactions(from..end).ok())
             .unwrap_or_default());
-        Ok((parts.concat().into(), aborted))
+        let bytes = match &unpacked[..] {
+            [block] if block.len() == len => block.clone(),
+            _ => parts.concat().into(),
+        };
+        Ok((bytes, aborted))
     }
 
     /// Repeats `attempt` until nothing is loading. Fails if a load does, or after a few seconds.
@@ -156,11 +160,10 @@ impl TierRead<'_> {
         if window > 0
             && count <= UNPACKING_STREAMS_MAX
             && let Ok((chunk, table)) = self.chunk_at(end)
+            && let blocks = blocks_from(&table, end, max_bytes, |it| it.plain_len)
+            && blocks[0].plain_len as usize <= LARGE_BLOCK_BYTES
         {
-            let _ = self.unpacked(
-                chunk,
-                blocks_from(&table, end, max_bytes, |it| it.plain_len),
-            );
+            let _ = self.unpacked(chunk, blocks);
         }
         stream.used_at = self.tiers.ctx.runtime.mono();
         streams.lock().insert((self.key, end), stream);

@@ -132,7 +132,9 @@ impl Uploader {
                 }
                 Err(_) if partition.check_epoch(Some(work.epoch)).is_err() => break,
                 Err(error) => {
-                    self.tiers.store.report(Activity::Upload, error);
+                    self.tiers
+                        .store
+                        .report_for(Activity::Upload, partition.key(), error);
                     runtime.sleep(PERMIT_BACKOFF).await;
                     drop(permit);
                     runtime.sleep(RETRY_BACKOFF).await;
@@ -165,14 +167,18 @@ impl Uploader {
         );
         let untiered = local.size_from(tier.log.end);
         plant!(TierBytesCountedTwice => let untiered = local.size_from(local.start));
+        let delay_ms = ctx.settings().initial_task_delay_ms.unwrap_or(0);
+        let may_expire = ctx.runtime.mono() >= Duration::from_millis(delay_ms);
         Some(Work {
             upload: local.next_upload(&tier.log).filter(|_| tiering.uploads),
             expiry: Expiry {
                 before_ms: settings
                     .retention_ms
+                    .filter(|_| may_expire)
                     .map(|ms| ctx.runtime.wall_ms().saturating_sub_unsigned(ms)),
                 size_max: settings
                     .retention_bytes
+                    .filter(|_| may_expire)
                     .map(|it| it.saturating_sub(untiered)),
             },
             epoch,
@@ -235,7 +241,8 @@ impl Uploader {
         }
     }
 
-    /// Expires chunks, and uploads at most one. Returns whether that was committed.
+    /// Expires chunks, or else uploads one: a full store must not stop retention.
+    /// Returns whether that was committed.
     async fn change_tier(&self, partition: &Partition, work: &Work) -> Result<bool, RemoteError> {
         let (tiers, key, mut log) = (&self.tiers, partition.key(), work.tier.log.clone());
         if log.is_empty() {
@@ -244,27 +251,33 @@ impl Uploader {
         plant!(TierStartsConfused => if work.tier.extended_in != work.epoch {
             log.advance_start(work.local.start);
         });
-        let store = tiers.store.writable().await?;
+        let expires = work.expiry.affects(&log);
+        let store = if expires {
+            tiers.store.open()?
+        } else {
+            tiers.store.writable().await?
+        };
         let writer = ObjectWriter::Tier {
             leader_epoch: work.epoch,
             sequence: work.tier.sequence + 1,
         };
         let mut editor = LogEditor::open(&store, key, writer, log).await?;
-        editor
-            .drop_oldest(|chunk, rest| work.expiry.is_due(chunk, rest))
-            .await?;
-        match self
-            .next_chunk(partition, work, editor.new_chunk_id())
-            .await?
-        {
-            Some(chunk) => {
-                let len = chunk.extent.stored_len;
-                editor.append(chunk).await?;
-                tiers.store.counters.uploaded_bytes.add(len);
-                self.ctx.runtime.mark("tier.uploaded");
-            }
-            None if work.expiry.affects(&work.tier.log) => self.ctx.runtime.mark("tier.expired"),
-            None => return Ok(false),
+        if expires {
+            editor
+                .drop_oldest(|chunk, rest| work.expiry.is_due(chunk, rest))
+                .await?;
+            self.ctx.runtime.mark("tier.expired");
+        } else {
+            let Some(chunk) = self
+                .next_chunk(partition, work, editor.new_chunk_id())
+                .await?
+            else {
+                return Ok(false);
+            };
+            let len = chunk.extent.stored_len;
+            editor.append(chunk).await?;
+            tiers.store.counters.uploaded_bytes.add(len);
+            self.ctx.runtime.mark("tier.uploaded");
         }
         let log = editor.finish().await?;
         // The objects are not in the store that the settings have selected since.

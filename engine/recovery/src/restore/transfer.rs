@@ -110,13 +110,22 @@ impl<'a> Transfer<'a> {
         Ok(())
     }
 
-    /// All manifests and chunks under `roots`, in order.
+    /// All manifests and chunks under `roots`, in order, except those before the log start.
     async fn extents(
         &self,
         roots: impl Iterator<Item = (TopicIdPartition, Extent)>,
     ) -> Result<Vec<(TopicIdPartition, Extent)>, RestoreError> {
         let reads = stream::iter(roots).map(async |(key, root)| {
-            let read = async || self.source.extents(key, Some(root), |_| true).await;
+            let start = self
+                .plan
+                .metadata
+                .tier(key)
+                .map_or(self.plan.logs[&key].start, |it| it.log.start);
+            let read = async || {
+                self.source
+                    .extents(key, Some(root), |it| it.end > start)
+                    .await
+            };
             Ok((key, self.source.retry(RETRY_LIMIT, read).await?))
         });
         let (mut reads, mut all) = (pin!(reads.buffered(CONCURRENT_REQUESTS)), Vec::new());

@@ -58,6 +58,7 @@ fn with_backup(test: impl AsyncFnOnce(&TestRuntime, &TestRuntime, RestoreOptions
             topics: Vec::new(),
             node_id: BrokerId(1),
             is_drill: true,
+            salvages: false,
         };
         test(&world, &wiped(broker.machine()), options).await;
     });
@@ -148,4 +149,29 @@ fn an_interrupted_restore_deletes_its_copies() {
         assert!(matches!(restored, Err(RestoreError::Interrupted)));
         assert_eq!(objects.urls(""), before);
     });
+}
+
+#[test]
+fn a_salvaged_partition_starts_after_the_damage() {
+    for (damaged, start, expected) in [(2, 2, "cdefgh"), (6, 6, "gh"), (0, 7, "h")] {
+        with_backup(async |world, machine, options| {
+            // The chunk of the backup sorts before the six of the tier.
+            let objects = world.sim_objects();
+            objects.corrupt(&objects.urls(".chunk")[damaged], 0);
+            let options = RestoreOptions {
+                salvages: true,
+                ..options
+            };
+            let restored = restore(machine, &options, &|_, _| true)
+                .await
+                .expect("it skips the damage");
+            assert_eq!(
+                restored.salvaged,
+                [("t-0".to_owned(), highwater_types::Offset(start))]
+            );
+            let broker = TestBroker::start(&machine.kill(), NodeConfig::single_node(&[])).await;
+            produce(world, &broker, "t", "h").await;
+            assert_eq!(records_from(world, &broker, start).await, expected);
+        });
+    }
 }

@@ -48,6 +48,9 @@ pub(in crate::command) struct RestoreArgs {
     /// Turn off MQTT bridges and scheduled backups, to run beside the original cluster.
     #[arg(long)]
     drill: bool,
+    /// Start a partition with damaged objects after the last of them, without its older records.
+    #[arg(long)]
+    salvage: bool,
     /// Output format.
     #[arg(short, long, value_enum, default_value = "table")]
     output: Output,
@@ -63,6 +66,7 @@ pub(in crate::command) fn run(args: &RestoreArgs) -> Result<(), Failure> {
         topics: args.topic.clone(),
         node_id: BrokerId(args.node_id),
         is_drill: args.drill,
+        salvages: args.salvage,
     };
     let restored = restore(&options, &args.data_dir, &Progress::with_lines("restored"));
     let restored = restored.map_err(|error| Failure {
@@ -102,6 +106,11 @@ pub(in crate::command) fn run(args: &RestoreArgs) -> Result<(), Failure> {
 
 /// Says what the broker will do once it starts, and how to start it.
 fn print_notes(args: &RestoreArgs, restored: &Restored) {
+    for (partition, start) in &restored.salvaged {
+        output::note(&format!(
+            "warning: {partition} was restored without its records before offset {start}."
+        ));
+    }
     let statics = StaticSettings::default();
     let settings = restored
         .metadata

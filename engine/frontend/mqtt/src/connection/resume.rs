@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_broker::access::ReadFailure;
 use highwater_protocol_mqtt::ReasonCode;
-use highwater_types::{Principal, plant};
+use highwater_types::{Offset, Principal, TopicIdPartition, plant};
 
 use super::Connection;
 use crate::delivery::filter_levels::Usage;
@@ -14,8 +14,16 @@ use crate::delivery::queue::RetainedScan;
 use crate::filter::{filter_cost, is_replay};
 use crate::frontend::Hub;
 use crate::mapping::offsets::StartOffsets;
+use crate::mapping::topics::RETRY_BACKOFF;
 use crate::session::Subscription;
 use crate::store::format::{Progress, Source, StoredSubscription, decode_subscriptions};
+
+const UNAVAILABLE: (ReasonCode, &str) = (
+    ReasonCode::SERVER_UNAVAILABLE,
+    "a partition that its session reads is unavailable",
+);
+/// How long a leader may take to confirm where its log ends.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A session that its coordinator has handed over.
 pub(crate) struct Resumed {
@@ -52,22 +60,14 @@ impl Resumed {
                 .fetch_start_offsets(&filters_of(&subscriptions))
                 .await
         };
-        let ends = ends.ok_or((
-            ReasonCode::SERVER_UNAVAILABLE,
-            "a partition that its session reads is unavailable",
-        ))?;
+        let ends = ends.ok_or(UNAVAILABLE)?;
         let mut highest = progress.positions.clone();
         own_starts(&mut subscriptions).for_each(|own| highest.raise(own.iter()));
         let mut is_truncated = false;
         for (partition, end) in ends.iter() {
             let position = highest.of(partition);
-            // A deposed leader reports an earlier end too, but only a confirmed one rejects a read.
             if position > end
-                && let Err(ReadFailure::OutOfRange { end, .. }) = hub
-                    .router
-                    .read(partition, position, 1, Duration::ZERO)
-                    .await
-                && end < position
+                && let Some(end) = Box::pin(end_before(hub, partition, position)).await?
             {
                 progress.deleted_offsets += position.since(end);
                 progress
@@ -103,6 +103,32 @@ impl Resumed {
             is_truncated,
         })
     }
+}
+
+/// The log end offset, if `partition` has lost the records before `position`. A deposed leader reports
+/// an earlier end too, but only a confirmed one rejects a read. Without an answer the session must not
+/// resume, because it would skip the new records below `position`.
+async fn end_before(
+    hub: &Hub,
+    partition: TopicIdPartition,
+    position: Offset,
+) -> Result<Option<Offset>, (ReasonCode, &'static str)> {
+    let deadline = hub.runtime().mono() + CONFIRMATION_TIMEOUT;
+    while hub.runtime().mono() < deadline {
+        match hub
+            .router
+            .read(partition, position, 1, Duration::ZERO)
+            .await
+        {
+            Ok(_) => return Ok(None),
+            Err(ReadFailure::OutOfRange { end, .. }) => return Ok((end < position).then_some(end)),
+            Err(ReadFailure::Unavailable) => {
+                hub.runtime().mark("mqtt.log-end-unconfirmed");
+                hub.runtime().sleep(RETRY_BACKOFF).await;
+            }
+        }
+    }
+    Err(UNAVAILABLE)
 }
 
 /// The start offsets in the records of the subscriptions that are not shared.

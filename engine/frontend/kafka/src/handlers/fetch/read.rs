@@ -2,7 +2,7 @@
 //!
 //! No view of a segment is held across an await: the log may be truncated meanwhile.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -51,8 +51,10 @@ impl Fetch<'_> {
         self.broker
             .catch_up(|| knows_more() && !self.broker.lease_expired())
             .await;
+        let mut failed = BTreeSet::new();
         loop {
             let mut found = self.read().await;
+            tiered::keep_errors(&mut found, &mut failed);
             let bytes: usize = found.iter().map(|found| found.len).sum();
             let urgent = found.iter().any(|one| {
                 (one.error.is_some() && one.transient_offsets.is_none())

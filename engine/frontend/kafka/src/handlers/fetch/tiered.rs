@@ -3,11 +3,13 @@
 //! A fetch does not wait for a download longer than for new records. The download continues, and the
 //! client's next fetch finds its result in the cache.
 
+use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::task::Poll;
+use std::time::Duration;
 
 use highwater_broker::{Loading, Miss, TierRead};
-use highwater_partition::{Isolation, ReadBudget, Readable};
+use highwater_partition::{Isolation, Offsets, ReadBudget, Readable};
 use highwater_types::Offset;
 use kafka_protocol::ResponseError;
 
@@ -18,6 +20,9 @@ use super::{Fetch, FetchTarget};
 const TIERED_BYTES_MAX: usize = 4 << 20;
 /// What a partition that is loading counts towards that.
 const LOADING_BYTES: usize = 512 << 10;
+
+/// A fetch that may wait longer repeats a failed read after this time.
+const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 
 impl Fetch<'_> {
     /// Reads at `from`. `spent` is the [`ReadResult::tiered_len`] of the partitions before this one.
@@ -33,10 +38,7 @@ impl Fetch<'_> {
         if spent >= TIERED_BYTES_MAX || budget.max_bytes == 0 && !budget.at_least_one {
             return empty;
         }
-        let failed = || ReadResult {
-            transient_offsets: Some(offsets),
-            ..ReadResult::failed(ResponseError::KafkaStorageError)
-        };
+        let failed = || storage_error(Some(offsets));
         match tier.read(from, budget.max_bytes) {
             Ok((bytes, _)) if bytes.len() > budget.max_bytes && !budget.at_least_one => {
                 ReadResult {
@@ -75,7 +77,10 @@ impl Fetch<'_> {
                 tiered_len: LOADING_BYTES,
                 ..empty
             },
-            Err(Miss::Failed) => failed(),
+            Err(Miss::Failed) => ReadResult {
+                loading: Some(self.broker.runtime().sleep(RETRY_BACKOFF)),
+                ..failed()
+            },
         }
     }
 
@@ -86,9 +91,35 @@ impl Fetch<'_> {
                 offsets.start = self
                     .broker
                     .tiers()
-                    .log_start(partition.key(), offsets.start);
+                    .replica_log_start(partition, offsets.start);
             }
         }
+    }
+}
+
+/// Keeps the error of a read while it is repeated, so that the client learns why it gets no records.
+/// `failed` has the indexes of the partitions whose reads have failed during this fetch.
+pub(super) fn keep_errors(found: &mut [ReadResult], failed: &mut BTreeSet<usize>) {
+    for (at, found) in found
+        .iter_mut()
+        .enumerate()
+        .filter(|it| it.1.loading.is_some())
+    {
+        if found.error.is_some() {
+            failed.insert(at);
+        } else if failed.contains(&at) {
+            *found = ReadResult {
+                loading: found.loading.take(),
+                ..storage_error(found.offsets)
+            };
+        }
+    }
+}
+
+fn storage_error(transient_offsets: Option<Offsets>) -> ReadResult {
+    ReadResult {
+        transient_offsets,
+        ..ReadResult::failed(ResponseError::KafkaStorageError)
     }
 }
 
