@@ -103,13 +103,16 @@ impl Partition {
                 partition_epoch, ..
             } if same_epoch => *partition_epoch = wanted.partition_epoch,
             Role::Following(leader) if same_epoch && !leads => *leader = wanted.leader,
-            _ if leads => {
-                if tier.is_none_or(|tier| self.continue_from_tier(&mut state, tier)) {
-                    self.become_leader(&mut state, wanted);
-                } else {
-                    self.decline_leadership(&mut state, wanted);
+            _ if leads => match tier {
+                Some(tier) if !self.continue_from_tier(&mut state, tier) => {
+                    self.decline_leadership(&mut state, wanted)
                 }
-            }
+                Some(tier) if state.needs_producers_of(tier, wanted) => {
+                    self.become_follower(&mut state, wanted);
+                    state.role = Role::Following(None);
+                }
+                _ => self.become_leader(&mut state, wanted),
+            },
             _ => self.become_follower(&mut state, wanted),
         }
         state.subscribers.notify(self.key());

@@ -5,11 +5,14 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use highwater_log::{AbortedTransaction, CleanError, ReadError};
+use highwater_metadata::PartitionState;
 use highwater_runtime::warn;
-use highwater_types::{Offset, Tier};
+use highwater_types::{BrokerId, Offset, ProducerId, ProducerPage, Tier};
 
 use crate::partition::State;
+use crate::role::Role;
 use crate::{OffsetError, Partition};
 
 impl Partition {
@@ -42,6 +45,31 @@ impl Partition {
         self.await_log(|state| Ok(state.log.synced() >= end)).await
     }
 
+    /// Whether this replica was elected in `wanted`, and waits for [`Partition::lead_with_producers`].
+    pub fn awaits_tier_producers(&self, wanted: &PartitionState) -> bool {
+        self.lock().is_elected_but_idle(self.me.0, wanted)
+    }
+
+    /// Installs the producer `snapshot` from the end of the tier, if there is one, and becomes the leader.
+    pub fn lead_with_producers(self: &Arc<Self>, wanted: &PartitionState, snapshot: Option<Bytes>) {
+        {
+            let mut state = self.lock();
+            if !state.is_elected_but_idle(self.me.0, wanted) {
+                return;
+            }
+            if let Some(snapshot) = snapshot
+                && state.log.install_producers(&ProducerPage {
+                    from: ProducerId(0),
+                    next: None,
+                    snapshot,
+                })
+            {
+                self.runtime.mark("partition.producers-from-tier");
+            }
+        }
+        self.apply_partition_state(wanted, None);
+    }
+
     /// Restarts a log that is shorter than `tier`, or diverges from it, at the end of the tier.
     /// Returns false if that failed, so that this replica must not lead.
     pub(crate) fn continue_from_tier(self: &Arc<Self>, state: &mut State, tier: &Tier) -> bool {
@@ -71,5 +99,23 @@ impl Partition {
             self.name()
         );
         self.truncate_fully_and_start_at(state, end)
+    }
+}
+
+impl State {
+    /// Whether only `tier` has the producer state, without which a retried batch would be stored again.
+    pub(crate) fn needs_producers_of(&self, tier: &Tier, wanted: &PartitionState) -> bool {
+        self.log.missing_producers().is_some()
+            && self.log.end() == tier.log.end
+            && !tier.log.is_empty()
+            && wanted.isr_and_elr().count() == 1
+    }
+
+    fn is_elected_but_idle(&self, me: BrokerId, wanted: &PartitionState) -> bool {
+        wanted.leader == Some(me)
+            && wanted.leader_epoch == self.epoch
+            && matches!(self.role, Role::Following(None))
+            && self.log.missing_producers().is_some()
+            && !self.lifecycle.is_deleted()
     }
 }

@@ -1,7 +1,7 @@
 //! A chunk: one object with consecutive batches of a partition.
 //!
 //! ```text
-//! block... | key index, optional | table, in an envelope
+//! block... | key index, optional | producer snapshot, optional | table, in an envelope
 //! ```
 //! A block is the result of [`compress_batches`], as in a packed segment.
 
@@ -76,6 +76,8 @@ encoded! {
         pub aborts: Vec<(ProducerId, (Offset, Offset))>,
         /// Present if MQTT subscribers may read the chunk.
         pub key_index: Option<KeyIndexEntry>,
+        /// In a tier, the producer snapshot at the end of the chunk.
+        pub producers: Option<Section>,
     }
 }
 
@@ -155,8 +157,13 @@ impl ClusterStore {
         let at = bytes.len().saturating_sub(chunk.table_len as usize);
         let table = self.decode_table(id, chunk, &bytes.slice(at..))?;
         let verified = self.runtime.compute(move || {
-            if let Some(index) = table.key_index {
-                index.section.verified(&bytes, 0)?;
+            for section in table
+                .key_index
+                .map(|it| it.section)
+                .into_iter()
+                .chain(table.producers)
+            {
+                section.verified(&bytes, 0)?;
             }
             let blocks = table
                 .blocks
@@ -168,6 +175,29 @@ impl ClusterStore {
             })
         });
         verified.await.ok_or_else(|| self.corrupt(id))
+    }
+
+    /// The producer snapshot at the end of the manifest `root`, if its last chunk has one.
+    pub async fn producers(
+        &self,
+        partition: TopicIdPartition,
+        root: Extent,
+    ) -> Result<Option<Bytes>, ObjectError> {
+        let chunk = self
+            .manifest(partition, root)
+            .await?
+            .extents
+            .pop()
+            .expect("a manifest is not empty");
+        let Some(section) = self.table(partition, chunk).await?.producers else {
+            return Ok(None);
+        };
+        let id = ObjectId(partition, chunk.object);
+        let bytes = self.read_range(id, section.range()).await?;
+        section
+            .verified(&bytes, section.at)
+            .ok_or_else(|| self.corrupt(id))?;
+        Ok(Some(bytes))
     }
 
     fn decode_table(
@@ -297,6 +327,11 @@ impl ChunkBuilder {
             start,
             end,
         });
+    }
+
+    /// Adds the producer snapshot, after the last block.
+    pub fn push_producers(&mut self, snapshot: Bytes) {
+        self.table.producers = Some(self.push_section(snapshot.into()));
     }
 
     /// Ends the chunk, which must have a block.

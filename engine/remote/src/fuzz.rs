@@ -44,6 +44,7 @@ pub fn samples() -> [Bytes; 4] {
             max_timestamp: 8,
         }],
         aborts: vec![(ProducerId(9), (start, end))],
+        producers: None,
         key_index: Some(KeyIndexEntry {
             section,
             start,

@@ -169,8 +169,8 @@ impl Cause {
     fn advice(&self) -> Option<&'static str> {
         Some(match self.code {
             ReasonCode::SERVER_UNAVAILABLE | ReasonCode::SERVER_BUSY => {
-                "This node may be drained. A majority of the cluster's nodes must be up. Check \
-                 `highwater cluster status`, then retry or connect to another node."
+                "A majority of the cluster's nodes must be up, and this node must not be drained. \
+                 Check `highwater cluster status`, then retry or connect to another node."
             }
             ReasonCode::SERVER_SHUTTING_DOWN => {
                 "Run the command again once the broker is back, or connect to another node."

@@ -419,7 +419,9 @@ pub(crate) async fn handle_read(broker: &Arc<Broker>, read: Read) -> Response<Re
         Ok(bytes) => Ok(ReadOutcome::Batches(bytes)),
         // A deposed leader lacks the records of its successor.
         Err(OffsetError::OutOfRange { start, end, .. })
-            if from < start || broker.confirm_leadership(key).await =>
+            if from < start
+                || !broker.runtime().buggify("access.leadership-unconfirmed")
+                    && broker.confirm_leadership(key).await =>
         {
             Ok(ReadOutcome::OutOfRange { start, end })
         }

@@ -11,6 +11,7 @@
 mod loads;
 mod lookup;
 mod plan;
+mod producers;
 mod reader;
 mod uploader;
 

@@ -28,6 +28,8 @@ use crate::remote::{Activity, ChunkSource, RemoteError};
 const TICK: Duration = Duration::from_millis(500);
 /// Ages are checked, and unused cache entries released, at least this often.
 const AGE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// A chunk has the state of at most this many producers, in up to 1 MB.
+const PRODUCERS_MAX: usize = 5_000;
 /// The pause of a partition after a failure.
 const RETRY_BACKOFF: Duration = Duration::from_secs(2);
 /// The part of that pause for which it keeps its permit, so that an outage costs little CPU time.
@@ -93,6 +95,14 @@ impl Uploader {
                 .filter(|it| it.settings.tiering.is_some())
             {
                 for partition in topic.online_partitions() {
+                    if self.tiers.awaiting_producers(partition).is_some()
+                        && self.busy.borrow_mut().insert(partition.key())
+                    {
+                        runtime.spawn(
+                            "tier-upload",
+                            Rc::clone(&self).run_partition(Arc::clone(partition)),
+                        );
+                    }
                     if checks_age {
                         self.apply_local_age(partition, &topic.settings, interval)
                             .await;
@@ -118,6 +128,7 @@ impl Uploader {
 
     async fn run_partition(self: Rc<Self>, partition: Arc<Partition>) {
         let runtime = &self.ctx.runtime;
+        self.tiers.load_producers(&partition).await;
         loop {
             let permit = self.permits.acquire().await;
             let Some(work) = self.apply_local_size(&partition).filter(Work::is_due) else {
@@ -317,10 +328,13 @@ impl Uploader {
             .frontends
             .next_indexed_offset(id.0, from)
             .is_some_and(|it| it < offsets.end);
-        let Some(chunk) = source.build(offsets, is_indexed).await? else {
+        let Some(mut chunk) = source.build(offsets, is_indexed).await? else {
             return Ok(None);
         };
         let aborted = partition.aborted_transactions(from..chunk.next_offset())?;
+        chunk.push_producers(
+            partition.with_log(|log| log.recent_producers(chunk.next_offset(), PRODUCERS_MAX)),
+        );
         Ok(Some(chunk.finish(id, &aborted, runtime.wall_ms())))
     }
 

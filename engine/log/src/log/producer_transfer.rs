@@ -60,6 +60,17 @@ impl Log {
         })
     }
 
+    /// A snapshot at `offset` that detects the retries of the `count_max` most recent producers, and has
+    /// no transactions. Unlike [`Log::read_producers`], it reads nothing from disk.
+    #[must_use]
+    pub fn recent_producers(&self, offset: Offset, count_max: usize) -> bytes::Bytes {
+        producer_state::encode(
+            &self.producers.retriable_before(offset, count_max),
+            offset,
+            0,
+        )
+    }
+
     /// Merges a page of the leader's producer state. After the last page the state is complete, and
     /// the next sync job makes it durable. Returns false if the page must be requested again: it is
     /// stale or corrupt, or no snapshot could be written.

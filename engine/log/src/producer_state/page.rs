@@ -1,8 +1,9 @@
 //! Splits the producer state into pages for another replica, and merges them there.
 
-use highwater_types::ProducerId;
+use highwater_types::{Offset, ProducerId};
+use std::cmp::Reverse;
 
-use super::ProducerState;
+use super::{ProducerEntry, ProducerState};
 
 impl ProducerState {
     /// Returns up to `count_max` producers from the id `from` on with their open transactions, and
@@ -27,6 +28,39 @@ impl ProducerState {
             }
         }
         (page, live.next().map(|(id, _)| *id))
+    }
+
+    /// The batches before `end` that the `count_max` most recent producers can still retry.
+    pub(crate) fn retriable_before(&self, end: Offset, count_max: usize) -> Self {
+        let last_of = |entry: &ProducerEntry| {
+            entry
+                .batches()
+                .iter()
+                .map(|it| it.last_offset)
+                .rfind(|it| *it < end)
+        };
+        let mut recent = Vec::from_iter(
+            self.entries
+                .iter()
+                .filter_map(|(id, entry)| Some((Reverse(last_of(entry)?), *id))),
+        );
+        if recent.len() > count_max {
+            recent.select_nth_unstable(count_max);
+            recent.truncate(count_max);
+        }
+        let entries = recent
+            .into_iter()
+            .map(|(_, id)| (id, self.entries[&id].clone()))
+            .collect();
+        let mut state = Self::unknown();
+        state.merge_previous(
+            Self {
+                entries,
+                ..Self::default()
+            },
+            end,
+        );
+        state
     }
 
     /// Replaces the producers from the id `from` up to `next` with those of `page`.

@@ -116,8 +116,7 @@ pub(crate) struct PartitionFacts {
     pub isr_count: usize,
     /// The number of replicas, without those that a reassignment is adding. Source: KIP-352.
     pub replica_count: usize,
-    /// The number of replicas after any reassignment.
-    pub target_count: usize,
+
     /// `min.insync.replicas`.
     pub min_isr: usize,
 }
@@ -130,7 +129,7 @@ impl PartitionFacts {
             has_leader: partition.leader.is_some(),
             isr_count: partition.in_sync.len(),
             replica_count: partition.replicas.len() - partition.adding.len(),
-            target_count: partition.replicas.len() - partition.removing.len(),
+
             min_isr,
         }
     }
@@ -147,11 +146,10 @@ impl PartitionFacts {
         self.isr_count < self.min_isr.min(self.replica_count)
     }
 
-    /// Whether the ISR is smaller than the replication factor. New replicas count only up to
-    /// `min.insync.replicas`: until then, as after a recovery, writes get fewer copies than that.
+    /// Whether the ISR is smaller than the replication factor.
     #[must_use]
     pub fn is_under_replicated(self) -> bool {
-        self.isr_count < self.replica_count.max(self.min_isr.min(self.target_count))
+        self.isr_count < self.replica_count
     }
 }
 
@@ -197,19 +195,30 @@ impl ClusterFacts {
         // Internal topics come last, so that the details name the users' topics.
         let topics = |internal| state.topics().filter(move |it| it.internal == internal);
         for topic in topics(false).chain(topics(true)) {
-            facts.add_topic(topic, min_isr(topic) as usize, &live);
+            facts.add_topic(
+                topic,
+                min_isr(topic) as usize,
+                &live,
+                state.recovery_id().count > 0,
+            );
         }
         facts
     }
 
-    fn add_topic(&mut self, topic: &Topic, min_isr: usize, live: &[BrokerId]) {
+    fn add_topic(&mut self, topic: &Topic, min_isr: usize, live: &[BrokerId], is_recovered: bool) {
         let (name, mut has_few_replicas) = (&*topic.name, false);
         for (index, state) in topic.partitions.iter().enumerate() {
             let partition = PartitionFacts::of(state, min_isr);
+            let target_count = state.target_replicas().count();
+            // A recovery turns lost replicas into added ones, so writes get fewer copies until they return.
+            let lacks_copies = is_recovered && partition.isr_count < min_isr.min(target_count);
             for (is_affected, affected) in [
                 (partition.is_offline(), &mut self.offline),
                 (partition.is_under_min_isr(), &mut self.under_min_isr),
-                (partition.is_under_replicated(), &mut self.under_replicated),
+                (
+                    partition.is_under_replicated() || lacks_copies,
+                    &mut self.under_replicated,
+                ),
             ] {
                 if is_affected {
                     affected.add(Some(name), || format!("{name}-{index}"));
@@ -217,7 +226,7 @@ impl ClusterFacts {
             }
             self.awaited_brokers.extend(state.awaited_brokers());
             self.hosts.extend(&state.replicas);
-            has_few_replicas |= partition.target_count < self.default_replica_count;
+            has_few_replicas |= target_count < self.default_replica_count;
             let live_isr = state.in_sync.iter().filter(|id| live.contains(id)).count();
             let spare = live_isr.saturating_sub(min_isr.min(partition.replica_count));
             let writes = &mut self.tolerated_failures.writes;

@@ -63,6 +63,8 @@ struct Fetched {
     offset: i64,
     min_bytes: usize,
     sent: Duration,
+    /// Whether the offset was only in the tier when the fetch was sent.
+    was_tiered: bool,
     records: Vec<ReadRecord>,
     high_watermark: i64,
 }
@@ -139,6 +141,10 @@ impl MinBytesConsumer {
         let request = request.with_min_bytes(min_bytes as i32);
         let request = self.workload.with_topic_ids(version, request);
         let sent = exec::now();
+        let was_tiered = self
+            .workload
+            .cluster
+            .is_only_tiered(leader.broker, place, offset);
         let response = self.route.call(leader.broker, version, &request).await?;
         let mut parts = (response.responses.iter()).flat_map(|topic| &topic.partitions);
         let omitted = || ClientError::Malformed(format!("Fetch response omits {place}"));
@@ -155,6 +161,7 @@ impl MinBytesConsumer {
             min_bytes,
             sent,
             records,
+            was_tiered,
             high_watermark: part.high_watermark,
         }))
     }
@@ -197,10 +204,11 @@ impl MinBytesConsumer {
             let undisturbed = previous.filter(|(since, _)| disturbed < Some(*since));
             let limit = WAIT_MAX + READ_TIME * fetched.records.len() as u32;
             // A manifest, a table and a block may take longer to download than the fetch waits.
+            // The records may also have left the disk while the fetch waited for more.
             let is_loading = workload
                 .plan
                 .remote
-                .is_some_and(|it| it.latency > WAIT / 10)
+                .is_some_and(|it| it.latency > WAIT / 10 || !fetched.was_tiered)
                 && fetched.records.is_empty()
                 && workload
                     .cluster
