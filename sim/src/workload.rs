@@ -19,7 +19,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_sim_runtime::SimNet;
-use highwater_testkit::{ClientError, Connector};
+use highwater_testbed::{ClientError, Connector};
 use highwater_types::{Offset, TopicIdPartition};
 
 use crate::exemption::Exemptions;

@@ -11,7 +11,7 @@ use highwater_protocol_mqtt::{Connect, Packet, Properties, Publish, Version};
 use highwater_runtime::task::timeout;
 use highwater_server::{Server, unless_superseded};
 use highwater_sim_runtime::Tear;
-use highwater_testkit::{
+use highwater_testbed::{
     KafkaClient, MqttClient, NodeConfig, TestBroker, TestCluster, TestRuntime, batch_of, message,
 };
 use highwater_types::{BrokerId, Offset};

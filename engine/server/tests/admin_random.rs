@@ -155,7 +155,7 @@ fn a_data_directory_without_its_metadata_is_rejected_and_left_intact() {
     });
     let world = world.kill();
     world.disk().remove_dir("quorum").expect("it is there");
-    let config = highwater_testkit::NodeConfig::single_node(&[]).broker;
+    let config = highwater_testbed::NodeConfig::single_node(&[]).broker;
     let rejected = world.block_on(highwater_server::Server::start(world.handle(), config));
     let error = rejected.err().expect("the metadata is missing");
     assert!(

@@ -21,7 +21,7 @@ use highwater_server::browser::{
     BrowseError, Browser, BytesView, RecordPage, RecordQuery, Seek, SingleMessage, SingleRecord,
 };
 use highwater_sim_runtime::TestRuntime;
-use highwater_testkit::{MqttClient, TestCluster};
+use highwater_testbed::{MqttClient, TestCluster};
 
 use crate::mqtt_security::client::{self as mqtt, clean, stored};
 use crate::support::KafkaClient;

@@ -10,7 +10,7 @@ use highwater_protocol_kafka::message::messages::fetch_request::{FetchPartition,
 use highwater_protocol_kafka::message::messages::{ApiKey, FetchRequest, ProduceResponse};
 use highwater_runtime::task::{timeout, yield_now};
 use highwater_sim_runtime::TestRuntime;
-use highwater_testkit::{Connector, KafkaConnection};
+use highwater_testbed::{Connector, KafkaConnection};
 
 use crate::support::{self, KafkaClient, TestBroker, batch_of, start, start_with};
 

@@ -45,7 +45,7 @@ use highwater_protocol_kafka::message::messages::{
 };
 use highwater_runtime::task::{oneshot, timeout};
 use highwater_sim_runtime::{Tear, TestRuntime};
-use highwater_testkit::{NodeConfig, TestCluster};
+use highwater_testbed::{NodeConfig, TestCluster};
 use highwater_types::BrokerId;
 
 use crate::support::{self, KafkaClient, TestBroker, batch_of, name, values};

@@ -22,7 +22,7 @@ use highwater_runtime::{
 use highwater_sasl::{Credential, ScramHash};
 use highwater_server::Server;
 use highwater_sim_runtime::TestRuntime;
-use highwater_testkit::TestCluster;
+use highwater_testbed::TestCluster;
 
 const SASL_PORT: u16 = 1883;
 const OPEN_PORT: u16 = 1884;

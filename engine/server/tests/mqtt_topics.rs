@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use highwater_protocol_mqtt::{Packet, Publish, Sender, Version};
-use highwater_testkit::{MqttClient, NodeConfig, TestCluster, TestRuntime, message};
+use highwater_testbed::{MqttClient, NodeConfig, TestCluster, TestRuntime, message};
 
 const LISTENER: (&str, &str) = ("mqtt.listeners", "0.0.0.0:1883");
 const BUDGET: (&str, &str) = ("mqtt.retention.bytes", "100000");

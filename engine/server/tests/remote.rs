@@ -17,7 +17,7 @@ use highwater_protocol_peer::{Request, Response};
 use highwater_runtime::task::timeout;
 use highwater_server::metrics::Metric;
 use highwater_sim_runtime::SimObjects;
-use highwater_testkit::*;
+use highwater_testbed::*;
 
 use crate::metrics::scrape;
 

@@ -11,7 +11,7 @@ use highwater_protocol_kafka::message::messages::{
     ApiKey, CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
 };
 use highwater_sim_runtime::TestRuntime;
-use highwater_testkit::TestCluster;
+use highwater_testbed::TestCluster;
 
 use crate::support::{KafkaClient, batch_of, name};
 

@@ -8,7 +8,7 @@ use highwater_protocol_kafka::message::api::APIS;
 use highwater_protocol_kafka::message::guard::sample::{Sample, put_header};
 use highwater_protocol_mqtt::*;
 use highwater_sasl::{ClientFirst, ScramClient, ScramHash, bearer_message, plain_message};
-use highwater_testkit::{batch_of, message};
+use highwater_testbed::{batch_of, message};
 
 use crate::Seeds;
 

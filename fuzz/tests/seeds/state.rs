@@ -10,7 +10,7 @@ use highwater_protocol_kafka::message::messages::sync_group_request::SyncGroupRe
 use highwater_protocol_kafka::message::messages::*;
 use highwater_protocol_mqtt::{Packet, Publish, Version};
 use highwater_record::{FrameView, SegmentHeader};
-use highwater_testkit::{TestCluster, TestRuntime, message, topic_name};
+use highwater_testbed::{TestCluster, TestRuntime, message, topic_name};
 use highwater_types::Position;
 
 use crate::Seeds;

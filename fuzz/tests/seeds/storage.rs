@@ -3,7 +3,7 @@
 use highwater_fuzz::log::{DIR, JOURNALED_FILE, NOW_MS, crc_seed, create};
 use highwater_log::{BlockCodec, Log, PackStep, compress_batches};
 use highwater_record::*;
-use highwater_testkit::TestRuntime;
+use highwater_testbed::TestRuntime;
 use highwater_types::{LeaderEpoch, Offset, Position, ProducerEpoch, ProducerId};
 
 use crate::Seeds;

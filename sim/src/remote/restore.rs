@@ -7,7 +7,7 @@ use std::time::Duration;
 use highwater_protocol_mqtt::{Connect, Packet, Properties, Version};
 use highwater_recovery::{RestoreOptions, restore};
 use highwater_runtime::task::timeout;
-use highwater_testkit::{KafkaClient, MqttClient, NodeConfig, TestBroker, TestRuntime};
+use highwater_testbed::{KafkaClient, MqttClient, NodeConfig, TestBroker, TestRuntime};
 use highwater_types::BrokerId;
 use kafka_protocol::messages::{ApiKey, FetchResponse};
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use highwater_metadata::state::MetadataState;
 use highwater_sim_runtime::stream;
-use highwater_testkit::ClientError;
+use highwater_testbed::ClientError;
 use kafka_protocol::protocol::Request;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use highwater_metadata::settings::{Update, broker_key};
 use highwater_sim_runtime::{chance, stream};
-use highwater_testkit::ClientError;
+use highwater_testbed::ClientError;
 use highwater_types::BrokerId;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::CreatePartitionsRequest;

@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use highwater_protocol_kafka::message::api::{self, APIS};
-use highwater_testkit::ClientError;
+use highwater_testbed::ClientError;
 use highwater_types::TopicId;
 use kafka_protocol::messages::{
     FetchRequest, FetchResponse, GroupId, ProduceRequest, ProduceResponse, TopicName,

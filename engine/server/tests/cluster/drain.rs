@@ -1,7 +1,7 @@
 //! An operator's drain and the drain before a stop: readiness, the rate of disconnects, and wills.
 
 use highwater_protocol_mqtt::{Connect, Packet, Properties, QoS, Version, Will};
-use highwater_testkit::MqttClient;
+use highwater_testbed::MqttClient;
 
 use super::grown::set;
 use super::rebalance::{call_broker, removing};

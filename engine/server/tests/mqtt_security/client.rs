@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use highwater_protocol_mqtt::{Connect, Packet, Properties, Property, Publish, QoS, Version, Will};
-pub use highwater_testkit::{MqttClient, message};
+pub use highwater_testbed::{MqttClient, message};
 
 use super::{PASSWORD, SASL_PORT, World};
 

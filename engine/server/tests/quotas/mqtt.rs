@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use highwater_protocol_mqtt::Version;
-use highwater_testkit::{Connector, MqttConnection};
+use highwater_testbed::{Connector, MqttConnection};
 
 use super::*;
 

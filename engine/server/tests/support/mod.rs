@@ -6,9 +6,9 @@ pub mod quotas;
 use std::sync::Arc;
 
 use highwater_broker::StartReport;
-use highwater_testkit::{NodeConfig, TestRuntime};
+use highwater_testbed::{NodeConfig, TestRuntime};
 
-pub use highwater_testkit::{
+pub use highwater_testbed::{
     KafkaClient, TestBroker, batch_of, packed, topic_name as name, values,
 };
 

@@ -6,7 +6,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use highwater_testkit::ClientError;
+use highwater_testbed::ClientError;
 use kafka_protocol::messages::{ApiKey, HeartbeatRequest, JoinGroupRequest, SyncGroupRequest};
 use kafka_protocol::protocol::StrBytes;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use highwater_testkit::ClientError;
+use highwater_testbed::ClientError;
 use highwater_types::TopicIdPartition;
 
 use super::fetch::{self, OFFSET_OUT_OF_RANGE};

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use highwater_sim_runtime::{chance, stream};
-use highwater_testkit::ClientError;
+use highwater_testbed::ClientError;
 use kafka_protocol::messages::{
     InitProducerIdRequest, ProduceRequest, ProduceResponse, TransactionalId,
 };

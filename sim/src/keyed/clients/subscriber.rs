@@ -7,7 +7,7 @@ use highwater_protocol_mqtt::{
     Connect, Packet, Properties, Publish, Sender, Subscribe, SubscribeFilters, Version,
 };
 use highwater_sim_runtime::stream;
-use highwater_testkit::{ClientError, MqttConnection};
+use highwater_testbed::{ClientError, MqttConnection};
 
 use super::{below, pause};
 use crate::exec;

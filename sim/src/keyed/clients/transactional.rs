@@ -7,7 +7,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use highwater_testkit::ClientError;
+use highwater_testbed::ClientError;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_sim_runtime::{chance, stream};
-use highwater_testkit::ClientError;
+use highwater_testbed::ClientError;
 use kafka_protocol::messages::ApiVersionsRequest;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_sim_runtime::{chance, stream};
-use highwater_testkit::ClientError;
+use highwater_testbed::ClientError;
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use kafka_protocol::protocol::StrBytes;
 use rand_chacha::ChaCha8Rng;

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_sim_runtime::{chance, stream};
-use highwater_testkit::ClientError;
+use highwater_testbed::ClientError;
 use highwater_types::{Offset, TopicIdPartition};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;

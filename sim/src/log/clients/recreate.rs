@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_sim_runtime::{chance, stream};
-use highwater_testkit::ClientError;
+use highwater_testbed::ClientError;
 use highwater_types::TopicId;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{ProduceRequest, TopicName};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use highwater_protocol_mqtt::Version;
 use highwater_sim_runtime::stream;
-use highwater_testkit::{ClientError, MqttConnection};
+use highwater_testbed::{ClientError, MqttConnection};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 

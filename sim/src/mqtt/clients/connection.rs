@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use highwater_protocol_mqtt::{Packet, QoS, ReasonCode, Sender};
 use highwater_sim_runtime::chance;
-use highwater_testkit::ClientError;
+use highwater_testbed::ClientError;
 
 use super::client::{ClientState, Context};
 use super::message::one_of;

@@ -12,7 +12,7 @@ use highwater_protocol_mqtt::Version;
 use highwater_runtime::NetBackend;
 use highwater_runtime::task::select_biased;
 use highwater_sim_runtime::stream;
-use highwater_testkit::MqttConnection;
+use highwater_testbed::MqttConnection;
 
 use super::client::pause;
 use crate::plan::{BridgePlan, pick_ms};

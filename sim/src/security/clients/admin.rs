@@ -6,7 +6,7 @@ use std::time::Duration;
 use highwater_metadata::acl::Permission;
 use highwater_protocol_admin::GRACE_PERIOD_TAG;
 use highwater_sim_runtime::{chance, stream};
-use highwater_testkit::ClientError;
+use highwater_testbed::ClientError;
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use kafka_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_sasl::Mechanism;
-use highwater_testkit::{ClientError, KafkaConnection};
+use highwater_testbed::{ClientError, KafkaConnection};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{

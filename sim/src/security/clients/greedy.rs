@@ -11,7 +11,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use highwater_protocol_mqtt::{ReasonCode, Version};
 use highwater_runtime::task::{LocalBoxFuture, join_all, select_biased};
 use highwater_sim_runtime::stream;
-use highwater_testkit::ClientError;
+use highwater_testbed::ClientError;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use highwater_metadata::acl::Operation;
 use highwater_sim_runtime::{chance, stream};
-use highwater_testkit::ClientError;
+use highwater_testbed::ClientError;
 use highwater_types::{Principal, ProducerId};
 use kafka_protocol::messages::MetadataRequest;
 use rand_chacha::ChaCha8Rng;

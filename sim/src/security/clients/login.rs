@@ -2,7 +2,7 @@
 
 use highwater_sasl::{Mechanism, ScramClient, ServerSignature, plain_message};
 use highwater_sim_runtime::chance;
-use highwater_testkit::ClientError;
+use highwater_testbed::ClientError;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 

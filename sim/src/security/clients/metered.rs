@@ -11,7 +11,7 @@ use std::time::Duration;
 use highwater_metadata::quotas::QuotaKey;
 use highwater_protocol_mqtt::{QoS, ReasonCode, Version};
 use highwater_sim_runtime::{chance, stream};
-use highwater_testkit::ClientError;
+use highwater_testbed::ClientError;
 use rand_chacha::ChaCha8Rng;
 
 use super::connection::{Connection, LoginResult, fetch_request, fetched_partition};

@@ -11,7 +11,7 @@ use highwater_protocol_mqtt::{
     SubAck, Subscribe, SubscribeFilters, SubscriptionOptions, Version, Will,
 };
 use highwater_sasl::Mechanism;
-use highwater_testkit::ClientError;
+use highwater_testbed::ClientError;
 
 use super::acls::{Access, Resource};
 use super::login::{BoundPassword, Login, Recording};
@@ -40,7 +40,7 @@ pub struct MqttConnection {
     /// The name of the client in the trace.
     name: String,
     pub node: u8,
-    socket: highwater_testkit::MqttConnection,
+    socket: highwater_testbed::MqttConnection,
     /// Starts before CONNECT.
     window: Window,
     /// The login that is in progress.
@@ -80,7 +80,7 @@ impl MqttConnection {
         version: Version,
     ) -> Result<Self, ClientError> {
         let (workload, address) = (&checker.workload, format!("10.0.0.{node}:{MQTT_SASL_PORT}"));
-        let socket = highwater_testkit::MqttConnection::connect(
+        let socket = highwater_testbed::MqttConnection::connect(
             &workload.connector,
             &address,
             version,

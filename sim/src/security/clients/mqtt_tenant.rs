@@ -9,7 +9,7 @@ use std::time::Duration;
 use highwater_metadata::acl::Operation;
 use highwater_protocol_mqtt::{QoS, ReasonCode, Version};
 use highwater_sim_runtime::{chance, stream};
-use highwater_testkit::ClientError;
+use highwater_testbed::ClientError;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 

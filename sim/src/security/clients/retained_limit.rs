@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use highwater_protocol_mqtt::{QoS, ReasonCode, Version};
 use highwater_sim_runtime::stream;
-use highwater_testkit::ClientError;
+use highwater_testbed::ClientError;
 
 use super::login::Login;
 use super::mqtt_connection::{ConnectOptions, MqttConnection};

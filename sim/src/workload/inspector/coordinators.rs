@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use highwater_sim_runtime::chance;
-use highwater_testkit::ClientError;
+use highwater_testbed::ClientError;
 use kafka_protocol::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use highwater_metadata::state::Topic;
 use highwater_sim_runtime::chance;
-use highwater_testkit::ClientError;
+use highwater_testbed::ClientError;
 use kafka_protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;

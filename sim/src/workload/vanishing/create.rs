@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use highwater_testkit::{ClientError, KafkaConnection};
+use highwater_testbed::{ClientError, KafkaConnection};
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::{
     AddPartitionsToTxnRequest, ApiVersionsRequest, ConsumerGroupHeartbeatRequest, GroupId,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use highwater_testkit::{ClientError, KafkaConnection};
+use highwater_testbed::{ClientError, KafkaConnection};
 use highwater_types::TopicIdPartition;
 use kafka_protocol::messages::describe_groups_response::DescribedGroup;
 use kafka_protocol::messages::{

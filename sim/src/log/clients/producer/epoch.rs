@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use highwater_sim_runtime::chance;
-use highwater_testkit::ClientError;
+use highwater_testbed::ClientError;
 use kafka_protocol::messages::{InitProducerIdRequest, ProduceRequest, ProducerId};
 use kafka_protocol::records::Compression;
 use rand_chacha::rand_core::RngCore;

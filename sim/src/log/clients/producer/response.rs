@@ -1,6 +1,6 @@
 //! How a producer handles and checks the responses to its batches.
 
-use highwater_testkit::ClientError;
+use highwater_testbed::ClientError;
 use kafka_protocol::messages::ProduceResponse;
 
 use super::{InFlightRequest, NONE, Producer};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use highwater_protocol_mqtt::{Packet, Properties, Property, Reason, ReasonCode, Sender, Version};
 use highwater_sim_runtime::chance;
-use highwater_testkit::ClientError;
+use highwater_testbed::ClientError;
 
 use super::connect::expiry_interval;
 use super::{ClientConnection, Stop};

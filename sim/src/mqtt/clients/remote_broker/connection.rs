@@ -10,7 +10,7 @@ use highwater_protocol_mqtt::{
     Subscribe,
 };
 use highwater_sim_runtime::{chance, stream};
-use highwater_testkit::{ClientError, MqttConnection};
+use highwater_testbed::{ClientError, MqttConnection};
 use rand_chacha::ChaCha8Rng;
 
 use super::{NAME, RemoteBroker};

@@ -1,6 +1,6 @@
 //! A tenant's attempts to pass a Kafka record off as the other tenant's MQTT publish.
 
-use highwater_testkit::ClientError;
+use highwater_testbed::ClientError;
 use kafka_protocol::records::Compression;
 
 use super::KafkaTenant;
