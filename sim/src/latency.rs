@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_runtime::Lock;
-use highwater_sim_runtime::{DiskOp, Latency, stream};
-use rand_chacha::ChaCha8Rng;
+use highwater_sim_runtime::{DiskOp, Latency, SimRng, stream};
 use rand_chacha::rand_core::RngCore;
 
 use crate::exec;
@@ -16,7 +15,7 @@ use crate::exec;
 pub struct Device(Arc<Lock<State>>);
 
 struct State {
-    rng: ChaCha8Rng,
+    rng: SimRng,
     /// Mean fsync latency.
     mean: Duration,
     /// No call completes before this time.

@@ -19,8 +19,8 @@ mod step;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use highwater_sim_runtime::SimRng;
 use kafka_protocol::records::Compression;
-use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use crate::history::{MQTT_TOPIC, TopicPartition};
@@ -374,17 +374,17 @@ impl Plan {
 }
 
 /// Draws a number in `[low, high]`.
-pub(crate) fn pick(rng: &mut ChaCha8Rng, low: u64, high: u64) -> u64 {
+pub(crate) fn pick(rng: &mut SimRng, low: u64, high: u64) -> u64 {
     low + rng.next_u64() % (high - low + 1)
 }
 
 /// Draws a duration in `[low, high]` milliseconds, log-uniformly.
-pub(crate) fn pick_ms(rng: &mut ChaCha8Rng, low: u64, high: u64) -> Duration {
+pub(crate) fn pick_ms(rng: &mut SimRng, low: u64, high: u64) -> Duration {
     let factor = (high as f64 / low as f64).powf(pick(rng, 0, 1_000) as f64 / 1_000.0);
     Duration::from_micros((low as f64 * 1_000.0 * factor) as u64)
 }
 
-fn draw_clock(rng: &mut ChaCha8Rng) -> Clock {
+fn draw_clock(rng: &mut SimRng) -> Clock {
     Clock {
         offset_ms: pick(rng, 0, 2_000) as i64 - 1_000,
         drift_ppm: pick(rng, 0, 1_000) as i64 - 500,

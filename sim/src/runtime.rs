@@ -12,8 +12,7 @@ use highwater_runtime::{
     Disk, Kv, KvError, Lock, LogEvent, Net, ObjectError, Objects, ObjectsConfig, Pool, Runtime,
     RuntimeBackend,
 };
-use highwater_sim_runtime::{SimDisk, SimKv, SimNet, SimObjects, chance, stream};
-use rand_chacha::ChaCha8Rng;
+use highwater_sim_runtime::{SimDisk, SimKv, SimNet, SimObjects, SimRng, chance, stream};
 use rand_chacha::rand_core::RngCore;
 
 use crate::exec;
@@ -180,8 +179,8 @@ struct Process {
     seed: u64,
     /// The process's start time, in virtual time excluding suspends.
     started: Duration,
-    draws: Lock<BTreeMap<&'static str, ChaCha8Rng>>,
-    sites: Lock<BTreeMap<&'static str, Option<ChaCha8Rng>>>,
+    draws: Lock<BTreeMap<&'static str, SimRng>>,
+    sites: Lock<BTreeMap<&'static str, Option<SimRng>>>,
 }
 
 /// The counts of coverage events in a run. Clones share the same state.

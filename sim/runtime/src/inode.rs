@@ -2,11 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use rand_chacha::ChaCha8Rng;
-
 use crate::faults::Tear;
 use crate::ranges::Ranges;
-use crate::rng::{between, chance};
+use crate::rng::{SimRng, between, chance};
 
 /// A file's content. Reads see `cache`; only the durable copy survives a power loss.
 ///
@@ -127,7 +125,7 @@ impl Inode {
 
     /// Called when the process dies. The kernel may evict pages that a failed sync marked clean;
     /// reads then return the durable bytes.
-    pub fn evict_lost(&mut self, rng: &mut ChaCha8Rng) {
+    pub fn evict_lost(&mut self, rng: &mut SimRng) {
         if !self.lost.is_empty() && !chance(rng, 500) {
             self.revert();
         }
@@ -181,7 +179,7 @@ impl Inode {
     /// Completes a failed sync: the cache keeps the new bytes and marks them clean, while the disk
     /// keeps the old ones. With `reverts`, the cache also returns to the old bytes. The new length
     /// becomes durable at random.
-    pub fn sync_failed(&mut self, ticket: &SyncTicket, reverts: bool, rng: &mut ChaCha8Rng) {
+    pub fn sync_failed(&mut self, ticket: &SyncTicket, reverts: bool, rng: &mut SimRng) {
         for (start, end) in ticket.dirty.iter() {
             self.dirty.remove(start, end);
             self.lost.add(start, end.min(self.len()));
@@ -195,7 +193,7 @@ impl Inode {
     }
 
     /// Simulates background write-back of some dirty units.
-    pub fn write_back_some(&mut self, tear: Tear, rng: &mut ChaCha8Rng) {
+    pub fn write_back_some(&mut self, tear: Tear, rng: &mut SimRng) {
         let ranges: Vec<(u64, u64)> = self.dirty.iter().collect();
         let Some(last) = ranges.len().checked_sub(1) else {
             return;
@@ -239,7 +237,7 @@ impl Inode {
 
     /// Simulates a power loss: each unsynced unit survives at random. Returns whether anything was
     /// lost.
-    pub fn lose_power(&mut self, tear: Tear, rng: &mut ChaCha8Rng) -> bool {
+    pub fn lose_power(&mut self, tear: Tear, rng: &mut SimRng) -> bool {
         let keep = tear.keep_percent * 10;
         let mut lost = false;
         let dirty = std::mem::take(&mut self.dirty);

@@ -3,9 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use rand_chacha::ChaCha8Rng;
-
-use crate::rng::{between, chance};
+use crate::rng::{SimRng, between, chance};
 
 /// The inode number of a file or directory.
 pub(crate) type Ino = u64;
@@ -128,7 +126,7 @@ impl Namespace {
     }
 
     /// Completes a failed directory sync: each changed entry becomes durable at random.
-    pub fn sync_failed(&mut self, ticket: &DirTicket, rng: &mut ChaCha8Rng) {
+    pub fn sync_failed(&mut self, ticket: &DirTicket, rng: &mut SimRng) {
         let before = self.durably_linked();
         let Some(dir) = self.dirs.get_mut(&ticket.dir) else {
             return;
@@ -142,7 +140,7 @@ impl Namespace {
     /// Simulates a power loss: each changed entry survives at random. Returns whether any change
     /// was lost, and the extra entries of files that now have more than one. The caller gives each
     /// of those a copy of the file.
-    pub fn lose_power(&mut self, keep: u32, rng: &mut ChaCha8Rng) -> (bool, Vec<(Ino, Arc<str>)>) {
+    pub fn lose_power(&mut self, keep: u32, rng: &mut SimRng) -> (bool, Vec<(Ino, Arc<str>)>) {
         let before = self.durably_linked();
         let mut lost = false;
         for dir in self.dirs.values_mut() {
@@ -160,7 +158,7 @@ impl Namespace {
 
     /// Returns all entries of each file except the first. A directory with several entries keeps a
     /// random one.
-    fn extra_links(&mut self, rng: &mut ChaCha8Rng) -> Vec<(Ino, Arc<str>)> {
+    fn extra_links(&mut self, rng: &mut SimRng) -> Vec<(Ino, Arc<str>)> {
         let mut places: BTreeMap<Ino, Vec<(Ino, Arc<str>)>> = BTreeMap::new();
         for (dir, names) in &self.dirs {
             for (name, ino) in &names.durable {
@@ -239,7 +237,7 @@ impl Namespace {
 
 /// Applies each difference between `old` and `new` to `old`, with a probability of `keep` per
 /// mille.
-fn mix(old: &mut Names, new: &Names, keep: u32, rng: &mut ChaCha8Rng) {
+fn mix(old: &mut Names, new: &Names, keep: u32, rng: &mut SimRng) {
     let names: BTreeSet<Arc<str>> = old.keys().chain(new.keys()).cloned().collect();
     for name in names {
         if old.get(&name) == new.get(&name) || !chance(rng, keep) {

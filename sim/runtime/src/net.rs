@@ -16,10 +16,9 @@ use std::time::Duration;
 use highwater_runtime::{
     Listener, ListenerBackend, Lock, NetBackend, NetError, NetFuture, Reader, Writer,
 };
-use rand_chacha::ChaCha8Rng;
 
 use crate::pipe::{End, SharedPipe, split};
-use crate::rng::{between, chance, stream};
+use crate::rng::{SimRng, between, chance, stream};
 
 pub(crate) use frames::Tap;
 pub use frames::{Delivery, Framing, InFlightMessage, Interceptor};
@@ -67,8 +66,8 @@ struct FabricState {
     links: Links,
     framings: BTreeMap<u16, Framing>,
     faults: NetFaults,
-    delay_rng: ChaCha8Rng,
-    chunk_rng: ChaCha8Rng,
+    delay_rng: SimRng,
+    chunk_rng: SimRng,
     next_port: u16,
     next_bind: u64,
     /// See [`SimNet::unanswered_connects`].
@@ -174,8 +173,9 @@ impl Fabric {
         let mut guard = self.lock();
         let state = &mut *guard;
         let faults = state.faults;
+        let latency = state.links.latency(from, to);
         if faults.delay_us_max == 0 {
-            return Duration::ZERO;
+            return latency;
         }
         let mut us = between(
             &mut state.delay_rng,
@@ -185,7 +185,7 @@ impl Fabric {
         if chance(&mut state.delay_rng, faults.slow_permille) {
             us *= 20;
         }
-        Duration::from_micros(us * state.links.slowness(from, to)).min(TRANSIT_TIME_MAX)
+        Duration::from_micros(us * state.links.slowness(from, to)).min(TRANSIT_TIME_MAX) + latency
     }
 
     /// Draws the maximum size of the next read.

@@ -10,10 +10,9 @@ use bytes::Bytes;
 use highwater_runtime::{
     Lock, ObjectError, ObjectErrorKind, ObjectFuture, Objects, ObjectsBackend, ObjectsConfig,
 };
-use rand_chacha::ChaCha8Rng;
 
 use crate::net::VirtualClock;
-use crate::rng::{between, chance, stream};
+use crate::rng::{SimRng, between, chance, stream};
 
 /// The store's fault configuration. The default has no delays and no errors.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -57,7 +56,7 @@ pub struct SimObjects {
 }
 
 struct State {
-    rng: ChaCha8Rng,
+    rng: SimRng,
     faults: ObjectFaults,
     counts: ObjectCounts,
     objects: BTreeMap<String, Bytes>,

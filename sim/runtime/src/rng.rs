@@ -1,10 +1,50 @@
 //! Named random streams. Drawing from one stream never affects another.
 
+use std::cell::Cell;
+
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 
+thread_local! {
+    /// The ChaCha nonce of all streams on this thread.
+    static NONCE: Cell<u64> = const { Cell::new(0) };
+}
+
+/// A random stream; see [`stream`].
+#[derive(Clone, Debug)]
+pub struct SimRng(ChaCha8Rng);
+
+impl SimRng {
+    fn current(&mut self) -> &mut ChaCha8Rng {
+        if self.0.get_stream() != NONCE.get() {
+            self.0.set_stream(NONCE.get());
+        }
+        &mut self.0
+    }
+}
+
+impl RngCore for SimRng {
+    fn next_u32(&mut self) -> u32 {
+        self.current().next_u32()
+    }
+
+    fn next_u64(&mut self) -> u64 {
+        self.current().next_u64()
+    }
+
+    fn fill_bytes(&mut self, bytes: &mut [u8]) {
+        self.current().fill_bytes(bytes);
+    }
+}
+
+/// Makes all further draws on this thread, from existing and new streams, depend on `seed` too.
+/// A thread starts with 0.
+pub fn reseed_streams(seed: u64) {
+    NONCE.set(seed);
+}
+
 /// Returns the stream `name` for the run `seed`.
-pub fn stream(seed: u64, name: &str) -> ChaCha8Rng {
+pub fn stream(seed: u64, name: &str) -> SimRng {
     let mut key = [0; 32];
     for (part, chunk) in key.chunks_exact_mut(8).enumerate() {
         let mut hash =
@@ -15,16 +55,36 @@ pub fn stream(seed: u64, name: &str) -> ChaCha8Rng {
         }
         chunk.copy_from_slice(&hash.to_be_bytes());
     }
-    ChaCha8Rng::from_seed(key)
+    SimRng(ChaCha8Rng::from_seed(key))
 }
 
 /// Returns true with a probability of `permille` per mille. A rate of 0 consumes no randomness.
-pub fn chance(rng: &mut ChaCha8Rng, permille: u32) -> bool {
+pub fn chance(rng: &mut SimRng, permille: u32) -> bool {
     permille > 0 && rng.next_u64() % 1_000 < u64::from(permille)
 }
 
 /// A number in `[low, high]`.
-pub fn between(rng: &mut ChaCha8Rng, low: u64, high: u64) -> u64 {
+pub fn between(rng: &mut SimRng, low: u64, high: u64) -> u64 {
     assert!(low <= high, "empty range [{low}, {high}]");
     low + rng.next_u64() % (high - low + 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reseeding_changes_the_next_draw_of_existing_and_new_streams() {
+        let draws = |seed| {
+            let mut existing = stream(1, "a");
+            existing.next_u64();
+            reseed_streams(seed);
+            let draws = (existing.next_u64(), stream(1, "b").next_u64());
+            reseed_streams(0);
+            draws
+        };
+        assert_eq!(draws(1), draws(1));
+        assert_ne!(draws(0).0, draws(1).0);
+        assert_ne!(draws(0).1, draws(1).1);
+    }
 }

@@ -4,13 +4,12 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_runtime::{DiskError, DiskErrorKind};
-use rand_chacha::ChaCha8Rng;
 
 use crate::control::Image;
 use crate::faults::{CrashPoint, DiskCounts, DiskEvent, Faults, Observer};
 use crate::inode::Inode;
 use crate::namespace::{Ino, Namespace};
-use crate::rng::stream;
+use crate::rng::{SimRng, stream};
 
 /// The device and the page cache above it.
 pub(crate) struct State {
@@ -34,11 +33,11 @@ pub(crate) struct State {
     pub read_fails_next: u32,
     /// How many of the next appends fail.
     pub append_fails_next: u32,
-    pub loss_rng: ChaCha8Rng,
-    pub write_back_rng: ChaCha8Rng,
-    pub fault_rng: ChaCha8Rng,
-    pub kv_rng: ChaCha8Rng,
-    pub cold_rng: ChaCha8Rng,
+    pub loss_rng: SimRng,
+    pub write_back_rng: SimRng,
+    pub fault_rng: SimRng,
+    pub kv_rng: SimRng,
+    pub cold_rng: SimRng,
     pub violations: Vec<String>,
     pub counts: DiskCounts,
     /// How often the page cache was lost.

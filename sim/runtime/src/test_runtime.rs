@@ -1,8 +1,9 @@
-//! A minimal runtime for the engine's unit tests, without madsim.
+//! A minimal runtime for the engine's tests and the test kit, without madsim.
 
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::Duration;
 
 use highwater_runtime::task::LocalBoxFuture;
@@ -10,7 +11,6 @@ use highwater_runtime::{
     Disk, Kv, KvError, Lock, LogEvent, Net, ObjectError, Objects, ObjectsConfig, Pool, Runtime,
     RuntimeBackend,
 };
-use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use crate::disk::SimDisk;
@@ -19,7 +19,7 @@ use crate::faults::{DiskOp, Latency, Tear};
 use crate::kv::SimKv;
 use crate::net::{SimNet, VirtualClock};
 use crate::objects::SimObjects;
-use crate::rng::stream;
+use crate::rng::{SimRng, stream};
 
 /// 2026-01-01T00:00:00Z.
 const WALL_MS: i64 = 1_767_225_600_000;
@@ -47,7 +47,7 @@ struct Process {
 }
 
 struct Shared {
-    draws: BTreeMap<&'static str, ChaCha8Rng>,
+    draws: BTreeMap<&'static str, SimRng>,
     marks: BTreeMap<&'static str, u64>,
     log: Vec<LogEvent>,
     wall_step_ms: i64,
@@ -82,13 +82,18 @@ impl TestRuntime {
     /// Creates the machine `10.0.0.machine` on the same clock and network, with its own disk
     /// (without latency) and random streams. `block_on` on any machine runs the tasks of all.
     pub fn machine(&self, machine: u8) -> Self {
+        self.machine_with_disk(machine, SimDisk::new)
+    }
+
+    /// Like [`TestRuntime::machine`]. `disk` creates the disk from the machine's seed.
+    pub fn machine_with_disk(&self, machine: u8, disk: impl FnOnce(u64) -> SimDisk) -> Self {
         let seed = self.process.seed ^ (u64::from(machine) << 56);
         let executor = self.process.executor.new_process();
         Self::on(
             self.process.net.machine(machine),
             seed,
             executor,
-            SimDisk::new(seed),
+            disk(seed),
         )
         .with_objects(self.sim_objects())
     }
@@ -166,6 +171,29 @@ impl TestRuntime {
     /// Advances the clock by `duration`, running all tasks meanwhile.
     pub fn advance(&self, duration: Duration) {
         self.block_on(self.process.executor.sleep(duration));
+    }
+
+    /// For use inside another executor: runs the tasks of all machines until the clock has reached
+    /// `until` and no task is ready. Calls `on_idle` before each step of the clock that follows work.
+    ///
+    /// Returns the time at which to call it again. `driver` is woken if a task is ready sooner.
+    pub fn run_until(
+        &self,
+        until: Duration,
+        driver: &Waker,
+        on_idle: &mut dyn FnMut(),
+    ) -> Option<Duration> {
+        self.process.executor.run_until(until, driver, on_idle)
+    }
+
+    /// Pauses the process, like SIGSTOP. Its clocks keep running.
+    pub fn pause(&self) {
+        self.process.executor.pause();
+    }
+
+    /// Resumes a paused process.
+    pub fn resume(&self) {
+        self.process.executor.resume();
     }
 
     /// Steps the wall clock.

@@ -3,9 +3,8 @@
 
 use std::time::Duration;
 
-use highwater_sim_runtime::{chance, stream};
+use highwater_sim_runtime::{SimRng, chance, stream};
 use kafka_protocol::messages::ApiKey;
-use rand_chacha::ChaCha8Rng;
 
 use crate::plan::fault::draw_tear;
 use crate::plan::{
@@ -119,7 +118,7 @@ impl Plan {
 }
 
 impl MemberPlan {
-    fn draw(protocol: GroupProtocol, timeout: Duration, rng: &mut ChaCha8Rng) -> Self {
+    fn draw(protocol: GroupProtocol, timeout: Duration, rng: &mut SimRng) -> Self {
         // A member changes its protocol only when it restarts.
         let restarts = protocol == GroupProtocol::Either || chance(rng, 700);
         Self {
@@ -137,7 +136,7 @@ impl MemberPlan {
     }
 }
 
-fn draw_fault(rng: &mut ChaCha8Rng) -> Action {
+fn draw_fault(rng: &mut SimRng) -> Action {
     let target = Target::ConsumerGroupCoordinator;
     let machine = |fault| Action::Machine { target, fault };
     let lasts = pick_ms(rng, 50, 3_000);

@@ -13,7 +13,7 @@ mod transactional;
 use std::rc::Rc;
 use std::time::Duration;
 
-use rand_chacha::ChaCha8Rng;
+use highwater_sim_runtime::SimRng;
 use rand_chacha::rand_core::RngCore;
 
 use crate::exec;
@@ -83,12 +83,12 @@ fn plan_of(workload: &Workload) -> &KeyedPlan {
 }
 
 /// Draws a number below `end`.
-fn below(rng: &mut ChaCha8Rng, end: u64) -> u64 {
+fn below(rng: &mut SimRng, end: u64) -> u64 {
     rng.next_u64() % end
 }
 
 /// Sleeps for at most `max`.
-async fn pause(rng: &mut ChaCha8Rng, max: Duration) {
+async fn pause(rng: &mut SimRng, max: Duration) {
     exec::sleep(Duration::from_micros(below(
         rng,
         max.as_micros() as u64 + 1,

@@ -3,8 +3,7 @@
 
 use std::time::Duration;
 
-use highwater_sim_runtime::{CrashPoint, Tear, chance, stream};
-use rand_chacha::ChaCha8Rng;
+use highwater_sim_runtime::{CrashPoint, SimRng, Tear, chance, stream};
 
 use crate::history::{KEYED_TOPIC, MQTT_TOPIC, TopicPartition};
 use crate::plan::cluster::draw_message;
@@ -166,7 +165,7 @@ impl Plan {
         self.keyed = Some(keyed);
     }
 
-    fn draw_keyed_topic(&self, rng: &mut ChaCha8Rng) -> TopicPlan {
+    fn draw_keyed_topic(&self, rng: &mut SimRng) -> TopicPlan {
         let mut topic = TopicPlan {
             partitions: pick(rng, 1, 2) as i32,
             durability: Durability::Fsync,
@@ -185,7 +184,7 @@ impl Plan {
         topic
     }
 
-    fn add_keyed_fault(&mut self, keyed: &KeyedPlan, rng: &mut ChaCha8Rng) {
+    fn add_keyed_fault(&mut self, keyed: &KeyedPlan, rng: &mut SimRng) {
         let at = pick_ms(rng, 1_000, 12_000);
         if self.brokers == 1 {
             let (after, fault) = (at / 10, power_loss_in_cleaner(rng));
@@ -217,7 +216,7 @@ impl Plan {
 }
 
 impl TopicPlan {
-    fn with_compaction(self, rng: &mut ChaCha8Rng) -> Self {
+    fn with_compaction(self, rng: &mut SimRng) -> Self {
         let has_lag = chance(rng, 200);
         let compaction = CompactionPlan {
             delete_retention: pick_ms(rng, 200, 4_000),
@@ -230,7 +229,7 @@ impl TopicPlan {
         }
     }
 
-    fn with_deletion(self, rng: &mut ChaCha8Rng) -> Self {
+    fn with_deletion(self, rng: &mut SimRng) -> Self {
         let expires = chance(rng, 200);
         Self {
             durability: if chance(rng, 150) {
@@ -247,7 +246,7 @@ impl TopicPlan {
 }
 
 impl WriterPlan {
-    fn draw(number: u64, has_transactions: bool, rng: &mut ChaCha8Rng) -> Self {
+    fn draw(number: u64, has_transactions: bool, rng: &mut SimRng) -> Self {
         let transactions = TransactionPlan {
             id: if chance(rng, 300) { 0 } else { number as usize },
             version: [
@@ -272,7 +271,7 @@ impl WriterPlan {
 
 /// Draws a power loss after one of the disk operations with which the log cleaner replaces
 /// segments.
-fn power_loss_in_cleaner(rng: &mut ChaCha8Rng) -> Fault {
+fn power_loss_in_cleaner(rng: &mut SimRng) -> Fault {
     let op = ["rename", "rename", "remove", "sync_dir"][pick(rng, 0, 3) as usize];
     let file = [
         "k0-",
@@ -297,7 +296,7 @@ fn power_loss_in_cleaner(rng: &mut ChaCha8Rng) -> Fault {
 
 /// Draws a fault of the requests to a transaction coordinator, or of their responses. It never
 /// duplicates a request: the clients repeat and replay requests themselves, where that is safe.
-fn transaction_message(rng: &mut ChaCha8Rng) -> MessageRule {
+fn transaction_message(rng: &mut SimRng) -> MessageRule {
     let last = TRANSACTION_REQUESTS.len() as u64 - 1;
     let (_, api) = TRANSACTION_REQUESTS[pick(rng, 0, last) as usize];
     MessageRule {

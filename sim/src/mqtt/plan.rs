@@ -4,8 +4,7 @@
 use std::time::Duration;
 
 use highwater_protocol_mqtt::{QoS, Version};
-use highwater_sim_runtime::{chance, stream};
-use rand_chacha::ChaCha8Rng;
+use highwater_sim_runtime::{SimRng, chance, stream};
 
 use crate::mqtt::bridge_plan::BridgePlan;
 use crate::mqtt::history::KEEP_ALIVE;
@@ -219,7 +218,7 @@ impl Plan {
 
 impl MqttClientPlan {
     /// Draws the client `number`. Even numbers always publish, odd numbers always subscribe.
-    pub(crate) fn draw(number: u64, rng: &mut ChaCha8Rng) -> Self {
+    pub(crate) fn draw(number: u64, rng: &mut SimRng) -> Self {
         let does_both = chance(rng, 400);
         let publish = PublishPlan {
             qos: QoS::from_level(pick(rng, 0, 2) as u8).filter(|_| chance(rng, 300)),

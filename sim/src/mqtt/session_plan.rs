@@ -4,8 +4,7 @@
 use std::time::Duration;
 
 use highwater_protocol_mqtt::{QoS, Version};
-use highwater_sim_runtime::{CrashPoint, chance, stream};
-use rand_chacha::ChaCha8Rng;
+use highwater_sim_runtime::{CrashPoint, SimRng, chance, stream};
 
 use super::plan::CONTESTED_ID;
 use crate::plan::cluster::draw_target;
@@ -105,7 +104,7 @@ impl Plan {
         }
     }
 
-    fn add_session_fault(&mut self, rng: &mut ChaCha8Rng) {
+    fn add_session_fault(&mut self, rng: &mut SimRng) {
         let at = pick_ms(rng, 1_000, 12_000);
         let (limit, down) = (Duration::from_secs(1), pick_ms(rng, 10, 2_000));
         let fault = if chance(rng, 700) {
@@ -161,7 +160,7 @@ impl Plan {
 }
 
 impl MqttClientPlan {
-    fn store_session(&mut self, rng: &mut ChaCha8Rng) {
+    fn store_session(&mut self, rng: &mut SimRng) {
         let expiry_s = [
             None,
             Some(LONG_EXPIRY_S),
@@ -177,7 +176,7 @@ impl MqttClientPlan {
         self.reconnect_max = pick_ms(rng, 100, 6_000);
     }
 
-    fn draw_member(number: u64, share: SharedSubscriptionPlan, rng: &mut ChaCha8Rng) -> Self {
+    fn draw_member(number: u64, share: SharedSubscriptionPlan, rng: &mut SimRng) -> Self {
         let client = Self::draw(1, rng);
         let subscribe = client.subscribe.map(|subscribe| SubscribePlan {
             to_all: chance(rng, 600),

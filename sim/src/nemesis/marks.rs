@@ -11,8 +11,7 @@ use std::time::Duration;
 
 use highwater_runtime::Lock;
 use highwater_runtime::task::oneshot;
-use highwater_sim_runtime::stream;
-use rand_chacha::ChaCha8Rng;
+use highwater_sim_runtime::{SimRng, stream};
 use rand_chacha::rand_core::RngCore;
 
 use super::{Scope, disk, lose_power, trace_fault};
@@ -39,7 +38,7 @@ struct Trap {
     index: usize,
     plan: MarkFault,
     nodes: Vec<Node>,
-    rng: ChaCha8Rng,
+    rng: SimRng,
     /// How often each mark has occurred while the fault waited.
     passed: BTreeMap<&'static str, u64>,
     on_hit: oneshot::Sender<(MarkHit, Duration)>,

@@ -3,8 +3,7 @@
 
 use std::time::Duration;
 
-use highwater_sim_runtime::{chance, stream};
-use rand_chacha::ChaCha8Rng;
+use highwater_sim_runtime::{SimRng, chance, stream};
 
 use super::cluster::draw_target;
 use super::fault::draw_tear;
@@ -85,7 +84,7 @@ impl Plan {
     }
 
     /// Draws the interval between startups. Half of them exceed the session timeout.
-    fn draw_start_interval(&self, rng: &mut ChaCha8Rng) -> Duration {
+    fn draw_start_interval(&self, rng: &mut SimRng) -> Duration {
         if chance(rng, 500) {
             self.timeouts.session + pick_ms(rng, 300, 3_000)
         } else {
@@ -147,7 +146,7 @@ impl Action {
     }
 }
 
-fn draw_file_or(other: DiskChange, rng: &mut ChaCha8Rng) -> DiskChange {
+fn draw_file_or(other: DiskChange, rng: &mut SimRng) -> DiskChange {
     if chance(rng, 500) {
         DiskChange::File(draw_corruption(rng))
     } else {
@@ -155,7 +154,7 @@ fn draw_file_or(other: DiskChange, rng: &mut ChaCha8Rng) -> DiskChange {
     }
 }
 
-fn draw_corruption(rng: &mut ChaCha8Rng) -> FileCorruption {
+fn draw_corruption(rng: &mut SimRng) -> FileCorruption {
     // The last frame of a file is the hardest to tell from a torn write.
     let from_end_max = [40, 1_000, 1 << 24, 1 << 24][pick(rng, 0, 3) as usize];
     FileCorruption {

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use highwater_sim_runtime::{chance, stream};
-use rand_chacha::ChaCha8Rng;
+use highwater_sim_runtime::{SimRng, chance, stream};
 
 use super::fault::draw_fault;
 use super::step::{MessageFault, MessageKind};
@@ -102,7 +101,7 @@ impl Plan {
 
     /// Adds a fault in which a follower loses the oldest segments of its logs. Usually also kills
     /// the leader while the follower refetches them, which exposes bugs in that path.
-    fn add_log_head_loss(&mut self, rng: &mut ChaCha8Rng) {
+    fn add_log_head_loss(&mut self, rng: &mut SimRng) {
         let place = self.nth_partition(pick(rng, 0, 1_000));
         let (at, down) = (pick_ms(rng, 1_000, 10_000), pick_ms(rng, 50, 2_000));
         let mut add = |at, who, fault| {
@@ -132,7 +131,7 @@ impl Plan {
 }
 
 impl TopicPlan {
-    pub(crate) fn replicate(&mut self, brokers: u8, rng: &mut ChaCha8Rng) {
+    pub(crate) fn replicate(&mut self, brokers: u8, rng: &mut SimRng) {
         self.replicas = if chance(rng, 850) {
             brokers.min(3)
         } else {
@@ -142,7 +141,7 @@ impl TopicPlan {
     }
 }
 
-fn draw_steps(plan: &Plan, families: &[&str], rng: &mut ChaCha8Rng) -> Vec<Step> {
+fn draw_steps(plan: &Plan, families: &[&str], rng: &mut SimRng) -> Vec<Step> {
     if families.is_empty() {
         return Vec::new();
     }
@@ -159,7 +158,7 @@ fn draw_steps(plan: &Plan, families: &[&str], rng: &mut ChaCha8Rng) -> Vec<Step>
     (0..count).map(one).collect()
 }
 
-fn draw_action(plan: &Plan, family: &str, rng: &mut ChaCha8Rng) -> Action {
+fn draw_action(plan: &Plan, family: &str, rng: &mut SimRng) -> Action {
     let who = draw_target(plan, rng);
     let lasts = pick_ms(rng, 100, 6_000);
     match family {
@@ -210,7 +209,7 @@ fn draw_action(plan: &Plan, family: &str, rng: &mut ChaCha8Rng) -> Action {
     }
 }
 
-pub(crate) fn draw_target(plan: &Plan, rng: &mut ChaCha8Rng) -> Target {
+pub(crate) fn draw_target(plan: &Plan, rng: &mut SimRng) -> Target {
     let place = plan.nth_partition(pick(rng, 0, 1_000));
     match pick(rng, 0, 9) {
         0..3 => Target::Node(pick(rng, 1, u64::from(plan.brokers)) as u8),
@@ -236,7 +235,7 @@ const MESSAGE_KINDS: [&str; 10] = [
 ];
 
 /// Draws a fault of one of the kinds of peer messages in `names`.
-pub(crate) fn draw_message(names: &[&str], who: Target, rng: &mut ChaCha8Rng) -> MessageRule {
+pub(crate) fn draw_message(names: &[&str], who: Target, rng: &mut SimRng) -> MessageRule {
     let name = names[pick(rng, 0, names.len() as u64 - 1) as usize];
     let late = MessageFault::Delay(pick_ms(rng, 50, 2_000));
     MessageRule {

@@ -3,8 +3,7 @@
 
 use std::time::Duration;
 
-use highwater_sim_runtime::{Tear, chance, stream};
-use rand_chacha::ChaCha8Rng;
+use highwater_sim_runtime::{SimRng, Tear, chance, stream};
 
 use super::{Action, Direction, Fault, Peers, Plan, Step, Target, pick, pick_ms};
 
@@ -25,7 +24,7 @@ impl Plan {
     }
 
     /// Forces an election, and crashes nodes right after they have voted in it.
-    fn add_election_crashes(&mut self, rng: &mut ChaCha8Rng) {
+    fn add_election_crashes(&mut self, rng: &mut SimRng) {
         let at = self.draw_start(rng);
         if chance(rng, 500) {
             // Every voter times out while it is isolated. Their pre-vote requests then arrive
@@ -51,7 +50,7 @@ impl Plan {
     }
 
     /// Suspends the controller until another one is elected, while clients change topics.
-    fn add_controller_suspend(&mut self, rng: &mut ChaCha8Rng) {
+    fn add_controller_suspend(&mut self, rng: &mut SimRng) {
         self.churn = true;
         let (at, lasts) = (self.draw_start(rng), pick_ms(rng, 1_500, 4_000));
         if chance(rng, 600) {
@@ -64,7 +63,7 @@ impl Plan {
     }
 
     /// Draws a time that leaves at least three seconds of the safety phase.
-    fn draw_start(&self, rng: &mut ChaCha8Rng) -> Duration {
+    fn draw_start(&self, rng: &mut SimRng) -> Duration {
         pick_ms(rng, 500, self.safety.as_millis() as u64 - 3_000)
     }
 

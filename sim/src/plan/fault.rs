@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use highwater_sim_runtime::{CrashPoint, Tear, chance};
-use rand_chacha::ChaCha8Rng;
+use highwater_sim_runtime::{CrashPoint, SimRng, Tear, chance};
 use serde::{Deserialize, Serialize};
 
 use super::{MarkFault, Qos2Step, pick, pick_ms};
@@ -329,14 +328,14 @@ pub struct SequentialFault {
 pub(super) const UNITS: [u64; 5] = [1, 7, 64, 512, 4_096];
 
 /// Draws which unsynced data survives a power loss.
-pub(crate) fn draw_tear(rng: &mut ChaCha8Rng) -> Tear {
+pub(crate) fn draw_tear(rng: &mut SimRng) -> Tear {
     let unit = UNITS[pick(rng, 0, 4) as usize];
     let keep_percent = [0, 50, 90][pick(rng, 0, 2) as usize];
     Tear { unit, keep_percent }
 }
 
 /// Draws a machine fault from `family`.
-pub(crate) fn draw_fault(family: &str, rng: &mut ChaCha8Rng) -> Fault {
+pub(crate) fn draw_fault(family: &str, rng: &mut SimRng) -> Fault {
     let down = pick_ms(rng, 10, 2_000);
     let lasts = pick_ms(rng, 50, 3_000);
     match family {

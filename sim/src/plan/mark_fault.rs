@@ -3,8 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use highwater_sim_runtime::{chance, stream};
-use rand_chacha::ChaCha8Rng;
+use highwater_sim_runtime::{SimRng, chance, stream};
 
 use super::fault::draw_tear;
 use super::{Action, Fault, Plan, SequentialFault, Step, pick, pick_ms};
@@ -44,7 +43,7 @@ impl MarkFault {
         }
     }
 
-    fn draw(rng: &mut ChaCha8Rng) -> Self {
+    fn draw(rng: &mut SimRng) -> Self {
         let (down, count) = (pick_ms(rng, 10, 1_000), 1);
         let fault = match pick(rng, 0, 10) {
             0..3 => Fault::Kill { down },

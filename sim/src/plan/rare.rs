@@ -3,8 +3,7 @@
 
 use std::time::Duration;
 
-use highwater_sim_runtime::{chance, stream};
-use rand_chacha::ChaCha8Rng;
+use highwater_sim_runtime::{SimRng, chance, stream};
 
 use super::cluster::draw_target;
 use super::{
@@ -21,14 +20,14 @@ struct Rare {
     permille: u32,
     /// Whether the fault also applies to single-node runs.
     single_node: bool,
-    draw: fn(&Plan, &mut ChaCha8Rng) -> Fault,
+    draw: fn(&Plan, &mut SimRng) -> Fault,
 }
 
 const fn rare(
     name: &'static str,
     permille: u32,
     single_node: bool,
-    draw: fn(&Plan, &mut ChaCha8Rng) -> Fault,
+    draw: fn(&Plan, &mut SimRng) -> Fault,
 ) -> Rare {
     Rare {
         name,
@@ -140,7 +139,7 @@ impl Plan {
 
     /// Isolates all brokers one after the other and reconnects them in a random order. Source:
     /// FoundationDB's swizzle.
-    fn swizzle(&mut self, rng: &mut ChaCha8Rng) {
+    fn swizzle(&mut self, rng: &mut SimRng) {
         let mut at = pick_ms(rng, 1_000, 8_000);
         let first = pick(rng, 0, 100) as u8;
         for nth in 0..self.brokers {
@@ -197,7 +196,7 @@ impl Plan {
     }
 }
 
-fn client_message(plan: &Plan, rng: &mut ChaCha8Rng) -> MessageRule {
+fn client_message(plan: &Plan, rng: &mut SimRng) -> MessageRule {
     let (_, api) = REQUESTS[pick(rng, 0, REQUESTS.len() as u64 - 1) as usize];
     // Half of the faults target the most frequent requests, Produce and Fetch.
     let api = if chance(rng, 500) { api % 2 } else { api };
@@ -223,14 +222,14 @@ fn client_message(plan: &Plan, rng: &mut ChaCha8Rng) -> MessageRule {
 }
 
 /// Draws a suspend that is usually, but not always, longer than the session timeout.
-fn suspend(plan: &Plan, rng: &mut ChaCha8Rng) -> Fault {
+fn suspend(plan: &Plan, rng: &mut SimRng) -> Fault {
     let lasts = plan.timeouts.session / 2 + pick_ms(rng, 100, 5_000);
     Fault::Suspend { lasts }
 }
 
 /// Draws a clock jump of one to ten hours. Producer state expires after a day, so two clocks must
 /// stay closer than that.
-fn step_clock(_: &Plan, rng: &mut ChaCha8Rng) -> Fault {
+fn step_clock(_: &Plan, rng: &mut SimRng) -> Fault {
     let hour = Duration::from_secs(3_600).as_millis() as u64;
     let ms = pick_ms(rng, hour, 10 * hour).as_millis() as i64;
     Fault::ClockStep {

@@ -4,9 +4,8 @@
 
 use std::time::Duration;
 
-use highwater_sim_runtime::{chance, stream};
+use highwater_sim_runtime::{SimRng, chance, stream};
 use kafka_protocol::records::Compression;
-use rand_chacha::ChaCha8Rng;
 
 use super::fault::{UNITS, draw_fault};
 use super::{
@@ -97,7 +96,7 @@ impl Plan {
 }
 
 impl TopicPlan {
-    pub(crate) fn draw(rng: &mut ChaCha8Rng) -> Self {
+    pub(crate) fn draw(rng: &mut SimRng) -> Self {
         Self {
             partitions: pick(rng, 1, 4) as i32,
             durability: if chance(rng, 150) {
@@ -118,7 +117,7 @@ impl TopicPlan {
 }
 
 impl ProducerPlan {
-    fn draw(rng: &mut ChaCha8Rng) -> Self {
+    fn draw(rng: &mut SimRng) -> Self {
         let version = pick(rng, 3, 12) as i16;
         let codec = CODECS[pick(rng, 0, 4) as usize];
         Self {
@@ -141,7 +140,7 @@ impl ProducerPlan {
     }
 }
 
-fn draw_sequential_faults(families: &[&'static str], rng: &mut ChaCha8Rng) -> Vec<SequentialFault> {
+fn draw_sequential_faults(families: &[&'static str], rng: &mut SimRng) -> Vec<SequentialFault> {
     if families.is_empty() {
         return Vec::new();
     }

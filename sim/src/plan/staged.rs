@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use highwater_sim_runtime::{chance, stream};
-use rand_chacha::ChaCha8Rng;
+use highwater_sim_runtime::{SimRng, chance, stream};
 
 use super::fault::draw_tear;
 use super::{
@@ -20,7 +19,7 @@ const FIRST: TopicPartition = TopicPartition {
 };
 
 /// Adds one kind of staged fault to a plan.
-type Add = fn(&mut Plan, &mut ChaCha8Rng);
+type Add = fn(&mut Plan, &mut SimRng);
 
 /// Each kind of staged fault: its random stream, and the share of cluster seeds in permille.
 const STAGED: [(&str, u32, Add); 4] = [
@@ -44,7 +43,7 @@ impl Plan {
 
     /// Allows unclean elections, and usually provokes one: the followers fall out of the ISR, and
     /// then the leader fails.
-    fn add_unclean_election(&mut self, rng: &mut ChaCha8Rng) {
+    fn add_unclean_election(&mut self, rng: &mut SimRng) {
         self.topics.iter_mut().for_each(|one| one.unclean = true);
         if !chance(rng, 800) {
             return;
@@ -73,7 +72,7 @@ impl Plan {
     }
 
     /// Adds power losses of the whole cluster.
-    fn add_outages(&mut self, rng: &mut ChaCha8Rng) {
+    fn add_outages(&mut self, rng: &mut SimRng) {
         if chance(rng, 300) {
             self.topics[0].durability = Durability::Replicated;
         }
@@ -89,7 +88,7 @@ impl Plan {
     }
 
     /// Makes a leader lose its page cache and return before it is fenced.
-    fn add_lossy_leader(&mut self, rng: &mut ChaCha8Rng) {
+    fn add_lossy_leader(&mut self, rng: &mut SimRng) {
         self.topics[0].durability = Durability::Replicated;
         let fault = Fault::Power {
             down: pick_ms(rng, 10, 200),
@@ -102,7 +101,7 @@ impl Plan {
 
     /// Begins the run with a follower that lags for longer than `watch/lag.rs` allows, and moves
     /// all other faults behind that, because they would excuse it.
-    fn add_slow_follower(&mut self, rng: &mut ChaCha8Rng) {
+    fn add_slow_follower(&mut self, rng: &mut SimRng) {
         let at = pick_ms(rng, 300, 800);
         let lasts = lag_limit(self) + pick_ms(rng, 700, 1_500);
         let target = Target::Follower(FIRST);
@@ -131,7 +130,7 @@ impl Plan {
     }
 
     /// Draws a time from which on `needed` is left of the safety phase.
-    pub(super) fn draw_time(&self, needed: Duration, rng: &mut ChaCha8Rng) -> Duration {
+    pub(super) fn draw_time(&self, needed: Duration, rng: &mut SimRng) -> Duration {
         let latest_ms = self.safety.saturating_sub(needed).as_millis() as u64;
         Duration::from_millis(pick(rng, 400, latest_ms.max(500) - 100))
     }

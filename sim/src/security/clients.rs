@@ -21,8 +21,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use highwater_sim_runtime::SimRng;
 use highwater_testbed::ClientError;
-use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use crate::exec;
@@ -290,12 +290,12 @@ fn leader_of(workload: &Workload, topic: &str) -> Option<u8> {
     Some(workload.cluster.partition(topic, 0)?.leader?.0 as u8)
 }
 
-fn any_broker(workload: &Workload, rng: &mut ChaCha8Rng) -> u8 {
+fn any_broker(workload: &Workload, rng: &mut SimRng) -> u8 {
     1 + (rng.next_u64() % u64::from(workload.plan.brokers)) as u8
 }
 
 /// Sleeps for a random time of at most `max`.
-async fn pause(rng: &mut ChaCha8Rng, max: Duration) {
+async fn pause(rng: &mut SimRng, max: Duration) {
     let micros = rng.next_u64() % (max.as_micros() as u64 + 1);
     exec::sleep(Duration::from_micros(micros)).await;
 }

@@ -14,10 +14,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_metadata::state::MetadataState;
-use highwater_sim_runtime::stream;
+use highwater_sim_runtime::{SimRng, stream};
 use highwater_testbed::ClientError;
 use kafka_protocol::protocol::Request;
-use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use super::route::Router;
@@ -38,7 +37,7 @@ type Inspected = Result<(), ClientError>;
 struct Inspector {
     workload: Rc<Workload>,
     route: Router,
-    rng: ChaCha8Rng,
+    rng: SimRng,
     topic: own_topic::OwnTopic,
     group: coordinators::OwnGroup,
     /// The leader that DescribeQuorum reported for each epoch of the metadata quorum.

@@ -11,9 +11,8 @@ use std::time::Duration;
 
 use highwater_protocol_admin::{CancelRebalance, DescribeRebalance, StartRebalance};
 use highwater_protocol_peer::Request;
-use highwater_sim_runtime::{chance, stream};
+use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_types::BrokerId;
-use rand_chacha::ChaCha8Rng;
 
 use self::check::RebalanceChecker;
 use super::{Phase, Workload, private_api, reconfigurer};
@@ -30,7 +29,7 @@ const FINISH_LIMIT: Duration = Duration::from_secs(90);
 
 struct Operator {
     workload: Rc<Workload>,
-    rng: ChaCha8Rng,
+    rng: SimRng,
     /// The only brokers that are ever decommissioned, so that three remain even if requests are late.
     candidates: Vec<BrokerId>,
 }

@@ -6,13 +6,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_metadata::settings::{Update, broker_key};
-use highwater_sim_runtime::{chance, stream};
+use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
 use highwater_types::BrokerId;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::CreatePartitionsRequest;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
-use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use super::route::Router;
@@ -39,7 +38,7 @@ const LOW_THROTTLE: u64 = 200_000;
 pub(crate) struct Reconfigurer {
     workload: Rc<Workload>,
     route: Router,
-    rng: ChaCha8Rng,
+    rng: SimRng,
     added_partition_count: usize,
 }
 

@@ -7,12 +7,11 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use highwater_sim_runtime::stream;
+use highwater_sim_runtime::{SimRng, stream};
 use highwater_testbed::{ClientError, KafkaConnection};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{FindCoordinatorRequest, MetadataRequest, TopicName};
 use kafka_protocol::protocol::{Request, StrBytes};
-use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use super::Workload;
@@ -52,7 +51,7 @@ impl Coordinator {
 pub(crate) struct Router {
     workload: Rc<Workload>,
     name: String,
-    rng: ChaCha8Rng,
+    rng: SimRng,
     clients: BTreeMap<u8, KafkaConnection>,
     /// Separate connections for Metadata and FindCoordinator, because those in `clients` may have
     /// requests in flight.

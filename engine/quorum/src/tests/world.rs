@@ -6,9 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_sim_runtime::{Tear, TestRuntime, stream};
+use highwater_sim_runtime::{SimRng, Tear, TestRuntime, stream};
 use highwater_types::BrokerId;
-use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use super::ledger::{TestMachine, Witness};
@@ -28,7 +27,7 @@ const SNAPSHOT: u8 = 6;
 
 /// The network between the nodes.
 struct Network {
-    rng: ChaCha8Rng,
+    rng: SimRng,
     is_bad: bool,
     /// The number of snapshots still to be dropped.
     lost_snapshots: u32,

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_sim_runtime::{chance, stream};
+use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
@@ -15,7 +15,6 @@ use kafka_protocol::messages::{
     SyncGroupRequest,
 };
 use kafka_protocol::protocol::StrBytes;
-use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use super::commits::{commit_request, committed};
@@ -40,7 +39,7 @@ pub(crate) struct Member {
     workload: Rc<Workload>,
     route: Router,
     name: String,
-    rng: ChaCha8Rng,
+    rng: SimRng,
     /// The member id that the coordinator assigned; empty while not a member.
     id: StrBytes,
 }

@@ -10,12 +10,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_sim_runtime::{chance, stream};
+use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{ApiKey, JoinGroupResponse};
 use kafka_protocol::protocol::StrBytes;
-use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use super::group::{ILLEGAL_GENERATION, REBALANCE_IN_PROGRESS, UNKNOWN_MEMBER_ID};
@@ -42,7 +41,7 @@ struct Member {
 
 struct StaticGroup {
     workload: Rc<Workload>,
-    rng: ChaCha8Rng,
+    rng: SimRng,
     members: [Member; 2],
     /// The generation in which both members got their assignments.
     stable: Option<i32>,

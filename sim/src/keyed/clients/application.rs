@@ -7,9 +7,8 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-use highwater_sim_runtime::{chance, stream};
+use highwater_sim_runtime::{SimRng, chance, stream};
 use kafka_protocol::messages::EndTxnRequest;
-use rand_chacha::ChaCha8Rng;
 
 use super::producer::Batch;
 use super::{Interrupted, KeyedProducer, TransactionalProducer, below, fetch, pause, plan_of};
@@ -30,7 +29,7 @@ pub(super) struct Application {
     workload: Rc<Workload>,
     number: u16,
     plan: WriterPlan,
-    rng: ChaCha8Rng,
+    rng: SimRng,
     /// The next offset to consume; `None` if it must be fetched from the group coordinator.
     position: Option<i64>,
     /// Requests of the previous transaction that are sent during the next one.

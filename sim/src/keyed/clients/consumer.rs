@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use highwater_sim_runtime::{chance, stream};
+use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
 use kafka_protocol::messages::FetchRequest;
-use rand_chacha::ChaCha8Rng;
 
 use super::fetch::{self, OFFSET_OUT_OF_RANGE, READ_COMMITTED};
 use super::{below, pause, plan_of};
@@ -32,7 +31,7 @@ pub(super) struct CommittedConsumer {
     workload: Rc<Workload>,
     route: Router,
     name: String,
-    rng: ChaCha8Rng,
+    rng: SimRng,
     plan: ReaderPlan,
     version: i16,
     bytes_max: i32,

@@ -5,14 +5,13 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use highwater_sim_runtime::{chance, stream};
+use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
 use kafka_protocol::messages::{
     InitProducerIdRequest, ProduceRequest, ProduceResponse, TransactionalId,
 };
 use kafka_protocol::protocol::StrBytes;
 use kafka_protocol::records::Compression;
-use rand_chacha::ChaCha8Rng;
 
 use super::{Interrupted, RETRY_BACKOFF};
 use crate::exec;
@@ -50,7 +49,7 @@ pub(crate) struct KeyedProducer {
     pub(super) route: Router,
     pub(super) name: String,
     pub(super) number: u16,
-    pub(super) rng: ChaCha8Rng,
+    pub(super) rng: SimRng,
     /// The Produce API version.
     pub(super) version: i16,
     pub(super) codec: Compression,

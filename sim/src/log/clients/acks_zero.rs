@@ -8,10 +8,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_sim_runtime::{chance, stream};
+use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
 use kafka_protocol::messages::ApiVersionsRequest;
-use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use super::producer::produce_request;
@@ -28,7 +27,7 @@ const NUMBER: u16 = 2_000;
 struct AcksZeroProducer {
     workload: Rc<Workload>,
     producer: SingleProducer,
-    rng: ChaCha8Rng,
+    rng: SimRng,
     sent: u64,
 }
 

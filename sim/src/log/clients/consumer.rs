@@ -8,11 +8,10 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use highwater_sim_runtime::{chance, stream};
+use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use kafka_protocol::protocol::StrBytes;
-use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use super::delete_records::acknowledged_end;
@@ -63,7 +62,7 @@ pub(crate) struct Consumer {
     workload: Rc<Workload>,
     route: Router,
     name: String,
-    rng: ChaCha8Rng,
+    rng: SimRng,
     cursors: BTreeMap<TopicPartition, Cursor>,
     bytes_max: i32,
     /// The fetch session with each broker; `None` if the consumer does not use sessions.

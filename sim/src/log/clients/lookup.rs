@@ -4,12 +4,11 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use highwater_sim_runtime::stream;
+use highwater_sim_runtime::{SimRng, stream};
 use highwater_testbed::ClientError;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{BrokerId, ListOffsetsRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
-use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use crate::exec;
@@ -40,7 +39,7 @@ pub(crate) async fn run(workload: Rc<Workload>) {
 async fn round(
     workload: &Workload,
     route: &mut Router,
-    rng: &mut ChaCha8Rng,
+    rng: &mut SimRng,
 ) -> Result<(), ClientError> {
     let places = workload.plain_partitions();
     let place = places[(rng.next_u64() % places.len() as u64) as usize];

@@ -4,10 +4,9 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
-use highwater_sim_runtime::{chance, stream};
+use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
 use highwater_types::{Offset, TopicIdPartition};
-use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use super::consumer::{FetchPosition, fetch_request};
@@ -47,7 +46,7 @@ const REWIND_FETCHES: usize = 10;
 struct MinBytesConsumer {
     workload: Rc<Workload>,
     route: Router,
-    rng: ChaCha8Rng,
+    rng: SimRng,
     place: TopicPartition,
     /// The positions of the last fetches, oldest first, and then the next one.
     positions: VecDeque<i64>,

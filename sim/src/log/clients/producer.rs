@@ -9,12 +9,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_sim_runtime::{chance, stream};
+use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{ProduceRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
-use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use crate::exec;
@@ -65,7 +64,7 @@ pub(crate) struct Producer {
     name: String,
     number: u16,
     plan: ProducerPlan,
-    rng: ChaCha8Rng,
+    rng: SimRng,
     /// The producer id and epoch from InitProducerId, kept across reconnects and broker restarts.
     id: Option<(i64, i16)>,
     queues: BTreeMap<TopicPartition, PartitionQueue>,

@@ -3,14 +3,13 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use highwater_sim_runtime::{chance, stream};
+use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
 use kafka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
 use kafka_protocol::messages::{AlterPartitionReassignmentsRequest, BrokerId, TopicName};
 use kafka_protocol::protocol::StrBytes;
-use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use crate::exec;
@@ -44,7 +43,7 @@ pub(crate) async fn run(workload: Rc<Workload>) {
 
 /// Draws a target replica set for `place`, large enough that no fault of the plan loses its
 /// records.
-fn target(workload: &Workload, place: TopicPartition, rng: &mut ChaCha8Rng) -> Vec<i32> {
+fn target(workload: &Workload, place: TopicPartition, rng: &mut SimRng) -> Vec<i32> {
     let topic = workload.plan.topic(place);
     let mut brokers: Vec<i32> = (1..=i32::from(workload.plan.brokers)).collect();
     for at in (1..brokers.len()).rev() {

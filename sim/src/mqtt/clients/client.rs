@@ -5,9 +5,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_protocol_mqtt::Version;
-use highwater_sim_runtime::stream;
+use highwater_sim_runtime::{SimRng, stream};
 use highwater_testbed::{ClientError, MqttConnection};
-use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use super::connection::ClientConnection;
@@ -25,7 +24,7 @@ pub(super) struct MqttClient {
     workload: Rc<Workload>,
     name: String,
     plan: MqttClientPlan,
-    rng: ChaCha8Rng,
+    rng: SimRng,
     state: ClientState,
     vanishes_at: Duration,
 }
@@ -46,7 +45,7 @@ pub(super) struct Context<'a> {
     pub workload: &'a Workload,
     /// The client's name in the trace and in [`Workload::busy`].
     pub name: &'a str,
-    pub rng: &'a mut ChaCha8Rng,
+    pub rng: &'a mut SimRng,
     pub socket: MqttConnection,
     /// The connection's index in the history.
     pub connection: usize,
@@ -205,10 +204,10 @@ impl Context<'_> {
     }
 }
 
-fn draw_version(rng: &mut ChaCha8Rng) -> Version {
+fn draw_version(rng: &mut SimRng) -> Version {
     one_of(rng, &[Version::V311, Version::V5, Version::V5])
 }
 
-pub(super) fn pause(rng: &mut ChaCha8Rng, max: Duration) -> Duration {
+pub(super) fn pause(rng: &mut SimRng, max: Duration) -> Duration {
     Duration::from_micros(rng.next_u64() % (max.as_micros() as u64 + 1))
 }

@@ -2,8 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use highwater_protocol_mqtt::{Properties, Property, QoS};
-use highwater_sim_runtime::chance;
-use rand_chacha::ChaCha8Rng;
+use highwater_sim_runtime::{SimRng, chance};
 use rand_chacha::rand_core::RngCore;
 
 use crate::exec;
@@ -32,12 +31,12 @@ pub(crate) const SHARED_TOPICS: &str = "a/#";
 pub(super) const UNSHARED_FILTERS: [&str; 4] = ["b/#", "b/y", "/a", "$own/#"];
 
 /// Picks one of `items`.
-pub(crate) fn one_of<T: Copy>(rng: &mut ChaCha8Rng, items: &[T]) -> T {
+pub(crate) fn one_of<T: Copy>(rng: &mut SimRng, items: &[T]) -> T {
     items[(rng.next_u64() % items.len() as u64) as usize]
 }
 
 /// Draws a QoS.
-pub(super) fn any_qos(rng: &mut ChaCha8Rng) -> QoS {
+pub(super) fn any_qos(rng: &mut SimRng) -> QoS {
     one_of(rng, &[QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce])
 }
 
@@ -69,7 +68,7 @@ impl Message {
 
 impl MessageProperties {
     /// Draws properties for a message whose payload is ASCII.
-    pub(super) fn draw(rng: &mut ChaCha8Rng, expiry_s: u32) -> Self {
+    pub(super) fn draw(rng: &mut SimRng, expiry_s: u32) -> Self {
         if chance(rng, 500) {
             return Self::default();
         }
@@ -159,7 +158,7 @@ pub(crate) fn address_record(
     record: &mut SentRecord,
     place: TopicPartition,
     history: &mut MqttHistory,
-    rng: &mut ChaCha8Rng,
+    rng: &mut SimRng,
 ) {
     if chance(rng, 100) {
         let keys: [Option<&[u8]>; 5] = [

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use highwater_metadata::acl::Permission;
 use highwater_protocol_admin::GRACE_PERIOD_TAG;
-use highwater_sim_runtime::{chance, stream};
+use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use kafka_protocol::messages::alter_user_scram_credentials_request::{
@@ -19,7 +19,6 @@ use kafka_protocol::messages::{
     DescribeUserScramCredentialsRequest, MetadataRequest,
 };
 use kafka_protocol::protocol::Request;
-use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use super::acls::{ACLS, FIRST_CHANGING};
@@ -51,7 +50,7 @@ const GRACE_MS: u64 = 800;
 pub struct Admin {
     checker: Rc<Checker>,
     route: Router,
-    rng: ChaCha8Rng,
+    rng: SimRng,
 }
 
 impl Admin {

@@ -9,11 +9,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_metadata::acl::Operation;
-use highwater_sim_runtime::{chance, stream};
+use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
 use highwater_types::{Principal, ProducerId};
 use kafka_protocol::messages::MetadataRequest;
-use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use super::acls::{Access, Resource};
@@ -40,7 +39,7 @@ pub struct KafkaTenant {
     checker: Rc<Checker>,
     user: User,
     name: String,
-    rng: ChaCha8Rng,
+    rng: SimRng,
     /// The last SCRAM login that succeeded.
     recording: Option<Recording>,
     /// The next offset to fetch from each topic.

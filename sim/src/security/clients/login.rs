@@ -1,9 +1,8 @@
 //! The client's side of a login, for both protocols.
 
 use highwater_sasl::{Mechanism, ScramClient, ServerSignature, plain_message};
-use highwater_sim_runtime::chance;
+use highwater_sim_runtime::{SimRng, chance};
 use highwater_testbed::ClientError;
-use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use super::users::{PASSWORD_COUNT, PASSWORD_WITH_GRACE, User};
@@ -68,7 +67,7 @@ impl BoundPassword {
 impl Login {
     /// Starts a login on the broker `node`. During the faults, the password may be an old one, or
     /// one that was never set.
-    pub fn new(checker: &Checker, rng: &mut ChaCha8Rng, node: u8, user: User, scram: bool) -> Self {
+    pub fn new(checker: &Checker, rng: &mut SimRng, node: u8, user: User, scram: bool) -> Self {
         let may_guess =
             checker.workload.phase.get() == Phase::Faults && User::TENANTS.contains(&user);
         let (current, _) = checker.model.borrow().acknowledged(Entry::Password(user));

@@ -10,9 +10,8 @@ use std::time::Duration;
 
 use highwater_metadata::quotas::QuotaKey;
 use highwater_protocol_mqtt::{QoS, ReasonCode, Version};
-use highwater_sim_runtime::{chance, stream};
+use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
-use rand_chacha::ChaCha8Rng;
 
 use super::connection::{Connection, LoginResult, fetch_request, fetched_partition};
 use super::login::Login;
@@ -54,7 +53,7 @@ struct Transfer {
 pub struct MeteredClient {
     checker: Rc<Checker>,
     key: QuotaKey,
-    rng: ChaCha8Rng,
+    rng: SimRng,
     connection_count: usize,
     /// The broker and incarnation of `transfers`, and a window that starts at the last of them.
     process: Option<((u8, u64), Window)>,

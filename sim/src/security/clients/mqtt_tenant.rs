@@ -8,9 +8,8 @@ use std::time::Duration;
 
 use highwater_metadata::acl::Operation;
 use highwater_protocol_mqtt::{QoS, ReasonCode, Version};
-use highwater_sim_runtime::{chance, stream};
+use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
-use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use super::acls::{Access, Resource};
@@ -44,7 +43,7 @@ pub struct MqttTenant {
     owners: Owners,
     user: User,
     name: String,
-    rng: ChaCha8Rng,
+    rng: SimRng,
     /// The last SCRAM login that succeeded.
     recording: Option<Recording>,
     /// The client ids that [`MqttTenant::intrude`] has sent.

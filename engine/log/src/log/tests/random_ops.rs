@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use highwater_runtime::Kv;
 use highwater_runtime::task::{Either, select_biased};
-use highwater_sim_runtime::{Tear, stream};
-use rand_chacha::ChaCha8Rng;
+use highwater_sim_runtime::{SimRng, Tear, stream};
 use rand_chacha::rand_core::RngCore;
 
 use super::model::{Batch, Model};
@@ -17,7 +16,7 @@ use crate::AppendError;
 
 pub(super) struct Run {
     pub seed: u64,
-    rng: ChaCha8Rng,
+    rng: SimRng,
     pub rt: TestRuntime,
     kv: Option<Kv>,
     pub log: TestLog,

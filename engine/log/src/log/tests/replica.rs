@@ -1,9 +1,8 @@
 //! Tests of replication from a leader's log to a follower's log.
 
 use highwater_runtime::DiskErrorKind;
-use highwater_sim_runtime::stream;
+use highwater_sim_runtime::{SimRng, stream};
 use highwater_types::{SegmentBoundary, SegmentNo};
-use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use super::*;
@@ -76,7 +75,7 @@ fn assert_equal(leader: (&TestRuntime, &TestLog), follower: (&TestRuntime, &Test
 }
 
 /// One random step of a leader.
-fn lead(log: &mut TestLog, replicated: Offset, rng: &mut ChaCha8Rng, sequences: &mut [i32; 3]) {
+fn lead(log: &mut TestLog, replicated: Offset, rng: &mut SimRng, sequences: &mut [i32; 3]) {
     let mut below = |limit: u64| rng.next_u64() % limit;
     match below(20) {
         0 => drop(log.roll(NOW_MS + below(1000) as i64)),

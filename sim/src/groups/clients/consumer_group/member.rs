@@ -8,11 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use highwater_sim_runtime::{chance, stream};
+use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::{Request, StrBytes};
-use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use super::subscription::{NAMED_COUNT, SUBSCRIPTIONS, Subscription};
@@ -58,7 +57,7 @@ pub(super) struct Member {
     pub plan: MemberPlan,
     pub number: usize,
     pub route: Router,
-    pub rng: ChaCha8Rng,
+    pub rng: SimRng,
     /// Whether the current process uses the classic protocol.
     pub is_classic: bool,
     pub subscription: &'static Subscription,

@@ -1,8 +1,7 @@
 //! The records and batches that a producer creates.
 
 use bytes::Bytes;
-use highwater_sim_runtime::chance;
-use rand_chacha::ChaCha8Rng;
+use highwater_sim_runtime::{SimRng, chance};
 use rand_chacha::rand_core::RngCore;
 
 use super::{Batch, Producer};
@@ -102,8 +101,8 @@ impl Producer {
 
 /// Makes the key or the value of `record`, and perhaps a header value, null or empty. The record
 /// keeps its [`SentRecord::id`].
-fn clear_fields(record: &mut SentRecord, rng: &mut ChaCha8Rng) {
-    let null_or_empty = |rng: &mut ChaCha8Rng| chance(rng, 500).then(Bytes::new);
+fn clear_fields(record: &mut SentRecord, rng: &mut SimRng) {
+    let null_or_empty = |rng: &mut SimRng| chance(rng, 500).then(Bytes::new);
     if chance(rng, 700) {
         record.key = std::mem::replace(&mut record.value, null_or_empty(rng))
     } else {

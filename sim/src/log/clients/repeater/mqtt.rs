@@ -8,9 +8,8 @@ use highwater_protocol_mqtt::{
     Ack, Connect, Packet, Properties, Publish, QoS, ReasonCode, Sender, Subscribe,
     SubscribeFilters, SubscriptionOptions, Version,
 };
-use highwater_sim_runtime::stream;
+use highwater_sim_runtime::{SimRng, stream};
 use highwater_testbed::{ClientError, MqttConnection};
-use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use super::{Ledger, PAUSE, REPEAT_COUNT};
@@ -50,7 +49,7 @@ pub(super) async fn run(workload: Rc<Workload>, ledger: Rc<Ledger>) {
 async fn publish(
     workload: &Workload,
     ledger: &Ledger,
-    rng: &mut ChaCha8Rng,
+    rng: &mut SimRng,
 ) -> Result<(), ClientError> {
     let node = 1 + rng.next_u64() % u64::from(workload.plan.brokers);
     let mut connection = Connection::open(workload, node).await?;

@@ -9,9 +9,8 @@ use highwater_protocol_mqtt::{
     Ack, ConnAck, Connect, Packet, Properties, Property, Publish, QoS, ReasonCode, Sender, SubAck,
     Subscribe,
 };
-use highwater_sim_runtime::{chance, stream};
+use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::{ClientError, MqttConnection};
-use rand_chacha::ChaCha8Rng;
 
 use super::{NAME, RemoteBroker};
 use crate::history::{Failure, TopicPartition};
@@ -44,7 +43,7 @@ pub(super) struct RemoteConnection {
     broker: Rc<RemoteBroker>,
     socket: MqttConnection,
     number: u64,
-    rng: ChaCha8Rng,
+    rng: SimRng,
     is_connected: bool,
     /// Whether the CONNECT had the bridge flag, which stands for No Local before MQTT 5.
     is_bridge: bool,
