@@ -14,7 +14,7 @@ use highwater_real_runtime::RealDisk;
 use highwater_real_runtime::net::RealListener;
 use highwater_real_runtime::runtime::RealRuntime;
 use highwater_runtime::ListenerBackend;
-use highwater_server::{Server, unless_superseded};
+use highwater_server::{Server, unless_rejected};
 use highwater_types::BrokerId;
 
 use crate::bridge_dialer::HostDialer;
@@ -130,9 +130,9 @@ impl Instance {
         http.serve(&server, runtime).await?;
         if let Some((_, cluster)) = &plan.cluster {
             let broker = server.broker();
-            unless_superseded(broker, await_unfenced(broker))
+            unless_rejected(broker, await_unfenced(broker))
                 .await
-                .map_err(|error| start_error::superseded(&error))?;
+                .map_err(|error| start_error::rejected(&error))?;
             // In a two-node cluster only one node is a voter; a non-voter also serves clients. The
             // configured node list may be stale if the cluster has shrunk.
             let nodes = if report.is_new {
@@ -161,8 +161,8 @@ impl Instance {
     /// # Errors
     /// The cluster was recovered without this node. Drop the instance.
     pub async fn run_until<T>(&self, stop: impl Future<Output = T>) -> Result<T, NodeError> {
-        let stopped = unless_superseded(self.server.broker(), stop).await;
-        stopped.map_err(|error| start_error::superseded(&error))
+        let stopped = unless_rejected(self.server.broker(), stop).await;
+        stopped.map_err(|error| start_error::rejected(&error))
     }
 
     /// Begins the shutdown: see [`Server::drain`].

@@ -106,8 +106,11 @@ pub(crate) fn why(error: &io::Error) -> String {
     }
 }
 
-/// The cluster was recovered without this node, which was starting or running.
-pub(crate) fn superseded(error: &StartError) -> NodeError {
+/// The cluster rejected this node, which was starting or running.
+pub(crate) fn rejected(error: &StartError) -> NodeError {
+    if let StartError::Level(_) = error {
+        return NodeError::failed(format!("{error}."));
+    }
     NodeError::failed(format!(
         "{error}. If that recovery used this node's inventory, run `highwater cluster recover` \
          here too. Otherwise move the data directory aside, because it may hold records that the \
@@ -165,7 +168,10 @@ pub(crate) fn startup_failed(error: &StartError, dir: &str) -> NodeError {
         }
         StartError::MetadataMissing { .. } => (NodeErrorKind::Corrupt, "Nothing was changed"),
         StartError::RecoveryPending => (NodeErrorKind::Failed, "Run that command again"),
-        StartError::Superseded(_) => return superseded(error),
+        StartError::Superseded(_) => return rejected(error),
+        StartError::Level(_) | StartError::DataDir(DataDirError::Level(_)) => {
+            (NodeErrorKind::Failed, "No log was opened")
+        }
         StartError::EmptyMember => (
             NodeErrorKind::Failed,
             "List them in --cluster, and this broker will replicate all data from them",

@@ -11,7 +11,7 @@ use highwater_partition::{Partition, ReadySet};
 use highwater_protocol_peer::{Request, Response};
 use highwater_runtime::task::timeout;
 use highwater_runtime::{Listener, Lock, Reader, Runtime, ShareMonitor, Writer, error};
-use highwater_types::{BrokerId, LeaderEpoch, TopicId, TopicIdPartition, plant};
+use highwater_types::{BrokerId, ClusterLevel, LeaderEpoch, TopicId, TopicIdPartition, plant};
 
 use crate::accepted::Accepted;
 use crate::backup::Backups;
@@ -150,6 +150,16 @@ impl Broker {
     /// The cluster's metadata, as far as this broker has applied it.
     pub fn metadata(&self) -> &Metadata {
         &self.ctx.metadata
+    }
+
+    /// The cluster level at which this broker may write, send and advertise. It is committed, and
+    /// durable in the data directory. Readers and handlers must accept every supported level,
+    /// because other brokers may be ahead.
+    pub fn level(&self) -> ClusterLevel {
+        self.ctx
+            .data_dir
+            .level()
+            .min(self.ctx.metadata.state().level())
     }
 
     /// Whether this is a single-node broker. That can only change with a restart.

@@ -9,9 +9,9 @@ use highwater_metadata::Metadata;
 use highwater_metadata::rebalance::Rebalance;
 use highwater_metadata::settings::BrokerSettings;
 use highwater_metadata::settings::TierSettings;
-use highwater_protocol_peer::{Handlers, Pending, Request, Response};
+use highwater_protocol_peer::{Handlers, Join, Pending, Request, Response};
 use highwater_runtime::{Kv, Lock, Runtime, ShareMonitor};
-use highwater_types::{Endpoint, Offset, TopicIdPartition};
+use highwater_types::{ClusterLevel, Endpoint, Offset, TopicIdPartition, UnsupportedLevel};
 
 use crate::catalog::Catalog;
 use crate::config::BrokerConfig;
@@ -198,6 +198,25 @@ impl BrokerContext {
             incarnation: self.runtime.incarnation(),
             connection: 0,
         }
+    }
+
+    /// This node's request to join the quorum as a learner, or to become a `voter`.
+    pub(crate) fn join_request(&self, voter: bool) -> Join {
+        Join {
+            node: self.metadata.broker(),
+            address: self.address.clone(),
+            voter,
+            levels: self.metadata.supported_levels(),
+        }
+    }
+
+    /// Signals that the process must end, because the controller has rejected it at `level`.
+    pub(crate) fn report_unsupported(&self, level: ClusterLevel) {
+        self.runtime.mark("upgrade.rejected-by-controller");
+        let supported = self.metadata.supported_levels();
+        self.metadata
+            .unsupported_level()
+            .set(UnsupportedLevel { level, supported });
     }
 
     /// Whether the caller is the currently registered incarnation of its broker.

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_protocol_peer::{
-    AlterIsr, Caller, Discover, Discovered, Heartbeat, Join, PeerRejection, Registration,
-    ReportLogEnds, ReportLost, ReportSealed, ReportUnreadable, Request, Response,
+    AlterIsr, Caller, Discover, Discovered, Heartbeat, PeerRejection, Registration, ReportLogEnds,
+    ReportLost, ReportSealed, ReportUnreadable, Request, Response,
 };
 use highwater_runtime::task::{Either, select_biased, timeout};
 use highwater_runtime::{DiskError, LogLimiter, error};
@@ -216,11 +216,7 @@ impl ControllerClient {
                 None => {
                     // That node may have to vote for this one without knowing its address: see
                     // `Controller::learn_peer_address`.
-                    let call = Join {
-                        node: ctx.metadata.broker(),
-                        address: ctx.address.clone(),
-                        voter: true,
-                    };
+                    let call = ctx.join_request(true);
                     let _ = peers.call(node, call, DISCOVER_TIMEOUT).await;
                 }
             }

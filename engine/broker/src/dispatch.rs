@@ -8,7 +8,7 @@ use highwater_protocol_peer::{
     AnyResponse, Discover, Discovered, EncodedRequest, Handlers, HasMqttClients, Notice,
     PeerRejection, Pending, ReplicaFetch, ReportBudget,
 };
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, LevelRange};
 
 use crate::context::BrokerContext;
 use crate::peer::{Caller, Service};
@@ -18,6 +18,7 @@ use crate::{Broker, Frontend, access, repair};
 /// node belongs to a cluster.
 pub(crate) struct PeerDispatcher {
     node: BrokerId,
+    levels: LevelRange,
     /// Whether the data directory had no metadata at startup.
     was_empty: bool,
     /// Members of a cluster connect to this node although it has no cluster: see
@@ -27,9 +28,10 @@ pub(crate) struct PeerDispatcher {
 }
 
 impl PeerDispatcher {
-    pub(crate) fn new(node: BrokerId, was_empty: bool) -> Arc<Self> {
+    pub(crate) fn new(node: BrokerId, levels: LevelRange, was_empty: bool) -> Arc<Self> {
         Arc::new(Self {
             node,
+            levels,
             was_empty,
             is_expected_member: Arc::default(),
             broker: OnceLock::new(),
@@ -64,6 +66,7 @@ impl Service for PeerDispatcher {
                 node: self.node,
                 cluster: None,
                 leader: None,
+                levels: self.levels,
             }))
         };
         Box::pin(ready(response))
@@ -144,6 +147,7 @@ fn handle_discover(ctx: &BrokerContext) -> Discovered {
             .has_cluster_id()
             .then(|| state.cluster_id().to_string()),
         leader,
+        levels: ctx.metadata.supported_levels(),
     }
 }
 
@@ -171,9 +175,13 @@ mod tests {
             let decoded = Input::decode(out.into_parts().concat().into(), Discovered::take);
             Ok(decoded.expect("it was encoded").cluster)
         };
-        let empty = PeerDispatcher::new(BrokerId(2), true);
+        let empty = PeerDispatcher::new(BrokerId(2), LevelRange::RELEASED, true);
         assert_eq!(discover(&empty), Ok(None));
-        let starting = discover(&PeerDispatcher::new(BrokerId(2), false));
+        let starting = discover(&PeerDispatcher::new(
+            BrokerId(2),
+            LevelRange::RELEASED,
+            false,
+        ));
         assert!(matches!(starting, Err(PeerRejection::Unavailable(_))));
         empty.is_expected_member.store(true, Ordering::Relaxed);
         assert!(matches!(

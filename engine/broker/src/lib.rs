@@ -105,9 +105,8 @@ pub use controller_client::ControllerCallError;
 pub use counters::{BrokerCounters, CleanerCounters, ListenerCounters};
 pub use frontend::Frontend;
 pub use key_index::{DIR as KEY_INDEX_DIR, KeyFilter, KeyMatch};
-pub use lifecycle::start::{
-    KV_DIR, RECOVERY_DONE_FILE, RECOVERY_PENDING_FILE, StartError, Startup,
-};
+pub use lifecycle::start::{KV_DIR, RECOVERY_DONE_FILE, RECOVERY_PENDING_FILE, Startup};
+pub use lifecycle::start_error::StartError;
 pub use limits::disk_space::DiskSpace;
 pub use limits::memory_pool::{MemoryHolder, MemoryPool, Reservation};
 pub use limits::ownerless_retained::OwnerlessRetained;

@@ -7,6 +7,7 @@
 
 mod field;
 mod input;
+mod level_types;
 mod macros;
 mod output;
 mod remote_types;

@@ -16,7 +16,8 @@ use bytes::{Buf, BufMut};
 use highwater_codec::{Field, Input, Output};
 use highwater_sasl::MockKey;
 use highwater_types::{
-    BrokerId, Endpoint, LeaderEpoch, Offset, Principal, SealedSegment, SegmentNo, TopicId,
+    BrokerId, ClusterLevel, Endpoint, LeaderEpoch, LevelRange, Offset, Principal, SealedSegment,
+    SegmentNo, TopicId,
 };
 
 use crate::settings::{Configs, Durability};
@@ -49,9 +50,7 @@ const REBALANCE_CHANGED: u8 = 30;
 const DECOMMISSION_CHANGED: u8 = 31;
 const TIER_CHANGED: u8 = 32;
 const BACKUPS_CHANGED: u8 = 33;
-
-/// The version that this code writes and reads.
-pub const VERSION: u8 = 7;
+const LEVEL_CHANGED: u8 = 34;
 
 /// Written for "no broker": -1 as a signed number, as in Kafka.
 const NO_BROKER: u32 = u32::MAX;
@@ -148,6 +147,7 @@ pub fn encode(record: &MetadataRecord, out: &mut Vec<u8>) {
             out.put_u8(CREDENTIAL_CHANGED);
             security::put_change(change, out);
         }
+        MetadataRecord::LevelChanged { level } => out.put_slice(&[LEVEL_CHANGED, level.0]),
         MetadataRecord::UsersInitialized => out.put_u8(USERS_INITIALIZED),
         MetadataRecord::ClusterRecovered { id } => {
             out.put_u8(CLUSTER_RECOVERED);
@@ -205,11 +205,11 @@ pub fn encode(record: &MetadataRecord, out: &mut Vec<u8>) {
     }
 }
 
-/// The bytes of one commit: `version u8 | record_count u32 | record*`.
+/// The bytes of one commit: `level u8 | record_count u32 | record*`.
 #[must_use]
-pub fn encode_all(records: &[MetadataRecord]) -> Vec<u8> {
+pub fn encode_all(level: ClusterLevel, records: &[MetadataRecord]) -> Vec<u8> {
     let mut out = Vec::with_capacity(256);
-    out.put_u8(VERSION);
+    out.put_u8(level.0);
     out.put_u32(u32::try_from(records.len()).expect("a commit has few records"));
     for record in records {
         encode(record, &mut out);
@@ -217,11 +217,17 @@ pub fn encode_all(records: &[MetadataRecord]) -> Vec<u8> {
     out
 }
 
+/// The cluster level at which a commit or snapshot was written; `None` if `input` is empty.
+#[must_use]
+pub fn level_of(input: &[u8]) -> Option<ClusterLevel> {
+    input.first().copied().map(ClusterLevel)
+}
+
 /// Reads what [`encode_all`] wrote; `None` for other bytes.
 #[must_use]
 pub fn decode_all(input: &[u8]) -> Option<Vec<MetadataRecord>> {
-    let (&version, rest) = input.split_first()?;
-    if version != VERSION {
+    let (&level, rest) = input.split_first()?;
+    if !LevelRange::WITH_TESTING.contains(ClusterLevel(level)) {
         return None;
     }
     let (count, mut rest) = rest.split_first_chunk()?;
@@ -308,6 +314,9 @@ pub fn decode(input: &mut &[u8]) -> Option<MetadataRecord> {
         CREDENTIAL_CHANGED => MetadataRecord::CredentialChanged {
             change: security::change(input)?,
         },
+        LEVEL_CHANGED => MetadataRecord::LevelChanged {
+            level: ClusterLevel(input.try_get_u8().ok()?),
+        },
         USERS_INITIALIZED => MetadataRecord::UsersInitialized,
         CLUSTER_RECOVERED => MetadataRecord::ClusterRecovered {
             id: RecoveryId {
@@ -384,6 +393,7 @@ fn put_broker(broker: &BrokerState, out: &mut Vec<u8>) {
     if let Some(rack) = &broker.rack {
         put_text(rack, out);
     }
+    put_field(&broker.release, out);
     out.put_slice(&[u8::from(broker.fenced), u8::from(broker.leaving)]);
 }
 
@@ -410,6 +420,7 @@ fn broker(input: &mut &[u8]) -> Option<BrokerState> {
         endpoints,
         address,
         rack,
+        release: field(input)?,
         fenced: flag(input)?,
         leaving: flag(input)?,
     })

@@ -2,7 +2,7 @@
 //!
 //! [`settings`] is the registry of all accepted keys. [`state`] is a pure state machine: commands
 //! return records, and the state changes only by applying records. The broker uses [`Metadata`],
-//! which `ledger` connects to the quorum.
+//! which `state_machine` connects to the quorum.
 
 #![forbid(unsafe_code)]
 

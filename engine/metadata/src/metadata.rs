@@ -19,6 +19,7 @@ use crate::state_machine::{
 };
 
 mod cluster;
+mod level;
 mod open;
 mod producers;
 mod quotas;
@@ -205,13 +206,13 @@ impl Metadata {
     ) -> Result<(T, Applied), CommitError<E>> {
         let Shared {
             runtime,
-            state_machine: ledger,
+            state_machine,
             ..
         } = &*self.shared;
         let deadline = runtime.mono() + COMMIT_LIMIT;
         let (term, ran) = loop {
             let update = {
-                let mut inner = ledger.lock();
+                let mut inner = state_machine.lock();
                 match inner.availability() {
                     Availability::Leader(term) => {
                         let room = |bytes| self.check_space(bytes);

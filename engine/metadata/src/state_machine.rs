@@ -16,8 +16,10 @@ use std::sync::{Arc, MutexGuard};
 use bytes::Bytes;
 use highwater_quorum::{Committed, Machine, OpenError as ReadStateError, Role, read_log};
 use highwater_runtime::task::oneshot;
-use highwater_runtime::{Disk, DiskError, Lock};
-use highwater_types::{BrokerId, TopicIdPartition, plant};
+use highwater_runtime::{Disk, DiskError, Lock, OnceSignal};
+use highwater_types::{
+    BrokerId, ClusterLevel, LevelRange, TopicIdPartition, UnsupportedLevel, plant,
+};
 
 use crate::changes::{ChangeQueue, Commit};
 use crate::codec;
@@ -50,6 +52,9 @@ pub(crate) enum Availability {
 /// The metadata state machine, shared by the quorum task, readers and commands.
 pub struct MetadataStateMachine {
     me: BrokerId,
+    supported: LevelRange,
+    /// Set once this node knows that it does not support the cluster level.
+    pub(crate) unsupported: OnceSignal<UnsupportedLevel>,
     changes: Arc<ChangeQueue>,
     /// See [`crate::Metadata::quotas_version`]. Changed only under the lock.
     pub(crate) quotas_version: AtomicU64,
@@ -133,7 +138,7 @@ pub(crate) struct CommandOutput<T, E> {
 }
 
 impl MetadataStateMachine {
-    pub(crate) fn new(me: BrokerId, changes: Arc<ChangeQueue>) -> Self {
+    pub(crate) fn new(me: BrokerId, supported: LevelRange, changes: Arc<ChangeQueue>) -> Self {
         let inner = Inner {
             visible: Arc::default(),
             pending: None,
@@ -150,6 +155,8 @@ impl MetadataStateMachine {
         };
         Self {
             me,
+            supported,
+            unsupported: OnceSignal::default(),
             changes,
             quotas_version: AtomicU64::new(0),
 
@@ -180,6 +187,20 @@ impl MetadataStateMachine {
         let inner = self.lock();
         self.changes.is_done().then_some(inner.applied)
     }
+
+    /// Decodes a commit or a snapshot, unless it needs a higher cluster level than this node supports.
+    fn decode(&self, encoded: &[u8]) -> Result<Vec<MetadataRecord>, String> {
+        let (records, supported) = (codec::decode_all(encoded), self.supported);
+        let levels = records.iter().flatten().map(MetadataRecord::level);
+        if let Some(level) = levels.chain(codec::level_of(encoded)).max()
+            && level > supported.max
+        {
+            let error = UnsupportedLevel { level, supported };
+            self.unsupported.set(error);
+            return Err(error.to_string());
+        }
+        records.ok_or_else(|| "a metadata record is invalid or has an unknown kind".to_owned())
+    }
 }
 
 /// Reads the metadata in a data directory without modifying it, for inspection, even while a broker
@@ -198,7 +219,8 @@ pub fn read_state(disk: &Disk) -> Result<Option<Arc<MetadataState>>, ReadStateEr
 /// # Errors
 /// [`ReadStateError`], which names the file.
 pub fn read_state_at_end(disk: &Disk) -> Result<Option<(Arc<MetadataState>, u64)>, ReadStateError> {
-    let state_machine = MetadataStateMachine::new(BrokerId(1), Arc::default());
+    let state_machine =
+        MetadataStateMachine::new(BrokerId(1), LevelRange::WITH_TESTING, Arc::default());
     let found = read_log(disk, &state_machine)?;
     let index = state_machine.lock().applied();
     Ok(found.then(|| (state_machine.state(), index)))
@@ -207,6 +229,11 @@ pub fn read_state_at_end(disk: &Disk) -> Result<Option<(Arc<MetadataState>, u64)
 impl Inner {
     pub(crate) fn applied(&self) -> u64 {
         self.applied
+    }
+
+    /// The cluster level after all pending proposals.
+    pub(crate) fn proposed_level(&self) -> ClusterLevel {
+        self.pending.as_ref().unwrap_or(&self.visible).level()
     }
 
     pub(crate) fn availability(&self) -> Availability {
@@ -282,6 +309,8 @@ impl Inner {
             records: Vec::new(),
         };
         let response = command(&mut draft);
+        // A proposal that raises the level precedes this one in the log, so it is committed first.
+        let level = draft.state.level();
         let records: Applied = draft.records.into();
         if response.is_err() && keep && !records.is_empty() {
             self.rebuild();
@@ -298,7 +327,7 @@ impl Inner {
             });
         }
         // The Raft log keeps the payload in memory, so it must have no spare capacity.
-        let payload = Bytes::copy_from_slice(&codec::encode_all(&records));
+        let payload = Bytes::copy_from_slice(&codec::encode_all(level, &records));
         if let Err(full) = room(payload.len()) {
             self.rebuild();
             return Err(full);
@@ -397,9 +426,7 @@ impl Machine for MetadataStateMachine {
         let records = match &own {
             Some(own) => Arc::clone(&own.records),
             None if entry.payload.is_empty() => Arc::from([]),
-            None => codec::decode_all(&entry.payload)
-                .ok_or_else(|| format!("commit {} was written by a newer version", entry.index))?
-                .into(),
+            None => self.decode(&entry.payload)?.into(),
         };
         let inner = &mut *inner;
         let visible = Arc::make_mut(&mut inner.visible);
@@ -431,17 +458,18 @@ impl Machine for MetadataStateMachine {
     }
 
     fn snapshot(&self) -> Bytes {
-        let records = self.state().records();
+        let state = self.state();
+        let (level, records) = (state.level(), state.records());
+        plant!(SnapshotAtBinaryLevel => let level = self.supported.max);
         plant!(SnapshotOmitsAcls => let records = {
             let is_acl = |it: &MetadataRecord| matches!(it, MetadataRecord::AclChanged { .. });
             records.into_iter().filter(|it| !is_acl(it)).collect()
         });
-        Bytes::from(codec::encode_all(&records))
+        Bytes::from(codec::encode_all(level, &records))
     }
 
     fn restore(&self, index: u64, snapshot: &Bytes) -> Result<(), String> {
-        let records = codec::decode_all(snapshot)
-            .ok_or("the metadata was written by a newer version: run that version")?;
+        let records = self.decode(snapshot)?;
         let mut state = MetadataState::default();
         for record in &records {
             state.apply(record).map_err(|error| error.to_string())?;
@@ -510,7 +538,8 @@ mod tests {
 
     #[test]
     fn cancelled_waiters_are_removed() {
-        let state_machine = MetadataStateMachine::new(BrokerId(1), Arc::default());
+        let state_machine =
+            MetadataStateMachine::new(BrokerId(1), LevelRange::WITH_TESTING, Arc::default());
         let waits = state_machine.lock().wait();
         for _ in 0..10_000 {
             drop(state_machine.lock().wait());

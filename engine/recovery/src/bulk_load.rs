@@ -288,6 +288,7 @@ impl BulkLoader {
         let id = self.data_dir.cluster_id().into();
         let applied = state.apply(&MetadataRecord::Cluster { id });
         applied.expect("the state has no cluster id");
+        self.data_dir.raise_level(state.level()).await?;
         let (path, raft_log) = bootstrap_raft_log(&self.runtime, self.data_dir.node_id(), &state);
         let disk = self.runtime.disk();
         disk.create_dir(path.split_once('/').expect("it is in a directory").0)?;

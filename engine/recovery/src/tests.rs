@@ -9,7 +9,7 @@ use highwater_broker::{KV_DIR, StartError};
 use highwater_metadata::read_state;
 use highwater_protocol_mqtt::{Connect, Packet, Properties, Publish, Version};
 use highwater_runtime::task::timeout;
-use highwater_server::{Server, unless_superseded};
+use highwater_server::{Server, unless_rejected};
 use highwater_sim_runtime::Tear;
 use highwater_testbed::{
     KafkaClient, MqttClient, NodeConfig, TestBroker, TestCluster, TestRuntime, batch_of, message,
@@ -343,7 +343,7 @@ fn a_running_old_majority_is_stopped_and_its_replacements_restore_the_replicas()
 
         old.sort_by_key(|it| !it.metadata().is_controller());
         for broker in old {
-            let ran = unless_superseded(&broker, world.sleep(SETTLE)).await;
+            let ran = unless_rejected(&broker, world.sleep(SETTLE)).await;
             assert!(matches!(ran, Err(StartError::Superseded(BrokerId(3)))));
             broker.machine().kill().sim_disk().kill();
             broker.machine().sim_disk().wipe();

@@ -20,6 +20,7 @@ mod lru_cache;
 pub mod metrics;
 mod net;
 mod objects;
+mod once_signal;
 mod runtime;
 mod share_monitor;
 mod shared_pool;
@@ -39,6 +40,7 @@ pub use net::{Listener, ListenerBackend, Net, NetBackend, NetError, NetFuture};
 pub use objects::{
     ObjectError, ObjectErrorKind, ObjectFuture, Objects, ObjectsBackend, ObjectsConfig,
 };
+pub use once_signal::OnceSignal;
 pub use runtime::{Pool, Runtime, RuntimeBackend};
 pub use share_monitor::ShareMonitor;
 pub use shared_pool::{Charge, SharedPool};

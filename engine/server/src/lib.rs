@@ -100,7 +100,7 @@ impl Server {
             reporter.clone(),
             health.clone(),
         ];
-        let report = unless_superseded(&broker, startup.run(&frontends, on_registered)).await?;
+        let report = unless_rejected(&broker, startup.run(&frontends, on_registered)).await?;
         security.audit().start(&broker);
         health.start();
         mqtt.activate_rules().await;
@@ -207,20 +207,24 @@ impl Server {
     }
 }
 
-/// Awaits `task`, unless `broker` first learns that its cluster was recovered without it.
+/// Awaits `task`, unless `broker` first learns that its cluster was recovered without it, or has a
+/// level that it does not support.
 ///
 /// # Errors
-/// [`StartError::Superseded`]. End the process without a clean shutdown: together with other old
-/// nodes, the broker could acknowledge records that the recovered cluster never gets.
-pub async fn unless_superseded<T>(
+/// [`StartError::Superseded`] or [`StartError::Level`]. End the process without a clean shutdown:
+/// together with other old nodes, a superseded broker could acknowledge records that the recovered
+/// cluster never gets.
+pub async fn unless_rejected<T>(
     broker: &Broker,
     task: impl Future<Output = T>,
 ) -> Result<T, StartError> {
     let Some(peers) = broker.peers() else {
         return Ok(task.await);
     };
-    match select_biased(peers.superseded(), task).await {
-        Either::First(by) => Err(StartError::Superseded(by)),
+    let unsupported = broker.metadata().unsupported_level().wait();
+    match select_biased(select_biased(peers.superseded(), unsupported), task).await {
+        Either::First(Either::First(by)) => Err(StartError::Superseded(by)),
+        Either::First(Either::Second(level)) => Err(StartError::Level(level)),
         Either::Second(output) => Ok(output),
     }
 }

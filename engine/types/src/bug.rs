@@ -133,6 +133,8 @@ bugs! {
     ExpiryByWallClock = "expiry-by-wall-clock",
     /// A fenced batch is routed again although its old partition has it.
     FencedBatchRepeated = "fenced-batch-repeated",
+    /// An upgrade is finalized although a broker is fenced.
+    FinalizeIgnoresFenced = "finalize-ignores-fenced",
     /// Other brokers are advertised with their first listener.
     FirstListenerAdvertised = "first-listener-advertised",
     /// A Kafka client may write with the producer id of another user.
@@ -272,6 +274,8 @@ PublisherHeaderUnchecked = "publisher-header-unchecked",
     RecreatedTopicKeepsLog = "recreated-topic-keeps-log",
     /// Replay accepts a commit from before its journal file was reused.
     RecycledCommitAccepted = "recycled-commit-accepted",
+    /// A broker that was rolled back keeps the cluster levels of its earlier incarnation.
+    RegistrationKeepsLevels = "registration-keeps-levels",
     /// A stored session keeps its saved positions when a replay starts.
     ReplayPositionNotSaved = "replay-position-not-saved",
     /// A replay also rewinds the session's other subscriptions.
@@ -312,6 +316,8 @@ PublisherHeaderUnchecked = "publisher-header-unchecked",
     SessionForgetsEpoch = "session-forgets-epoch",
     /// A stored session never expires.
     SessionNeverExpires = "session-never-expires",
+    /// A setting of a higher cluster level is accepted before the upgrade is finalized.
+    SettingNotGated = "setting-not-gated",
     /// A member of a shared subscription gets assignments that are not durable.
     ShareAssignedBeforeSave = "share-assigned-before-save",
     /// A member that leaves takes its unacknowledged QoS 1 messages with it.
@@ -329,8 +335,12 @@ PublisherHeaderUnchecked = "publisher-header-unchecked",
     ShareReturnsSent = "share-returns-sent",
     /// A new dispatcher reuses the serials of assignments that were not saved.
     ShareReusesSerials = "share-reuses-serials",
+    /// A metadata snapshot is written at the binary's highest level instead of the cluster's.
+    SnapshotAtBinaryLevel = "snapshot-at-binary-level",
     /// A snapshot of the metadata lacks the ACLs.
     SnapshotOmitsAcls = "snapshot-omits-acls",
+    /// A metadata snapshot lacks the cluster level.
+    SnapshotOmitsLevel = "snapshot-omits-level",
     /// A member may commit any partition with an old member epoch.
     StaleEpochCommits = "stale-epoch-commits",
     /// A follower accepts a response from another leader epoch.

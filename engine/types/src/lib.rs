@@ -5,6 +5,7 @@
 mod backup;
 #[cfg(feature = "planted-bugs")]
 mod bug;
+mod cluster_level;
 mod compaction;
 mod endpoint;
 mod fetch_result;
@@ -24,12 +25,14 @@ mod session_key;
 mod shares;
 mod topic_id_partition;
 mod transaction;
+mod upgrade_status;
 
 pub use backup::{
     BackupFailure, BackupState, BackupSummary, LogCopy, RunningBackup, VerifyCursor, VerifyStep,
 };
 #[cfg(feature = "planted-bugs")]
 pub use bug::Bug;
+pub use cluster_level::{ClusterLevel, LEVELS, LevelRange, Release, UnsupportedLevel};
 pub use compaction::{CleanOffsets, CompactionState};
 pub use endpoint::Endpoint;
 pub use fetch_result::{EpochEnd, FetchResult, ProducerPage};
@@ -53,3 +56,4 @@ pub use session_key::SessionKey;
 pub use shares::{Resource, ShareExceeded, Shares};
 pub use topic_id_partition::TopicIdPartition;
 pub use transaction::{EndTransaction, ProducerIdAndEpoch, TransactionSequence};
+pub use upgrade_status::{NodeRelease, UpgradeBlocker, UpgradeStatus};

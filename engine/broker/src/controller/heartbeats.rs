@@ -9,7 +9,7 @@ use highwater_metadata::state::Registration as Registered;
 use highwater_protocol_peer::{Heartbeat, HeartbeatAck, PeerRejection, Registration, Response};
 use highwater_runtime::{info, warn};
 
-use crate::controller::requests::commit_rejection;
+use crate::controller::requests::{commit_rejection, level_rejection};
 use crate::controller::sessions::HeartbeatStatus;
 use crate::controller::voters::{
     ensure_member, membership_rejection, reject_decommissioned, reject_duplicate_id,
@@ -34,11 +34,12 @@ impl Controller {
         if endpoints.len() > ADDRESSES_MAX
             || endpoints.any(|it| is_long(&it.listener) || is_long(&it.host))
             || is_long(&asked.address)
+            || is_long(&asked.release.version)
             || asked.rack.as_ref().is_some_and(is_long)
         {
             let why = format!(
-                "there are more than {ADDRESSES_MAX} listeners, or a listener name, host, address \
-                 or rack is longer than {TEXT_MAX} bytes"
+                "there are more than {ADDRESSES_MAX} listeners, or a listener name, host, address, \
+                 rack or version is longer than {TEXT_MAX} bytes"
             );
             return Err(PeerRejection::Impossible(why));
         }
@@ -48,6 +49,10 @@ impl Controller {
             // since.
             return Err(PeerRejection::NotController(None));
         }
+        ctx.metadata
+            .check_levels(asked.release.levels)
+            .await
+            .map_err(level_rejection)?;
         reject_duplicate_id(ctx, from).await?;
         reject_decommissioned(ctx, asked.node)?;
         let (timeout, now) = (ctx.session_timeout(), ctx.runtime.mono());
@@ -68,6 +73,7 @@ impl Controller {
                 endpoints: asked.endpoints,
                 address: asked.address,
                 rack: asked.rack,
+                release: asked.release,
                 fenced: true,
                 leaving: false,
             },
@@ -87,7 +93,7 @@ impl Controller {
                     .register(asked.node, asked.incarnation, index, now);
                 Ok(index)
             }
-            Err(error) => Err(commit_rejection(error)),
+            Err(error) => Err(level_rejection(error)),
         }
     }
 

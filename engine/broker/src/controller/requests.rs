@@ -11,7 +11,7 @@ use highwater_protocol_peer::{
     Response,
 };
 use highwater_runtime::warn;
-use highwater_types::{BrokerId, Principal, TopicIdPartition};
+use highwater_types::{BrokerId, Principal, TopicIdPartition, UnsupportedLevel};
 
 use crate::controller::Controller;
 use crate::controller::voters::add_member;
@@ -23,6 +23,11 @@ impl Controller {
         handlers.add(self, async |this, from, join: Join| {
             this.check_active()
                 .inspect_err(|_| this.learn_peer_address(join.node, &join.address))?;
+            this.ctx
+                .metadata
+                .check_levels(join.levels)
+                .await
+                .map_err(level_rejection)?;
             add_member(&this.ctx, &from, join.node, &join.address, join.voter).await
         });
         handlers.add(self, async |this, from, registration: Registration| {
@@ -161,6 +166,14 @@ pub(crate) fn commit_rejection<E: std::fmt::Display>(error: CommitError<E>) -> P
     match error {
         CommitError::NotController(leader) => PeerRejection::NotController(leader),
         other => PeerRejection::unavailable(other),
+    }
+}
+
+/// Like [`commit_rejection`], for a command that checks the cluster levels of the requesting node.
+pub(super) fn level_rejection(error: CommitError<UnsupportedLevel>) -> PeerRejection {
+    match error {
+        CommitError::Rejected(it) => PeerRejection::UnsupportedLevel(it.level),
+        other => commit_rejection(other),
     }
 }
 

@@ -3,14 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_log::{DataDir, DataDirError, DataDirOptions, ReplayReport};
+use highwater_log::{DataDir, DataDirOptions, ReplayReport};
 use highwater_metadata::settings::Layers;
-use highwater_metadata::{Metadata, MetadataOptions, OpenError, read_state};
+use highwater_metadata::{Metadata, MetadataOptions, read_state};
 use highwater_protocol_peer::Notice;
 use highwater_quorum::Transport;
-use highwater_runtime::{
-    DiskError, Kv, KvError, NetError, Runtime, ShareMonitor, error, info, warn,
-};
+use highwater_runtime::{Kv, KvError, Runtime, ShareMonitor, error, info, warn};
 use highwater_types::BrokerId;
 
 use crate::Broker;
@@ -21,6 +19,7 @@ use crate::frontend::Frontend;
 use crate::jobs::cleaner::LogCleaner;
 use crate::jobs::packer::Packer;
 use crate::jobs::runner::JobRunner;
+use crate::lifecycle::start_error::StartError;
 use crate::logs::dirs::any_partition_dir;
 use crate::logs::start_report::StartReport;
 use crate::membership::bootstrap::{BootstrapAction, discover_cluster};
@@ -42,48 +41,6 @@ pub const RECOVERY_DONE_FILE: &str = "recovery.done";
 /// The lock file of the data directory. The production runtime creates it before the engine opens
 /// the directory.
 const LOCK_FILE: &str = "LOCK";
-
-/// Why a broker failed to start. No data was lost.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// The data directory is unusable; the message names the file and the remedy.
-    #[error(transparent)]
-    DataDir(#[from] DataDirError),
-    /// The metadata cannot be read; the message names the file.
-    #[error(transparent)]
-    Metadata(#[from] OpenError),
-    /// The data directory has partitions but no metadata.
-    #[error(
-        "the data directory holds partitions, such as {dir:?}, but its directory \"quorum\" is \
-         missing or empty: move the partitions away, and this broker replicates them again from \
-         its cluster; a single-node broker needs a backup of \"quorum\""
-    )]
-    MetadataMissing {
-        /// One of the partition directories.
-        dir: String,
-    },
-    /// An I/O error.
-    #[error(transparent)]
-    Disk(#[from] DiskError),
-    /// The data directory is empty, but other nodes consider this node a member of their cluster.
-    /// Starting would create a second cluster.
-    #[error("it is empty, but other nodes consider this node a member of their cluster")]
-    EmptyMember,
-    /// The data directory is partly recovered.
-    #[error("`highwater cluster recover` was interrupted in this data directory")]
-    RecoveryPending,
-    /// The given node was recovered without this one, whose logs and votes are no longer valid.
-    #[error("the cluster was recovered without this node: node {0} is in the new quorum")]
-    Superseded(BrokerId),
-    /// This node cannot listen for other nodes.
-    #[error("cannot listen for other nodes on {address}: {reason}")]
-    Internal {
-        /// The address.
-        address: String,
-        /// The network error.
-        reason: NetError,
-    },
-}
 
 /// A broker whose metadata is open and whose front ends can now be built.
 pub struct Startup {
@@ -125,6 +82,7 @@ impl Startup {
                 .spawn("controller", Arc::clone(&broker.controller).run());
         }
         on_registered();
+        broker.publisher.publish_level().await;
         // `open_topics` opens the current state, which already contains these commits.
         while turn.next_commit().is_some() {}
         // They may also have changed the broker's settings.
@@ -198,6 +156,7 @@ impl Broker {
         let options = DataDirOptions {
             node_id: me,
             cluster_id: None,
+            supported: config.settings.supported_levels(),
             ignored: vec![LOCK_FILE.to_owned()],
         };
         check_recovery_files(&runtime).await?;
@@ -280,17 +239,18 @@ async fn open_metadata(
     if let (Some(dir), false) = (partition_dir, has_metadata) {
         return Err(StartError::MetadataMissing { dir });
     }
-    let dispatcher = PeerDispatcher::new(me, !has_metadata);
+    let levels = config.settings.supported_levels();
+    let dispatcher = PeerDispatcher::new(me, levels, !has_metadata);
     let peers = match &config.cluster {
         Some(cluster) => Some(start_peers(runtime, me, cluster, &dispatcher, shares).await?),
         None => None,
     };
     if let (Some(cluster), Some(peers), false) = (&config.cluster, &peers, has_metadata) {
-        options.joins = match discover_cluster(runtime, me, cluster, peers).await {
-            BootstrapAction::Create => false,
-            BootstrapAction::Join => true,
+        match discover_cluster(runtime, me, levels, cluster, peers).await {
+            BootstrapAction::Create(level) => options.common_level = Some(level),
+            BootstrapAction::Join => options.joins = true,
             BootstrapAction::Abort => return Err(StartError::EmptyMember),
-        };
+        }
     }
     if let Some(peers) = &peers {
         // The peers must know the cluster's id before the quorum sends its first message. An error

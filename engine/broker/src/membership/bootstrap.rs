@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use highwater_protocol_peer::{Discover, Discovered, PeerRejection};
 use highwater_runtime::{LogLimiter, Runtime, info, warn};
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, ClusterLevel, LevelRange};
 
 use crate::config::ClusterConfig;
 use crate::peer::{Peers, is_loopback_address};
@@ -34,8 +34,8 @@ pub(super) const BACKOFF: Duration = Duration::from_millis(100);
 /// What a node with an empty data directory does at startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BootstrapAction {
-    /// Create a new cluster.
-    Create,
+    /// Create a new cluster, whose initial nodes all support this level.
+    Create(ClusterLevel),
     /// Ask to be added to an existing quorum.
     Join,
     /// Do not start: members of a cluster treat this node as a member, but the nodes in its list
@@ -47,12 +47,13 @@ pub(crate) enum BootstrapAction {
 pub(crate) async fn discover_cluster(
     runtime: &Runtime,
     me: BrokerId,
+    supported: LevelRange,
     config: &ClusterConfig,
     peers: &Peers,
 ) -> BootstrapAction {
     let others = || config.nodes.iter().filter(|(node, _)| *node != me);
     if others().next().is_none() {
-        return discover_without_peers(runtime, peers).await;
+        return discover_without_peers(runtime, supported, peers).await;
     }
     let is_first = config.nodes.first().is_some_and(|(node, _)| *node == me);
     let is_local = others().all(|(_, address)| is_loopback_address(address));
@@ -67,12 +68,17 @@ pub(crate) async fn discover_cluster(
     loop {
         let is_late = runtime.mono() >= began + STARTUP_GRACE;
         let (mut all_empty, mut are_missed) = (true, peers.is_expected_member());
+        let mut level = supported.max;
         for (node, address) in others() {
             match peers.call_at(address, Discover {}, DISCOVER_TIMEOUT).await {
                 Ok(Ok(Discovered {
                     cluster: Some(_), ..
                 })) => return BootstrapAction::Join,
-                Ok(Ok(Discovered { cluster: None, .. })) => {}
+                Ok(Ok(Discovered {
+                    cluster: None,
+                    levels,
+                    ..
+                })) => level = levels.max.clamp(supported.min, level),
                 Ok(Err(PeerRejection::Impossible(_))) => are_missed = true,
                 // That node is starting and has metadata: it will soon report its cluster.
                 Ok(Err(_)) => all_empty = false,
@@ -100,7 +106,7 @@ pub(crate) async fn discover_cluster(
         }
         let is_empty = all_empty && !are_missed;
         if since(is_empty, &mut empty_since) >= pause && is_empty && is_first {
-            return BootstrapAction::Create;
+            return BootstrapAction::Create(level);
         }
         runtime.sleep(BACKOFF).await;
     }
@@ -108,7 +114,11 @@ pub(crate) async fn discover_cluster(
 
 /// A node without a list of other nodes bootstraps a cluster, unless a member of a cluster connects
 /// to it: it then belonged to that cluster before it lost its disk.
-async fn discover_without_peers(runtime: &Runtime, peers: &Peers) -> BootstrapAction {
+async fn discover_without_peers(
+    runtime: &Runtime,
+    supported: LevelRange,
+    peers: &Peers,
+) -> BootstrapAction {
     info!(
         runtime,
         "the data directory is empty: waiting {} seconds in case an existing cluster contacts this \
@@ -122,5 +132,5 @@ async fn discover_without_peers(runtime: &Runtime, peers: &Peers) -> BootstrapAc
         }
         runtime.sleep(BACKOFF).await;
     }
-    BootstrapAction::Create
+    BootstrapAction::Create(supported.max)
 }

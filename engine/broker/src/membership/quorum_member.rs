@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use highwater_protocol_peer::{Discover, Discovered, Join, PeerRejection};
+use highwater_protocol_peer::{Discover, Discovered, PeerRejection};
 use highwater_runtime::task::timeout;
 use highwater_runtime::{LogLimiter, error, warn};
 
@@ -62,11 +62,7 @@ impl QuorumMember {
             for address in &addresses {
                 let wait_log = &*wait_logs.entry(address.clone()).or_default();
                 let may_log = || is_late && wait_log.allows(ctx.runtime.mono());
-                let call = Join {
-                    node: me,
-                    address: ctx.address.clone(),
-                    voter: false,
-                };
+                let call = ctx.join_request(false);
                 match peers.call_at(address, call, DISCOVER_TIMEOUT * 5).await {
                     Ok(Ok(())) => {
                         // If this node retried too soon, the controller would conclude that it had
@@ -105,6 +101,9 @@ impl QuorumMember {
                             warn!(ctx.runtime, "waiting to join the cluster: {address} {why}");
                         }
                     }
+                    Ok(Err(PeerRejection::UnsupportedLevel(level))) => {
+                        ctx.report_unsupported(level)
+                    }
                     Ok(Err(rejection)) if may_log() => {
                         warn!(
                             ctx.runtime,
@@ -140,11 +139,7 @@ impl QuorumMember {
             "the data directory is an old copy: rejoining the quorum and replicating the missing \
              data"
         );
-        let call = Join {
-            node: ctx.metadata.broker(),
-            address: ctx.address.clone(),
-            voter: false,
-        };
+        let call = ctx.join_request(false);
         if let Ok(Ok(())) = self.client.call(call, DISCOVER_TIMEOUT * 5).await {
             // If this node retried too soon, the controller would conclude that it had lost its
             // disk again.
@@ -192,11 +187,7 @@ impl QuorumMember {
             let lost = lost || ctx.metadata.state().decommissioning().contains(&me);
             asks = !votes && (asks || lost || mine.is_some() && members.len() == 2);
             if asks {
-                let call = Join {
-                    node: me,
-                    address: ctx.address.clone(),
-                    voter: true,
-                };
+                let call = ctx.join_request(true);
                 // The quorum's status shows the result.
                 let _ = self.client.call(call, DISCOVER_TIMEOUT * 5).await;
             }

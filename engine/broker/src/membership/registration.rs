@@ -9,6 +9,7 @@ use highwater_metadata::state::Registration as Registered;
 use highwater_protocol_peer::{Heartbeat, HeartbeatAck, PeerRejection, Registration, Response};
 use highwater_runtime::task::{select_biased, timeout};
 use highwater_runtime::{LogLimiter, error, warn};
+use highwater_types::Release;
 
 use crate::config::ClusterConfig;
 use crate::context::BrokerContext;
@@ -115,6 +116,7 @@ impl Membership {
             endpoints: ctx.endpoints.clone(),
             address: ctx.address.clone(),
             rack: ctx.settings().rack.clone(),
+            release: Release::current(ctx.metadata.supported_levels()),
             fenced,
             leaving: false,
         }
@@ -134,6 +136,7 @@ impl Membership {
             endpoints: state.endpoints,
             address: state.address,
             rack: state.rack,
+            release: state.release,
             clean,
             is_unverified: !clean || !ctx.data_dir.was_fully_synced(),
             after: ctx.data_dir.incarnations().to_vec(),
@@ -166,6 +169,7 @@ impl Membership {
                         .await;
                     return asked_at;
                 }
+                Ok(Err(PeerRejection::UnsupportedLevel(level))) => ctx.report_unsupported(level),
                 Ok(Err(rejection)) if may_log() => {
                     warn!(
                         ctx.runtime,

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use highwater_metadata::state::RecoveryId;
+use highwater_runtime::OnceSignal;
 use highwater_types::BrokerId;
 
-use super::recovered::{SupersededSignal, cluster_field};
+use super::recovered::cluster_field;
 
 /// The identity that a node presents to its peers.
 #[derive(Clone, Debug)]
@@ -24,8 +25,8 @@ pub(crate) struct Identity {
     /// Whether a member of a cluster connected while this node had no cluster; shared by all
     /// clones.
     pub is_expected_member: Arc<AtomicBool>,
-    /// Whether the cluster was recovered without this node; shared by all clones.
-    pub superseded: Arc<SupersededSignal>,
+    /// A peer that was recovered without this node; shared by all clones.
+    pub superseded: Arc<OnceSignal<BrokerId>>,
 }
 
 impl Identity {

@@ -8,9 +8,7 @@ use std::cmp::Ordering;
 
 use highwater_metadata::state::RecoveryId;
 use highwater_protocol_peer::Hello;
-use highwater_runtime::Lock;
-use highwater_runtime::task::oneshot;
-use highwater_types::{BrokerId, plant};
+use highwater_types::plant;
 use sha2::{Digest, Sha256};
 
 use super::HandshakeError;
@@ -40,38 +38,4 @@ pub(super) fn check_recovery(mine: &Hello, theirs: &Hello) -> Result<(), Handsha
         Ordering::Equal => HandshakeError::RecoveredSeparately(theirs.node),
         Ordering::Greater => HandshakeError::NotRecovered(theirs.node),
     })
-}
-
-/// Set once this node has connected to a node that was recovered without it.
-#[derive(Debug, Default)]
-pub(crate) struct SupersededSignal(Lock<State>);
-
-#[derive(Debug, Default)]
-struct State {
-    by: Option<BrokerId>,
-    waiters: Vec<oneshot::Sender<()>>,
-}
-
-impl SupersededSignal {
-    pub(super) fn set(&self, by: BrokerId) {
-        let mut state = self.0.lock();
-        state.by = Some(by);
-        state.waiters.clear();
-    }
-
-    /// Waits for the signal, and returns the recovered node.
-    pub(super) async fn wait(&self) -> BrokerId {
-        loop {
-            let (sender, dropped) = oneshot::channel();
-            {
-                let mut state = self.0.lock();
-                if let Some(by) = state.by {
-                    return by;
-                }
-                state.waiters.retain(|it| !it.is_canceled());
-                state.waiters.push(sender);
-            }
-            let _ = dropped.await;
-        }
-    }
 }

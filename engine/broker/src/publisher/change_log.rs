@@ -89,6 +89,12 @@ impl MetadataPublisher {
                     (rebalance.id, rebalance.phase.label(), rebalance.done.moves);
                 info!(ctx.runtime, "rebalance {id} was {end} after {moves} moves");
             }
+            MetadataRecord::LevelChanged { level } => {
+                info!(
+                    ctx.runtime,
+                    "the upgrade to cluster level {level} was finalized"
+                );
+            }
             MetadataRecord::BrokerRemoved { broker } => {
                 info!(
                     ctx.runtime,

@@ -2,6 +2,7 @@
 
 mod change_log;
 mod deleted_names;
+mod level_writer;
 mod mismatch_log;
 mod no_effect_log;
 mod retry_offline;
@@ -19,6 +20,7 @@ use highwater_types::Principal;
 use crate::connections::Connections;
 use crate::context::BrokerContext;
 use crate::logs::LogManager;
+use crate::publisher::level_writer::LevelWriter;
 use crate::publisher::mismatch_log::MismatchLog;
 use crate::publisher::no_effect_log::NoEffectLog;
 use crate::replication::fetcher::ReplicaFetchers;
@@ -38,6 +40,7 @@ pub(crate) struct MetadataPublisher {
     deleted: Lock<deleted_names::DeletedNames>,
     no_effect_log: NoEffectLog,
     mismatch_log: MismatchLog,
+    level_writer: LevelWriter,
 }
 
 impl MetadataPublisher {
@@ -57,6 +60,7 @@ impl MetadataPublisher {
             deleted: Lock::default(),
             no_effect_log: NoEffectLog::default(),
             mismatch_log: MismatchLog::default(),
+            level_writer: LevelWriter::default(),
         })
     }
 
@@ -70,6 +74,11 @@ impl MetadataPublisher {
         self.mismatch_log.check(ctx);
         self.no_effect_log
             .log_statics(&ctx.runtime, ctx.metadata.statics());
+    }
+
+    /// Records the cluster level in the data directory. The caller holds `Metadata::changes`.
+    pub(crate) async fn publish_level(&self) {
+        self.level_writer.update(&self.ctx).await;
     }
 
     /// Applies metadata changes as they are committed, until the broker stops.
@@ -100,6 +109,7 @@ impl MetadataPublisher {
                 if commits.is_empty() {
                     break;
                 }
+                this.publish_level().await;
                 this.close_revoked_connections(&commits).await;
                 this.apply(&commits).await;
                 this.mismatch_log.check(&this.ctx);

@@ -55,6 +55,7 @@ impl MetadataPublisher {
                 }
                 MetadataRecord::BrokerRemoved { broker } => self.broker_changed(*broker),
                 MetadataRecord::Cluster { .. }
+                | MetadataRecord::LevelChanged { .. }
                 | MetadataRecord::ClusterRecovered { .. }
                 | MetadataRecord::MockKeyGenerated { .. }
                 | MetadataRecord::MappingChanged { .. }

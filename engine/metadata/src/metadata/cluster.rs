@@ -6,7 +6,8 @@ use std::convert::Infallible;
 
 use highwater_runtime::{error, warn};
 use highwater_types::{
-    BrokerId, IsrChange, LogEndReport, SealedReport, TopicId, TopicIdPartition, plant,
+    BrokerId, IsrChange, LogEndReport, SealedReport, TopicId, TopicIdPartition, UnsupportedLevel,
+    plant,
 };
 
 use super::{CommitError, Metadata};
@@ -89,13 +90,14 @@ impl Metadata {
     /// Returns the index of a commit that includes the registration.
     ///
     /// # Errors
-    /// [`CommitError`].
+    /// [`CommitError`]. A rejected broker must stop.
     pub async fn register(
         &self,
         registration: &Registration,
-    ) -> Result<u64, CommitError<Infallible>> {
-        let id = registration.broker.id;
+    ) -> Result<u64, CommitError<UnsupportedLevel>> {
+        let (id, levels) = (registration.broker.id, registration.broker.release.levels);
         let command = |draft: &mut Draft<'_>| {
+            levels.check(draft.state().level())?;
             if draft.state().is_decommissioned(id) {
                 // The broker learns of this from its next heartbeat.
                 return Ok(());

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use highwater_quorum::{Quorum, StartMode, Transport, Truncation};
 use highwater_runtime::{DiskError, Lock, Runtime};
 use highwater_sasl::MockKey;
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, ClusterLevel, UnsupportedLevel};
 use thiserror::Error;
 
 use super::{Metadata, Shared};
@@ -26,6 +26,8 @@ pub struct MetadataOptions {
     /// Whether a node with an empty data directory waits to be added to an existing cluster instead
     /// of bootstrapping a new one.
     pub joins: bool,
+    /// The highest cluster level that all initial nodes support, if there are several.
+    pub common_level: Option<ClusterLevel>,
 }
 
 impl Default for MetadataOptions {
@@ -34,6 +36,7 @@ impl Default for MetadataOptions {
             limits: Limits::default(),
             raft_log_bytes_max: 4 << 20,
             joins: false,
+            common_level: None,
         }
     }
 }
@@ -56,6 +59,9 @@ pub enum OpenError {
     /// The quorum's directory is unusable.
     #[error(transparent)]
     Quorum(#[from] highwater_quorum::OpenError),
+    /// This release does not support the cluster level.
+    #[error(transparent)]
+    Level(#[from] UnsupportedLevel),
     /// A stored setting is not valid in this version. Run the version that wrote it.
     #[error("{place} has a stored setting that this version rejects: {error}")]
     Setting {
@@ -92,7 +98,12 @@ impl Metadata {
     ) -> Result<(Self, Recovery), OpenError> {
         let broker = BrokerId(Layers::of_statics(&statics).broker_settings().node_id);
         let changes = Arc::new(ChangeQueue::default());
-        let ledger = Arc::new(MetadataStateMachine::new(broker, Arc::clone(&changes)));
+        let supported = statics.supported_levels();
+        let state_machine = Arc::new(MetadataStateMachine::new(
+            broker,
+            supported,
+            Arc::clone(&changes),
+        ));
         let found = Quorum::<MetadataStateMachine>::exists(&runtime)?;
         let begin = if found {
             StartMode::Existing
@@ -100,22 +111,32 @@ impl Metadata {
             StartMode::Join
         } else {
             let id = Arc::from(cluster_id(&runtime));
+            let level = statics
+                .initial_level()
+                .or(options.common_level)
+                .unwrap_or(supported.max);
             StartMode::Bootstrap {
-                snapshot: codec::encode_all(&[
-                    MetadataRecord::Cluster { id },
-                    new_mock_key(&runtime),
-                ])
+                snapshot: codec::encode_all(
+                    level,
+                    &[
+                        MetadataRecord::Cluster { id },
+                        MetadataRecord::LevelChanged { level },
+                        new_mock_key(&runtime),
+                    ],
+                )
                 .into(),
             }
         };
         let bounds = highwater_quorum::Options {
             raft_log_bytes_max: options.raft_log_bytes_max,
         };
-        let machine = Arc::clone(&ledger);
-        let opened =
-            Quorum::open(runtime.clone(), broker, begin, transport, machine, bounds).await?;
-        let (quorum, recovery) = opened;
-        check_stored_settings(&ledger.state())?;
+        let machine = Arc::clone(&state_machine);
+        let opened = Quorum::open(runtime.clone(), broker, begin, transport, machine, bounds).await;
+        if let Some(unsupported) = state_machine.unsupported.get() {
+            return Err(unsupported.into());
+        }
+        let (quorum, recovery) = opened?;
+        check_stored_settings(&state_machine.state())?;
         // Recovered records are already in the state and must not be delivered as changes.
         let mut turn = changes.acquire().await;
         while turn.next_commit().is_some() {}
@@ -123,7 +144,7 @@ impl Metadata {
         let shared = Shared {
             runtime,
             quorum,
-            state_machine: ledger,
+            state_machine,
             statics,
             limits: options.limits,
             broker,
@@ -162,7 +183,7 @@ pub fn bootstrap_raft_log(
     assert!(state.has_cluster_id(), "a new cluster needs an id");
     let mut records = state.records();
     records.push(new_mock_key(runtime));
-    highwater_quorum::bootstrap_raft_log(broker, codec::encode_all(&records).into())
+    highwater_quorum::bootstrap_raft_log(broker, codec::encode_all(state.level(), &records).into())
 }
 
 fn new_mock_key(runtime: &Runtime) -> MetadataRecord {

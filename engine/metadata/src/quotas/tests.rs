@@ -135,7 +135,7 @@ fn quotas_survive_a_snapshot() {
     let mut state = MetadataState::default();
     let ops = [(PRODUCE, Some(5.0)), ("request_percentage", Some(0.1))];
     alter(&mut state, "user=u,client-id=*", &ops).unwrap();
-    let snapshot = crate::codec::encode_all(&state.records());
+    let snapshot = state.to_snapshot();
     let mut restored = MetadataState::default();
     for record in crate::codec::decode_all(&snapshot).unwrap() {
         restored.apply(&record).unwrap();

@@ -1,6 +1,6 @@
 //! Errors for invalid settings, with messages that an operator can act on.
 
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, ClusterLevel};
 use thiserror::Error;
 
 /// The reason why a setting is rejected.
@@ -76,6 +76,17 @@ fn and(why: &str) -> String {
 /// The reason why a value is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum BadValue {
+    /// A node of an earlier release could not read the value.
+    #[error(
+        "it needs cluster level {needed}, but the level is {level}; upgrade all nodes, then run \
+         `highwater cluster upgrade finalize`"
+    )]
+    NeedsLevel {
+        /// The lowest level that allows the value.
+        needed: ClusterLevel,
+        /// The cluster's level.
+        level: ClusterLevel,
+    },
     /// Not a decimal number within the bounds.
     #[error("expected a number {}", if *.is_ratio { "from 0.0 to 1.0" } else { "of 0.0 or more" })]
     NotDecimal {

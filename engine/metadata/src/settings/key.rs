@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use highwater_types::{ClusterLevel, plant};
+
 use super::error::{BadValue, SettingError};
 use super::kind::Kind;
 
@@ -26,6 +28,9 @@ pub struct Key {
     pub synonyms: &'static [Synonym],
     /// Whether the value has an effect.
     pub support: Support,
+    /// The cluster level from which a valid value may be stored. A new key, value, bound or syntax
+    /// needs a new level, because every node must be able to parse the stored settings.
+    pub level_of: fn(&str) -> ClusterLevel,
     /// With [`Support::Full`], the description in one or two sentences. Otherwise the reason for
     /// the restriction, as a clause. [`Key::description`] is complete in both cases.
     pub doc: &'static str,
@@ -61,7 +66,7 @@ pub struct Synonym {
     pub factor: i64,
 }
 
-/// Bounds that differ between production and tests.
+/// The bounds of values that are not the same in every cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SettingsLimits {
     /// The minimum `segment.bytes`. It is 1 MiB in production, as in Kafka. Simulations and tests
@@ -70,6 +75,8 @@ pub struct SettingsLimits {
     /// The length of a minute in `offsets.retention.minutes` and in the eviction time of fetch
     /// sessions. A simulation lasts only seconds.
     pub minute_ms: u64,
+    /// The cluster level at which values are to be stored; `None` for static or already stored ones.
+    pub level: Option<ClusterLevel>,
 }
 
 impl SettingsLimits {
@@ -77,7 +84,18 @@ impl SettingsLimits {
     pub const TINY: Self = Self {
         segment_bytes_min: 1,
         minute_ms: 1_000,
+        level: None,
     };
+
+    /// These bounds, for values that are to be stored at `level`.
+    #[must_use]
+    pub fn at_level(self, level: ClusterLevel) -> Self {
+        plant!(SettingNotGated => return self);
+        Self {
+            level: Some(level),
+            ..self
+        }
+    }
 }
 
 impl Default for SettingsLimits {
@@ -85,6 +103,7 @@ impl Default for SettingsLimits {
         Self {
             segment_bytes_min: 1 << 20,
             minute_ms: 60_000,
+            level: None,
         }
     }
 }
@@ -110,6 +129,10 @@ impl Key {
                 why: self.doc,
             }),
         };
+        let checked = checked.and_then(|value| match ((self.level_of)(&value), limits.level) {
+            (needed, Some(level)) if needed > level => Err(BadValue::NeedsLevel { needed, level }),
+            _ => Ok(value),
+        });
         checked.map_err(|why| SettingError::BadValue {
             key: self.name,
             value: shortened(self.shown(value)),
@@ -185,6 +208,7 @@ pub(super) const fn key(
         update: Update::Dynamic,
         synonyms: &[],
         support: Support::Full,
+        level_of: |_| ClusterLevel::FIRST,
         doc,
     }
 }

@@ -15,6 +15,7 @@ mod kafka_only;
 mod key;
 mod kind;
 mod layers;
+mod level_keys;
 mod listener;
 mod listener_keys;
 mod listener_settings;

@@ -9,7 +9,7 @@ use super::metrics_keys::METRICS_KEYS;
 use super::nearest::nearest;
 use super::security_keys::SECURITY_KEYS;
 use super::topic_keys::TOPIC_KEYS;
-use super::{compat_keys, group_keys, kafka_only, quota_keys};
+use super::{compat_keys, group_keys, kafka_only, level_keys, quota_keys};
 
 /// Finds a topic key.
 ///
@@ -17,6 +17,9 @@ use super::{compat_keys, group_keys, kafka_only, quota_keys};
 /// [`SettingError::KafkaOnly`] for a key that only Kafka has, else [`SettingError::UnknownKey`]
 /// with the nearest match.
 pub fn topic_key(name: &str) -> Result<&'static Key, SettingError> {
+    if level_keys::TESTING_TOPIC.has_name(name) {
+        return Ok(&level_keys::TESTING_TOPIC);
+    }
     find(topic_keys(), "topic", kafka_only::topic, name)
 }
 
@@ -41,6 +44,9 @@ pub fn group_key(name: &str) -> Result<&'static Key, SettingError> {
 pub fn broker_key(name: &str) -> Result<&'static Key, SettingError> {
     if let Some((_, key)) = split_override(name) {
         return Ok(key);
+    }
+    if level_keys::TESTING_BROKER.has_name(name) {
+        return Ok(&level_keys::TESTING_BROKER);
     }
     let mut found = find(broker_keys(), "broker", kafka_only::broker, name);
     // The name that is spelled most like a topic key is often not its broker default.
@@ -88,6 +94,7 @@ pub fn effective_broker_keys() -> impl Iterator<Item = &'static Key> + Clone {
         quota_keys::BROKER,
         METRICS_KEYS,
         super::remote_keys::BROKER,
+        level_keys::BROKER,
     ]
     .into_iter()
     .flatten()

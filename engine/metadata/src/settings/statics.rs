@@ -99,6 +99,7 @@ impl StaticSettings {
     }
 
     fn find_conflict(&self) -> Option<SettingError> {
-        Layers::of_statics(self).find_conflict()
+        self.find_unsupported_level()
+            .or_else(|| Layers::of_statics(self).find_conflict())
     }
 }

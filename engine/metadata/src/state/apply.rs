@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use highwater_types::{BrokerId, TopicId, TopicIdPartition};
+use highwater_types::{BrokerId, TopicId, TopicIdPartition, plant};
 use thiserror::Error;
 
 use super::MetadataState;
@@ -16,6 +16,9 @@ pub enum Inconsistent {
     /// A second cluster id.
     #[error("a second cluster id")]
     ClusterTwice,
+    /// A cluster level below the current one.
+    #[error("the cluster level is lowered")]
+    LevelLowered,
     /// A topic whose name or id another one has.
     #[error("topic {name:?} is created, but its name or id is in use")]
     TopicTaken {
@@ -74,6 +77,10 @@ impl MetadataState {
                 }
                 self.cluster_id = Some(Arc::clone(id));
             }
+            MetadataRecord::LevelChanged { level } if *level < self.level => {
+                return Err(Inconsistent::LevelLowered);
+            }
+            MetadataRecord::LevelChanged { level } => self.level = *level,
             MetadataRecord::ClusterRecovered { id } => self.recovery_id = *id,
             MetadataRecord::TopicCreated { topic } => self.insert(topic)?,
             MetadataRecord::TopicDeleted { id } => self.remove(*id)?,
@@ -238,6 +245,8 @@ impl MetadataState {
             self.mock_key
                 .map(|key| MetadataRecord::MockKeyGenerated { key }),
         );
+        records.push(MetadataRecord::LevelChanged { level: self.level });
+        plant!(SnapshotOmitsLevel => records.pop());
         if self.recovery_id.count > 0 {
             let id = self.recovery_id;
             records.push(MetadataRecord::ClusterRecovered { id });

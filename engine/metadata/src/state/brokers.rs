@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use highwater_types::{BrokerId, TopicId};
+use highwater_types::{BrokerId, TopicId, plant};
 
 use super::MetadataState;
 use super::elect::{BrokerStatus, ElectionContext};
@@ -119,8 +119,15 @@ impl MetadataState {
     /// Returns the record that registers a broker's new incarnation.
     #[must_use]
     pub fn register(&self, registration: &Registration) -> MetadataRecord {
+        let broker = registration.broker.clone();
+        plant!(RegistrationKeepsLevels => let broker = match self.broker(broker.id) {
+            Some(known) if known.release.levels.max > broker.release.levels.max => {
+                BrokerState { release: known.release.clone(), ..broker }
+            }
+            _ => broker,
+        });
         MetadataRecord::BrokerRegistered {
-            broker: Arc::new(registration.broker.clone()),
+            broker: Arc::new(broker),
         }
     }
 

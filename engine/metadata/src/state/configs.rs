@@ -70,7 +70,12 @@ impl MetadataState {
         default_durability: Durability,
     ) -> Result<MetadataRecord, AlterConfigError> {
         let topic = self.topic(name).ok_or(UnknownTopic)?;
-        let changes = checked_changes(&topic.configs, ops, limits, topic.internal)?;
+        let changes = checked_changes(
+            &topic.configs,
+            ops,
+            limits.at_level(self.level),
+            topic.internal,
+        )?;
         topic_configured(topic, changes, default_durability)
     }
 
@@ -90,7 +95,12 @@ impl MetadataState {
             .iter()
             .map(|(key, value)| ConfigOp::set(key, value.as_deref()))
             .collect();
-        let changes = checked_changes(&topic.configs, &ops, limits, topic.internal)?;
+        let changes = checked_changes(
+            &topic.configs,
+            &ops,
+            limits.at_level(self.level),
+            topic.internal,
+        )?;
         let changes = with_the_rest_deleted(&topic.configs, changes, topic.internal);
         topic_configured(topic, changes, default_durability)
     }
@@ -106,7 +116,7 @@ impl MetadataState {
         statics: &StaticSettings,
     ) -> Result<MetadataRecord, AlterConfigError> {
         let present = broker.map_or(&self.cluster_configs, |broker| self.broker_configs(broker));
-        let changes = checked_broker_changes(present, ops, statics.limits())?;
+        let changes = checked_broker_changes(present, ops, statics.limits().at_level(self.level))?;
         self.check_conflicts(broker, &changes, statics)?;
         Ok(MetadataRecord::BrokerConfigured { broker, changes })
     }
@@ -126,7 +136,7 @@ impl MetadataState {
             .iter()
             .map(|(key, value)| ConfigOp::set(key, value.as_deref()))
             .collect();
-        let changes = checked_broker_changes(present, &ops, statics.limits())?;
+        let changes = checked_broker_changes(present, &ops, statics.limits().at_level(self.level))?;
         let changes = with_the_rest_deleted(present, changes, false);
         self.check_conflicts(broker, &changes, statics)?;
         Ok(MetadataRecord::BrokerConfigured { broker, changes })

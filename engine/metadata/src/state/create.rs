@@ -178,7 +178,12 @@ impl MetadataState {
             .iter()
             .map(|(key, value)| ConfigOp::set(key, value.as_deref()))
             .collect();
-        let changes = checked_changes(&Configs::new(), &ops, rules.settings, internal)?;
+        let changes = checked_changes(
+            &Configs::new(),
+            &ops,
+            rules.settings.at_level(self.level),
+            internal,
+        )?;
         let mut configs = overrides_after(Configs::new(), &changes)?;
         let defaults = match &*new.name {
             PRESENCE_TOPIC => PRESENCE_CONFIGS,

@@ -108,7 +108,15 @@ impl MetadataState {
             each_once(
                 ops,
                 |name| group_key(name).map_err(Into::into),
-                |key, op| changed(key, op, present, SettingsLimits::default(), false),
+                |key, op| {
+                    changed(
+                        key,
+                        op,
+                        present,
+                        SettingsLimits::default().at_level(self.level),
+                        false,
+                    )
+                },
             )
         };
         let changes = match change {

@@ -10,6 +10,7 @@ mod elect;
 mod error;
 mod group_configs;
 mod leaderless;
+mod level;
 mod names;
 mod partition_shares;
 mod partitions;
@@ -27,7 +28,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use highwater_sasl::MockKey;
-use highwater_types::{BrokerId, ProducerId, TopicId, TopicIdPartition, TopicPartition};
+use highwater_types::{
+    BrokerId, ClusterLevel, ProducerId, TopicId, TopicIdPartition, TopicPartition,
+};
 
 use crate::Users;
 use crate::acl::Acls;
@@ -56,6 +59,7 @@ pub use error::{
     NameError, UnknownTopic,
 };
 pub use leaderless::LeaderlessPartitions;
+pub use level::FinalizeError;
 pub use names::{TOPIC_NAME_BYTES_MAX, check_topic_name};
 pub use reassign::ReassignError;
 pub use record::{BrokerState, ConfigChange, MetadataRecord, PartitionState, Topic};
@@ -68,6 +72,7 @@ pub const PRODUCER_ID_BLOCK: i64 = 1_000;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MetadataState {
     cluster_id: Option<Arc<str>>,
+    level: ClusterLevel,
     mock_key: Option<MockKey>,
     recovery_id: RecoveryId,
     topics: BTreeMap<Arc<str>, Arc<Topic>>,

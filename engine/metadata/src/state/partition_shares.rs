@@ -127,7 +127,7 @@ mod tests {
             return false;
         };
         state.apply(&created).unwrap();
-        let snapshot = crate::codec::encode_all(&std::mem::take(state).records());
+        let snapshot = std::mem::take(state).to_snapshot();
         for record in crate::codec::decode_all(&snapshot).unwrap() {
             state.apply(&record).unwrap();
         }

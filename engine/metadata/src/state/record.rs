@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use highwater_sasl::MockKey;
 use highwater_types::{
-    BackupState, BrokerId, Endpoint, LeaderEpoch, Offset, Principal, SealedSegment, Tier, TopicId,
-    TopicIdPartition,
+    BackupState, BrokerId, ClusterLevel, Endpoint, LeaderEpoch, LevelRange, Offset, Principal,
+    Release, SealedSegment, Tier, TopicId, TopicIdPartition,
 };
 
 use crate::acl::Acl;
@@ -23,6 +23,11 @@ pub enum MetadataRecord {
     Cluster {
         /// The cluster id, 22 characters.
         id: Arc<str>,
+    },
+    /// The cluster level was set. It never falls.
+    LevelChanged {
+        /// The new level.
+        level: ClusterLevel,
     },
     /// The quorum was rebuilt from the surviving nodes. Only snapshots contain this record.
     ClusterRecovered {
@@ -201,6 +206,7 @@ impl MetadataRecord {
             Self::AclChanged { .. } | Self::CredentialChanged { .. } => true,
             Self::BrokerRegistered { .. }
             | Self::BrokerChanged { .. }
+            | Self::LevelChanged { .. }
             | Self::RebalanceChanged { .. }
             | Self::DecommissionChanged { .. }
             | Self::BrokerRemoved { .. } => true,
@@ -282,6 +288,8 @@ pub struct BrokerState {
     pub address: String,
     /// The broker's rack, if configured.
     pub rack: Option<String>,
+    /// The release of this incarnation.
+    pub release: Release,
     /// Whether the broker's session expired or it has not caught up yet. A fenced broker leads no
     /// partition.
     pub fenced: bool,
@@ -300,6 +308,7 @@ impl BrokerState {
             endpoints: Vec::new(),
             address: String::new(),
             rack: None,
+            release: Release::current(LevelRange::RELEASED),
             fenced: true,
             leaving: false,
         }

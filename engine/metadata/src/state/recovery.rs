@@ -34,7 +34,7 @@ impl MetadataState {
     /// Encodes the state as a snapshot.
     #[must_use]
     pub fn to_snapshot(&self) -> Bytes {
-        codec::encode_all(&self.records()).into()
+        codec::encode_all(self.level, &self.records()).into()
     }
 
     /// Decodes a snapshot; `None` if it is corrupt or has another version.

@@ -2,7 +2,8 @@
 
 use highwater_codec::{encoded, tagged};
 use highwater_types::{
-    BrokerId, Endpoint, IsrChange, LogEndReport, SealedReport, TopicIdPartition,
+    BrokerId, Endpoint, IsrChange, LevelRange, LogEndReport, Release, SealedReport,
+    TopicIdPartition,
 };
 
 use crate::message;
@@ -21,6 +22,8 @@ message! {
         /// If true, the sender is a learner and requests promotion. If false, its data directory is
         /// empty or an old copy, and it asks to become a learner.
         pub voter: bool,
+        /// The cluster levels that the sender supports.
+        pub levels: LevelRange,
     } -> ();
 
     /// Registers a broker's incarnation and addresses. Repeated if the controller does not know
@@ -45,6 +48,8 @@ message! {
         /// The earlier incarnations recorded in the data directory. If the last registered incarnation
         /// is not among them, the directory is an old copy. Empty if unknown.
         pub after: Vec<u64>,
+        /// The release of this incarnation.
+        pub release: Release,
     } -> u64;
 
     /// Reports to the controller that a broker is alive, and its metadata progress. Kafka:
@@ -101,6 +106,8 @@ encoded! {
         pub cluster: Option<String>,
         /// The leader of the metadata quorum and its peer address, if known.
         pub leader: Option<(BrokerId, String)>,
+        /// The cluster levels that the responder supports.
+        pub levels: LevelRange,
     }
 }
 

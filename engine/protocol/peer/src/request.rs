@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use highwater_codec::{Field, Output, tagged};
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, ClusterLevel};
 
 /// A request of one broker to another. [`message!`](crate::message) declares it.
 ///
@@ -119,6 +119,9 @@ pub enum PeerRejection {
     /// on the cluster that the user needs.
     #[error("the ACLs deny the request")]
     Denied(u8),
+    /// The caller does not support the cluster's level, and must stop.
+    #[error("the node does not support cluster level {0}")]
+    UnsupportedLevel(ClusterLevel),
 }
 
 tagged!(PeerRejection {
@@ -128,6 +131,7 @@ tagged!(PeerRejection {
     4 Impossible(why),
     5 Unsupported,
     6 Denied(operation),
+    7 UnsupportedLevel(level),
 });
 
 impl PeerRejection {

@@ -1,0 +1,98 @@
+//! The cluster level in the metadata, and the rules for raising it (ADR 45).
+
+use std::collections::BTreeSet;
+
+use highwater_types::{BrokerId, ClusterLevel, NodeRelease, UpgradeBlocker, UpgradeStatus};
+use thiserror::Error;
+
+use super::{ConfigChange, MetadataRecord, MetadataState};
+use crate::settings::{Key, SettingError, broker_key, group_key, topic_key};
+
+/// Why the cluster level was not changed.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum FinalizeError {
+    /// The cluster has this higher level.
+    #[error("the cluster level is {0}, and cannot be lowered")]
+    Downgrade(ClusterLevel),
+    /// These nodes prevent the level. The operator must start, upgrade or remove them.
+    #[error(
+        "cannot finalize cluster level {}: {}",
+        .0, Vec::from_iter(.1.iter().map(ToString::to_string)).join("; ")
+    )]
+    Blocked(ClusterLevel, Vec<UpgradeBlocker>),
+}
+
+impl MetadataState {
+    /// The cluster level.
+    #[must_use]
+    pub fn level(&self) -> ClusterLevel {
+        self.level
+    }
+
+    /// The level, and the releases of the registered brokers and of the quorum's `members`.
+    #[must_use]
+    pub fn upgrade_status(&self, members: &[BrokerId]) -> UpgradeStatus {
+        let ids = BTreeSet::from_iter(self.brokers.keys().chain(members));
+        let nodes = ids.into_iter().map(|&id| NodeRelease {
+            id,
+            release: self.broker(id).map(|it| it.release.clone()),
+            is_fenced: !self.is_unfenced(id),
+        });
+        UpgradeStatus {
+            level: self.level,
+            nodes: nodes.collect(),
+        }
+    }
+
+    /// The record that raises the cluster to `level`; `None` if it has that level.
+    ///
+    /// # Errors
+    /// [`FinalizeError`]; nothing changes.
+    pub fn finalize(
+        &self,
+        level: ClusterLevel,
+        members: &[BrokerId],
+    ) -> Result<Option<MetadataRecord>, FinalizeError> {
+        if level < self.level {
+            return Err(FinalizeError::Downgrade(self.level));
+        }
+        if level == self.level {
+            return Ok(None);
+        }
+        let blockers = self.upgrade_status(members).blockers(level);
+        if !blockers.is_empty() {
+            return Err(FinalizeError::Blocked(level, blockers));
+        }
+        Ok(Some(MetadataRecord::LevelChanged { level }))
+    }
+}
+
+type FindKey = fn(&str) -> Result<&'static Key, SettingError>;
+
+impl MetadataRecord {
+    /// The lowest cluster level whose nodes can apply this record.
+    #[must_use]
+    pub fn level(&self) -> ClusterLevel {
+        let of_value =
+            |find: FindKey, key: &str, value: &str| Some((find(key).ok()?.level_of)(value));
+        let of_changes = |find: FindKey, changes: &[ConfigChange]| {
+            changes
+                .iter()
+                .filter_map(|it| of_value(find, &it.key, it.value.as_ref()?))
+                .max()
+        };
+        let level = match self {
+            Self::LevelChanged { level } => Some(*level),
+            Self::TopicCreated { topic } => topic
+                .configs
+                .iter()
+                .filter_map(|(key, value)| of_value(topic_key, key, value))
+                .max(),
+            Self::TopicConfigured { changes, .. } => of_changes(topic_key, changes),
+            Self::BrokerConfigured { changes, .. } => of_changes(broker_key, changes),
+            Self::GroupConfigured { changes, .. } => of_changes(group_key, changes),
+            _ => None,
+        };
+        level.unwrap_or(ClusterLevel::FIRST)
+    }
+}

@@ -1,0 +1,133 @@
+//! The cluster level: one number that selects all stored and peer formats (ADR 45). Compare Kafka's
+//! `metadata.version`, KIP-584 and KIP-778.
+
+use std::fmt;
+
+/// A set of formats and features. A node reads all levels that it supports, and writes only what the
+/// level of its cluster allows. The level of a cluster never falls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ClusterLevel(pub u8);
+
+/// The released levels in ascending order, each with its first release and what it adds. The table
+/// in the upgrade guide is generated from this one.
+pub const LEVELS: &[(ClusterLevel, &str, &str)] =
+    &[(ClusterLevel::FIRST, "0.1.0", "The first stable formats.")];
+
+impl ClusterLevel {
+    /// The level of release 0.1.0.
+    pub const FIRST: Self = Self(1);
+    /// The highest released level.
+    pub const LATEST: Self = LEVELS[LEVELS.len() - 1].0;
+    /// A level for testing upgrades, which only `testing.cluster.level.max` enables. It adds a version
+    /// of metadata commits, the topic setting `testing.label`, and UpdateFeatures version 2.
+    pub const TESTING: Self = Self(Self::LATEST.0 + 1);
+}
+
+impl Default for ClusterLevel {
+    fn default() -> Self {
+        Self::FIRST
+    }
+}
+
+impl fmt::Display for ClusterLevel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// The levels at which a node can run. Both bounds are inclusive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LevelRange {
+    /// The lowest level.
+    pub min: ClusterLevel,
+    /// The highest level.
+    pub max: ClusterLevel,
+}
+
+impl LevelRange {
+    /// The levels that this release supports.
+    pub const RELEASED: Self = Self::up_to(ClusterLevel::LATEST);
+    /// Those and [`ClusterLevel::TESTING`].
+    pub const WITH_TESTING: Self = Self::up_to(ClusterLevel::TESTING);
+
+    /// The levels from the lowest that this release supports to `max`.
+    #[must_use]
+    pub const fn up_to(max: ClusterLevel) -> Self {
+        Self {
+            min: ClusterLevel::FIRST,
+            max,
+        }
+    }
+
+    /// Whether `level` is in the range.
+    #[must_use]
+    pub fn contains(self, level: ClusterLevel) -> bool {
+        (self.min..=self.max).contains(&level)
+    }
+
+    /// Checks that `level` is in the range.
+    ///
+    /// # Errors
+    /// [`UnsupportedLevel`]: change nothing. The operator must install another release.
+    pub fn check(self, level: ClusterLevel) -> Result<(), UnsupportedLevel> {
+        self.contains(level).then_some(()).ok_or(UnsupportedLevel {
+            level,
+            supported: self,
+        })
+    }
+}
+
+impl fmt::Display for LevelRange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.min == self.max {
+            return self.min.fmt(f);
+        }
+        write!(f, "{} to {}", self.min, self.max)
+    }
+}
+
+/// A cluster or its data has a level that this node does not support.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct UnsupportedLevel {
+    /// The level of the cluster or the data.
+    pub level: ClusterLevel,
+    /// The levels of this node.
+    pub supported: LevelRange,
+}
+
+impl fmt::Display for UnsupportedLevel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { level, supported } = self;
+        let remedy = if *level > supported.max {
+            "run a newer release; a finalized upgrade cannot be rolled back"
+        } else {
+            "first upgrade to an earlier release, and finalize that upgrade"
+        };
+        write!(
+            f,
+            "the cluster level is {level}, but this release supports only {supported}: {remedy}"
+        )
+    }
+}
+
+impl std::error::Error for UnsupportedLevel {}
+
+/// The binary that a node runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Release {
+    /// The version, such as `0.1.0`. Only for display.
+    pub version: String,
+    /// The supported levels.
+    pub levels: LevelRange,
+}
+
+impl Release {
+    /// This release, with support for `levels`.
+    #[must_use]
+    pub fn current(levels: LevelRange) -> Self {
+        Self {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            levels,
+        }
+    }
+}
