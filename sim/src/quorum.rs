@@ -27,7 +27,7 @@ use crate::node::Status;
 use crate::workload::Workload;
 
 /// The kind of the peer notice that carries a quorum message.
-const QUORUM_NOTICE: u8 = 128;
+const QUORUM_NOTICE: u8 = 4;
 
 /// The bytes of that notice before the message: kind, id and length.
 const NOTICE_HEADER_LEN: usize = 1 + 8 + 4;

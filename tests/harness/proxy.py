@@ -16,7 +16,7 @@ Bytes on a blocked link are delayed, not lost, as with TCP under packet loss: bo
 import asyncio
 import sys
 
-MAGIC = b"HWPEERS\n"
+MAGIC = b"HWNODES\n"
 # Source: docs/format/peer.md: magic, two versions, then the sender's number.
 NUMBER = slice(12, 16)
 

@@ -52,7 +52,13 @@ impl Fixture {
     fn nodes(&self) -> Vec<PathBuf> {
         let entries = fs::read_dir(self.path("data")).expect("the directory exists");
         let dirs = entries.map(|entry| entry.expect("an entry").path());
-        let id = |dir: &Path| stored_node_id(&fs::read(dir.join("highwater.meta")).ok()?).ok();
+        let id = |dir: &Path| {
+            stored_node_id(
+                &fs::read(dir.join("highwater.meta")).ok()?,
+                highwater_types::LevelRange::RELEASED,
+            )
+            .ok()
+        };
         let by_id: BTreeMap<_, _> = dirs.filter_map(|dir| Some((id(&dir)?, dir))).collect();
         by_id.into_values().collect()
     }
@@ -147,7 +153,7 @@ fn truncate(path: &Path, len: usize) {
 
 /// Makes `dir` look like the directory of a broker that crashed before its first checkpoint.
 fn forget_checkpoints(dir: &Path) {
-    for name in ["clean-shutdown", "checkpoint", "checkpoint.before"] {
+    for name in ["clean-shutdown", "checkpoint", "checkpoint.previous"] {
         let _ = fs::remove_file(dir.join(name));
     }
 }

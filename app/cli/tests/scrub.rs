@@ -166,7 +166,7 @@ fn publish_checkpoint(dir: &str) {
         }
         let options = DataDirOptions {
             node_id: BrokerId(1),
-            cluster_id: None,
+            supported: highwater_types::LevelRange::RELEASED,
             ignored,
         };
         let opened = DataDir::open(runtime, options).await;
@@ -286,6 +286,29 @@ fn a_segment_that_is_also_corrupt_in_the_source_is_left_unchanged() {
     let changed = before.iter().zip(&after).filter(|(old, new)| old != new);
     let changed: Vec<_> = changed.map(|(old, _)| old.0.clone()).collect();
     assert_eq!(changed, [format!("{one}/orders-0/0.msg")]);
+}
+
+#[test]
+fn a_segment_with_a_frame_of_a_later_release_is_not_repaired() {
+    for at in [0, highwater_record::SegmentHeader::LEN] {
+        let (_root, one, two) = two_replicas();
+        let path = format!("{one}/orders-0/1.msg");
+        let old = fs::read(&path).expect("it exists");
+        let newer = highwater_record::testing::with_next_version(&old[at..]);
+        fs::write(&path, [&old[..at], &newer].concat()).expect("it is writable");
+        let before = content(&one);
+        for args in [
+            &["log", "scrub", &one][..],
+            &["log", "repair", &one, "--from", &two],
+        ] {
+            let (_, message) = failure_of(args);
+            assert!(
+                message.contains("1.msg\": its format is unknown"),
+                "{message}"
+            );
+        }
+        assert_eq!(content(&one), before);
+    }
 }
 
 #[test]

@@ -237,10 +237,23 @@ highwater: cannot connect to ADDR: connection refused. Is a broker running there
 }
 
 #[test]
-fn a_data_directory_of_an_older_release_is_rejected_unchanged() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
-    // Version 1, node 1, cluster id "c".
-    let mut meta = b"HWDD\x01\0\0\0\x01\0\x01c".to_vec();
+fn a_data_directory_of_a_development_build_is_rejected_unchanged() {
+    insta::assert_snapshot!(rejection_by_all_commands(b"HWDD\x09\0\0\0\x01\0\x01c"), @r#"
+highwater: cannot use data directory DIR: a development build from before release 0.1.0 wrote it: move the data with that build's `highwater export` and this release's `highwater import`, or use an empty directory. Nothing was changed.
+"#);
+}
+
+#[test]
+fn a_data_directory_of_a_higher_level_is_rejected_unchanged() {
+    insta::assert_snapshot!(rejection_by_all_commands(b"HWDR\x02 and other fields"), @r#"
+highwater: cannot use data directory DIR: the cluster level is 2, but this release supports only 1: run a newer release; a finalized upgrade cannot be rolled back. Nothing was changed.
+"#);
+}
+
+/// The error of the broker and the offline commands for this `highwater.meta`, without its CRC.
+fn rejection_by_all_commands(meta: &[u8]) -> String {
+    let [dir, out] = [(); 2].map(|()| tempfile::tempdir().expect("a temporary directory"));
+    let mut meta = meta.to_vec();
     meta.extend(highwater_record::crc::crc32c(&meta).to_be_bytes());
     let files = [
         ("LOCK", &b"4242\n"[..]),
@@ -253,17 +266,32 @@ fn a_data_directory_of_an_older_release_is_rejected_unchanged() {
     let data = text(dir.path());
     let args = ["--kafka", "127.0.0.1:0", "--data-dir", &data];
     let message = refusal(&args, 1, &[(&data, "DIR")]);
-    insta::assert_snapshot!(message, @r#"
-highwater: data directory DIR has format version 1: an older release wrote it, and this release cannot read it. Nothing was changed. Use the release that wrote it, or start the broker in an empty directory with --data-dir.
-"#);
-    let (code, verify) = failure_of(&["log", "verify", &data]);
-    assert_eq!((code, verify.replace(&data, "DIR")), (Some(1), message));
+    let (partition, out) = (format!("{data}/t-0"), text(out.path()));
+    fs::create_dir(&partition).expect("it can be created");
+    for args in [
+        &["log", "verify", &data][..],
+        &["log", "dump", &partition],
+        &["log", "scrub", &data],
+        &["log", "diff", &data, &partition],
+        &["log", "repair", &data, "--from", &out],
+        &["export", "--data-dir", &data, "--kafka-log-dir", &out],
+        &["cluster", "recover", &data],
+    ] {
+        let (code, found) = failure_of(args);
+        assert_eq!(
+            (code, &found.replace(&data, "DIR")),
+            (Some(1), &message),
+            "{args:?}"
+        );
+    }
+    fs::remove_dir(&partition).expect("it is still empty");
     let entries = fs::read_dir(dir.path()).expect("it exists");
     assert_eq!(entries.count(), files.len());
     for (name, content) in files {
         let now = fs::read(dir.path().join(name)).expect("it exists");
         assert_eq!(now, content, "{name}");
     }
+    message
 }
 
 #[test]

@@ -52,7 +52,8 @@ pub(crate) struct InstancePlan {
 impl InstancePlan {
     /// Locks the data directory `dir`, and creates the broker's runtime on it.
     pub(crate) fn open_runtime(&self, dir: &Path) -> Result<RealRuntime, NodeError> {
-        let disk = RealDisk::open(dir).map_err(|error| start_error::directory_failed(&error))?;
+        let disk = RealDisk::open_with_levels(dir, self.settings.supported_levels())
+            .map_err(|error| start_error::directory_failed(&error))?;
         let net = self.listeners.certificates.inter_broker_net();
         let id = BrokerId(Layers::of_statics(&self.settings).broker_settings().node_id);
         RealRuntime::for_node(disk, net, Some(id), self.broker_count)

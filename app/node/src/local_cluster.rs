@@ -11,12 +11,12 @@ use std::fs;
 use std::os::unix::fs::DirBuilderExt;
 
 use highwater_metadata::StaticSettings;
-use highwater_real_runtime::disk::{PRIVATE_MODE, reject_kafka_directory, reject_older_format};
+use highwater_real_runtime::disk::{PRIVATE_MODE, reject_kafka_directory, reject_other_release};
 use highwater_real_runtime::runtime::os_random;
 use tokio::sync::mpsc;
 
 use crate::local_broker::{BrokerCommand, BrokerEvent, LocalBroker};
-use crate::{Directory, NodeConfig, NodeError, NodeInfo, members, ports, start_error};
+use crate::{Directory, NodeConfig, NodeError, NodeInfo, ports, start_error};
 
 /// The default parent directory of the brokers' data directories. A single-node broker has a
 /// different default.
@@ -92,11 +92,14 @@ impl LocalCluster {
         reject_kafka_directory(dir.path())
             .map_err(|error| start_error::directory_failed(&error))?;
         for number in 1..=count {
-            reject_older_format(&dir.path().join(format!("node-{number}")))
-                .map_err(|error| start_error::directory_failed(&error))?;
+            reject_other_release(
+                &dir.path().join(format!("node-{number}")),
+                settings.supported_levels(),
+            )
+            .map_err(|error| start_error::directory_failed(&error))?;
         }
         let nodes = ports::nodes(dir.path(), count)?;
-        let settings = members::with_replicas(settings, usize::from(count));
+        let settings = settings.with_replicas(usize::from(count));
         // Without a secret, any process on this machine could pose as a broker and bypass the ACLs.
         let secret = os_random::<32>();
         let secret = secret.map_err(|error| start_error::random_failed(&error))?;

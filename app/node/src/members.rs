@@ -5,9 +5,9 @@ use std::net::{IpAddr, ToSocketAddrs};
 
 use highwater_broker::ClusterConfig;
 use highwater_metadata::settings::{Address, ClusterNode, Layers};
-use highwater_metadata::{StaticSettings, read_state};
+use highwater_metadata::{StaticSettings, read_state_prefix};
 use highwater_runtime::Disk;
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, LevelRange};
 
 use crate::{NodeError, host};
 
@@ -144,9 +144,7 @@ impl Members {
 /// A failure that explains how to start the node.
 pub(crate) fn reject_member_as_single_node(disk: &Disk, dir: &str) -> Result<(), NodeError> {
     // If the metadata is unreadable, startup reports that later.
-    let Ok(Some(state)) = read_state(disk) else {
-        return Ok(());
-    };
+    let state = read_state_prefix(disk, LevelRange::WITH_TESTING);
     // A broker that has always been single-node has no inter-broker address.
     let nodes = state.brokers().filter(|node| !node.address.is_empty());
     let nodes: Vec<String> = nodes
@@ -253,28 +251,6 @@ fn parse_secrets(path: &str, content: &[u8]) -> Result<Vec<Vec<u8>>, NodeError> 
         )));
     }
     Ok(secrets)
-}
-
-/// Fills in the defaults of `default.replication.factor` and `min.insync.replicas` for a cluster of
-/// `nodes` nodes; 0 for a broker that no other can join.
-pub(crate) fn with_replicas(settings: StaticSettings, nodes: usize) -> StaticSettings {
-    let defaults: &[(&str, &str)] = match nodes {
-        0 => &[],
-        // Capped by the replication factor, so it applies once the cluster and its topics have grown.
-        1 => &[("min.insync.replicas", "2")],
-        2 => &[("default.replication.factor", "2")],
-        _ => &[
-            ("default.replication.factor", "3"),
-            ("min.insync.replicas", "2"),
-        ],
-    };
-    let missing = defaults
-        .iter()
-        .filter(|(key, _)| settings.value(key).is_none());
-    let missing: Vec<(&str, &str)> = missing.copied().collect();
-    settings
-        .overridden_by(missing)
-        .expect("both defaults are valid with any other setting")
 }
 
 #[cfg(test)]

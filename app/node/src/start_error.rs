@@ -120,12 +120,13 @@ pub(crate) fn rejected(error: &StartError) -> NodeError {
 
 /// The broker failed to start in `dir`.
 pub(crate) fn startup_failed(error: &StartError, dir: &str) -> NodeError {
-    // Any layer can hit a process limit, and each has its own error type. All of them include the
-    // disk error's message, which already explains the fix.
+    // Any layer can hit a process limit or an unknown format, and each has its own error type. All
+    // of them include the disk error's message, which already explains the fix.
     let text = error.to_string();
     let limits = [
         DiskErrorKind::FileLimit.to_string(),
         DiskErrorKind::SizeLimit.to_string(),
+        DiskErrorKind::UnknownFormat.to_string(),
         JobLost.to_string(),
     ];
     if limits.iter().any(|limit| text.contains(limit)) {
@@ -145,31 +146,22 @@ pub(crate) fn startup_failed(error: &StartError, dir: &str) -> NodeError {
         StartError::DataDir(DataDirError::Foreign { .. }) => {
             (NodeErrorKind::Failed, "Select it with --data-dir")
         }
-        StartError::DataDir(DataDirError::Newer { .. }) => (
-            NodeErrorKind::Failed,
-            "Start the newer release that wrote it, or choose another directory with --data-dir",
-        ),
-        StartError::DataDir(DataDirError::Older { .. }) => (
-            NodeErrorKind::Failed,
-            "Start the older release that wrote it, or choose another directory with --data-dir",
-        ),
         StartError::DataDir(DataDirError::Corrupt { .. }) => (
             NodeErrorKind::Corrupt,
             "Restore the file from a backup; the logs are untouched. A cluster member can instead \
              start with an empty directory and replicate all data from the other brokers",
         ),
-        StartError::DataDir(DataDirError::OtherNode { .. } | DataDirError::OtherCluster { .. }) => {
-            (
-                NodeErrorKind::Failed,
-                "Choose this broker's own directory with --data-dir, or its id with --node-id. A \
+        StartError::DataDir(DataDirError::OtherNode { .. }) => (
+            NodeErrorKind::Failed,
+            "Choose this broker's own directory with --data-dir, or its id with --node-id. A \
                  directory that was created by mistake and contains no records can be emptied. An \
                  imported directory has the id that `highwater import --node-id` was given",
-            )
-        }
+        ),
         StartError::MetadataMissing { .. } => (NodeErrorKind::Corrupt, "Nothing was changed"),
         StartError::RecoveryPending => (NodeErrorKind::Failed, "Run that command again"),
         StartError::Superseded(_) => return rejected(error),
-        StartError::Level(_) | StartError::DataDir(DataDirError::Level(_)) => {
+        StartError::Level(_)
+        | StartError::DataDir(DataDirError::Level(_) | DataDirError::PreRelease) => {
             (NodeErrorKind::Failed, "No log was opened")
         }
         StartError::EmptyMember => (

@@ -11,7 +11,7 @@ pub use highwater_recovery::{RestoreError, RestoreOptions, Restored};
 use highwater_remote::ClusterStore;
 pub use highwater_remote::ListedBackup;
 use highwater_runtime::{ObjectError, ObjectErrorKind, ObjectsConfig};
-use highwater_types::{VerifyCursor, VerifyStep};
+use highwater_types::{LevelRange, VerifyCursor, VerifyStep};
 
 use crate::staging::{Layout, Staging};
 use crate::{Observer, ToolError, ToolErrorKind};
@@ -63,7 +63,7 @@ impl StoredBackups {
 
     /// See [`ClusterStore::verify_step`].
     pub fn verify_step(&self, id: u64, cursor: VerifyCursor) -> Result<VerifyStep, ToolError> {
-        self.run(async || self.0.verify_step(id, cursor).await)
+        self.run(async || self.0.verify_step(id, cursor, LevelRange::RELEASED).await)
     }
 
     fn run<T>(&self, request: impl AsyncFn() -> Result<T, ObjectError>) -> Result<T, ToolError> {

@@ -10,6 +10,7 @@ use highwater_real_runtime::disk::{META_FILE, OpenError, RealDisk};
 use highwater_real_runtime::runtime::{RealRuntime, on_core};
 pub use highwater_recovery::{Corrections, Plan, Source};
 use highwater_recovery::{Inventory, RecoveryError, Survivor, plan_recovery};
+use highwater_types::LevelRange;
 
 use crate::ToolError;
 use crate::logs::reject_cluster_directory;
@@ -35,7 +36,7 @@ pub fn recover<E: From<ToolError>>(
     let run = async {
         let mut local = Vec::new();
         for (dir, runtime) in dirs.iter().zip(&runtimes) {
-            let opened = Survivor::open(runtime.handle()).await;
+            let opened = Survivor::open(runtime.handle(), LevelRange::RELEASED).await;
             local.push(opened.map_err(|error| failure(dir, error))?);
         }
         let plan = plan_recovery(&local, remote).map_err(failed)?;

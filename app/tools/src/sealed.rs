@@ -124,7 +124,8 @@ impl Sealed {
     /// Checks every byte of every sealed segment, by topic, partition and offset.
     ///
     /// # Errors
-    /// If a directory cannot be listed. A file that cannot be read is reported as corruption.
+    /// If a directory cannot be listed, or another release wrote a file. A file that cannot be read
+    /// is reported as corruption.
     pub fn compare(&self) -> Result<Vec<Compared>, DiskError> {
         let mut all = Vec::new();
         for topic in self.state.topics() {
@@ -168,6 +169,11 @@ impl Sealed {
         for (no, start, end, record) in ranges(&starts, &known, log_start, synced) {
             let expected = record.filter(|record| own.contains(record));
             let damage = self.check(dir, no, (start, end), expected, seed).err();
+            if let Some(no) = no
+                && damage.as_ref().is_some_and(Corruption::is_unknown_format)
+            {
+                return Err(DiskError::unknown_format(&format!("{dir}/{no}.msg")));
+            }
             // The log start offset has moved past this segment, so it was deleted on purpose.
             if damage.is_some() && self.log_starts.of(dir, of)? >= Some(end) {
                 continue;

@@ -156,7 +156,7 @@ impl NamedSegment<'_> {
     fn corrupt(self, corrupt: Corrupt) -> Fault {
         let kind = match corrupt.reason {
             CorruptReason::Lengths => FaultKind::Length,
-            CorruptReason::Version(_) => FaultKind::Magic,
+            CorruptReason::UnknownFormat => FaultKind::Magic,
             CorruptReason::FrameCrc | CorruptReason::DataCrc | CorruptReason::Block => {
                 FaultKind::Crc
             }

@@ -1,5 +1,7 @@
 //! The encodings of integers, strings, lists and byte strings. Integers are big-endian.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use highwater_types::{
     BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId, RoutingEpoch, SegmentNo, SessionKey,
@@ -86,6 +88,18 @@ impl Field for TopicId {
     }
 }
 
+impl<const N: usize> Field for [u8; N] {
+    const LEN_MIN: usize = N;
+
+    fn put(&self, out: &mut Output) {
+        out.put_slice(self);
+    }
+
+    fn take(input: &mut Input) -> Result<Self, BadReason> {
+        input.array()
+    }
+}
+
 impl Field for bool {
     const LEN_MIN: usize = 1;
 
@@ -104,7 +118,7 @@ impl Field for bool {
 
 /// Writes a length. One that overflows `u32` exceeds the frame limit too, so encoding rejects the
 /// frame.
-fn put_len(len: usize, out: &mut Output) {
+pub(crate) fn put_len(len: usize, out: &mut Output) {
     u32::try_from(len).unwrap_or(u32::MAX).put(out);
 }
 
@@ -120,6 +134,19 @@ impl Field for String {
         let bytes = input.bytes()?;
         let text = std::str::from_utf8(&bytes).map_err(|_| BadReason::Text)?;
         Ok(text.to_owned())
+    }
+}
+
+impl Field for Arc<str> {
+    const LEN_MIN: usize = String::LEN_MIN;
+
+    fn put(&self, out: &mut Output) {
+        put_len(self.len(), out);
+        out.put_slice(self.as_bytes());
+    }
+
+    fn take(input: &mut Input) -> Result<Self, BadReason> {
+        String::take(input).map(Self::from)
     }
 }
 
@@ -222,6 +249,18 @@ impl Field for () {
 }
 
 impl<T: Field> Field for Box<T> {
+    const LEN_MIN: usize = T::LEN_MIN;
+
+    fn put(&self, out: &mut Output) {
+        (**self).put(out);
+    }
+
+    fn take(input: &mut Input) -> Result<Self, BadReason> {
+        T::take(input).map(Self::new)
+    }
+}
+
+impl<T: Field> Field for Arc<T> {
     const LEN_MIN: usize = T::LEN_MIN;
 
     fn put(&self, out: &mut Output) {

@@ -35,6 +35,9 @@ pub enum BadReason {
     /// A number outside the range of its field.
     #[error("value {0} is out of range")]
     Range(u64),
+    /// Fields that are well-formed, but violate a rule of their type.
+    #[error("invalid {0}")]
+    Invalid(&'static str),
 }
 
 /// Bytes that are being decoded.

@@ -5,6 +5,7 @@
 
 #![forbid(unsafe_code)]
 
+mod collections;
 mod field;
 mod input;
 mod level_types;

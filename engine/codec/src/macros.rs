@@ -51,17 +51,18 @@ macro_rules! encoded {
 }
 
 /// Implements `Field` for an enum: the variant's tag as one byte, then its fields.
+/// `field in Newtype` encodes the content of a newtype that has no encoding of its own.
 #[macro_export]
 macro_rules! tagged {
     ($name:ident {
-        $($tag:literal $variant:ident $({ $($field:ident),* })? $(($inner:ident))?,)*
+        $($tag:literal $variant:ident $({ $($field:ident $(in $newtype:ident)?),* })? $(($inner:ident))?,)*
     }) => {
         impl $crate::Field for $name {
             const LEN_MIN: usize = 1;
 
             fn put(&self, out: &mut $crate::Output) {
                 match self { $(
-                    Self::$variant $({ $($field),* })? $(($inner))? => {
+                    Self::$variant $({ $($field $(: $newtype($field))?),* })? $(($inner))? => {
                         <u8 as $crate::Field>::put(&$tag, out);
                         $($($crate::Field::put($field, out);)*)?
                         $($crate::Field::put($inner, out);)?
@@ -74,10 +75,35 @@ macro_rules! tagged {
                     $($tag => {
                         $($(let $field = $crate::Field::take(input)?;)*)?
                         $(let $inner = $crate::Field::take(input)?;)?
-                        Ok(Self::$variant $({ $($field),* })? $(($inner))?)
+                        Ok(Self::$variant $({ $($field $(: $newtype($field))?),* })? $(($inner))?)
                     })*
                     tag => Err($crate::BadReason::Tag(tag)),
                 }
+            }
+        }
+    };
+}
+
+/// Implements `Field` for a type that is encoded as another one. `$to` converts a reference to that
+/// form, and `$from` converts a reference back, or returns `None` for an invalid value. Only the
+/// canonical form, which `$to` returns, is accepted.
+#[macro_export]
+macro_rules! converted {
+    ($name:ident, $form:ty, $to:expr, $from:expr) => {
+        impl $crate::Field for $name {
+            const LEN_MIN: usize = <$form as $crate::Field>::LEN_MIN;
+
+            fn put(&self, out: &mut $crate::Output) {
+                let to: fn(&Self) -> $form = $to;
+                $crate::Field::put(&to(self), out);
+            }
+
+            fn take(input: &mut $crate::Input) -> Result<Self, $crate::BadReason> {
+                let to: fn(&Self) -> $form = $to;
+                let from: fn(&$form) -> Option<Self> = $from;
+                let form = $crate::Field::take(input)?;
+                let value = from(&form).filter(|it| to(it) == form);
+                value.ok_or($crate::BadReason::Invalid(stringify!($name)))
             }
         }
     };

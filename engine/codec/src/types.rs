@@ -4,12 +4,20 @@ use bytes::Bytes;
 use highwater_types::{
     AcquireSession, BrokerId, CleanOffsets, CompactionState, ConnectionEnd, ConnectionId,
     EndTransaction, Endpoint, EpochEnd, FetchResult, IsrChange, LeaderEpoch, LogEndReport, Offset,
-    ProducerEpoch, ProducerId, ProducerIdAndEpoch, ProducerPage, RebalancePhase, ReplicaPosition,
-    SaveSession, SealedReport, SealedSegment, SegmentBoundary, SegmentNo, SessionInfo, SessionKey,
-    SessionRequest, SessionResponse, SessionWill, TopicId, TopicIdPartition, TransactionSequence,
+    Principal, ProducerEpoch, ProducerId, ProducerIdAndEpoch, ProducerPage, RebalancePhase,
+    ReplicaPosition, SaveSession, SealedReport, SealedSegment, SegmentBoundary, SegmentNo,
+    SessionInfo, SessionKey, SessionRequest, SessionResponse, SessionWill, TopicId,
+    TopicIdPartition, TransactionSequence,
 };
 
-use crate::{fields, tagged};
+use crate::{converted, fields, tagged};
+
+converted!(
+    Principal,
+    String,
+    |it| it.user_name().expect("only users are encoded").to_owned(),
+    |name| Some(Self::user(name))
+);
 
 fields!(TopicIdPartition {
     topic: TopicId,

@@ -17,7 +17,7 @@ pub fn files(manifest: &[u8], bodies: &[&[u8]]) -> Option<[(String, Vec<u8>); 2]
         .for_each(|file| file.len %= 1 << 16);
     let (encoded, first) = (manifest.encode(generation, 0), *manifest.files.first()?);
     assert_eq!(
-        Manifest::decode(&encoded[HEADER_BYTES..]),
+        Manifest::decode(&encoded[HEADER_BYTES + 1..]),
         Ok((generation, manifest))
     );
     let mut content = Vec::new();
@@ -65,7 +65,7 @@ pub fn sample(path: &str) -> [Vec<u8>; 3] {
         body
     };
     [
-        manifest.encode(1, 0)[HEADER_BYTES..][..96].to_vec(),
+        manifest.encode(1, 0)[HEADER_BYTES + 1..][..96].to_vec(),
         frame(0),
         frame(5),
     ]

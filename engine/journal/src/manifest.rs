@@ -1,7 +1,7 @@
 //! The manifest: which journal files and which runs replay must read.
 //!
 //! ```text
-//! generation u64 | is_corrupt u8 | next_run u64
+//! version u8 (1) | generation u64 | is_corrupt u8 | next_run u64
 //!   | file_count u32 | (no u64 | salt u64 | len u32 | committed u32)*
 //!   | run_count u32  | (run u64)*
 //! ```
@@ -22,8 +22,10 @@ use crate::runs::RunId;
 const COPY_BYTES: usize = 64 << 10;
 /// The number of live runs that fit in a copy beside the files.
 pub(crate) const RUNS_MAX: usize = 8_000;
-/// In place of a salt: a magic number and the format version.
-const MAGIC: u64 = u64::from_be_bytes(*b"HWJM\0\0\0\x01");
+/// In place of a salt.
+const MAGIC: u64 = u64::from_be_bytes(*b"HWJOURNL");
+/// The format version of the manifest, and of the files that it lists.
+const VERSION: u8 = 1;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Manifest {
@@ -64,6 +66,7 @@ impl Manifest {
 
     pub(crate) fn encode(&self, generation: u64, copy: usize) -> Bytes {
         let mut out = vec![0; HEADER_BYTES];
+        out.put_u8(VERSION);
         out.put_u64(generation);
         out.put_u8(self.is_corrupt.into());
         out.put_u64(self.next_run.0);
@@ -84,6 +87,7 @@ impl Manifest {
         place(copy).finish(out)
     }
 
+    /// Decodes the fields after the version.
     pub(crate) fn decode(mut body: &[u8]) -> Result<(u64, Self), bytes::TryGetError> {
         let generation = body.try_get_u64()?;
         let mut manifest = Self {
@@ -106,7 +110,7 @@ impl Manifest {
     }
 }
 
-fn place(copy: usize) -> Place {
+pub(crate) fn place(copy: usize) -> Place {
     Place {
         salt: MAGIC,
         position: (copy * COPY_BYTES) as u64,
@@ -148,8 +152,11 @@ impl ManifestFile {
         let mut reader = BlockReader::new(&file, 2 * COPY_BYTES as u64);
         let mut copies = Vec::new();
         for copy in 0..2 {
-            let body = reader.frame(place(copy))?;
-            let decoded = body.and_then(|body| Manifest::decode(body).ok());
+            let decoded = match reader.frame(place(copy))? {
+                Some([VERSION, fields @ ..]) => Manifest::decode(fields).ok(),
+                Some([_, ..]) => return Err(DiskError::unknown_format(MANIFEST)),
+                _ => None,
+            };
             copies.push(decoded.filter(|(generation, it)| it.is_in_range(*generation)));
         }
         // If the previous process was killed during a write, the newer copy may not be durable.
@@ -208,6 +215,6 @@ mod tests {
         };
         let frame = manifest.encode(5, 1);
         let body = place(1).body(&frame).expect("it is valid");
-        assert_eq!(Manifest::decode(body), Ok((5, manifest)));
+        assert_eq!(Manifest::decode(&body[1..]), Ok((5, manifest)));
     }
 }

@@ -286,3 +286,23 @@ fn a_limit_of_zero_removes_the_journal_after_the_fsyncs() {
     assert!(!world.has_journal());
     assert_eq!(world.lose_power().content("b"), b"2");
 }
+
+#[test]
+fn a_journal_of_a_newer_version_is_neither_replayed_nor_removed() {
+    for place in [0, 1].map(crate::manifest::place) {
+        let rt = three_commits().rt.power_loss(LOSE_ALL);
+        let newer = place.finish(vec![2; crate::format::HEADER_BYTES + 1]);
+        let file = rt.disk().open_direct(MANIFEST).expect("it exists");
+        rt.block_on(file.write(place.position, newer))
+            .expect("no fault");
+        let files =
+            || [MANIFEST, "journal/0.wal", "a/f"].map(|it| rt.sim_disk().peek(it, <[u8]>::to_vec));
+        let (before, error) = (
+            files(),
+            highwater_runtime::DiskError::unknown_format(MANIFEST),
+        );
+        assert_eq!(needs_replay(rt.disk()), Err(error.clone()));
+        assert_eq!(rt.block_on(Journal::open(&rt, &|| {})).err(), Some(error));
+        assert!(files() == before);
+    }
+}

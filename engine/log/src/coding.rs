@@ -5,9 +5,8 @@
 //! ```
 
 use bytes::{BufMut, Bytes, BytesMut};
+use highwater_runtime::DiskError;
 use highwater_types::{Offset, SegmentNo};
-
-const FRAME_BYTES: usize = 4 + 1 + 4;
 
 /// Returns a buffer with the magic and version. The caller appends the body.
 pub(crate) fn begin(magic: [u8; 4], version: u8) -> BytesMut {
@@ -37,17 +36,31 @@ pub(crate) enum Opened<'a> {
 
 /// Checks magic, checksum and version.
 pub(crate) fn open(magic: [u8; 4], version: u8, content: &[u8]) -> Opened<'_> {
-    if content.len() < FRAME_BYTES || content[..4] != magic {
-        return Opened::Corrupt;
+    match version_and_body(magic, content) {
+        Some((found, body)) if found == version => Opened::Body(body),
+        Some((found, _)) => Opened::OtherVersion(found),
+        None => Opened::Corrupt,
     }
-    let (body, crc) = content.split_at(content.len() - 4);
-    if crc32c::crc32c(body).to_be_bytes() != crc {
-        return Opened::Corrupt;
+}
+
+/// Checks magic and checksum, which are the same in every version.
+pub(crate) fn version_and_body(magic: [u8; 4], content: &[u8]) -> Option<(u8, &[u8])> {
+    let (covered, crc) = content.split_last_chunk()?;
+    let (version, body) = covered.strip_prefix(&magic)?.split_first()?;
+    (crc32c::crc32c(covered).to_be_bytes() == *crc).then_some((*version, body))
+}
+
+/// Fails if `content`, read from `path`, is a valid file of another version.
+pub(crate) fn check_version(
+    magic: [u8; 4],
+    version: u8,
+    path: &str,
+    content: &[u8],
+) -> Result<(), DiskError> {
+    match open(magic, version, content) {
+        Opened::OtherVersion(_) => Err(DiskError::unknown_format(path)),
+        Opened::Body(_) | Opened::Corrupt => Ok(()),
     }
-    if body[4] != version {
-        return Opened::OtherVersion(body[4]);
-    }
-    Opened::Body(&body[5..])
 }
 
 /// A cursor that decodes big-endian numbers. Its methods return `None` if the input is too short.
@@ -70,10 +83,6 @@ impl<'a> Decoder<'a> {
 
     pub(crate) fn u8(&mut self) -> Option<u8> {
         self.array().map(u8::from_be_bytes)
-    }
-
-    pub(crate) fn u16(&mut self) -> Option<u16> {
-        self.array().map(u16::from_be_bytes)
     }
 
     pub(crate) fn u32(&mut self) -> Option<u32> {

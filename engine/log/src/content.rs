@@ -3,7 +3,7 @@
 //! The verifier needs no file, so it serves both local reads and bytes from another replica.
 
 use highwater_record::{Corrupt, CorruptReason, CrcSeed, SegmentHeader, StoredBatch};
-use highwater_runtime::DiskError;
+use highwater_runtime::{DiskError, DiskErrorKind};
 use highwater_types::{LeaderEpoch, Offset, Position};
 
 use crate::SegmentFile;
@@ -33,6 +33,16 @@ pub struct Corruption {
 }
 
 impl Corruption {
+    /// Whether the bytes are intact, but another release wrote them. They must not be repaired.
+    #[must_use]
+    pub fn is_unknown_format(&self) -> bool {
+        match &self.reason {
+            CorruptionKind::Record(reason) => *reason == CorruptReason::UnknownFormat,
+            CorruptionKind::Disk(error) => error.kind == DiskErrorKind::UnknownFormat,
+            _ => false,
+        }
+    }
+
     /// Names the cause more exactly, given that the verified bytes were read from `file`.
     #[must_use]
     pub fn in_file(mut self, file: &SegmentFile) -> Self {

@@ -1,12 +1,12 @@
 //! The data directory: its identity, the state left by the previous run, and its partitions.
 //!
 //! ```text
-//! highwater.meta    identity: format version, node id, cluster id
+//! highwater.meta    the cluster level and the node id
 //! checkpoint        the recovery point of each partition; replaced atomically
-//! checkpoint.before the previous checkpoint file, used if the current one is unreadable
+//! checkpoint.previous   used if the current checkpoint file is unreadable
 //! clean-shutdown    written last in a clean shutdown, removed before anything is loaded
 //! no-failed-sync    exists while the page cache can be trusted
-//! starts            this broker's recent incarnation ids
+//! incarnations      this broker's recent incarnation ids
 //! possible-loss     partitions that may have lost acknowledged records, until that is reported
 //! journal/, journal.manifest   the write-ahead journal; absent after a clean shutdown
 //! {topic}-{n}/      a partition            ~{topic id}-{n}/   a deleted partition, being removed
@@ -27,15 +27,19 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU8;
 
 use bytes::Bytes;
 use highwater_journal::{Journal, ReplayReport};
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, Lock, Runtime};
-use highwater_types::{BrokerId, TopicId, TopicIdPartition, TopicPartition, plant};
+use highwater_types::{
+    BrokerId, ClusterLevel, LevelRange, TopicId, TopicIdPartition, TopicPartition,
+    UnsupportedLevel, plant,
+};
 
 use crate::LogCheckpoint;
 
-pub use identity::{older_format_version, stored_node_id};
+pub use identity::stored_node_id;
 pub use page_cache::{FILE as PAGE_CACHE_TRUST_FILE, PageCacheTrust};
 use possible_loss::PossibleLosses;
 
@@ -43,7 +47,7 @@ const META: &str = "highwater.meta";
 const CHECKPOINT: &str = "checkpoint";
 /// The previous checkpoint file. An older checkpoint only costs a longer scan. Without any,
 /// recovery would mistake old corruption for a torn tail and truncate the records after it.
-const CHECKPOINT_PREVIOUS: &str = "checkpoint.before";
+const CHECKPOINT_PREVIOUS: &str = "checkpoint.previous";
 const MARKER: &str = "clean-shutdown";
 /// The name prefix of deleted partitions' directories. Topic names cannot contain this character.
 const DELETED: char = '~';
@@ -55,9 +59,8 @@ const STRAY: char = '+';
 pub struct DataDirOptions {
     /// This broker's id. The directory must belong to it.
     pub node_id: BrokerId,
-    /// The cluster that the directory must belong to. `None` accepts any cluster, and generates an
-    /// id for a new directory.
-    pub cluster_id: Option<String>,
+    /// The cluster levels that the directory may have. A new one gets the lowest.
+    pub supported: LevelRange,
     /// File names allowed in an uninitialized directory, such as a lock file. `lost+found` and
     /// names that begin with a dot are always allowed.
     pub ignored: Vec<String>,
@@ -78,25 +81,15 @@ pub enum DataDirError {
         /// One of the files.
         found: String,
     },
-    /// A newer release wrote the file. Run that release.
-    #[error("file {file:?} has format version {version}, which requires a newer release")]
-    Newer {
-        /// The file.
-        file: String,
-        /// Its version.
-        version: u8,
-    },
-    /// An older release wrote the directory. Run that release, or choose an empty directory.
+    /// This release does not support the directory's level. Nothing was written.
+    #[error(transparent)]
+    Level(#[from] UnsupportedLevel),
+    /// The directory predates the first stable formats. Nothing was written.
     #[error(
-        "file {file:?} has format version {version}: an older release wrote this data directory, \
-         and this release cannot read it"
+        "a development build from before release 0.1.0 wrote it: move the data with that build's \
+         `highwater export` and this release's `highwater import`, or use an empty directory"
     )]
-    Older {
-        /// The file.
-        file: String,
-        /// Its version.
-        version: u8,
-    },
+    PreRelease,
     /// `highwater.meta` is corrupt. Restore it from a backup.
     #[error("file {file:?} is corrupt: restore it from a backup")]
     Corrupt {
@@ -113,16 +106,6 @@ pub enum DataDirError {
         /// This broker's id.
         expected: BrokerId,
     },
-    /// The directory belongs to another cluster.
-    #[error("file {file:?} belongs to cluster {found:?}, but this is cluster {expected:?}")]
-    OtherCluster {
-        /// The file.
-        file: String,
-        /// The cluster id in the file.
-        found: String,
-        /// The expected cluster id.
-        expected: String,
-    },
 }
 
 /// An open data directory. Clones share the same state. Kafka: a log directory (`log.dirs`).
@@ -130,7 +113,7 @@ pub enum DataDirError {
 pub struct DataDir {
     disk: Disk,
     node_id: BrokerId,
-    cluster_id: Arc<str>,
+    level: Arc<AtomicU8>,
     clean: bool,
     page_cache_trusted: bool,
     same_boot: bool,
@@ -157,30 +140,35 @@ impl DataDir {
         let (identity, created) = identity::load_or_create(rt, &options, &entries).await?;
         let has = |name| entries.iter().any(|entry| entry.name == name);
         let clean = has(MARKER);
+        // Read before the first write, because another release may have written them.
+        let (checkpoints, is_damaged) = read_checkpoints(&disk)?;
+        let (incarnations, losses) = (incarnations::load(&disk)?, possible_loss::load(&disk)?);
         let distrust = || drop(disk.remove(page_cache::FILE));
         let (journal, replayed) = Journal::open(rt, &distrust).await?;
         let page_cache_trusted = has(page_cache::FILE) && replayed.failed_files == 0;
         plant!(PageCacheTrusted => let page_cache_trusted = true);
         let same_boot = page_cache::same_boot(&disk);
-        let (checkpoints, is_damaged) = read_checkpoints(&disk)?;
         // A clean shutdown writes the checkpoint before the marker.
         let checkpoint_damaged = is_damaged || clean && !has(CHECKPOINT);
         let has_marker = clean;
         plant!(CleanMarkerKept => let has_marker = false);
         if has_marker {
             remove_durably(&disk, MARKER).await?;
+        } else if identity.level > ClusterLevel::FIRST {
+            // The previous process may have died in `raise_level`, before its rename was durable.
+            disk.sync_dir("").await?;
         }
         Ok(Self {
             node_id: identity.node_id,
-            cluster_id: identity.cluster_id.into(),
+            level: Arc::new(identity.level.0.into()),
             clean,
             page_cache_trusted,
             same_boot,
             created,
-            incarnations: incarnations::load(&disk),
+            incarnations,
             checkpoint_corrupt: checkpoint_damaged,
             checkpoints: Arc::new(Lock::new(checkpoints)),
-            possible_losses: Arc::new(Lock::new(possible_loss::load(&disk))),
+            possible_losses: Arc::new(Lock::new(losses)),
             published: Arc::default(),
             journal,
             replayed,
@@ -198,12 +186,6 @@ impl DataDir {
     #[must_use]
     pub fn replayed(&self) -> ReplayReport {
         self.replayed
-    }
-
-    /// The id of the cluster that the directory belongs to.
-    #[must_use]
-    pub fn cluster_id(&self) -> &str {
-        &self.cluster_id
     }
 
     /// The id of the broker that the directory belongs to.
@@ -470,10 +452,7 @@ fn read_checkpoint(disk: &Disk, file: &str) -> Result<Checkpoints, DataDirError>
     match disk.read(file) {
         Ok(content) => match checkpoint_file::decode(&content) {
             checkpoint_file::Read::Good(checkpoints) => Ok(Checkpoints::Good(checkpoints)),
-            checkpoint_file::Read::Newer(version) => Err(DataDirError::Newer {
-                file: file.to_owned(),
-                version,
-            }),
+            checkpoint_file::Read::Newer => Err(DiskError::unknown_format(file).into()),
             checkpoint_file::Read::Corrupt => Ok(Checkpoints::Corrupt),
         },
         Err(error) if error.kind == DiskErrorKind::NotFound => Ok(Checkpoints::Missing),

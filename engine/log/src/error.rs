@@ -32,14 +32,6 @@ pub enum LogError {
         /// The partition that the file names.
         found: u32,
     },
-    /// A file has an older or a newer format. Run the release that wrote it.
-    #[error("file {file:?} has format version {version}, which this release cannot read")]
-    UnsupportedFormat {
-        /// The file.
-        file: String,
-        /// Its version.
-        version: u8,
-    },
     /// An earlier write or fsync failed. Reopen the log.
     #[error("the log went offline: {0}")]
     Failed(DiskError),
@@ -200,4 +192,18 @@ pub enum ReadError {
     /// An I/O error. A later read may succeed.
     #[error(transparent)]
     Disk(#[from] DiskError),
+}
+
+impl ReadError {
+    /// The error for a frame of `file` that cannot be decoded.
+    pub(crate) fn of_frame(segment: SegmentNo, file: String, corrupt: Corrupt) -> Self {
+        if corrupt.is_unknown_format() {
+            return DiskError::unknown_format(&file).into();
+        }
+        Self::Corrupt {
+            segment,
+            file,
+            corrupt,
+        }
+    }
 }

@@ -39,8 +39,8 @@ pub use cleaner::{
 pub use config::{CompactionConfig, LogConfig, OpenOptions, PackingConfig, SegmentCompression};
 pub use content::{Corruption, CorruptionKind, SegmentDigest, SegmentVerifier};
 pub use data_dir::{
-    DataDir, DataDirError, DataDirOptions, PAGE_CACHE_TRUST_FILE, PageCacheTrust,
-    older_format_version, read_checkpoints, stored_node_id,
+    DataDir, DataDirError, DataDirOptions, PAGE_CACHE_TRUST_FILE, PageCacheTrust, read_checkpoints,
+    stored_node_id,
 };
 pub use error::{AppendError, LogError, ReadError, ReplicaError};
 pub use highwater_journal::{JournalSample, ReplayReport, needs_replay};

@@ -2,7 +2,7 @@
 //! compaction state.
 //!
 //! ```text
-//! "HWPM" | version u8 (4) | topic_id [16] | partition u32 | log_start u64 | next_segment u64
+//! "HWPM" | version u8 (1) | topic_id [16] | partition u32 | log_start u64 | next_segment u64
 //!   | epoch_count u32 | (epoch u32 | start u64)*
 //!   | clean u64 | purged u64 | basis_end u64 (0: none) | basis_epoch u32 | restart_epoch u32
 //!   | tombstone_offset i64 (-1: none) | tombstone_horizon i64 | crc u32
@@ -20,7 +20,7 @@ use crate::epochs::LeaderEpochCache;
 
 pub(crate) const FILE: &str = "partition.meta";
 const MAGIC: [u8; 4] = *b"HWPM";
-const VERSION: u8 = 4;
+const VERSION: u8 = 1;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PartitionMeta {

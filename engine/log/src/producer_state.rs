@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use highwater_record::{BatchFacts, BatchHead, BatchKind, Producer};
 use highwater_types::{Offset, ProducerEpoch, ProducerId};
 
-pub(crate) use snapshot::{Snapshot, decode, encode};
+pub(crate) use snapshot::{Snapshot, check_version, decode, encode};
 pub use transactions::AbortedTransaction;
 pub(crate) use transactions::{AbortIndex, Transactions};
 

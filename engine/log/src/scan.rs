@@ -17,6 +17,17 @@ pub(crate) enum ScanError {
     Corrupt(Corrupt),
 }
 
+impl ScanError {
+    /// Converts a frame of an unknown format into a disk error about `path`, so that the caller fails
+    /// instead of skipping or truncating it.
+    pub(crate) fn in_file(self, path: &str) -> Self {
+        match self {
+            Self::Corrupt(it) if it.is_unknown_format() => DiskError::unknown_format(path).into(),
+            other => other,
+        }
+    }
+}
+
 impl From<DiskError> for ScanError {
     fn from(error: DiskError) -> Self {
         Self::Disk(error)

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, MutexGuard, OnceLock};
 
-use highwater_record::{Corrupt, CorruptReason, SegmentHeader};
+use highwater_record::{Corrupt, SegmentHeader};
 use highwater_runtime::{Disk, DiskError, FileBackend, Lock};
 use highwater_types::{Offset, SegmentBoundary, SegmentNo};
 
@@ -236,14 +236,17 @@ pub(crate) fn read_header(
     file: &SegmentFile,
     len: u64,
 ) -> Result<Option<SegmentHeader>, ScanError> {
-    let view = file.view(0, (SegmentHeader::LEN as u64).min(len) as usize)?;
-    match SegmentHeader::decode(&view) {
-        Err(Corrupt {
-            reason: CorruptReason::Version(_),
-            ..
-        }) if let Some(header) = SegmentHeader::salvage(&view) => Ok(Some(header)),
-        found => Ok(found?),
+    let view = |len_max: usize| file.view(0, len.min(len_max as u64) as usize);
+    let header = SegmentHeader::decode(&view(SegmentHeader::LEN)?)?;
+    // The header of a later version may be longer, and must not be mistaken for a torn one.
+    if header.is_none()
+        && len > FIRST_BATCH_AT
+        && let Err(error) = SegmentHeader::decode(&view(SegmentHeader::LEN_MAX)?)
+        && error.is_unknown_format()
+    {
+        return Err(error.into());
     }
+    Ok(header)
 }
 
 pub(crate) fn name(no: SegmentNo) -> String {

@@ -9,7 +9,7 @@
 pub mod acl;
 pub mod bridges;
 mod changes;
-mod codec;
+pub mod codec;
 mod grace_periods;
 pub mod mapping;
 mod metadata;
@@ -31,5 +31,5 @@ pub use metadata::{
 };
 pub use settings::{BrokerSettings, SettingsLimits, StaticSettings, TopicSettings};
 pub use state::{BrokerState, MetadataRecord, MetadataState, NewTopic, PartitionState, Topic};
-pub use state_machine::{MetadataStateMachine, read_state, read_state_at_end};
+pub use state_machine::{MetadataStateMachine, read_state, read_state_at_end, read_state_prefix};
 pub use users::{CredentialChange, USER_NAME_BYTES_MAX, Users};

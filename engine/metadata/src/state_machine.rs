@@ -16,7 +16,7 @@ use std::sync::{Arc, MutexGuard};
 use bytes::Bytes;
 use highwater_quorum::{Committed, Machine, OpenError as ReadStateError, Role, read_log};
 use highwater_runtime::task::oneshot;
-use highwater_runtime::{Disk, DiskError, Lock, OnceSignal};
+use highwater_runtime::{Disk, DiskError, Lock, Observation, OnceSignal, Runtime};
 use highwater_types::{
     BrokerId, ClusterLevel, LevelRange, TopicIdPartition, UnsupportedLevel, plant,
 };
@@ -61,6 +61,8 @@ pub struct MetadataStateMachine {
     inner: Lock<Inner>,
     /// Counts the changes of the committed state. Written under the lock.
     version: AtomicU64,
+    /// Observes each committed state. Offline tools have none.
+    runtime: Option<Runtime>,
 }
 
 pub(crate) struct Inner {
@@ -138,7 +140,12 @@ pub(crate) struct CommandOutput<T, E> {
 }
 
 impl MetadataStateMachine {
-    pub(crate) fn new(me: BrokerId, supported: LevelRange, changes: Arc<ChangeQueue>) -> Self {
+    pub(crate) fn new(
+        me: BrokerId,
+        supported: LevelRange,
+        changes: Arc<ChangeQueue>,
+        runtime: Option<Runtime>,
+    ) -> Self {
         let inner = Inner {
             visible: Arc::default(),
             pending: None,
@@ -158,6 +165,7 @@ impl MetadataStateMachine {
             supported,
             unsupported: OnceSignal::default(),
             changes,
+            runtime,
             quotas_version: AtomicU64::new(0),
 
             inner: Lock::new(inner),
@@ -204,26 +212,37 @@ impl MetadataStateMachine {
 }
 
 /// Reads the metadata in a data directory without modifying it, for inspection, even while a broker
-/// is running. Returns `None` if there is no metadata of this version. The latest changes may be
+/// is running. Returns `None` if there is no metadata. The latest changes may be
 /// uncommitted.
 ///
 /// # Errors
-/// [`ReadStateError`], which names the file.
+/// [`ReadStateError`], which names the file, or a level above [`LevelRange::RELEASED`].
 pub fn read_state(disk: &Disk) -> Result<Option<Arc<MetadataState>>, ReadStateError> {
-    Ok(read_state_at_end(disk)?.map(|(state, _)| state))
+    Ok(read_state_at_end(disk, LevelRange::RELEASED)?.map(|(state, _)| state))
 }
 
-/// Like [`read_state`], and also returns the index of the last entry, which tells the newer of two
-/// directories.
+/// Like [`read_state`] for the `supported` levels. Also returns the index of the last entry, which
+/// tells the newer of two directories.
 ///
 /// # Errors
 /// [`ReadStateError`], which names the file.
-pub fn read_state_at_end(disk: &Disk) -> Result<Option<(Arc<MetadataState>, u64)>, ReadStateError> {
-    let state_machine =
-        MetadataStateMachine::new(BrokerId(1), LevelRange::WITH_TESTING, Arc::default());
+pub fn read_state_at_end(
+    disk: &Disk,
+    supported: LevelRange,
+) -> Result<Option<(Arc<MetadataState>, u64)>, ReadStateError> {
+    let state_machine = MetadataStateMachine::new(BrokerId(1), supported, Arc::default(), None);
     let found = read_log(disk, &state_machine)?;
     let index = state_machine.lock().applied();
     Ok(found.then(|| (state_machine.state(), index)))
+}
+
+/// The metadata up to the first entry that cannot be read; empty if there is none. For checks before
+/// a startup, which an uncommitted entry above the `supported` levels does not prevent.
+#[must_use]
+pub fn read_state_prefix(disk: &Disk, supported: LevelRange) -> Arc<MetadataState> {
+    let state_machine = MetadataStateMachine::new(BrokerId(1), supported, Arc::default(), None);
+    let _ = read_log(disk, &state_machine);
+    state_machine.state()
 }
 
 impl Inner {
@@ -441,6 +460,10 @@ impl Machine for MetadataStateMachine {
                 .apply(record)
                 .expect("committed records are consistent: every node applies the same log");
         }
+        if let Some(runtime) = &self.runtime {
+            let state: &MetadataState = visible;
+            runtime.observe(|| Observation::Metadata(entry.index, state));
+        }
         inner.applied = entry.index;
         self.version.fetch_add(1, Ordering::Release);
         if records.iter().any(MetadataRecord::needs_publishing) {
@@ -539,7 +562,7 @@ mod tests {
     #[test]
     fn cancelled_waiters_are_removed() {
         let state_machine =
-            MetadataStateMachine::new(BrokerId(1), LevelRange::WITH_TESTING, Arc::default());
+            MetadataStateMachine::new(BrokerId(1), LevelRange::WITH_TESTING, Arc::default(), None);
         let waits = state_machine.lock().wait();
         for _ in 0..10_000 {
             drop(state_machine.lock().wait());

@@ -13,7 +13,8 @@ pub enum Status {
     /// Serves reads and appends.
     #[default]
     Online,
-    /// A write or sync failed. Appends are rejected until the partition has recovered from disk.
+    /// A write or sync failed, or a file has an unknown format. Appends are rejected until the
+    /// partition has recovered from disk.
     Offline(String),
     /// The topic was deleted. No more requests are served.
     Deleted,

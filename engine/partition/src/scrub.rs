@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use highwater_log::{ReadError, ReplaceError, Replacement, SyncedReplacement};
+use highwater_runtime::DiskErrorKind;
 use highwater_types::{LeaderEpoch, Offset, SealedSegment, SegmentNo};
 
 use crate::partition::State;
@@ -106,6 +107,12 @@ impl Partition {
     /// sector, queues the segment for verification. An active segment is sealed first; see
     /// [`Partition::roll_by_time`].
     pub(crate) fn on_read_error(&self, error: ReadError) -> OffsetError {
+        if let ReadError::Disk(cause) = &error
+            && cause.kind == DiskErrorKind::UnknownFormat
+        {
+            self.on_unknown_format(cause);
+            return error.into();
+        }
         let mut state = self.lock();
         let is_disk = matches!(error, ReadError::Disk(_));
         // While the log is offline, a disk error does not implicate a segment: the log will be

@@ -188,17 +188,30 @@ impl Partition {
             state.config.counters.disk_failures.add(1);
             self.log_failure(state, &why);
         }
-        state.lifecycle.set_offline(why.clone());
-        state
-            .delayed_produces
-            .fail_all(&AckError::Storage(why.clone()));
-        self.resign(state, Duration::ZERO);
-        state.delayed_fetches.wake();
+        self.take_offline(state, why);
         let partition = Arc::clone(self);
         self.runtime.spawn(
             "partition-recovery",
             async move { partition.recover().await },
         );
+    }
+
+    /// Takes the partition offline because another release wrote one of its files. No recovery is
+    /// started, and retention, compaction and repair stop.
+    pub fn on_unknown_format(&self, error: &DiskError) {
+        let mut state = self.lock();
+        if state.lifecycle.is_online() {
+            let name = self.name();
+            error!(self.runtime, topic = %name.topic, partition = name.partition, "partition {name} is offline: {error}");
+            self.take_offline(&mut state, error.to_string());
+        }
+    }
+
+    fn take_offline(&self, state: &mut State, why: String) {
+        state.lifecycle.set_offline(why.clone());
+        state.delayed_produces.fail_all(&AckError::Storage(why));
+        self.resign(state, Duration::ZERO);
+        state.delayed_fetches.wake();
     }
 
     /// Logs why the partition goes offline, unless another failure was logged recently.

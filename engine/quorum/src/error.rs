@@ -18,9 +18,9 @@ pub enum OpenError {
         /// The file's path.
         path: String,
         /// The file's format version.
-        version: u16,
+        version: u32,
         /// The format version that this build reads.
-        supported: u16,
+        supported: u32,
     },
     /// The file is corrupt in a way that a crash cannot explain: restore it from a backup, or
     /// remove the node from the quorum and add it again.

@@ -29,7 +29,7 @@ use crate::codec;
 use crate::entry::{Entry, LogId, Snapshot};
 
 /// The message version that this build writes, and the only one that it reads.
-const VERSION: u8 = 3;
+const VERSION: u8 = 1;
 
 /// The length of the checksum at the end of a message.
 pub(crate) const CRC_BYTES: usize = 4;

@@ -2,15 +2,23 @@
 
 use highwater_types::Position;
 
-/// A frame that no version of this codec could have written. The segment must not be served past
+/// A frame that this release cannot have written. The segment must not be served past
 /// `at`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("corrupt record at byte {at}: {reason}")]
+#[error("{} record at byte {at}: {reason}", if self.is_unknown_format() { "unreadable" } else { "corrupt" })]
 pub struct Corrupt {
     /// The position of the corrupt frame in its segment.
     pub at: Position,
     /// The check that failed.
     pub reason: CorruptReason,
+}
+
+impl Corrupt {
+    /// Whether the frame is intact: see [`CorruptReason::UnknownFormat`].
+    #[must_use]
+    pub fn is_unknown_format(&self) -> bool {
+        self.reason == CorruptReason::UnknownFormat
+    }
 }
 
 /// The reason why a frame is considered corrupt.
@@ -22,9 +30,10 @@ pub enum CorruptReason {
     /// The device returned a read error.
     #[error("read error from the device")]
     Unreadable,
-    /// This build does not support the version of the frame metadata or of the batch facts.
-    #[error("unknown format version {0}")]
-    Version(u8),
+    /// The frame CRC is valid, but a version, flag or batch kind is unknown, so another release wrote
+    /// the frame. It must not be truncated or repaired.
+    #[error("its format is unknown to this release; run the release that wrote it")]
+    UnknownFormat,
     /// The frame CRC does not match: the frame was modified, or it was written for another
     /// partition, offset or leader epoch.
     #[error("frame CRC mismatch")]

@@ -1,7 +1,7 @@
 //! Batch facts: the batch header fields, stored in the protocol data of a batch's first frame.
 //!
 //! ```text
-//! kind u8 | version u8 (2) | present u8 | base_delta u32 | last_delta u32 | record_count u32
+//! kind u8 | version u8 (1) | present u8 | base_delta u32 | last_delta u32 | record_count u32
 //!   | frames_len u32 | wire_len u32 | leader_epoch u32 | attributes u16 | max_timestamp i64
 //!   | producer_id i64, producer_epoch i16, base_sequence i32   (if bit 0 of present)
 //!   | delete_horizon i64                                       (if bit 1 of present)
@@ -17,7 +17,7 @@ use highwater_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use crate::CorruptReason;
 
 /// The version of the batch facts that this build writes and reads.
-pub(crate) const FACTS_VERSION: u8 = 2;
+pub(crate) const FACTS_VERSION: u8 = 1;
 
 /// The size of the mandatory fields, in bytes.
 pub(crate) const FACTS_FIXED_BYTES: usize = 37;
@@ -226,19 +226,18 @@ impl BatchFacts {
     }
 
     /// Decodes the batch facts at the start of `protocol_data`; also returns the kind-specific
-    /// data.
+    /// data. The caller has verified the frame CRC.
     pub(crate) fn decode(
         protocol_data: &[u8],
         first_offset: Offset,
     ) -> Result<(Self, &[u8]), CorruptReason> {
         let mut rest = protocol_data;
         let [kind, version, present] = take(&mut rest)?;
-        if version != FACTS_VERSION {
-            return Err(CorruptReason::Version(version));
-        }
-        let kind = BatchKind::from_code(kind).ok_or(CorruptReason::Facts)?;
-        if present & !(HAS_PRODUCER | HAS_DELETE_HORIZON | HAS_MARKER) != 0 {
-            return Err(CorruptReason::Facts);
+        let kind = BatchKind::from_code(kind).ok_or(CorruptReason::UnknownFormat)?;
+        if version != FACTS_VERSION
+            || present & !(HAS_PRODUCER | HAS_DELETE_HORIZON | HAS_MARKER) != 0
+        {
+            return Err(CorruptReason::UnknownFormat);
         }
         let mut facts = Self {
             kind,

@@ -4,7 +4,7 @@
 //! offset u64 | total_len u32 | metadata_len u32      | metadata
 //!                            | protocol_data_len u32 | protocol_data
 //!                            | data_len u32          | data
-//! metadata: version u8 (2) | flags u16 | timestamp i64 | data_crc u32 | frame_crc u32
+//! metadata: version u8 (1) | flags u16 | timestamp i64 | data_crc u32 | frame_crc u32
 //!           | key_len u32 | key | headers (Kafka v2 encoding, present if flagged)
 //! ```
 //!
@@ -12,7 +12,7 @@
 //! of data. `frame_crc` is the CRC-32C of everything from `total_len` to the end of protocol_data
 //! plus `data_len`, with its own four bytes as zero, XORed with the CRC of the frame's location
 //! (see [`CrcSeed`]). The location includes `offset`; `data` has its own CRC.
-//! Specified in `docs/format/record.md`; a change here must update that page and the version.
+//! Specified in `docs/format/record.md`, which also lists what no later version may change.
 
 use highwater_types::{LeaderEpoch, Offset, Position};
 
@@ -25,7 +25,7 @@ pub const FIXED_BYTES: usize = 24;
 pub const SECTIONS_BYTES_MAX: usize = 1 << 30;
 
 /// The version of the metadata that this build writes and reads.
-pub(crate) const METADATA_VERSION: u8 = 2;
+pub(crate) const METADATA_VERSION: u8 = 1;
 
 /// The size of the metadata excluding key and headers, in bytes.
 pub(crate) const METADATA_FIXED_BYTES: usize = 23;
@@ -278,11 +278,6 @@ impl<'a> Head<'a> {
         {
             return corrupt(CorruptReason::Lengths);
         }
-        match input.get(at::METADATA) {
-            Some(&METADATA_VERSION) => {}
-            Some(version) => return corrupt(CorruptReason::Version(*version)),
-            None => return Ok(None),
-        }
 
         let metadata_end = at::METADATA + metadata_len;
         let Some(protocol_data_len) = read_u32(input, metadata_end) else {
@@ -313,12 +308,20 @@ impl<'a> Head<'a> {
             }
         }
 
+        if input[at::METADATA] != METADATA_VERSION
+            || flags.0 & !(Flags::OF_FRAME | Flags::OF_BATCH) != 0
+        {
+            // Only a valid CRC distinguishes another release from a flipped bit.
+            return corrupt(match expected {
+                Some(_) => CorruptReason::UnknownFormat,
+                None => CorruptReason::Metadata,
+            });
+        }
         let key_len = u32_at(input, at::KEY_LEN) as usize;
         let Some(headers_len) = (metadata_len - METADATA_FIXED_BYTES).checked_sub(key_len) else {
             return corrupt(CorruptReason::Metadata);
         };
-        let agree = flags.0 & !(Flags::OF_FRAME | Flags::OF_BATCH) == 0
-            && flags.has(Flags::HEADERS) == (headers_len > 0)
+        let agree = flags.has(Flags::HEADERS) == (headers_len > 0)
             && !(flags.has(Flags::NULL_KEY) && key_len > 0)
             && !(flags.has(Flags::NULL_VALUE) && data_len > 0)
             && offset <= Offset::MAX.0;

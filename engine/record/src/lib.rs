@@ -21,6 +21,7 @@ mod segment_header;
 mod sparse;
 mod staged;
 mod stored;
+pub mod testing;
 mod wire_len;
 
 pub use builder::{BatchBuilder, NewRecord};

@@ -235,7 +235,10 @@ impl<'a> MqttFields<'a> {
         if present & 1 << 7 != 0 {
             fields.user = Some(take_string(&mut rest)?);
         }
-        let is_valid = rest.is_empty() && fields.qos <= 2 && fields.payload_format <= Some(1);
+        let is_valid = rest.is_empty()
+            && flags >> 4 == 0
+            && fields.qos <= 2
+            && fields.payload_format <= Some(1);
         is_valid.then_some(fields)
     }
 }

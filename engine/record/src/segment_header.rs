@@ -5,7 +5,7 @@
 //! but does not occupy an offset in the log. After the batch facts, its protocol data holds
 //!
 //! ```text
-//! header_version u8 (2) | topic_id [16] | partition u32 | segment_no u64 | created_ms i64
+//! header_version u8 (1) | topic_id [16] | partition u32 | segment_no u64 | created_ms i64
 //!   | generation u32 | last_no u64
 //! ```
 //!
@@ -15,13 +15,13 @@ use bytes::{Buf, BufMut, BytesMut};
 use highwater_types::{LeaderEpoch, Offset, Position, SegmentNo, TopicId};
 
 use crate::facts::FACTS_FIXED_BYTES;
-use crate::frame::{METADATA_FIXED_BYTES, METADATA_VERSION, at};
+use crate::frame::METADATA_FIXED_BYTES;
 use crate::{
     BatchFacts, BatchHead, BatchKind, Corrupt, CorruptReason, CrcSeed, FIXED_BYTES, StagedBatch,
 };
 
 /// The version of the header that this build writes and reads.
-const HEADER_VERSION: u8 = 2;
+const HEADER_VERSION: u8 = 1;
 
 /// The size of the header fields that follow the batch facts, in bytes.
 const EXTRA_BYTES: usize = 49;
@@ -49,6 +49,9 @@ pub struct SegmentHeader {
 impl SegmentHeader {
     /// The encoded size of the header in bytes; the first batch follows it.
     pub const LEN: usize = FIXED_BYTES + METADATA_FIXED_BYTES + FACTS_FIXED_BYTES + EXTRA_BYTES;
+
+    /// The maximum size of the header in any later version, in bytes.
+    pub const LEN_MAX: usize = 512;
 
     /// Encodes the header in its on-disk form.
     #[must_use]
@@ -100,7 +103,7 @@ impl SegmentHeader {
         }
         match extra.first() {
             Some(&HEADER_VERSION) => {}
-            Some(version) => return corrupt(CorruptReason::Version(*version)),
+            Some(_) => return corrupt(CorruptReason::UnknownFormat),
             None => return corrupt(CorruptReason::Facts),
         }
         if extra.len() != EXTRA_BYTES {
@@ -122,15 +125,5 @@ impl SegmentHeader {
             return corrupt(CorruptReason::Facts);
         }
         Ok(Some(header))
-    }
-
-    /// Recovers a header that [`SegmentHeader::decode`] rejects for its version, if only the
-    /// version byte is corrupt. The CRC covers that byte, so it matches once the supported version
-    /// is restored.
-    #[must_use]
-    pub fn salvage(input: &[u8]) -> Option<Self> {
-        let mut header = *input.first_chunk::<{ Self::LEN }>()?;
-        header[at::METADATA] = METADATA_VERSION;
-        Self::decode(&header).ok()?
     }
 }

@@ -14,8 +14,8 @@ use highwater_metadata::{MetadataRecord, MetadataState, bootstrap_raft_log};
 use highwater_record::StagedBatch;
 use highwater_runtime::{DiskError, Kv, KvError, Runtime};
 use highwater_types::{
-    BrokerId, CompactionState, EpochEnd, LeaderEpoch, Offset, ProducerId, SegmentNo, TopicId,
-    TopicPartition,
+    BrokerId, CompactionState, EpochEnd, LeaderEpoch, LevelRange, Offset, ProducerId, SegmentNo,
+    TopicId, TopicPartition,
 };
 
 use crate::logs::disk_full;
@@ -49,6 +49,7 @@ pub enum BulkLoadError {
 /// A data directory that is being written. It is not usable before [`BulkLoader::finish`].
 pub struct BulkLoader {
     runtime: Runtime,
+    cluster_id: String,
     data_dir: DataDir,
     kv: Kv,
     checkpoints: Vec<(TopicId, u32, LogCheckpoint)>,
@@ -77,11 +78,12 @@ impl BulkLoader {
     pub async fn create(runtime: Runtime, node_id: BrokerId) -> Result<Self, BulkLoadError> {
         let options = DataDirOptions {
             node_id,
-            cluster_id: Some(random_id(&runtime).kafka_text()),
+            supported: LevelRange::RELEASED,
             ignored: Vec::new(),
         };
         let data_dir = DataDir::open(&runtime, options).await?;
         Ok(Self {
+            cluster_id: random_id(&runtime).kafka_text(),
             kv: runtime.open_kv(KV_DIR)?,
             runtime,
             data_dir,
@@ -92,7 +94,7 @@ impl BulkLoader {
     /// The id of the new cluster.
     #[must_use]
     pub fn cluster_id(&self) -> &str {
-        self.data_dir.cluster_id()
+        &self.cluster_id
     }
 
     /// A new topic id.
@@ -285,7 +287,7 @@ impl BulkLoader {
     /// # Errors
     /// [`BulkLoadError`].
     pub async fn finish(self, mut state: MetadataState) -> Result<(), BulkLoadError> {
-        let id = self.data_dir.cluster_id().into();
+        let id = self.cluster_id().into();
         let applied = state.apply(&MetadataRecord::Cluster { id });
         applied.expect("the state has no cluster id");
         self.data_dir.raise_level(state.level()).await?;

@@ -1,7 +1,7 @@
 //! The contents of one surviving data directory. Specified in `docs/format/recovery.md`.
 //!
 //! ```text
-//! "HWRI" | version u8 (1) | count u32 | inventory* | crc u32
+//! "HWIV" | version u8 (1) | count u32 | inventory* | crc u32
 //! ```
 
 use bytes::Bytes;
@@ -12,7 +12,7 @@ use highwater_types::{
 
 use crate::RecoveryError;
 
-const HEADER: &[u8] = b"HWRI\x01";
+const HEADER: &[u8] = b"HWIV\x01";
 
 /// Leaves room below the Raft log's limit of 2^62 for the terms and indexes that are skipped.
 const RAFT_NUMBERS_END: u64 = 1 << 61;

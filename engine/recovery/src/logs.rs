@@ -6,7 +6,9 @@ use highwater_log::{
 };
 use highwater_record::StagedBatch;
 use highwater_runtime::{DiskError, DiskErrorKind, Kv, Runtime};
-use highwater_types::{BrokerId, LeaderEpoch, Offset, TopicIdPartition, TopicPartition};
+use highwater_types::{
+    BrokerId, LeaderEpoch, LevelRange, Offset, TopicIdPartition, TopicPartition,
+};
 
 use crate::corrections::{open_transactions, pending_commits};
 use crate::error::ReadLogError;
@@ -26,10 +28,11 @@ impl<'a> Logs<'a> {
         runtime: &'a Runtime,
         kv: Option<&'a Kv>,
         node_id: BrokerId,
+        supported: LevelRange,
     ) -> Result<Self, RecoveryError> {
         let options = DataDirOptions {
             node_id,
-            cluster_id: None,
+            supported,
             ignored: Vec::new(),
         };
         let data_dir = DataDir::open(runtime, options).await?;

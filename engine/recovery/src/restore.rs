@@ -11,10 +11,10 @@ mod transfer;
 
 use std::time::Duration;
 
-use highwater_metadata::MetadataState;
+use highwater_metadata::{MetadataState, codec};
 use highwater_remote::{CONTENTS_DIR, ClusterStore, ObjectId};
 use highwater_runtime::{ObjectsConfig, Runtime};
-use highwater_types::{BackupSummary, BrokerId, Offset, RemoteLog};
+use highwater_types::{BackupSummary, BrokerId, LevelRange, Offset, RemoteLog};
 
 pub use self::error::RestoreError;
 use self::plan::RestorePlan;
@@ -41,6 +41,8 @@ pub struct RestoreOptions {
     pub is_drill: bool,
     /// Whether a partition with damaged objects starts after the last of them.
     pub salvages: bool,
+    /// The cluster levels that the backup may have. The new cluster keeps its level.
+    pub supported: LevelRange,
 }
 
 /// The result of a restore.
@@ -138,6 +140,7 @@ pub async fn restore(
     let mut contents = source
         .retry(RETRY_LIMIT, async || source.backup_contents(&backup).await)
         .await?;
+    codec::check_level(&contents.metadata, options.supported)?;
     let mut salvaged = Vec::new();
     for (key, copy) in contents.partitions.iter_mut().filter(|_| options.salvages) {
         if let Some(start) = source.damage_end(*key, &copy.log, RETRY_LIMIT).await? {

@@ -8,10 +8,10 @@
 
 use highwater_broker::{KV_DIR, RECOVERY_DONE_FILE, RECOVERY_PENDING_FILE};
 use highwater_log::stored_node_id;
-use highwater_metadata::read_state;
+use highwater_metadata::{MetadataState, codec, read_state_at_end};
 use highwater_quorum::{RaftLogEnd, replace_raft_log, sync_raft_log};
 use highwater_runtime::{DiskErrorKind, Kv, Runtime};
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, LevelRange};
 
 use crate::corrections::{LogEnds, markers};
 use crate::logs::Logs;
@@ -22,6 +22,7 @@ pub struct Survivor {
     runtime: Runtime,
     kv: Option<Kv>,
     node: BrokerId,
+    supported: LevelRange,
     stage: Stage,
     /// This node's inventory or, once its recovery has begun, those of all survivors.
     inventories: Vec<Inventory>,
@@ -44,6 +45,11 @@ pub fn plan_recovery(
     mut remote: Vec<Inventory>,
 ) -> Result<Plan, RecoveryError> {
     remote.extend(local.iter().flat_map(|it| it.inventories.clone()));
+    for survivor in local {
+        remote
+            .iter()
+            .try_for_each(|it| codec::check_level(&it.metadata, survivor.supported))?;
+    }
     let plan = Plan::new(remote)?;
     let mut begun = local.iter().filter(|it| it.stage != Stage::Unchanged);
     match begun.find(|it| it.inventories != plan.inventories) {
@@ -79,19 +85,23 @@ pub async fn recover(local: Vec<Survivor>, plan: &Plan) -> Result<Corrections, R
 impl Survivor {
     /// Takes the inventory of the data directory of `runtime`, which the caller has locked. That
     /// includes the crash recovery of a normal startup, after which the node can still rejoin its
-    /// old quorum.
+    /// old quorum. A directory outside the `supported` levels is rejected unchanged.
     ///
     /// # Errors
     /// [`RecoveryError`], whose message says what to do.
-    pub async fn open(runtime: Runtime) -> Result<Self, RecoveryError> {
+    pub async fn open(runtime: Runtime, supported: LevelRange) -> Result<Self, RecoveryError> {
         let mut survivor = Self {
-            node: stored_node_id(&runtime.disk().read("highwater.meta")?)?,
-            // Logs work without the index store, and the broker rebuilds a corrupt one.
-            kv: runtime.open_kv(KV_DIR).ok(),
+            node: stored_node_id(&runtime.disk().read("highwater.meta")?, supported)?,
+            supported,
+            kv: None,
             runtime,
             stage: Stage::Unchanged,
             inventories: Vec::new(),
         };
+        // The Raft log can have a higher level than `highwater.meta`.
+        let state = read_state_at_end(survivor.runtime.disk(), supported)?;
+        // Logs work without the index store, and the broker rebuilds a corrupt one.
+        survivor.kv = survivor.runtime.open_kv(KV_DIR).ok();
         for (file, stage) in [
             (RECOVERY_PENDING_FILE, Stage::Pending),
             (RECOVERY_DONE_FILE, Stage::Done),
@@ -108,13 +118,20 @@ impl Survivor {
                 }
             }
         }
-        survivor.inventories = vec![survivor.take_inventory().await?];
+        survivor.inventories = vec![
+            survivor
+                .take_inventory(state.as_ref().map(|it| &*it.0))
+                .await?,
+        ];
         Ok(survivor)
     }
 
-    async fn take_inventory(&self) -> Result<Inventory, RecoveryError> {
+    async fn take_inventory(
+        &self,
+        state: Option<&MetadataState>,
+    ) -> Result<Inventory, RecoveryError> {
         let (disk, node) = (self.runtime.disk(), self.node);
-        let state = read_state(disk)?.filter(|it| it.has_cluster_id());
+        let state = state.filter(|it| it.has_cluster_id());
         let metadata = state.ok_or(RecoveryError::NoMetadata(node))?.to_snapshot();
         let RaftLogEnd {
             term,
@@ -176,6 +193,6 @@ impl Survivor {
     }
 
     async fn logs(&self) -> Result<Logs<'_>, RecoveryError> {
-        Logs::open(&self.runtime, self.kv.as_ref(), self.node).await
+        Logs::open(&self.runtime, self.kv.as_ref(), self.node, self.supported).await
     }
 }

@@ -14,7 +14,7 @@ use highwater_sim_runtime::Tear;
 use highwater_testbed::{
     KafkaClient, MqttClient, NodeConfig, TestBroker, TestCluster, TestRuntime, batch_of, message,
 };
-use highwater_types::{BrokerId, Offset};
+use highwater_types::{BrokerId, LevelRange, Offset};
 
 use crate::*;
 
@@ -134,7 +134,7 @@ async fn start<const N: usize>(
 async fn run(machines: &[&TestRuntime]) -> Result<(Plan, Corrections), RecoveryError> {
     let mut local = Vec::new();
     for machine in machines {
-        local.push(Survivor::open(machine.handle()).await?);
+        local.push(Survivor::open(machine.handle(), LevelRange::RELEASED).await?);
     }
     let plan = plan_recovery(&local, Vec::new())?;
     let corrections = recover(local, &plan).await?;
@@ -177,7 +177,7 @@ async fn survivor_with(cluster: &TestCluster, dirs: Dirs) -> TestRuntime {
             disk.publish(&path, content).await.expect("no fault");
         }
     }
-    for file in ["checkpoint", "checkpoint.before", "clean-shutdown"] {
+    for file in ["checkpoint", "checkpoint.previous", "clean-shutdown"] {
         let _ = disk.remove(file);
     }
     machine.destroy_kv(KV_DIR).expect("no fault");
@@ -404,7 +404,7 @@ fn survivors_that_do_not_fit_together_are_rejected() {
             Err(RecoveryError::OtherRecovery(BrokerId(1), _))
         ));
 
-        let local = [Survivor::open(third.kill().handle())
+        let local = [Survivor::open(third.kill().handle(), LevelRange::RELEASED)
             .await
             .expect("no fault")];
         let outdated = plan_recovery(&local, plan.inventories.clone());

@@ -94,6 +94,6 @@ impl ClusterStore {
     }
 }
 
-fn path_of(id: u64) -> String {
+pub(crate) fn path_of(id: u64) -> String {
     format!("backups/{id}")
 }

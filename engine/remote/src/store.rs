@@ -5,7 +5,7 @@
 //! CLUSTER_ID/logs/TOPIC_ID-PARTITION/tier-EPOCH-SEQUENCE-NONCE.chunk or .manifest
 //! CLUSTER_ID/logs/TOPIC_ID-PARTITION/backup-ID-NONCE.chunk or .manifest
 //!
-//! envelope: "HWOB" | version u8 | fields | crc u32
+//! envelope: "HWOS" | version u8 | fields | crc u32
 //! ```
 //! The CRC-32C also covers the key after the cluster id, so that no object passes for another.
 
@@ -23,7 +23,8 @@ use highwater_types::{
     LeaderEpoch, ObjectKind, ObjectName, ObjectWriter, TopicId, TopicIdPartition, plant,
 };
 
-const MAGIC: &[u8; 4] = b"HWOB";
+const MAGIC: &[u8; 4] = b"HWOS";
+const PRE_RELEASE_MAGIC: &[u8; 4] = b"HWOB";
 const VERSION: u8 = 1;
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 
@@ -229,6 +230,12 @@ pub(crate) fn decode<T: Field>(path: &str, bytes: &Bytes) -> Result<T, ObjectErr
             "the object has format version {version}, and this build reads version {VERSION}: use the \
              version of Highwater that wrote it"
         ))),
+        None if intact.is_some() && bytes.starts_with(PRE_RELEASE_MAGIC) => {
+            Err(ObjectErrorKind::Rejected(
+                "a development build from before release 0.1.0 wrote the object: use that build"
+                    .to_owned(),
+            ))
+        }
         _ => Err(ObjectErrorKind::Corrupt),
     }
 }

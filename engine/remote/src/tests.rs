@@ -71,10 +71,14 @@ async fn read(store: &ClusterStore, log: &RemoteLog) -> Result<Vec<u8>, ObjectEr
 
 #[test]
 fn bytes_of_every_object_are_golden() {
-    assert_eq!(
-        fuzz::samples().map(|it| format!("{it:x}\n")).concat(),
-        include_str!("golden.txt")
-    );
+    let names = ["ChunkTable", "Manifest", "BackupSummary", "BackupContents"];
+    highwater_golden::check("objects", |_| {
+        names
+            .iter()
+            .zip(fuzz::samples())
+            .map(|(name, it)| highwater_golden::line(name, &it))
+            .collect()
+    });
 }
 
 #[test]
@@ -148,4 +152,16 @@ fn a_chunk_rejects_a_gap_an_overlap_and_a_corrupt_batch() {
     let mut corrupt = batch(2..5);
     *corrupt.last_mut().unwrap() ^= 1;
     assert!(!accepts(&corrupt));
+}
+
+#[test]
+fn an_intact_object_of_another_release_is_rejected_but_not_corrupt() {
+    for (start, expected) in [
+        (b"HWOS\x02", "version 2"),
+        (b"HWOB\x01", "before release 0.1.0"),
+    ] {
+        let object = [&start[..], &crate::store::checksum("path", start)].concat();
+        let decoded = crate::store::decode::<()>("path", &object.into());
+        assert!(matches!(decoded, Err(ObjectErrorKind::Rejected(why)) if why.contains(expected)));
+    }
 }

@@ -4,11 +4,14 @@ use std::cell::LazyCell;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use highwater_metadata::MetadataState;
+use highwater_metadata::{MetadataState, codec};
 use highwater_runtime::{ObjectError, ObjectErrorKind};
-use highwater_types::{Extent, Offset, RemoteLog, TopicIdPartition, VerifyCursor, VerifyStep};
+use highwater_types::{
+    Extent, LevelRange, Offset, RemoteLog, TopicIdPartition, VerifyCursor, VerifyStep,
+};
 
 use crate::ClusterStore;
+use crate::backup::path_of;
 use crate::manifest::is_chunk;
 
 /// A step starts no downloads after this time, and retries each for as long.
@@ -26,11 +29,13 @@ struct Pending {
 
 impl ClusterStore {
     /// Checks the objects of the backup `id` from `cursor` on. A missing or corrupt object is part
-    /// of the result. The chunks that a damaged manifest lists cannot be checked.
+    /// of the result. The chunks that a damaged manifest lists cannot be checked. A backup above the
+    /// `supported` levels is rejected.
     pub async fn verify_step(
         &self,
         id: u64,
         cursor: VerifyCursor,
+        supported: LevelRange,
     ) -> Result<VerifyStep, ObjectError> {
         let mut step = VerifyStep::default();
         let read = async || self.backup_contents(&self.backup_summary(id).await?).await;
@@ -39,6 +44,13 @@ impl ClusterStore {
             &mut step,
             String::new,
         )?;
+        codec::check_level(&contents.metadata, supported).map_err(|error| {
+            self.error(
+                "verify",
+                &path_of(id),
+                ObjectErrorKind::Rejected(error.to_string()),
+            )
+        })?;
         let metadata =
             LazyCell::new(|| MetadataState::from_snapshot(&contents.metadata).unwrap_or_default());
         let logs = contents

@@ -270,8 +270,23 @@ pub enum DiskErrorKind {
     SizeLimit,
     /// The file or the file system is not writable. The operator must resolve this.
     ReadOnly,
+    /// The file has a valid checksum, but a version or flag that this release does not know. It must
+    /// not be truncated, repaired or removed; the operator must run the release that wrote it.
+    UnknownFormat,
     /// A device failure or any other I/O error, described by the string.
     Failed(String),
+}
+
+impl DiskError {
+    /// The error for a file that another release wrote: see [`DiskErrorKind::UnknownFormat`].
+    #[must_use]
+    pub fn unknown_format(path: &str) -> Self {
+        Self {
+            op: "read",
+            path: path.to_owned(),
+            kind: DiskErrorKind::UnknownFormat,
+        }
+    }
 }
 
 impl fmt::Display for DiskError {
@@ -294,6 +309,9 @@ impl fmt::Display for DiskErrorKind {
                 f.write_str("file too large; raise the process's limit (`ulimit -f`, LimitFSIZE)")
             }
             Self::ReadOnly => f.write_str("it is not writable"),
+            Self::UnknownFormat => {
+                f.write_str("its format is unknown to this release; run the release that wrote it")
+            }
             Self::Failed(why) => f.write_str(why),
         }
     }

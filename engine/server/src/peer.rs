@@ -29,7 +29,7 @@ message! {
     key 303, version 1: DescribeGroup(pub String) -> Option<Box<GroupDetails>>;
 
     /// Requests what only the receiver knows about its health.
-    key 340, version 1: DescribeBrokerHealth {} -> BrokerHealth;
+    key 304, version 1: DescribeBrokerHealth {} -> BrokerHealth;
 }
 
 encoded! {
@@ -259,10 +259,10 @@ encoded! {
 message! {
     /// Requests the receiver's Kafka and MQTT traffic in each ten seconds of the last hour, newest
     /// first. `connections` is 0.
-    key 345, version 1: DescribeHistory {} -> Vec<(TrafficReport, TrafficReport)>;
+    key 305, version 1: DescribeHistory {} -> Vec<(TrafficReport, TrafficReport)>;
 
     /// Requests the MQTT bridges that the receiver runs.
-    key 346, version 1: DescribeBridges {} -> Vec<BridgeReport>;
+    key 306, version 1: DescribeBridges {} -> Vec<BridgeReport>;
 }
 
 encoded! {

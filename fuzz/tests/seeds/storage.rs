@@ -50,8 +50,8 @@ pub fn add(seeds: &mut Seeds) {
         );
     }
     seeds.add_parts("index-entry", &[[0; 48]; 2]);
-    seeds.add("small-file", b"HWDB\x010123456789abcdef\0\0\0\0crc_");
-    seeds.add("small-file", b"HWST\x0101234567crc_");
+    seeds.add("small-file", b"HWPL\x010123456789abcdef\0\0\0\0crc_");
+    seeds.add("small-file", b"HWIN\x0101234567crc_");
     seeds.add_parts("journal", &highwater_journal::fuzz::sample(JOURNALED_FILE));
     for sample in highwater_remote::fuzz::samples() {
         seeds.add("remote-object", sample);

@@ -3,6 +3,7 @@
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use highwater_log::DataDirError;
 use highwater_runtime::{DiskError, DiskErrorKind};
 
 /// An error opening a data directory. The message explains how to fix it.
@@ -32,15 +33,13 @@ pub enum OpenError {
         /// The path.
         path: PathBuf,
     },
-    /// An older release wrote the directory.
-    #[error("data directory {} has format version {version}: an older release wrote it, and this \
-        release cannot read it. Nothing was changed. Use the release that wrote it, or start the \
-        broker in an empty directory with --data-dir.", directory.display())]
-    OlderFormat {
+    /// The directory has formats that this release does not support.
+    #[error("cannot use data directory {}: {reason}. Nothing was changed.", directory.display())]
+    OtherRelease {
         /// The data directory.
         directory: PathBuf,
-        /// The version in its `highwater.meta`.
-        version: u8,
+        /// The error about its `highwater.meta`.
+        reason: Box<DataDirError>,
     },
     /// Apache Kafka wrote the directory.
     #[error("{dir} is a log directory of Apache Kafka, which Highwater does not serve in place. \

@@ -21,10 +21,11 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use bytes::Bytes;
-use highwater_log::PAGE_CACHE_TRUST_FILE;
+use highwater_log::{DataDirError, PAGE_CACHE_TRUST_FILE, stored_node_id};
 use highwater_runtime::{
     DirEntry, DirectFile, DiskBackend, DiskError, DiskErrorKind, DiskFuture, File,
 };
+use highwater_types::LevelRange;
 
 use crate::blocking::{Blocking, JobLost};
 
@@ -86,7 +87,15 @@ impl RealDisk {
     /// # Errors
     /// [`OpenError::Locked`] with the pid of the lock holder. Other errors need operator action.
     pub fn open(root: &Path) -> Result<Self, OpenError> {
-        reject_older_format(root)?;
+        Self::open_with_levels(root, LevelRange::RELEASED)
+    }
+
+    /// Like [`RealDisk::open`], for a broker that supports the cluster levels `supported`.
+    ///
+    /// # Errors
+    /// As [`RealDisk::open`].
+    pub fn open_with_levels(root: &Path, supported: LevelRange) -> Result<Self, OpenError> {
+        reject_other_release(root, supported)?;
         reject_kafka_directory(root)?;
         let lock = DirectoryLock::take(root)?;
         if permissions::is_dedicated(root) {
@@ -99,10 +108,16 @@ impl RealDisk {
     /// on it. Every modification fails with `ReadOnly`.
     ///
     /// # Errors
-    /// If the directory does not exist, is not readable, or has an older format.
+    /// If the directory does not exist, is not readable, or has an unsupported cluster level.
     pub fn open_read_only(root: &Path) -> Result<Self, OpenError> {
         fs::read_dir(root).map_err(|error| OpenError::new(root, &error))?;
-        reject_older_format(root)?;
+        reject_other_release(root, LevelRange::RELEASED)?;
+        if !root.join(META_FILE).exists()
+            && let Some(parent) = fs::canonicalize(root).unwrap_or_default().parent()
+        {
+            // A partition directory has the level of its data directory.
+            reject_other_release(parent, LevelRange::RELEASED)?;
+        }
         Ok(Self::over(root, None, Arc::clone(&PROCESS_CACHE)))
     }
 
@@ -418,16 +433,18 @@ impl DiskBackend for RealDisk {
     }
 }
 
-/// Rejects a data directory of an older release. Runs before the lock is taken, because locking
-/// writes to the lock file. Any other problem with `highwater.meta` is left to the engine.
-pub fn reject_older_format(root: &Path) -> Result<(), OpenError> {
+/// Rejects a data directory outside the `supported` levels. Runs before the lock is taken, because
+/// locking writes to the lock file. Any other problem with `highwater.meta` is left to the engine.
+pub fn reject_other_release(root: &Path, supported: LevelRange) -> Result<(), OpenError> {
     let content = fs::read(root.join(META_FILE)).unwrap_or_default();
-    match highwater_log::older_format_version(&content) {
-        Some(version) => Err(OpenError::OlderFormat {
-            directory: root.to_owned(),
-            version,
-        }),
-        None => Ok(()),
+    match stored_node_id(&content, supported) {
+        Err(reason @ (DataDirError::Level(_) | DataDirError::PreRelease)) => {
+            Err(OpenError::OtherRelease {
+                directory: root.to_owned(),
+                reason: Box::new(reason),
+            })
+        }
+        _ => Ok(()),
     }
 }
 

@@ -43,7 +43,7 @@ const KINDS: [(&str, Selector); 40] = [
     ("transaction", Requests(&[101, 102])),
     (
         "mqtt",
-        Requests(&[200, 201, 202, 203, 204, 205, 206, 207, 208, 209]),
+        Requests(&[200, 201, 202, 203, 204, 205, 206, 207, 208]),
     ),
     ("rejected", Frame(REJECTION)),
     ("discovered", Responses(&[1])),
@@ -56,13 +56,13 @@ const KINDS: [(&str, Selector); 40] = [
     ("fetched", Responses(&[20])),
     ("chunk", Responses(&[21, 22, 32])),
     ("compacted-records-response", Responses(&[23])),
-    ("offsets", Responses(&[31, 33, 204])),
+    ("offsets", Responses(&[31, 33, 203])),
     ("forwarded", Responses(&[100])),
     ("verified", Responses(&[101])),
-    ("claimed", Responses(&[200, 201])),
-    ("retained", Responses(&[202])),
-    ("quorum", Frame(128)),
-    ("progress", Frame(129)),
+    ("claimed", Responses(&[200])),
+    ("retained", Responses(&[201])),
+    ("quorum", Frame(4)),
+    ("progress", Frame(5)),
 ];
 
 /// All names.

@@ -3,7 +3,7 @@
 
 use bytes::Buf;
 
-const MESSAGE_VERSION: u8 = 3;
+const MESSAGE_VERSION: u8 = 1;
 const RAFT_LOG_HEADER_LEN: usize = 24;
 const FRAME_HEADER_LEN: usize = 20;
 

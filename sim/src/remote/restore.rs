@@ -8,7 +8,7 @@ use highwater_protocol_mqtt::{Connect, Packet, Properties, Version};
 use highwater_recovery::{RestoreOptions, restore};
 use highwater_runtime::task::timeout;
 use highwater_testbed::{KafkaClient, MqttClient, NodeConfig, TestBroker, TestRuntime};
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, ClusterLevel, LevelRange};
 use kafka_protocol::messages::{ApiKey, FetchResponse};
 
 use super::backup::{Backup, PartitionCopy};
@@ -34,7 +34,10 @@ pub(super) fn check(
     let machine = TestRuntime::new(!workload.plan.seed)
         .with_objects(&objects)
         .machine(1);
+    // Until the upgrade is finalized, the old release must be able to restore every backup.
+    let level = workload.upgrade.borrow().level_at(crate::exec::now());
     let options = RestoreOptions {
+        supported: LevelRange::up_to(level),
         store: super::store_config(),
         cluster_id: None,
         backup: Some(backup.id),
@@ -49,7 +52,7 @@ pub(super) fn check(
     let served = machine.block_on(timeout(
         &machine,
         LIMIT,
-        Box::pin(serve(&machine, evidence, backup)),
+        Box::pin(serve(&machine, evidence, backup, level)),
     ));
     machine
         .kill()
@@ -64,8 +67,11 @@ async fn serve(
     machine: &TestRuntime,
     evidence: &CheckInput<'_>,
     backup: &Backup,
+    level_max: ClusterLevel,
 ) -> Result<(), Failure> {
+    let level_max = level_max.to_string();
     let settings = [
+        (crate::upgrade::LEVEL_MAX_KEY, level_max.as_str()),
         ("remote.storage.url", super::URL),
         ("mqtt.listeners", "0.0.0.0:1883"),
         ("log.cleaner.enable", "false"),

@@ -10,9 +10,9 @@ use highwater_log::{LogCheckpoint, read_checkpoints, stored_node_id};
 use highwater_metadata::settings::Source as SettingSource;
 use highwater_metadata::{MetadataState, PartitionState, StaticSettings, Topic, read_state_at_end};
 use highwater_real_runtime::RealDisk;
-use highwater_real_runtime::disk::META_FILE;
+use highwater_real_runtime::disk::{META_FILE, reject_other_release};
 use highwater_runtime::Disk;
-use highwater_types::{BrokerId, TopicIdPartition};
+use highwater_types::{BrokerId, LevelRange, TopicIdPartition};
 
 use super::log_files::{LogFiles, Tip};
 use crate::sealed::LogStarts;
@@ -221,6 +221,8 @@ impl BrokerDir {
                 None => format!("{shown} is not a data directory: cannot read highwater.meta."),
             }));
         };
+        reject_other_release(dir, LevelRange::RELEASED)
+            .map_err(|it| ToolError::failed(it.to_string()))?;
         let locks = lock(dir)?;
         crate::logs::reject_unreplayed(dir)?;
         let unreadable = |kind, error: &dyn std::fmt::Display| {
@@ -230,9 +232,9 @@ impl BrokerDir {
         };
         let disk = RealDisk::open_read_only(dir).map(Disk::new);
         let disk = disk.map_err(|error| unreadable(ToolErrorKind::Failed, &error))?;
-        let id = stored_node_id(&identity)
+        let id = stored_node_id(&identity, LevelRange::RELEASED)
             .map_err(|error| unreadable(ToolErrorKind::Corrupt, &error))?;
-        let state = read_state_at_end(&disk);
+        let state = read_state_at_end(&disk, LevelRange::RELEASED);
         let state = state.map_err(|error| unreadable(ToolErrorKind::Corrupt, &error))?;
         let Some((state, state_index)) = state.filter(|(state, _)| state.has_cluster_id()) else {
             return Err(unreadable(

@@ -28,7 +28,11 @@ impl Backups {
         });
         handlers.add(self, async |this, _, VerifyBackup { id, cursor }| {
             let _permit = this.verifying.acquire().await;
-            let step = this.store.open()?.verify_step(id, cursor).await;
+            let step = this
+                .store
+                .open()?
+                .verify_step(id, cursor, this.ctx.metadata.supported_levels())
+                .await;
             step.map_err(|error| match error.kind {
                 ObjectErrorKind::Unavailable(_) => PeerRejection::unavailable(error),
                 _ => PeerRejection::impossible(error),

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use highwater_log::{DataDir, DataDirOptions, ReplayReport};
 use highwater_metadata::settings::Layers;
-use highwater_metadata::{Metadata, MetadataOptions, read_state};
+use highwater_metadata::{Metadata, MetadataOptions, read_state_prefix};
 use highwater_protocol_peer::Notice;
 use highwater_quorum::Transport;
 use highwater_runtime::{Kv, KvError, Runtime, ShareMonitor, error, info, warn};
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, plant};
 
 use crate::Broker;
 use crate::config::{BrokerConfig, ClusterConfig};
@@ -153,10 +153,11 @@ impl Broker {
             .broker_settings()
             .node_id;
         let me = BrokerId(node_id);
+        let supported = config.settings.supported_levels();
+        plant!(DirectoryLevelIgnored => let supported = highwater_types::LevelRange::WITH_TESTING);
         let options = DataDirOptions {
             node_id: me,
-            cluster_id: None,
-            supported: config.settings.supported_levels(),
+            supported,
             ignored: vec![LOCK_FILE.to_owned()],
         };
         check_recovery_files(&runtime).await?;
@@ -255,9 +256,8 @@ async fn open_metadata(
     if let Some(peers) = &peers {
         // The peers must know the cluster's id before the quorum sends its first message. An error
         // here is ignored: opening the metadata below reports it.
-        if let Ok(Some(state)) = read_state(runtime.disk())
-            && state.has_cluster_id()
-        {
+        let state = read_state_prefix(runtime.disk(), levels);
+        if state.has_cluster_id() {
             peers.set_cluster_id(state.cluster_id(), state.recovery_id());
         }
     }

@@ -148,6 +148,8 @@ impl LogManager {
                         .unreadable
                         .push(TopicIdPartition::new(topic.id, number));
                 }
+                report.has_unknown_format |=
+                    matches!(&error, LogError::Disk(it) if it.kind == DiskErrorKind::UnknownFormat);
                 report.offline.push((name, error.to_string()));
                 None
             }

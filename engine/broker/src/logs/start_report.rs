@@ -21,6 +21,8 @@ pub struct StartReport {
     /// Partitions that could not be opened for a reason other than a full disk or the open-file
     /// limit.
     pub unreadable: Vec<TopicIdPartition>,
+    /// Whether one of those has a file that another release wrote, and must therefore be kept.
+    pub has_unknown_format: bool,
     /// Partitions whose recovery the operator should know about.
     pub notable: Vec<(TopicPartition, RecoveryReport)>,
     /// Partitions that could not be opened, and why.

@@ -42,7 +42,10 @@ impl MetadataPublisher {
                     .logs
                     .open_partition(topic, entry, index, &mut report)
                     .await;
-                if !report.unreadable.is_empty() && self.may_discard_replica(topic, index) {
+                if !report.unreadable.is_empty()
+                    && !report.has_unknown_format
+                    && self.may_discard_replica(topic, index)
+                {
                     let name = partition_name(&topic.name, index);
                     warn!(
                         ctx.runtime,

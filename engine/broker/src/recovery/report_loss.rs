@@ -106,7 +106,7 @@ impl LossReporter {
             ctx.runtime.mark("replica.unreadable");
             error!(
                 ctx.runtime,
-                "cannot open {count} partitions (I/O error): other brokers lead them"
+                "cannot open {count} partitions: other brokers lead them"
             );
         }
     }

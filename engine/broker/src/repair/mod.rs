@@ -30,7 +30,7 @@ use highwater_log::{CleanError, Corruption, CorruptionKind, ReplaceError, Synced
 use highwater_partition::{Partition, ReadySet};
 use highwater_protocol_peer::{Chunk, PeerRejection, Request, SegmentFetch};
 use highwater_runtime::task::timeout;
-use highwater_runtime::{Lock, error, warn};
+use highwater_runtime::{DiskError, Lock, error, warn};
 use highwater_types::{BrokerId, Offset, SealedReport, SealedSegment, SegmentNo, TopicIdPartition};
 
 use crate::context::BrokerContext;
@@ -195,6 +195,11 @@ impl Repairer {
                 Some(_) if lacks_creation_time(partition, no) => return true,
                 Some(corruption) => corruption,
             },
+            (Some(Err(found)), _) if found.is_unknown_format() => {
+                let path = format!("{}/{no}.msg", partition.name());
+                partition.on_unknown_format(&DiskError::unknown_format(&path));
+                return false;
+            }
             (Some(Err(corruption)), _) => corruption,
         };
         partition.distrust(no);

@@ -1,7 +1,7 @@
 //! The records of `__mqtt_sessions`, and their replay. Specified in `docs/format/sessions.md`.
 //!
 //! ```text
-//! key                   value, after version u16 = 3
+//! key                   value, after version u16 = 1
 //! 0 u16 | session key   node u32 | incarnation u64 | connection u64 | epoch u32 | snapshot u64
 //!                       | expiry_s u32 | resumed u8 | cancelled a will u8
 //!                       | disconnected_ms i64 or -1 | coordinator time u64, if disconnected
@@ -33,7 +33,7 @@ use crate::clock::CoordinatorClock;
 use crate::coding::{Input, put_bytes, put_opt, put_str};
 use crate::machine::{Loader, Now, Record, RecordError};
 
-const VERSION: u16 = 3;
+const VERSION: u16 = 1;
 
 /// The key of a record. The parts that change at different rates have separate keys.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -366,3 +366,6 @@ impl Loader<SessionCoordinator> for SessionLoader {
         coordinator
     }
 }
+
+#[cfg(test)]
+mod tests;

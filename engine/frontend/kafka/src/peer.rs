@@ -51,10 +51,10 @@ message! {
     } -> ();
 
     /// Requests a page of the receiver's own client connections.
-    key 110, version 1: ListLocalClients(pub ListClients) -> ClientPage;
+    key 103, version 1: ListLocalClients(pub ListClients) -> ClientPage;
 
     /// Closes client connections of the receiver. The response is their number.
-    key 111, version 1: DisconnectLocalClients(pub ClientFilter) -> u64;
+    key 104, version 1: DisconnectLocalClients(pub ClientFilter) -> u64;
 }
 
 /// The coordinator's response to [`VerifyTransaction`].

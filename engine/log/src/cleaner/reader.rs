@@ -57,11 +57,7 @@ impl SegmentReader {
     ) -> Result<(), ReadError> {
         let is_at_end = self.fill()?;
         let (no, path) = (self.segment.no, &self.path);
-        let corrupt = |corrupt| ReadError::Corrupt {
-            segment: no,
-            file: path.clone(),
-            corrupt,
-        };
+        let corrupt = |corrupt| ReadError::of_frame(no, path.clone(), corrupt);
         let mut rest: &'a [u8] = &self.buffer;
         while self.next < self.segment.end {
             let at = Position(self.at);

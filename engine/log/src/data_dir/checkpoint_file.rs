@@ -21,7 +21,7 @@ const VERSION: u8 = 1;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Read {
     Good(BTreeMap<TopicIdPartition, LogCheckpoint>),
-    Newer(u8),
+    Newer,
     Corrupt,
 }
 
@@ -50,7 +50,7 @@ pub(super) fn encode(logs: impl IntoIterator<Item = (TopicId, u32, LogCheckpoint
 pub(super) fn decode(content: &[u8]) -> Read {
     match coding::open(MAGIC, VERSION, content) {
         Opened::Body(body) => entries(body).map_or(Read::Corrupt, Read::Good),
-        Opened::OtherVersion(version) => Read::Newer(version),
+        Opened::OtherVersion(_) => Read::Newer,
         Opened::Corrupt => Read::Corrupt,
     }
 }

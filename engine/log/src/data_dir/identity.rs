@@ -1,25 +1,51 @@
-//! `highwater.meta`: the node id and cluster id of a data directory. Kafka: `meta.properties`.
+//! `highwater.meta`: the cluster level and node id of a data directory. Kafka: `meta.properties`.
 //!
 //! ```text
-//! "HWDD" | version u8 (6) | node_id u32 | cluster_len u16 | cluster_id | crc u32
+//! "HWDR" | level u8 | node_id u32 | crc u32
 //! ```
+//! The positions of the magic, the level and the final CRC are the same at every level.
+
+use std::sync::atomic::Ordering;
 
 use bytes::{BufMut, Bytes};
-use highwater_runtime::{DirEntry, Runtime};
-use highwater_types::BrokerId;
+use highwater_runtime::{DirEntry, DiskError, Runtime};
+use highwater_types::{BrokerId, ClusterLevel, LevelRange};
 
-use super::{DataDirError, DataDirOptions, META};
-use crate::coding::{self, Decoder, Opened};
+use super::{DataDir, DataDirError, DataDirOptions, META};
+use crate::coding;
 
-const MAGIC: [u8; 4] = *b"HWDD";
-/// The format version of the whole directory. No other version is read.
-const VERSION: u8 = 9;
-const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+const MAGIC: [u8; 4] = *b"HWDR";
+const PRE_RELEASE_MAGIC: [u8; 4] = *b"HWDD";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Identity {
+    pub(super) level: ClusterLevel,
     pub(super) node_id: BrokerId,
-    pub(super) cluster_id: String,
+}
+
+impl DataDir {
+    /// The highest cluster level at which files in this directory may be written. It is durable, and
+    /// can lag behind the level in the metadata.
+    #[must_use]
+    pub fn level(&self) -> ClusterLevel {
+        ClusterLevel(self.level.load(Ordering::Acquire))
+    }
+
+    /// Durably raises [`DataDir::level`], unless it is already at least `level`. Releases that do not
+    /// support it reject the directory from then on. Calls must not overlap.
+    ///
+    /// # Errors
+    /// An I/O error: retry. [`DataDir::level`] is unchanged, although the file may have either level.
+    pub async fn raise_level(&self, level: ClusterLevel) -> Result<(), DiskError> {
+        if level > self.level() {
+            let node_id = self.node_id;
+            self.disk
+                .publish(META, encode(&Identity { level, node_id }))
+                .await?;
+            self.level.store(level.0, Ordering::Release);
+        }
+        Ok(())
+    }
 }
 
 /// Reads the directory's identity, or durably writes this broker's identity into an empty
@@ -30,8 +56,15 @@ pub(super) async fn load_or_create(
     entries: &[DirEntry],
 ) -> Result<(Identity, bool), DataDirError> {
     if entries.iter().any(|entry| entry.name == META) {
-        let identity = decode(&rt.disk().read(META)?)?;
-        return check(identity, options).map(|identity| (identity, false));
+        let identity = decode(&rt.disk().read(META)?, options.supported)?;
+        if identity.node_id != options.node_id {
+            return Err(DataDirError::OtherNode {
+                file: META.to_owned(),
+                found: identity.node_id,
+                expected: options.node_id,
+            });
+        }
+        return Ok((identity, false));
     }
     let is_ignored = |name: &str| {
         // A crash while writing `highwater.meta` may have left a temporary file with that prefix.
@@ -45,97 +78,38 @@ pub(super) async fn load_or_create(
             found: entry.name.clone(),
         });
     }
-    let cluster_id = options
-        .cluster_id
-        .clone()
-        .unwrap_or_else(|| new_cluster_id(rt));
     let identity = Identity {
+        level: options.supported.min,
         node_id: options.node_id,
-        cluster_id,
     };
     rt.disk().publish(META, encode(&identity)).await?;
     Ok((identity, true))
 }
 
-/// Returns the format version in `content`, a `highwater.meta`, if an older release wrote it.
-/// Allows rejecting such a directory before its lock file is written.
-#[must_use]
-pub fn older_format_version(content: &[u8]) -> Option<u8> {
-    match decode(content) {
-        Err(DataDirError::Older { version, .. }) => Some(version),
-        _ => None,
-    }
-}
-
-/// Decodes the node id from `content`, a `highwater.meta`, for tools that read a directory without
-/// opening it.
+/// Decodes the node id from `content`, a `highwater.meta`, without opening its directory.
 ///
 /// # Errors
-/// [`DataDirError`] if the content is corrupt or has another version.
-pub fn stored_node_id(content: &[u8]) -> Result<BrokerId, DataDirError> {
-    Ok(decode(content)?.node_id)
-}
-
-fn check(identity: Identity, options: &DataDirOptions) -> Result<Identity, DataDirError> {
-    if identity.node_id != options.node_id {
-        return Err(DataDirError::OtherNode {
-            file: META.to_owned(),
-            found: identity.node_id,
-            expected: options.node_id,
-        });
-    }
-    match &options.cluster_id {
-        Some(expected) if *expected != identity.cluster_id => Err(DataDirError::OtherCluster {
-            file: META.to_owned(),
-            found: identity.cluster_id,
-            expected: expected.clone(),
-        }),
-        _ => Ok(identity),
-    }
-}
-
-/// Generates a cluster id in Kafka's format: 128 random bits as 22 characters.
-fn new_cluster_id(rt: &Runtime) -> String {
-    let (high, low) = (rt.draw("cluster-id"), rt.draw("cluster-id"));
-    let bits = (u128::from(high) << 64) | u128::from(low);
-    (0..22)
-        .map(|at| char::from(DIGITS[(bits >> (at * 6)) as usize % DIGITS.len()]))
-        .collect()
+/// [`DataDirError`] if the content is corrupt, or its level is not `supported`.
+pub fn stored_node_id(content: &[u8], supported: LevelRange) -> Result<BrokerId, DataDirError> {
+    Ok(decode(content, supported)?.node_id)
 }
 
 pub(super) fn encode(identity: &Identity) -> Bytes {
-    let mut out = coding::begin(MAGIC, VERSION);
+    let mut out = coding::begin(MAGIC, identity.level.0);
     out.put_u32(identity.node_id.0);
-    let cluster_id = identity.cluster_id.as_bytes();
-    out.put_u16(u16::try_from(cluster_id.len()).expect("a cluster id is short"));
-    out.put_slice(cluster_id);
     coding::finish(out)
 }
 
-pub(super) fn decode(content: &[u8]) -> Result<Identity, DataDirError> {
-    let file = || META.to_owned();
-    match coding::open(MAGIC, VERSION, content) {
-        Opened::Body(body) => body_of(body).ok_or(DataDirError::Corrupt { file: file() }),
-        Opened::OtherVersion(version) if version < VERSION => Err(DataDirError::Older {
-            file: file(),
-            version,
-        }),
-        Opened::OtherVersion(version) => Err(DataDirError::Newer {
-            file: file(),
-            version,
-        }),
-        Opened::Corrupt => Err(DataDirError::Corrupt { file: file() }),
+pub(super) fn decode(content: &[u8], supported: LevelRange) -> Result<Identity, DataDirError> {
+    if coding::version_and_body(PRE_RELEASE_MAGIC, content).is_some() {
+        return Err(DataDirError::PreRelease);
     }
-}
-
-fn body_of(body: &[u8]) -> Option<Identity> {
-    let mut take = Decoder(body);
-    let node_id = BrokerId(take.u32()?);
-    let len = take.u16()?;
-    let cluster_id = String::from_utf8(take.bytes(usize::from(len))?.to_vec()).ok()?;
-    take.done()?;
-    Some(Identity {
-        node_id,
-        cluster_id,
-    })
+    let corrupt = || DataDirError::Corrupt {
+        file: META.to_owned(),
+    };
+    let (level, body) = coding::version_and_body(MAGIC, content).ok_or_else(corrupt)?;
+    let level = ClusterLevel(level);
+    supported.check(level)?;
+    let node_id = BrokerId(u32::from_be_bytes(*body.as_array().ok_or_else(corrupt)?));
+    Ok(Identity { level, node_id })
 }

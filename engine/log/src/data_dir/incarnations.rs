@@ -1,4 +1,4 @@
-//! The `starts` file: this broker's recent incarnation ids.
+//! The `incarnations` file: this broker's recent incarnation ids.
 //!
 //! If the id that the controller last registered is not among them, the data directory was restored
 //! from an old copy, which would otherwise look like a clean shutdown without loss. Each
@@ -6,7 +6,7 @@
 //! current directory is never mistaken for an old copy.
 //!
 //! ```text
-//! "HWST" | version u8 (1) | incarnation u64* | crc u32
+//! "HWIN" | version u8 (1) | incarnation u64* | crc u32
 //! ```
 
 use std::sync::Arc;
@@ -17,8 +17,8 @@ use highwater_runtime::{Disk, DiskError};
 use super::{DataDir, remove_durably};
 use crate::coding::{self, Decoder, Opened};
 
-const FILE: &str = "starts";
-const MAGIC: [u8; 4] = *b"HWST";
+const FILE: &str = "incarnations";
+const MAGIC: [u8; 4] = *b"HWIN";
 const VERSION: u8 = 1;
 
 /// The maximum number of incarnation ids kept. A registered id is dropped only if its incarnation
@@ -66,9 +66,10 @@ impl DataDir {
 }
 
 /// Reads the file. Returns an empty list if it is missing or corrupt.
-pub(super) fn load(disk: &Disk) -> Arc<[u64]> {
+pub(super) fn load(disk: &Disk) -> Result<Arc<[u64]>, DiskError> {
     let content = disk.read(FILE).unwrap_or_default();
-    decode(&content).into()
+    coding::check_version(MAGIC, VERSION, FILE, &content)?;
+    Ok(decode(&content).into())
 }
 
 pub(super) fn encode(starts: &[u64]) -> Bytes {

@@ -5,7 +5,7 @@
 //! longer find the corruption.
 //!
 //! ```text
-//! "HWDB" | version u8 (1) | (topic_id [16] | partition u32)* | crc u32
+//! "HWPL" | version u8 (1) | (topic_id [16] | partition u32)* | crc u32
 //! ```
 
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ use crate::RecoveryReport;
 use crate::coding::{self, Decoder, Opened};
 
 const FILE: &str = "possible-loss";
-const MAGIC: [u8; 4] = *b"HWDB";
+const MAGIC: [u8; 4] = *b"HWPL";
 const VERSION: u8 = 1;
 
 pub(super) type PossibleLosses = BTreeSet<TopicIdPartition>;
@@ -39,9 +39,9 @@ impl DataDir {
     /// this before the replica counts as a member of the ISR or ELR.
     pub async fn record_possible_loss(&self, topic: TopicId, partition: u32) {
         let content = {
-            let mut unconfirmed_errors = self.possible_losses.lock();
-            unconfirmed_errors.insert(TopicIdPartition::new(topic, partition));
-            encode(&unconfirmed_errors)
+            let mut losses = self.possible_losses.lock();
+            losses.insert(TopicIdPartition::new(topic, partition));
+            encode(&losses)
         };
         // If the write fails, this run still has the entry in memory, but the next run may not.
         let _ = self.disk.publish(FILE, content).await;
@@ -77,14 +77,15 @@ impl DataDir {
 }
 
 /// Loads the entries of earlier runs. Returns an empty set if the file is unreadable.
-pub(super) fn load(disk: &Disk) -> PossibleLosses {
-    disk.read(FILE)
-        .map_or_else(|_| PossibleLosses::new(), |content| decode(&content))
+pub(super) fn load(disk: &Disk) -> Result<PossibleLosses, DiskError> {
+    let content = disk.read(FILE).unwrap_or_default();
+    coding::check_version(MAGIC, VERSION, FILE, &content)?;
+    Ok(decode(&content))
 }
 
-pub(super) fn encode(unconfirmed_errors: &PossibleLosses) -> Bytes {
+pub(super) fn encode(losses: &PossibleLosses) -> Bytes {
     let mut out = coding::begin(MAGIC, VERSION);
-    for TopicIdPartition { topic, partition } in unconfirmed_errors {
+    for TopicIdPartition { topic, partition } in losses {
         out.put_slice(&topic.0);
         out.put_u32(*partition);
     }
@@ -95,14 +96,14 @@ pub(super) fn decode(content: &[u8]) -> PossibleLosses {
     let Opened::Body(body) = coding::open(MAGIC, VERSION, content) else {
         return PossibleLosses::new();
     };
-    let (mut take, mut unconfirmed_errors) = (Decoder(body), PossibleLosses::new());
+    let (mut take, mut losses) = (Decoder(body), PossibleLosses::new());
     while let (Some(topic), Some(partition)) = (take.bytes(16), take.u32()) {
-        unconfirmed_errors.insert(TopicIdPartition::new(
+        losses.insert(TopicIdPartition::new(
             TopicId(topic.try_into().expect("16 bytes")),
             partition,
         ));
     }
-    unconfirmed_errors
+    losses
 }
 
 #[cfg(test)]
@@ -111,12 +112,12 @@ mod tests {
 
     #[test]
     fn entries_round_trip_and_a_corrupt_file_decodes_as_empty() {
-        let unconfirmed_errors = PossibleLosses::from([
+        let losses = PossibleLosses::from([
             TopicIdPartition::new(TopicId([1; 16]), 3),
             TopicIdPartition::new(TopicId([2; 16]), 0),
         ]);
-        let content = encode(&unconfirmed_errors);
-        assert_eq!(decode(&content), unconfirmed_errors);
+        let content = encode(&losses);
+        assert_eq!(decode(&content), losses);
         for len in 0..content.len() {
             assert_eq!(
                 decode(&content[..len]),

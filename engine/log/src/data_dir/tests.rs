@@ -8,7 +8,7 @@ use super::*;
 fn options() -> DataDirOptions {
     DataDirOptions {
         node_id: BrokerId(1),
-        cluster_id: None,
+        supported: LevelRange::RELEASED,
         ignored: vec!["LOCK".to_owned()],
     }
 }
@@ -38,16 +38,15 @@ const NOTHING_KEPT: Tear = Tear {
 };
 
 #[test]
-fn an_empty_directory_is_initialized_and_keeps_its_cluster_id() {
+fn an_empty_directory_is_initialized_durably() {
     let rt = TestRuntime::new(1);
     rt.disk().create("LOCK").expect("an empty disk");
     let dir = open(&rt).expect("an empty directory");
     assert!(dir.is_new() && !dir.was_clean());
-    assert_eq!(dir.cluster_id().len(), 22);
+    assert_eq!(dir.level(), LevelRange::RELEASED.min);
     let rt = rt.power_loss(NOTHING_KEPT);
     let again = open(&rt).expect("ours");
     assert!(!again.is_new());
-    assert_eq!(again.cluster_id(), dir.cluster_id());
 }
 
 #[test]
@@ -65,9 +64,9 @@ fn a_foreign_directory_is_rejected_unchanged() {
 }
 
 #[test]
-fn a_wrong_identity_a_newer_format_and_corruption_are_rejected_with_the_file_name() {
+fn a_wrong_identity_and_corruption_are_rejected_with_the_file_name() {
     let rt = TestRuntime::new(1);
-    let dir = open(&rt).expect("an empty directory");
+    open(&rt).expect("an empty directory");
     let file = || META.to_owned();
     let other = DataDirOptions {
         node_id: BrokerId(2),
@@ -83,55 +82,60 @@ fn a_wrong_identity_a_newer_format_and_corruption_are_rejected_with_the_file_nam
             expected
         })
     );
-    let other = DataDirOptions {
-        cluster_id: Some("x".to_owned()),
-        ..options()
-    };
-    let error = rt.block_on(DataDir::open(&rt, other)).err();
-    let (found, expected) = (dir.cluster_id().to_owned(), "x".to_owned());
-    assert_eq!(
-        error,
-        Some(DataDirError::OtherCluster {
-            file: file(),
-            found,
-            expected
-        })
-    );
     rt.sim_disk().corrupt(META, 7, 2);
     assert_eq!(
         open(&rt).err(),
         Some(DataDirError::Corrupt { file: file() })
     );
-    let newer = coding_of(99);
-    rt.block_on(rt.disk().publish(META, newer)).expect("space");
-    assert_eq!(
-        open(&rt).err(),
-        Some(DataDirError::Newer {
-            file: file(),
-            version: 99
-        })
-    );
 }
 
 #[test]
-fn a_directory_of_an_older_format_is_rejected_unchanged() {
-    let rt = TestRuntime::new(1);
-    let files = [(MARKER, Bytes::new()), (META, coding_of(1))];
-    for (name, content) in files.clone() {
-        rt.block_on(rt.disk().publish(name, content))
+fn a_directory_with_a_file_of_another_release_is_rejected_unchanged() {
+    let (level, supported) = (ClusterLevel(9), LevelRange::RELEASED);
+    let unknown = |file, magic| (file, magic, DiskError::unknown_format(file).into());
+    for (file, magic, expected) in [
+        (META, b"HWDD", DataDirError::PreRelease),
+        (META, b"HWDR", UnsupportedLevel { level, supported }.into()),
+        unknown(CHECKPOINT, b"HWCP"),
+        unknown("incarnations", b"HWIN"),
+        unknown("possible-loss", b"HWPL"),
+    ] {
+        let rt = TestRuntime::new(1);
+        rt.block_on(open(&rt).expect("it is empty").close([]))
             .expect("space");
-    }
-    let before = rt.disk().list("");
-    let (file, version) = (META.to_owned(), 1);
-    assert_eq!(open(&rt).err(), Some(DataDirError::Older { file, version }));
-    assert_eq!(rt.disk().list(""), before);
-    for (name, content) in files {
-        assert_eq!(rt.disk().read(name), Ok(content), "{name}");
+        let content = crate::coding::finish(crate::coding::begin(*magic, 9));
+        rt.block_on(rt.disk().publish(file, content.clone()))
+            .expect("space");
+        let before = rt.disk().list("");
+        assert_eq!(open(&rt).err(), Some(expected));
+        assert_eq!(
+            (rt.disk().list(""), rt.disk().read(file)),
+            (before, Ok(content))
+        );
     }
 }
 
-fn coding_of(version: u8) -> Bytes {
-    crate::coding::finish(crate::coding::begin(*b"HWDD", version))
+#[test]
+fn a_raised_level_is_durable_and_never_falls() {
+    let (rt, level) = (TestRuntime::new(1), ClusterLevel::TESTING);
+    let newer = DataDirOptions {
+        supported: LevelRange::WITH_TESTING,
+        ..options()
+    };
+    let dir = rt
+        .block_on(DataDir::open(&rt, newer.clone()))
+        .expect("it is empty");
+    assert_eq!(dir.level(), newer.supported.min);
+    for raised in [level, ClusterLevel::FIRST] {
+        rt.block_on(dir.raise_level(raised)).expect("space");
+        assert_eq!(dir.level(), level);
+    }
+    let rt = rt.power_loss(NOTHING_KEPT);
+    assert!(matches!(open(&rt), Err(DataDirError::Level(it)) if it.level == level));
+    assert_eq!(
+        rt.block_on(DataDir::open(&rt, newer)).map(|it| it.level()),
+        Ok(level)
+    );
 }
 
 #[test]
@@ -322,9 +326,11 @@ fn after_any_disk_fault_the_file_lists_the_registering_incarnation_or_none() {
         ("a sync fails", |rt| rt.sim_disk().fail_syncs(1)),
         ("directory syncs fail", |rt| rt.sim_disk().fail_dir_syncs(3)),
         ("unreadable", |rt| {
-            assert!(rt.sim_disk().make_unreadable("starts", 0, 1))
+            assert!(rt.sim_disk().make_unreadable("incarnations", 0, 1))
         }),
-        ("removed in memory", |rt| drop(rt.disk().remove("starts"))),
+        ("removed in memory", |rt| {
+            drop(rt.disk().remove("incarnations"))
+        }),
     ];
     for seed in 0..16 {
         for (name, trouble) in troubles {
@@ -339,7 +345,7 @@ fn after_any_disk_fault_the_file_lists_the_registering_incarnation_or_none() {
             let dir = open(&rt).expect("ours");
             while rt.block_on(dir.add_incarnation(6)).is_err() {}
             let rt = rt.power_loss(NOTHING_KEPT);
-            let is_there = rt.sim_disk().peek("starts", |_| ()).is_some();
+            let is_there = rt.sim_disk().peek("incarnations", |_| ()).is_some();
             let starts = open(&rt).expect("ours").incarnations().to_vec();
             assert!(
                 !is_there || starts == [5, 6],

@@ -185,7 +185,7 @@ impl Log {
             // the log start offset. Treat it as lost only if it fails again after another file was
             // read.
             if let Some((no, len)) = files.segments.first() {
-                drop(self.load_segment(*no, *len, false)?);
+                drop(self.load_segment(*no, *len)?);
             }
             read = self.disk.read(&path);
         }
@@ -205,10 +205,7 @@ impl Log {
                 Err(LogError::OtherPartition { file, found })
             }
             MetaRead::Good(meta) => Ok(Some(meta)),
-            MetaRead::OtherVersion(version) => Err(LogError::UnsupportedFormat {
-                file: path,
-                version,
-            }),
+            MetaRead::OtherVersion(_) => Err(DiskError::unknown_format(&path).into()),
             MetaRead::Corrupt => {
                 report.meta_rebuilt = true;
                 Ok(None)
@@ -248,14 +245,14 @@ impl Log {
             let is_last = files.segments.last().is_some_and(|(last, _)| last == no);
             let synced = checkpoint.filter(|point| point.position > 0);
             let synced = synced.map(|point| point.segment);
-            let mut loaded = self.load_segment(*no, *len, is_last);
+            let mut loaded = self.load_segment(*no, *len);
             // A segment without a header starts where the previous one ends. The start of the first
             // segment comes from `partition.meta`.
             let has_start = !self.segments.is_empty() || !report.meta_rebuilt;
             if is_unreadable(&loaded) && Some(*no) < synced && has_start {
                 // Retry, as the error may be transient. A permanently bad sector must not keep the
                 // whole log offline, because other replicas may have the records.
-                loaded = self.load_segment(*no, *len, is_last);
+                loaded = self.load_segment(*no, *len);
                 if is_unreadable(&loaded) {
                     let (at, reason) = (Position(0), CorruptReason::Unreadable);
                     loaded = Ok(Err(Corrupt { at, reason }));
@@ -350,7 +347,6 @@ impl Log {
         &self,
         no: SegmentNo,
         len: u64,
-        is_last: bool,
     ) -> Result<Result<Segment, Corrupt>, LogError> {
         let path = crate::segment::path(&self.dir, no);
         let file = self.open_segment_file(no)?;
@@ -361,21 +357,10 @@ impl Log {
                 reason,
             }))
         };
-        let header = match read_header(&file, len) {
+        let header = match read_header(&file, len).map_err(|it| it.in_file(&path)) {
             Ok(Some(header)) => header,
             Ok(None) => return corrupt(CorruptReason::Lengths),
             Err(ScanError::Disk(error)) => return Err(error.into()),
-            // Another release would have written the last segment. In any other segment an unknown
-            // version is corruption.
-            Err(ScanError::Corrupt(Corrupt {
-                reason: CorruptReason::Version(version),
-                ..
-            })) if version > 0 && is_last => {
-                return Err(LogError::UnsupportedFormat {
-                    file: path,
-                    version,
-                });
-            }
             Err(ScanError::Corrupt(corrupt)) => return Ok(Err(corrupt)),
         };
         if header.topic_id != self.topic_id {

@@ -275,11 +275,7 @@ impl UnverifiedSlice {
                     });
                 }
                 Err(corrupt) if good == 0 => {
-                    return Err(ReadError::Corrupt {
-                        segment: slice.segment,
-                        file: path,
-                        corrupt,
-                    });
+                    return Err(ReadError::of_frame(slice.segment, path, corrupt));
                 }
                 Ok(None) | Err(_) => break,
             }

@@ -408,7 +408,7 @@ impl Log {
                 }
                 rewriter.accept(&head).map(|()| Some(head))
             });
-            match accepted {
+            match accepted.map_err(|it| it.in_file(&segment.path(&self.dir))) {
                 Ok(Some(head)) => {
                     on_scanned(active, &head, batch_at);
                     (offset, epoch) = (head.end_offset(), head.facts.leader_epoch);

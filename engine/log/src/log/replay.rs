@@ -56,7 +56,9 @@ impl Log {
                 }
             }
             if !is_good || !self.adopt_snapshot(*offset, is_synced) {
-                let _ = self.disk.remove(&self.snapshot_path(*offset));
+                let path = self.snapshot_path(*offset);
+                producer_state::check_version(&path, &self.disk.read(&path).unwrap_or_default())?;
+                let _ = self.disk.remove(&path);
                 self.dirty.mark_dir();
                 recovery.report.snapshots_dropped += 1;
             }
@@ -225,7 +227,10 @@ impl Log {
             let mut hops =
                 BatchScanner::new(&file, start, segment.len, self.crc_seed).until(segment.end);
             loop {
-                let head = match hops.next() {
+                let head = match hops
+                    .next()
+                    .map_err(|it| it.in_file(&segment.path(&self.dir)))
+                {
                     Ok(Some((_, head))) => head,
                     // A device error may be transient: it must not hide any batch.
                     Err(ScanError::Disk(error)) => return Err(error.into()),

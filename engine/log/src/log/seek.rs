@@ -78,11 +78,11 @@ impl Log {
     /// Returns the segment's file, or an error if its header is corrupt.
     pub(super) fn healthy_file(&self, segment: &Segment) -> Result<SegmentFile, ReadError> {
         if let Some(corrupt) = segment.broken {
-            return Err(ReadError::Corrupt {
-                segment: segment.no,
-                file: segment.path(&self.dir),
+            return Err(ReadError::of_frame(
+                segment.no,
+                segment.path(&self.dir),
                 corrupt,
-            });
+            ));
         }
         Ok(segment.file(&self.disk, &self.dir)?)
     }
@@ -264,11 +264,7 @@ impl Log {
         if let Some(file) = &segment.cache().file {
             corrupt.reason = file.cause_of(corrupt.reason);
         }
-        ReadError::Corrupt {
-            segment: segment.no,
-            file: segment.path(&self.dir),
-            corrupt,
-        }
+        ReadError::of_frame(segment.no, segment.path(&self.dir), corrupt)
     }
 }
 

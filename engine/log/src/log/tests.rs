@@ -24,6 +24,7 @@ mod rolling;
 mod sole_leader;
 mod transactions;
 mod truncation;
+mod unknown_format;
 
 use highwater_record::{
     BatchBuilder, CrcSeed, Flags, NewRecord, Producer, StagedBatch, StoredBatch,

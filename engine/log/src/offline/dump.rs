@@ -144,7 +144,7 @@ fn segment_lines(
             corrupt,
         });
     };
-    let header = match segment.salvaged_header() {
+    let header = match segment.header_result() {
         Ok(Some(header)) => header,
         Ok(None) => {
             line(out, format_args!("{file_name}: {len} bytes, no header"));

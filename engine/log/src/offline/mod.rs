@@ -13,7 +13,7 @@ mod tests;
 
 use bytes::Bytes;
 use highwater_record::CrcSeed;
-use highwater_runtime::{Disk, DiskError, FileBackend};
+use highwater_runtime::{Disk, DiskError, DiskErrorKind, FileBackend};
 use highwater_types::{Offset, SegmentNo, TopicId};
 
 use crate::log::Files;
@@ -44,8 +44,8 @@ impl OfflineLog {
     /// Batches are verified with the seed of [`stored_crc_seed`].
     ///
     /// # Errors
-    /// The directory cannot be listed. For a file that cannot be read, see
-    /// [`OfflineSegment::header_result`].
+    /// The directory cannot be listed, or another release wrote a file. For a file that cannot be
+    /// read, see [`OfflineSegment::header_result`].
     pub fn open(disk: &Disk, dir: &str) -> Result<Self, DiskError> {
         Self::open_with_seed(disk, dir, stored_crc_seed(disk, dir)?)
     }
@@ -78,6 +78,7 @@ impl OfflineLog {
             has_meta: files.meta,
         };
         log.check();
+        log.check_formats()?;
         Ok(log)
     }
 
@@ -107,6 +108,24 @@ impl OfflineLog {
 
     fn read(&self, file: &str) -> Result<Bytes, DiskError> {
         self.disk.read(&path_in(&self.dir, file))
+    }
+
+    /// Fails if a segment header, `partition.meta` or the newest producer snapshot has another version.
+    fn check_formats(&self) -> Result<(), DiskError> {
+        for segment in &self.segments {
+            if let Err(HeaderError::Disk(error)) = segment.header_result()
+                && error.kind == DiskErrorKind::UnknownFormat
+            {
+                return Err(error);
+            }
+        }
+        if let Ok(Some(MetaRead::OtherVersion(_))) = self.meta() {
+            return Err(DiskError::unknown_format(&path_in(&self.dir, meta::FILE)));
+        }
+        self.snapshots.last().map_or(Ok(()), |offset| {
+            let path = path_in(&self.dir, &format!("{offset}.producers"));
+            crate::producer_state::check_version(&path, &self.disk.read(&path).unwrap_or_default())
+        })
     }
 
     /// Holds for any files, because each end is derived from the later start offsets.

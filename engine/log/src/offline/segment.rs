@@ -1,11 +1,13 @@
 //! One segment file of an offline log: its header, and the offsets for which it is live.
 
-use highwater_record::{Corrupt, CorruptReason, CrcSeed, SegmentHeader};
+use highwater_record::{Corrupt, CrcSeed, SegmentHeader};
 use highwater_runtime::{Disk, DiskError, FileBackend};
 use highwater_types::{Offset, SegmentNo};
 
 use super::SegmentReader;
 use crate::packed::SegmentFile;
+use crate::scan::ScanError;
+use crate::segment::read_header;
 
 /// A segment file, plain or packed. It holds no file descriptor.
 #[derive(Clone)]
@@ -16,8 +18,6 @@ pub struct OfflineSegment {
     seed: CrcSeed,
     plain_len: u64,
     header: Result<Option<SegmentHeader>, HeaderError>,
-    /// The header that recovery uses: it tolerates a corrupt version byte.
-    salvaged: Option<SegmentHeader>,
     end: Offset,
     is_sealed: bool,
 }
@@ -34,22 +34,13 @@ pub enum HeaderError {
 impl OfflineSegment {
     /// Reads the header of the file `path`, which counts as the last segment so far.
     pub(super) fn read(disk: &Disk, path: String, no: SegmentNo, seed: CrcSeed) -> Self {
-        let (mut bytes, mut plain_len) = ([0; SegmentHeader::LEN], 0);
-        let found = SegmentFile::open(disk, &path).and_then(|file| {
-            plain_len = file.len();
-            file.read_at(0, &mut bytes)
+        let file = SegmentFile::open(disk, &path).map_err(ScanError::Disk);
+        let plain_len = file.as_ref().map_or(0, SegmentFile::len);
+        let header = file.and_then(|file| read_header(&file, plain_len));
+        let header = header.map_err(|error| match error.in_file(&path) {
+            ScanError::Disk(error) => HeaderError::Disk(error),
+            ScanError::Corrupt(corrupt) => HeaderError::Corrupt(corrupt),
         });
-        let header = found
-            .map_err(HeaderError::Disk)
-            .and_then(|len| SegmentHeader::decode(&bytes[..len]).map_err(HeaderError::Corrupt));
-        let salvaged = match &header {
-            Ok(header) => *header,
-            Err(HeaderError::Corrupt(Corrupt {
-                reason: CorruptReason::Version(_),
-                ..
-            })) => SegmentHeader::salvage(&bytes),
-            Err(_) => None,
-        };
         Self {
             disk: disk.clone(),
             path,
@@ -57,7 +48,6 @@ impl OfflineSegment {
             seed,
             plain_len,
             header,
-            salvaged,
             end: Offset::MAX,
             is_sealed: false,
         }
@@ -65,7 +55,7 @@ impl OfflineSegment {
 
     /// Whether the later segment `no` was merged into this one. A misplaced file covers nothing.
     pub(super) fn covers(&self, no: SegmentNo) -> bool {
-        self.salvaged.is_some_and(|header| {
+        self.header().is_some_and(|header| {
             header.segment_no == self.no
                 && CrcSeed::new(header.topic_id, header.partition) == self.seed
                 && no <= header.last_no
@@ -110,18 +100,10 @@ impl OfflineSegment {
         self.header.clone()
     }
 
-    /// Like [`OfflineSegment::header_result`], but tolerates a corrupt version byte.
-    pub(super) fn salvaged_header(&self) -> Result<Option<SegmentHeader>, HeaderError> {
-        match self.salvaged {
-            Some(header) => Ok(Some(header)),
-            None => self.header_result(),
-        }
-    }
-
     /// The start offset; `None` if the header cannot be read.
     #[must_use]
     pub fn start(&self) -> Option<Offset> {
-        self.salvaged.map(|header| header.start_offset)
+        self.header().map(|header| header.start_offset)
     }
 
     /// The lowest start offset of the later segments, or [`Offset::MAX`]. The records of this file

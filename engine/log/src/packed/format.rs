@@ -67,6 +67,15 @@ pub(super) fn decode_preamble(bytes: &[u8]) -> Option<u64> {
     is_valid.then_some(plain_len)
 }
 
+/// Whether `preamble` is intact, but has another version. Its size and checksum never change.
+pub(super) fn has_other_version(preamble: &[u8]) -> bool {
+    preamble
+        .split_at_checked(PREAMBLE_BYTES - 4)
+        .is_some_and(|(covered, crc)| {
+            covered[MAGIC.len()] != VERSION && crc32c::crc32c(covered).to_be_bytes() == crc
+        })
+}
+
 /// Describes one block, which holds complete batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct BlockEntry {

@@ -228,10 +228,6 @@ impl SegmentPacker {
     }
 
     fn corrupt(&self, corrupt: Corrupt) -> ReadError {
-        ReadError::Corrupt {
-            segment: self.id.no,
-            file: self.path.clone(),
-            corrupt,
-        }
+        ReadError::of_frame(self.id.no, self.path.clone(), corrupt)
     }
 }

@@ -7,7 +7,7 @@ use highwater_record::{Corrupt, CorruptReason};
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, DiskFuture, File, FileBackend};
 use highwater_types::{Offset, Position};
 
-use super::format::{PREAMBLE_BYTES, decode_preamble, read};
+use super::format::{PREAMBLE_BYTES, decode_preamble, has_other_version, read};
 use super::{BlockCache, PackedFile, Table, is_packed};
 use crate::{Corruption, CorruptionKind};
 
@@ -41,6 +41,7 @@ impl SegmentFile {
         }
         let plain_len = match decode_preamble(&preamble) {
             Some(len) => len,
+            None if has_other_version(&preamble) => return Err(DiskError::unknown_format(path)),
             None => Table::load(&file)?.plain_end(),
         };
         Ok(Self::packed(file, path, plain_len, cache))

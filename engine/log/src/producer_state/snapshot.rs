@@ -2,7 +2,7 @@
 //! transactions.
 //!
 //! ```text
-//! "HWPS" | version u8 (5) | offset u64 | print u32 | forgotten i64 | count u32
+//! "HWPS" | version u8 (1) | offset u64 | fingerprint u32 | forgotten i64 | count u32
 //!   | (id i64 | epoch i16 | idle_ms u64 | last_timestamp i64 | coordinator_epoch i32
 //!      | batch_count u8
 //!      | (first_sequence i32 | last_sequence i32 | base u64 | last u64 | timestamp i64)*)*
@@ -13,12 +13,13 @@
 //! | crc u32
 //! ```
 //!
-//! `offset` is the log end offset that the snapshot covers. `print` is the fingerprint of the batch
+//! `offset` is the log end offset that the snapshot covers. `fingerprint` identifies the batch
 //! that ends there, because after a truncation another batch may end at the same offset.
 //! `forgotten` is the largest serial number of a producer whose state may be missing, or -1.
 //! Specified in `docs/format/log.md`.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use highwater_runtime::DiskError;
 use highwater_types::{Offset, ProducerEpoch, ProducerId};
 
 use super::transactions::UnknownRange;
@@ -26,7 +27,7 @@ use super::{AbortedTransaction, BatchEntry, ProducerEntry, ProducerState, Transa
 use crate::coding::{self, Decoder, Opened};
 
 const MAGIC: [u8; 4] = *b"HWPS";
-const VERSION: u8 = 5;
+const VERSION: u8 = 1;
 
 /// Encodes the producer state of a log that ends at `offset`. `print` is the fingerprint of the
 /// last batch.
@@ -91,8 +92,12 @@ pub(crate) struct Snapshot {
     pub(crate) producers: ProducerState,
 }
 
-/// Decodes a snapshot file. Returns `None` if it is corrupt or has another version; the caller then
-/// rebuilds the state.
+/// Checks that the snapshot file `path` has no other version.
+pub(crate) fn check_version(path: &str, content: &[u8]) -> Result<(), DiskError> {
+    coding::check_version(MAGIC, VERSION, path, content)
+}
+
+/// Decodes a snapshot file. Returns `None` if it is corrupt or has another version.
 pub(crate) fn decode(content: &[u8]) -> Option<Snapshot> {
     let Opened::Body(body) = coding::open(MAGIC, VERSION, content) else {
         return None;

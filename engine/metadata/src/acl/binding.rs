@@ -28,6 +28,8 @@ macro_rules! coded_enum {
             $($(#[$variant_doc])* $variant = $code,)*
         }
 
+        highwater_codec::tagged!($name { $($code $variant,)* });
+
         impl $name {
             /// Every value, sorted by code.
             pub const VALUES: &[Self] = &[$(Self::$variant),*];

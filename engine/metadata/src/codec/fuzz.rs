@@ -1,7 +1,12 @@
 //! Exposes private decoders to the fuzz targets (`docs/contributors/fuzzing.md`).
 
+use std::sync::Arc;
+
 use highwater_sasl::{Credential, ScramHash};
-use highwater_types::{BackupState, RebalancePhase, Tier, TopicIdPartition};
+use highwater_types::{
+    BackupState, BrokerId, Endpoint, LeaderEpoch, Offset, Principal, RebalancePhase, Release,
+    SealedSegment, SegmentNo, Tier, TopicId, TopicIdPartition,
+};
 
 use super::*;
 use crate::CredentialChange;
@@ -9,14 +14,15 @@ use crate::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 use crate::mapping::{Boundary, Layout, Mapping, Moves, Routing, TopicHistory, Version};
 use crate::quotas::{QuotaEntity, QuotaKey};
 use crate::rebalance::{Amount, Move, Rebalance, RebalanceGoal};
-use crate::state::MetadataState;
+use crate::settings::{Configs, Durability};
+use crate::state::{BrokerState, ConfigChange, MetadataState, PartitionState, Topic};
 
 /// Decodes a commit or a snapshot, and applies its records to an empty state.
 pub fn records(input: &[u8]) -> bool {
     let Some(records) = decode_all(input) else {
         return false;
     };
-    assert_eq!(encode_all(&records), input);
+    assert_eq!(encode_all(ClusterLevel(input[0]), &records), input);
     let mut state = MetadataState::default();
     for record in &records {
         let before = state.clone();
@@ -30,7 +36,10 @@ pub fn records(input: &[u8]) -> bool {
 /// Returns a commit for each kind of record, and one with all of them.
 pub fn samples() -> Vec<Vec<u8>> {
     let all = every_record();
-    all.chunks(1).chain([&all[..]]).map(encode_all).collect()
+    all.chunks(1)
+        .chain([&all[..]])
+        .map(|it| encode_all(ClusterLevel::FIRST, it))
+        .collect()
 }
 
 /// One record of each kind, in an order that can be applied.
@@ -48,6 +57,10 @@ pub(super) fn every_record() -> Vec<MetadataRecord> {
         ],
         address: "10.0.0.1:9093".to_owned(),
         rack: Some("west".to_owned()),
+        release: Release {
+            version: "0.1.0".to_owned(),
+            levels: LevelRange::up_to(ClusterLevel(2)),
+        },
         ..BrokerState::started(BrokerId(1), 5)
     };
     let state = PartitionState {
@@ -168,6 +181,14 @@ pub(super) fn every_record() -> Vec<MetadataRecord> {
         },
         MetadataRecord::TopicDeleted { id },
         quotas_changed(),
+        MetadataRecord::LevelChanged {
+            level: ClusterLevel::FIRST,
+        },
+        MetadataRecord::GroupConfigured {
+            group: Arc::from("g"),
+            changes: vec![change("k", Some("v"))],
+            creator: Principal::user("u"),
+        },
         MetadataRecord::RebalanceChanged {
             rebalance: Arc::new(rebalance_of(id)),
         },
@@ -251,7 +272,7 @@ fn mapping_of(id: TopicId) -> Mapping {
     }
 }
 
-pub(super) fn quotas_changed() -> MetadataRecord {
+fn quotas_changed() -> MetadataRecord {
     let entity = QuotaEntity::parse([("user", Some("u")), ("client-id", None)]).expect("valid");
     let keys = [QuotaKey::ProducerByteRate, QuotaKey::RequestPercentage];
     let values = keys.map(|key| (key, key.check(&entity, 2.0).expect("valid")));

@@ -1,13 +1,21 @@
 //! Round-trips every record type, and decodes truncated and corrupted encodings.
 
-use super::fuzz::{every_record, quotas_changed, sealed};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use highwater_golden::{check, line, variant_name};
+use highwater_types::{BrokerId, Offset, TopicId};
+
+use super::fuzz::{every_record, sealed};
 use super::*;
-use crate::state::MetadataState;
+use crate::state::{MetadataState, PartitionState};
+
+const FIRST: ClusterLevel = ClusterLevel::FIRST;
 
 #[test]
 fn every_record_round_trips_and_no_prefix_decodes() {
     let records = every_record();
-    let encoded = encode_all(&records);
+    let encoded = encode_all(FIRST, &records);
     assert_eq!(decode_all(&encoded), Some(records));
     for cut in 0..encoded.len() {
         assert_eq!(decode_all(&encoded[..cut]), None, "truncated at byte {cut}");
@@ -15,30 +23,17 @@ fn every_record_round_trips_and_no_prefix_decodes() {
 }
 
 #[test]
-fn bytes_of_a_commit_are_golden() {
-    let changed = MetadataRecord::BrokerChanged {
-        broker: BrokerId(3),
-        fenced: true,
-        leaving: false,
-    };
-    let expected = [7, 0, 0, 0, 1, 11, 0, 0, 0, 3, 1, 0];
-    assert_eq!(encode_all(&[changed]), expected);
-    let record = MetadataRecord::SegmentsSealed {
-        id: TopicId([7; 16]),
-        partition: 1,
-        start: Offset(3),
-        segments: vec![sealed(2, 4, 8)],
-    };
-    let mut expected = vec![7, 0, 0, 0, 1, 13];
-    expected.extend([7; 16]);
-    expected.extend([0, 0, 0, 1]);
-    expected.extend([0, 0, 0, 0, 0, 0, 0, 3]);
-    expected.extend([0, 0, 0, 1]);
-    for number in [2, 4, 8] {
-        expected.extend([0, 0, 0, 0, 0, 0, 0, number]);
-    }
-    expected.extend([0, 0, 1, 2, 0xff, 0xfe, 0xfd, 0xfc]);
-    assert_eq!(encode_all(&[record]), expected);
+fn every_record_and_its_effect_are_golden() {
+    check("metadata", |level| {
+        let (mut state, mut lines) = (MetadataState::default(), Vec::new());
+        for record in every_record().into_iter().filter(|it| it.level() <= level) {
+            state.apply(&record).expect("they fit");
+            let (name, snapshot) = (variant_name(&record), encode_all(level, &state.records()));
+            lines.push(line(&name, &encode_all(level, &[record])));
+            lines.push(line(format!("snapshot after {name}"), &snapshot));
+        }
+        lines
+    });
 }
 
 #[test]
@@ -58,37 +53,8 @@ fn broker_0_is_distinct_from_no_broker() {
                 state,
             },
         ];
-        assert_eq!(decode_all(&encode_all(&records)), Some(records));
+        assert_eq!(decode_all(&encode_all(FIRST, &records)), Some(records));
     }
-}
-
-#[test]
-fn bytes_of_quotas_are_golden() {
-    let mut bytes = Vec::new();
-    encode(&quotas_changed(), &mut bytes);
-    let two = [0x40, 0, 0, 0, 0, 0, 0, 0];
-    let expected = [&[18, 2, 0, 1, b'u', 1, 0, 2, 1][..], &two, &[3], &two];
-    assert_eq!(bytes, expected.concat());
-}
-
-#[test]
-fn bytes_of_group_settings_are_golden() {
-    let change = ConfigChange {
-        key: "k".to_owned(),
-        value: Some("v".to_owned()),
-    };
-    let record = MetadataRecord::GroupConfigured {
-        creator: Principal::user("u"),
-        group: Arc::from("g"),
-        changes: vec![change],
-    };
-    let bytes = [
-        19, 0, 1, b'g', 0, 1, 0, 1, b'k', 1, 0, 1, b'v', 0, 0, 0, 1, b'u',
-    ];
-    let mut encoded = Vec::new();
-    encode(&record, &mut encoded);
-    assert_eq!(encoded, bytes);
-    assert_eq!(decode(&mut &bytes[..]), Some(record));
 }
 
 #[test]
@@ -100,7 +66,7 @@ fn invalid_segment_lists_are_rejected() {
             start: Offset(3),
             segments,
         };
-        decode_all(&encode_all(&[record])).is_some()
+        decode_all(&encode_all(FIRST, &[record])).is_some()
     };
     assert!(taken(vec![sealed(2, 4, 8), sealed(3, 9, 10)]));
     assert!(!taken(vec![sealed(2, 4, 4)]), "an empty one");
@@ -128,22 +94,46 @@ fn a_state_round_trips_through_its_records() {
         state.apply(record).expect("they fit");
     }
     let mut again = MetadataState::default();
-    for record in decode_all(&encode_all(&state.records())).expect("ours") {
+    for record in decode_all(&encode_all(FIRST, &state.records())).expect("ours") {
         again.apply(&record).expect("they fit");
     }
     assert_eq!(again, state);
 }
 
 #[test]
-fn commits_of_other_versions_are_rejected() {
-    let id = TopicId([7; 16]);
-    let mut bytes = encode_all(&[MetadataRecord::TopicDeleted { id }]);
-    for version in 0..=u8::MAX {
-        bytes[0] = version;
+fn the_kinds_are_contiguous_and_each_has_a_sample() {
+    let kinds = BTreeSet::from_iter(every_record().chunks(1).map(|it| encode_all(FIRST, it)[5]));
+    let end = kinds.len() as u8 + 1;
+    assert!(kinds.into_iter().eq(1..end));
+    let error = Input::decode(vec![end].into(), MetadataRecord::take).expect_err("it is unknown");
+    assert_eq!(error.reason, highwater_codec::BadReason::Tag(end));
+}
+
+#[test]
+fn well_formed_records_with_invalid_values_are_rejected() {
+    for mut record in every_record() {
+        match &mut record {
+            MetadataRecord::TopicCreated { topic } => Arc::make_mut(topic).name = "../t".into(),
+            MetadataRecord::AclChanged { acl, .. } => Arc::make_mut(acl).principal.clear(),
+            MetadataRecord::RebalanceChanged { rebalance } => {
+                Arc::make_mut(rebalance).goal.throttle = Some(0)
+            }
+            MetadataRecord::QuotasChanged { entity, .. } => {
+                *entity = crate::quotas::QuotaEntity::parse([("ip", None)]).expect("it is valid");
+            }
+            _ => continue,
+        }
+        assert_eq!(decode_all(&encode_all(FIRST, &[record])), None);
+    }
+}
+
+#[test]
+fn any_higher_level_is_unsupported_whatever_follows_it() {
+    let supported = LevelRange::RELEASED;
+    for level in (supported.max.0 + 1..=u8::MAX).map(ClusterLevel) {
         assert_eq!(
-            decode_all(&bytes).is_some(),
-            version == VERSION,
-            "{version}"
+            check_level(&[level.0, 0xff], supported),
+            Err(UnsupportedLevel { level, supported })
         );
     }
 }

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use highwater_sim_runtime::{Tear, TestRuntime};
 
 use super::*;
-use crate::codec::VERSION;
 use crate::state::ConfigOpKind;
 
 fn open(world: &TestRuntime) -> Metadata {
@@ -114,10 +113,10 @@ fn raft_log(world: &TestRuntime) -> Vec<(String, Bytes)> {
 }
 
 #[test]
-fn a_commit_of_a_newer_version_stays_in_the_log_for_that_version() {
+fn a_commit_of_a_higher_level_stays_in_the_log_for_a_newer_release() {
     let world = TestRuntime::new(1);
     let metadata = open(&world);
-    let newer = Bytes::from_static(&[VERSION + 1, 0, 0, 0, 0]);
+    let newer = Bytes::from_static(&[200, 0xff]);
     let term = metadata.quorum().status().term;
     metadata.quorum().propose(term, 1, newer);
     world.block_on(metadata.quorum().stop());
@@ -134,7 +133,15 @@ fn a_commit_of_a_newer_version_stays_in_the_log_for_that_version() {
     let error = opened
         .expect_err("this version cannot know the state")
         .to_string();
-    assert!(error.contains("newer version"), "{error}");
+    assert!(error.contains("the cluster level is 200"), "{error}");
+    let offline = crate::read_state(world.disk())
+        .expect_err("it is too new")
+        .to_string();
+    assert!(offline.ends_with(&error), "{offline}");
+    assert!(
+        crate::read_state_prefix(world.disk(), highwater_types::LevelRange::RELEASED)
+            .has_cluster_id()
+    );
     assert_eq!(raft_log(&world), before);
 }
 

@@ -77,7 +77,7 @@ impl QuotaKey {
 /// A positive, finite limit. Holds the bits of the double that Kafka's protocol carries, so that it
 /// is described exactly as it was set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct QuotaValue(u64);
+pub struct QuotaValue(pub(crate) u64);
 
 impl QuotaValue {
     /// The value as it was set.

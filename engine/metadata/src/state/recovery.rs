@@ -37,7 +37,7 @@ impl MetadataState {
         codec::encode_all(self.level, &self.records()).into()
     }
 
-    /// Decodes a snapshot; `None` if it is corrupt or has another version.
+    /// Decodes a snapshot; `None` if it is invalid. Call [`codec::check_level`] first.
     #[must_use]
     pub fn from_snapshot(snapshot: &[u8]) -> Option<Self> {
         let mut state = Self::default();

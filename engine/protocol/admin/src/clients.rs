@@ -7,7 +7,7 @@ use highwater_types::BrokerId;
 
 message! {
     /// Requests the next connections of the cluster, ordered by broker, user and age.
-    key 450, version 1: ListClients {
+    key 430, version 1: ListClients {
         /// Which connections.
         pub filter: ClientFilter,
         /// [`ClientPage::next`] of the previous page; the default for the first.
@@ -16,7 +16,7 @@ message! {
 
     /// Closes connections on all brokers. The response has their number for each registered
     /// broker, or `None` if that broker did not respond.
-    key 451, version 1: DisconnectClients(pub ClientFilter) -> Vec<(BrokerId, Option<u64>)>;
+    key 431, version 1: DisconnectClients(pub ClientFilter) -> Vec<(BrokerId, Option<u64>)>;
 }
 
 encoded! {

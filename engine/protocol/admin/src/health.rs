@@ -8,7 +8,7 @@ use serde::Serialize;
 
 message! {
     /// Requests the health of the cluster. The receiver first polls the other brokers.
-    key 440, version 1: DescribeHealth {} -> Report;
+    key 420, version 1: DescribeHealth {} -> Report;
 }
 
 /// How severe a problem is. The variants are ordered by severity.

@@ -25,8 +25,8 @@ const PING: u8 = 0;
 const REQUEST: u8 = 1;
 const RESPONSE: u8 = 2;
 const REJECTION: u8 = 3;
-const QUORUM: u8 = 128;
-const PROGRESS: u8 = 129;
+const QUORUM: u8 = 4;
+const PROGRESS: u8 = 5;
 
 /// One received frame. The bodies of requests and responses are decoded later, by the code that
 /// knows their types.

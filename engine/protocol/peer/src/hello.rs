@@ -9,15 +9,15 @@
 use highwater_types::BrokerId;
 
 /// The newest supported peer protocol version.
-pub const PEER_VERSION: u16 = 22;
+pub const PEER_VERSION: u16 = 1;
 
 /// The oldest supported peer protocol version.
-pub const PEER_VERSION_OLDEST: u16 = 22;
+pub const PEER_VERSION_OLDEST: u16 = 1;
 
 /// Size of an encoded [`Hello`] in bytes.
 pub const HELLO_BYTES: usize = 57;
 
-const MAGIC: &[u8; 8] = b"HWPEERS\n";
+const MAGIC: &[u8; 8] = b"HWNODES\n";
 
 /// The first message that each end of a connection sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! The requests of rebalancing and decommissioning (ADR 41). Those from key 420 on are admin
+//! The requests of rebalancing and decommissioning (ADR 41). Those from key 410 on are admin
 //! requests too, which any broker forwards to the controller.
 
 use highwater_codec::encoded;
@@ -8,14 +8,14 @@ use crate::message;
 
 message! {
     /// Computes a plan, and changes nothing. An impossible plan is rejected with `Impossible`.
-    key 420, version 1: PlanRebalance {
+    key 410, version 1: PlanRebalance {
         /// The brokers to remove from the cluster; empty to only rebalance.
         pub decommission: Vec<BrokerId>,
     } -> RebalancePlan;
 
     /// Starts a rebalance, and returns its id. A running one takes over the brokers and the throttle
     /// instead, so the request may be retried.
-    key 421, version 1: StartRebalance {
+    key 411, version 1: StartRebalance {
         /// The brokers to remove from the cluster; empty to only rebalance.
         pub decommission: Vec<BrokerId>,
         /// The bytes per second that each broker may send, and receive, for new replicas. 0 is no
@@ -24,10 +24,10 @@ message! {
     } -> u64;
 
     /// Requests the status of the running rebalance, or else of the last one.
-    key 422, version 1: DescribeRebalance {} -> Option<RebalanceStatus>;
+    key 412, version 1: DescribeRebalance {} -> Option<RebalanceStatus>;
 
     /// Cancels the running rebalance and its unfinished moves. The response is whether there was one.
-    key 423, version 1: CancelRebalance {} -> bool;
+    key 413, version 1: CancelRebalance {} -> bool;
 
     /// Requests the sizes of the receiver's replicas.
     key 25, version 1: DescribeLogSizes {

@@ -43,25 +43,25 @@ message! {
     } -> bool;
 
     /// Starts a backup, and returns its id. Returns `None` while another one is running.
-    key 460, version 1: CreateBackup {
+    key 440, version 1: CreateBackup {
         /// Whether to copy everything again, instead of referring to the previous backup.
         pub is_full: bool,
     } -> Option<u64>;
 
     /// Requests the state of the running backup and the last one.
-    key 461, version 1: DescribeBackup {} -> BackupStatus;
+    key 441, version 1: DescribeBackup {} -> BackupStatus;
 
     /// Lists the backups in the object store by id, each with its summary or why that is unreadable.
-    key 462, version 1: ListBackups {} -> Vec<(u64, Result<BackupSummary, String>)>;
+    key 442, version 1: ListBackups {} -> Vec<(u64, Result<BackupSummary, String>)>;
 
     /// Deletes a backup, or cancels the running one. The response is whether it existed.
-    key 463, version 1: DeleteBackup {
+    key 443, version 1: DeleteBackup {
         /// The backup.
         pub id: u64,
     } -> bool;
 
     /// Downloads and checks the objects of a backup for a few seconds. The client keeps the state.
-    key 464, version 1: VerifyBackup {
+    key 444, version 1: VerifyBackup {
         /// The backup.
         pub id: u64,
         /// From the previous response.

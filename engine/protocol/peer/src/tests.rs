@@ -12,9 +12,6 @@ use self::messages::{any_sample, samples};
 use super::*;
 use crate::testing::{Draw, peak_bytes};
 
-/// The bytes of every request and response. A change of any line needs a new version.
-const GOLDEN: &str = include_str!("tests/golden.txt");
-
 /// Encodes `frame`, checks its length prefix, and returns the bytes after it.
 fn without_prefix(frame: EncodedFrame) -> Bytes {
     let mut bytes = Bytes::from(frame.expect("a small frame").concat());
@@ -29,8 +26,8 @@ fn decode_fetched(bytes: Bytes) -> Result<Vec<PartitionFetchResponse>, BadReason
 }
 
 #[test]
-fn every_message_has_the_bytes_of_its_version() {
-    sample::check(&samples(), GOLDEN);
+fn every_message_has_its_golden_bytes() {
+    sample::check(&samples(), "peer-core");
 }
 
 #[test]
@@ -205,7 +202,7 @@ fn hello() -> Hello {
 
 #[test]
 fn a_hello_has_the_same_bytes_in_every_version() {
-    let mut expected = b"HWPEERS\n\0\x03\0\x02\0\0\x04\x05\0\0\0\0\0\0\x06\x07\x01".to_vec();
+    let mut expected = b"HWNODES\n\0\x03\0\x02\0\0\x04\x05\0\0\0\0\0\0\x06\x07\x01".to_vec();
     expected.extend([0xab; 24]);
     expected.extend([0xcd; 8]);
     assert_eq!(hello().encode()[..], expected);

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! file    = header frame frame*
-//! header  = magic [8] | version u16 | reserved u16 | number u64 | crc u32             (24 bytes)
+//! header  = magic [8] | version u32 | number u64 | crc u32                            (24 bytes)
 //! frame   = magic [4] | payload_len u32 | crc u32 | synced u64 | payload
 //! payload = hard state | base | entries                                   of the first frame
 //!         | hard state | first u64 | entries                              of later frames
@@ -22,7 +22,7 @@ use crate::codec;
 use crate::entry::{Entry, HardState, LogId, Snapshot};
 
 /// The format version that this build writes and reads.
-pub(crate) const VERSION: u16 = 2;
+pub(crate) const VERSION: u32 = 1;
 /// Written for "no vote"; 0 is a valid node id.
 const NO_VOTE: u32 = u32::MAX;
 /// The length of the file header.
@@ -39,7 +39,7 @@ pub(crate) enum BadHeader {
     /// The header is too short, corrupt, or not that of a Raft log file.
     Corrupt,
     /// Written by another version of this program.
-    OtherVersion { version: u16 },
+    OtherVersion { version: u32 },
 }
 
 /// The content of a Raft log file's first frame: the node's full Raft state when the file was
@@ -65,8 +65,7 @@ pub(crate) struct Delta {
 pub(crate) fn encode_start(number: u64, whole: &FullState) -> Vec<u8> {
     let mut out = Vec::with_capacity(256 + whole.base.state.len());
     out.put_slice(&HEADER_MAGIC);
-    out.put_u16(VERSION);
-    out.put_u16(0);
+    out.put_u32(VERSION);
     out.put_u64(number);
     out.put_u32(crc32c::crc32c(&out));
     assert_eq!(out.len(), HEADER_LEN);
@@ -119,12 +118,9 @@ pub(crate) fn read_header(file: &[u8]) -> Result<u64, BadHeader> {
     if body[..8] != HEADER_MAGIC || crc != crc32c::crc32c(body).to_be_bytes() {
         return Err(BadHeader::Corrupt);
     }
-    let version = u16::from_be_bytes([body[8], body[9]]);
+    let version = (&body[8..]).get_u32();
     if version != VERSION {
         return Err(BadHeader::OtherVersion { version });
-    }
-    if body[10..12] != [0, 0] {
-        return Err(BadHeader::Corrupt);
     }
     let number = body[12..20].try_into().expect("eight bytes");
     Ok(u64::from_be_bytes(number))

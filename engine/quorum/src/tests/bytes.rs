@@ -1,47 +1,56 @@
 //! Tests of the message and Raft log formats: valid bytes round-trip, all others are rejected.
 
 use bytes::Bytes;
+use highwater_golden::{assert_covers, check, line, variant_name};
 use highwater_types::BrokerId;
 
+use crate::entry::Body;
 use crate::fuzz::{messages, step, whole};
-use crate::message::Message;
+use crate::message::{Content, Message, VoteKind};
 use crate::raft_log::frame;
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 #[test]
-fn messages_have_their_golden_bytes() {
-    let bytes: Vec<String> = messages().iter().map(|one| hex(&one.encode())).collect();
-    let append = concat!(
-        "0301",
-        "0000000000000003",
-        "0000000000000004",
-        "0000000000000002",
-        "0000000000000003",
-        "00000003",
-        "000000000000000200",
-        "000000000000000201",
-        "0000000000000009",
-        "00000002646f",
-        "000000000000000302",
-        "0200000003",
-        "c8823ef6"
+fn messages_and_the_raft_log_have_their_golden_bytes() {
+    use Content::*;
+    assert_covers!(
+        messages().into_iter().map(|it| it.content),
+        Append { .. },
+        AppendAccepted { .. },
+        AppendRejected { .. },
+        Vote {
+            kind: VoteKind::PreVote,
+            ..
+        },
+        Vote {
+            kind: VoteKind::Vote,
+            ..
+        },
+        Vote {
+            kind: VoteKind::Transfer,
+            ..
+        },
+        VoteResponse { .. },
+        Snapshot(_),
+        Heartbeat { .. },
+        HeartbeatResponse { .. },
+        TimeoutNow
     );
-    assert_eq!(bytes[0], append);
-    let snapshot = concat!(
-        "0306",
-        "0000000000000003",
-        "0000000000000004",
-        "0000000000000002",
-        "00020000000100000002",
-        "000100000003",
-        "000000057374617465",
-        "b7fb54fc"
+    assert_covers!(
+        whole().entries.into_iter().map(|it| it.body),
+        Body::Empty,
+        Body::Command { .. },
+        Body::Change(_)
     );
-    assert_eq!(bytes[8], snapshot);
-    assert_eq!(bytes[11], "03090000000000000003e4d6dd5e");
+    check("quorum", |_| {
+        let messages = messages()
+            .into_iter()
+            .map(|it| line(variant_name(&it.content), &it.encode()));
+        let raft_log = [
+            line("log start", &frame::encode_start(7, &whole())),
+            line("log delta", &frame::encode_delta(99, &step())),
+        ];
+        messages.chain(raft_log).collect()
+    });
 }
 
 #[test]
@@ -71,35 +80,6 @@ fn a_message_with_a_flipped_bit_is_rejected() {
             );
         }
     }
-}
-
-#[test]
-fn a_raft_log_has_its_golden_bytes() {
-    let begun = frame::encode_start(7, &whole());
-    let entries = concat!(
-        "00000003",
-        "000000000000000200",
-        "0000000000000002010000000000000009",
-        "00000002646f",
-        "0000000000000003020200000003"
-    );
-    let hard = "0000000000000003000000020000000000000005";
-    let base = concat!(
-        "00000000000000040000000000000002",
-        "00020000000100000002000100000003",
-        "000000057374617465"
-    );
-    let header = "485751554f524d0a000200000000000000000007";
-    let crc = hex(&crc32c::crc32c(&begun[..20]).to_be_bytes());
-    assert_eq!(hex(&begun[..24]), [header, &crc].concat());
-    let frame_crc = hex(&frame::frame_crc(&begun[24..]).to_be_bytes());
-    let fixed = ["485771660000006f", &frame_crc, "0000000000000000"].concat();
-    assert_eq!(hex(&begun[24..]), [&fixed, hard, base, entries].concat());
-    let step = frame::encode_delta(99, &step());
-    let frame_crc = hex(&frame::frame_crc(&step).to_be_bytes());
-    let fixed = ["485771660000004e", &frame_crc, "0000000000000063"].concat();
-    let first = "0000000000000005";
-    assert_eq!(hex(&step), [&fixed, hard, first, entries].concat());
 }
 
 #[test]

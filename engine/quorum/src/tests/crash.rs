@@ -167,13 +167,13 @@ fn without_the_marker_a_bit_flip_in_the_last_frame_is_a_torn_write() {
 #[test]
 fn a_newer_format_version_is_rejected_and_reported() {
     let (mut newer, witness) = raft_log();
-    newer[9] = 3;
+    newer[11] = 2;
     let crc = crc32c::crc32c(&newer[..20]);
     newer[20..24].copy_from_slice(&crc.to_be_bytes());
     let error = open(&newer, &witness).err().expect("rejected");
     assert_eq!(
         error.to_string(),
-        "\"quorum/00000000000000000001.raft\" has format version 3; this version reads only 2"
+        "\"quorum/00000000000000000001.raft\" has format version 2; this version reads only 1"
     );
 }
 

@@ -1,7 +1,7 @@
 //! The errors of a restore.
 
 use highwater_runtime::ObjectError;
-use highwater_types::{BackupSummary, TopicPartition};
+use highwater_types::{BackupSummary, TopicPartition, UnsupportedLevel};
 
 use crate::BulkLoadError;
 use crate::error::ReadLogError;
@@ -24,8 +24,8 @@ pub enum RestoreError {
     UnknownBackup(u64),
     #[error("the backup has no topic {0:?}. Check the name, or choose another --backup")]
     UnknownTopic(String),
-    #[error("the backup's metadata has another format. Use the release of Highwater that wrote it")]
-    MetadataFormat,
+    #[error("cannot restore the backup: {0}")]
+    Level(#[from] UnsupportedLevel),
     #[error("cannot write the data directory: {0}. Check the disk and its free space")]
     Write(#[from] BulkLoadError),
     #[error(

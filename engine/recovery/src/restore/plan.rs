@@ -40,13 +40,14 @@ pub(super) struct PlannedLog {
 }
 
 impl RestorePlan {
-    /// Returns `None` if `contents` contradict themselves.
+    /// Returns `None` if `contents` are invalid.
     pub(super) fn new(
         contents: BackupContents,
         options: &RestoreOptions,
     ) -> Result<Option<Self>, RestoreError> {
-        let old =
-            MetadataState::from_snapshot(&contents.metadata).ok_or(RestoreError::MetadataFormat)?;
+        let Some(old) = MetadataState::from_snapshot(&contents.metadata) else {
+            return Ok(None);
+        };
         if let Some(name) = options.topics.iter().find(|it| old.topic(it).is_none()) {
             return Err(RestoreError::UnknownTopic(name.clone()));
         }

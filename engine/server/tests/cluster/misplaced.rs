@@ -112,7 +112,7 @@ fn a_directory_is_deleted_together_with_the_checkpoints_that_list_it() {
         disk.remove_dir("u-0").expect("it is there");
         disk.remove("checkpoint").expect("it is there");
         // This file does not exist if the first checkpoint covered all records.
-        let _ = disk.remove("checkpoint.before");
+        let _ = disk.remove("checkpoint.previous");
     });
 }
 

@@ -83,7 +83,10 @@ fn an_operator_can_let_a_restored_node_vote_and_lose_newer_records() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let machines = only_the_third_has_all(&world).await;
-        machines[0].disk().remove("starts").expect("it is there");
+        machines[0]
+            .disk()
+            .remove("incarnations")
+            .expect("it is there");
         assert_eq!(records_after_start(&world, &machines[..2]).await, ["a"]);
     });
 }

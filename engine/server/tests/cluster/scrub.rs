@@ -390,3 +390,54 @@ fn a_segment_without_its_header_is_rebuilt_with_its_records() {
         assert_eq!(marked("segment.header-rebuilt"), 1);
     });
 }
+
+#[test]
+fn a_frame_of_a_later_release_takes_the_replica_offline_and_is_never_replaced() {
+    let batch_at = highwater_record::SegmentHeader::LEN;
+    for (found_by, at) in [("startup", 0), ("fetch", batch_at), ("scrub", batch_at)] {
+        let world = TestRuntime::new(16);
+        world.block_on(async {
+            let (mut nodes, _) = three_with_segments(&world).await;
+            let (index, start) = (place_of_leader(&nodes), on_record(&nodes[0])[1].start);
+            let (id, old) = (index as u32 + 1, nodes.remove(index));
+            old.broker.stop().await.expect("it stops cleanly");
+            let mut content = file(&old, FILE);
+            let newer = highwater_record::testing::with_next_version(&content[at..]);
+            content[at..].copy_from_slice(&newer);
+            let runtime = old.runtime.kill();
+            runtime
+                .disk()
+                .publish(FILE, content.clone().into())
+                .await
+                .expect("space");
+
+            let broker = begin(&runtime, id, 3).await.expect("it starts");
+            let node = Node { runtime, broker };
+            world.sleep(Duration::from_secs(5)).await;
+            if found_by == "fetch" {
+                let mut client = KafkaClient::connect(&world, &format!("10.0.0.{id}:9092")).await;
+                client.send_fetch("t", start.wire(), 100).await;
+                assert_ne!(client.fetched().await.error_code, 0);
+            } else {
+                // The first scrub begins a minute after startup.
+                world.sleep(3 * LIMIT).await;
+            }
+            let catalog = node.broker.catalog();
+            let replica = catalog.named("t").expect("it exists").partitions[0].online();
+            assert_eq!(replica.is_none(), found_by == "startup");
+            assert!(
+                replica.is_none_or(|it| format!("{:?}", it.status()).contains("format is unknown")),
+                "{found_by}"
+            );
+
+            world.sleep(2 * LIMIT).await;
+            let mut client = client_of_leader(&world, &nodes, "t").await;
+            assert_eq!(
+                client.produce("t", &batch_of(&["a"])).await.error_code,
+                0,
+                "{found_by}"
+            );
+            assert!(file(&node, FILE) == content, "{found_by}");
+        });
+    }
+}

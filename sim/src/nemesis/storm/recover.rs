@@ -11,7 +11,7 @@ use highwater_metadata::MetadataState;
 use highwater_recovery::{Inventory, Plan, RecoveryError, Survivor, plan_recovery, recover};
 use highwater_runtime::{Lock, Runtime};
 use highwater_sim_runtime::Tear;
-use highwater_types::{Offset, TopicIdPartition};
+use highwater_types::{LevelRange, Offset, TopicIdPartition};
 
 use super::ClusterNemesis;
 use crate::exec::{self, Machine};
@@ -168,7 +168,7 @@ async fn command(
     with: Option<Vec<Inventory>>,
     crashing: Option<&Node>,
 ) -> Result<Plan, RecoveryError> {
-    let local = vec![Survivor::open(runtime.clone()).await?];
+    let local = vec![Survivor::open(runtime.clone(), LevelRange::WITH_TESTING).await?];
     let plan = plan_recovery(&local, with.clone().unwrap_or_default())?;
     if let Some(node) = crashing {
         node.disk()

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use highwater_metadata::StaticSettings;
 use highwater_tools::backup::{RestoreOptions, Restored, restore};
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, LevelRange};
 use serde_json::json;
 
 use super::source::StoreArgs;
@@ -60,6 +60,7 @@ pub(in crate::command) fn run(args: &RestoreArgs) -> Result<(), Failure> {
     interrupt::catch()?;
     let (store, backups) = args.store.open(&args.url)?;
     let options = RestoreOptions {
+        supported: LevelRange::RELEASED,
         store,
         cluster_id: Some(backups.cluster_id().to_owned()),
         backup: args.backup,

@@ -293,12 +293,14 @@ fn unauthenticated_connections_close_at_the_first_wrong_byte_or_after_five_secon
         for wrong in [
             &b"GET / HTTP/1.1\r\n"[..],
             &[0, 0, 0, 40, 0, 18],
-            b"HWPEERSX",
+            b"HWNODESX",
+            // A development build from before release 0.1.0.
+            b"HWPEERS\n",
         ] {
             assert_eq!(ends_after(wrong).await, Duration::ZERO);
         }
         let limit = Duration::from_secs(5);
-        assert_eq!(ends_after(b"HWPEERS\n\0").await, limit);
+        assert_eq!(ends_after(b"HWNODES\n\0").await, limit);
         let hello = Hello {
             version: PEER_VERSION,
             oldest: PEER_VERSION,

@@ -8,7 +8,7 @@ use highwater_types::{SessionInfo, SessionKey};
 
 message! {
     /// Requests one page of a broker's MQTT connections, and of the sessions that it coordinates.
-    key 208, version 1: SessionQuery {
+    key 207, version 1: SessionQuery {
         /// The page starts after this session key; empty for the first page.
         pub after: String,
         /// Only client ids that contain this text.
@@ -24,7 +24,7 @@ message! {
     } -> SessionPage;
 
     /// Requests a broker's part of one level of the tree of MQTT topic names and filters.
-    key 209, version 1: TreeQuery {
+    key 208, version 1: TreeQuery {
         /// The parent of the level; `None` for the first level. It may be empty.
         pub path: Option<String>,
         /// Only children after this one.

@@ -7,7 +7,7 @@ use highwater_types::{Offset, TopicIdPartition};
 message! {
     /// Asks a partition's leader for the next committed records whose keys match. The response is
     /// `None` if it cannot serve a record at `from`; a `Read` then reports why.
-    key 210, version 1: FilteredRead {
+    key 209, version 1: FilteredRead {
         /// The topic and partition.
         pub partition: TopicIdPartition,
         /// The first offset.

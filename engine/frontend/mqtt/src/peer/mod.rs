@@ -27,7 +27,7 @@ message! {
 
     /// Asks the leader of `__mqtt_retained` for one page of the messages that a new subscription
     /// gets.
-    key 202, version 1: RetainedQuery {
+    key 201, version 1: RetainedQuery {
         /// The topic filter.
         pub filter: String,
         /// The page starts after this topic name; empty for the first page.
@@ -40,12 +40,12 @@ message! {
     } -> RetainedPage;
 
     /// Asks the leader of `__mqtt_retained` how far it has copied the partitions of these topics.
-    key 203, version 1: CopiedOffsets(pub Vec<TopicId>) -> Vec<(TopicIdPartition, Offset)>;
+    key 202, version 1: CopiedOffsets(pub Vec<TopicId>) -> Vec<(TopicIdPartition, Offset)>;
 
     /// Makes the leader of `__mqtt_retained` skip records that it fails to copy. The response is
     /// [`crate::Reply::Offsets`], with the first skipped offset if there is one. The response is
     /// the first skipped offset.
-    key 204, version 1: SkipCopy {
+    key 203, version 1: SkipCopy {
         /// A partition of a mapped topic.
         pub partition: TopicIdPartition,
         /// The offset at which the copy continues.
@@ -53,7 +53,7 @@ message! {
     } -> Option<Offset>;
 
     /// A request to the coordinator of a session.
-    key 205, version 1: SessionOperation {
+    key 204, version 1: SessionOperation {
         /// The client id and the user.
         pub key: SessionKey,
         /// The request.
@@ -62,7 +62,7 @@ message! {
 
     /// Requests one page of the sessions in a partition of `__mqtt_sessions`, by key. The
     /// response is empty after the last page.
-    key 206, version 1: ListStoredSessions {
+    key 205, version 1: ListStoredSessions {
         /// The partition.
         pub partition: u32,
         /// The page starts after this session key; empty for the first page.
@@ -71,11 +71,11 @@ message! {
 
     /// Asks the leader of `__mqtt_retained` how much of `mqtt.max.retained.bytes` is free, once it
     /// has copied the records below these offsets.
-    key 211, version 1: RetainedRoom(pub Vec<(TopicIdPartition, Offset)>) -> u64;
+    key 210, version 1: RetainedRoom(pub Vec<(TopicIdPartition, Offset)>) -> u64;
 
     /// Asks the leader of `__mqtt_retained` whether a retained message may be published, and
     /// reserves room for it.
-    key 212, version 1: AdmitRetained {
+    key 211, version 1: AdmitRetained {
         /// The publisher's user name.
         pub user: String,
         /// The topic name.
@@ -85,7 +85,7 @@ message! {
     } -> bool;
 
     /// Asks a partition's leader for a committed offset above all records of earlier routing epochs.
-    key 215, version 1: FencedEnd {
+    key 212, version 1: FencedEnd {
         /// A partition of a mapped topic.
         pub partition: TopicIdPartition,
         /// The routing epoch that the leader must know.

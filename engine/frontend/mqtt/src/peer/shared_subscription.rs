@@ -7,7 +7,7 @@ use highwater_types::{Offset, TopicIdPartition};
 
 message! {
     /// A member's request. Every request may be repeated or arrive late.
-    key 207, version 1: SharedSubscriptionRequest {
+    key 206, version 1: SharedSubscriptionRequest {
         /// The whole filter, `$share/GROUP/FILTER`, which identifies the group.
         pub filter: String,
         /// The member's user name. The request that starts a dispatcher is charged for it.
@@ -19,7 +19,7 @@ message! {
     } -> SharedSubscriptionResponse;
 
     /// Waits until some of the members on one core must poll, and returns their ids.
-    key 230, version 1: WatchMembers {
+    key 213, version 1: WatchMembers {
         /// The id that these members pass to [`SharedSubscriptionAction::Poll`].
         pub watcher: u64,
         /// Every few seconds, and after a failed request, one for each member. Otherwise empty.
@@ -83,6 +83,18 @@ pub enum SharedSubscriptionAction {
     Leave,
     /// Only reports. The response is sent when the return of the denied records is durable.
     Return,
+}
+
+impl SharedSubscriptionAction {
+    pub(crate) fn name(&self) -> &'static str {
+        match self {
+            Self::Join { .. } => "Join",
+            Self::Poll(_) => "Poll",
+            Self::Disconnect(_) => "Disconnect",
+            Self::Leave => "Leave",
+            Self::Return => "Return",
+        }
+    }
 }
 
 tagged!(SharedSubscriptionAction {

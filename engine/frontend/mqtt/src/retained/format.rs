@@ -54,7 +54,8 @@ impl<'a> RetainedRecord<'a> {
         };
         Some(match (frame.key?, frame.value) {
             ([0, ..], Some([])) => Self::Checkpoint(source),
-            ([0, ..], _) => Self::Truncated(source),
+            ([0, ..], Some([1])) => Self::Truncated(source),
+            ([0, ..], _) => return None,
             (name, Some(_)) => Self::Set(str::from_utf8(name).ok()?, source),
             (name, None) => Self::Cleared(str::from_utf8(name).ok()?),
         })
@@ -170,6 +171,15 @@ mod tests {
     }
 
     #[test]
+    fn an_unknown_kind_of_record_is_not_mistaken_for_a_truncation() {
+        let (partition, offset) = (TopicIdPartition::new(TopicId([7; 16]), 3), Offset(5));
+        let batches = RetainedBatches::default().finish(Source { partition, offset }, true, 0);
+        let mut frame = batches[0].frames().next().expect("a truncation");
+        frame.value = Some(&[2]);
+        assert_eq!(RetainedRecord::decode(&frame), None);
+    }
+
+    #[test]
     fn every_kind_of_record_round_trips_and_a_forged_source_header_is_not_copied() {
         let source = Source {
             partition: TopicIdPartition::new(TopicId([7; 16]), 3),
@@ -216,5 +226,46 @@ mod tests {
                 rest = &rest[frame.frame_len..];
             }
         }
+    }
+
+    #[test]
+    fn every_kind_of_record_has_its_golden_bytes() {
+        use RetainedRecord::*;
+        use highwater_golden::{assert_covers, check, line, variant_name};
+        let (partition, offset) = (TopicIdPartition::new(TopicId([7; 16]), 3), Offset(9));
+        let source = Source { partition, offset };
+        let rounds = [(&b"x"[..], false), (b"", true)].map(|(payload, is_truncated)| {
+            let (mut round, fields) = (RetainedBatches::default(), MqttFields::default());
+            round.push_message(
+                &Message {
+                    topic: "a",
+                    payload,
+                    fields,
+                    headers: &[],
+                    is_from_kafka: false,
+                },
+                0,
+                source,
+            );
+            round.finish(source, is_truncated, 0)
+        });
+        let frames = || rounds.iter().flatten().flat_map(StagedBatch::frames);
+        let records = Vec::from_iter(frames().map(|it| RetainedRecord::decode(&it).unwrap()));
+        assert_covers!(
+            records.clone(),
+            Set(..),
+            Cleared(_),
+            Checkpoint(_),
+            Truncated(_)
+        );
+        check("mqtt-retained", |_| {
+            let lines = frames().zip(&records).map(|(it, record)| {
+                [it.key, it.value, Some(it.headers)]
+                    .into_iter()
+                    .flatten()
+                    .fold(variant_name(record), line)
+            });
+            lines.collect()
+        });
     }
 }

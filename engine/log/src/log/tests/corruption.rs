@@ -258,25 +258,6 @@ fn a_corrupt_version_in_the_newest_segment_is_not_a_newer_format() {
 }
 
 #[test]
-fn a_partition_meta_of_a_newer_release_is_rejected() {
-    let rt = TestRuntime::new(1);
-    drop(create(&rt));
-    let mut out = crate::coding::begin(*b"HWPM", 5);
-    out.extend_from_slice(b"whatever");
-    let file = rt
-        .disk()
-        .create("orders-0/partition.meta")
-        .expect("none yet");
-    file.append(&[&crate::coding::finish(out)]).expect("space");
-    let error = try_open(&rt, None, false).err();
-    let file = "orders-0/partition.meta".to_owned();
-    assert_eq!(
-        error,
-        Some(crate::LogError::UnsupportedFormat { file, version: 5 })
-    );
-}
-
-#[test]
 fn a_corrupt_snapshot_falls_back_to_an_older_one_and_a_longer_replay() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use highwater_types::{
-    BrokerId, CleanOffsets, CompactionState, EpochEnd, FetchResult, IsrChange, LeaderEpoch,
-    LogEndReport, Offset, ProducerEpoch, ProducerId, ProducerIdAndEpoch, ProducerPage,
-    ReplicaPosition, RoutingEpoch, SealedReport, SealedSegment, SegmentBoundary, SegmentNo,
-    TopicId, TopicIdPartition,
+    BrokerId, CleanOffsets, ClusterLevel, CompactionState, EpochEnd, FetchResult, IsrChange,
+    LeaderEpoch, LevelRange, LogEndReport, Offset, ProducerEpoch, ProducerId, ProducerIdAndEpoch,
+    ProducerPage, Release, ReplicaPosition, RoutingEpoch, SealedReport, SealedSegment,
+    SegmentBoundary, SegmentNo, TopicId, TopicIdPartition,
 };
 
 use super::super::*;
@@ -13,6 +13,11 @@ use super::sample::{Sample, exchange};
 use crate::testing::Draw;
 
 const TOPIC: TopicId = TopicId(*b"0123456789abcdef");
+
+const LEVELS: LevelRange = LevelRange {
+    min: ClusterLevel(1),
+    max: ClusterLevel(2),
+};
 
 const COMPACTION: CompactionState = CompactionState {
     clean: Offset(40),
@@ -67,6 +72,10 @@ pub(super) fn samples() -> Vec<Sample> {
     let (start, end) = (Offset(7), Offset(9));
     let node = BrokerId(2);
     let registration = Registration {
+        release: Release {
+            version: "0.1.0".to_owned(),
+            levels: LEVELS,
+        },
         node,
         incarnation: 9,
         endpoints: vec![highwater_types::Endpoint::new("SSL", "a.example", 9092)],
@@ -77,6 +86,7 @@ pub(super) fn samples() -> Vec<Sample> {
         after: vec![7, 8],
     };
     let join = Join {
+        levels: LEVELS,
         node,
         address: "a:9093".to_owned(),
         voter: true,
@@ -123,6 +133,7 @@ pub(super) fn samples() -> Vec<Sample> {
         at: 1 << 20,
     };
     let seen = Discovered {
+        levels: LEVELS,
         node,
         cluster: Some("c1".to_owned()),
         leader: Some((BrokerId(1), "b:9093".to_owned())),
@@ -239,6 +250,7 @@ pub(super) fn samples() -> Vec<Sample> {
         PeerRejection::impossible("never"),
         PeerRejection::Unsupported,
         PeerRejection::Denied(8),
+        PeerRejection::UnsupportedLevel(ClusterLevel(3)),
     ];
     let all = [
         exchange(Discover {}, [seen]),
@@ -459,6 +471,7 @@ pub(super) fn any_sample(draw: &mut Draw, samples: &[Sample]) -> Sample {
         4 => Sample::of(
             "discovered",
             Discovered {
+                levels: LEVELS,
                 node: node(draw),
                 cluster: draw.one_in(2).then(|| text(draw)),
                 leader: draw.one_in(2).then(|| (node(draw), text(draw))),

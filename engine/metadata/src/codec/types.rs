@@ -1,0 +1,167 @@
+//! The encodings of the structs and enums in metadata records.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use highwater_codec::{converted, fields, tagged};
+use highwater_sasl::{Credential, CredentialId, ScramHash};
+use highwater_types::{
+    BrokerId, Endpoint, LeaderEpoch, Offset, Principal, RebalancePhase, Release, TopicId,
+    TopicIdPartition,
+};
+
+use crate::acl::{Acl, Operation, PatternType, Permission, ResourceType};
+use crate::quotas::{QuotaEntity, QuotaKey, QuotaValue, QuotaValues};
+use crate::rebalance::{Amount, Move, Rebalance, RebalanceGoal};
+use crate::settings::{Configs, Durability};
+use crate::state::{BrokerState, ConfigChange, PartitionState, RecoveryId, Topic};
+use crate::{CredentialChange, GracePeriod};
+
+fields!(RecoveryId {
+    count: u32,
+    checksum: u32,
+});
+
+fields!(Topic {
+    id: TopicId,
+    name: Arc<str>,
+    internal: bool,
+    default_durability: Durability,
+    configs: Configs,
+    partitions: Vec<PartitionState>,
+    creators: BTreeMap<u32, Principal>,
+});
+
+tagged!(Durability {
+    0 Fsync,
+    1 Replicated,
+});
+
+fields!(PartitionState {
+    leader: Option<BrokerId>,
+    leader_epoch: LeaderEpoch,
+    partition_epoch: u32,
+    replicas: Vec<BrokerId>,
+    in_sync: Vec<BrokerId>,
+    eligible: Vec<BrokerId>,
+    adding: Vec<BrokerId>,
+    removing: Vec<BrokerId>,
+    unclean: LeaderEpoch,
+    last_known: Option<BrokerId>,
+    unverified: BTreeMap<BrokerId, Option<Offset>>,
+});
+
+fields!(ConfigChange {
+    key: String,
+    value: Option<String>,
+});
+
+fields!(BrokerState {
+    id: BrokerId,
+    incarnation: u64,
+    endpoints: Vec<Endpoint>,
+    address: String,
+    rack: Option<String>,
+    release: Release,
+    fenced: bool,
+    leaving: bool,
+});
+
+fields!(RebalanceGoal {
+    decommission: Vec<BrokerId>,
+    throttle: Option<u64>,
+    is_automatic: bool,
+});
+
+fields!(Amount {
+    moves: u64,
+    bytes: u64,
+});
+
+fields!(Move {
+    partition: TopicIdPartition,
+    from: Vec<BrokerId>,
+    to: Vec<BrokerId>,
+    bytes: u64,
+});
+
+fields!(Rebalance {
+    id: u64,
+    phase: RebalancePhase,
+    goal: RebalanceGoal,
+    started_ms: i64,
+    done: Amount,
+    total: Amount,
+    moving: BTreeMap<TopicIdPartition, Move>,
+});
+
+fields!(Acl {
+    resource_type: ResourceType,
+    pattern: PatternType,
+    operation: Operation,
+    permission: Permission,
+    name: String,
+    principal: String,
+    host: String,
+});
+
+converted!(
+    CredentialChange,
+    (Arc<str>, (u8, Option<String>)),
+    |it| (
+        it.user.clone(),
+        (
+            it.hash as u8,
+            it.credential.as_ref().map(Credential::to_text)
+        )
+    ),
+    |(user, (mechanism, text))| {
+        let hash = ScramHash::from_code(*mechanism as i8)?;
+        let credential = match text {
+            Some(text) => Some(
+                text.parse()
+                    .ok()
+                    .filter(|it: &Credential| it.hash() == hash)?,
+            ),
+            None => None,
+        };
+        Some(Self {
+            user: user.clone(),
+            hash,
+            credential,
+        })
+    }
+);
+
+converted!(
+    GracePeriod,
+    (Arc<str>, (u64, i64)),
+    |it| (it.user.clone(), (it.credential.to_bits(), it.end_ms)),
+    |(user, (id, end_ms))| Some(Self {
+        user: user.clone(),
+        credential: CredentialId::from_bits(*id)?,
+        end_ms: *end_ms
+    })
+);
+
+converted!(
+    QuotaEntity,
+    Vec<(String, Option<String>)>,
+    |it| it
+        .components()
+        .map(|(of, name)| (of.name().into(), name.as_option().map(Into::into)))
+        .collect(),
+    |all| Self::parse(all.iter().map(|(of, name)| (of.as_str(), name.as_deref()))).ok()
+);
+
+converted!(
+    QuotaValues,
+    Vec<(u8, u64)>,
+    |it| it.iter().map(|(key, value)| (key as u8, value.0)).collect(),
+    |all| {
+        let key_of = |code| QuotaKey::ALL.into_iter().find(|key| *key as u8 == code);
+        all.iter()
+            .map(|&(code, bits)| Some((key_of(code)?, QuotaValue(bits))))
+            .collect()
+    }
+);
