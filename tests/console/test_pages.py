@@ -159,6 +159,11 @@ def test_a_refresh_keeps_focus_typed_text_selection_and_scroll_position(tab, bro
     tab.evaluate("getSelection().removeAllRanges()")
 
 
+def test_the_brokers_page_shows_the_cluster_level(tab, brokers):
+    tab.load(address("/brokers"))
+    tab.sees("Cluster level ", within=".page-header")
+
+
 def test_a_paused_or_hidden_page_makes_no_requests_and_shows_its_age(tab, brokers):
     count_requests = "window.calls = 0, window.fetch = (...all) => (calls++, original(...all))"
     tab.load(address("/brokers"))

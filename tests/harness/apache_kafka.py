@@ -33,8 +33,8 @@ def java(*arguments):
     return ["java", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", f"{jars()}/*", *map(str, arguments)]
 
 
-def run_tool(main_class, *arguments):
-    run(*java(*TEST_JVM_FLAGS, main_class, *arguments))
+def run_tool(main_class, *arguments, **options):
+    return run(*java(*TEST_JVM_FLAGS, main_class, *arguments), **options)
 
 
 def parse_settings(assignments):

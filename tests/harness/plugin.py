@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from .launcher import APACHE_KAFKA, RACKS, Launcher
+from .launcher import APACHE_KAFKA, RACKS, TESTKIT, Launcher
 from .ports import accepts
 
 TESTS = Path(__file__).resolve().parents[1]
@@ -27,9 +27,11 @@ SHARED_SETTINGS = {"log.cleaner.backoff.ms": 500, "log.retention.check.interval.
 
 def pytest_addoption(parser):
     add = parser.getgroup("highwater").addoption
-    add("--broker", default=str(TARGET / "release/highwater"), type=lambda it: it if it == APACHE_KAFKA else os.path.abspath(it),
-        help=f"the highwater binary, or `{APACHE_KAFKA}` to test the cases themselves (default: the release build)")
+    add("--broker", default=str(TARGET / "release/highwater"), type=lambda it: it if it in (APACHE_KAFKA, TESTKIT) else os.path.abspath(it),
+        help=f"the highwater binary, `{APACHE_KAFKA}` to test the cases themselves, or for conformance `{TESTKIT}` (default: the release build)")
+    add("--previous", type=os.path.abspath, metavar="BINARY", help="test_upgrade.py: the old release (default: --broker)")
     add("--simulator", default=TARGET / "release/highwater-sim", help="the highwater-sim binary (default: the release build)")
+    add("--testkit", default=TARGET / "release/highwater-testkit", help="the highwater-testkit binary (default: the release build)")
     add("--keep", action="store_true", help="keep the data and the logs of passed cases too")
     add("--nodes", type=int, default=1, help="test_kafka.py: the number of brokers (default: 1)")
     add("--processes", action="store_true", help="test_kafka.py: each broker has its own process and rack")
@@ -45,6 +47,7 @@ def pytest_addoption(parser):
 
 
 def pytest_configure(config):
+    os.environ["HIGHWATER_TESTKIT"] = os.path.abspath(config.option.testkit)
     if config.option.record and config.option.broker != APACHE_KAFKA:
         raise pytest.UsageError(f"only the responses of {APACHE_KAFKA} can be recorded")
 

@@ -20,10 +20,10 @@ class Load:
     """Starts the threads; `stop` ends them and waits for what is still in flight.
 
     With several `replicas` every acknowledgement is that of at least two brokers. If the cluster `grows`, the topics
-    get more replicas later, and the producers never exceed `rate`, because every move copies their records."""
+    get more replicas later. Then, or if the load `is_paced`, the producers never exceed `rate`."""
 
-    def __init__(self, bootstrap, book, rate, replicas=1, grows=False):
-        self.grows = grows
+    def __init__(self, bootstrap, book, rate, replicas=1, grows=False, is_paced=False):
+        self.is_paced = grows or is_paced
         self.weakest_acks = "1" if replicas == 1 and not grows else "all"
         self.bootstrap, self.book, self.rate, self.replicas = bootstrap, book, rate, replicas
         self.pauses = Pauses()
@@ -120,17 +120,19 @@ class Load:
             ahead = begun + number / self.rate - time.monotonic()
             if ahead > 0:
                 # `poll` returns at the first delivery report.
-                (time.sleep if self.grows else producer.poll)(min(ahead, 0.1))
+                (time.sleep if self.is_paced else producer.poll)(min(ahead, 0.1))
         self.counts["sent"] += number
         producer.flush(70)
 
     # Groups
 
-    def consume(self, group, number):
+    def consume(self, group, number, protocol="classic"):
         """A member that commits what it read; commits without a response stay `unknown`."""
+        # With the protocol `consumer` (KIP-848), the broker sets these.
+        timeouts = {"session_timeout_ms": 10_000, "heartbeat_interval_ms": 1_000} if protocol == "classic" else {}
         consumer = ck.Consumer(self.settings(
             group_id=group, enable_auto_commit=False, auto_offset_reset="earliest",
-            session_timeout_ms=10_000, heartbeat_interval_ms=1_000, client_id=f"{group}{number}"))
+            group_protocol=protocol, client_id=f"{group}{number}", **timeouts))
         floors = {}  # what was acknowledged before a partition came to this member
 
         def assigned(_consumer, partitions):
@@ -158,6 +160,8 @@ class Load:
         turn = 0
         while not self.end.is_set():
             turn += 1
+            if self.is_paced:
+                time.sleep(0.1)
             where = ck.TopicPartition(*PARTITIONS[turn % len(PARTITIONS)])
             try:
                 _, high = consumer.get_watermark_offsets(where, timeout=2)
@@ -178,7 +182,7 @@ class Load:
         while not self.end.is_set():
             offset += 1
             self.commit(consumer, group, {PARTITIONS[offset % len(PARTITIONS)]: offset})
-            time.sleep(0.002)
+            time.sleep(1 / self.rate if self.is_paced else 0.002)
         consumer.close()
 
     def commit(self, consumer, group, ends):

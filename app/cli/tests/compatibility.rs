@@ -1,17 +1,12 @@
-//! Generates the table of APIs in `docs/users/compatibility.md`, and checks that it is up to date.
+//! Generates the tables of APIs and of cluster levels in the documentation, and checks that they are
+//! up to date.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::{env, fs};
 
 use highwater_protocol_kafka::message::api::{APIS, ApiKey, find};
-
-const PAGE: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/../../docs/users/compatibility.md"
-);
-const BEGIN: &str = "<!-- begin generated: APIs -->\n";
-const END: &str = "<!-- end generated: APIs -->";
+use highwater_types::{ClusterLevel, LEVELS};
 
 /// The APIs for which a Kafka 4.3.1 broker lists another range than the kafka-protocol crate has.
 const KAFKA_RANGES: &[(i16, &str, i16, i16)] = &[
@@ -71,7 +66,10 @@ fn table() -> String {
     );
     for (key, (name, theirs)) in kafka {
         let ours = find(key).map_or("none".to_owned(), |api| {
-            let listed = range(api.advertised_min, api.served_max);
+            let max = api
+                .version_max_at(ClusterLevel::LATEST)
+                .expect("the API is released");
+            let listed = range(api.advertised_min, max);
             if api.served_min == api.advertised_min {
                 listed
             } else {
@@ -85,12 +83,29 @@ fn table() -> String {
 
 #[test]
 fn the_compatibility_page_is_up_to_date() {
-    let page = fs::read_to_string(PAGE).expect("the page exists");
-    let (before, rest) = page.split_once(BEGIN).expect("the page has the marker");
-    let (_, after) = rest.split_once(END).expect("the page has the marker");
-    let expected = [before, BEGIN, &table(), END, after].concat();
+    check_generated("users/compatibility.md", "APIs", &table());
+}
+
+#[test]
+fn the_upgrade_guide_lists_every_level() {
+    let mut table = "| level | first release | adds |\n|---|---|---|\n".to_owned();
+    for (level, release, adds) in LEVELS {
+        writeln!(table, "| {level} | {release} | {adds} |").expect("it is a String");
+    }
+    check_generated("operators/upgrades.md", "levels", &table);
+}
+
+/// Checks that the generated section `name` of `page` is `content`, or updates it.
+fn check_generated(page: &str, name: &str, content: &str) {
+    let path = format!("{}/../../docs/{page}", env!("CARGO_MANIFEST_DIR"));
+    let begin = format!("<!-- begin generated: {name} -->\n");
+    let end = format!("<!-- end generated: {name} -->");
+    let page = fs::read_to_string(&path).expect("the page exists");
+    let (before, rest) = page.split_once(&begin).expect("the page has the marker");
+    let (_, after) = rest.split_once(&end).expect("the page has the marker");
+    let expected = [before, &begin, content, &end, after].concat();
     if env::var_os("HIGHWATER_TEST_UPDATE").is_some() {
-        return fs::write(PAGE, expected).expect("the page is writable");
+        return fs::write(&path, expected).expect("the page is writable");
     }
     assert!(
         page == expected,

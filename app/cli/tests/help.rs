@@ -52,6 +52,9 @@ const COMMANDS: &[&[&str]] = &[
     &["cluster", "decommission"],
     &["cluster", "remove"],
     &["cluster", "elect"],
+    &["cluster", "upgrade"],
+    &["cluster", "upgrade", "status"],
+    &["cluster", "upgrade", "finalize"],
     &["cluster", "recover"],
     &["backup"],
     &["backup", "create"],
@@ -147,7 +150,21 @@ fn help_and_version_are_commands_too() {
         stdout_of(&["help", "topic", "list"]),
         stdout_of(&["topic", "list", "--help"])
     );
-    assert_eq!(stdout_of(&["version"]), stdout_of(&["--version"]));
+    assert!(stdout_of(&["version"]).starts_with(&stdout_of(&["--version"])));
+}
+
+#[test]
+fn version_reports_the_released_levels_as_text_and_as_json() {
+    let levels = highwater_types::LevelRange::RELEASED;
+    let json = stdout_of(&["version", "-o", "json"]);
+    let json: serde_json::Value = serde_json::from_str(&json).expect("the output is JSON");
+    assert_eq!(json["version"], env!("CARGO_PKG_VERSION"));
+    assert_eq!(json["min_level"], levels.min.0);
+    assert_eq!(json["max_level"], levels.max.0);
+    let commit = json["commit"].as_str().unwrap_or("not recorded");
+    let expected = format!("\ncommit: {commit}\ncluster levels: {levels}\n");
+    let text = stdout_of(&["version"]);
+    assert!(text.ends_with(&expected), "{text}");
 }
 
 #[test]

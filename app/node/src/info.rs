@@ -1,7 +1,7 @@
 //! The addresses and the state of a broker at the end of its startup.
 
 use highwater_broker::{Broker, StartReport};
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, ClusterLevel};
 
 use crate::Bound;
 use crate::members::{self, Members};
@@ -13,6 +13,8 @@ pub struct NodeInfo {
     pub bound: Bound,
     /// The cluster id.
     pub cluster_id: String,
+    /// The committed cluster level.
+    pub level: ClusterLevel,
     /// The result of recovery.
     pub report: StartReport,
     /// The state of authentication and authorization.
@@ -83,6 +85,7 @@ impl NodeInfo {
         Self {
             bound,
             cluster_id,
+            level: state.level(),
             report,
             access,
             retention_budget: highwater_broker::RetentionBudget::bytes(broker.runtime(), &settings),

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use highwater_protocol_peer::{
-    AnyResponse, Discover, Discovered, EncodedRequest, Handlers, HasMqttClients, Notice,
-    PeerRejection, Pending, ReplicaFetch, ReportBudget,
+    AnyResponse, DescribeUpgrade, Discover, Discovered, EncodedRequest, Handlers, HasMqttClients,
+    Notice, PeerRejection, Pending, ReplicaFetch, ReportBudget,
 };
 use highwater_types::{BrokerId, LevelRange};
 
@@ -115,6 +115,10 @@ pub(crate) fn set_handlers(broker: &Arc<Broker>, frontends: &[Arc<dyn Frontend>]
     });
     handlers.add(broker, async |broker, _, _: HasMqttClients| {
         Ok(broker.connections().has_mqtt_clients())
+    });
+    handlers.add(broker, async |broker, from, request: DescribeUpgrade| {
+        let status = async { Ok(broker.metadata().upgrade_status()) };
+        broker.client.on_controller(from, &request, status).await
     });
     broker.controller.add_handlers(&mut handlers);
     broker.rebalancer.add_handlers(&mut handlers);

@@ -26,6 +26,7 @@ mod throttles;
 mod unknown_outcome;
 mod unreadable;
 mod unsupported_requests;
+mod upgrade;
 mod view;
 mod voters;
 

@@ -3,21 +3,32 @@
 from . import scenario
 
 
+@scenario("single")
+def update_features(ctx):
+    def update(feature, level, **more):
+        return {"Feature": feature, "MaxVersionLevel": level, **more}
+
+    def codes(response):
+        return [response["ErrorCode"], sorted([it["Feature"], it["ErrorCode"]] for it in response["Results"])]
+
+    same = update("transaction.version", 2)
+    for label, versions, updates in (
+        ("no update", (0, 1), []),
+        ("same level", (0, 1), [same, update("group.version", 1)]),
+        ("unknown feature", (0, 1), [update("no.such.feature", 1)]),
+        ("unknown feature disabled", (1,), [update("no.such.feature", 0, UpgradeType=2)]),
+        ("above the supported level", (1,), [update("transaction.version", 99)]),
+        ("negative level", (1,), [update("transaction.version", -1)]),
+        ("downgrade without permission", (0, 1), [update("transaction.version", 1)]),
+        ("unknown upgrade type", (1,), [same | {"UpgradeType": 9}]),
+        ("one of two is invalid", (1,), [same, update("group.version", 99)]),
+    ):
+        for version in versions:
+            ctx.check_call(f"v{version} {label}", "UpdateFeatures", version, FeatureUpdates=updates, select=codes)
+
+
 @scenario("unsupported")
 def features_and_group_configs(ctx):
-    def update(feature, level, kind=1, version=2, only=True):
-        return ctx.call(
-            "UpdateFeatures",
-            version,
-            timeoutMs=5000,
-            FeatureUpdates=[{"Feature": feature, "MaxVersionLevel": level, "UpgradeType": kind}],
-            ValidateOnly=only,
-        )
-
-    ctx.check("unknown feature", update("no.such.feature", 1)["ErrorCode"])
-    ctx.check("above the supported level", update("transaction.version", 99)["ErrorCode"])
-    ctx.check("same level", update("transaction.version", 2)["ErrorCode"])
-    ctx.check("downgrade without permission", update("transaction.version", 1)["ErrorCode"])
     ctx.check_call(
         "unregister an unknown broker",
         "UnregisterBroker",

@@ -9,6 +9,7 @@ mod remove;
 mod status;
 mod throttle;
 mod transfer;
+mod upgrade;
 mod view;
 mod which;
 
@@ -65,6 +66,9 @@ pub enum ClusterCommand {
     /// Run a preferred (or unclean) leader election.
     #[command(after_help = elect::EXAMPLES)]
     Elect(elect::ElectArgs),
+    /// Show or finalize a rolling upgrade.
+    #[command(subcommand)]
+    Upgrade(upgrade::UpgradeCommand),
     /// Rebuild a cluster that has lost a majority of its disks.
     #[command(after_help = recover::EXAMPLES)]
     Recover(recover::RecoverArgs),
@@ -85,6 +89,7 @@ pub fn run(command: ClusterCommand) -> Result<(), Failure> {
         ClusterCommand::Decommission(args) => rebalance::decommission(&args),
         ClusterCommand::Remove(args) => remove::run(&args),
         ClusterCommand::Elect(args) => elect::run(&args),
+        ClusterCommand::Upgrade(command) => upgrade::run(&command),
         ClusterCommand::Recover(args) => recover::run(&args),
     }
 }

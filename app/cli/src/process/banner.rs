@@ -78,6 +78,7 @@ pub(super) fn of_one(facts: &BannerInfo<'_>) -> String {
         cluster(&mut text, info, &node.bound);
     }
     budget(&mut text, node);
+    upgrade(&mut text, node, facts.settings);
     text += &access::describe(node);
     exposure(&mut text, &node.bound);
     recovery(&mut text, "Recovery", &node.report);
@@ -187,6 +188,18 @@ fn budget(text: &mut String, node: &NodeInfo) {
             text,
             "  Disk     the oldest MQTT messages are deleted beyond {} (mqtt.retention.bytes)",
             size(bytes)
+        );
+    }
+}
+
+/// Appends a reminder if this release supports a higher cluster level than the current one.
+fn upgrade(text: &mut String, node: &NodeInfo, settings: &StaticSettings) {
+    let (level, max) = (node.level, settings.supported_levels().max);
+    if level < max {
+        let _ = writeln!(
+            text,
+            "  Upgrade  not finalized: the cluster level is {level}, this release supports {max}. \
+             Once no rollback is needed, run `highwater cluster upgrade finalize`."
         );
     }
 }
@@ -310,6 +323,7 @@ pub(super) fn of_several(
         http(&mut text, " Console", &one.bound, settings);
     }
     budget(&mut text, &brokers[0]);
+    upgrade(&mut text, &brokers[0], settings);
     text += &access::describe(&brokers[0]);
     exposure(&mut text, &brokers[0].bound);
     let layers = Layers::of_statics(settings);

@@ -65,7 +65,7 @@ fn every_process_describes_the_cluster_also_while_another_is_paused() {
     assert_eq!(
         keys(&cluster),
         "brokers cluster_id controller groups health last_backup_ms offline partitions time_ms topics \
-         under_min_isr under_replicated"
+         under_min_isr under_replicated upgrade"
     );
     assert_eq!(
         keys(&cluster["brokers"][0]["status"]),

@@ -26,10 +26,10 @@ pub use pipeline::ProducePipeline;
 const FRAME_BYTES_MAX: usize = 512 * 1024 * 1024;
 
 /// The highest ApiVersions version that this client supports.
-const API_VERSIONS_MAX: i16 = 3;
+pub(super) const API_VERSIONS_MAX: i16 = 3;
 
 /// Requests that need the controller. Without one, a broker holds them until they time out.
-const FOR_CONTROLLER: [ApiKey; 12] = [
+const FOR_CONTROLLER: [ApiKey; 13] = [
     ApiKey::CreateTopics,
     ApiKey::DeleteTopics,
     ApiKey::CreatePartitions,
@@ -38,6 +38,7 @@ const FOR_CONTROLLER: [ApiKey; 12] = [
     ApiKey::ElectLeaders,
     ApiKey::AlterPartitionReassignments,
     ApiKey::UnregisterBroker,
+    ApiKey::UpdateFeatures,
     ApiKey::DescribeQuorum,
     ApiKey::CreateAcls,
     ApiKey::DeleteAcls,
@@ -139,10 +140,7 @@ impl Connection {
     /// # Errors
     /// See [`ClientError`].
     pub fn negotiate_versions(&mut self) -> Result<usize, ClientError> {
-        let request = ApiVersionsRequest::default()
-            .with_client_software_name(StrBytes::from_static_str("highwater"))
-            .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
-        let mut response = self.exchange(&request, API_VERSIONS_MAX)?;
+        let mut response = self.exchange(&api_versions_request(), API_VERSIONS_MAX)?;
         // An older broker responds with UNSUPPORTED_VERSION (35) in version 0: retry with version
         // 0.
         let mut version = API_VERSIONS_MAX;
@@ -392,4 +390,11 @@ pub(super) fn encode_request<Q: Request>(
     let len = u32::try_from(frame.len() - 4).expect("a request is smaller than 4 GiB");
     frame[..4].copy_from_slice(&len.to_be_bytes());
     Ok(frame.freeze())
+}
+
+/// An ApiVersions request that names this client.
+pub(super) fn api_versions_request() -> ApiVersionsRequest {
+    ApiVersionsRequest::default()
+        .with_client_software_name(StrBytes::from_static_str("highwater"))
+        .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")))
 }

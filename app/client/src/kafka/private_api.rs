@@ -163,8 +163,14 @@ impl Client {
                 self.needs(Right::Cluster(operation.name()), error)
             }
             PeerRejection::Unsupported => {
-                let why = format!("{rejection}; use the broker's release of highwater");
-                rejected(ResponseError::InvalidRequest, Some(why))
+                let why = concat!(
+                    "this command is from highwater ",
+                    env!("CARGO_PKG_VERSION"),
+                    ", and a broker runs a release that does not support its request. Use that \
+                     release's command, or finish the upgrade. `highwater cluster upgrade status` \
+                     shows the release of each node"
+                );
+                rejected(ResponseError::UnsupportedVersion, Some(why.to_owned()))
             }
             _ => rejected(ResponseError::InvalidRequest, Some(rejection.to_string())),
         }

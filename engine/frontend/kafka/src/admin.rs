@@ -68,6 +68,7 @@ async fn respond(
             let sees = |topic: &str| frontend.access(caller).sees(ResourceType::Topic, topic);
             return Ok(Box::new(report.restricted(&|topic| topic.is_none_or(sees))));
         }
+        admin::DescribeUpgrade::KEY => require(Operation::Describe)?,
         admin::ListClients::KEY => require(Operation::Describe)?,
         admin::DisconnectClients::KEY => require(Operation::Alter)?,
         // The handlers also serve the requests between brokers, which no client may make.

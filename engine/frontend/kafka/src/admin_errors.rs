@@ -85,6 +85,7 @@ pub(crate) fn fail_all(
         Request::DescribeQuorum(_) => {
             reply!(m::DescribeQuorumResponse::default().with_error_code(error.0.code()))
         }
+        Request::UpdateFeatures(_) => reply!(failed!(m::UpdateFeaturesResponse)),
         Request::UnregisterBroker(_) => reply!(failed!(m::UnregisterBrokerResponse)),
         Request::AddRaftVoter(_) => reply!(failed!(m::AddRaftVoterResponse)),
         Request::RemoveRaftVoter(_) => reply!(failed!(m::RemoveRaftVoterResponse)),

@@ -60,6 +60,7 @@ fn entry_count(request: &Request) -> usize {
         Request::CreateAcls(it) => it.creations.len(),
         Request::DeleteAcls(it) => it.filters.len(),
         Request::AlterUserScramCredentials(it) => it.deletions.len() + it.upsertions.len(),
+        Request::UpdateFeatures(it) => it.feature_updates.len(),
         _ => 1,
     }
 }

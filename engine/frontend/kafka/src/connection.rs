@@ -35,7 +35,7 @@ use crate::KafkaFrontend;
 use crate::client::{Caller, ClientSoftware, listed_client_id};
 use crate::connection_memory::ConnectionMemory;
 use crate::deadline::TIMEOUT_MAX;
-use crate::dispatch::{Reply, dispatch};
+use crate::dispatch::{Origin, Reply, dispatch};
 use crate::input::{Closed, Input, next_frame};
 use crate::metrics::{CoreCounters, api_key};
 use crate::response_stream::{ResponseStream, write_parts, write_stream};
@@ -372,7 +372,7 @@ impl Connection {
         let may_close =
             has_key(&frame, ApiKey::AlterUserScramCredentials) || frame.starts_with(&ADMIN_API_KEY);
         self.entry.set_cancellable(!may_close);
-        let reply = dispatch(&self.frontend, &mut self.caller, frame);
+        let reply = dispatch(&self.frontend, &mut self.caller, Origin::Client, frame);
         let reply = if is_fetch {
             // A fetch may wait for the client's full `max_wait_ms`. Cancel it if the client
             // disconnects.

@@ -42,6 +42,7 @@ pub(crate) fn controller_time_limit(request: &Request) -> Option<Duration> {
         Request::AlterPartitionReassignments(it) => it.timeout_ms,
         Request::ListPartitionReassignments(it) => it.timeout_ms,
         Request::AddRaftVoter(it) => it.timeout_ms,
+        Request::UpdateFeatures(it) => it.timeout_ms,
         Request::AlterConfigs(_)
         | Request::IncrementalAlterConfigs(_)
         | Request::AlterClientQuotas(_)

@@ -8,11 +8,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_broker::Broker;
 use highwater_protocol_kafka::message::{
-    ApiKey, MessageError, Request, RequestHeader, decode_request, encode_api_versions_too_new,
+    ApiKey, MessageError, Request, RequestHeader, api, decode_request, encode_api_versions_too_new,
     encode_response,
 };
-use highwater_runtime::error;
 use highwater_runtime::task::timeout;
+use highwater_runtime::{Observation, error};
+use highwater_types::ClusterLevel;
 
 use crate::audit;
 use crate::authorization::denial;
@@ -22,6 +23,7 @@ use crate::error_code::ResponseError;
 use crate::metrics::FirstError;
 use crate::response_stream::ResponseStream;
 use crate::throttles::with_throttle_time;
+use crate::unsupported::Feature;
 use crate::{KafkaFrontend, admin, admin_errors, admin_limits, deadline, handlers};
 
 /// The action that the connection takes after a request has been handled.
@@ -40,11 +42,21 @@ pub(crate) enum Reply {
     Close,
 }
 
+/// Where a request comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// A client, which may use only the versions that this broker advertises.
+    Client,
+    /// Another broker, which may have applied a higher cluster level than this one.
+    Broker,
+}
+
 /// Decodes `frame` and runs its handler. Handler futures are boxed; otherwise every idle connection
 /// would hold memory for the largest handler's state.
 pub(crate) async fn dispatch(
     frontend: &Arc<KafkaFrontend>,
     caller: &mut Caller,
+    origin: Origin,
     frame: Bytes,
 ) -> Reply {
     let (mut header, mut request) = match decode_request(&frame) {
@@ -64,6 +76,13 @@ pub(crate) async fn dispatch(
             );
         }
     };
+    if origin == Origin::Client && !is_enabled(frontend, caller, &header) {
+        return Reply::Close;
+    }
+    frontend
+        .broker
+        .runtime()
+        .observe(|| Observation::KafkaRequest(&header, &request));
     caller.memory.add_request(&mut header, &mut request, &frame);
     if let Request::ApiVersions(body) = &request {
         caller.software.update(body);
@@ -100,6 +119,30 @@ pub(crate) async fn dispatch(
             with_throttle_time(&frontend.broker, &header, reply, until)
         }
     }
+}
+
+/// Whether the cluster level lets clients use the request's version. If not, logs the remedy.
+pub(crate) fn is_enabled(
+    frontend: &KafkaFrontend,
+    caller: &Caller,
+    header: &RequestHeader,
+) -> bool {
+    let (key, version, broker) = (header.key, header.version, &frontend.broker);
+    let level = api::of(key).level_of(version);
+    // The first comparison spares most requests the lock on the metadata.
+    if level == ClusterLevel::FIRST || level <= broker.level() {
+        return true;
+    }
+    frontend.unsupported.log(
+        broker.runtime(),
+        frontend.context(caller, header).client(),
+        Feature::Version(key as i16),
+        format_args!(
+            "closed a connection: {key:?} version {version} needs cluster level {level}. Upgrade \
+             all nodes, then run `highwater cluster upgrade finalize`"
+        ),
+    );
+    false
 }
 
 /// Handles an administrative change on the client's broker, and audits it before the response is
@@ -207,6 +250,9 @@ pub(crate) fn encoded(
     header: &RequestHeader,
     response: &impl FirstError,
 ) -> Reply {
+    broker
+        .runtime()
+        .observe(|| Observation::KafkaResponse(header, response));
     match encode_response(header.correlation_id, header.key, header.version, response) {
         Ok(frame) => Reply::Now(vec![frame], response.first_error()),
         Err(error) => {

@@ -24,8 +24,8 @@ pub use clients::{
 };
 pub use highwater_protocol_peer::{
     BackupProgress, BackupStatus, BrokerPlan, CancelRebalance, CreateBackup, DeleteBackup,
-    DescribeBackup, DescribeRebalance, ListBackups, PartitionMove, PlanRebalance, RebalancePlan,
-    RebalanceStatus, StartRebalance, VerifyBackup,
+    DescribeBackup, DescribeRebalance, DescribeUpgrade, ListBackups, PartitionMove, PlanRebalance,
+    RebalancePlan, RebalanceStatus, StartRebalance, VerifyBackup,
 };
 pub use requests::{
     AccessQuery, Authorization, DeleteSession, DescribeMapping, DescribeSession, ListSessions,

@@ -24,6 +24,7 @@ mod request;
 mod testing;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 
 pub use controller::{
     AllocateProducerIds, AlterIsr, AlterIsrErrorCode, CreateTopics, Discover, Discovered,
@@ -54,3 +55,4 @@ pub use replication::{
     ReplicaBudget, ReplicaFetch, ReportBudget, SegmentFetch,
 };
 pub use request::{AnyResponse, EncodedRequest, PeerRejection, Request, Response, ResponseBody};
+pub use upgrade::DescribeUpgrade;

@@ -38,8 +38,19 @@ pub struct Cluster {
     pub groups: Option<usize>,
     /// When the newest complete backup began; needs DESCRIBE on the cluster.
     pub last_backup_ms: Option<i64>,
+    /// The cluster level; needs DESCRIBE on the cluster.
+    pub upgrade: Option<Upgrade>,
     /// The registered brokers, ordered by id.
     pub brokers: Vec<BrokerInfo>,
+}
+
+/// The cluster level, and whether an upgrade waits to be finalized.
+#[derive(Serialize)]
+pub struct Upgrade {
+    /// The committed level.
+    pub level: u8,
+    /// The highest level that any broker supports.
+    pub target_level: u8,
 }
 
 /// One registered broker.
@@ -163,6 +174,10 @@ pub(super) fn cluster(
             .as_ref()
             .filter(|_| shows_status)
             .map(|it| it.started_ms),
+        upgrade: shows_status.then(|| Upgrade {
+            level: request.state.level().0,
+            target_level: request.state.upgrade_status(&[]).target().0,
+        }),
         brokers: brokers.collect(),
     }
 }

@@ -45,6 +45,10 @@ macro_rules! metrics {
 metrics! {
     BuildInfo: Gauge "build_info" [version node_id cluster_id]
         "Always 1. The labels identify the broker.";
+    Level: Gauge "level" []
+        "The cluster level at which this broker writes.";
+    LevelMax: Gauge "level_supported_max" []
+        "The highest cluster level that this broker supports. It is above `level` until an upgrade is finalized.";
     Healthy: Gauge "healthy" []
         "1 if `/health` of this broker reports `ok` or `warning`, else 0.";
     HealthReason: Gauge "health_reason" [code broker]

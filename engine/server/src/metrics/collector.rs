@@ -86,6 +86,8 @@ impl Collector {
         );
         let version = env!("CARGO_PKG_VERSION");
         scrape.count(M::BuildInfo, &[&version, &me.0, state.cluster_id()], 1);
+        scrape.count(M::Level, &[], broker.level().0.into());
+        scrape.count(M::LevelMax, &[], metadata.supported_levels().max.0.into());
         let is_controller = metadata.is_controller() && has_lease;
         let has_controller = broker.live_controller().is_some();
         scrape.count(M::Controller, &[], is_controller.into());

@@ -1,6 +1,7 @@
-//! Samples of the requests of rebalancing.
+//! Samples of the requests of rebalancing and upgrades.
 
 use highwater_protocol_peer::{DescribeLogSizes, HasMqttClients, LogSizes};
+use highwater_types::{ClusterLevel, LevelRange, NodeRelease, Release, UpgradeStatus};
 
 use super::*;
 
@@ -71,5 +72,22 @@ pub(super) fn all() -> Vec<Vec<Sample>> {
             [sizes],
         ),
         exchange(HasMqttClients {}, [true]),
+        exchange(DescribeUpgrade {}, [upgrade_status()]),
     ]
+}
+
+fn upgrade_status() -> UpgradeStatus {
+    let release = Release {
+        version: "0.2.0".to_owned(),
+        levels: LevelRange::up_to(ClusterLevel(2)),
+    };
+    let node = |id, release, is_fenced| NodeRelease {
+        id: BrokerId(id),
+        release,
+        is_fenced,
+    };
+    UpgradeStatus {
+        level: ClusterLevel::FIRST,
+        nodes: vec![node(3, Some(release), false), node(4, None, true)],
+    }
 }

@@ -65,7 +65,7 @@ fn no_request_of_any_version_changes_the_metadata_without_a_record() {
                 );
             }
         }
-        assert!(actions.len() >= 19, "{actions:?}");
+        assert!(actions.len() >= 20, "{actions:?}");
     });
 }
 

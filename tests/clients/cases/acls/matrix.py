@@ -259,6 +259,7 @@ def cluster(m):
     m.ask("AlterPartitionReassignments", (0, 1), {**timeout, "Topics": each(ONE, Partitions=[{"Replicas": None}])})
     m.ask("ListPartitionReassignments", (0,), {**timeout, "Topics": None})
     m.ask("DescribeQuorum", (0, 2), {"Topics": each(["__cluster_metadata"], "TopicName", Partitions=[{}])})
+    m.ask("UpdateFeatures", (0, 1), {"FeatureUpdates": [{"Feature": "unknown", "MaxVersionLevel": 1}]}, reduce=denials)
     m.ask("UnregisterBroker", (0,), {"BrokerId": 99}, reduce=denials)
     voter = {"ClusterId": "another-cluster", "VoterId": 99, "VoterDirectoryId": str(uuid.uuid4())}
     m.ask("AddRaftVoter", (0,), {**voter, **timeout, "Listeners": [{"Name": "CONTROLLER", "Host": "localhost", "Port": 1}]},

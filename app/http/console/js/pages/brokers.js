@@ -26,7 +26,7 @@ export function brokersPage() {
   const cluster = clusterQuery();
   const { data } = cluster;
   const content = [
-    pageHeader("Brokers"),
+    pageHeader("Brokers", { text: data?.upgrade && levelLine(data.upgrade) }),
     data?.brokers.every((broker) => !broker.status) &&
       notice("info", "Load and disk usage need DESCRIBE on the cluster."),
     data
@@ -37,6 +37,11 @@ export function brokersPage() {
       : h("div.card", pending(cluster)),
   ];
   return { title: "Brokers", section: "/brokers", content };
+}
+
+function levelLine({ level, target_level: target }) {
+  const upgrade = level < target ? ` The upgrade to level ${target} is not finalized.` : "";
+  return `Cluster level ${level}.${upgrade}`;
 }
 
 function brokerCard(broker, cluster) {

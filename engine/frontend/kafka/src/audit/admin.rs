@@ -20,6 +20,7 @@ const READ_ONLY: &[u16] = &[
     admin::DescribeMapping::KEY,
     admin::DescribeRebalance::KEY,
     admin::DescribeSession::KEY,
+    admin::DescribeUpgrade::KEY,
     admin::ListBackups::KEY,
     admin::ListClients::KEY,
     admin::ListSessions::KEY,

@@ -1,4 +1,4 @@
-//! The audit rules of the requests that change settings, ACLs, users, quotas and brokers.
+//! The audit rules of the requests that change settings, ACLs, users, quotas, brokers and features.
 
 use highwater_metadata::settings::{SettingsLimits, broker_key, group_key, topic_key};
 use highwater_protocol_kafka::message::messages as m;
@@ -226,4 +226,17 @@ pub(super) fn unregister(
 ) {
     let id = request.broker_id.0.to_string();
     out.add(("broker", &id), Some(response.error_code), String::new);
+}
+
+pub(super) fn update_features(
+    out: &mut Recorder<'_>,
+    request: &m::UpdateFeaturesRequest,
+    response: &m::UpdateFeaturesResponse,
+) {
+    if request.validate_only {
+        return;
+    }
+    let updates = request.feature_updates.iter();
+    let updates = updates.map(|it| format!("set {}={}", it.feature, it.max_version_level));
+    out.add(CLUSTER, Some(response.error_code), || list(updates));
 }

@@ -77,6 +77,7 @@ rules! {
         AddRaftVoter => cluster::add_voter,
         RemoveRaftVoter => cluster::remove_voter,
         UnregisterBroker => cluster::unregister,
+        UpdateFeatures => cluster::update_features,
     }
     others {
         // Their responses do not show a change: see `record_auto_creation` and `record_abort`.

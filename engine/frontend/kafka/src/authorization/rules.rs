@@ -142,6 +142,7 @@ pub(crate) fn denial(broker: &Broker, context: &Context<'_>, request: &Request) 
             require!(cluster(Describe) => ListPartitionReassignmentsResponse)
         }
         Request::DescribeQuorum(_) => require!(cluster(Describe) => DescribeQuorumResponse),
+        Request::UpdateFeatures(_) => require!(cluster(Alter) => UpdateFeaturesResponse),
         Request::UnregisterBroker(_) => require!(cluster(Alter) => UnregisterBrokerResponse),
         Request::AddRaftVoter(_) => require!(cluster(Alter) => AddRaftVoterResponse),
         Request::RemoveRaftVoter(_) => require!(cluster(Alter) => RemoveRaftVoterResponse),

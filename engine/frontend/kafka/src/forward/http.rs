@@ -13,13 +13,15 @@ use highwater_broker::Broker;
 use highwater_broker::access::Router;
 use highwater_metadata::acl::Identity;
 use highwater_metadata::settings::{Interface, Protocol};
+use highwater_protocol_kafka::message::RequestHeader;
 use highwater_runtime::task::LocalBoxFuture;
 use highwater_types::BrokerId;
 
 use super::controller::forward_call;
 use super::produce::await_reply;
 use crate::KafkaFrontend;
-use crate::dispatch::dispatch;
+use crate::dispatch::{Origin, Reply, dispatch, is_enabled};
+use crate::metrics::CoreCounters;
 
 const LISTENER_PREFIX: &str = "http:";
 
@@ -42,18 +44,39 @@ impl KafkaFrontend {
             let name = who.interface.as_ref().map_or("", |it| &it.listener);
             let listener = format!("{LISTENER_PREFIX}{name}");
             let call = forward_call(SocketAddr::new(who.host, 0), &listener, who, frame);
+            let mut caller = self.forwarded_caller(&call)?;
             match broker_at(address).filter(|id| *id != self.broker.metadata().broker()) {
                 Some(id) => {
+                    if let Ok((header, _)) = RequestHeader::decode(&call.frame)
+                        && !is_enabled(self, &caller, &header)
+                    {
+                        return None;
+                    }
                     let response = router.call(id, call, REMOTE_TIMEOUT).await.ok()?.ok()?;
                     (!response.is_empty()).then_some(response)
                 }
                 None => {
-                    let mut caller = self.forwarded_caller(&call)?;
-                    await_reply(dispatch(self, &mut caller, call.frame).await).await
+                    let reply = dispatch(self, &mut caller, Origin::Client, call.frame).await;
+                    whole_frame(reply, &caller.counters).await
                 }
             }
         })
     }
+}
+
+/// Like [`await_reply`], and also collects a streamed Fetch response.
+async fn whole_frame(mut reply: Reply, counters: &CoreCounters) -> Option<Bytes> {
+    while let Reply::Later(later) = reply {
+        reply = later.await;
+    }
+    let Reply::Streamed(mut stream, _) = reply else {
+        return await_reply(reply).await;
+    };
+    let mut parts = Vec::new();
+    while let Some(window) = stream.next(counters).await {
+        parts.extend(window);
+    }
+    Some(super::controller::joined(&parts))
 }
 
 /// Whether `listener` stands for an HTTP listener.

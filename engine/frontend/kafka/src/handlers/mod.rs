@@ -5,6 +5,7 @@ pub(crate) mod acls;
 pub(crate) mod cluster;
 pub(crate) mod config_resources;
 pub(crate) mod configs;
+pub(crate) mod features;
 pub(crate) mod fetch;
 pub(crate) mod groups;
 pub(crate) mod metadata;

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use highwater_protocol_kafka::message::Request;
 
 use super::{
-    acls, cluster, config_resources, configs, groups, metadata, offsets, producers, quorum, quotas,
-    records, replicas, topics, transactions, users, versions,
+    acls, cluster, config_resources, configs, features, groups, metadata, offsets, producers,
+    quorum, quotas, records, replicas, topics, transactions, users, versions,
 };
 use crate::context::Context;
 use crate::dispatch::{Reply, encoded};
@@ -81,6 +81,7 @@ handlers! {
     AlterConfigs => configs::alter,
     DescribeConfigs => configs::describe,
     IncrementalAlterConfigs => configs::alter_incrementally,
+    UpdateFeatures => features::update,
     FindCoordinator => groups::find,
     DeleteGroups => groups::admin::delete,
     DescribeGroups => groups::admin::describe,

@@ -2,25 +2,18 @@
 
 use std::sync::Arc;
 
-use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::api::APIS;
-use highwater_protocol_kafka::message::messages::api_versions_response::{
-    ApiVersion, FinalizedFeatureKey, SupportedFeatureKey,
-};
+use highwater_protocol_kafka::message::messages::api_versions_response::ApiVersion;
 use highwater_protocol_kafka::message::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use highwater_runtime::debug;
 
+use super::features;
 use crate::KafkaFrontend;
 use crate::context::Context;
 use crate::error_code::ResponseError;
 
-/// The features whose levels clients read (KIP-584). Levels cannot be changed. With
-/// `transaction.version` 2, producers use the protocol of KIP-890 if they know it.
-/// `group.version` 1 is KIP-848.
-const FEATURES: [(&str, i16); 2] = [("group.version", 1), ("transaction.version", 2)];
-
-/// Handles ApiVersions: lists every API with its version range. A malformed client software name or
-/// version gets only INVALID_REQUEST (KIP-511).
+/// Handles ApiVersions: lists the APIs and versions of the cluster level. A malformed client
+/// software name or version gets only INVALID_REQUEST (KIP-511).
 pub(crate) async fn handle(
     frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
@@ -42,33 +35,17 @@ pub(crate) async fn handle(
         client_software = client.software.as_str(),
         "received ApiVersions version {} from {}", context.version(), client.address
     );
-    let keys = APIS.iter().map(|api| {
-        ApiVersion::default()
+    let level = broker.level();
+    let keys = APIS.iter().filter_map(|api| {
+        let listed = ApiVersion::default()
             .with_api_key(api.key as i16)
-            .with_min_version(api.advertised_min)
-            .with_max_version(api.served_max)
+            .with_min_version(api.advertised_min);
+        Some(listed.with_max_version(api.version_max_at(level)?))
     });
     let mut response = ApiVersionsResponse::default().with_api_keys(keys.collect());
     if context.version() >= 3 {
-        response.finalized_features_epoch = 0;
-        response
-            .finalized_features
-            .extend(FEATURES.map(|(name, level)| {
-                FinalizedFeatureKey::default()
-                    .with_name(StrBytes::from_static_str(name))
-                    .with_min_version_level(level)
-                    .with_max_version_level(level)
-            }));
-    }
-    // Clients of version 3 fail on a feature whose lowest level is 0 (KIP-511).
-    if context.version() >= 4 {
-        response
-            .supported_features
-            .extend(FEATURES.map(|(name, level)| {
-                SupportedFeatureKey::default()
-                    .with_name(StrBytes::from_static_str(name))
-                    .with_max_version(level)
-            }));
+        let supported = broker.metadata().supported_levels();
+        features::describe(level, supported, context.version(), &mut response);
     }
     response
 }

@@ -3,7 +3,7 @@
 use highwater_protocol_kafka::message::{Response, messages};
 
 /// A response with one or more error codes.
-pub(crate) trait FirstError: Response {
+pub(crate) trait FirstError: Response + 'static {
     /// The first error code that is not 0, or 0.
     fn first_error(&self) -> i16;
 }
@@ -89,6 +89,7 @@ error_codes! {
     SyncGroupResponse: [];
     TxnOffsetCommitResponse: [topics.partitions];
     UnregisterBrokerResponse: [];
+    UpdateFeaturesResponse: [];
     WriteTxnMarkersResponse: [markers.topics.partitions];
 }
 

@@ -2,7 +2,11 @@
 //!
 //! `docs/users/compatibility.md` compares the version ranges with those of Kafka 4.3.
 
+use highwater_types::ClusterLevel;
 pub use kafka_protocol::messages::ApiKey;
+
+/// The name of the cluster level in ApiVersions and UpdateFeatures (KIP-584).
+pub const LEVEL_FEATURE: &str = "highwater.version";
 
 /// One API and its versions.
 #[derive(Clone, Copy, Debug)]
@@ -13,10 +17,14 @@ pub struct Api {
     pub advertised_min: i16,
     /// The lowest version that is served.
     pub served_min: i16,
-    /// The highest version that is listed and served.
+    /// The highest version that is served at any cluster level; see [`Api::version_max_at`].
     pub served_max: i16,
     /// The first version with compact lengths and tagged fields; `i16::MAX` when there is none.
     pub flexible_min: i16,
+    /// Pairs of a version and the cluster level that it and later versions need, in ascending order.
+    /// Every version added after level 1 needs one, because a request may be forwarded to a broker
+    /// that has not been upgraded.
+    pub levels: &'static [(i16, ClusterLevel)],
 }
 
 impl Api {
@@ -24,6 +32,20 @@ impl Api {
     #[must_use]
     pub fn serves(&self, version: i16) -> bool {
         (self.served_min..=self.served_max).contains(&version)
+    }
+
+    /// The lowest cluster level at which clients may use `version`.
+    #[must_use]
+    pub fn level_of(&self, version: i16) -> ClusterLevel {
+        let added = self.levels.iter().rfind(|(first, _)| *first <= version);
+        added.map_or(ClusterLevel::FIRST, |(_, level)| *level)
+    }
+
+    /// The highest version that clients may use at `level`; `None` if the whole API needs a higher
+    /// level.
+    #[must_use]
+    pub fn version_max_at(&self, level: ClusterLevel) -> Option<i16> {
+        (self.served_min..=self.served_max).rfind(|version| self.level_of(*version) <= level)
     }
 
     /// Whether `version` has compact lengths, tagged fields, and request header v2.
@@ -50,6 +72,7 @@ const fn api(key: ApiKey, min: i16, max: i16, flexible_min: i16) -> Api {
         served_min: min,
         served_max: max,
         flexible_min,
+        levels: &[],
     }
 }
 
@@ -60,7 +83,7 @@ const NEVER: i16 = i16::MAX;
 /// Produce is advertised from version 0 but served from version 3: older versions of librdkafka
 /// compress only if the lowest advertised version is not above the one that the codec needs
 /// (KAFKA-18659).
-pub static APIS: [Api; 60] = [
+pub static APIS: [Api; 61] = [
     Api {
         advertised_min: 0,
         ..api(ApiKey::Produce, 3, 13, 9)
@@ -113,6 +136,10 @@ pub static APIS: [Api; 60] = [
     api(ApiKey::DescribeUserScramCredentials, 0, 0, 0),
     api(ApiKey::AlterUserScramCredentials, 0, 0, 0),
     api(ApiKey::DescribeQuorum, 0, 2, 0),
+    Api {
+        levels: &[(2, ClusterLevel::TESTING)],
+        ..api(ApiKey::UpdateFeatures, 0, 2, 0)
+    },
     api(ApiKey::DescribeCluster, 0, 2, 0),
     api(ApiKey::DescribeProducers, 0, 0, 0),
     api(ApiKey::UnregisterBroker, 0, 0, 0),
@@ -152,6 +179,16 @@ mod tests {
         sorted.sort_unstable();
         sorted.dedup();
         assert_eq!(keys, sorted);
+    }
+
+    #[test]
+    fn a_version_is_available_from_its_level_on() {
+        let api = Api {
+            levels: &[(1, ClusterLevel(2)), (3, ClusterLevel(4))],
+            ..api(ApiKey::ShareFetch, 1, 4, 0)
+        };
+        let highest = [1, 2, 3, 4].map(|level| api.version_max_at(ClusterLevel(level)));
+        assert_eq!(highest, [None, Some(2), Some(2), Some(4)]);
     }
 
     #[test]

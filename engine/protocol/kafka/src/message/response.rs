@@ -59,7 +59,7 @@ responses! {
     IncrementalAlterConfigsResponse, ListPartitionReassignmentsResponse, OffsetDeleteResponse,
     DescribeClusterResponse, DescribeTopicPartitionsResponse, ElectLeadersResponse,
     AlterPartitionReassignmentsResponse, DescribeQuorumResponse, UnregisterBrokerResponse,
-    AddRaftVoterResponse, RemoveRaftVoterResponse,
+    AddRaftVoterResponse, RemoveRaftVoterResponse, UpdateFeaturesResponse,
 }
 
 impl Response for kafka_protocol::messages::ListOffsetsResponse {

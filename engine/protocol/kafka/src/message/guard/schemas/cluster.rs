@@ -1,4 +1,4 @@
-//! Layouts of the requests for leader election, partition reassignment and the metadata quorum.
+//! Layouts of the requests for leader election, reassignment, features and the metadata quorum.
 
 use kafka_protocol::messages::add_raft_voter_request::Listener;
 use kafka_protocol::messages::alter_partition_reassignments_request::{
@@ -6,9 +6,10 @@ use kafka_protocol::messages::alter_partition_reassignments_request::{
 };
 use kafka_protocol::messages::describe_quorum_request as quorum;
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
+use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 
 use super::super::schema::{
-    BOOL, I8, I16, I32, I32S, ID, Kind, Struct, always, array, plain, since,
+    BOOL, I8, I16, I32, I32S, ID, Kind, Struct, always, array, plain, since, until,
 };
 
 pub(super) static ELECT_LEADERS: Struct = plain(&[
@@ -41,6 +42,18 @@ static QUORUM_TOPIC: Struct = plain(&[
     always(array::<quorum::PartitionData>(&Kind::Struct(&NUMBERED))),
 ]);
 static NUMBERED: Struct = plain(&[always(I32)]);
+
+pub(super) static UPDATE_FEATURES: Struct = plain(&[
+    always(I32),
+    always(array::<FeatureUpdateKey>(&Kind::Struct(&FEATURE_UPDATE))),
+    since(1, BOOL),
+]);
+static FEATURE_UPDATE: Struct = plain(&[
+    always(Kind::String),
+    always(I16),
+    until(0, BOOL),
+    since(1, I8),
+]);
 
 pub(super) static UNREGISTER_BROKER: Struct = plain(&[always(I32)]);
 

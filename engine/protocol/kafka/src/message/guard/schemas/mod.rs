@@ -66,6 +66,7 @@ pub(super) fn of(key: ApiKey) -> &'static Struct {
         ApiKey::ElectLeaders => &cluster::ELECT_LEADERS,
         ApiKey::AlterPartitionReassignments => &cluster::ALTER_PARTITION_REASSIGNMENTS,
         ApiKey::DescribeQuorum => &cluster::DESCRIBE_QUORUM,
+        ApiKey::UpdateFeatures => &cluster::UPDATE_FEATURES,
         ApiKey::UnregisterBroker => &cluster::UNREGISTER_BROKER,
         ApiKey::AddRaftVoter => &cluster::ADD_RAFT_VOTER,
         ApiKey::RemoveRaftVoter => &cluster::REMOVE_RAFT_VOTER,
