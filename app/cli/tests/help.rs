@@ -159,8 +159,8 @@ fn version_reports_the_released_levels_as_text_and_as_json() {
     let json = stdout_of(&["version", "-o", "json"]);
     let json: serde_json::Value = serde_json::from_str(&json).expect("the output is JSON");
     assert_eq!(json["version"], env!("CARGO_PKG_VERSION"));
-    assert_eq!(json["min_level"], levels.min.0);
-    assert_eq!(json["max_level"], levels.max.0);
+    assert_eq!(json["level_min"], levels.min.0);
+    assert_eq!(json["level_max"], levels.max.0);
     let commit = json["commit"].as_str().unwrap_or("not recorded");
     let expected = format!("\ncommit: {commit}\ncluster levels: {levels}\n");
     let text = stdout_of(&["version"]);

@@ -46,9 +46,8 @@ mod terminal;
 pub mod topic;
 pub mod txn;
 pub mod user;
+mod version;
 mod wait;
-
-use std::io::{self, Write};
 
 use clap::{Args, Parser, Subcommand};
 use highwater_client::kafka::Client;
@@ -82,7 +81,7 @@ Examples:
 Exit codes: 0 success, 1 failure, 2 usage error, 3 cannot connect, 4 not authorised, 5 timed out,
 6 corrupt data.";
 
-/// A Kafka-compatible message broker in a single binary.
+/// A message broker in which Kafka and MQTT clients read and write the same log.
 #[derive(Parser)]
 #[command(name = "highwater", version, after_help = EXAMPLES, max_term_width = 100)]
 #[command(arg_required_else_help = true)]
@@ -165,8 +164,8 @@ enum Command {
     /// Print a Grafana dashboard, alerting rules or a Prometheus scrape configuration.
     #[command(subcommand)]
     Generate(generate::GenerateCommand),
-    /// Print the version.
-    Version,
+    /// Print the version, the commit and the supported cluster levels.
+    Version(version::VersionArgs),
 }
 
 impl Cli {
@@ -261,10 +260,7 @@ pub fn run(cli: Cli) -> Result<(), Failure> {
         Command::Completions(args) => completions::run(&args),
         Command::Man(args) => man::run(&args),
         Command::Generate(command) => generate::run(&command),
-        Command::Version => {
-            writeln!(io::stdout(), "highwater {}", env!("CARGO_PKG_VERSION"))?;
-            Ok(())
-        }
+        Command::Version(args) => version::run(&args),
     }
 }
 
