@@ -4,6 +4,8 @@
 FROM rust:1.95-slim-bookworm AS build
 WORKDIR /src
 COPY . .
+# For `highwater version`: the build context has no .git.
+ARG BUILD_COMMIT
 RUN packaging/build --output /packages \
     && mkdir /out \
     && tar -xzf /packages/*.tar.gz -C /out --strip-components=1

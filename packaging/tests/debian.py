@@ -1,5 +1,6 @@
 """Tests of the Debian package, its systemd unit, and the tarball."""
 
+import json
 import re
 import select
 import shlex
@@ -8,6 +9,7 @@ import socket
 from machine import REPOSITORY, Machine, Process, equal, run
 
 SETTINGS = "/etc/highwater/highwater.toml"
+UNIT = "/lib/systemd/system/highwater.service"
 DATA = "/var/lib/highwater"
 
 
@@ -74,34 +76,29 @@ def exercise_storage(machine):
     equal(len(machine.shell("highwater consume large --offset start -e")), 3_000_000)
 
 
-def the_package_installs_serves_upgrades_and_purges(base, work):
+def checksums(machine):
+    return machine.shell(f"find {DATA} -type f ! -name LOCK | sort | xargs md5sum")
+
+
+def the_package_installs_serves_and_purges(base, work):
     [package] = work.glob("*.deb")
     machine = Machine(work, [base])
-    unit = "/lib/systemd/system/highwater.service"
     equal(list(machine.root.glob("usr/lib/*/librocksdb*")), [])
     run("cp", package, machine.path("/tmp/old.deb"))
     machine.shell("dpkg -i /tmp/old.deb")
     equal(machine.shell(f"stat -c '%U %a' {DATA}"), "highwater 700\n")
     machine.shell("test -s /usr/share/man/man1/highwater-start.1.gz")
     machine.shell("bash -c '. /usr/share/bash-completion/completions/highwater; complete -p highwater'")
-    service = Service(machine, unit)
+    service = Service(machine, UNIT)
     machine.network.check_protocols("one")
     assert "<html" in machine.network.get("http://127.0.0.1:9640/")
     listening = {line.split()[3] for line in machine.network.run("ss", "-Hltn").splitlines()}
     equal(listening, {"127.0.0.1:9092", "127.0.0.1:1883", "127.0.0.1:9640"})
     exercise_storage(machine)
-
-    machine.shell(f"""
-        echo 'num.partitions = 7' >> {SETTINGS}
-        cd /tmp && dpkg-deb --raw-extract old.deb new
-        sed -i 's/^Version: .*/&+1/' new/DEBIAN/control
-        dpkg-deb -Znone --build new new.deb && dpkg -i new.deb""")
-    machine.network.check_protocols("two", ["one"])
     service.stop()
     trace = machine.directory / "trace"
-    service = Service(machine, unit, ["strace", "--follow-forks", "--output", trace])
-    machine.network.check_protocols("three", ["one", "two"])
-    assert re.search(r"\b7\b", machine.shell("highwater config get num.partitions"))
+    service = Service(machine, UNIT, ["strace", "--follow-forks", "--output", trace])
+    machine.network.check_protocols("two", ["one"])
     equal(len(machine.shell("highwater consume large --offset start -e")), 3_000_000)
     machine.shell("highwater topic delete large --yes")
     exercise_storage(machine)
@@ -110,14 +107,79 @@ def the_package_installs_serves_upgrades_and_purges(base, work):
     service.stop()
     check_sandbox(service.unit, trace.read_text())
 
-    checksums = f"find {DATA} -type f | sort | xargs md5sum"
-    before = machine.shell(checksums)
+    before = checksums(machine)
     machine.shell(f"dpkg --remove highwater; test ! -e /usr/bin/highwater; test -e {SETTINGS}")
     machine.shell("dpkg --purge highwater; test ! -e /etc/highwater")
-    equal(machine.shell(checksums), before)
+    equal(checksums(machine), before)
     machine.shell("dpkg -i /tmp/old.deb")
-    service = Service(machine, unit)
-    machine.network.check_protocols("four", ["one", "two", "three"])
+    service = Service(machine, UNIT)
+    machine.network.check_protocols("three", ["one", "two"])
+    service.stop()
+
+
+def build_next_release(machine):
+    """Derives /tmp/new.deb, which has another default settings file and supports one more cluster level."""
+    level = json.loads(machine.shell("highwater version -o json"))["level_max"] + 1
+    machine.shell(f"""
+        cd /tmp && dpkg-deb --raw-extract old.deb new
+        sed -i 's/^Version: .*/&+1/' new/DEBIAN/control
+        sed -i 's/^ExecStart=.*/& -c testing.cluster.level.max={level}/' new{UNIT}
+        echo '# A new comment.' >> new{SETTINGS}
+        dpkg-deb -Znone --build new new.deb""")
+
+
+def record_systemd_calls(machine):
+    """Makes the maintainer scripts assume a running systemd, and returns the file that lists their calls."""
+    machine.path("/run/systemd/system").mkdir(parents=True)
+    for name in "systemctl", "deb-systemd-invoke":
+        machine.path(f"/usr/bin/{name}").write_text('#!/bin/sh\necho "$*" >> /tmp/calls\n')
+        machine.path(f"/usr/bin/{name}").chmod(0o755)
+    return machine.path("/tmp/calls")
+
+
+def the_package_upgrades_and_rolls_back_under_a_running_service(base, work):
+    machine, history = Machine(work, [base]), []
+    run("cp", *work.glob("*.deb"), machine.path("/tmp/old.deb"))
+    machine.shell(f"dpkg -i /tmp/old.deb; echo 'num.partitions = 7' >> {SETTINGS}")
+    settings = machine.path(SETTINGS).read_text()
+    build_next_release(machine)
+    calls = record_systemd_calls(machine)
+
+    def install(name):
+        calls.write_text("")
+        # As in docs/operators/install.md.
+        machine.shell(f"apt-get install -y --allow-downgrades -o Dpkg::Options::=--force-confold /tmp/{name}.deb")
+        equal(calls.read_text(), "--system daemon-reload\n")
+        equal(machine.path(SETTINGS).read_text(), settings)
+
+    def check_data():
+        machine.network.check_protocols(str(len(history)), history)
+        history.append(str(len(history)))
+
+    service = Service(machine, UNIT)
+    check_data()
+    for name in "new", "old", "new":
+        install(name)
+        assert run("readlink", f"/proc/{service.pid}/exe").endswith("(deleted)\n"), "the binary was not replaced"
+        check_data()
+        service.stop()
+        service = Service(machine, UNIT)
+        check_data()
+        assert re.search(r"\b7\b", machine.shell("highwater config get num.partitions"))
+
+    meta = machine.path(f"{DATA}/highwater.meta")
+    old_meta = meta.read_bytes()
+    machine.shell("highwater cluster upgrade finalize --yes")
+    service.process.until("the new level on disk", lambda: meta.read_bytes() != old_meta)
+    service.stop()
+    before = checksums(machine)
+    install("old")
+    [start] = directives(machine.path(UNIT).read_text(), "ExecStart")
+    assert "cannot be rolled back" in machine.shell(f"! {start} 2>&1", "highwater:highwater")
+    equal(checksums(machine), before)
+    install("new")
+    service = Service(machine, UNIT)
+    check_data()
     service.stop()
 
 

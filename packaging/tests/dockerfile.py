@@ -28,10 +28,10 @@ def context():
 
 def build_script():
     """The build stage, for a system that has Rust and the checkout in /src."""
-    [(_, base), workdir, copy, *steps], _ = stages()
+    [(_, base), workdir, copy, argument, *steps], _ = stages()
     workspace = tomllib.loads((REPOSITORY / "Cargo.toml").read_text())["workspace"]
     equal(base, f"rust:{workspace['package']['rust-version']}-slim-bookworm AS build")
-    equal([workdir, copy], [("WORKDIR", "/src"), ("COPY", ". .")])
+    equal([workdir, copy, argument], [("WORKDIR", "/src"), ("COPY", ". ."), ("ARG", "BUILD_COMMIT")])
     equal({instruction for instruction, _ in steps}, {"RUN"})
     equal({member.split("/")[0] for member in workspace["members"]} - set(context()), set())
     ignored = " ".join(f"! -name {shlex.quote(name)}" for name in context())

@@ -9,13 +9,16 @@ import traceback
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import commit
 import containers
 import debian
 import helm
 import secured_cluster
 
 CASES = [
-    debian.the_package_installs_serves_upgrades_and_purges,
+    commit.the_build_records_the_commit_of_a_clone_a_worktree_and_an_archive,
+    debian.the_package_installs_serves_and_purges,
+    debian.the_package_upgrades_and_rolls_back_under_a_running_service,
     debian.lintian_reports_no_errors,
     debian.systemd_accepts_the_unit_and_rates_it_as_safe,
     debian.the_tarball_installs_as_documented,
