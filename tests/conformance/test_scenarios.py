@@ -4,10 +4,12 @@ import contextlib
 import json
 import re
 from pathlib import Path
+from types import SimpleNamespace
 
+import highwater_testkit
 import pytest
 
-from harness.launcher import APACHE_KAFKA
+from harness.launcher import APACHE_KAFKA, NO_FAULT_SETTINGS, TESTKIT
 
 from .comparison import differences
 from .context import Context
@@ -53,6 +55,15 @@ def failures(ctx, accepted):
             yield f"{name}: {'; '.join(found[:3])}"
 
 
+def start_cluster(launcher, count, settings, faults):
+    if launcher.binary != TESTKIT:
+        return launcher.cluster(count, settings, faults=faults).start()
+    # The test kit has the same methods for faults, and exits with the case's process.
+    cluster = highwater_testkit.Cluster(count, settings=({} if faults else NO_FAULT_SETTINGS) | settings)
+    cluster.brokers = {node: SimpleNamespace(bootstrap=address) for node, address in cluster.kafka.items()}
+    return cluster
+
+
 def parameter(scenario):
     marks = [pytest.mark.alone] * (scenario.has_deadline or scenario.faults)
     marks += [pytest.mark.unsupported] * (scenario.part == "unsupported")
@@ -64,7 +75,7 @@ def test(scenario, launcher, pytestconfig):
     name, is_kafka, records = scenario.run.__name__, launcher.binary == APACHE_KAFKA, pytestconfig.option.record
     count = 3 if scenario.part == "cluster" else 1
     settings = (KAFKA_SETTINGS if is_kafka else {}) | SETTINGS | (CLUSTER_SETTINGS if count > 1 else {})
-    cluster = launcher.cluster(count, settings, faults=scenario.faults).start()
+    cluster = start_cluster(launcher, count, settings, scenario.faults)
     if not scenario.is_pristine:
         with contextlib.closing(Context("startup", cluster, {})) as ctx:
             ctx.await_coordinators()

@@ -17,6 +17,8 @@ from .process import Process, tail
 
 # In place of the binary: runs a case against Apache Kafka.
 APACHE_KAFKA = "apache-kafka"
+# The same for the test kit.
+TESTKIT = "testkit"
 # Without an injected fault, a broker that is slow on a busy machine must not be fenced.
 NO_FAULT_SETTINGS = {"broker.session.timeout.ms": 30_000}
 # Puts each broker process in its own rack, and starts groups without a delay.

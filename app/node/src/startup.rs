@@ -37,7 +37,7 @@ impl Startup {
         let cluster = members.as_ref().map(Members::config).transpose()?;
         let plan = InstancePlan {
             listeners,
-            settings: members::with_replicas(settings, count),
+            settings: settings.with_replicas(count),
             cluster: members.zip(cluster),
             cores: runtime::core_count(),
             tail_bytes: TAIL_BYTES,

@@ -40,6 +40,10 @@ struct Inner {
     timers: BTreeMap<(Duration, u64), Waker>,
     ready: VecDeque<u64>,
     next: u64,
+    /// The paused processes, each with the tasks that became ready meanwhile.
+    paused: BTreeMap<u64, Vec<u64>>,
+    /// Woken when a task becomes ready between two calls of [`Executor::run_until`].
+    driver: Option<Waker>,
 }
 
 struct TaskWaker {
@@ -52,6 +56,11 @@ impl Wake for TaskWaker {
         let mut inner = self.inner.lock();
         if !inner.ready.contains(&self.task) {
             inner.ready.push_back(self.task);
+        }
+        let driver = inner.driver.take();
+        drop(inner);
+        if let Some(driver) = driver {
+            driver.wake();
         }
     }
 }
@@ -102,10 +111,10 @@ impl Executor {
         let mut inner = self.lock();
         let id = inner.next;
         inner.next += 1;
-        inner.ready.push_back(id);
         drop(inner);
         let task: Task = Box::pin(task);
         TASKS.with_borrow_mut(|tasks| tasks.insert((self.id, id), (self.process, task)));
+        self.waker(id).wake();
     }
 
     /// Runs all tasks until `main` completes.
@@ -117,7 +126,7 @@ impl Executor {
         let waker = self.waker(MAIN);
         self.lock().ready.push_back(MAIN);
         loop {
-            let Some(task) = self.next_ready() else {
+            let Some(task) = self.next_ready(Duration::MAX) else {
                 panic!("deadlock: no task is ready and no timer is pending")
             };
             if task == MAIN {
@@ -130,12 +139,63 @@ impl Executor {
         }
     }
 
-    /// Polls a spawned task, unless it has finished.
+    /// See [`crate::TestRuntime::run_until`].
+    pub fn run_until(
+        &self,
+        until: Duration,
+        driver: &Waker,
+        on_idle: &mut dyn FnMut(),
+    ) -> Option<Duration> {
+        let mut run = || {
+            while let Some(task) = self.next_ready(until) {
+                self.poll(task);
+                if self.lock().ready.is_empty() {
+                    on_idle();
+                }
+            }
+        };
+        self.lock().driver = None;
+        // An external event woke these tasks at `until`, so the earlier timers come first.
+        let woken = std::mem::take(&mut self.lock().ready);
+        run();
+        let mut inner = self.lock();
+        inner.now = inner.now.max(until);
+        inner.ready.extend(woken);
+        drop(inner);
+        run();
+        let mut inner = self.lock();
+        inner.driver = Some(driver.clone());
+        if inner.ready.is_empty() {
+            inner.timers.keys().next().map(|(at, _)| *at)
+        } else {
+            Some(inner.now)
+        }
+    }
+
+    /// Stops polling the tasks of this process.
+    pub fn pause(&self) {
+        self.lock().paused.entry(self.process).or_default();
+    }
+
+    /// Undoes [`Executor::pause`].
+    pub fn resume(&self) {
+        let ready = self.lock().paused.remove(&self.process);
+        for task in ready.into_iter().flatten() {
+            self.waker(task).wake();
+        }
+    }
+
+    /// Polls a spawned task, unless it has finished or its process is paused.
     fn poll(&self, id: u64) {
         let key = (self.id, id);
         let Some((process, mut task)) = TASKS.with_borrow_mut(|tasks| tasks.remove(&key)) else {
             return;
         };
+        if let Some(ready) = self.lock().paused.get_mut(&process) {
+            ready.push(id);
+            TASKS.with_borrow_mut(|tasks| tasks.insert(key, (process, task)));
+            return;
+        }
         let waker = self.waker(id);
         if task
             .as_mut()
@@ -146,14 +206,16 @@ impl Executor {
         }
     }
 
-    /// Returns the next ready task. If there is none, advances the clock to the next timer.
-    fn next_ready(&self) -> Option<u64> {
+    /// Returns the next ready task. If there is none, advances the clock to the next timer, unless
+    /// that is after `until`.
+    fn next_ready(&self, until: Duration) -> Option<u64> {
         loop {
             let mut inner = self.lock();
             if let Some(task) = inner.ready.pop_front() {
                 return Some(task);
             }
-            let ((at, _), timer) = inner.timers.pop_first()?;
+            let next = inner.timers.first_entry();
+            let ((at, _), timer) = next.filter(|it| it.key().0 <= until)?.remove_entry();
             inner.now = inner.now.max(at);
             drop(inner);
             timer.wake();
@@ -162,6 +224,7 @@ impl Executor {
 
     /// Drops every task of this process, to simulate its death.
     pub fn drop_tasks(&self) {
+        self.lock().paused.remove(&self.process);
         loop {
             let range = (self.id, 0)..=(self.id, u64::MAX);
             let task = TASKS.with_borrow_mut(|tasks| {

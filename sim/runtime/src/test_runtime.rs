@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use highwater_runtime::task::LocalBoxFuture;
 use highwater_runtime::{
-    Disk, Kv, KvError, Lock, LogEvent, Net, ObjectError, Objects, ObjectsConfig, Pool, Runtime,
-    RuntimeBackend,
+    Disk, Kv, KvError, Lock, LogEvent, Net, ObjectError, Objects, ObjectsConfig, Observation, Pool,
+    Runtime, RuntimeBackend,
 };
 use rand_chacha::rand_core::RngCore;
 
@@ -43,6 +43,7 @@ struct Process {
     disk: SimDisk,
     net: SimNet,
     objects: SimObjects,
+    observer: Option<Arc<dyn Fn(Duration, Observation<'_>) + Send + Sync>>,
     shared: Arc<Lock<Shared>>,
 }
 
@@ -107,6 +108,19 @@ impl TestRuntime {
         })
     }
 
+    /// Passes the engine's observations to `observer`, with the time of the shared clock. The
+    /// machine must not have run anything yet.
+    #[must_use]
+    pub fn with_observer(
+        self,
+        observer: impl Fn(Duration, Observation<'_>) + Send + Sync + 'static,
+    ) -> Self {
+        Self::of(Process {
+            observer: Some(Arc::new(observer)),
+            ..self.process
+        })
+    }
+
     fn with(seed: u64, executor: Executor, disk: SimDisk) -> Self {
         let net = SimNet::new(seed, Arc::new(executor.clone()));
         Self::on(net, seed, executor, disk)
@@ -122,6 +136,7 @@ impl TestRuntime {
         let started = executor.now();
         Self::of(Process {
             objects: SimObjects::new(seed, Arc::new(executor.clone())),
+            observer: None,
             seed,
             executor,
             started,
@@ -317,6 +332,16 @@ impl RuntimeBackend for Process {
 
     fn on_mark(&self, event: &'static str) {
         *self.lock().marks.entry(event).or_default() += 1;
+    }
+
+    fn is_observed(&self) -> bool {
+        self.observer.is_some()
+    }
+
+    fn on_observation(&self, observation: Observation<'_>) {
+        if let Some(observer) = &self.observer {
+            observer(self.executor.now(), observation);
+        }
     }
 
     fn log(&self, event: LogEvent) {

@@ -132,26 +132,49 @@ impl KafkaConnection {
     /// Encodes a request frame with the next correlation id.
     pub(crate) fn encode(&mut self, key: ApiKey, version: i16, body: &impl Encodable) -> Bytes {
         self.correlation_id += 1;
-        let header = RequestHeader::default()
-            .with_request_api_key(key as i16)
-            .with_request_api_version(version)
-            .with_correlation_id(self.correlation_id)
-            .with_client_id(Some(self.client_id.clone()));
-        let mut frame = BytesMut::new();
-        frame.put_u32(0);
-        header
-            .encode(&mut frame, key.request_header_version(version))
-            .expect("the request header is valid");
-        body.encode(&mut frame, version)
-            .expect("the request is valid");
-        let len = (frame.len() - 4) as u32;
-        frame[..4].copy_from_slice(&len.to_be_bytes());
-        frame.freeze()
+        encode_request(
+            key,
+            version,
+            self.correlation_id,
+            self.client_id.clone(),
+            body,
+        )
     }
 }
 
+/// Encodes a request frame, with its length prefix.
+///
+/// # Panics
+/// If `body` has a field that `version` lacks.
+pub fn encode_request(
+    key: ApiKey,
+    version: i16,
+    correlation_id: i32,
+    client_id: StrBytes,
+    body: &impl Encodable,
+) -> Bytes {
+    let header = RequestHeader::default()
+        .with_request_api_key(key as i16)
+        .with_request_api_version(version)
+        .with_correlation_id(correlation_id)
+        .with_client_id(Some(client_id));
+    let mut frame = BytesMut::new();
+    frame.put_u32(0);
+    header
+        .encode(&mut frame, key.request_header_version(version))
+        .expect("the request header is valid");
+    body.encode(&mut frame, version)
+        .expect("the request is valid");
+    let len = (frame.len() - 4) as u32;
+    frame[..4].copy_from_slice(&len.to_be_bytes());
+    frame.freeze()
+}
+
 /// Decodes a whole response frame, and checks its correlation id if one is expected.
-pub(crate) fn decode_response<T: Decodable>(
+///
+/// # Errors
+/// [`ClientError::Malformed`].
+pub fn decode_response<T: Decodable>(
     mut frame: Bytes,
     key: ApiKey,
     version: i16,

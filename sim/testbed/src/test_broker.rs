@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use highwater_broker::{Broker, StartReport};
+use highwater_broker::{Broker, StartError, StartReport};
 use highwater_metadata::acl::Identity;
 use highwater_metadata::settings::Protocol;
 use highwater_runtime::task::oneshot;
@@ -32,9 +32,17 @@ impl TestBroker {
     /// # Panics
     /// If startup fails, or a port is in use.
     pub async fn start(machine: &TestRuntime, config: NodeConfig) -> Self {
+        let started = Self::try_start(machine, config).await;
+        started.expect("the broker starts")
+    }
+
+    /// Like [`TestBroker::start`], for a startup that may fail.
+    ///
+    /// # Errors
+    /// [`StartError`]. Kill the machine's process before the next attempt.
+    pub async fn try_start(machine: &TestRuntime, config: NodeConfig) -> Result<Self, StartError> {
         let listeners = client_listeners(&config.broker.settings);
-        let started = Server::start(machine.handle(), config.broker).await;
-        let (server, report) = started.expect("the broker starts");
+        let (server, report) = Server::start(machine.handle(), config.broker).await?;
         let (mut addresses, mut cores) = (Vec::new(), BTreeMap::<usize, Vec<_>>::new());
         for listener in listeners {
             let address = format!("0.0.0.0:{}", listener.address.port);
@@ -47,12 +55,12 @@ impl TestBroker {
         for listeners in cores.into_values() {
             machine.spawn("serve", server.clone().serve(listeners));
         }
-        Self {
+        Ok(Self {
             machine: machine.clone(),
             server,
             report: Arc::new(report),
             addresses,
-        }
+        })
     }
 
     /// Runs [`TestBroker::start`] in a task of `machine`. The receiver yields the broker once it is

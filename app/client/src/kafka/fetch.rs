@@ -4,14 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use highwater_protocol_kafka::batch;
+use highwater_protocol_kafka::batch::{self, Aborted, Fetched};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{BrokerId, FetchRequest, ListOffsetsRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 
-use super::fetched::{Aborted, Fetched};
 use super::{Client, ClientError, Cluster, RETRY_PAUSE, Right, Topic};
 
 pub(super) const LIST_OFFSETS_MAX: i16 = 8;

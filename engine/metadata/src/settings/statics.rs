@@ -80,6 +80,26 @@ impl StaticSettings {
         }
     }
 
+    /// Fills in the defaults of `default.replication.factor` and `min.insync.replicas` for a cluster
+    /// of `nodes` nodes; 0 for a broker that no other can join.
+    #[must_use]
+    pub fn with_replicas(self, nodes: usize) -> Self {
+        let defaults: &[(&str, &str)] = match nodes {
+            0 => &[],
+            // Capped by the replication factor, so it applies once the cluster and its topics have grown.
+            1 => &[("min.insync.replicas", "2")],
+            2 => &[("default.replication.factor", "2")],
+            _ => &[
+                ("default.replication.factor", "3"),
+                ("min.insync.replicas", "2"),
+            ],
+        };
+        let missing = defaults.iter().filter(|(key, _)| self.value(key).is_none());
+        let missing: Vec<(&str, &str)> = missing.copied().collect();
+        self.overridden_by(missing)
+            .expect("both defaults are valid with any other setting")
+    }
+
     /// The value of `key`, when the operator set one.
     #[must_use]
     pub fn value(&self, key: &str) -> Option<&str> {

@@ -16,7 +16,8 @@ macro_rules! reason_codes {
                 pub const $constant: Self = Self($value);
             )*
 
-            fn name(self) -> &'static str {
+            /// The name in the specification, such as `not authorized`.
+            pub fn name(self) -> &'static str {
                 match self.0 {
                     $($value => $name,)*
                     _ => "unknown reason code",
@@ -85,7 +86,7 @@ impl ReasonCode {
     }
 
     /// Whether `sender` may use the code in an MQTT 5 packet of `packet_type`.
-    pub(crate) fn is_allowed(self, packet_type: PacketType, sender: Sender) -> bool {
+    pub fn is_allowed(self, packet_type: PacketType, sender: Sender) -> bool {
         use PacketType::*;
         let code = self.0;
         match (packet_type, sender) {

@@ -4,6 +4,7 @@
 //! when the link is restored. Neither end is notified; both only see silence.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::SimNet;
 
@@ -14,6 +15,8 @@ struct Link {
     blocks: u32,
     /// The delay multiplier; 0 means no slowdown.
     slowness: u64,
+    /// Added to the delay of every segment.
+    latency: Duration,
     /// Whether new connections hang. Established connections are not affected.
     hangs: bool,
 }
@@ -50,6 +53,11 @@ impl Links {
     /// Whether a connection attempt gets a response.
     pub fn accepts(&self, from: u8, to: u8) -> bool {
         !self.get(from, to).hangs
+    }
+
+    /// The time that is added to every delay.
+    pub fn latency(&self, from: u8, to: u8) -> Duration {
+        self.get(from, to).latency
     }
 
     /// The delay multiplier.
@@ -112,6 +120,12 @@ impl SimNet {
         state
             .links
             .change(from, to, |link| link.slowness = slowness);
+    }
+
+    /// Adds `latency` to the delay from one machine to another, in place of an earlier one.
+    pub fn set_latency(&self, from: u8, to: u8, latency: Duration) {
+        let mut state = self.fabric.lock();
+        state.links.change(from, to, |link| link.latency = latency);
     }
 
     /// Sets whether new connections from one machine to another hang.

@@ -3,16 +3,18 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use highwater_protocol_kafka::batch::{WireBatch, WireRecord};
+use super::{WireBatch, WireRecord};
 
 /// The attribute bit of a batch that is part of a transaction.
 const TRANSACTIONAL: u16 = 1 << 4;
 
 /// An entry of a Fetch response's `aborted_transactions`.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Aborted {
-    pub(super) producer_id: i64,
-    pub(super) first_offset: i64,
+pub struct Aborted {
+    /// The producer of the transaction.
+    pub producer_id: i64,
+    /// The offset of its first record.
+    pub first_offset: i64,
 }
 
 /// The fetch result for one partition.
@@ -31,7 +33,7 @@ pub struct Fetched {
 
 impl Fetched {
     /// Creates a result without records for a fetch at `offset`.
-    pub(super) fn new(partition: i32, error: i16, offset: i64) -> Self {
+    pub fn new(partition: i32, error: i16, offset: i64) -> Self {
         Self {
             partition,
             error,
@@ -44,11 +46,7 @@ impl Fetched {
     /// transaction extends from its first offset to its producer's next marker.
     ///
     /// Source: KIP-98.
-    pub(super) fn with_batches(
-        mut self,
-        batches: Vec<WireBatch>,
-        mut aborted: Vec<Aborted>,
-    ) -> Self {
+    pub fn with_batches(mut self, batches: Vec<WireBatch>, mut aborted: Vec<Aborted>) -> Self {
         aborted.sort_by_key(|one| Reverse(one.first_offset));
         let mut aborting = BTreeSet::new();
         for batch in batches {
