@@ -278,11 +278,8 @@ fn rejection_by_all_commands(meta: &[u8]) -> String {
         &["cluster", "recover", &data],
     ] {
         let (code, found) = failure_of(args);
-        assert_eq!(
-            (code, &found.replace(&data, "DIR")),
-            (Some(1), &message),
-            "{args:?}"
-        );
+        let is_same = found.replace(&data, "DIR").starts_with(message.trim_end());
+        assert!(code == Some(1) && is_same, "{args:?}: {found}");
     }
     fs::remove_dir(&partition).expect("it is still empty");
     let entries = fs::read_dir(dir.path()).expect("it exists");

@@ -66,12 +66,12 @@ fn every_kind_of_frame_round_trips_with_the_specified_header() {
         ),
         (
             Frame::encode_notice(&quorum),
-            "8000000000000000000000000176",
+            "0400000000000000000000000176",
             Frame::Notice(quorum),
         ),
         (
             Frame::encode_notice(&progress),
-            "81000000000000000000000000",
+            "05000000000000000000000000",
             Frame::Notice(progress),
         ),
     ];
@@ -81,8 +81,8 @@ fn every_kind_of_frame_round_trips_with_the_specified_header() {
         assert!((0..9).all(|len| Frame::decode(bytes.slice(..len)).is_err()));
         assert_eq!(Frame::decode(bytes), Ok(frame));
     }
-    let unknown = Frame::decode(Bytes::from_static(&[4; 9]));
-    assert_eq!(unknown.map_err(|it| it.reason), Err(BadReason::Tag(4)));
+    let unknown = Frame::decode(Bytes::from_static(&[6; 9]));
+    assert_eq!(unknown.map_err(|it| it.reason), Err(BadReason::Tag(6)));
 }
 
 #[test]
