@@ -1,10 +1,11 @@
 """A consume-transform-produce client, which must copy a topic of the load exactly once."""
 
+import functools
 import time
 
 import confluent_kafka as ck
 
-from harness.checks import equal, same
+from harness.checks import equal, in_threads, same
 
 from .load import TOPICS, read_all
 
@@ -27,8 +28,8 @@ class Copier:
         while not is_done():
             consumer = ck.Consumer(self.load.settings(group_id=NAME, enable_auto_commit=False, auto_offset_reset="earliest"))
             try:
-                self.copy(consumer, ck.Producer(self.load.settings(transactional_id=NAME)), is_done)
-            except ck.KafkaException as error:
+                self.copy(consumer, ck.Producer(self.load.settings(transactional_id=NAME, retry_backoff_ms=10)), is_done)
+            except (ck.KafkaException, AssertionError) as error:
                 print(f"the copier restarts after {error}", flush=True)
             finally:
                 consumer.close()
@@ -46,7 +47,9 @@ class Copier:
                 producer.produce(TARGET, message.value(), partition=message.partition())
             ends = {it.partition(): it.offset() + 1 for it in messages}
             offsets = [ck.TopicPartition(SOURCE, *it) for it in ends.items()]
-            producer.send_offsets_to_transaction(offsets, consumer.consumer_group_metadata(), TIMEOUT_S)
+            send = functools.partial(producer.send_offsets_to_transaction, offsets, consumer.consumer_group_metadata(), TIMEOUT_S)
+            # After the group coordinator is killed, librdkafka 2.16 can block here regardless of the timeout.
+            in_threads([send], TIMEOUT_S + 1)
             producer.commit_transaction(TIMEOUT_S)
             self.positions |= ends
             self.commit_count += 1

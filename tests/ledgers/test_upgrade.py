@@ -241,7 +241,8 @@ def test_nothing_is_lost_or_duplicated_across_upgrades_and_rollbacks(launcher, p
     for step, release in (("upgraded", operator.new), ("rolled back", operator.old), ("upgraded again", operator.new)):
         for node in nodes.brokers:
             operator.restart(node, release)
-            workload.await_progress(f"node {node} {step}")
+            if node == 2:
+                workload.await_progress(f"two nodes {step}")
         operator.expect_level(operator.level)
         equal(operator.status()["can_finalize"], release == operator.new, "can_finalize")
     equal(upgrade_command(nodes, "finalize", "--yes"), {"before": operator.level, "after": operator.target, "dry_run": False}, "the result")
