@@ -5,12 +5,15 @@ use std::{env, fs, io};
 
 fn main() -> io::Result<()> {
     let mut golden = String::new();
-    for path in [
-        "../engine/protocol/peer/src/tests/golden.txt",
-        "../engine/server/tests/peer_messages/golden.txt",
-    ] {
-        println!("cargo::rerun-if-changed={path}");
-        golden += &fs::read_to_string(path)?;
+    println!("cargo::rerun-if-changed=../tests/golden");
+    for level in 1..=u8::MAX {
+        for name in ["core", "server"] {
+            // The files of a new level are missing until its tests have run.
+            match fs::read_to_string(format!("../tests/golden/level-{level}/peer-{name}.txt")) {
+                Err(error) if level > 1 && error.kind() == io::ErrorKind::NotFound => {}
+                text => golden += &text?,
+            }
+        }
     }
     let requests = golden.lines().filter(|line| line.contains(" request ["));
     let names: BTreeSet<_> = requests.filter_map(|line| line.split(' ').next()).collect();

@@ -164,7 +164,11 @@ async fn committed(client: &mut KafkaClient, version: i16, topic: &str) -> (i16,
 }
 
 /// Waits until the coordinator has loaded its groups, and returns the committed offset.
-async fn committed_when_loaded(world: &TestRuntime, client: &mut KafkaClient, topic: &str) -> i64 {
+pub async fn committed_when_loaded(
+    world: &TestRuntime,
+    client: &mut KafkaClient,
+    topic: &str,
+) -> i64 {
     for _ in 0..100 {
         match committed(client, 5, topic).await {
             (0, offset) => return offset,

@@ -7,6 +7,7 @@ mod client_limits;
 mod cluster;
 mod cold;
 mod failing_disk;
+mod golden;
 mod groups;
 mod metrics;
 mod mqtt_security;

@@ -6,6 +6,8 @@ mod remote;
 #[path = "../../protocol/peer/src/tests/sample.rs"]
 mod sample;
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use highwater_frontend_kafka::peer::*;
 use highwater_protocol_admin::*;
@@ -18,7 +20,7 @@ const TOPIC: TopicId = TopicId([7; 16]);
 const PARTITION: TopicIdPartition = TopicIdPartition::new(TOPIC, 3);
 
 #[test]
-fn every_message_has_the_bytes_of_its_version() {
+fn every_message_has_its_golden_bytes() {
     let samples = [
         history_and_bridges(),
         rebalance::all(),
@@ -34,7 +36,37 @@ fn every_message_has_the_bytes_of_its_version() {
     ]
     .concat()
     .concat();
-    sample::check(&samples, include_str!("peer_messages/golden.txt"));
+    sample::check(&samples, "peer-server");
+}
+
+/// No handler table has both the peer and the admin requests, so this reads their declarations.
+#[test]
+fn every_declared_request_has_a_sample() {
+    let files = ["peer-core", "peer-server"]
+        .map(|it| highwater_golden::read(ClusterLevel::LATEST, it))
+        .concat();
+    let requests = files
+        .lines()
+        .filter_map(|it| it.split_once(" request [")?.0.split_once(' '));
+    let sampled = BTreeSet::from_iter(requests.map(|(_, id)| id.to_owned()));
+    let mut declared = BTreeSet::new();
+    for (path, source) in
+        highwater_golden::read_tree(concat!(env!("CARGO_MANIFEST_DIR"), "/..").as_ref())
+    {
+        let source = String::from_utf8_lossy(&source);
+        let lines = source
+            .lines()
+            .take_while(|it| *it != "mod tests {" && !path.contains("tests"));
+        let ids = lines.filter_map(|it| {
+            it.trim()
+                .strip_prefix("key ")?
+                .split_once(':')?
+                .0
+                .split_once(", version ")
+        });
+        declared.extend(ids.map(|(key, version)| format!("{key} v{version}")));
+    }
+    assert_eq!(&declared ^ &sampled, BTreeSet::new());
 }
 
 fn history_and_bridges() -> Vec<Vec<Sample>> {

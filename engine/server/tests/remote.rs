@@ -70,7 +70,7 @@ fn run_on<const N: usize>(configs: [NodeConfig; N], test: impl AsyncFnOnce(&Worl
 }
 
 /// Parses `KEY=VALUE KEY=VALUE`.
-fn pairs(text: &str) -> impl Iterator<Item = (String, Option<String>)> {
+pub fn pairs(text: &str) -> impl Iterator<Item = (String, Option<String>)> {
     let pairs = text.split(' ').filter_map(|it| it.split_once('='));
     pairs.map(|(key, value)| (key.to_owned(), Some(value.to_owned())))
 }

@@ -303,33 +303,46 @@ fn the_last_epoch_goes_to_the_markers_and_the_producer_gets_a_new_id() {
 }
 
 #[test]
-fn a_record_has_these_bytes_and_every_prefix_is_corrupt() {
-    let world = World::ongoing();
-    let record = &world.log[1];
-    let value = record.value.clone().unwrap();
-    let hex: String = value.iter().map(|byte| format!("{byte:02x}")).collect();
-    let topic = "01".repeat(16);
-    let expected = format!(
-        "0001 00000000000000070000 ffffffffffffffffffff 00002710 01 0000000000000001 \
-         00000000000f4240 00000000000f4240 00000009 414e4f4e594d4f5553 \
-         00000002 {topic}00000000 {topic}00000001"
+fn every_state_has_its_golden_bytes_and_every_prefix_is_corrupt() {
+    highwater_golden::assert_covers!(
+        TransactionState::ALL,
+        Empty,
+        Ongoing,
+        PrepareCommit,
+        PrepareAbort,
+        CompleteCommit,
+        CompleteAbort
     );
-    assert_eq!(
-        (&record.key[..], hex),
-        (&b"HX\x00\x01t"[..], expected.replace(' ', ""))
-    );
-    assert_eq!(
-        metadata::decode(record).unwrap().1.as_ref(),
-        world.coordinator.get("t")
-    );
-    for len in 0..value.len() {
-        let (key, value) = (record.key.clone(), Some(value.slice(..len)));
-        assert_eq!(
-            metadata::decode(&Record { key, value }),
-            Err(RecordError::Corrupt),
-            "{len}"
-        );
-    }
+    let producer = |id, epoch| ProducerIdAndEpoch {
+        id: ProducerId(id),
+        epoch: ProducerEpoch(epoch),
+    };
+    let lines = TransactionState::ALL.map(|state| {
+        let sample = TransactionMetadata {
+            producer: producer(1, 2),
+            previous: (state != Empty).then(|| producer(3, 4)),
+            timeout_ms: 5,
+            state,
+            number: 6,
+            started_ms: 7,
+            updated_ms: 8,
+            owner: Principal::user("u"),
+            partitions: [TopicIdPartition::new(TopicId([1; 16]), 9)].into(),
+        };
+        let record = sample.record("t");
+        assert_eq!(metadata::decode(&record), Ok(("t".into(), Some(sample))));
+        let value = record.value.unwrap();
+        for len in 0..value.len() {
+            let (key, value) = (record.key.clone(), Some(value.slice(..len)));
+            assert_eq!(
+                metadata::decode(&Record { key, value }),
+                Err(RecordError::Corrupt),
+                "{len}"
+            );
+        }
+        highwater_golden::line(highwater_golden::line(state.name(), &record.key), &value)
+    });
+    highwater_golden::check("transactions", |_| lines.to_vec());
 }
 
 /// InitProducerId of `user` for the transactional id `id`, with the new producer id 8.

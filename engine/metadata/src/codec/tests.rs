@@ -26,7 +26,9 @@ fn every_record_round_trips_and_no_prefix_decodes() {
 fn every_record_and_its_effect_are_golden() {
     check("metadata", |level| {
         let (mut state, mut lines) = (MetadataState::default(), Vec::new());
-        for record in every_record().into_iter().filter(|it| it.level() <= level) {
+        let mut records = every_record();
+        records.sort_by_key(|it| matches!(it, MetadataRecord::TopicDeleted { .. }));
+        for record in records.into_iter().filter(|it| it.level() <= level) {
             state.apply(&record).expect("they fit");
             let (name, snapshot) = (variant_name(&record), encode_all(level, &state.records()));
             lines.push(line(&name, &encode_all(level, &[record])));

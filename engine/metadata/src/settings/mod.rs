@@ -9,6 +9,8 @@ mod describe;
 mod documentation;
 mod durability;
 mod error;
+#[cfg(test)]
+mod golden;
 mod group_keys;
 mod http_keys;
 mod kafka_only;

@@ -11,8 +11,9 @@ use highwater_protocol_kafka::message::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
 use highwater_protocol_kafka::message::messages::{
-    DeleteTopicsRequest, DeleteTopicsResponse, EndTxnRequest, EndTxnResponse, FetchRequest,
-    ProduceRequest, TransactionalId, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
+    DeleteTopicsRequest, DeleteTopicsResponse, DescribeTransactionsRequest,
+    DescribeTransactionsResponse, EndTxnRequest, EndTxnResponse, FetchRequest, ProduceRequest,
+    TransactionalId, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };
 use highwater_runtime::task::timeout;
 use highwater_server::metrics::Metric;
@@ -36,10 +37,27 @@ fn transactional_id() -> TransactionalId {
 
 impl Producer {
     pub async fn init(world: &TestRuntime, address: &str) -> Self {
+        Self::with_timeout(world, address, 10_000).await
+    }
+
+    /// Continues with the id and epoch that the coordinator has.
+    pub async fn resume(world: &TestRuntime, address: &str) -> Self {
+        let mut client = KafkaClient::connect(world, address).await;
+        let request =
+            DescribeTransactionsRequest::default().with_transactional_ids(vec![transactional_id()]);
+        client.send(ApiKey::DescribeTransactions, 0, &request).await;
+        let response: DescribeTransactionsResponse =
+            client.receive(ApiKey::DescribeTransactions, 0).await;
+        let state = &response.transaction_states[0];
+        let (id, epoch) = (state.producer_id, state.producer_epoch);
+        Self { client, id, epoch }
+    }
+
+    pub async fn with_timeout(world: &TestRuntime, address: &str, timeout_ms: i32) -> Self {
         let mut client = KafkaClient::connect(world, address).await;
         let request = InitProducerIdRequest::default()
             .with_transactional_id(Some(transactional_id()))
-            .with_transaction_timeout_ms(10_000);
+            .with_transaction_timeout_ms(timeout_ms);
         for _ in 0..100 {
             client.send(ApiKey::InitProducerId, 5, &request).await;
             let response: InitProducerIdResponse = client.receive(ApiKey::InitProducerId, 5).await;
@@ -71,7 +89,7 @@ impl Producer {
         self.client.produced().await.error_code
     }
 
-    async fn commit_offset(&mut self, offset: i64) -> i16 {
+    pub async fn commit_offset(&mut self, offset: i64) -> i16 {
         let partition = TxnOffsetCommitRequestPartition::default().with_committed_offset(offset);
         let topic = TxnOffsetCommitRequestTopic::default()
             .with_name(name("t"))

@@ -190,6 +190,13 @@ pub(super) fn others() -> Vec<Vec<Sample>> {
     vec![
         exchange(query, [retained]),
         exchange(CopiedOffsets(vec![TOPIC]), [vec![(partition, before)]]),
+        exchange(
+            FencedEnd {
+                partition,
+                epoch: RoutingEpoch(4),
+            },
+            [before],
+        ),
         exchange(RetainedRoom(vec![(partition, before)]), [7]),
         exchange(
             AdmitRetained {

@@ -1,5 +1,7 @@
 //! Tests of the group record format: golden bytes and truncations.
 
+use highwater_golden::{assert_covers, check, line, variant_name};
+
 use super::*;
 use crate::groups::RecordError;
 
@@ -46,35 +48,53 @@ fn committed() -> Committed {
 }
 
 #[test]
-fn keys_have_these_bytes() {
-    let group = Key::Group(text("g"));
-    assert_eq!(&group.encode()[..], b"HW\x00\x01g");
-    let offset = Key::Offset {
-        group: text("g"),
-        topic: text("tt"),
-        partition: 7,
-    };
-    assert_eq!(
-        &offset.encode()[..],
-        b"\x00\x01\x00\x01g\x00\x02tt\x00\x00\x00\x07"
+fn keys_and_values_have_their_golden_bytes() {
+    let (group, member) = (|| text("g"), || text("m"));
+    let keys = [
+        Key::Group(group()),
+        Key::Offset {
+            group: group(),
+            topic: text("tt"),
+            partition: 7,
+        },
+        Key::Member {
+            group: group(),
+            member: member(),
+        },
+        Key::Target {
+            group: group(),
+            member: member(),
+        },
+    ];
+    assert_covers!(
+        keys.clone(),
+        Key::Group(_),
+        Key::Offset { .. },
+        Key::Member { .. },
+        Key::Target { .. }
     );
-    for key in [group, offset] {
+    let mut lines = Vec::new();
+    for key in keys {
+        lines.push(line(format!("{} key", variant_name(&key)), &key.encode()));
         assert_eq!(Key::decode(&key.encode()), Ok(key));
     }
-}
-
-#[test]
-fn a_group_has_these_bytes() {
-    let record = group_value().record(&text("g"));
-    let value = record.value.unwrap();
-    let expected: &[u8] = b"\x00\x01\
-        \x00\x00\x00\x00\x00\x00\x01\x02\x00\x00\x00\x03\
-        \x00\x08consumer\xff\xff\x00\x01m\x00\x00\x00\x01\
-        \x00\x01m\xff\xff\x00\x01c\x00\x02/h\x00\x00\x27\x10\x00\x00\xea\x60\
-        \x00\x01\x00\x05range\x00\x00\x00\x01\x09\x00\x00\x00\x02\x07\x08\
-        \x00\x00\x00\x01v\x00\x00\x00\x01u";
-    assert_eq!(&value[..], expected);
+    let value = group_value().record(&group()).value.unwrap();
     assert_eq!(GroupValue::decode(&value), Ok(group_value()));
+    lines.push(line("Group value", &value));
+    for offset in [
+        committed(),
+        Committed {
+            owner: Principal::user("u"),
+            since_ms: 4,
+            expires_ms: None,
+            ..committed()
+        },
+    ] {
+        let value = offset.record(&group(), &text("t"), 0).value.unwrap();
+        assert_eq!(Committed::decode(&value), Ok(offset));
+        lines.push(line("Offset value", &value));
+    }
+    check("groups", |_| lines.clone());
 }
 
 #[test]

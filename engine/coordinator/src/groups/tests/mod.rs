@@ -1,6 +1,6 @@
 //! Tests that drive a coordinator against an in-memory log.
 
-mod cluster;
+pub(super) mod cluster;
 mod consumers;
 mod conversion;
 mod durability;

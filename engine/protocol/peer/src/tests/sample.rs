@@ -1,16 +1,19 @@
 //! Sample requests and responses, and the checks of their encoding. The server's tests use this file
 //! for the messages of the front ends.
 
-use std::fmt::{Debug, Write};
+use std::fmt::Debug;
 
 use bytes::Bytes;
 use highwater_protocol_peer::{BadReason, DecodeError, Field, Input, Output, Request};
+use highwater_types::ClusterLevel;
 
 /// An encoded value.
 #[derive(Clone)]
 pub(crate) struct Sample {
     pub name: String,
     pub bytes: Bytes,
+    /// The lowest cluster level at which it may be sent.
+    pub level: ClusterLevel,
     /// Decodes bytes as a value of the same type. The result tests whether that value round-trips.
     pub decode: fn(Bytes) -> Result<Box<dyn FnOnce() -> bool>, DecodeError>,
 }
@@ -36,6 +39,7 @@ impl Sample {
         Self {
             name,
             bytes,
+            level: ClusterLevel::FIRST,
             decode,
         }
     }
@@ -56,13 +60,13 @@ where
     std::iter::once(request).chain(responses).collect()
 }
 
-/// Checks that `samples` have the bytes in `golden`, and are rejected if truncated or extended.
-pub(crate) fn check(samples: &[Sample], golden: &str) {
-    let mut lines = String::new();
+/// Checks that `samples` have the bytes in the golden `file`, and are rejected if truncated or extended.
+pub(crate) fn check(samples: &[Sample], file: &str) {
     for Sample {
         name,
         bytes,
         decode,
+        ..
     } in samples
     {
         let reason = |bytes| decode(bytes).map(drop).map_err(|error| error.reason);
@@ -75,10 +79,11 @@ pub(crate) fn check(samples: &[Sample], golden: &str) {
         }
         let longer = [&bytes[..], &[0]].concat();
         assert_eq!(reason(longer.into()), Err(BadReason::Left(1)), "{name}");
-        writeln!(lines, "{name} [{bytes:x}]").expect("writing to a String succeeds");
     }
-    assert!(
-        lines == golden,
-        "the bytes have changed; they are now\n{lines}"
-    );
+    highwater_golden::check(file, |level| {
+        let samples = samples.iter().filter(|it| it.level <= level);
+        samples
+            .map(|it| highwater_golden::line(&it.name, &it.bytes))
+            .collect()
+    });
 }

@@ -216,3 +216,29 @@ fn a_denied_record_goes_to_another_member_and_is_dropped_once_all_have_returned_
     assert_eq!([1, 2].map(|it| handed(&mut group, it)).concat(), [3]);
     assert!(group.waiting.is_empty());
 }
+
+#[test]
+fn a_stored_group_has_its_golden_bytes() {
+    let mut group = group_of(&[1], GroupConfig::default());
+    group.skip_qos0_below(&[(PARTITION, Offset(2))].into_iter().collect());
+    assert!(offer(&mut group, 5, 1, "a") && offer(&mut group, 6, 2, "b"));
+    let (_, returned) = group
+        .members
+        .get_mut(&1)
+        .unwrap()
+        .assigned
+        .pop_first()
+        .unwrap();
+    group
+        .waiting
+        .insert(returned.offer.sequence, returned.offer);
+    let bytes = group.encode(&group.backlog.first_unassigned(&StartOffsets::default()));
+    highwater_golden::check("mqtt-shared-subscription", |_| {
+        vec![highwater_golden::line("group", &bytes)]
+    });
+    let loaded = reloaded(&group);
+    assert_eq!(
+        (waiting(&loaded), loaded.members[&1].assigned.len()),
+        (vec![5], 1)
+    );
+}

@@ -1,0 +1,133 @@
+//! The golden bytes of the parts of a stored session, and a cut at every byte.
+
+use highwater_golden::{check, line};
+use highwater_types::{ProducerId, RoutingEpoch, TopicId, TopicIdPartition};
+
+use super::*;
+
+fn at(offsets: &[u64]) -> Rc<StartOffsets> {
+    let partitions = (0..).map(|index| TopicIdPartition::new(TopicId([1; 16]), index));
+    Rc::new(
+        partitions
+            .zip(offsets.iter().copied().map(Offset))
+            .collect(),
+    )
+}
+
+fn subscriptions(starts: &Rc<StartOffsets>) -> Vec<StoredSubscription> {
+    let sources = [
+        Source::Log(Rc::clone(starts)),
+        Source::Member(5),
+        Source::Log(Rc::clone(starts)),
+    ];
+    let subscription = |(source, id): (Source, u32)| StoredSubscription {
+        filter: "a/#".into(),
+        options: SubscriptionOptions {
+            no_local: id == 1,
+            retain_as_published: id == 2,
+            ..SubscriptionOptions::new(QoS::ExactlyOnce)
+        },
+        id: Some(id).filter(|id| *id > 0),
+        source,
+    };
+    sources.into_iter().zip(0..).map(subscription).collect()
+}
+
+#[test]
+fn golden_subscriptions_keep_only_the_start_offsets_that_are_ahead_of_the_session() {
+    let mut bytes = BytesMut::new();
+    put_list(&mut bytes, subscriptions(&at(&[8, 3])), |out, it| {
+        put_bytes(out, it.filter.as_bytes());
+        let subscription = match it.source {
+            Source::Log(starts) => Subscription::of_log((it.options, it.id), &starts),
+            Source::Member(id) => Subscription::of_member((it.options, it.id), id),
+        };
+        out.put(encode_subscription(&subscription, &at(&[7, 3])));
+    });
+    let bytes = bytes.freeze();
+    check("mqtt-subscriptions", |_| {
+        vec![line("subscriptions", &bytes)]
+    });
+    assert_eq!(decode_subscriptions(&bytes), Ok(subscriptions(&at(&[8]))));
+    assert!((1..bytes.len()).all(|cut| decode_subscriptions(&bytes.slice(..cut)).is_err()));
+}
+
+#[test]
+fn progress_has_its_golden_bytes_and_every_strict_prefix_is_rejected() {
+    let message = Reference {
+        packet_id: 4,
+        qos: QoS::ExactlyOnce,
+        retain: true,
+        partition: TopicIdPartition::new(TopicId([2; 16]), 1),
+        offset: Offset(6),
+        checksum: 8,
+        ticket: None,
+    };
+    let ticket = Some(Ticket {
+        member: 5,
+        serial: 2,
+    });
+    let mut ledger = Ledger::default();
+    ledger.add_producer(message.partition, ProducerId(9));
+    ledger.accept(1, 7);
+    ledger.accept(2, 8);
+    ledger.number((message.partition, RoutingEpoch(3)), &[1, 2]);
+    ledger.set_stored_below(message.partition, 1);
+    let progress = Progress {
+        positions: (*at(&[7, 3])).clone(),
+        deleted_offsets: 9,
+        last_packet_id: 4,
+        in_flight: vec![
+            (message, true),
+            (
+                Reference {
+                    ticket,
+                    retain: false,
+                    ..message
+                },
+                false,
+            ),
+        ],
+        scans: vec![
+            ("#".into(), "a".into(), at(&[0, 1])),
+            ("b".into(), String::new(), at(&[0, 1])),
+        ],
+        members: vec![(5, 3)],
+        ledger,
+    };
+    let bytes = progress.encode();
+    check("mqtt-progress", |_| vec![line("progress", &bytes)]);
+    assert_eq!(Progress::decode(&bytes), Ok(progress));
+    assert!((1..bytes.len()).all(|cut| Progress::decode(&bytes.slice(..cut)).is_err()));
+}
+
+#[test]
+fn a_will_has_its_golden_bytes() {
+    let will = highwater_protocol_mqtt::Will {
+        qos: QoS::AtLeastOnce,
+        retain: true,
+        properties: highwater_protocol_mqtt::Properties::from_encoded(&[1, 1]),
+        topic: "a",
+        payload: b"gone",
+    };
+    let who = Identity::new("u", [10, 0, 0, 7].into());
+    let bytes = encode_will(&will, &who);
+    check("mqtt-will", |_| vec![line("will", &bytes)]);
+    let StoredWill {
+        message,
+        user,
+        host,
+    } = decode_will(&bytes).unwrap();
+    let it = message.as_publish();
+    assert_eq!((&*user, host), ("u", who.host));
+    assert_eq!(
+        (it.qos, it.retain, it.properties, it.topic, it.payload),
+        (
+            will.qos,
+            will.retain,
+            will.properties,
+            will.topic,
+            will.payload
+        )
+    );
+}
