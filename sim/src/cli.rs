@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Parser};
 
+use crate::explain::ExplainArgs;
 use crate::mutant::Mutant;
 use crate::output::Format;
 use crate::plan::{CLUSTER_SEEDS, Plan};
@@ -61,6 +62,9 @@ enum Command {
         /// Skip the seeds that have neither tiered storage nor backups.
         #[arg(long)]
         remote: bool,
+        /// Skip the seeds that have no rolling upgrade.
+        #[arg(long)]
+        upgrades: bool,
         /// List how often each coverage event occurred, and in how many seeds.
         #[arg(long)]
         coverage: bool,
@@ -96,6 +100,24 @@ enum Command {
         trace: bool,
         #[command(flatten)]
         format: OutputFormat,
+    },
+    /// Find the time at which a failure became certain.
+    ///
+    /// Repeats a failing run up to a time t, continues it with other randomness, and plots the
+    /// share of the runs that fail against t. Lists the events at the step of that curve.
+    #[command(
+        verbatim_doc_comment,
+        after_help = "Examples:
+  ./simulate explain --seed 1000002 --mutant truncates-to-high-watermark
+  ./simulate explain small.toml --runs 40 -o small.svg"
+    )]
+    Explain {
+        #[command(flatten)]
+        run: OneRun,
+        #[command(flatten)]
+        args: ExplainArgs,
+        #[command(flatten)]
+        jobs: Jobs,
     },
     /// Reduce a failing run to a small scenario file that fails the same way.
     ///
@@ -284,6 +306,7 @@ fn execute(command: Command) -> Result<u8, String> {
             consumer_group,
             rebalancing,
             remote,
+            upgrades,
             coverage,
             first,
             jobs,
@@ -305,6 +328,7 @@ fn execute(command: Command) -> Result<u8, String> {
                 only_consumer_group: consumer_group,
                 only_rebalancing: rebalancing,
                 only_remote: remote,
+                only_upgrades: upgrades,
                 lists_coverage: coverage,
                 jobs: jobs.count(),
                 mutant: bug.mutant,
@@ -325,6 +349,10 @@ fn execute(command: Command) -> Result<u8, String> {
                 trace,
                 format.output,
             ))
+        }
+        Command::Explain { run, args, jobs } => {
+            let (origin, plan) = run.load()?;
+            args.run(&origin, &plan, jobs.count()).map(|()| 0)
         }
         Command::Shrink {
             run,

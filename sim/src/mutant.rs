@@ -206,6 +206,12 @@ const PLANTED: &[(Mutant, ScenarioFile)] = planted! {
     Mutant::Engine(Bug::BackupCutsDataFirst) => "remote/backup-of-sessions",
     Mutant::Engine(Bug::RestoreKeepsProducerIds) => "remote/backup-of-sessions",
     Mutant::Engine(Bug::BackupIgnoresCleaner) => "remote/backup-during-compaction",
+    Mutant::Engine(Bug::FinalizeIgnoresFenced) => "upgrade/fenced-broker-blocks",
+    Mutant::Engine(Bug::RegistrationKeepsLevels) => "upgrade/rollback-blocks",
+    Mutant::Engine(Bug::SnapshotAtBinaryLevel) => "upgrade/rollback-blocks",
+    Mutant::Engine(Bug::SettingNotGated) => "upgrade/rollback-blocks",
+    Mutant::Engine(Bug::SnapshotOmitsLevel) => "upgrade/single-node",
+    Mutant::Engine(Bug::DirectoryLevelIgnored) => "upgrade/single-node",
 };
 
 /// The single-node seeds that `.ci/run` runs.

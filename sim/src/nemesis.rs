@@ -13,13 +13,13 @@ use std::time::Duration;
 
 use highwater_sim_runtime::Tear;
 
-use crate::exec;
 use crate::history::Failure;
 use crate::log::clients::operator;
 use crate::node::{Node, Status};
 use crate::plan::{Fault, SequentialFault};
 use crate::trace::Event;
 use crate::workload::Workload;
+use crate::{exec, upgrade};
 
 pub use activity::{FaultActivity, Scope};
 pub use marks::MarkTraps;
@@ -55,7 +55,7 @@ async fn run_sequentially(workload: &Rc<Workload>) {
     let faults = workload.plan.sequential_faults.iter();
     for (index, SequentialFault { after, fault }) in faults.enumerate() {
         wait(workload, node, *after, until).await;
-        if exec::now() >= until || workload.first_violation().is_some() {
+        if exec::now() >= until || !may_begin_fault(workload) {
             break;
         }
         if let Fault::AtMark(fault) = fault {
@@ -63,11 +63,20 @@ async fn run_sequentially(workload: &Rc<Workload>) {
             continue;
         }
         trace_fault(workload, format!("broker 1: {fault}"));
+        if let Fault::Finalize { lasts } = fault {
+            upgrade::finalize(workload, index, 1, *lasts);
+            continue;
+        }
         let index = workload.history.borrow_mut().begin_fault(exec::now());
         inject_and_count(workload, node, fault).await;
         workload.history.borrow_mut().faults[index].end = exec::now();
     }
     wait(workload, node, until.saturating_sub(exec::now()), until).await;
+}
+
+fn may_begin_fault(workload: &Workload) -> bool {
+    let last = workload.plan.no_faults_after;
+    workload.first_violation().is_none() && last.is_none_or(|last| exec::now() <= last)
 }
 
 fn trace_fault(workload: &Workload, what: String) {
@@ -158,7 +167,7 @@ async fn inject_and_count(workload: &Workload, node: &Node, fault: &Fault) {
 async fn inject(workload: &Workload, node: &Node, fault: &Fault) -> Option<&'static str> {
     let mut has_effect = matches!(node.status(), Status::Starting | Status::Up);
     let trace = &workload.trace;
-    trace.record(|recording| recording.add_machine_fault(node.number(), fault));
+    trace.record(|recording| crate::timeline::add_machine_fault(recording, node.number(), fault));
     match fault {
         Fault::Kill { down } => crash(workload, node, None, *down).await,
         Fault::Power { down, tear } => {
@@ -204,6 +213,20 @@ async fn inject(workload: &Workload, node: &Node, fault: &Fault) -> Option<&'sta
             }
             restart(workload, node);
         }
+        Fault::Upgrade(restart) => {
+            node.installation().install(upgrade::NEW);
+            has_effect = !node.installation().runs(upgrade::NEW)
+                && Box::pin(inject(workload, node, &restart.fault()))
+                    .await
+                    .is_some();
+        }
+        Fault::RollBack(restart) => {
+            node.installation().install(upgrade::OLD);
+            has_effect = Box::pin(inject(workload, node, &restart.fault()))
+                .await
+                .is_some();
+        }
+        Fault::Finalize { .. } => unreachable!("a client finalizes instead"),
         Fault::Pause { lasts } => {
             node.pause();
             exec::sleep(*lasts).await;

@@ -19,22 +19,13 @@ use crate::plan::Plan;
 use crate::process;
 use crate::runtime::{MachineState, Marks, ProcessEnv, seed_of};
 use crate::trace::{Event, Trace};
+use crate::upgrade::Installation;
 
 /// The broker that runs in a simulated process.
 pub type SimBroker = Arc<Broker>;
 
-/// The state of the broker process.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Status {
-    /// Killed or powered off.
-    Down,
-    /// Recovering.
-    Starting,
-    /// Serving.
-    Up,
-    /// The process exited on its own, for this reason.
-    Ended(String),
-}
+/// The state of a broker process.
+pub type Status = highwater_timeline::Process;
 
 /// How often a machine may have lost data, by cause.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -60,6 +51,7 @@ struct Inner {
     objects: SimObjects,
     device: Device,
     machine_state: MachineState,
+    installation: Installation,
     trace: Trace,
     marks: Marks,
     disk: Lock<SimDisk>,
@@ -114,8 +106,12 @@ impl Node {
             faults.phantom_sync_dir = plan.mutant == Some(Mutant::NoDirSync);
             faults.silent_sync_failure = plan.mutant == Some(Mutant::IgnoreSyncError);
         });
+        let installation = Installation::default();
+        installation.install(plan.upgrade.first_release(number));
+        let installed = plan.upgrades().then(|| installation.clone());
         let observed = trace.clone();
         disk.observe(Arc::new(move |event: &DiskEvent<'_>| {
+            installed.iter().for_each(|it| it.on_disk_event(event));
             let DiskEvent {
                 op,
                 path,
@@ -142,6 +138,7 @@ impl Node {
             objects: objects.clone(),
             device,
             machine_state: MachineState::default(),
+            installation,
             trace,
             marks,
             disk: Lock::new(disk),
@@ -180,9 +177,19 @@ impl Node {
         &self.inner.machine_state
     }
 
+    /// The release that is installed on the machine.
+    pub fn installation(&self) -> &Installation {
+        &self.inner.installation
+    }
+
     /// The disk handle of the latest process.
     pub fn disk(&self) -> SimDisk {
         self.inner.disk.lock().clone()
+    }
+
+    /// The incarnation of the latest process.
+    pub fn incarnation(&self) -> u64 {
+        self.inner.disk.lock().incarnation()
     }
 
     /// The state of the broker process.

@@ -25,6 +25,7 @@ use rand_chacha::rand_core::RngCore;
 
 use crate::history::{MQTT_TOPIC, TopicPartition};
 use crate::mutant::Mutant;
+use crate::reseed::Reseed;
 use crate::runtime::{Buggify, Clock};
 
 pub use crate::groups::plan::{
@@ -40,6 +41,7 @@ pub use crate::mqtt::qos2_step::Qos2Step;
 pub use crate::mqtt::session_plan::{SessionPlan, SharedSubscriptionPlan};
 pub use crate::remote::plan::RemotePlan;
 pub use crate::security::plan::{Attack, SecurePlan};
+pub use crate::upgrade::plan::{Restart, UpgradePlan};
 pub use bad_disks::DiskChange;
 pub use clients::{ClientsPlan, ExtraClient};
 pub use cluster::kind;
@@ -145,6 +147,12 @@ pub struct Timeouts {
 pub struct Plan {
     /// The seed of all random streams.
     pub seed: u64,
+    /// The changes of the randomness during the run, in order of time. With the seed, they make up
+    /// the schedule.
+    pub reseeds: Vec<Reseed>,
+    /// The virtual time after which no scheduled fault begins. Removing those faults instead could
+    /// change the run from its start, because some settings depend on them.
+    pub no_faults_after: Option<Duration>,
     /// Number of brokers.
     pub brokers: u8,
     /// The failure detection timeouts.
@@ -159,6 +167,8 @@ pub struct Plan {
     pub secure: Option<SecurePlan>,
     /// Tiered storage and backups, if the run has an object store.
     pub remote: Option<RemotePlan>,
+    /// The first releases, and the operator of a rolling upgrade.
+    pub upgrade: UpgradePlan,
     /// Producers.
     pub producers: Vec<ProducerPlan>,
     /// Number of consumers.
@@ -264,6 +274,7 @@ impl Plan {
         plan.add_retention_budget();
         plan.add_rebalancing();
         plan.add_remote();
+        plan.add_upgrade();
         plan
     }
 

@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_broker::{BrokerConfig, ClusterConfig};
+use highwater_broker::{BrokerConfig, ClusterConfig, StartError};
 use highwater_metadata::StaticSettings;
 use highwater_metadata::settings::{Address, NamedAddress, Protocol, SettingsLimits};
 use highwater_runtime::Runtime;
-use highwater_server::Server;
-use highwater_types::{BrokerId, Endpoint};
+use highwater_server::{Server, unless_rejected};
+use highwater_types::{BrokerId, ClusterLevel, Endpoint};
 
 use crate::log::clients::repeater;
 use crate::node::Node;
 use crate::plan::{Expiring, Plan, RemotePlan, counted};
-use crate::security;
+use crate::{security, upgrade};
 
 /// The directory of the broker's index store.
 pub const KV_DIR: &str = "index";
@@ -44,12 +44,17 @@ pub fn sasl_host(node: i32) -> String {
 
 /// Runs a broker from startup to exit and returns the reason for the exit.
 pub async fn run(node: &Node, plan: &Plan, runtime: Runtime) -> String {
-    let config = config(plan, node.number());
+    let level_max = node
+        .installation()
+        .on_start(runtime.incarnation(), node.disk_number());
+    let config = config(plan, node.number(), level_max);
+    let on_registered = || node.installation().on_registered();
     let settings = config.settings.clone();
-    let (server, report) = match Server::start(runtime.clone(), config).await {
-        Ok(started) => started,
-        Err(error) => return format!("cannot start: {error}"),
-    };
+    let (server, report) =
+        match Server::start_with_progress(runtime.clone(), config, &on_registered).await {
+            Ok(started) => started,
+            Err(error) => return exit(node, "cannot start", &error),
+        };
     let shutdown = if report.was_clean {
         "a clean"
     } else {
@@ -97,14 +102,26 @@ pub async fn run(node: &Node, plan: &Plan, runtime: Runtime) -> String {
         runtime.spawn("serve", server.clone().serve(listeners));
     }
     node.set_up(&server);
-    node.stop_requested().await;
+    if let Err(error) = unless_rejected(server.broker(), node.stop_requested()).await {
+        return exit(node, "rejected", &error);
+    }
     match server.stop().await {
         Ok(()) => "stopped cleanly".to_owned(),
         Err(error) => format!("stopped: {error}"),
     }
 }
 
-fn config(plan: &Plan, node: u8) -> BrokerConfig {
+/// Ends the process because of `error`, and returns the reason for the exit.
+fn exit(node: &Node, what: &str, error: &StartError) -> String {
+    if let StartError::Level(_) = error {
+        node.installation().on_rejected(node.disk().incarnation());
+        // Its other tasks must not outlive it.
+        node.freeze(false);
+    }
+    format!("{what}: {error}")
+}
+
+fn config(plan: &Plan, node: u8, level_max: ClusterLevel) -> BrokerConfig {
     let mut endpoints = vec![Endpoint::new("PLAINTEXT", &format!("10.0.0.{node}"), PORT)];
     if plan.secure.is_some() {
         endpoints.push(Endpoint::new(
@@ -113,7 +130,10 @@ fn config(plan: &Plan, node: u8) -> BrokerConfig {
             SASL_PORT,
         ));
     }
-    let pairs = settings(plan, node);
+    let mut pairs = settings(plan, node);
+    if level_max != upgrade::OLD {
+        pairs.insert(upgrade::LEVEL_MAX_KEY, level_max.to_string());
+    }
     let pairs = pairs.iter().map(|(key, value)| (*key, value.as_str()));
     let settings = StaticSettings::parse(pairs, SettingsLimits::TINY);
     BrokerConfig {

@@ -15,7 +15,7 @@ use crate::run::Outcome;
 use crate::workload::API_EVENTS;
 
 pub use entry::Entry;
-pub use plain::plain;
+pub use plain::{has_struct_dump, plain};
 pub use run_report::{Origin, RunReport};
 
 /// Totals over the runs of a batch.
@@ -92,6 +92,8 @@ impl Totals {
             .chain(due(OF_CONSUMER_GROUPS, self.clusters, IN_CLUSTERS_SEEDS))
             .chain(due(OF_REMOTE, single_node, RARELY_SEEDS))
             .chain(due(OF_REMOTE, self.clusters, IN_CLUSTERS_SEEDS))
+            .chain(due(OF_UPGRADES, single_node, RARELY_SEEDS))
+            .chain(due(OF_UPGRADES, self.clusters, IN_CLUSTERS_SEEDS))
             .chain(due(&API_EVENTS, self.clusters, IN_CLUSTERS_SEEDS))
             .collect()
     }
@@ -267,6 +269,17 @@ pub const OF_SECURITY: &[&str] = &[
     "workload.resource-exhausted",
     "workload.throttled",
     "workload.unauthenticated-closed",
+];
+
+/// The events of rolling upgrades.
+const OF_UPGRADES: &[&str] = &[
+    "rollback",
+    "upgrade",
+    "workload.finalize-blocked",
+    "workload.finalized",
+    "workload.new-setting-accepted",
+    "workload.new-setting-rejected",
+    "workload.old-release-rejected-by-directory",
 ];
 
 /// The events of tiered storage and backups.

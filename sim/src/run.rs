@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
 use highwater_sim_runtime::{DiskCounts, SimNet, SimObjects};
+use highwater_timeline::text::joined;
 
 use crate::check::{self, CheckInput, Judged};
 use crate::exec::{self, VirtualTime};
@@ -33,6 +34,9 @@ const WALL_LIMIT_MAX: Duration = Duration::from_secs(600);
 
 /// Virtual time for clients to finish their pending work after the faults end.
 const DRAIN_LIMIT: Duration = Duration::from_secs(60);
+
+/// The property that a run violates if it hangs.
+pub(crate) const TERMINATION: &str = "termination: the run finishes";
 
 /// How to run a seed.
 #[derive(Clone, Copy, Debug, Default)]
@@ -90,6 +94,14 @@ impl Outcome {
     /// When the violation was detected, or else when the run ended.
     pub fn last_event(&self) -> Duration {
         self.log.last().map_or(Duration::ZERO, |(at, _)| *at)
+    }
+
+    /// The time of the last event up to which this run equals `other`.
+    pub fn equal_until(&self, other: &Self) -> Duration {
+        // The first event lists the plan.
+        let pairs = self.log.iter().zip(&other.log).skip(1);
+        let last = pairs.take_while(|(one, other)| one == other).last();
+        last.map_or(Duration::ZERO, |((at, _), _)| *at)
     }
 
     /// The counts of coverage events, faults and disk events, by name.
@@ -152,11 +164,7 @@ pub fn run_traced(mut plan: Plan, mutant: Option<Mutant>, trace: &Trace) -> Outc
         Err(mpsc::RecvTimeoutError::Timeout) => {
             let what =
                 format!("no event for {WALL_LIMIT:?} of real time; the run's thread is abandoned");
-            aborted(
-                seed,
-                trace,
-                Failure::liveness("termination: the run finishes", what),
-            )
+            aborted(seed, trace, Failure::liveness(TERMINATION, what))
         }
     };
     Outcome {
@@ -236,9 +244,10 @@ pub(crate) fn build(plan: Plan, trace: &Trace, marks: &Marks) -> Rc<Workload> {
 
 async fn simulate(plan: Plan, trace: Trace, marks: Marks) -> Outcome {
     let seed = plan.seed;
+    crate::reseed::schedule(&plan.reseeds);
     let workload = build(plan, &trace, &marks);
     if let Some(recorder) = trace.recorder() {
-        recorder.observe(&workload);
+        crate::timeline::sample_each_step(recorder, &workload);
     }
     let world = Rc::clone(&workload.cluster);
     exec::spawn(quorum::run(Rc::clone(&workload)));
@@ -364,7 +373,10 @@ async fn heal_and_check(
     }
     let busy = workload.busy.borrow().clone();
     if !busy.is_empty() {
-        let what = format!("{busy:?} not done {DRAIN_LIMIT:?} after the last fault");
+        let what = format!(
+            "{} did not finish within {DRAIN_LIMIT:?} of the last fault",
+            joined(&busy)
+        );
         let property = "progress: clients finish their pending work after the faults end";
         return Err(Failure::liveness(property, what));
     }
@@ -374,6 +386,7 @@ async fn heal_and_check(
     mqtt::clients::finish(workload).await?;
     let keyed = keyed::clients::finish(workload).await?;
     remote::await_settled(workload, objects).await?;
+    crate::upgrade::await_settled(workload).await?;
     if !is_single_node {
         converge::await_equal_replicas(workload).await?;
     }

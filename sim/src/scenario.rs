@@ -20,7 +20,9 @@ use kafka_protocol::messages::ApiKey;
 use crate::history::{MQTT_TOPIC, TopicPartition, topic_name};
 use crate::plan::{
     Attack, Expiring, ExtraClient, Plan, ProducerPlan, RemotePlan, SecurePlan, Target, TopicPlan,
+    UpgradePlan,
 };
+use crate::reseed::Reseed;
 use crate::workload::CODECS;
 use crate::{groups, keyed, mqtt};
 
@@ -91,12 +93,19 @@ impl Scenario {
             .table("remote")?
             .map(|it| RemotePlan::parse(&it))
             .transpose()?;
+        if let Some(upgrade) = file.table("upgrade")? {
+            plan.upgrade = UpgradePlan::parse(&upgrade)?;
+        }
         for step in file.tables("at")? {
             match plan.brokers {
                 1 => plan.sequential_faults.push(at::read_sequential(&step)?),
                 _ => plan.steps.push(at::read_step(&step)?),
             }
         }
+        for reseed in file.tables("reseed")? {
+            plan.reseeds.push(Reseed::parse(&reseed)?);
+        }
+        plan.reseeds.sort_by_key(|reseed| reseed.at);
         plan.minority_fails = match file.text("heal")?.as_deref() {
             None | Some("all") => false,
             Some("majority") => true,
@@ -370,7 +379,8 @@ mod tests {
     fn every_scenario_in_the_repository_can_be_written_again() {
         for path in scenario_files() {
             let plan = Scenario::read(&path.to_string_lossy()).expect("it is valid");
-            let plan = plan.plan(1);
+            let mut plan = plan.plan(1);
+            plan.reseeds.clear();
             let again = Document::of(&plan).plan(1).expect("the document is valid");
             assert_eq!(format!("{again:?}"), format!("{plan:?}"), "{path:?}");
         }
@@ -405,6 +415,7 @@ mod tests {
         // An event that neither the engine nor a client emits would trivially satisfy `never`.
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         let mut code = sources(&root.join("engine")) + &sources(&root.join("sim/src/workload"));
+        code += &sources(&root.join("sim/src/upgrade"));
         for workload in ["log", "groups", "keyed", "mqtt", "security"] {
             let clients = root.join(format!("sim/src/{workload}/clients"));
             code += &sources(&clients);

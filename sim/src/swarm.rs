@@ -45,6 +45,8 @@ pub struct Batch {
     pub only_rebalancing: bool,
     /// Whether to skip the seeds that have no object store.
     pub only_remote: bool,
+    /// Whether to skip the seeds that have no rolling upgrade.
+    pub only_upgrades: bool,
     /// Whether to print the counts of the coverage events.
     pub lists_coverage: bool,
     /// Number of parallel runs.
@@ -68,6 +70,7 @@ pub fn swarm(batch: Batch, format: Format) -> u8 {
             || batch.only_consumer_group && plan.clients.consumer_group.is_none()
             || batch.only_rebalancing && !plan.rebalances()
             || batch.only_remote && plan.remote.is_none()
+            || batch.only_upgrades && !plan.upgrades()
         {
             return true;
         }

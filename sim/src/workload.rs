@@ -34,6 +34,7 @@ use crate::plan::{Durability, ExtraClient, Plan};
 use crate::remote::watch::StoreWatch;
 use crate::runtime::Marks;
 use crate::trace::{Event, Trace, VIOLATION};
+use crate::upgrade::LevelChecker;
 use crate::watch::{LossTracker, Retention};
 use crate::world::{CLIENTS, SimCluster};
 use crate::{exec, keyed, mqtt};
@@ -101,6 +102,8 @@ pub struct Workload {
     pub(crate) retention: RefCell<Retention>,
     /// The tiers and backups in the object store.
     pub(crate) remote: RefCell<StoreWatch>,
+    /// What is known about the cluster level.
+    pub(crate) upgrade: RefCell<LevelChecker>,
 }
 
 impl Workload {
@@ -126,6 +129,7 @@ impl Workload {
             losses: RefCell::default(),
             retention: RefCell::default(),
             remote: RefCell::default(),
+            upgrade: RefCell::default(),
         })
     }
 
@@ -192,6 +196,7 @@ impl Workload {
         mqtt::clients::start(self);
         keyed::clients::start(self);
         crate::remote::start(self);
+        crate::upgrade::start(self);
     }
 
     fn start_extra(self: &Rc<Self>, client: ExtraClient) {

@@ -105,6 +105,8 @@ bugs! {
     DecommissionKeepsVoter = "decommission-keeps-voter",
     /// DeleteRecords does not wait for the followers.
     DeletesOnLeaderOnly = "deletes-on-leader-only",
+    /// An old release opens a data directory whose `highwater.meta` has a higher level.
+    DirectoryLevelIgnored = "directory-level-ignored",
     /// The session expiry in DISCONNECT is ignored.
     DisconnectExpiryIgnored = "disconnect-expiry-ignored",
     /// KAFKA-6361, KIP-279: the leader is asked about an epoch that it never had.

@@ -9,7 +9,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::{Scope, inject, inject_and_count, marks, restart, trace_fault};
+use super::{Scope, inject, inject_and_count, marks, may_begin_fault, restart, trace_fault};
 use crate::exec;
 use crate::node::{Node, Status};
 use crate::plan::{Action, Fault, Step, Target};
@@ -40,7 +40,7 @@ pub(super) async fn run(workload: &Rc<Workload>) {
     for (index, step) in workload.plan.steps.iter().enumerate() {
         let at = began + step.at;
         storm.supervise_until(at.min(storm.until), || false).await;
-        if at >= storm.until || workload.first_violation().is_some() {
+        if at >= storm.until || !may_begin_fault(workload) {
             break;
         }
         if let Action::AtMark(fault)
@@ -53,6 +53,17 @@ pub(super) async fn run(workload: &Rc<Workload>) {
             let mut nodes = world.nodes().to_vec();
             nodes.retain(|node| target.is_none_or(|it| world.resolve(it) == Some(node.number())));
             marks::arm(workload, index, fault, &nodes);
+            continue;
+        }
+        if let Action::Machine {
+            target,
+            fault: Fault::Finalize { lasts },
+        } = step.action
+        {
+            if let Some(node) = workload.cluster.resolve(target) {
+                storm.trace_at(step, node);
+                crate::upgrade::finalize(workload, index, node, lasts);
+            }
             continue;
         }
         let (storm, step) = (Rc::clone(&storm), step.clone());
@@ -103,7 +114,7 @@ impl ClusterNemesis {
 
     fn trace(&self, step: &Step, whom: &str) {
         let trace = &self.workload.trace;
-        trace.record(|recording| recording.add_cluster_fault(&step.action, whom));
+        trace.record(|recording| crate::timeline::add_cluster_fault(recording, &step.action, whom));
         trace_fault(&self.workload, format!("{whom}: {}", step.action));
     }
 
@@ -180,6 +191,11 @@ impl ClusterNemesis {
         if let Fault::OldDisk { age, .. } = fault {
             node.copy_disk();
             self.sleep(*age).await;
+        }
+        if let Fault::Upgrade(_) = fault {
+            // A broker that was left out would block the rest of the upgrade.
+            let left = self.until.saturating_sub(exec::now());
+            exec::wait(left, || (!world.is_free(number)).then_some(())).await;
         }
         let ends_life = !fault.is_momentary();
         if ends_life && !world.claim(number) {

@@ -67,6 +67,7 @@ impl Plan {
             self.churn,
             self.reassigns,
             self.alters_min_isr,
+            self.upgrade.label_pause_max.is_some(),
             self.secure.is_some(),
         ];
         let mqtt = self.mqtt.as_ref().map_or(0, |mqtt| mqtt.clients.len());
@@ -192,6 +193,11 @@ impl fmt::Display for Fault {
             Self::CorruptFile { what, down, tear } => {
                 let crash = tear.map_or("killed", |_| "power loss");
                 down_for(&format!("{crash}, {what}"), down)
+            }
+            Self::Upgrade(restart) => format!("upgrade: {}", restart.fault()),
+            Self::RollBack(restart) => format!("rollback: {}", restart.fault()),
+            Self::Finalize { lasts } => {
+                lasting("asked to finalize the upgrade, with retries", lasts)
             }
             Self::Reset => "all connections reset".to_owned(),
             Self::CorruptKv => "killed, index store and checkpoint corrupted".to_owned(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use highwater_sim_runtime::{CrashPoint, SimRng, Tear, chance};
 use serde::{Deserialize, Serialize};
 
-use super::{MarkFault, Qos2Step, pick, pick_ms};
+use super::{MarkFault, Qos2Step, Restart, pick, pick_ms};
 use crate::corruption::{Corruption, FileCorruption, Files};
 use crate::scenario::fault_keys::{
     ClockKeys, CorruptionKeys, CrashKeys, CrashPointKeys, TearKeys, Via, ms, number,
@@ -177,6 +177,16 @@ pub enum Fault {
         #[serde(default = "ms::<300>")]
         down: Duration,
     },
+    /// The broker is restarted with the new release, unless it runs that.
+    Upgrade(Restart),
+    /// The broker is restarted with the old release. If that is rejected, it gets the new one again.
+    RollBack(Restart),
+    /// An operator asks this broker to finalize the upgrade.
+    Finalize {
+        /// How long the operator retries.
+        #[serde(rename = "for", default)]
+        lasts: Duration,
+    },
     /// The process is paused, as by SIGSTOP.
     Pause {
         /// The duration of the fault.
@@ -234,7 +244,8 @@ impl Fault {
     pub fn loses_disk(&self) -> bool {
         let takes_quorum =
             matches!(self, Self::UnreadableFiles { what, .. } if *what == Files::Quorum);
-        takes_quorum || matches!(self, Self::Wipe { .. } | Self::OldDisk { .. })
+        let wipes = matches!(self, Self::Upgrade(it) | Self::RollBack(it) if it.wipe);
+        takes_quorum || wipes || matches!(self, Self::Wipe { .. } | Self::OldDisk { .. })
     }
 
     /// Whether the fault may corrupt or lose fsynced data that cannot be rebuilt from the same disk.
@@ -304,6 +315,9 @@ impl Fault {
             } => "unreadable-segment",
             Self::CorruptSegment { .. } => "stale-read",
             Self::Stop { .. } => "clean-stop",
+            Self::Upgrade(_) => "upgrade",
+            Self::RollBack(_) => "rollback",
+            Self::Finalize { .. } => "finalize",
             Self::Pause { .. } => "pause",
             Self::Suspend { .. } => "suspend",
             Self::ClockStep { .. } => "clock-step",

@@ -47,6 +47,7 @@ impl Plan {
             keyed: None,
             secure: None,
             remote: None,
+            upgrade: Default::default(),
             settings: Default::default(),
             compression: Default::default(),
             producers,
@@ -89,6 +90,8 @@ impl Plan {
             flush: pick_ms(rng, 50, 5_000),
             checkpoint: pick_ms(rng, 100, 5_000),
             unavailability_max: None,
+            reseeds: Vec::new(),
+            no_faults_after: None,
             mutant: None,
             tail_bytes: [0, 10_000, 1 << 20][pick(rng, 0, 2) as usize],
         }

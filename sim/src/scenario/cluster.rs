@@ -53,6 +53,7 @@ pub(super) fn base_plan(cluster: &Fields<'_>) -> Result<Plan, String> {
         keyed: None,
         secure: None,
         remote: None,
+        upgrade: Default::default(),
         settings: Default::default(),
         compression: CompressionPlan {
             segments: choice("segment_compression", &CompressionPlan::SEGMENTS)?,
@@ -97,6 +98,8 @@ pub(super) fn base_plan(cluster: &Fields<'_>) -> Result<Plan, String> {
         checkpoint: time("checkpoint", 500)?,
         tail_bytes: number("tail_bytes", 10_000)? as usize,
         unavailability_max: None,
+        reseeds: Vec::new(),
+        no_faults_after: None,
         mutant: None,
     };
     cluster.done()?;

@@ -15,8 +15,8 @@ use crate::plan::{
 use crate::workload::CODECS;
 
 impl Document {
-    /// Describes `plan` with every key, so that [`Document::plan`] returns the same plan. The seed
-    /// and the planted bug are not part of a document.
+    /// Describes `plan` with every key, so that [`Document::plan`] returns the same plan. The
+    /// schedule and the planted bug are not part of a document.
     pub fn of(plan: &Plan) -> Self {
         let has_late = plan.steps.iter().any(|step| step.at >= plan.safety);
         let top = Table::new("")
@@ -44,6 +44,7 @@ impl Document {
         tables.extend(plan.keyed.iter().map(keyed_settings));
         tables.extend(plan.secure.map(secure));
         tables.extend(plan.remote.map(RemotePlan::write));
+        tables.push(plan.upgrade.write());
         let settings = plan.settings.iter();
         tables.push(
             settings.fold(Table::new("[settings]"), |table, (key, value)| {

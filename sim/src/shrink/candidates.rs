@@ -12,7 +12,8 @@ const CUT_MARGIN: Duration = Duration::from_millis(500);
 const SHORT: Duration = Duration::from_millis(800);
 
 /// The reductions of the topology, largest first. Each returns `None` if nothing is left to reduce.
-pub(super) const TOPOLOGY: [fn(&Plan) -> Option<Plan>; 11] = [
+pub(super) const TOPOLOGY: [fn(&Plan) -> Option<Plan>; 12] = [
+    Plan::without_upgrade,
     without_remote,
     without_compression,
     without_secure,

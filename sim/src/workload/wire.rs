@@ -32,7 +32,8 @@ pub(crate) fn api_event<R: Request>() -> &'static str {
 /// The newest version of `R` that the broker serves and the `kafka-protocol` crate can encode.
 pub(crate) fn newest_version<R: Request>() -> i16 {
     let api = api::find(R::KEY).expect("clients send only served APIs");
-    api.served_max.min(R::VERSIONS.max)
+    let served = api.version_max_at(crate::upgrade::OLD);
+    served.expect("the API is released").min(R::VERSIONS.max)
 }
 
 pub(crate) fn text(text: &str) -> StrBytes {

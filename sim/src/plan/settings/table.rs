@@ -159,6 +159,7 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
          remote.storage.s3.secret.access.key",
         Not("the simulated object store has no endpoint and no credentials"),
     ),
+    ("initial.cluster.level", Planned),
     ("audit.topic.enable", Planned),
     (
         "audit.topic.retention.bytes audit.topic.retention.ms",

@@ -11,6 +11,7 @@ use kafka_protocol::messages::{
 };
 
 use super::{Inspected, Inspector, NAME, only};
+use crate::upgrade::{NEW, OLD};
 use crate::workload::wire::{text, topic};
 
 const INVALID_REQUEST: i16 = 42;
@@ -29,13 +30,29 @@ impl Inspector {
             .with_client_software_name(text(NAME))
             .with_client_software_version(text("1"));
         let broker = self.any_broker();
+        let node = self.workload.cluster.node(broker).clone();
+        let level = || node.broker().map(|it| it.level());
+        let before = level();
         let response = self.call(broker, &request).await?;
         if self.has_code("ApiVersions", response.error_code, &[0]) {
             let listed = response.api_keys.iter();
-            let listed = listed.map(|api| (api.api_key, api.max_version));
-            let served = APIS.iter().map(|api| (api.key as i16, api.served_max));
+            let listed = Vec::from_iter(listed.map(|api| (api.api_key, api.max_version)));
+            let served = |level| {
+                Vec::from_iter(
+                    APIS.iter()
+                        .filter_map(|api| Some((api.key as i16, api.version_max_at(level)?))),
+                )
+            };
+            // The broker's level may have risen during the request.
+            let highest = if self.workload.plan.upgrades() {
+                NEW
+            } else {
+                OLD
+            };
+            let levels = [before.unwrap_or(OLD), level().unwrap_or(highest)];
+            let level = levels[usize::from(listed != served(levels[0]))];
             let what = "ApiVersions, keys and newest versions";
-            self.expect_equal(what, Vec::from_iter(listed), served.collect());
+            self.expect_equal(what, listed, served(level));
         }
         Ok(())
     }
