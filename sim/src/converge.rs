@@ -116,7 +116,7 @@ fn missing(workload: &Workload) -> Option<String> {
         let known = truth.broker(id_of(node.number()));
         if known.is_none_or(|known| known.fenced || known.leaving) {
             return Some(format!(
-                "broker {} is unregistered, fenced or shutting down: {known:?}",
+                "broker {} is unregistered, fenced or shutting down",
                 node.number()
             ));
         }
@@ -137,7 +137,10 @@ fn partitions_missing(workload: &Workload, truth: &MetadataState) -> Option<Stri
                 let replicas =
                     describe_replicas(workload, TopicIdPartition::new(topic.id, partition));
                 let name = &topic.name;
-                return Some(format!("{name}-{partition}: {state:?}; {replicas}"));
+                return Some(format!(
+                    "{name}-{partition} has {}; {replicas}",
+                    crate::watch::describe_partition(state)
+                ));
             }
         }
     }
@@ -271,7 +274,7 @@ impl Log {
         }
         let mut pairs = one.iter().zip(&other);
         Some(match pairs.find(|(one, other)| one != other) {
-            Some((one, other)) => format!("{one:?} and {other:?}"),
+            Some((one, other)) => format!("{one} and {other}"),
             None => format!("{} and {} batches", one.len(), other.len()),
         })
     }

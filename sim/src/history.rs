@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
+use highwater_timeline::Subject;
 
 use crate::log::history::{clients, losses};
 use crate::{groups, keyed, mqtt};
@@ -56,6 +57,11 @@ impl TopicPartition {
         }
     }
 
+    /// The record at `offset`, as the subject of a violation.
+    pub fn at(self, offset: impl TryInto<u64>) -> Subject {
+        Subject::from(self).offset(offset)
+    }
+
     /// The topic's name.
     pub fn topic_name(self) -> String {
         topic_name(self.topic)
@@ -77,6 +83,12 @@ impl TopicPartition {
     pub fn parse(text: &str) -> Option<Self> {
         let (topic, partition) = text.rsplit_once('-')?;
         Self::named(topic, partition.parse().ok()?)
+    }
+}
+
+impl From<TopicPartition> for Subject {
+    fn from(place: TopicPartition) -> Self {
+        Self::default().partition(place)
     }
 }
 
@@ -168,6 +180,8 @@ pub struct Failure {
     /// The virtual time at which the broken promise was made, such as the acknowledgement of a lost
     /// record. A report starts there, because the violation may be detected much later.
     pub since: Option<Duration>,
+    /// The partition, record, group, transaction or session that the report and the timeline follow.
+    pub subject: Box<Subject>,
 }
 
 impl Failure {
@@ -177,6 +191,7 @@ impl Failure {
             property: property.to_owned(),
             detail: place,
             liveness: false,
+            subject: Box::default(),
             since: None,
         }
     }
@@ -187,8 +202,16 @@ impl Failure {
             property: property.to_owned(),
             detail: place,
             liveness: true,
+            subject: Box::default(),
             since: None,
         }
+    }
+
+    /// Adds to [`Failure::subject`].
+    #[must_use]
+    pub fn about(mut self, subject: impl Into<Subject>) -> Self {
+        self.subject.merge(subject.into());
+        self
     }
 
     /// Sets [`Failure::since`].
@@ -398,6 +421,15 @@ impl History {
         self.acked += 1;
     }
 
+    /// The last acknowledged record that the producer of the record `index` of `place` sent before it.
+    pub fn last_acked_before(&self, place: TopicPartition, index: usize) -> Subject {
+        let sent = &self.sent[&place];
+        let own = sent[..index]
+            .iter()
+            .filter(|it| it.producer == sent[index].producer);
+        place.at(own.rev().find_map(|it| it.offset).unwrap_or(-1))
+    }
+
     /// Records an attempt to send `records` of `place`.
     pub fn record_attempt(&mut self, place: TopicPartition, records: Range<usize>) {
         let sent = self.sent.get_mut(&place).expect("they were added");
@@ -431,11 +463,11 @@ impl History {
         let seen = self.read.entry(place).or_default();
         match seen.get(&record.offset) {
             Some(before) if durable && *before != record => {
-                let what = format!("{place}: {before:?}, later {record:?}");
-                self.failures.push(Failure::safety(
-                    "read stability: all reads of an offset agree",
-                    what,
-                ));
+                let what = format!("{place}: a consumer read {before}, and later {record}");
+                self.failures.push(
+                    Failure::safety("read stability: all reads of an offset agree", what)
+                        .about(place.at(record.offset)),
+                );
             }
             _ => {
                 seen.insert(record.offset, record);

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use crate::mutant::{Detector, Mutant, ScenarioFile};
 use crate::output::{Format, Output};
 use crate::plan::{CLUSTER_SEEDS, Plan, counted};
+use crate::report::has_struct_dump;
 use crate::run::{self, Options};
 use crate::scenario::Scenario;
 use crate::swarm::for_each;
@@ -89,6 +90,14 @@ fn detect(mutant: Mutant, search: Search) -> Row {
         None => Err("every seed passes".to_owned()),
         Some((seed, _)) if !search.quick && failure(seed, None).is_some() => {
             Err(format!("seed {seed} also fails without the bug"))
+        }
+        Some((_, failure))
+            if failure.property != "no panics" && has_struct_dump(&failure.detail) =>
+        {
+            Err(format!(
+                "the checker must write a sentence: {}",
+                failure.detail
+            ))
         }
         Some((seed, failure)) => Ok((seed, failure.property)),
     };

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use highwater_timeline::EventKind;
+
 use crate::doctor;
 use crate::output::{Format, Output};
 use crate::plan::Plan;
@@ -26,7 +28,7 @@ pub struct Filter {
 }
 
 impl Filter {
-    fn select(&self, log: &[(Duration, Event)]) -> Vec<Entry> {
+    fn select(&self, origin: &Origin, plan: &Plan, log: &[(Duration, Event)]) -> Vec<Entry> {
         if self.only.is_empty() && self.from.is_none() && self.until.is_none() {
             return Vec::new();
         }
@@ -34,8 +36,20 @@ impl Filter {
         let matches = |entry: &Entry| {
             self.only.is_empty() || self.only.iter().any(|word| entry.matches(word))
         };
-        let in_time = log.iter().filter(|(at, _)| times.contains(at));
-        in_time.filter_map(Entry::of).filter(matches).collect()
+        let (_, timeline) = crate::timeline::record(plan.clone(), origin.mutant);
+        let recorded = timeline
+            .events
+            .iter()
+            .take_while(|it| it.kind != EventKind::Violation);
+        let all = log
+            .iter()
+            .filter_map(Entry::of)
+            .chain(recorded.filter_map(Entry::of_metadata));
+        let mut entries: Vec<Entry> = all
+            .filter(|it| times.contains(&it.at) && matches(it))
+            .collect();
+        entries.sort_by_key(|entry| entry.at);
+        entries
     }
 }
 
@@ -58,7 +72,7 @@ pub fn replay(origin: &Origin, plan: &Plan, filter: &Filter, print: bool, format
         trace.keep_disk_events();
     }
     let mut outcome = run::run_traced(plan.clone(), origin.mutant, &trace);
-    let events = filter.select(&outcome.log);
+    let events = filter.select(origin, plan, &outcome.log);
     for entry in &events {
         output.text(&entry.to_string());
     }

@@ -9,8 +9,8 @@ use std::time::Duration;
 use highwater_broker::audit::Category;
 use highwater_runtime::task::LocalBoxFuture;
 use highwater_runtime::{
-    Disk, Kv, KvError, Lock, LogEvent, Net, ObjectError, Objects, ObjectsConfig, Pool, Runtime,
-    RuntimeBackend,
+    Disk, Kv, KvError, Lock, LogEvent, Net, ObjectError, Objects, ObjectsConfig, Observation, Pool,
+    Runtime, RuntimeBackend,
 };
 use highwater_sim_runtime::{SimDisk, SimKv, SimNet, SimObjects, SimRng, chance, stream};
 use rand_chacha::rand_core::RngCore;
@@ -71,6 +71,12 @@ struct Suspended {
     before: Duration,
 }
 
+impl Suspended {
+    fn awake(&self) -> Duration {
+        self.since.unwrap_or_else(exec::now) - self.before
+    }
+}
+
 /// Machine state other than the disk that outlives a process. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub struct MachineState {
@@ -128,8 +134,7 @@ impl MachineState {
 
     /// Virtual time in which the machine was not suspended.
     fn awake(&self) -> Duration {
-        let suspended = *self.suspended.lock();
-        suspended.since.unwrap_or_else(exec::now) - suspended.before
+        self.suspended.lock().awake()
     }
 
     /// The part of the virtual time `span` in which the machine was not suspended.
@@ -278,18 +283,14 @@ impl RuntimeBackend for Process {
     }
 
     fn sleep(&self, duration: Duration) -> LocalBoxFuture<'static, ()> {
-        let (real, machine_state) = (
-            self.env.clock.real(duration),
-            self.env.machine_state.clone(),
-        );
-        let (until, timer) = (machine_state.awake() + real, exec::sleep(real));
+        let real = self.env.clock.real(duration);
+        let suspended = Arc::clone(&self.env.machine_state.suspended);
+        let awake = move || suspended.lock().awake();
+        let (until, timer) = (awake() + real, exec::sleep(real));
         Box::pin(async move {
             timer.await;
             // Timers stop while the machine is suspended, so sleep for the remaining time.
-            while let Some(left) = until
-                .checked_sub(machine_state.awake())
-                .filter(|left| !left.is_zero())
-            {
+            while let Some(left) = until.checked_sub(awake()).filter(|left| !left.is_zero()) {
                 exec::sleep(left).await;
             }
         })
@@ -345,6 +346,17 @@ impl RuntimeBackend for Process {
             chance(&mut rng, 250).then_some(rng)
         });
         rng.as_mut().is_some_and(|rng| chance(rng, fire))
+    }
+
+    fn is_observed(&self) -> bool {
+        self.env.trace.recorder().is_some()
+    }
+
+    fn on_observation(&self, observation: Observation<'_>) {
+        let ProcessEnv { node, trace, .. } = &self.env;
+        if !exec::has_ended() {
+            trace.record(|recording| recording.observe(exec::now(), *node, observation));
+        }
     }
 
     fn on_mark(&self, event: &'static str) {

@@ -7,11 +7,11 @@ use std::hash::{Hash, Hasher};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use crate::timeline::{Recorder, Recording};
+use highwater_timeline::{Recorder, Recording};
 
 /// The version of the trace format, printed in the first line. It is incremented whenever the lines
 /// change, because traces of different versions cannot be compared.
-pub const VERSION: u32 = 3;
+pub const VERSION: u32 = 4;
 
 /// The most events that are kept. Only a run that does not terminate has more.
 const KEPT: usize = 500_000;
@@ -191,7 +191,7 @@ impl Trace {
         event.hash(&mut inner.hash);
         inner.count += 1;
         if let Some(recorder) = &inner.recorder {
-            recorder.lock().add_line(at, &event);
+            crate::timeline::add_event(&mut recorder.lock(), at, &event);
         }
         inner.text.add(|| format_line(at, &event));
         let is_routine = matches!(event, Event::Disk { ok: true, .. });

@@ -26,6 +26,8 @@ use std::time::Duration;
 
 use highwater_metadata::{MetadataState, PartitionState};
 use highwater_partition::{Partition, Status};
+use highwater_timeline::Subject;
+use highwater_timeline::text::joined;
 use highwater_types::{BrokerId, LeaderEpoch, TopicIdPartition};
 
 use crate::exec;
@@ -55,6 +57,8 @@ const LAG_CHECK_EVERY: u64 = 4;
 pub struct Replica<'a> {
     /// The replica's machine.
     pub node: &'a Node,
+    /// The incarnation of its broker.
+    pub incarnation: u64,
     /// The partition in the broker's memory.
     pub partition: &'a Partition,
     /// The topic id and partition index.
@@ -120,6 +124,7 @@ impl<'a> Replica<'a> {
         });
         Self {
             node,
+            incarnation: node.incarnation(),
             partition,
             key: partition.key(),
             topic_partition: node.plan().place(&name.topic, name.partition),
@@ -151,8 +156,6 @@ struct Checkers {
     metadata_history: canon::MetadataHistory,
     /// The number of loss windows of each partition in the last round.
     loss_counts: BTreeMap<TopicPartition, usize>,
-    /// The last state of each partition that was written to the trace.
-    traced: BTreeMap<TopicPartition, PartitionState>,
 }
 
 /// Checks the invariants periodically until the run ends or one is violated.
@@ -168,7 +171,6 @@ pub async fn run(workload: Rc<Workload>) {
         epochs: epochs::Epochs::default(),
         metadata_history: canon::MetadataHistory::default(),
         loss_counts: BTreeMap::new(),
-        traced: BTreeMap::new(),
     };
     let has_bad_disks = !workload.plan.preserves_durable_data();
     while workload.phase.get() != Phase::Done {
@@ -202,7 +204,7 @@ impl Checkers {
         for (node, broker) in workload.cluster.brokers() {
             let now = canon::Applied {
                 node: node.number(),
-                incarnation: node.disk().incarnation(),
+                incarnation: node.incarnation(),
                 index: broker.metadata().applied(),
             };
             self.metadata_history
@@ -235,7 +237,6 @@ impl Checkers {
                 self.in_sync.observe(&replica);
             }
         }
-        self.trace_changes(workload, &truth);
         if self.rounds % LAG_CHECK_EVERY == 0 {
             self.lags.check(workload, &truth)?;
         }
@@ -258,29 +259,6 @@ impl Checkers {
             }
         }
     }
-
-    /// Adds a partition's leader, ISR and ELR to the trace whenever its metadata changes.
-    fn trace_changes(&mut self, workload: &Workload, truth: &MetadataState) {
-        for place in workload.partitions() {
-            let topic = truth.topic(&place.topic_name());
-            let state = topic.and_then(|topic| topic.partitions.get(place.partition as usize));
-            let Some(state) = state.filter(|state| self.traced.get(&place) != Some(state)) else {
-                continue;
-            };
-            let numbers = |ids: &[BrokerId]| ids.iter().map(|id| id.0).collect::<Vec<_>>();
-            workload.log(
-                "metadata",
-                format!(
-                    "{place}: leader {:?}, epoch {}, ISR {:?}, ELR {:?}",
-                    state.leader.map(|id| id.0),
-                    state.leader_epoch,
-                    numbers(&state.in_sync),
-                    numbers(&state.eligible)
-                ),
-            );
-            self.traced.insert(place, state.clone());
-        }
-    }
 }
 
 /// Whether the log cleaner rewrites `topic`, so that its replicas may hold different batches.
@@ -298,4 +276,22 @@ fn must_be_durable(workload: &Workload, place: TopicPartition) -> bool {
         .all_topics()
         .any(|(topic, _)| topic == place.topic)
         && (workload.history.borrow().losses.open_window(place)).is_none()
+}
+
+impl From<&Replica<'_>> for Subject {
+    fn from(replica: &Replica<'_>) -> Self {
+        Self::default().partition(replica.partition.name())
+    }
+}
+
+/// Describes the leader, the ISR and the ELR of a partition.
+pub fn describe_partition(state: &PartitionState) -> String {
+    let [replicas, isr, elr] = [&state.replicas, &state.in_sync, &state.eligible].map(joined);
+    let leader = state
+        .leader
+        .map_or("no leader".to_owned(), |id| format!("leader {id}"));
+    format!(
+        "{leader} in epoch {}, the replicas [{replicas}], the ISR [{isr}] and the ELR [{elr}]",
+        state.leader_epoch
+    )
 }

@@ -31,7 +31,7 @@ use crate::runtime::Marks;
 use crate::trace::Trace;
 
 /// The machine number of the clients. Brokers have lower numbers.
-pub const CLIENTS: u8 = 100;
+pub const CLIENTS: u8 = highwater_timeline::CLIENTS;
 
 /// The topic of the group coordinators.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";

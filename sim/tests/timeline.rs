@@ -4,11 +4,27 @@ use std::sync::LazyLock;
 
 use highwater_sim::mutant::Mutant;
 use highwater_sim::plan::Plan;
+use highwater_sim::report::{Origin, RunReport, has_struct_dump};
 use highwater_sim::run::{Options, run_plan};
 use highwater_sim::scenario::Scenario;
-use highwater_sim::timeline::{Event, EventKind, Partition, Style, Timeline, record};
+use highwater_sim::timeline::record;
+use highwater_timeline::{Actor, Event, EventKind, Partition, Style, Timeline};
 
 const SPLIT_BRAIN: &str = include_str!("../../scenarios/replication/split-brain.toml");
+
+const ALL_CLIENTS: &str = r#"
+    title = "a group, a transaction and a shared subscription"
+    safety = "1s"
+    cluster = { brokers = 1 }
+    topic = [{ partitions = 1 }]
+    client = [
+        { kind = "group" },
+        { kind = "transactional-producer", aborts = 50 },
+        { kind = "committed-consumer" },
+        { kind = "mqtt", publish = { pause = "50ms" } },
+        { kind = "mqtt", subscribe = { all = true, group = 0 } },
+    ]
+"#;
 
 static HEALED: LazyLock<Timeline> = LazyLock::new(|| record(plan(SPLIT_BRAIN), None).1);
 
@@ -27,7 +43,12 @@ fn events(timeline: &Timeline, kind: EventKind) -> impl Iterator<Item = &Event> 
 #[test]
 fn recording_does_not_change_the_trace() {
     let crashes = include_str!("../../scenarios/elections/leader-and-controller-fail.toml");
-    for plan in [Plan::draw(3), plan(SPLIT_BRAIN), plan(crashes)] {
+    for plan in [
+        Plan::draw(3),
+        plan(SPLIT_BRAIN),
+        plan(crashes),
+        plan(ALL_CLIENTS),
+    ] {
         let plain = run_plan(plan.clone(), Options::default());
         let (recorded, timeline) = record(plan, None);
         assert_eq!((recorded.hash, recorded.events), (plain.hash, plain.events));
@@ -122,6 +143,75 @@ fn a_violation_is_shown_with_the_acknowledgements_that_it_lost() {
     assert!(failure.detail.contains(&selected(&timeline).name));
     assert_eq!(events(&timeline, EventKind::Violation).count(), 1);
     assert!(events(&timeline, EventKind::AckAll).any(|one| one.is_lost));
+}
+
+#[test]
+fn every_kind_of_actor_has_a_lane_with_its_states() {
+    let (_, timeline) = record(plan(ALL_CLIENTS), None);
+    let has = |is_kind: fn(&Actor) -> bool, state: &str| {
+        let lanes = timeline.lanes.iter().filter(|lane| is_kind(&lane.actor));
+        lanes
+            .flat_map(|lane| &lane.spans)
+            .any(|span| span.labels[0].contains(state))
+    };
+    assert!(has(|it| matches!(it, Actor::Group(_)), "Stable"));
+    assert!(has(|it| matches!(it, Actor::Transaction(_)), "Ongoing"));
+    assert!(has(|it| matches!(it, Actor::Session(_)), "on broker 1"));
+    assert!(has(|it| matches!(it, Actor::Share(_)), "connected: device"));
+}
+
+#[test]
+fn the_record_of_a_violation_is_followed_from_its_producer_to_its_reader() {
+    let (_, timeline) = record(plan(ALL_CLIENTS), Mutant::named("aborts-not-listed"));
+    let path = timeline
+        .events
+        .iter()
+        .filter(|it| it.has_record && it.step.is_some());
+    let mut labels = path.map(|it| &it.label);
+    for expected in [
+        "Produce",
+        "appended",
+        "acknowledged",
+        "ABORT marker",
+        "fetched",
+    ] {
+        assert!(labels.any(|it| it.starts_with(expected)), "{expected}");
+    }
+}
+
+#[test]
+fn an_isr_expansion_is_shown_with_its_request() {
+    let partition = selected(&HEALED);
+    let [request, isr] =
+        [&partition.alter_isr, &partition.isr].map(|spans| spans.last().expect("the ISR expands"));
+    assert_eq!(request.labels[0], "[1, 2, 3]: accepted");
+    assert!((request.from..=request.to).contains(&isr.from), "{isr:?}");
+}
+
+#[test]
+fn a_report_has_every_isr_change_and_no_struct_dump() {
+    let (plan, mutant) = (plan(SPLIT_BRAIN), Mutant::named("ack-before-replicas"));
+    let (outcome, timeline) = record(plan.clone(), mutant);
+    let origin = Origin {
+        file: None,
+        seed: 1,
+        mutant,
+    };
+    let report = RunReport::new(&origin, &plan, &outcome).to_string();
+    let detected = timeline.violation.as_ref().expect("the bug is caught").at;
+    let isrs = selected(&timeline)
+        .isr
+        .iter()
+        .filter(|it| it.from <= detected);
+    assert_eq!(report.matches("The ISR changes").count(), isrs.count() - 1);
+    assert!(
+        report.contains("The ISR changes from [1, 2, 3]"),
+        "{report}"
+    );
+    assert!(!has_struct_dump(
+        &outcome.failure.expect("it failed").detail
+    ));
+    assert!(!timeline.events.iter().any(|it| has_struct_dump(&it.text)));
 }
 
 #[test]

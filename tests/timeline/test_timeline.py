@@ -146,10 +146,11 @@ def test_the_chart_zooms_and_pans(tab, pages):
     assert view(tab, lambda: tab.click("#fit")) == whole
 
 
-def test_a_failed_run_opens_at_its_violation(tab, pages):
+def test_a_failed_run_shows_its_violation(tab, pages):
     violation = data(pages.violated)["violation"]
     tab.open(pages.violated.as_uri())
     assert violation["property"] in tab.text("#property") and tab.text("#detail") == violation["detail"]
+    tab.click("#to-violation")
     assert violation["property"] in tab.text(".row.selected")
     tab.press("ArrowLeft")
     assert violation["property"] not in tab.text("#current")
@@ -157,9 +158,32 @@ def test_a_failed_run_opens_at_its_violation(tab, pages):
     assert violation["property"] in tab.text("#current")
 
 
+@pytest.mark.parametrize(("scenario", "bug", "steps"), [
+    ("mqtt/sessions-move-between-brokers", "share-drops-unacknowledged",
+     r"publishes to .* appends offset .* gives offset .* sends offset .* has not acknowledged.* completes assignment"),
+    ("transactions/late-markers", "late-marker-accepted",
+     r"while transaction #(\d+) of \w+ is Ongoing.* appends the \w+ marker of transaction #(?!\1 )"),
+    ("replication/alter-isr-with-stale-incarnation", "incarnation-read-late",
+     r"incarnation 2 catch up.* registers its incarnation ([3-9]).* retries AlterIsr [^(]* in incarnation \1.* accepts.* The ISR changes"),
+])
+def test_the_page_opens_on_the_steps_that_explain_a_planted_bug(tab, pages, scenario, bug, steps):
+    page = pages.directory / f"{bug}.html"
+    subprocess.run([pages.simulator, "timeline", SCENARIO.parents[1] / f"{scenario}.toml", "--mutant", bug, "-o", page], check=True)
+    tab.open(page.as_uri())
+    assert re.search(steps, tab.evaluate("[...document.querySelectorAll('.row span')].map(row => row.textContent).join(' ')"))
+    run = data(page)
+    first, last = run["view"]
+    times = [event["at"] for event in run["events"] if "step" in event]
+    shown = [at for at in times if first <= at <= last]
+    assert len(shown) >= 0.7 * len(times) and shown[-1] - shown[0] > 0.3 * (last - first)
+    assert (pixels(tab, "--record") > 1000) == bool(run["violation"]["records"])
+    tab.click("#show-events")
+    assert not tab.evaluate("filters.hidden")
+
+
 def test_another_partition_can_be_selected(tab, pages):
     def add(run):
-        run["partitions"].append({"name": "t9-0", "leader": [], "isr": [], "split_brain": [], "replicas": []})
+        run["partitions"].append({"name": "t9-0", "leader": [], "isr": [], "alter_isr": [], "split_brain": [], "replicas": []})
 
     tab.open(pages.edited("two.html", add).as_uri())
     tab.evaluate("(partition.value = 't9-0', partition.dispatchEvent(new Event('change')))")
@@ -181,7 +205,7 @@ def test_text_from_the_run_is_never_markup(tab, pages):
             event["text"] = ATTACK
 
     tab.open(pages.edited("poisoned.html", poison).as_uri())
-    assert tab.text("#detail") == tab.text(".row span") == ATTACK
+    assert tab.text("#detail") == ATTACK and ATTACK in tab.text(".row span")
     assert tab.evaluate("!window.attacked && !document.querySelector('img')")
 
 

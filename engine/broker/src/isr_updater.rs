@@ -7,6 +7,7 @@ use std::time::Duration;
 use highwater_partition::{AlterIsrOutcome, Partition, ReadySet, Status};
 use highwater_protocol_peer::{AlterIsr, AlterIsrErrorCode};
 use highwater_runtime::task::timeout;
+use highwater_runtime::{AlterIsrStep, Observation};
 use highwater_types::{BrokerId, IsrChange, TopicIdPartition, plant};
 
 use crate::catalog::{HostedPartition, TopicEntry};
@@ -230,11 +231,20 @@ impl IsrUpdater {
         &self,
         changes: Vec<IsrChange>,
     ) -> Option<Vec<Result<(), AlterIsrErrorCode>>> {
+        let runtime = &self.ctx.runtime;
+        for change in &changes {
+            runtime.observe(|| Observation::AlterIsr(change, AlterIsrStep::Sent));
+        }
         let requested = self.client.call(AlterIsr(changes.clone()), LIMIT);
         let responses = match requested.await {
-            Ok(Ok(responses)) if responses.len() == changes.len() => responses,
-            _ => return None,
+            Ok(Ok(responses)) if responses.len() == changes.len() => Some(responses),
+            _ => None,
         };
+        for (index, change) in changes.iter().enumerate() {
+            let step = AlterIsrStep::Completed(responses.as_ref().map(|all| all[index].is_ok()));
+            runtime.observe(|| Observation::AlterIsr(change, step));
+        }
+        let responses = responses?;
         let agreed = changes.iter().zip(&responses);
         // `Fenced`: the leadership has already ended, but that response was lost.
         let is_over = |response| matches!(response, &Ok(()) | &Err(AlterIsrErrorCode::Fenced));

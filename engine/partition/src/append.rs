@@ -6,7 +6,7 @@ use bytes::Bytes;
 use highwater_log::{Log, LogError};
 use highwater_record::{BatchFacts, Producer, StagedBatch};
 use highwater_runtime::task::oneshot;
-use highwater_runtime::{DiskError, DiskErrorKind};
+use highwater_runtime::{DiskError, DiskErrorKind, Observation};
 use highwater_types::{Offset, plant};
 
 use crate::partition::State;
@@ -144,6 +144,13 @@ impl Partition {
                 return Err(error.into());
             }
         };
+        let batch = &*batch;
+        self.runtime.observe(|| Observation::Appended {
+            partition: self.key(),
+            batch,
+            offsets: appended.base..appended.end,
+            is_duplicate: appended.duplicate,
+        });
         if appended.rolled {
             self.runtime.mark("log.rolled");
         }

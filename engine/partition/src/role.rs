@@ -15,7 +15,7 @@ use std::time::Duration;
 use highwater_log::Log;
 use highwater_metadata::PartitionState;
 use highwater_replication::{IsrState, LeaderState, ReplicaOffsets};
-use highwater_runtime::{error, warn};
+use highwater_runtime::{AlterIsrStep, Observation, error, warn};
 use highwater_types::{BrokerId, IsrChange, LeaderEpoch, Offset, ProducerId, Tier, plant};
 
 use crate::partition::State;
@@ -378,13 +378,16 @@ impl Partition {
             }
             Role::Idle | Role::Following(_) => return None,
         };
-        Some(IsrChange {
+        let change = IsrChange {
             topic: self.topic_id(),
             partition: self.name().partition,
             leader_epoch,
             partition_epoch,
             in_sync,
-        })
+        };
+        self.runtime
+            .observe(|| Observation::AlterIsr(&change, AlterIsrStep::Proposed));
+        Some(change)
     }
 
     /// Handles the outcome of the last AlterIsr request sent in leader epoch `epoch`.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use highwater_log::{AbortedTransaction, AppendError, ReadError};
 use highwater_record::{BatchFacts, StagedBatch, TransactionMarker, TransactionOutcome};
+use highwater_runtime::Observation;
 use highwater_types::{EndTransaction, Offset, ProducerIdAndEpoch, TransactionSequence, plant};
 
 use crate::partition::State;
@@ -101,6 +102,8 @@ impl Partition {
             return Err(ProduceError::NotLeader);
         }
         state.may_append(Acks::All)?;
+        self.runtime
+            .observe(|| Observation::Marker(self.key(), end));
         let (producer, sequence) = (end.producer.id, end.sequence);
         let is_from_coordinator = sequence.number != u64::MAX;
         let is_late = is_from_coordinator && state.verifications.is_superseded(producer, sequence);

@@ -20,6 +20,7 @@ mod lru_cache;
 pub mod metrics;
 mod net;
 mod objects;
+mod observation;
 mod once_signal;
 mod runtime;
 mod share_monitor;
@@ -40,6 +41,7 @@ pub use net::{Listener, ListenerBackend, Net, NetBackend, NetError, NetFuture};
 pub use objects::{
     ObjectError, ObjectErrorKind, ObjectFuture, Objects, ObjectsBackend, ObjectsConfig,
 };
+pub use observation::{AlterIsrStep, MqttStep, Observation, ShareMember, ShareState};
 pub use once_signal::OnceSignal;
 pub use runtime::{Pool, Runtime, RuntimeBackend};
 pub use share_monitor::ShareMonitor;

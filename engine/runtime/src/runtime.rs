@@ -8,7 +8,7 @@ use std::time::Duration;
 use highwater_types::{BrokerId, Principal};
 
 use crate::task::LocalBoxFuture;
-use crate::{Disk, Kv, KvError, Lock, LogEvent, Net};
+use crate::{Disk, Kv, KvError, Lock, LogEvent, Net, Observation};
 
 /// Network, disk, clocks, randomness and tasks. Cloning is cheap; clones share all state. The
 /// methods of [`RuntimeBackend`] are available through `Deref`.
@@ -22,6 +22,8 @@ struct Shared<B: ?Sized> {
     net: Net,
     /// A copy of [`RuntimeBackend::is_simulated`], so that a test hook costs no call in production.
     is_simulated: bool,
+    /// A copy of [`RuntimeBackend::is_observed`].
+    is_observed: bool,
     backend: B,
 }
 
@@ -46,6 +48,7 @@ impl Runtime {
             disk,
             net,
             is_simulated: backend.is_simulated(),
+            is_observed: backend.is_observed(),
             backend,
         }))
     }
@@ -107,6 +110,15 @@ impl Runtime {
     pub fn mark(&self, event: &'static str) {
         if self.0.is_simulated {
             self.on_mark(event);
+        }
+    }
+
+    /// Reports a step for the timeline of a simulated run. `observation` is called only if the run is
+    /// recorded, so it must have no side effects.
+    #[inline]
+    pub fn observe<'a>(&self, observation: impl FnOnce() -> Observation<'a>) {
+        if self.0.is_observed {
+            self.on_observation(observation());
         }
     }
 }
@@ -217,4 +229,12 @@ pub trait RuntimeBackend: Send + Sync + 'static {
 
     /// Implements [`Runtime::mark`] in a simulated runtime.
     fn on_mark(&self, _event: &'static str) {}
+
+    /// Whether the run is recorded for a timeline. It is read once, by [`Runtime::new`].
+    fn is_observed(&self) -> bool {
+        false
+    }
+
+    /// Implements [`Runtime::observe`]. The caller may hold any lock of the broker.
+    fn on_observation(&self, _observation: Observation<'_>) {}
 }

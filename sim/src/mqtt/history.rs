@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_protocol_mqtt::QoS;
+use highwater_timeline::text::joined;
+use highwater_timeline::{Actor, Subject};
 
 use super::check::presence_records::PresenceLog;
 use crate::history::{MQTT_TOPIC, ReadRecord, TopicPartition};
@@ -202,4 +204,43 @@ impl std::fmt::Display for Message {
 /// What distinguishes a message from all others.
 fn identity<'a>(topic: &'a [u8], payload: &'a [u8]) -> &'a [u8] {
     if payload.is_empty() { topic } else { payload }
+}
+
+impl From<&Message> for Subject {
+    fn from(message: &Message) -> Self {
+        Self::from(message.place).value(identity(message.topic.as_bytes(), &message.payload))
+    }
+}
+
+impl From<&Connection> for Subject {
+    fn from(connection: &Connection) -> Self {
+        Actor::Session(connection.client_id.clone()).into()
+    }
+}
+
+impl std::fmt::Display for MessageProperties {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let user = self
+            .user
+            .iter()
+            .map(|(name, value)| format!("user property {name}={value}"));
+        let others = [
+            self.content_type
+                .as_ref()
+                .map(|it| format!("content type {it}")),
+            self.response_topic
+                .as_ref()
+                .map(|it| format!("response topic {it}")),
+            self.correlation_data
+                .as_ref()
+                .map(|it| format!("correlation data {}", it.escape_ascii())),
+            self.payload_format.map(|it| format!("payload format {it}")),
+            self.expiry_s.map(|it| format!("expiry {it} s")),
+        ];
+        write!(
+            f,
+            "the properties [{}]",
+            joined(user.chain(others.into_iter().flatten()))
+        )
+    }
 }

@@ -121,7 +121,8 @@ pub(super) fn arm(workload: &Rc<Workload>, index: usize, plan: &MarkFault, nodes
         };
         plan.mark = Some(mark.to_owned());
         trace_fault(&workload, format!("broker {node}: {plan}"));
-        (workload.trace).record(|recording| recording.add_machine_fault(node, &plan.fault));
+        (workload.trace)
+            .record(|recording| crate::timeline::add_machine_fault(recording, node, &plan.fault));
         workload.faults.count_effective(plan.kind());
         // Clients may have seen their connections close before this task runs.
         let index = workload.history.borrow_mut().begin_fault(began);

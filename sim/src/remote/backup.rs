@@ -196,7 +196,7 @@ impl Backup {
             if found != Some((read.key.as_deref(), read.value.as_deref(), read.timestamp))
                 && !evidence.excuses(evidence.offset_exemption(place, read.offset))
             {
-                return Err(self.failure(COMPLETE, format!("{place} lacks {read:?}")));
+                return Err(self.failure(COMPLETE, format!("{place} lacks {read}")));
             }
         }
         Ok(())

@@ -90,7 +90,14 @@ impl StoreWatch {
                 self.tiers.insert(key, tier.log.clone()).unwrap_or_default(),
             );
             if new.start < old.start || new.end < old.end {
-                let what = format!("{}: {new:?} after {old:?}", truth.partition_name(key));
+                let what = format!(
+                    "the tier of {} went from the offsets {}..{} to {}..{}",
+                    truth.partition_name(key),
+                    old.start,
+                    old.end,
+                    new.start,
+                    new.end
+                );
                 return Err(Failure::safety(
                     "tier monotonicity: its start and its end never decrease",
                     what,
@@ -315,7 +322,10 @@ fn check_leader(
     };
     Err(Failure::safety(
         property,
-        format!("{name} on broker {node} has {local:?}; the tier ends at {end} in epoch {epoch:?}"),
+        format!(
+            "{name} on broker {node} has the offsets {}..{}; the tier ends at {end} in epoch {epoch:?}",
+            local.start, local.end
+        ),
     ))
 }
 

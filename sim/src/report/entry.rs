@@ -3,6 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
+use highwater_timeline::EventKind;
+use highwater_timeline::text::without_fields;
 use serde_json::{Value, json};
 
 use super::plain::plain;
@@ -59,6 +61,20 @@ impl Entry {
         })
     }
 
+    /// Converts an election, an ISR change or a step of an AlterIsr request, which only a timeline has.
+    pub fn of_metadata(event: &highwater_timeline::Event) -> Option<Self> {
+        let partition = event.partition.as_ref()?;
+        matches!(
+            event.kind,
+            EventKind::Election | EventKind::Isr | EventKind::AlterIsr
+        )
+        .then(|| Self {
+            at: Duration::from_micros(event.at),
+            source: "metadata".to_owned(),
+            text: format!("{partition}: {}", event.text),
+        })
+    }
+
     /// Whether `word` is the source, the source without its number, or a whole word of the text. The
     /// [`SOURCES`] are not searched for in the text. A partition also matches the changes of its topic.
     pub fn matches(&self, word: &str) -> bool {
@@ -106,20 +122,8 @@ impl fmt::Display for Entry {
     }
 }
 
-/// Removes the trailing `key=value` fields of a broker's log line, which repeat its message.
-fn without_fields(mut line: &str) -> &str {
-    let is_field = |word: &str| {
-        let key = word.split_once('=').map(|(key, _)| key);
-        key.is_some_and(|key| ["broker", "topic", "partition", "epoch"].contains(&key))
-    };
-    while let Some((before, _)) = line.rsplit_once(' ').filter(|(_, last)| is_field(last)) {
-        line = before;
-    }
-    line
-}
-
 /// The first partition name in `text`, such as `t0-2` or `__consumer_offsets-1`.
-pub(super) fn partition_in(text: &str) -> Option<&str> {
+fn partition_in(text: &str) -> Option<&str> {
     let words = text.split(|c: char| !c.is_alphanumeric() && !"-_.".contains(c));
     words.map(|word| word.trim_end_matches('.')).find(|word| {
         let Some((topic, index)) = word.rsplit_once('-') else {

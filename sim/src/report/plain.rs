@@ -1,9 +1,9 @@
 //! Rewrites the `Debug` output inside a message as plain text.
 //!
-//! Checkers, clients and the engine's assertions print their values with `{:?}`, which is exact and
-//! is what `--trace` shows. A report drops the Rust syntax and names Kafka's error codes.
+//! Checkers write sentences, but the engine's assertions and some trace lines print values with
+//! `{:?}`. A report drops the Rust syntax, rounds times and names Kafka's error codes.
 
-use kafka_protocol::ResponseError;
+use highwater_timeline::text::error_name;
 
 use crate::history::topic_name;
 
@@ -25,6 +25,14 @@ pub fn plain(text: &str) -> String {
         rest = &rest[len..];
     }
     out
+}
+
+/// Whether `text` has the `Debug` output of a struct, such as `Batch { base: 1 }`.
+pub fn has_struct_dump(text: &str) -> bool {
+    let words: Vec<&str> = text.split(' ').collect();
+    words
+        .windows(3)
+        .any(|it| it[0].contains(char::is_uppercase) && it[1] == "{" && it[2].ends_with(':'))
 }
 
 /// A replacement, and the length in bytes of the text that it replaces.
@@ -67,12 +75,9 @@ fn error_code(text: &str) -> Rewrite {
     let rest = text.strip_prefix("error ")?;
     let digits = rest.bytes().take_while(u8::is_ascii_digit).count();
     let code: i16 = rest[..digits].parse().ok()?;
-    let named = match ResponseError::try_from_code(code) {
-        None => "no error".to_owned(),
-        Some(error) => {
-            let name = words(&format!("{error:?}")).replace(' ', "_");
-            format!("error {code} ({})", name.to_uppercase())
-        }
+    let named = match code {
+        0 => "no error".to_owned(),
+        _ => format!("error {code} ({})", error_name(code)),
     };
     Some((named, text.len() - rest.len() + digits))
 }
@@ -183,6 +188,12 @@ mod tests {
         for (text, expected) in cases {
             assert_eq!(plain(text), expected);
         }
+    }
+
+    #[test]
+    fn a_struct_dump_is_recognized() {
+        assert!(has_struct_dump("got [Batch { base: 1 }]"));
+        assert!(!has_struct_dump("packet ids {1, 2}: too many"));
     }
 
     #[test]

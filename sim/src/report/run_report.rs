@@ -1,25 +1,24 @@
 //! The report of one run: the verdict, the faults and, after a violation, the events around it.
 
-use std::collections::BTreeSet;
+use std::cell::OnceCell;
 use std::fmt;
 use std::time::Duration;
 
+use highwater_timeline::Timeline;
 use serde_json::{Value, json};
 
-use super::entry::{Entry, partition_in};
+use super::entry::Entry;
 use super::plain::plain;
 use crate::history::Failure;
 use crate::mutant::Mutant;
 use crate::nemesis::HEALING;
 use crate::plan::{Plan, counted};
-use crate::run::Outcome;
+use crate::run::{Outcome, TERMINATION};
+use crate::timeline;
 use crate::trace::Event;
 
-/// Number of state changes (faults, log lines, metadata) shown before and after a bad moment.
-const CHANGES_SHOWN: usize = 14;
-
-/// Number of client events shown before a bad moment.
-const REQUESTS_SHOWN: usize = 4;
+/// How many of its last events are shown of a run that cannot be repeated.
+const LAST_EVENTS: usize = 20;
 
 /// How far before a bad moment the suggested `replay --from` starts.
 const REPLAY_LEAD: Duration = Duration::from_secs(1);
@@ -77,6 +76,7 @@ pub struct RunReport<'a> {
     origin: &'a Origin,
     plan: &'a Plan,
     outcome: &'a Outcome,
+    timeline: OnceCell<Option<Timeline>>,
 }
 
 impl<'a> RunReport<'a> {
@@ -86,6 +86,7 @@ impl<'a> RunReport<'a> {
             origin,
             plan,
             outcome,
+            timeline: OnceCell::new(),
         }
     }
 
@@ -98,9 +99,9 @@ impl<'a> RunReport<'a> {
                 "kind": kind(failure),
                 "property": failure.property,
                 "detail": plain(&failure.detail),
-                "partition": partition_in(&failure.detail),
+                "partition": self.partition(),
                 "detected_s": outcome.last_event().as_secs_f64(),
-                "events": list(self.around(failure)),
+                "events": list(self.events()),
             })
         });
         json!({
@@ -125,62 +126,53 @@ impl<'a> RunReport<'a> {
         faults.filter_map(Entry::of).collect()
     }
 
-    /// The first bad moment that is known.
-    fn moment(&self, failure: &Failure) -> Duration {
-        failure.since.unwrap_or(self.outcome.last_event())
+    /// The timeline of a failed run, from a second run that is recorded. `None` if that has another
+    /// trace, as after a hang.
+    fn timeline(&self) -> Option<&Timeline> {
+        let timeline = self.timeline.get_or_init(|| {
+            self.outcome
+                .failure
+                .as_ref()
+                .filter(|failure| failure.property != TERMINATION)?;
+            let (again, timeline) = timeline::record(self.plan.clone(), self.origin.mutant);
+            (again.hash == self.outcome.hash).then_some(timeline)
+        });
+        timeline.as_ref()
     }
 
-    /// The events around the first bad moment that concern the partition of `failure`. A state
-    /// change that names no partition or topic concerns all of them.
-    fn around(&self, failure: &Failure) -> Vec<Entry> {
-        let partition = partition_in(&failure.detail);
-        let started = self.outcome.clients_started().unwrap_or_default();
-        let log = self.outcome.log.iter().filter(|(at, _)| *at >= started);
-        let is_change = |entry: &Entry| {
-            ["fault", "broker", "disk", "metadata", "quorum", "run"].contains(&entry.kind())
+    /// The partition that the violation concerns most.
+    fn partition(&self) -> Option<&String> {
+        self.timeline()?.violation.as_ref()?.partitions.first()
+    }
+
+    /// The events that explain the violation, with the numbers of the steps in place of a source.
+    fn events(&self) -> Vec<Entry> {
+        let Some(timeline) = self.timeline() else {
+            let log = &self.outcome.log;
+            return log[log.len().saturating_sub(LAST_EVENTS)..]
+                .iter()
+                .filter_map(Entry::of)
+                .collect();
         };
-        let is_relevant = |entry: &Entry| match (partition, entry.kind()) {
-            (_, "mark") | (Some(_), "quorum") => false,
-            _ if entry.text.starts_with("DEBUG") => false,
-            (None, _) | (_, "fault" | "network") => true,
-            (Some(name), _) => {
-                let is_elsewhere = partition_in(&entry.text).or(entry.changed_topic());
-                entry.matches(name) || is_change(entry) && is_elsewhere.is_none()
-            }
+        let entry = |event: &highwater_timeline::Event| Entry {
+            at: Duration::from_millis(event.at / 1_000),
+            source: event
+                .step
+                .map(|step| format!("({step})"))
+                .unwrap_or_default(),
+            text: match &event.partition {
+                Some(name) if Some(name) != self.partition() && !event.text.contains(name) => {
+                    format!("{name}: {}", event.text)
+                }
+                _ => event.text.clone(),
+            },
         };
-        // Retries until a timeout would hide how a liveness violation began.
-        let last_fault = self.faults().last().map_or(started, |fault| fault.at);
-        let mut seen = BTreeSet::new();
-        let is_new = |entry: &Entry| {
-            let is_retry = entry.kind() == "disk" || failure.liveness && entry.at >= last_fault;
-            !is_retry || seen.insert((entry.source.clone(), entry.text.clone()))
-        };
-        let entries = log.filter_map(Entry::of).filter(is_relevant);
-        let entries = entries.filter(is_new).enumerate();
-        let (changes, requests): (Vec<_>, Vec<_>) = entries.partition(|(_, one)| is_change(one));
-        let moment = self.moment(failure);
-        let window = |all: &[(usize, Entry)], before: usize, after: usize| {
-            let split = all.partition_point(|(_, entry)| entry.at <= moment);
-            all[split.saturating_sub(before)..all.len().min(split + after)].to_vec()
-        };
-        let mut shown = match failure.since {
-            // The cause lies between the broken promise and its detection.
-            Some(_) => {
-                let last =
-                    |all: &[(usize, Entry)], count| all[all.len().saturating_sub(count)..].to_vec();
-                let after = window(&changes, REQUESTS_SHOWN, CHANGES_SHOWN);
-                let detection = [
-                    last(&changes, CHANGES_SHOWN / 2),
-                    last(&requests, REQUESTS_SHOWN),
-                ];
-                [after, detection.concat()].concat()
-            }
-            None => window(&changes, CHANGES_SHOWN, 0),
-        };
-        shown.extend(window(&requests, REQUESTS_SHOWN, 0));
-        shown.sort_by_key(|(nth, _)| *nth);
-        shown.dedup_by_key(|(nth, _)| *nth);
-        shown.into_iter().map(|(_, entry)| entry).collect()
+        timeline
+            .events
+            .iter()
+            .filter(|event| event.is_reported)
+            .map(entry)
+            .collect()
     }
 
     fn write_setup(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -203,23 +195,20 @@ impl<'a> RunReport<'a> {
     }
 
     fn write_events(&self, f: &mut fmt::Formatter<'_>, failure: &Failure) -> fmt::Result {
-        let partition = partition_in(&failure.detail);
-        let moment = self.moment(failure);
+        let partition = self.partition();
+        let moment = failure.since.unwrap_or(self.outcome.last_event());
         let of = partition.map_or(String::new(), |name| format!(" of {name}"));
-        let (when, and) = match failure.since {
-            Some(_) => ("around", " and before the violation"),
-            None => ("before", ""),
-        };
-        let at = moment.as_secs_f64();
-        write!(f, "\n\nSelected events{of} {when} {at:.3} s{and}:")?;
-        for entry in self.around(failure) {
-            write!(f, "\n{entry}")?;
+        write!(f, "\n\nEvents{of} (the numbers are those on the timeline):")?;
+        for Entry { at, source, text } in self.events() {
+            write!(f, "\n{:>9.3}  {source:>4}  {text}", at.as_secs_f64())?;
         }
         let replay = self.origin.command("replay");
         let only = partition.map_or(String::new(), |name| format!(" --only {name},fault"));
         let from = moment.saturating_sub(REPLAY_LEAD).as_secs_f64();
         write!(f, "\n\nReplay: {replay}")?;
         write!(f, "\nEvents: {replay}{only} --from {from:.1}")?;
+        write!(f, "\nTimeline: {}", self.origin.command("timeline"))?;
+        write!(f, "\nExplain: {}", self.origin.command("explain"))?;
         write!(f, "\nShrink: {}", self.origin.command("shrink"))
     }
 }

@@ -3,10 +3,9 @@
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
+use highwater_timeline::{Micros, Timeline, seconds};
 
-use super::model::Timeline;
 use super::record;
-use super::series::{Micros, seconds};
 use crate::mutant::Mutant;
 use crate::output::line;
 use crate::plan::Plan;
@@ -37,7 +36,7 @@ pub struct TimelineArgs {
     /// The partition to show, such as t0-1 [default: the violated one, or else the most eventful].
     #[arg(long, value_name = "NAME")]
     partition: Option<String>,
-    /// Show the run from this virtual time on, such as 7.5s.
+    /// Show the run from this virtual time on, such as 7.5s [default: the steps of the violation].
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     from: Option<Micros>,
     /// Show the run up to this virtual time.
@@ -111,6 +110,9 @@ impl TimelineArgs {
                     names.join(", ")
                 )
             })?;
+        }
+        if self.from.is_none() && self.until.is_none() {
+            return Ok(());
         }
         let (start, end) = (timeline.start, timeline.end);
         let from = self.from.unwrap_or(start).max(start);

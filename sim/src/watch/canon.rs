@@ -49,7 +49,10 @@ impl MetadataHistory {
         if before.is_some_and(|before| before.incarnation == start && before.index > index) {
             return Err(Failure::safety(
                 "metadata monotonicity: the applied index never decreases within an incarnation",
-                format!("{now:?} after {before:?}"),
+                format!(
+                    "broker {node} is at index {index}, after {}",
+                    before.map_or(0, |it| it.index)
+                ),
             ));
         }
         let state = state();

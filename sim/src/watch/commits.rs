@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use highwater_timeline::Subject;
 use highwater_types::TopicIdPartition;
 
 use super::{Batch, Cursor, RecordSummary, Replica, read_batches};
@@ -37,7 +38,7 @@ impl Commits {
         is_compacted: bool,
     ) -> Result<Vec<Batch>, Failure> {
         let (node, key) = (replica.node.number(), replica.key);
-        let start = replica.node.disk().incarnation();
+        let start = replica.incarnation;
         let reported = (replica.partition).with_log(|log| log.pending_compaction().end().0);
         let rewritten_end = self.rewritten_ends.entry((node, key)).or_default();
         *rewritten_end = reported.max(*rewritten_end);
@@ -66,7 +67,10 @@ impl Commits {
                 for (record, _) in RecordSummary::all(stored) {
                     let (other, whose) = *records.entry(record.offset).or_insert((record, node));
                     if other != record {
-                        conflict.get_or_insert(format!("{record:?}, broker {whose} had {other:?}"));
+                        conflict.get_or_insert((
+                            record.offset,
+                            format!("{record}, but broker {whose} had {other}"),
+                        ));
                     }
                 }
                 if batch.base < rewritten_end {
@@ -78,20 +82,24 @@ impl Commits {
             match other.map(|(_, other)| *other) {
                 Some((other, _)) if other == batch => {}
                 Some((other, whose)) if other.base < batch.end => {
-                    conflict.get_or_insert(format!("{batch}, but broker {whose} had {other}"));
+                    conflict.get_or_insert((
+                        batch.base.max(other.base),
+                        format!("{batch}, but broker {whose} had {other}"),
+                    ));
                 }
                 _ => drop(known.insert(batch.end, (batch, node))),
             }
         });
         let end = self.ends.entry(key).or_default();
         *end = batches.last().map_or(0, |batch| batch.end).max(*end);
-        let Some(conflict) = conflict else {
+        let Some((offset, conflict)) = conflict else {
             return Ok(batches);
         };
         Err(Failure::safety(
             "log matching: a committed offset has the same epoch and content on every replica",
             format!("{dir}: broker {node} has {conflict}"),
-        ))
+        )
+        .about(Subject::from(replica).offset(offset)))
     }
 
     /// The highest committed end offset observed for the partition.

@@ -32,11 +32,9 @@ pub fn check(truth: &MetadataState, replica: &Replica<'_>) -> Result<(), Failure
     Err(Failure::safety(
         "maximal ISR: the leader waits for every member of the ISR",
         format!(
-            "{} on broker {me} in epoch {} does not wait for broker {member}: {state:?}",
-            replica.partition.name(),
-            replica.epoch
+            "{} on broker {me} in epoch {} does not wait for broker {member}, although the metadata has {}", replica.partition.name(), replica.epoch, super::describe_partition(state)
         ),
-    ))
+    ).about(replica))
 }
 
 /// Finds an ISR member that the leader does not wait for.

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use highwater_metadata::MetadataState;
+use highwater_timeline::Subject;
 use highwater_types::{LeaderEpoch, Offset, TopicIdPartition};
 
 use super::{Batch, Replica};
@@ -29,13 +30,14 @@ impl Epochs {
     /// # Errors
     /// The replica knew a newer epoch before, and its broker did not restart since.
     pub fn check_replica(&mut self, replica: &Replica<'_>) -> Result<(), Failure> {
-        let (node, start) = (replica.node.number(), replica.node.disk().incarnation());
+        let (node, start) = (replica.node.number(), replica.incarnation);
         let (key, now) = (replica.key, replica.epoch);
         match self.known.insert((node, key), (start, now)) {
             Some((same, before)) if same == start && now < before => Err(Failure::safety(
                 "leader epoch monotonicity: the epoch never decreases within an incarnation",
                 format!("{replica} after {before}"),
-            )),
+            )
+            .about(replica)),
             _ => Ok(()),
         }
     }
@@ -59,7 +61,8 @@ impl Epochs {
             if let Some(why) = contradiction(before, *batch, listed) {
                 let property =
                     "epoch cache consistency: batch epochs never decrease and match the cache";
-                return Err(Failure::safety(property, format!("{replica}: {why}")));
+                return Err(Failure::safety(property, format!("{replica}: {why}"))
+                    .about(Subject::from(replica).offset(batch.base)));
             }
         }
         Ok(())
@@ -79,7 +82,10 @@ impl Epochs {
                 if before.is_some_and(|before| now.0 < before.0 || now.1 < before.1) {
                     return Err(Failure::safety(
                         "epoch monotonicity: the epochs in the metadata never decrease",
-                        format!("{}-{partition}: {before:?}, then {state:?}", topic.name),
+                        format!(
+                            "{}-{partition}: the leader and partition epochs went from {before:?} to {now:?}",
+                            topic.name
+                        ),
                     ));
                 }
             }
@@ -104,10 +110,10 @@ fn contradiction(
     // After a broker restart the log is reread from its start, so an older batch may follow.
     let before = before.filter(|before| before.end <= batch.base && batch.epoch < before.epoch);
     if let Some(before) = before {
-        return Some(format!("{batch:?} follows {before:?}"));
+        return Some(format!("{batch} follow {before}"));
     }
     let is_listed = listed == Some(LeaderEpoch(batch.epoch));
-    (!is_listed).then(|| format!("{batch:?} has epoch {listed:?} in the epoch cache"))
+    (!is_listed).then(|| format!("{batch} have epoch {listed:?} in the epoch cache"))
 }
 
 #[cfg(test)]

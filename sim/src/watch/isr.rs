@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use highwater_metadata::MetadataState;
+use highwater_timeline::Subject;
 use highwater_types::{BrokerId, TopicId, TopicIdPartition};
 
 use super::Replica;
@@ -38,7 +39,7 @@ impl InSync {
     /// Records the progress of `replica`.
     pub fn observe(&mut self, replica: &Replica<'_>) {
         let TopicIdPartition { topic, partition } = replica.key;
-        let incarnation = replica.node.disk().incarnation();
+        let incarnation = replica.incarnation;
         let place = (replica.node.number(), topic, partition);
         let before = self.progress.get(&place);
         let was_proven =
@@ -111,6 +112,9 @@ impl InSync {
                                  ISR {:?}, ELR {:?}",
                                 topic.name, state.in_sync, state.eligible
                             ),
+                        )
+                        .about(
+                            Subject::default().partition(format!("{}-{partition}", topic.name)),
                         ));
                     }
                 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use highwater_partition::Partition;
 use highwater_record::{BatchKind, Flags, FrameView, StoredBatch, TransactionOutcome};
+use highwater_timeline::text::joined;
 use highwater_types::ProducerId;
 
 use super::{Cursor, read_batches};
@@ -131,7 +132,24 @@ impl KeyIndex {
                 newest.filter(|record| !record.is_tombstone && record.offset >= start)
             });
             let key = key.escape_ascii();
-            (one != other).then(|| format!("key {key} has {one:?} and {other:?}"))
+            (one != other).then(|| format!("key {key} has {} and {}", joined(one), joined(other)))
         })
+    }
+}
+
+impl std::fmt::Display for RecordSummary {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self {
+            offset, epoch, crc, ..
+        } = self;
+        let kind = if self.is_tombstone {
+            "tombstone"
+        } else {
+            "record"
+        };
+        write!(
+            f,
+            "a {kind} at offset {offset} in epoch {epoch} (checksum {crc:08x})"
+        )
     }
 }

@@ -91,7 +91,9 @@ impl Lags {
                         lag.as_millis(),
                     );
                     let property = "ISR shrink: a follower that stays behind leaves the ISR";
-                    return Err(Failure::liveness(property, what).since(milestone.at));
+                    return Err(Failure::liveness(property, what)
+                        .about(place)
+                        .since(milestone.at));
                 }
             }
         }

@@ -41,7 +41,7 @@ impl Leaders {
             return Ok(());
         };
         let high_watermark = replica.offsets.high_watermark;
-        let (node, incarnation) = (replica.node.number(), replica.node.disk().incarnation());
+        let (node, incarnation) = (replica.node.number(), replica.incarnation);
         if let Some(place) = replica.topic_partition {
             workload.cluster.record_leader(place, node);
             let mut history = workload.history.borrow_mut();
@@ -66,7 +66,8 @@ impl Leaders {
                     "{name} in epoch {epoch}: broker {other} (incarnation {start}) and \
                      broker {node} (incarnation {incarnation})"
                 ),
-            ));
+            )
+            .about(replica));
         }
         let is_losing = |place| !super::must_be_durable(workload, place);
         let is_losing = replica.topic_partition.is_some_and(is_losing);
@@ -75,7 +76,8 @@ impl Leaders {
             return Err(Failure::safety(
                 "high watermark monotonicity: it never decreases on a leader within an epoch",
                 format!("{name} on broker {node} in epoch {epoch}: {now} after {before}"),
-            ));
+            )
+            .about(replica));
         }
         // The loss may show only when the log is reopened, after the fault has ended.
         known.high_watermark = if is_losing { 0 } else { high_watermark };
@@ -84,7 +86,8 @@ impl Leaders {
             return Err(Failure::safety(
                 "epoch cache consistency: a leader's latest cached epoch is its leader epoch",
                 format!("{name} on broker {node} leads in epoch {epoch}, cached epoch {newest:?}"),
-            ));
+            )
+            .about(replica));
         }
         Ok(())
     }

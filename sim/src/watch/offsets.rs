@@ -42,8 +42,20 @@ pub fn check(replica: &Replica<'_>) -> Result<(), Failure> {
     let (name, node) = (replica.partition.name(), replica.node.number());
     Err(Failure::safety(
         "offset ordering: log start offset <= high watermark <= log end offset",
-        format!("{name} on broker {node}: {:?}", replica.offsets),
-    ))
+        format!("{name} on broker {node} has {}", replica.offsets),
+    )
+    .about(replica))
+}
+
+impl std::fmt::Display for OffsetSnapshot {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            f,
+            "the log start offset {} (served from {}), the LSO {}, the high watermark {} \
+             and the log end offset {}",
+            self.log_start, self.start, self.last_stable, self.high_watermark, self.end
+        )
+    }
 }
 
 #[cfg(test)]

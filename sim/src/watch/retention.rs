@@ -110,7 +110,7 @@ impl Retention {
                 return Err(Failure::safety(
                     "no early deletion: only what DeleteRecords or a retention limit covers is deleted",
                     format!("{place} starts at offset {start} on broker {node}, but {why}"),
-                ));
+                ).about(place.at(start - 1)));
             }
             deletable.unanswered -= 1;
         }

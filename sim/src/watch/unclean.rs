@@ -34,7 +34,8 @@ pub fn check(workload: &Workload, truth: &MetadataState) -> Result<(), Failure> 
                     "{place} had an unclean election in leader epoch {}",
                     state.unclean
                 ),
-            ));
+            )
+            .about(place));
         }
         workload.marks.add("workload.unclean-election");
         let mut history = workload.history.borrow_mut();

@@ -79,11 +79,7 @@ pub(crate) async fn await_end(workload: &Workload) -> Result<(), Failure> {
     if !is_busy() {
         return Ok(());
     }
-    let state = workload.cluster.latest_metadata();
-    let what = format!(
-        "{:?}, {FINISH_LIMIT:?} after the last fault",
-        state.as_ref().and_then(|it| it.rebalance())
-    );
+    let what = format!("the rebalance is still running {FINISH_LIMIT:?} after the last fault");
     let stuck = Failure::liveness("rebalance: it finishes after the faults end", what);
     Err(workload.first_violation().unwrap_or(stuck))
 }

@@ -14,7 +14,6 @@ use super::records::{ProducerSequence, encode};
 use super::route::Router;
 use crate::exec;
 use crate::history::{SentRecord, TopicPartition};
-use crate::timeline::ProduceResult;
 
 /// The `acks` setting of a Produce request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,17 +69,6 @@ impl SingleProducer {
         let left_out = || ClientError::Malformed(format!("Produce response omits {place}"));
         let part = part.ok_or_else(left_out)?;
         self.route.on_partition_error(place, part.error_code);
-        self.workload.trace.record(|recording| {
-            recording.add_produce(ProduceResult {
-                client: "probe".to_owned(),
-                place,
-                leader: (!self.workload.plan.forwards).then_some(broker),
-                acks_all: asks == Acks::All,
-                code: part.error_code,
-                base_offset: part.base_offset,
-                record_count: 1,
-            });
-        });
         let mut history = self.workload.history.borrow_mut();
         match part.error_code {
             0 => history.ack(place, index, Some(part.base_offset), exec::now()),

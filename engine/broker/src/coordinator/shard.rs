@@ -17,7 +17,7 @@ use std::time::Duration;
 use highwater_coordinator::machine::{AppendId, Effect, Loader, Machine, Now, Signal, Token};
 use highwater_partition::{Ack, Partition};
 use highwater_runtime::task::{oneshot, timeout};
-use highwater_runtime::{Lock, LogLimiter, Runtime, ShareMonitor, error};
+use highwater_runtime::{Lock, LogLimiter, Observation, Runtime, ShareMonitor, error};
 use highwater_types::LeaderEpoch;
 
 use super::{CoordinatorError, EventOf, Service};
@@ -247,7 +247,10 @@ impl<S: Service> Shard<S> {
         while let Some(event) = next
             && let Phase::Ready(machine) = &mut state.phase
         {
+            let (runtime, key) = (&self.runtime, || self.partition.key());
+            runtime.observe(|| Observation::CoordinatorInput(key(), &event));
             machine.handle(self.now(), event, &mut effects);
+            runtime.observe(|| Observation::CoordinatorOutput(key(), &*machine, &effects));
             self.service.collect_counts(machine);
             for effect in effects.drain(..) {
                 match effect {

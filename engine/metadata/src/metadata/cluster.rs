@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 
-use highwater_runtime::{error, warn};
+use highwater_runtime::{AlterIsrStep, Observation, error, warn};
 use highwater_types::{
     BrokerId, IsrChange, LogEndReport, SealedReport, TopicId, TopicIdPartition, UnsupportedLevel,
     plant,
@@ -334,6 +334,10 @@ impl Metadata {
     ) -> Result<PerItem<AlterIsrError>, CommitError<Infallible>> {
         self.run_each(changes, |state, change, rulers| {
             let decided = state.alter_isr(sender, change, rulers);
+            let step = AlterIsrStep::Decided(sender, decided.as_ref().err().map(|why| why as _));
+            self.shared
+                .runtime
+                .observe(|| Observation::AlterIsr(change, step));
             if decided == Err(AlterIsrError::Outdated) {
                 // A duplicate or stale request: nothing changes.
                 self.shared.runtime.mark("isr.stale-request");

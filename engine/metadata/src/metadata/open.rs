@@ -103,6 +103,7 @@ impl Metadata {
             broker,
             supported,
             Arc::clone(&changes),
+            Some(runtime.clone()),
         ));
         let found = Quorum::<MetadataStateMachine>::exists(&runtime)?;
         let begin = if found {

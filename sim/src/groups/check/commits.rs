@@ -1,6 +1,8 @@
 //! Offset commit durability: a group's committed offset is the last acknowledged commit or a later
 //! one.
 
+use highwater_timeline::Actor;
+
 use crate::check::CheckInput;
 use crate::exemption::Exemption;
 use crate::history::{Failure, Outcome};
@@ -29,8 +31,12 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
         {
             return Err(Failure::safety(
                 "offset commit durability: an acknowledged commit is never lost",
-                format!("group {group}, {place}: {found}, allowed {allowed:?}"),
-            ));
+                format!(
+                    "group {group} has offset {found} for {place}, instead of one of {allowed:?}"
+                ),
+            )
+            .about(Actor::Group(group.to_owned()))
+            .about(*place));
         }
     }
     Ok(())

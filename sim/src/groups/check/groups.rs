@@ -3,16 +3,20 @@
 
 use std::time::Duration;
 
+use highwater_timeline::Actor;
+
 use crate::check::CheckInput;
+use crate::groups::clients::group::GROUP;
+use crate::groups::plan::CONSUMER_GROUP;
 use crate::history::{Failure, GroupCommit, GroupHistory, Outcome};
 
 /// Checks every OffsetFetch result of every partition.
 pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
-    check_group(&evidence.history.group)?;
-    check_group(&evidence.history.consumer_group)
+    check_group(GROUP, &evidence.history.group)?;
+    check_group(CONSUMER_GROUP, &evidence.history.consumer_group)
 }
 
-fn check_group(group: &GroupHistory) -> Result<(), Failure> {
+fn check_group(name: &str, group: &GroupHistory) -> Result<(), Failure> {
     for (place, reads) in &group.reads {
         let commits = group.commits.get(place).map_or(&[][..], Vec::as_slice);
         for read in reads {
@@ -20,13 +24,23 @@ fn check_group(group: &GroupHistory) -> Result<(), Failure> {
             let broken = |why: String| {
                 Err(Failure::safety(
                     "offset linearizability: OffsetFetch returns the latest or a concurrent commit",
-                    format!("{place}: {read:?}: {why}"),
-                ))
+                    format!(
+                        "OffsetFetch returned offset {} for {place} at {:.3?}, but {why}",
+                        read.offset, read.ended
+                    ),
+                )
+                .about(Actor::Group(name.to_owned()))
+                .about(*place)
+                .since(read.ended))
             };
             // The time by which the returned commit had certainly taken effect.
             let since = match found {
-                Some(commit) if commit.rejected => return broken(format!("{commit:?}")),
-                Some(commit) if commit.sent > read.ended => return broken(format!("{commit:?}")),
+                Some(commit) if commit.rejected => {
+                    return broken("that commit was rejected".to_owned());
+                }
+                Some(commit) if commit.sent > read.ended => {
+                    return broken(format!("that commit was sent at {:.3?}", commit.sent));
+                }
                 Some(commit) => {
                     let seen = reads
                         .iter()
@@ -42,7 +56,10 @@ fn check_group(group: &GroupHistory) -> Result<(), Failure> {
                     && acked(later).is_some_and(|at| at < read.began)
             });
             if let Some(later) = over {
-                return broken(format!("it was already overwritten by {later:?}"));
+                return broken(format!(
+                    "the later commit of offset {} was already acknowledged",
+                    later.offset
+                ));
             }
         }
     }

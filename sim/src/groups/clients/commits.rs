@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use highwater_sim_runtime::stream;
 use highwater_testbed::ClientError;
+use highwater_timeline::Actor;
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -87,10 +88,13 @@ async fn commit(
         history.commits.get_mut(&key).expect("inserted above")[at].1 = Outcome::Acked(exec::now());
     } else if !is_retriable(code) {
         let what = format!("{place}: commit of offset {offset}, error {code}");
-        workload.fail(Failure::safety(
-            "error codes: OffsetCommit returns only expected errors",
-            what,
-        ));
+        workload.fail(
+            Failure::safety(
+                "error codes: OffsetCommit returns only expected errors",
+                what,
+            )
+            .about(Actor::Group(GROUP.to_owned())),
+        );
     }
     Ok(())
 }

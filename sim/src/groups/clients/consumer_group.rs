@@ -16,6 +16,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_testbed::ClientError;
+use highwater_timeline::Actor;
 use highwater_types::TopicId;
 use kafka_protocol::messages::ConsumerGroupDescribeRequest;
 use kafka_protocol::messages::consumer_group_describe_response::DescribedGroup;
@@ -93,7 +94,10 @@ async fn finish(group: Rc<Group>) {
     while let Err(difference) = group.check_converged(&mut route).await {
         if exec::now() > deadline {
             let property = "group convergence: after the faults, every partition has an owner";
-            workload.fail(Failure::liveness(property, difference));
+            workload.fail(
+                Failure::liveness(property, difference)
+                    .about(Actor::Group(CONSUMER_GROUP.to_owned())),
+            );
             break;
         }
         exec::sleep(Duration::from_millis(100)).await;

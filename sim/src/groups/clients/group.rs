@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
+use highwater_timeline::Actor;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
@@ -164,10 +165,13 @@ impl Member {
         let fits =
             parts.len() == 4 && parts[0] == generation.to_string() && parts[2] == self.id.as_str();
         if !fits {
-            self.workload.fail(Failure::safety(
-                "group assignment: a member gets its own assignment for its generation",
-                format!("{} in generation {generation}: {text:?}", self.id),
-            ));
+            self.workload.fail(
+                Failure::safety(
+                    "group assignment: a member gets its own assignment for its generation",
+                    format!("{} in generation {generation}: {text:?}", self.id),
+                )
+                .about(Actor::Group(GROUP.to_owned())),
+            );
             return Ok(None);
         }
         let leader = parts[1].parse().unwrap_or(u64::MAX);
@@ -178,10 +182,13 @@ impl Member {
             .group
             .synced(generation, leader);
         if let Err(other) = reported {
-            self.workload.fail(Failure::safety(
-                "group assignment: each generation has exactly one assignment",
-                format!("generation {generation}: assignments {other} and {leader}"),
-            ));
+            self.workload.fail(
+                Failure::safety(
+                    "group assignment: each generation has exactly one assignment",
+                    format!("generation {generation}: assignments {other} and {leader}"),
+                )
+                .about(Actor::Group(GROUP.to_owned())),
+            );
         }
         let places = self.workload.plain_partitions().into_iter();
         let is_own =
@@ -263,10 +270,13 @@ impl Member {
         if code != 0 {
             self.on_error("OffsetCommit", code);
         } else if newest > share.generation {
-            self.workload.fail(Failure::safety(
-                "generation fencing: a commit from a stale generation is rejected",
-                format!("{what}, generation {newest} already existed"),
-            ));
+            self.workload.fail(
+                Failure::safety(
+                    "generation fencing: a commit from a stale generation is rejected",
+                    format!("{what}, generation {newest} already existed"),
+                )
+                .about(Actor::Group(GROUP.to_owned())),
+            );
         }
         Ok(())
     }
@@ -289,10 +299,13 @@ impl Member {
             UNKNOWN_MEMBER_ID => self.id = StrBytes::default(),
             ILLEGAL_GENERATION | REBALANCE_IN_PROGRESS => {}
             code if is_retriable(code) => {}
-            code => self.workload.fail(Failure::safety(
-                "error codes: group requests return only expected errors",
-                format!("{}, {what}: error {code}", self.name),
-            )),
+            code => self.workload.fail(
+                Failure::safety(
+                    "error codes: group requests return only expected errors",
+                    format!("{}, {what}: error {code}", self.name),
+                )
+                .about(Actor::Group(GROUP.to_owned())),
+            ),
         }
     }
 }

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_testbed::ClientError;
+use highwater_timeline::Actor;
 use kafka_protocol::messages::{ApiKey, HeartbeatRequest, JoinGroupRequest, SyncGroupRequest};
 use kafka_protocol::protocol::StrBytes;
 
@@ -144,8 +145,11 @@ impl IdleMember {
              its session timeout of {SESSION:?}, but got error {code}"
         );
         let property = "group stability: a healthy, idle member keeps its place";
-        self.workload
-            .fail(Failure::safety(property, what).since(joined));
+        self.workload.fail(
+            Failure::safety(property, what)
+                .about(Actor::Group(NAME.to_owned()))
+                .since(joined),
+        );
     }
 
     /// Handles the error `code` of a response, and returns whether there is none.
@@ -155,10 +159,13 @@ impl IdleMember {
             UNKNOWN_MEMBER_ID => self.id = StrBytes::default(),
             0 | ILLEGAL_GENERATION | REBALANCE_IN_PROGRESS | MEMBER_ID_REQUIRED => {}
             code if is_retriable(code) => {}
-            code => self.workload.fail(Failure::safety(
-                "error codes: group requests return only expected errors",
-                format!("{NAME}, {api}: error {code}"),
-            )),
+            code => self.workload.fail(
+                Failure::safety(
+                    "error codes: group requests return only expected errors",
+                    format!("{NAME}, {api}: error {code}"),
+                )
+                .about(Actor::Group(NAME.to_owned())),
+            ),
         }
         code == 0
     }

@@ -12,6 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
+use highwater_timeline::Actor;
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{ApiKey, JoinGroupResponse};
 use kafka_protocol::protocol::StrBytes;
@@ -124,10 +125,13 @@ impl StaticGroup {
             }
             0 | ILLEGAL_GENERATION | REBALANCE_IN_PROGRESS => {}
             code if is_retriable(code) => {}
-            code => self.workload.fail(Failure::safety(
-                "error codes: group requests return only expected errors",
-                format!("{}, {api}: error {code}", INSTANCES[nth]),
-            )),
+            code => self.workload.fail(
+                Failure::safety(
+                    "error codes: group requests return only expected errors",
+                    format!("{}, {api}: error {code}", INSTANCES[nth]),
+                )
+                .about(Actor::Group(GROUP.to_owned())),
+            ),
         }
     }
 
@@ -220,7 +224,8 @@ impl StaticGroup {
         );
         self.workload.log(GROUP, what.clone());
         if !(self.workload.exemptions).excuses(Exemption::LateGroupRequest, self.has_late_join) {
-            self.workload.fail(Failure::safety(KEEPS_PLACE, what));
+            self.workload
+                .fail(Failure::safety(KEEPS_PLACE, what).about(Actor::Group(GROUP.to_owned())));
         }
     }
 
@@ -247,7 +252,8 @@ impl StaticGroup {
                 workload.marks.add("workload.static-member-fenced");
             } else if is_committed || !is_retriable(code) && !is_deposed(workload, old) {
                 let what = format!("{api} of the replaced incarnation of {instance}: error {code}");
-                workload.fail(Failure::safety(IS_FENCED, what));
+                workload
+                    .fail(Failure::safety(IS_FENCED, what).about(Actor::Group(GROUP.to_owned())));
             }
             break;
         }

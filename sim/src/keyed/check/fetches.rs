@@ -19,10 +19,11 @@ pub fn check(plan: &Plan, committed: &Committed<'_>, place: TopicPartition) -> R
     for fetch in history.fetches.iter().filter(|one| one.place == place) {
         let fail = |property, index, more: String| {
             let (record, source) = (history.describe(index), describe(fetch));
-            Err(Failure::safety(
-                property,
-                format!("{source}: {record}{more}"),
-            ))
+            Err(
+                Failure::safety(property, format!("in {source}, {record}{more}"))
+                    .about(history.subject(index))
+                    .since(fetch.time.end),
+            )
         };
         for (offset, index) in &fetch.records {
             let record = &history.records[*index];
@@ -85,5 +86,5 @@ fn committed_after(committed: &Committed<'_>, index: usize) -> Duration {
 
 fn describe(fetch: &Fetched) -> String {
     let (offsets, broker, at) = (&fetch.offsets, fetch.broker, fetch.time.end);
-    format!("the fetch of {offsets:?} from broker {broker} at {at:.3?}")
+    format!("the fetch of the offsets {offsets:?} from broker {broker} at {at:.3?}")
 }

@@ -20,7 +20,8 @@ pub fn check(
             return Err(Failure::safety(
                 "no early deletion: only what DeleteRecords or a retention limit covers is deleted",
                 format!("{place} on broker {node} starts at {}", content.log_start),
-            ));
+            )
+            .about(place));
         }
         let found = table(committed, content.records.iter().copied());
         let expected = table(committed, committed.between(place, content.from, i64::MAX));
@@ -28,6 +29,7 @@ pub fn check(
         let Some(key) = keys.find(|key| found.get(*key) != expected.get(*key)) else {
             continue;
         };
+        let index = *expected.get(key).or(found.get(key)).expect("they differ");
         let [found, expected] = [&found, &expected].map(|table| {
             let index = table.get(key);
             index.map_or("no value".to_owned(), |index| history.describe(*index))
@@ -35,7 +37,8 @@ pub fn check(
         return Err(Failure::safety(
             "newest value: every replica has the newest committed value of each key",
             format!("{place} on broker {node}: found {found}; expected {expected}"),
-        ));
+        )
+        .about(history.subject(index)));
     }
     Ok(())
 }

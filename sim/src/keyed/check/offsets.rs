@@ -6,8 +6,11 @@
 
 use std::collections::BTreeMap;
 
+use highwater_timeline::Actor;
+
 use super::Committed;
 use crate::history::Failure;
+use crate::plan::TRANSACTIONAL_IDS;
 use crate::workload::KeyedFinals;
 
 const PROPERTY: &str =
@@ -25,15 +28,25 @@ pub fn check(committed: &Committed<'_>, finals: &KeyedFinals) -> Result<(), Fail
         }
         let expected = ends.insert(transaction.id, input.end).unwrap_or(0);
         if input.start != expected {
-            let what = format!("transaction {number}: {transaction:?}; expected offset {expected}");
-            return Err(Failure::safety(PROPERTY, what));
+            let what = format!(
+                "{transaction} consumed from offset {}, but the previous one committed offset {expected}",
+                input.start
+            );
+            return Err(Failure::safety(PROPERTY, what)
+                .about(Actor::Transaction(
+                    TRANSACTIONAL_IDS[transaction.id].0.to_owned(),
+                ))
+                .about(Actor::Group(TRANSACTIONAL_IDS[transaction.id].1.to_owned()))
+                .since(transaction.commit_sent.unwrap_or_default()));
         }
     }
     for (id, offset) in &finals.offsets {
         let expected = ends.get(id).copied().unwrap_or(-1);
         if *offset != expected {
             let what = format!("transactional id {id} ends at {offset}, expected {expected}");
-            return Err(Failure::safety(PROPERTY, what));
+            return Err(Failure::safety(PROPERTY, what)
+                .about(Actor::Transaction(TRANSACTIONAL_IDS[*id].0.to_owned()))
+                .about(Actor::Group(TRANSACTIONAL_IDS[*id].1.to_owned())));
         }
     }
     Ok(())

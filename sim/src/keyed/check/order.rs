@@ -15,7 +15,7 @@ pub fn check(history: &KeyedHistory, place: TopicPartition) -> Result<(), Failur
         };
         let fail = |property, other| {
             let (one, other) = (history.describe(index), history.describe(other));
-            Err(Failure::safety(property, format!("{one}; {other}")))
+            Err(Failure::safety(property, format!("{one}; {other}")).about(history.subject(index)))
         };
         if let Some(other) = by_offset.insert(offset, index) {
             return fail(

@@ -19,11 +19,16 @@ pub(super) fn check(committed: &Committed<'_>, place: TopicPartition) -> Result<
             };
             if offset < next {
                 let property = "MQTT delivery order: records are delivered once and in order";
-                return Err(Failure::safety(property, history.describe(*index)));
+                return Err(Failure::safety(property, history.describe(*index))
+                    .about(history.subject(*index)));
             }
             let mut skipped = committed.between(place, next, offset);
             if let Some((_, index)) = skipped.find(|(_, one)| is_due(history, subscription, *one)) {
-                return Err(Failure::safety(GAPS, history.describe(index)));
+                return Err(Failure::safety(
+                    GAPS,
+                    format!("a subscriber did not get {}", history.describe(index)),
+                )
+                .about(history.subject(index)));
             }
             next = offset + 1;
         }
@@ -42,7 +47,11 @@ pub fn check_caught_up(history: &KeyedHistory) -> Result<(), Failure> {
             is_due(history, subscription, *index) && !subscription.records.contains(index)
         };
         if let Some(index) = due.find(is_missing) {
-            return Err(Failure::liveness(GAPS, history.describe(index)));
+            return Err(Failure::liveness(
+                GAPS,
+                format!("a subscriber did not get {}", history.describe(index)),
+            )
+            .about(history.subject(index)));
         }
     }
     Ok(())

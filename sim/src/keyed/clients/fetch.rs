@@ -93,7 +93,8 @@ pub(super) fn take(
         route.log(format!("{source}: error {code}"));
         if code != OFFSET_OUT_OF_RANGE && !is_retriable(code) {
             let property = "error codes: Fetch returns only expected errors";
-            workload.fail(Failure::safety(property, format!("{source}: error {code}")));
+            workload
+                .fail(Failure::safety(property, format!("{source}: error {code}")).about(place));
         }
         return Ok(Err(code));
     }
@@ -105,13 +106,13 @@ pub(super) fn take(
         .collect();
     let next = batches.last().map_or(from, |batch| batch.end.max(from));
     let (stable, high_watermark) = (part.last_stable_offset, part.high_watermark);
-    let source = format!("{source}, last stable offset {stable}, aborted {aborted:?}");
+    let source = format!("{source} (last stable offset {stable})");
     let mut reads = committed_records(batches, aborted);
     // A fetch from the middle of a batch returns the whole batch.
     reads.retain(|read| read.offset >= from);
     let records = identify(workload, place, &reads, stable.min(high_watermark));
     let records = records.unwrap_or_else(|mut failure| {
-        failure.detail = format!("{source}: {}", failure.detail);
+        failure.detail = format!("in the fetch of {source}, {}", failure.detail);
         workload.fail(failure);
         Vec::new()
     });
@@ -175,7 +176,10 @@ fn identify(
     for read in reads {
         let Some(index) = history.identify(place, read) else {
             let property = "integrity: a record is read back exactly as it was produced";
-            return Err(Failure::safety(property, format!("{read:?}")));
+            return Err(
+                Failure::safety(property, format!("no producer wrote {read}"))
+                    .about(place.at(read.offset)),
+            );
         };
         let is_ordered = records.last().is_none_or(|(last, _)| *last < read.offset);
         let property = if !is_ordered || read.offset >= limit {
@@ -190,8 +194,8 @@ fn identify(
             records.push((read.offset, index));
             continue;
         };
-        let what = format!("offset {}: {}", read.offset, history.describe(index));
-        return Err(Failure::safety(property, what));
+        let what = format!("offset {} has {}", read.offset, history.describe(index));
+        return Err(Failure::safety(property, what).about(place.at(read.offset)));
     }
     Ok(records)
 }

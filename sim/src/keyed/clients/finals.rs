@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_testbed::ClientError;
+use highwater_timeline::Subject;
 use highwater_types::TopicIdPartition;
 
 use super::fetch::{self, OFFSET_OUT_OF_RANGE};
@@ -59,7 +60,7 @@ pub(crate) async fn finish(workload: &Rc<Workload>) -> Result<KeyedFinals, Failu
         workload.log_error("last-reader", &error);
         if exec::now() > until {
             let property = "availability: every replica serves read_committed after the faults end";
-            return Err(Failure::liveness(property, format!("{error:?}")));
+            return Err(Failure::liveness(property, error.to_string()));
         }
         exec::sleep(RETRY_BACKOFF).await;
     }
@@ -71,9 +72,9 @@ pub(crate) async fn finish(workload: &Rc<Workload>) -> Result<KeyedFinals, Failu
 /// # Errors
 /// A liveness failure that names the replica.
 pub(crate) async fn await_settled(workload: &Workload) -> Result<(), Failure> {
-    if let Some(what) = exec::wait(LIMIT, || open_transaction(workload)).await {
+    if let Some((what, subject)) = exec::wait(LIMIT, || open_transaction(workload)).await {
         let property = "no hanging transactions: the last stable offset reaches the high watermark";
-        return Err(Failure::liveness(property, what));
+        return Err(Failure::liveness(property, what).about(subject));
     }
     if let Some(what) = exec::wait(LIMIT, || uncompacted(workload)).await {
         let property = "compaction progress: obsolete records are removed from sealed segments";
@@ -83,13 +84,26 @@ pub(crate) async fn await_settled(workload: &Workload) -> Result<(), Failure> {
 }
 
 /// Describes a replica of any topic whose last stable offset is below its high watermark.
-fn open_transaction(workload: &Workload) -> Option<String> {
+fn open_transaction(workload: &Workload) -> Option<(String, Subject)> {
     workload.cluster.brokers().find_map(|(node, broker)| {
         let catalog = broker.catalog();
         let mut partitions = catalog.partitions();
         partitions.find_map(|partition| {
             let (name, offsets) = (partition.name(), partition.offsets());
-            let describe = || format!("{name} on broker {}: {offsets:?}", node.number());
+            let describe = || {
+                let what = format!(
+                    "{name} on broker {} has the last stable offset {} and the high watermark {}",
+                    node.number(),
+                    offsets.last_stable,
+                    offsets.high_watermark
+                );
+                (
+                    what,
+                    Subject::default()
+                        .partition(name)
+                        .offset(offsets.last_stable.0),
+                )
+            };
             (offsets.last_stable < offsets.high_watermark).then(describe)
         })
     })

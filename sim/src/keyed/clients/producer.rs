@@ -7,6 +7,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
+use highwater_timeline::Actor;
 use kafka_protocol::messages::{
     InitProducerIdRequest, ProduceRequest, ProduceResponse, TransactionalId,
 };
@@ -19,7 +20,6 @@ use crate::exemption::Exemption;
 use crate::history::{Failure, TopicPartition};
 use crate::keyed::history::{KeyedRecord, ProducerEpoch};
 use crate::log::clients::producer::produce_request;
-use crate::timeline::ProduceResult;
 use crate::workload::records::{ProducerSequence, encode_batch};
 use crate::workload::route::Router;
 use crate::workload::{Phase, Workload, is_retriable};
@@ -244,10 +244,13 @@ impl KeyedProducer {
                 .borrow()
                 .keyed
                 .describe(batch.records.start);
-            workload.fail(Failure::safety(
-                "producer state: the batch after the last acknowledged one is in sequence",
-                format!("{}, broker {broker}: {record}", self.name),
-            ));
+            workload.fail(
+                Failure::safety(
+                    "producer state: the batch after the last acknowledged one is in sequence",
+                    format!("{}, broker {broker}: {record}", self.name),
+                )
+                .about(place),
+            );
         }
         true
     }
@@ -328,17 +331,6 @@ impl KeyedProducer {
         self.log(format!(
             "{place} records {records:?} at {base}: error {code}"
         ));
-        self.workload.trace.record(|recording| {
-            recording.add_produce(ProduceResult {
-                client: self.name.clone(),
-                place: *place,
-                leader: None,
-                acks_all: true,
-                code,
-                base_offset: base,
-                record_count: records.len(),
-            });
-        });
         // A deposed leader may also report a sequence error.
         let is_gap = code == OUT_OF_ORDER_SEQUENCE_NUMBER;
         self.route
@@ -372,10 +364,13 @@ impl KeyedProducer {
 
     /// Reports an error code that `api` must not return to this producer.
     pub(super) fn unexpected(&self, api: &str, code: i16) {
-        self.workload.fail(Failure::safety(
-            &format!("error codes: {api} returns only expected errors"),
-            format!("{} as {:?}: error {code}", self.name, self.epoch),
-        ));
+        self.workload.fail(
+            Failure::safety(
+                &format!("error codes: {api} returns only expected errors"),
+                format!("{} as {:?}: error {code}", self.name, self.epoch),
+            )
+            .about(Actor::Client(self.name.clone())),
+        );
     }
 
     pub(super) fn log(&self, what: String) {

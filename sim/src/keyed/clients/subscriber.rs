@@ -8,6 +8,7 @@ use highwater_protocol_mqtt::{
 };
 use highwater_sim_runtime::stream;
 use highwater_testbed::{ClientError, MqttConnection};
+use highwater_timeline::Subject;
 
 use super::{below, pause};
 use crate::exec;
@@ -114,12 +115,23 @@ fn receive(workload: &Workload, subscription: usize, publish: &Publish<'_>) -> R
     });
     let Some(index) = index else {
         let property = "integrity: a record is read back exactly as it was produced";
-        return Err(Failure::safety(property, format!("{publish:?}")));
+        return Err(Failure::safety(
+            property,
+            format!(
+                "no producer wrote the message that arrived on {}",
+                publish.topic
+            ),
+        )
+        .about(Subject::default().value(publish.payload)));
     };
     if !history.may_be_committed(index) {
         let property =
             "MQTT isolation: subscribers get no record of an open or aborted transaction";
-        return Err(Failure::safety(property, history.describe(index)));
+        return Err(Failure::safety(
+            property,
+            format!("a subscriber got {}", history.describe(index)),
+        )
+        .about(history.subject(index)));
     }
     if history.records[index].transaction.is_some() {
         workload.marks.add("workload.mqtt-transactional-received");

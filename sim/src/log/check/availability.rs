@@ -22,7 +22,8 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
             return Err(Failure::liveness(
                 "availability: a partition accepts writes again within the scenario's limit",
                 format!("{place}: no acknowledgement for {pause:.2?}, starting at {since:.2?}"),
-            ));
+            )
+            .since(since));
         }
     }
     Ok(())

@@ -31,7 +31,9 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
         {
             let what = format!("{place}: the batch sent at {sent:.3?} is at offset {offset}");
             let property = "producer fencing: a batch of an old producer epoch is never stored";
-            return Err(Failure::safety(property, what).since(*sent));
+            return Err(Failure::safety(property, what)
+                .about(place.at(offset))
+                .since(*sent));
         }
     }
     for (record @ Expected { place, sent, .. }, offset_min) in &history.clients.acks_zero {
@@ -42,7 +44,7 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
                  its connection was acknowledged"
             );
             let property = "acks=0: a record is stored unless its connection is closed";
-            return Err(Failure::safety(property, what).since(*sent));
+            return Err(Failure::safety(property, what).about(*place).since(*sent));
         }
     }
     Ok(())

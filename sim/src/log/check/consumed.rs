@@ -1,5 +1,7 @@
 //! Read stability: every record that a consumer read during the run is in the final log, unchanged.
 
+use highwater_timeline::text::joined;
+
 use crate::check::CheckInput;
 use crate::history::{Failure, MQTT_TOPIC};
 
@@ -21,8 +23,12 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
             if last != Some(read) && !evidence.excuses(exemption()) {
                 return Err(Failure::safety(
                     "read stability: a consumed record is never lost or changed",
-                    format!("{place}: {read:?} became {last:?}"),
-                ));
+                    format!(
+                        "{place}: a consumer read {read}, but the log now has {}",
+                        joined(last)
+                    ),
+                )
+                .about(place.at(*offset)));
             }
         }
     }

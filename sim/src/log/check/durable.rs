@@ -20,6 +20,7 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
                 continue;
             };
             let found = by_value.get(record.id());
+            let subject = || place.at(record.offset.unwrap_or(-1)).value(record.id());
             let story = || {
                 let name = String::from_utf8_lossy(&record.id()[..record.id().len().min(24)]);
                 let offset = record
@@ -49,7 +50,9 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
                     "durability: an acknowledged record is never lost"
                 };
                 return Err(
-                    Failure::safety(property, format!("{} and is missing", story())).since(at),
+                    Failure::safety(property, format!("{} and is missing", story()))
+                        .about(subject())
+                        .since(at),
                 );
             };
             if record.offset.is_some_and(|offset| offset != found.offset)
@@ -59,13 +62,15 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
                     "offset stability: a record stays at its acknowledged offset",
                     format!("{} and is now at {}", story(), found.offset),
                 )
+                .about(subject())
                 .since(at));
             }
             if !same(record, found) {
                 return Err(Failure::safety(
                     "integrity: a record is read back exactly as it was produced",
-                    format!("{}: {record:?} became {found:?}", story()),
-                ));
+                    format!("{}: {record} became {found}", story()),
+                )
+                .about(subject()));
             }
         }
     }

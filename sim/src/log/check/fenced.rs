@@ -25,7 +25,8 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
         return Err(Failure::safety(
             "leader completeness: a new leader has all records committed in earlier epochs",
             format!("{place}: committed up to {end} in epoch {old}; epoch {new} began at {start}"),
-        ));
+        )
+        .about(place.at(start)));
     }
     Ok(())
 }

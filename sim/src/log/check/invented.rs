@@ -31,16 +31,18 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
             if !sent.is_some_and(|sent| same(sent, read)) {
                 return Err(Failure::safety(
                     "no phantom records: every stored record was produced by a client",
-                    format!("{place}: {read:?}"),
-                ));
+                    format!("{place} has {read}"),
+                )
+                .about(place.at(read.offset)));
             }
             if sent.is_some_and(|sent| sent.possible_writes == 0)
                 && !(evidence.exemptions).excuses(Exemption::DuplicatedProduce, has_duplicates)
             {
                 return Err(Failure::safety(
                     "no rejected records: a record that was reported as not written is not stored",
-                    format!("{place}: {read:?}"),
-                ));
+                    format!("{place} has {read}"),
+                )
+                .about(place.at(read.offset)));
             }
         }
     }

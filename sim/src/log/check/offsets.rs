@@ -14,7 +14,8 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
                 return Err(Failure::safety(
                     "offset contiguity: a partition's offsets have no gaps or duplicates",
                     format!("{place}: found offset {}, expected {due}", record.offset),
-                ));
+                )
+                .about(place.at(due)));
             }
             due = skip_gap(due + 1);
         }
@@ -25,7 +26,8 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
                     "{place}: records end at {due}, high watermark {}",
                     log.high_watermark
                 ),
-            ));
+            )
+            .about(place.at(due)));
         }
     }
     Ok(())

@@ -39,7 +39,8 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
                         "{place}: record {number} of producer {producer} is at {first} and {}",
                         read.offset
                     ),
-                ));
+                )
+                .about(place.at(read.offset).value(read.id())));
             }
             if !sent.idempotent {
                 continue;
@@ -60,7 +61,8 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
                         "{place} offset {}: record {number} of producer {producer}, expected {due}",
                         read.offset
                     ),
-                ));
+                )
+                .about(place.at(read.offset).value(read.id())));
             }
             last.insert(producer, number);
         }

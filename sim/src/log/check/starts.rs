@@ -14,14 +14,16 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
             return Err(Failure::safety(
                 "DeleteRecords durability: deleted records never reappear",
                 format!("{place}: log start offset {start}, DeleteRecords returned {reported}"),
-            ));
+            )
+            .about(place.at(start)));
         }
         let start_max = evidence.final_state.starts_max[place];
         if start > start_max {
             return Err(Failure::safety(
                 "no early deletion: only what DeleteRecords or a retention limit covers is deleted",
                 format!("{place} starts at offset {start}, but only {start_max} is justified"),
-            ));
+            )
+            .about(place.at(start_max)));
         }
     }
     Ok(())

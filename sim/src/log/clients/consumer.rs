@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
+use highwater_timeline::Actor;
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use kafka_protocol::protocol::StrBytes;
 use rand_chacha::rand_core::RngCore;
@@ -336,12 +337,13 @@ impl Consumer {
         if is_retriable(code) {
             return;
         }
-        let place = format!(
+        let what = format!(
             "{}, {place} at offset {}, error {code}",
             self.name, cursor.next
         );
         let property = "error codes: Fetch returns only expected errors";
-        self.workload.fail(Failure::safety(property, place));
+        self.workload
+            .fail(Failure::safety(property, what).about(place));
     }
 
     fn handle_records(
@@ -368,13 +370,16 @@ impl Consumer {
         let exemptions = &self.workload.exemptions;
         if has_decreased && !exemptions.excuses(Exemption::FetchWithoutEpoch, !is_fenced) {
             let before = cursor.high_watermark;
-            self.workload.fail(Failure::safety(
-                "high watermark monotonicity: a consumer never sees it decrease",
-                format!(
-                    "{name}, {place} in epoch {}: {high_watermark} after {before}",
-                    cursor.epoch
-                ),
-            ));
+            self.workload.fail(
+                Failure::safety(
+                    "high watermark monotonicity: a consumer never sees it decrease",
+                    format!(
+                        "{name}, {place} in epoch {}: {high_watermark} after {before}",
+                        cursor.epoch
+                    ),
+                )
+                .about(place),
+            );
         }
         cursor.high_watermark = high_watermark;
         // A follower may have a high watermark of an earlier epoch.
@@ -385,7 +390,8 @@ impl Consumer {
         if self.workload.plan.fetch_version < 10 && has_zstd(records.clone()) {
             let property = "codecs: a Fetch below version 10 returns no zstd";
             let what = format!("{name}, {place} at offset {}", cursor.next);
-            self.workload.fail(Failure::safety(property, what));
+            self.workload
+                .fail(Failure::safety(property, what).about(place));
         }
         let last_epoch = last_leader_epoch(records.clone());
         let reads = decode(records).map_err(|why| {
@@ -401,13 +407,17 @@ impl Consumer {
                 continue;
             }
             if read.offset != cursor.next || (durable && read.offset >= high_watermark) {
-                self.workload.fail(Failure::safety(
-                    "consumer ordering: committed offsets are delivered once and in order",
-                    format!(
-                        "{name}, {place}: got offset {}, expected {}, high watermark {}",
-                        read.offset, cursor.next, high_watermark
-                    ),
-                ));
+                self.workload.fail(
+                    Failure::safety(
+                        "consumer ordering: committed offsets are delivered once and in order",
+                        format!(
+                            "{name}, {place}: got offset {}, expected {}, high watermark {}",
+                            read.offset, cursor.next, high_watermark
+                        ),
+                    )
+                    .about(place.at(cursor.next))
+                    .about(Actor::Client(self.name.clone())),
+                );
             }
             cursor.next = read.offset + 1;
             count += 1;

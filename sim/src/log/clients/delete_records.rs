@@ -104,17 +104,23 @@ async fn delete_records(
     };
     if code == 0 {
         if low < to {
-            workload.fail(Failure::safety(
-                "DeleteRecords: the low watermark is at least the requested offset",
-                format!("{place}: {low} after deleting to {to}"),
-            ));
+            workload.fail(
+                Failure::safety(
+                    "DeleteRecords: the low watermark is at least the requested offset",
+                    format!("{place}: {low} after deleting to {to}"),
+                )
+                .about(place),
+            );
         }
         workload.history.borrow_mut().record_log_start(place, low);
     } else if !(is_retriable(code) || code == 1 && may_be_behind()) {
-        workload.fail(Failure::safety(
-            "error codes: DeleteRecords returns only expected errors",
-            format!("{place} to {to}, error {code}"),
-        ));
+        workload.fail(
+            Failure::safety(
+                "error codes: DeleteRecords returns only expected errors",
+                format!("{place} to {to}, error {code}"),
+            )
+            .about(place),
+        );
     }
     Ok(())
 }

@@ -98,7 +98,9 @@ impl LatencyProbe {
         {
             let property = "progress: a partition accepts writes again between faults";
             let what = format!("{place}: no write for {RECOVERY_LIMIT:?} after the last fault");
-            return Err(Failure::liveness(property, what).since(last_fault));
+            return Err(Failure::liveness(property, what)
+                .about(place)
+                .since(last_fault));
         }
         let previous_epoch = self.epoch;
         if self.last_success != previous_success {
@@ -124,7 +126,9 @@ impl LatencyProbe {
         let check = |property: &str, what: &str, took: Duration, limit: Duration| {
             let (took, limit) = (took.as_millis(), limit.as_millis());
             let what = format!("{place}: {what} took {took} ms without a fault; limit {limit} ms");
-            let failure = Failure::liveness(property, what).since(measured.sent);
+            let failure = Failure::liveness(property, what)
+                .about(place)
+                .since(measured.sent);
             if took > limit { Err(failure) } else { Ok(()) }
         };
         let property = "produce latency: a healthy partition acknowledges promptly";
@@ -136,7 +140,9 @@ impl LatencyProbe {
         measured.error.map_or(Ok(()), |error| {
             let property = "availability: a healthy partition serves every request";
             let what = format!("{place}: {error} without a fault");
-            Err(Failure::liveness(property, what).since(measured.sent))
+            Err(Failure::liveness(property, what)
+                .about(place)
+                .since(measured.sent))
         })
     }
 

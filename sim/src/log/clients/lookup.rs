@@ -65,10 +65,13 @@ async fn round(
         };
         if !is_retriable(code) && !is_excused() {
             let what = format!("{place} at {}: error {code}", known.timestamp);
-            workload.fail(Failure::safety(
-                "error codes: ListOffsets returns only expected errors",
-                what,
-            ));
+            workload.fail(
+                Failure::safety(
+                    "error codes: ListOffsets returns only expected errors",
+                    what,
+                )
+                .about(place),
+            );
         }
         return Ok(());
     }
@@ -99,7 +102,7 @@ async fn round(
     let (_, sent) = route.last_answered();
     if let Some(wrong) = wrong.filter(|_| !deposed::excuses(workload, broker, place, sent)) {
         let property = "timestamp lookup: ListOffsets finds the first record at or after the time";
-        workload.fail(Failure::safety(property, wrong));
+        workload.fail(Failure::safety(property, wrong).about(place));
     }
     Ok(())
 }

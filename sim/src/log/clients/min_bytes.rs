@@ -175,7 +175,8 @@ impl MinBytesConsumer {
             }
         } else if !is_retriable(code) {
             let property = "error codes: Fetch returns only expected errors";
-            self.workload.fail(Failure::safety(property, what));
+            self.workload
+                .fail(Failure::safety(property, what).about(self.place));
         }
         Ok(())
     }
@@ -221,7 +222,11 @@ impl MinBytesConsumer {
             }
         };
         if let Some(property) = property {
-            workload.fail(Failure::safety(property, what).since(fetched.sent));
+            workload.fail(
+                Failure::safety(property, what)
+                    .about(self.place)
+                    .since(fetched.sent),
+            );
         }
     }
 

@@ -35,7 +35,7 @@ pub(crate) async fn run(workload: &Rc<Workload>) -> Result<(), Failure> {
             if exec::now() >= until {
                 let what = format!("{place}: {reported:?} after {LIMIT:?}");
                 let property = "availability: every partition accepts writes after the faults end";
-                return Err(Failure::liveness(property, what));
+                return Err(Failure::liveness(property, what).about(place));
             }
             exec::sleep(Duration::from_millis(50)).await;
         }

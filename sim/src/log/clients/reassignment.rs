@@ -95,7 +95,7 @@ async fn reassign(
     if !fits {
         let what = format!("{place} to {target:?}, error {code}");
         let property = "error codes: AlterPartitionReassignments returns only expected errors";
-        workload.fail(Failure::safety(property, what));
+        workload.fail(Failure::safety(property, what).about(place));
     }
     Ok(())
 }

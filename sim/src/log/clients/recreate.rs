@@ -166,7 +166,7 @@ async fn send(workload: &Workload, route: &mut Router, number: u64) -> Result<()
     } else if !is_retriable(code) {
         let what = format!("record {number}, error {code}");
         let property = "error codes: Produce returns only expected errors";
-        workload.fail(Failure::safety(property, what));
+        workload.fail(Failure::safety(property, what).about(TopicPartition::RECREATED));
     }
     Ok(())
 }
@@ -215,6 +215,7 @@ async fn verify(workload: &Workload, route: &mut Router) {
     workload.fail(missing.unwrap_or_else(|| {
         let property = "availability: a recreated topic is readable after the faults end";
         Failure::liveness(property, format!("{TOPIC}-0 could not be read for 40 s"))
+            .about(TopicPartition::RECREATED)
     }));
 }
 
@@ -277,7 +278,11 @@ impl Recreated {
             acked.at.as_secs_f64(),
             acked.topic
         );
-        Some(Failure::safety(PROPERTY, what).since(acked.at))
+        Some(
+            Failure::safety(PROPERTY, what)
+                .about(TopicPartition::RECREATED)
+                .since(acked.at),
+        )
     }
 
     /// The offset and a description of the first acknowledged record that `read` lacks, if any.
@@ -295,7 +300,9 @@ impl Recreated {
             acked.offset,
             acked.at.as_secs_f64()
         );
-        let failure = Failure::safety(PROPERTY, what).since(acked.at);
+        let failure = Failure::safety(PROPERTY, what)
+            .about(TopicPartition::RECREATED)
+            .since(acked.at);
         Some((acked.offset as usize, failure))
     }
 }

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use highwater_sim_runtime::{chance, stream};
 use highwater_testbed::ClientError;
+use highwater_timeline::Subject;
 use kafka_protocol::messages::ApiKey;
 use rand_chacha::rand_core::RngCore;
 
@@ -156,7 +157,7 @@ fn check(workload: &Workload, ledger: &Ledger, stored: &BTreeMap<String, usize>)
                 format!(
                     "{value:?} has {count} stored copies, of {sent} sent and {acked} acknowledged"
                 ),
-            ));
+            ).about(Subject::default().value(value.as_bytes())));
         }
     }
 }

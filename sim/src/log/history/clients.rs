@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::history::{EPOCH_MS, Outcome, ReadRecord, SentRecord, TopicPartition};
+use highwater_timeline::text::joined;
+
+use crate::history::{EPOCH_MS, Header, Outcome, ReadRecord, SentRecord, TopicPartition};
 
 /// A record whose presence or absence in the final log is known without an acknowledgement.
 #[derive(Clone, Copy, Debug)]
@@ -68,4 +70,52 @@ impl ReadRecord {
 fn id<'a>(key: Option<&'a Bytes>, value: Option<&'a Bytes>) -> &'a [u8] {
     let unique = value.filter(|value| !value.is_empty()).or(key);
     unique.map_or(&[], |bytes| bytes)
+}
+
+/// Shows the start of a key or value.
+fn quoted(bytes: Option<&Bytes>) -> String {
+    match bytes {
+        None => "null".to_owned(),
+        Some(bytes) if bytes.len() <= 24 => format!("\"{}\"", bytes.escape_ascii()),
+        Some(bytes) => format!(
+            "\"{}...\" ({} bytes)",
+            bytes[..24].escape_ascii(),
+            bytes.len()
+        ),
+    }
+}
+
+/// Lists `headers` as `name=value`.
+pub(crate) fn list_headers(headers: &[Header]) -> String {
+    joined(
+        headers
+            .iter()
+            .map(|(name, value)| format!("{name}={}", quoted(value.as_ref()))),
+    )
+}
+
+fn content([key, value]: [&Option<Bytes>; 2], timestamp: i64, headers: &[Header]) -> String {
+    let (key, value) = (quoted(key.as_ref()), quoted(value.as_ref()));
+    let text = format!("the value {value} with key {key} and timestamp {timestamp}");
+    match headers {
+        [] => text,
+        _ => format!("{text} (headers {})", list_headers(headers)),
+    }
+}
+
+impl std::fmt::Display for SentRecord {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&content(
+            [&self.key, &self.value],
+            self.timestamp,
+            &self.headers,
+        ))
+    }
+}
+
+impl std::fmt::Display for ReadRecord {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let content = content([&self.key, &self.value], self.timestamp, &self.headers);
+        write!(f, "{content} at offset {}", self.offset)
+    }
 }

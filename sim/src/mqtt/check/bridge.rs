@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use highwater_protocol_mqtt::{Publish, QoS};
+use highwater_timeline::Subject;
+use highwater_timeline::text::joined;
 
 use super::order::is_published_before;
 use super::{is_all_exact, is_exact};
@@ -38,7 +40,9 @@ pub fn identify(
     let found = name.and_then(|it| mqtt.find(it.as_bytes(), publish.payload));
     match found.map(|index| (index, &mqtt.messages[index])) {
         Some((_, sent)) if sent.origin == Origin::Bridge => {
-            Err(Failure::safety(NO_LOOPS, sent.to_string()).since(sent.sent))
+            Err(Failure::safety(NO_LOOPS, sent.to_string())
+                .about(sent)
+                .since(sent.sent))
         }
         Some((index, sent))
             if (publish.qos, publish.retain) == (sent.qos.min(QoS::AtLeastOnce), sent.retain)
@@ -48,8 +52,15 @@ pub fn identify(
         }
         sent => Err(Failure::safety(
             "bridge integrity: a message changes only its prefix, and QoS 2 to QoS 1",
-            format!("got {publish:?}, sent {sent:?}"),
-        )),
+            format!(
+                "the remote broker got {} with QoS {}, retain {} and {properties}; sent was {}",
+                publish.topic,
+                publish.qos.level(),
+                publish.retain,
+                joined(sent.map(|(_, it)| format!("{it} with {}", it.properties)))
+            ),
+        )
+        .about(Subject::default().value(publish.payload))),
     }
 }
 
@@ -104,9 +115,9 @@ pub fn check_caught_up(workload: &Workload, since: Duration) -> Result<(), Failu
         if !mqtt.is_deleted(message, at) && !mqtt.may_have_expired(message, at) {
             let what = format!("the remote broker lacked {message} at {at:.3?}");
             let failure = if passed.is_some() {
-                Failure::safety(GAPS, what)
+                Failure::safety(GAPS, what).about(message)
             } else {
-                Failure::liveness(GAPS, what)
+                Failure::liveness(GAPS, what).about(message)
             };
             return Err(failure.since(message.sent));
         }
@@ -169,7 +180,9 @@ fn check_outbound_order(history: &History) -> Result<(), Failure> {
         }
         if message.committed.is_none() {
             let property = "bridge read stability: only committed messages are forwarded";
-            return Err(Failure::safety(property, message.to_string()).since(it.at));
+            return Err(Failure::safety(property, message.to_string())
+                .about(message)
+                .since(it.at));
         }
         let last = last.entry(message.topic).or_default();
         if let Some(newer) = last.values().find(|other| is_before(mqtt, message, other)) {
@@ -177,6 +190,7 @@ fn check_outbound_order(history: &History) -> Result<(), Failure> {
                 ORDER,
                 format!("the remote broker got {message} after {newer}"),
             )
+            .about(message)
             .since(it.at));
         }
         last.insert(message.place, message);
@@ -195,6 +209,7 @@ fn check_inbound_durability(history: &History) -> Result<(), Failure> {
                 property,
                 format!("{message} was acknowledged at {acked:.3?}"),
             )
+            .about(message)
             .since(message.sent));
         }
     }
@@ -222,6 +237,7 @@ fn check_inbound_order(history: &History) -> Result<(), Failure> {
                 ORDER,
                 format!("{early} is stored before {}", previous[0]),
             )
+            .about(*early)
             .since(early.sent));
         }
     }

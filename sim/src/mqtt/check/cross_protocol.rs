@@ -3,9 +3,12 @@
 //!
 //! Subscribers check the content of every delivery, including Kafka records, as it arrives.
 
+use highwater_timeline::text::joined;
+
 use super::is_exact;
 use crate::check::CheckInput;
 use crate::history::{Failure, Header, MQTT_TOPIC, ReadRecord, TopicPartition};
+use crate::log::history::clients::list_headers;
 use crate::mqtt::clients::kafka_headers;
 
 /// Checks the final logs and everything that consumers read from `mqtt.messages`.
@@ -39,8 +42,12 @@ fn check_record(
         let recorded = recorded.map(|index| history.messages[index].to_string());
         return Err(Failure::safety(
             "cross-protocol order: Kafka consumers and MQTT subscribers read the same log",
-            format!("{place}: {read:?}, committed {recorded:?}"),
-        ));
+            format!(
+                "{place} has {read}, but the committed message was {}",
+                joined(recorded)
+            ),
+        )
+        .about(place.at(read.offset)));
     }
     let Some(message) = index.map(|index| &history.messages[index]) else {
         return Ok(());
@@ -58,8 +65,13 @@ fn check_record(
     if sorted(read.headers.clone()) != sorted(expected.clone()) {
         return Err(Failure::safety(
             "cross-protocol integrity: a record's headers are the properties of its MQTT message",
-            format!("{message}: {:?}, expected {expected:?}", read.headers),
-        ));
+            format!(
+                "{message} has the headers [{}] instead of [{}]",
+                list_headers(&read.headers),
+                list_headers(&expected)
+            ),
+        )
+        .about(message));
     }
     Ok(())
 }

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use highwater_protocol_mqtt::{QoS, topic};
+use highwater_timeline::text::joined;
 
 use super::is_exact;
 use super::resends::may_be_rolled_back;
@@ -18,6 +19,7 @@ use crate::history::{Failure, History, MQTT_TOPIC, TopicPartition};
 use crate::mqtt::history::{CommittedLog, Connection, Delivery, Message, Session, Subscription};
 use crate::workload::Workload;
 
+const GAPS: &str = "no MQTT gaps: a subscriber receives every matching message";
 const ORDER: &str = "MQTT delivery order: messages arrive once and in partition order";
 
 /// Checks the live deliveries of `session`. Returns, for each subscription, the position of the
@@ -55,7 +57,9 @@ pub fn check_caught_up(
             return Err(Failure::liveness(
                 "MQTT progress: subscribers catch up after the faults end",
                 format!("connection {index} has not received {message}"),
-            ));
+            )
+            .about(message)
+            .about(&history.mqtt.connections[index]));
         }
     }
     Ok(())
@@ -127,8 +131,16 @@ impl<'a> Reader<'a> {
                 .deliver(delivery, message)
                 .map_err(|(property, what)| {
                     let (index, at) = (delivery.connection, delivery.at);
+                    // After a gap, the reader is at the message that is missing.
+                    let subject = match property {
+                        GAPS => &self.history.mqtt.messages[self.log.messages[self.next].1],
+                        _ => message,
+                    };
                     let what = format!("connection {index} received {message} at {at:?}{what}");
-                    Failure::safety(property, what).since(at)
+                    Failure::safety(property, what)
+                        .about(subject)
+                        .about(&self.history.mqtt.connections[index])
+                        .since(at)
                 })?;
             for subscription in covering {
                 // Without a SUBACK, a subscription may be lost with its broker and start again.
@@ -164,8 +176,7 @@ impl<'a> Reader<'a> {
             return Err((property, String::new()));
         }
         if let Err(missing) = self.skip_to(offset, delivery.connection, delivery.at) {
-            let property = "no MQTT gaps: a subscriber receives every matching message";
-            return Err((property, format!(", but not {missing}")));
+            return Err((GAPS, format!(", but not {missing}")));
         }
         if self.log.messages.get(self.next) != Some(&(offset, delivery.message)) {
             // An UNSUBSCRIBE without an UNSUBACK may be lost, after it made the broker skip this.
@@ -206,7 +217,13 @@ impl<'a> Reader<'a> {
             _ if is_right => return Ok(must),
             _ => "MQTT delivery options: QoS, retain flag and identifiers follow the subscriptions",
         };
-        Err((property, format!(": {delivery:?}, {all:?}")))
+        Err((
+            property,
+            format!(
+                "; it arrived {delivery}, and the subscriptions are {}",
+                joined(all)
+            ),
+        ))
     }
 
     /// The history of connection `index`, if it resumed the session.

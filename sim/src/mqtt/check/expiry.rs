@@ -40,7 +40,9 @@ pub fn check_message(
         "MQTT message expiry: a message is sent only until it expires, with the time left";
     let what =
         format!("{message} came with {left_s:?} s, and had {left_min:?} to {left_max:?} left");
-    Err(Failure::safety(property, what).since(message.sent))
+    Err(Failure::safety(property, what)
+        .about(message)
+        .since(message.sent))
 }
 
 /// Checks the DISCONNECT with "keep alive timeout" that `connection` has just read.

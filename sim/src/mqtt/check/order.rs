@@ -32,7 +32,10 @@ pub fn check(history: &MqttHistory, session: &Session) -> Result<(), Failure> {
                     "connection {} received {message} after {newer}",
                     delivery.connection
                 );
-                return Err(Failure::safety(property, what).since(message.sent));
+                return Err(Failure::safety(property, what)
+                    .about(*message)
+                    .about(&history.connections[delivery.connection])
+                    .since(message.sent));
             }
         }
     }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use highwater_timeline::Actor;
+
 use crate::history::Failure;
 use crate::mqtt::history::{Connection, DRIFT_MAX, End, MqttHistory};
 
@@ -38,6 +40,7 @@ pub fn check(history: &MqttHistory, index: usize, is_present: bool) -> Result<bo
             "{client_id} got session present {flag}, {problem}; previous connection: {previous}"
         ),
     )
+    .about(Actor::Session(client_id.to_owned()))
     .since(past.since))
 }
 
@@ -63,12 +66,15 @@ pub fn check_listed(
     let failure = match is_listed {
         false if !past.may_have_ended(time.end) => {
             Failure::safety(property, format!("the session of {client_id} is missing"))
+                .about(Actor::Session(client_id.to_owned()))
         }
         true if past.has_ended(history, time.start) => {
             Failure::safety(property, format!("the session of {client_id} is overdue"))
+                .about(Actor::Session(client_id.to_owned()))
         }
         true if expires => {
             Failure::liveness(property, format!("the session of {client_id} still exists"))
+                .about(Actor::Session(client_id.to_owned()))
         }
         _ => return Ok(()),
     };

@@ -4,6 +4,8 @@
 use std::collections::BTreeSet;
 
 use highwater_metadata::state::PRESENCE_TOPIC;
+use highwater_timeline::Actor;
+use highwater_timeline::text::joined;
 use serde::Deserialize;
 
 use crate::history::Failure;
@@ -93,7 +95,11 @@ fn check_order(records: &[&PresenceRecord]) -> Result<(), Failure> {
             })
     };
     match records.chunks(2).find(|pair| !is_valid(pair)) {
-        Some(pair) => Err(Failure::safety(ORDER, format!("{pair:?}"))),
+        Some(pair) => Err(Failure::safety(
+            ORDER,
+            format!("these records are no pair: {}", joined(pair)),
+        )
+        .about(Actor::Session(pair[0].client_id.to_owned()))),
         None => Ok(()),
     }
 }
@@ -126,10 +132,12 @@ fn check_counts(
             || disconnects > opened().filter(|it| it.sent_disconnect).count()
         {
             let property = "no invented presence: a record reports what a client did, once";
-            return Err(Failure::safety(property, what));
+            return Err(Failure::safety(property, what).about(Actor::Session(client_id.to_owned())));
         }
         if connects < accepted {
-            return Err(Failure::liveness(DELIVERY, what));
+            return Err(
+                Failure::liveness(DELIVERY, what).about(Actor::Session(client_id.to_owned()))
+            );
         }
     }
     Ok(())
@@ -160,8 +168,26 @@ fn check_last(
         }
         _ => {
             let node = open.map(|it| it.node);
-            let what = format!("the last record is {last:?}; connected to broker: {node:?}");
-            Err(Failure::liveness(DELIVERY, what))
+            let what = format!("the last record is {last}; connected to broker: {node:?}");
+            Err(Failure::liveness(DELIVERY, what).about(Actor::Session(last.client_id.to_owned())))
         }
+    }
+}
+
+impl std::fmt::Display for PresenceRecord {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self {
+            client_id,
+            address,
+            broker,
+            reason,
+        } = self;
+        let kind = reason
+            .as_ref()
+            .map_or("connect".to_owned(), |it| format!("disconnect ({it})"));
+        write!(
+            f,
+            "the {kind} of {client_id} from {address} on broker {broker}"
+        )
     }
 }

@@ -35,7 +35,16 @@ pub fn check(history: &History, exemptions: &Exemptions, session: &Session) -> R
             || delivery.retain
             || delivery.repeats.is_some() && is_all_exact(history)
         {
-            return Err(Failure::safety(SCOPE, format!("{delivery:?}")).since(delivery.at));
+            return Err(Failure::safety(
+                SCOPE,
+                format!(
+                    "{} was received {delivery}",
+                    history.mqtt.messages[delivery.message]
+                ),
+            )
+            .about(&history.mqtt.messages[delivery.message])
+            .about(&history.mqtt.connections[delivery.connection])
+            .since(delivery.at));
         }
     }
     for subscription in &session.subscriptions {
@@ -96,6 +105,7 @@ fn check_topic_order(
             && is_published_before(&history.mqtt, message, previous)
         {
             return Err(violation(
+                history,
                 ORDER,
                 (subscription, delivery),
                 format!("{message} after {previous}"),
@@ -106,6 +116,7 @@ fn check_topic_order(
 }
 
 fn violation(
+    history: &History,
     property: &str,
     (subscription, delivery): (&Subscription, &Delivery),
     what: String,
@@ -115,6 +126,8 @@ fn violation(
         property,
         format!("at {at:.3?}, {filter} on connection {connection} received {what}"),
     )
+    .about(&history.mqtt.messages[delivery.message])
+    .about(&history.mqtt.connections[delivery.connection])
     .since(at)
 }
 
@@ -174,8 +187,14 @@ impl<'a> Reader<'a> {
             delivery.connection,
         );
         let context = (self.subscription, delivery);
-        let fail =
-            |property, what: &str| Err(violation(property, context, format!("{message}{what}")));
+        let fail = |property, what: &str| {
+            Err(violation(
+                self.history,
+                property,
+                context,
+                format!("{message}{what}"),
+            ))
+        };
         let Some((offset, _)) = message
             .committed
             .filter(|it| self.matches(message) && self.may_cover(*it))

@@ -41,7 +41,10 @@ pub fn check(history: &History, exemptions: &Exemptions, session: &Session) -> R
                  packet id {packet_id} and DUP {dup}, {what}",
                 delivery.qos.level(),
             );
-            Failure::safety(property, what).since(*at)
+            Failure::safety(property, what)
+                .about(message)
+                .about(&history.mqtt.connections[*connection])
+                .since(*at)
         })?;
     }
     Ok(())
@@ -57,8 +60,11 @@ pub fn check_not_replaced(history: &History, session: &Session) -> Result<(), Fa
         return Ok(());
     };
     let property = "MQTT resend: a resend is of the message that was sent before";
-    let what = format!("{} was resent as {resend:?}", message(resend));
-    Err(Failure::safety(property, what).since(resend.at))
+    let what = format!("{} was resent {resend}", message(resend));
+    Err(Failure::safety(property, what)
+        .about(message(resend))
+        .about(&history.mqtt.connections[resend.connection])
+        .since(resend.at))
 }
 
 /// Checks that the broker has completed every delivery to `session`, whose connection is open.
@@ -102,6 +108,8 @@ pub fn check_completed(history: &History, session: &Session) -> Result<(), Failu
             delivery.connection, delivery.packet_id,
         ),
     )
+    .about(message)
+    .about(&history.mqtt.connections[delivery.connection])
     .since(delivery.at))
 }
 

@@ -5,6 +5,7 @@
 //! after the other. The last client of a run subscribes to `#`, which checks the final state.
 
 use highwater_protocol_mqtt::{QoS, RetainHandling, topic};
+use highwater_timeline::text::joined;
 
 use super::delivery::{is_current_id, is_local};
 use super::is_exact;
@@ -56,9 +57,13 @@ pub fn check(
                 .filter(|one| one.retain && one.topic == name)
                 .collect(),
         };
-        let fail = |property, what| {
-            let what = format!("session of connection {first}, {name}: {what}; {asking:?}");
-            Err(Failure::safety(property, what))
+        let fail = |property, what, (message, at): (&Message, _)| {
+            let asking = joined(asking.iter().map(|it| it.0));
+            let what = format!("{what}; the session has subscribed to {asking}");
+            Err(Failure::safety(property, what)
+                .about(&history.mqtt.connections[first])
+                .about(message)
+                .since(at))
         };
         let asked_count: usize = asking.iter().map(|(one, _)| one.subscribe.attempts).sum();
         let qos2_count = deliveries
@@ -76,7 +81,16 @@ pub fn check(
             || topic.is_also_live(&deliveries)
         {
             let property = "no retained duplicates: a subscription gets a retained message once";
-            return fail(property, format!("{deliveries:?}"));
+            let what = format!(
+                "{name} was received {}",
+                joined(deliveries.iter().map(|it| it.1))
+            );
+            let (_, last) = deliveries.last().expect("there are too many");
+            return fail(
+                property,
+                what,
+                (&history.mqtt.messages[last.message], last.at),
+            );
         }
         if !topic
             .messages
@@ -89,7 +103,11 @@ pub fn check(
         for (_, delivery) in &deliveries {
             if !asking.iter().any(|(one, _)| topic.is_answer(one, delivery)) {
                 let message = &history.mqtt.messages[delivery.message];
-                return fail(property, format!("received {message} as {delivery:?}"));
+                return fail(
+                    property,
+                    format!("{message} was received {delivery}"),
+                    (message, delivery.at),
+                );
             }
         }
         let mut due_count = 0;
@@ -107,6 +125,7 @@ pub fn check(
                 return fail(
                     property,
                     format!("{} did not get {due}", subscription.filter),
+                    (due, subscription.subscribe.sent),
                 );
             }
         }

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use highwater_protocol_mqtt::{QoS, topic};
+use highwater_timeline::Actor;
 
 use super::is_exact;
 use super::presence::{AWAITED_EXPIRY_MAX, has_expired};
@@ -53,7 +54,10 @@ pub fn check_caught_up(history: &History) -> Result<(), Failure> {
                 group.filter
             );
             let property = "shared delivery: every matching message reaches a member of the group";
-            return Err(Failure::liveness(property, what).since(message.sent));
+            return Err(Failure::liveness(property, what)
+                .about(message)
+                .about(Actor::Share(group.filter.to_owned()))
+                .since(message.sent));
         }
     }
     Ok(())
@@ -159,8 +163,11 @@ impl<'a> Group<'a> {
         } else {
             return Ok(());
         };
-        let what = format!("{message} was received as {delivery:?} for {subscription:?}");
-        Err(Failure::safety(property, what).since(delivery.at))
+        let what = format!("{message} was received {delivery} for {subscription}");
+        Err(Failure::safety(property, what)
+            .about(message)
+            .about(Actor::Share(self.filter.to_owned()))
+            .since(delivery.at))
     }
 
     /// Whether a member found the group without any session, after `message` was committed and no
@@ -232,7 +239,10 @@ impl<'a> Group<'a> {
             "{} sent {message} to the connections {connections:?}",
             self.filter
         );
-        Err(Failure::safety(property, what).since(message.sent))
+        Err(Failure::safety(property, what)
+            .about(message)
+            .about(Actor::Share(self.filter.to_owned()))
+            .since(message.sent))
     }
 
     /// The messages that no member has received or, at QoS 1, acknowledged, although they were published after a member that

@@ -61,7 +61,7 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
             };
             let sent = message.sent;
             let what = format!("message {message} was published at {sent:.3?} and is missing");
-            return Err(Failure::safety(property, what).since(sent));
+            return Err(Failure::safety(property, what).about(message).since(sent));
         }
     }
     Ok(())
@@ -77,7 +77,9 @@ pub fn check_unique(history: &History) -> Result<(), Failure> {
                 && (message.place == *place || !history.mqtt.has_routing_changes);
             if !is_first && message.origin != Origin::Kafka {
                 let what = format!("{message} is also at offset {offset} of {place}");
-                return Err(Failure::safety(UNIQUE, what).since(message.sent));
+                return Err(Failure::safety(UNIQUE, what)
+                    .about(message)
+                    .since(message.sent));
             }
         }
     }
@@ -146,7 +148,9 @@ fn check_order(
             continue;
         };
         let what = format!("{place} offset {offset}: {message}");
-        return Err(Failure::safety(property, what).since(message.sent));
+        return Err(Failure::safety(property, what)
+            .about(message)
+            .since(message.sent));
     }
     Ok(())
 }

@@ -25,7 +25,9 @@ pub fn check(history: &History, exemptions: &Exemptions, index: usize) -> Result
                     "connection {index} was served at {:?}, after the CONNACK of {other}",
                     connection.served
                 ),
-            ));
+            )
+            .about(connection)
+            .since(connection.served));
         }
     }
     let Some((End::Broker(reason), ended)) = connection.end else {
@@ -64,7 +66,9 @@ pub fn check(history: &History, exemptions: &Exemptions, index: usize) -> Result
         return Err(Failure::safety(
             "MQTT connection stability: without faults, only a newer connection ends a connection",
             format!("connection {index} was closed at {ended:?}, reason {reason:?}"),
-        ));
+        )
+        .about(connection)
+        .since(ended));
     }
     Ok(())
 }
@@ -84,7 +88,8 @@ pub fn check_settled(history: &History) -> Result<(), Failure> {
             return Err(Failure::liveness(
                 "MQTT takeover: a client id has one connection after the faults end",
                 format!("connections {index} and {other} are open"),
-            ));
+            )
+            .about(&history.mqtt.connections[index]));
         }
     }
     Ok(())

@@ -58,7 +58,10 @@ pub fn check(evidence: &CheckInput<'_>, index: usize) -> Result<(), Failure> {
         return Ok(());
     };
     let what = format!("{will} of connection {index} was published at {published:.3?}");
-    Err(Failure::safety(property, what).since(published))
+    Err(Failure::safety(property, what)
+        .about(will)
+        .about(connection)
+        .since(published))
 }
 
 /// Checks that every will that is due is committed.
@@ -70,7 +73,7 @@ pub fn check_published(workload: &Workload) -> Result<(), Failure> {
     let skips_superseded = workload.plan.enables("mqtt.will.skip.superseded");
     for (index, connection) in history.mqtt.connections.iter().enumerate() {
         let will = connection.will.map(|will| &history.mqtt.messages[will]);
-        let (Some(will), Some((end, ended))) = (will, connection.end) else {
+        let (Some(will), Some((_, ended))) = (will, connection.end) else {
             continue;
         };
         if connection.accepted.is_some()
@@ -82,8 +85,10 @@ pub fn check_published(workload: &Workload) -> Result<(), Failure> {
         {
             let failure = Failure::liveness(
                 "will delivery: a connection that ends without DISCONNECT has its will published",
-                format!("{will} is missing; connection {index} ended at {ended:.3?} with {end:?}"),
-            );
+                format!("{will} is missing; connection {index} ended at {ended:.3?}"),
+            )
+            .about(will)
+            .about(connection);
             return Err(failure.since(ended));
         }
     }
@@ -141,7 +146,10 @@ pub fn check_restarts(workload: &Workload) -> Result<(), Failure> {
                         && own.will_delay.min(own.expiry_max()).is_zero()
                     {
                         let what = format!("{message} follows a message of connection {newest}");
-                        return Err(Failure::safety(RESTART, what).since(other.opened));
+                        return Err(Failure::safety(RESTART, what)
+                            .about(message)
+                            .about(own)
+                            .since(other.opened));
                     }
                 }
                 _ => {}

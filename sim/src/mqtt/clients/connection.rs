@@ -115,7 +115,9 @@ impl<'a> ClientConnection<'a> {
             }
             Stop::Violation(mut failure) => {
                 failure.detail = format!("connection {}: {}", self.cx.connection, failure.detail);
-                self.cx.workload.fail(failure);
+                self.cx
+                    .workload
+                    .fail(self.cx.with_connection(|it| failure.about(&*it)));
                 End::Client
             }
         };
@@ -283,7 +285,12 @@ impl<'a> ClientConnection<'a> {
     fn handle(&mut self, packet: Packet<'_>) -> Result<(), Stop> {
         let cx = &mut self.cx;
         let is_accepted = cx.with_connection(|connection| connection.accepted.is_some());
-        let unexpected = || Stop::from(protocol_violation(format!("{packet:?}")));
+        let unexpected = || {
+            Stop::from(protocol_violation(format!(
+                "an unexpected {}",
+                packet.packet_type()
+            )))
+        };
         let workload = cx.workload;
         // A broker disconnects its subscribers when it finds that the log has lost records.
         let is_after_loss = |reason| {

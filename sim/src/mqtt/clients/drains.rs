@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use highwater_metadata::settings::broker_key;
 use highwater_sim_runtime::stream;
+use highwater_timeline::Subject;
 use rand_chacha::rand_core::RngCore;
 
 use super::OBSERVE_INTERVAL;
@@ -120,10 +121,18 @@ fn check(workload: &Workload, node: u8, since: Duration) {
     let late = own
         .clone()
         .find(|it| it.opened > limit || it.served > limit + length + REACTION_TIME);
-    let what = late.map(|it| format!("broker {node}, drained at {since:.3?}, has served {it:?}"));
+    let what = late.map(|it| {
+        (
+            format!(
+                "broker {node}, drained at {since:.3?}, served {} from {:.3?} until {:.3?}",
+                it.client_id, it.opened, it.served
+            ),
+            Subject::from(it),
+        )
+    });
     drop(history);
-    if let Some(what) = what {
+    if let Some((what, subject)) = what {
         let property = "drain: a drained broker rejects and disconnects MQTT clients";
-        workload.fail(Failure::safety(property, what).since(since));
+        workload.fail(Failure::safety(property, what).about(subject).since(since));
     }
 }

@@ -17,7 +17,6 @@ use crate::exec;
 use crate::history::{Failure, TopicPartition};
 use crate::mqtt::history::{Message, MessageProperties, Origin};
 use crate::plan::PublishPlan;
-use crate::timeline::ProduceResult;
 use crate::workload::Phase;
 
 /// The state of a session's publishes.
@@ -264,17 +263,6 @@ impl Publisher {
         };
         history.mqtt.messages[index].is_acked = true;
         cx.log(format!("{kind} for {}", history.mqtt.messages[index]));
-        cx.workload.trace.record(|recording| {
-            recording.add_produce(ProduceResult {
-                client: cx.name.to_owned(),
-                place: history.mqtt.messages[index].place,
-                leader: None,
-                acks_all: true,
-                code: 0,
-                base_offset: -1,
-                record_count: 1,
-            });
-        });
         history.acked += 1;
         drop(history);
         cx.workload.marks.add("workload.mqtt-acked");

@@ -30,12 +30,7 @@ pub(super) fn subscribe(cx: &mut Context<'_>) -> Option<usize> {
         cx.workload.marks.add("workload.mqtt-replay-repeated");
         return Some(index);
     }
-    cx.log(format!(
-        "subscribes to {}, id {:?}, {:?}",
-        new.full_filter(),
-        new.id,
-        new.options
-    ));
+    cx.log(format!("subscribes to {new}"));
     cx.with_session(|session| session.subscriptions.push(new));
     Some(all.len())
 }

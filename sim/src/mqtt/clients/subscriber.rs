@@ -9,6 +9,8 @@ use highwater_protocol_mqtt::{
     SubscribeFilters, SubscriptionOptions, Unsubscribe, UnsubscribeFilters, Version, topic,
 };
 use highwater_sim_runtime::chance;
+use highwater_timeline::Subject;
+use highwater_timeline::text::joined;
 use rand_chacha::rand_core::RngCore;
 
 use super::client::Context;
@@ -169,7 +171,10 @@ impl Subscriber {
                     false => RetainHandling::Always,
                 },
             };
-            cx.log(format!("subscribes to {filter}, id {id:?}, {options:?}"));
+            cx.log(format!(
+                "subscribes to {filter} with QoS {} and id {id:?}",
+                options.qos.level()
+            ));
             self.pending.push(all.len());
             all.push(Subscription {
                 filter,
@@ -226,7 +231,8 @@ impl Subscriber {
         cx.log("SUBACK or UNSUBACK".to_owned());
         if pending.is_empty() || ack.packet_id != PACKET_ID || ack.reasons != expected {
             return Err(protocol_violation(format!(
-                "{ack:?}, expected {expected:?}"
+                "packet id {} got the reason codes {:?} instead of {expected:?}",
+                ack.packet_id, ack.reasons
             )));
         }
         Ok(())
@@ -254,8 +260,12 @@ impl Subscriber {
         else {
             return Err(Failure::safety(
                 "MQTT integrity: a subscriber receives the topic, payload and properties as sent",
-                format!("got {properties:?} on {topic:?}, sent {message:?}"),
-            ));
+                format!(
+                    "a message on {topic} has {properties}; sent was {}",
+                    joined(message.map(|(_, it)| format!("{it} with {}", it.properties)))
+                ),
+            )
+            .about(Subject::default().value(publish.payload)));
         };
         let (qos, retain, id) = (publish.qos, publish.retain, publish.packet_id);
         let qos_level = qos.level();
@@ -320,7 +330,15 @@ impl Subscriber {
                 Property::TopicAlias(alias @ ..=TOPIC_ALIAS_MAX) => {
                     self.aliases.insert(alias, topic.clone());
                 }
-                Property::TopicAlias(_) => return Err(protocol_violation(format!("{publish:?}"))),
+                Property::TopicAlias(_) => {
+                    return Err(protocol_violation(format!(
+                        "an unexpected PUBLISH on {} with QoS {}, packet id {} and DUP {}",
+                        publish.topic,
+                        publish.qos.level(),
+                        publish.packet_id,
+                        publish.dup
+                    )));
+                }
                 _ => {}
             }
         }
@@ -342,7 +360,10 @@ impl Subscriber {
         if !is_new || is_v5 && self.in_flight.len() > usize::from(receive_max) {
             return Err(Failure::safety(
                 "MQTT flow control: deliveries in flight are distinct and within receive maximum",
-                format!("packet id {id}, {:?} of {receive_max}", self.in_flight),
+                format!(
+                    "with packet id {id}, the ids {} are in flight; the maximum is {receive_max}",
+                    joined(&self.in_flight)
+                ),
             ));
         }
         Ok(())
@@ -362,7 +383,10 @@ impl Subscriber {
         });
         // After a resume, the broker repeats a PUBREL whose PUBCOMP it has not seen or not saved.
         if release.reason.is_error() || !is_known && !is_resumed {
-            return Err(protocol_violation(format!("PUBREL {release:?}")));
+            return Err(protocol_violation(format!(
+                "an unexpected PUBREL for packet id {}: {}",
+                release.packet_id, release.reason
+            )));
         }
         if !self.in_flight.contains(&id) {
             cx.log(format!("receives PUBREL {id} for an earlier connection"));

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use highwater_protocol_mqtt::{QoS, SubscriptionOptions, topic};
+use highwater_timeline::text::joined;
 
 /// A session. One that is not stored has a single connection.
 #[derive(Clone, Debug, Default)]
@@ -127,5 +128,54 @@ impl Session {
             QoS::ExactlyOnce => delivery.repeats.is_some(),
             _ => delivery.dup && self.deliveries[..position].iter().rev().any(is_original),
         }
+    }
+}
+
+impl std::fmt::Display for Delivery {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self {
+            connection,
+            at,
+            packet_id,
+            ..
+        } = self;
+        write!(
+            f,
+            "on connection {connection} at {at:.3?} (QoS {}, packet id {packet_id}",
+            self.qos.level()
+        )?;
+        let ids = format!("subscription ids {}", joined(&self.ids));
+        let flags = [
+            (self.dup, "DUP"),
+            (self.retain, "RETAIN"),
+            (!self.ids.is_empty(), &ids),
+        ];
+        for (_, flag) in flags.iter().filter(|it| it.0) {
+            write!(f, ", {flag}")?;
+        }
+        f.write_str(")")
+    }
+}
+
+impl std::fmt::Display for Subscription {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            f,
+            "{} (QoS {}, since {:.3?}",
+            self.full_filter(),
+            self.options.qos.level(),
+            self.subscribe.sent
+        )?;
+        if let Some(request) = self.unsubscribe {
+            write!(f, " until {:.3?}", request.sent)?;
+        }
+        if let Some(id) = self.id {
+            write!(f, ", id {id}")?;
+        }
+        f.write_str(if self.options.retain_as_published {
+            ", retain as published)"
+        } else {
+            ")"
+        })
     }
 }

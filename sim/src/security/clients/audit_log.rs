@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use highwater_metadata::state::AUDIT_TOPIC;
 use highwater_runtime::LogEvent;
+use highwater_timeline::text::joined;
 
 use super::acls::ACLS;
 use super::{
@@ -55,9 +56,10 @@ pub(super) fn check_acknowledged(
     if !is_recorded || recorded > sent {
         let property = "audit: an acknowledged change has exactly one audit record";
         let detail = format!(
-            "broker {node} acknowledged the {} and recorded {recent:?}; {sent} such requests have \
+            "broker {node} acknowledged the {} and recorded {}; {sent} such requests have \
              {recorded} records",
-            entry.with(value)
+            entry.with(value),
+            joined(recent.iter().map(|it| &it.message))
         );
         checker.fail(property, detail, began);
     }

@@ -152,7 +152,8 @@ impl MqttConnection {
         let (reason, is_present) = self.connack.expect("it has been awaited");
         let (mechanism, node) = (self.mechanism, self.node);
         self.log(format!(
-            "{mechanism} login with {options:?} on broker {node}: {reason}"
+            "{mechanism} login as {} with clean start {} on broker {node}: {reason}",
+            options.client_id, options.clean_start
         ));
         Ok((reason, is_present))
     }
@@ -276,12 +277,12 @@ impl MqttConnection {
                 }
                 Err(ClientError::Closed)
             }
-            other => Err(unexpected(other)),
+            other => Err(unexpected(other.packet_type())),
         }
     }
 
     fn on_connack(&mut self, connack: ConnAck<'_>) -> Result<(), ClientError> {
-        let login = self.login.take().ok_or_else(|| unexpected(connack))?;
+        let login = self.login.take().ok_or_else(|| unexpected("CONNACK"))?;
         self.connack = Some((connack.reason, connack.session_present));
         match connack.reason {
             ReasonCode::SUCCESS => {
@@ -294,13 +295,13 @@ impl MqttConnection {
             | ReasonCode::SERVER_UNAVAILABLE
             | ReasonCode::SERVER_BUSY => {}
             ReasonCode::QUOTA_EXCEEDED if matches!(self.user, User::Greedy | User::Modest) => {}
-            _ => return Err(unexpected(connack)),
+            _ => return Err(unexpected(connack.reason)),
         }
         Ok(())
     }
 
     fn on_auth(&mut self, auth: Reason<'_>) -> Result<(), ClientError> {
-        let mut login = self.login.take().ok_or_else(|| unexpected(auth))?;
+        let mut login = self.login.take().ok_or_else(|| unexpected("AUTH"))?;
         let data = authentication_data(auth.properties);
         if auth.reason == ReasonCode::SUCCESS {
             (self.checker.workload.marks).add("workload.mqtt-reauthenticated");
@@ -313,7 +314,7 @@ impl MqttConnection {
     }
 
     fn on_puback(&mut self, ack: Ack<'_>) -> Result<(), ClientError> {
-        let index = (self.publishes.remove(&ack.packet_id)).ok_or_else(|| unexpected(ack))?;
+        let index = (self.publishes.remove(&ack.packet_id)).ok_or_else(|| unexpected("PUBACK"))?;
         let what = format!("PUBLISH of message {index} on broker {}", self.node);
         self.log(format!("{what}: {}", ack.reason));
         if let Some(password) = &self.password
@@ -335,7 +336,7 @@ impl MqttConnection {
         let (Some((filter, window)), [code]) =
             (self.subscribes.remove(&ack.packet_id), ack.reasons)
         else {
-            return Err(unexpected(ack));
+            return Err(unexpected("SUBACK"));
         };
         let (what, reason) = (
             format!("SUBSCRIBE on broker {}", self.node),
@@ -395,6 +396,6 @@ fn authentication_data(mut properties: Properties<'_>) -> &[u8] {
     data.unwrap_or_default()
 }
 
-fn unexpected(packet: impl std::fmt::Debug) -> ClientError {
-    ClientError::Malformed(format!("unexpected {packet:?}"))
+fn unexpected(what: impl std::fmt::Display) -> ClientError {
+    ClientError::Malformed(format!("unexpected {what}"))
 }

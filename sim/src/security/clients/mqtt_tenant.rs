@@ -149,7 +149,10 @@ impl MqttTenant {
         }
         let result = connection.exchange(PAUSE_MAX).await;
         if is_first && is_present || !connection.received.is_empty() {
-            let detail = format!("{what}: {user} got another user's session with {options:?}");
+            let detail = format!(
+                "{what}: {user} got another user's session as {}",
+                options.client_id
+            );
             checker.fail(OWNERSHIP, detail, window.start());
         }
         result

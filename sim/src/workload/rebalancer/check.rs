@@ -105,7 +105,10 @@ fn check_replication_factors(workload: &Workload, state: &MetadataState) -> Resu
         let partition = topic.and_then(|it| it.partitions.get(place.partition as usize));
         let factor = usize::from(workload.plan.topic(place).replicas);
         if partition.is_some_and(|it| it.target_replicas().count() != factor) {
-            let what = format!("{place} was created with {factor} replicas: {partition:?}");
+            let what = format!(
+                "{place} was created with {factor} replicas, and has {}",
+                partition.map_or("none".to_owned(), crate::watch::describe_partition)
+            );
             return Err(Failure::safety(
                 "rebalance: the replication factor is kept",
                 what,

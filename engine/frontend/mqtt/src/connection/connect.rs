@@ -14,7 +14,7 @@ use highwater_protocol_mqtt::{
     ConnAck, Connect, Packet, Properties, Property, Publish, ReasonCode, Sender, Version, Will,
 };
 use highwater_runtime::task::timeout;
-use highwater_runtime::{Writer, debug};
+use highwater_runtime::{MqttStep, Writer, debug};
 use highwater_types::{Principal, plant};
 
 use super::input::{Input, InputError};
@@ -352,6 +352,11 @@ async fn admit(
     )
     .await?;
     debug!(runtime, client_address = %peer, client_id = &*client_id, session_present = is_present, "MQTT client {peer} connected");
+    driver.connection.observe(|| MqttStep::Connected {
+        version: &options.version,
+        is_resumed: is_present,
+        expiry_s: options.expiry_s,
+    });
     driver.connection.session().respond(connack(is_present));
     driver.connection.session().liveness.token_expires_at = expires_at;
     Ok(driver)

@@ -9,6 +9,7 @@ use std::time::Duration;
 use highwater_broker::access::{DeliveryFailed, Receipt};
 use highwater_metadata::quotas::QuotaKey;
 use highwater_protocol_mqtt::{PacketType, Publish, ReasonCode};
+use highwater_runtime::MqttStep;
 use highwater_types::plant;
 
 use super::input::{Input, InputError, TakenPacket};
@@ -176,6 +177,7 @@ impl Inbound {
                 Received::Request(request) => {
                     drop(session);
                     hub.delivery.counters.received.add(packet);
+                    connection.observe(|| MqttStep::Received(packet));
                     jobs.start(
                         context,
                         Job::Input,
@@ -185,7 +187,10 @@ impl Inbound {
                     // A small request can be much work, so it ends the turn.
                     break;
                 }
-                Received::End(end) => return Poll::Ready(Ok(end)),
+                Received::End(end) => {
+                    connection.observe(|| MqttStep::Received(packet));
+                    return Poll::Ready(Ok(end));
+                }
             };
             connection.apply_effects(&mut session);
             match step {
@@ -209,6 +214,7 @@ impl Inbound {
             }
             self.time_throttle.record_time(connection, began);
             hub.delivery.counters.received.add(packet);
+            connection.observe(|| MqttStep::Received(packet));
             input.consume(len);
         }
         Poll::Pending

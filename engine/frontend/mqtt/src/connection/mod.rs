@@ -38,7 +38,7 @@ use highwater_broker::{ClientConnection, CloseReason, Login};
 use highwater_metadata::acl::Identity;
 use highwater_protocol_mqtt::ReasonCode;
 use highwater_runtime::task::timeout;
-use highwater_runtime::{Reader, Writer, debug};
+use highwater_runtime::{MqttStep, Observation, Reader, Writer, debug};
 
 use self::input::Input;
 use self::resume::Resumed;
@@ -173,6 +173,14 @@ impl Connection {
         (self.subscriber.identity.host, self.subscriber.port).into()
     }
 
+    /// Reports `step` to the timeline of a simulated run.
+    #[inline]
+    fn observe<'a>(&'a self, step: impl FnOnce() -> MqttStep<'a>) {
+        self.hub
+            .runtime()
+            .observe(|| Observation::Mqtt(&self.subscriber.client_id, self.peer(), step()));
+    }
+
     /// Performs the effects of `session`, which is this connection's.
     #[inline]
     fn apply_effects(&self, session: &mut Session) {
@@ -231,6 +239,7 @@ impl Connection {
             End::Closed(reason)
         });
         debug!(self.hub.runtime(), client_address = %peer, client_id = client_id, "MQTT client {peer} {end}");
+        self.observe(|| MqttStep::Ended(&end));
         end
     }
 

@@ -5,7 +5,7 @@ use std::task::{Context, Poll, ready};
 use bytes::{Bytes, BytesMut};
 use highwater_metadata::quotas::QuotaKey;
 use highwater_protocol_mqtt::{Property, QoS};
-use highwater_runtime::Writer;
+use highwater_runtime::{MqttStep, Writer};
 
 use super::throttle::ConnectionThrottle;
 use super::{Connection, denied};
@@ -124,6 +124,9 @@ impl Outbound {
                     }
                 }
                 State::Writing => {
+                    if self.unsent.is_none() && !self.is_broken {
+                        connection.observe(|| MqttStep::Written(&self.parts));
+                    }
                     ready!(self.poll_write(context, connection, writer));
                     if self.is_last {
                         State::ShuttingDown
@@ -336,7 +339,12 @@ fn encode_next(
         },
         expiry_ms: entry.expiry_ms.map(|at| (at, hub.runtime().wall_ms())),
     };
-    if !session.send(&message, (extra, name), &mut output.bytes) {
+    let is_sent = session.send(&message, (extra, name), &mut output.bytes);
+    connection.observe(|| MqttStep::Delivery {
+        record: (partition, entry.offset),
+        is_sent,
+    });
+    if !is_sent {
         return;
     }
     hub.delivery

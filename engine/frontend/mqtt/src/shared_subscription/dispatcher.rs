@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use highwater_broker::access::Router;
 use highwater_runtime::task::{oneshot, timeout};
-use highwater_runtime::{Charge, Lock, Runtime};
+use highwater_runtime::{Charge, Lock, Observation, Runtime};
 use highwater_types::{Principal, SessionKey, TopicIdPartition, plant};
 
 use super::access::MemberAccess;
@@ -140,6 +140,8 @@ impl Dispatcher {
     fn assign(&self, group: &mut SharedSubscription) {
         let mut access = MemberAccess::new(&self.services.ctx, &self.filter);
         group.assign(|member, message| access.allows(member, Some(message)));
+        self.runtime()
+            .observe(|| Observation::Share(&self.filter, Some(group.describe())));
     }
 
     /// Makes the tasks end, and the requests fail.
@@ -177,6 +179,13 @@ impl Dispatcher {
         let (runtime, report) = (self.runtime(), &call.report);
         let is_loaded = self.until(|state| Some(state.group.as_ref()?.has_member(report.member)));
         let is_member = timeout(runtime, CALL_TIMEOUT, is_loaded).await??;
+        runtime.observe(|| Observation::ShareRequest {
+            filter: &self.filter,
+            member: report.member,
+            name: call.action.name(),
+            sent_below: report.sent_below,
+            unacknowledged: &report.unacknowledged,
+        });
         let result = match &call.action {
             SharedSubscriptionAction::Poll(watcher) => return self.poll(report, *watcher),
             SharedSubscriptionAction::Join { member, starts } => {

@@ -18,6 +18,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use highwater_runtime::{ShareMember, ShareState};
 use highwater_types::{Offset, SessionKey, TopicIdPartition, plant};
 
 use super::backlog::Backlog;
@@ -85,6 +86,24 @@ impl SharedSubscription {
         Self {
             config,
             ..Self::default()
+        }
+    }
+
+    /// The members and their assignments, for the timeline of a simulated run.
+    pub(super) fn describe(&self) -> ShareState {
+        let members = self.members.iter().map(|(id, member)| ShareMember {
+            id: *id,
+            client_id: member.properties.client_id.clone(),
+            is_connected: member.is_connected,
+            assigned: member
+                .assigned
+                .iter()
+                .map(|(serial, it)| (*serial, it.offer.record))
+                .collect(),
+        });
+        ShareState {
+            members: members.collect(),
+            waiting: self.waiting.values().map(|it| it.record).collect(),
         }
     }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
+use highwater_timeline::Actor;
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::{Request, StrBytes};
 use rand_chacha::rand_core::RngCore;
@@ -246,10 +247,13 @@ impl Member {
     pub fn expect_retriable(&mut self, api: &str, code: i16) {
         self.route.on_coordinator_error(CONSUMER_GROUP, code);
         if !is_retriable(code) {
-            self.workload.fail(Failure::safety(
-                "error codes: group requests return only expected errors",
-                format!("{}, {api}: error {code}", name(self.number)),
-            ));
+            self.workload.fail(
+                Failure::safety(
+                    "error codes: group requests return only expected errors",
+                    format!("{}, {api}: error {code}", name(self.number)),
+                )
+                .about(Actor::Group(CONSUMER_GROUP.to_owned())),
+            );
         }
     }
 
@@ -257,7 +261,9 @@ impl Member {
     pub fn fail(&self, property: &str, what: String) {
         if !(self.workload.exemptions).excuses(Exemption::LateGroupRequest, self.has_late_request) {
             let what = format!("{} {what}", name(self.number));
-            self.workload.fail(Failure::safety(property, what));
+            self.workload.fail(
+                Failure::safety(property, what).about(Actor::Group(CONSUMER_GROUP.to_owned())),
+            );
         }
     }
 
@@ -343,7 +349,9 @@ impl Member {
                     first.start,
                 );
                 let property = "exclusive ownership: no partition has two owners";
-                return self.workload.fail(Failure::safety(property, what));
+                return self.workload.fail(
+                    Failure::safety(property, what).about(Actor::Group(CONSUMER_GROUP.to_owned())),
+                );
             }
         }
     }

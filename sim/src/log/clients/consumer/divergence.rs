@@ -59,7 +59,8 @@ impl Consumer {
         let may_diverge = differs && self.workload.may_lose(place);
         if !(self.workload.exemptions).excuses(Exemption::LogRolledBack, may_diverge) {
             let property = "truncation detection: Fetch reports divergence only after data loss";
-            self.workload.fail(Failure::safety(property, what));
+            self.workload
+                .fail(Failure::safety(property, what).about(place));
         }
         let cursor = Cursor {
             next: next.min(end),
@@ -87,7 +88,7 @@ impl Consumer {
                      epoch {stored}, but reported no divergence",
                     self.name
                 ),
-            ));
+            ).about(place.at(offset)));
         }
     }
 

@@ -44,7 +44,8 @@ impl Consumer {
         }
         if start <= cursor.next || start > self.workload.start_max(place) {
             let property = "readability: a committed offset stays readable until it is deleted";
-            self.workload.fail(Failure::safety(property, what));
+            self.workload
+                .fail(Failure::safety(property, what).about(place.at(cursor.next)));
         }
         (cursor.next, cursor.last_fetched_epoch) = (start, None);
     }
@@ -72,10 +73,13 @@ impl Consumer {
             && !self.workload.may_lose(place)
             && !(self.workload.exemptions).excuses(Exemption::LogStartReverted, may_revert)
         {
-            self.workload.fail(Failure::safety(
-                "log start offset monotonicity: a consumer never sees it decrease",
-                format!("{}, {place}: {start} after {before}", self.name),
-            ));
+            self.workload.fail(
+                Failure::safety(
+                    "log start offset monotonicity: a consumer never sees it decrease",
+                    format!("{}, {place}: {start} after {before}", self.name),
+                )
+                .about(place),
+            );
         }
     }
 }

@@ -186,7 +186,7 @@ impl Producer {
             let property =
                 "producer fencing: a batch of an old producer epoch gets INVALID_PRODUCER_EPOCH";
             let what = format!("{what}, after a newer epoch was acknowledged");
-            workload.fail(Failure::safety(property, what));
+            workload.fail(Failure::safety(property, what).about(place));
         }
         Ok(())
     }

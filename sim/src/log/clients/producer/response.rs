@@ -8,7 +8,6 @@ use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::{Failure, TopicPartition};
 use crate::mutant::Mutant;
-use crate::timeline::ProduceResult;
 use crate::workload::{deposed, is_retriable};
 
 const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
@@ -64,17 +63,6 @@ impl Producer {
         let count = lane.batches[at].count;
         let off = self.workload.plan.mutant == Some(Mutant::OffsetOff) && index % 97 == 96;
         let base_offset = base_offset + i64::from(off);
-        self.workload.trace.record(|recording| {
-            recording.add_produce(ProduceResult {
-                client: self.name.clone(),
-                place,
-                leader: (!self.workload.plan.forwards).then_some(broker),
-                acks_all: self.plan.acks_all,
-                code,
-                base_offset,
-                record_count: count,
-            });
-        });
         if code == NONE || code == DUPLICATE_SEQUENCE_NUMBER {
             let mut history = self.workload.history.borrow_mut();
             for record in 0..count {
@@ -128,6 +116,12 @@ impl Producer {
                 let failure = Failure::safety(
                     "producer state: the batch after the last acknowledged one is in sequence",
                     place_of(),
+                )
+                .about(
+                    self.workload
+                        .history
+                        .borrow()
+                        .last_acked_before(place, index),
                 );
                 self.workload.fail(failure);
             }
@@ -135,7 +129,8 @@ impl Producer {
             let failure = Failure::safety(
                 "error codes: Produce returns only expected errors",
                 place_of(),
-            );
+            )
+            .about(place);
             self.workload.fail(failure);
         }
         if self.plan.idempotent {

@@ -10,6 +10,7 @@ use highwater_protocol_mqtt::{
 };
 use highwater_sim_runtime::{SimRng, stream};
 use highwater_testbed::{ClientError, MqttConnection};
+use highwater_timeline::Subject;
 use rand_chacha::rand_core::RngCore;
 
 use super::{Ledger, PAUSE, REPEAT_COUNT};
@@ -135,10 +136,13 @@ impl<'a> Connection<'a> {
         self.workload.marks.add("workload.message-repeated");
         let (payload, count) = (&self.payload, self.received_count);
         if count != REPEAT_COUNT {
-            self.workload.fail(Failure::safety(
-                "repeated payloads: a subscriber gets each acknowledged copy, once",
-                format!("{NAME} got {count} of the {REPEAT_COUNT} copies of {payload:?}"),
-            ));
+            self.workload.fail(
+                Failure::safety(
+                    "repeated payloads: a subscriber gets each acknowledged copy, once",
+                    format!("{NAME} got {count} of the {REPEAT_COUNT} copies of {payload:?}"),
+                )
+                .about(Subject::default().value(payload.as_bytes())),
+            );
         }
         Ok(())
     }

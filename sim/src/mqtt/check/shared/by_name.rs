@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use highwater_protocol_mqtt::QoS;
+use highwater_timeline::Actor;
 
 use super::{Group, Receipt, is_exact};
 use crate::history::Failure;
@@ -85,8 +86,11 @@ fn check_pair(
     } else {
         return Ok(());
     };
-    let what = format!("{earlier} was received as {a:?}, and {later} as {b:?}");
-    Err(Failure::safety(property, what).since(time.start))
+    let what = format!("{earlier} was received {a}, and {later} {b}");
+    Err(Failure::safety(property, what)
+        .about(later)
+        .about(Actor::Share(group.filter.to_owned()))
+        .since(time.start))
 }
 
 /// Whether the connection of `receipt` was certainly in the group until the end of `time`.

@@ -112,7 +112,7 @@ impl ClientConnection<'_> {
         if properties.into_iter().any(|it| it == announced) == self.has_server_keep_alive() {
             return Ok(());
         }
-        Err(protocol_violation(format!("wrong Server Keep Alive in {properties:?}")).into())
+        Err(protocol_violation("CONNACK has a wrong Server Keep Alive".to_owned()).into())
     }
 
     /// Draws the clean start flag and the session expiry.

@@ -140,7 +140,12 @@ impl RemoteConnection {
             (Ok(Packet::PubAck(ack)), true) => self.on_ack(ack)?,
             (Ok(Packet::PingReq), true) => self.socket.send(Packet::PingResp),
             (Ok(Packet::Disconnect(_)), true) => self.ending = Some((Ending::Lost, exec::now())),
-            (other, _) => return Err(protocol_violation(format!("the bridge sent {other:?}"))),
+            (other, _) => {
+                return Err(protocol_violation(format!(
+                    "the bridge sent {}",
+                    other.map_or_else(|why| why.to_string(), |it| it.packet_type().to_string())
+                )));
+            }
         }
         Ok(())
     }
@@ -173,7 +178,11 @@ impl RemoteConnection {
         let plan = self.broker.plan;
         let expected = format!("{}#", plan.prefixes().1);
         for (filter, options) in request.filters {
-            let what = format!("the bridge subscribed to {filter} with {options:?}");
+            let what = format!(
+                "the bridge subscribed to {filter} with QoS {} and No Local {}",
+                options.qos.level(),
+                options.no_local
+            );
             if filter != expected || options.qos != QoS::AtLeastOnce {
                 return Err(protocol_violation(what));
             }
@@ -240,7 +249,8 @@ impl RemoteConnection {
             unacked.pop_front_if(|it| packet_id(*it) == ack.packet_id && !ack.reason.is_error())
         else {
             return Err(protocol_violation(format!(
-                "the bridge sent PUBACK {ack:?}"
+                "the bridge sent an unexpected PUBACK for packet id {}: {}",
+                ack.packet_id, ack.reason
             )));
         };
         let history = &mut workload.history.borrow_mut().mqtt;

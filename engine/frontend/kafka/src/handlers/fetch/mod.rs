@@ -159,6 +159,7 @@ pub(crate) async fn handle(
             (found.records, found.len) = (Records::default(), 0);
         }
     }
+    fetch.observe(context, &found);
     match fetch.build_response(begin, found).await {
         Ok((mut response, records)) => {
             let len = records.iter().map(Records::len).sum();

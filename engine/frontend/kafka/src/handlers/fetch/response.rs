@@ -8,10 +8,12 @@ use highwater_protocol_kafka::message::messages::fetch_response::{
 };
 use highwater_protocol_kafka::message::messages::{BrokerId, FetchResponse, ProducerId, TopicName};
 use highwater_protocol_kafka::message::{StrBytes, fetch};
+use highwater_runtime::Observation;
 
 use super::compress::Uncompressed;
 use super::stream::FetchStream;
 use super::{Fetch, FetchTarget, ReadResult, Records};
+use crate::context::Context;
 use crate::dispatch::{Reply, log_bug};
 use crate::fetch_session::{FetchContext, Key, SentOffsets, SessionError};
 use crate::metrics::FirstError;
@@ -54,6 +56,24 @@ impl Fetch<'_> {
             &mut response,
         );
         Ok((response, records))
+    }
+
+    /// Reports the records in `found` to the timeline of a simulated run.
+    pub(super) fn observe(&self, context: &Context<'_>, found: &[ReadResult]) {
+        let is_committed = self.isolation == Isolation::ReadCommitted;
+        for (target, found) in self.plan.iter().zip(found).filter(|it| it.1.len > 0) {
+            let Ok(partition) = &target.partition else {
+                continue;
+            };
+            self.broker.runtime().observe(|| Observation::Fetched {
+                client_id: context.client_id(),
+                partition: partition.key(),
+                offset: target.params.fetch_offset,
+                batches: &found.records.encoded,
+                streamed_end: found.records.remainder.as_ref().map(|it| it.end_offset()),
+                aborted: is_committed.then_some(&found.aborted as _),
+            });
+        }
     }
 
     /// Encodes `response` with `records`, which has one entry for each of its partitions.

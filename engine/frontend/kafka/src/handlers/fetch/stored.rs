@@ -181,6 +181,11 @@ impl Remainder {
         self.len
     }
 
+    /// The offset after the last batch.
+    pub(super) fn end_offset(&self) -> Offset {
+        self.windows.back().map_or(self.next, |window| window.end)
+    }
+
     /// The offset after the batches that have been returned.
     pub(super) fn next_offset(&self) -> Offset {
         self.next

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_broker::access::Router;
-use highwater_runtime::error;
 use highwater_runtime::task::{select_biased, timeout};
+use highwater_runtime::{Observation, error};
 use highwater_types::{ConnectionEnd, Principal, SessionKey, plant};
 
 use super::{CALL_TIMEOUT, Dispatcher, State};
@@ -66,6 +66,7 @@ impl Dispatcher {
             self.services.dormant.set(&self.filter, dormant);
         }
         readers.remove(self);
+        runtime.observe(|| Observation::Share(&self.filter, None));
         let released = Box::pin(handle.release(router, snapshot, ConnectionEnd::WithoutWill));
         timeout(runtime, CALL_TIMEOUT, released).await
     }
@@ -107,6 +108,7 @@ impl Dispatcher {
         let state = &mut *self.state.lock();
         state.saved_cursors = group.backlog.first_unassigned(&StartOffsets::default());
         (state.active_at, state.saved_at) = (runtime.mono(), runtime.mono());
+        runtime.observe(|| Observation::Share(&self.filter, Some(group.describe())));
         state.group = Some(group);
         state.waiters.clear();
         Some(())

@@ -3,36 +3,35 @@
 use highwater_metadata::PartitionState;
 use highwater_types::BrokerId;
 
-use super::model::{Partition, Replica, Span, Style};
-use super::recorder::{PartitionRecording, ReplicaRecording, Role};
-use super::series::{Micros, Series};
-use crate::node::Status;
+use crate::model::{Partition, Replica, Span, Style};
+use crate::recorder::{PartitionRecording, Process, ReplicaRecording, Role};
+use crate::series::{Micros, Series};
 
 /// Formats broker ids in ascending order, as in `1, 3`.
-pub(super) fn list(brokers: impl IntoIterator<Item = u8>) -> String {
+pub(crate) fn list(brokers: impl IntoIterator<Item = u8>) -> String {
     let mut brokers: Vec<u8> = brokers.into_iter().collect();
     brokers.sort_unstable();
     let brokers: Vec<String> = brokers.iter().map(u8::to_string).collect();
     brokers.join(", ")
 }
 
-pub(super) fn id_list(brokers: &[BrokerId]) -> String {
+pub(crate) fn id_list(brokers: &[BrokerId]) -> String {
     list(brokers.iter().map(|id| id.0 as u8))
 }
 
-pub(super) fn outages(process: &Series<Status>, end: Micros) -> Vec<Span> {
+pub(crate) fn outages(process: &Series<Process>, end: Micros) -> Vec<Span> {
     let outages = process.intervals(end).filter_map(|(from, to, status)| {
         let label = match status {
-            Status::Up => return None,
-            Status::Starting => "starting",
-            Status::Down | Status::Ended(_) => "down",
+            Process::Up => return None,
+            Process::Starting => "starting",
+            Process::Down | Process::Ended(_) => "down",
         };
         Some(Span::new(from, to, Style::Stopped, label))
     });
     merged(outages)
 }
 
-pub(super) fn controller(controller: &Series<Option<u8>>, end: Micros) -> Vec<Span> {
+pub(crate) fn controller(controller: &Series<Option<u8>>, end: Micros) -> Vec<Span> {
     let span = |(from, to, broker): (Micros, Micros, &Option<u8>)| match broker {
         Some(id) => Span::new(from, to, Style::Normal, format!("broker {id}")).or(id.to_string()),
         None => Span::new(from, to, Style::Degraded, "none"),
@@ -40,7 +39,7 @@ pub(super) fn controller(controller: &Series<Option<u8>>, end: Micros) -> Vec<Sp
     controller.intervals(end).map(span).collect()
 }
 
-pub(super) fn partition(name: String, recording: &PartitionRecording, end: Micros) -> Partition {
+pub(crate) fn partition(name: String, recording: &PartitionRecording, end: Micros) -> Partition {
     let states = || {
         let intervals = recording.metadata.intervals(end);
         intervals.filter_map(|(from, to, state)| Some((from, to, state.as_ref()?)))
@@ -56,6 +55,7 @@ pub(super) fn partition(name: String, recording: &PartitionRecording, end: Micro
         name,
         leader: merged(states().map(leader)),
         isr: merged(states().map(isr)),
+        alter_isr: Vec::new(),
         split_brain: split_brain(recording, end),
         replicas: recording.replicas.iter().map(replica).collect(),
     }
@@ -153,7 +153,7 @@ fn split_brain(partition: &PartitionRecording, end: Micros) -> Vec<Span> {
 }
 
 /// A decrease of a replica's log end offset.
-pub(super) struct Truncation {
+pub(crate) struct Truncation {
     pub at: Micros,
     pub old_end: u64,
     pub new_end: u64,
@@ -175,7 +175,7 @@ impl Truncation {
     }
 }
 
-pub(super) fn truncations(replica: &ReplicaRecording) -> Vec<Truncation> {
+pub(crate) fn truncations(replica: &ReplicaRecording) -> Vec<Truncation> {
     let mut all = Vec::new();
     let mut last = None;
     for (at, before, offsets) in replica.offsets.transitions() {

@@ -1,28 +1,28 @@
-//! Records the state of the cluster after every step of the executor.
+//! Collects the observations, samples and faults of a run.
 //!
-//! No lock is held between two steps, and virtual time does not advance within a step,
-//! so the times are exact. Nothing here may draw a random number, set a timer or fill a cache that
-//! the run reads (as `SimCluster::latest_metadata` does): any of these would change the run.
+//! Nothing here may draw a random number, set a timer or fill a cache that the run reads: any of
+//! these would change the run.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use highwater_broker::Broker;
 use highwater_log::Log;
 use highwater_metadata::{MetadataState, PartitionState};
 use highwater_partition::{Partition, Status as PartitionStatus};
+use highwater_runtime::Observation;
 use highwater_types::{TopicId, TopicPartition};
 
-use super::acks::ProduceResult;
-use super::faults::InjectedFault;
-use super::model::Offsets;
-use super::series::{Micros, Series, micros};
-use crate::exec;
-use crate::node::{Node, Status};
-use crate::trace::Event;
-use crate::workload::{Phase, Workload};
-use crate::world::{CLIENTS, SimCluster};
+use crate::event::{Event, EventKind};
+use crate::faults::InjectedFault;
+use crate::model::Offsets;
+use crate::observe::{EventLog, Observers, cast};
+use crate::series::{Micros, Series, micros};
+use crate::text::without_fields;
+
+/// The longest text of a log line, in characters.
+const LINE_CHARS_MAX: usize = 400;
 
 /// How long the recording continues after a violation.
 const AFTER_VIOLATION: Micros = 500_000;
@@ -31,25 +31,38 @@ const AFTER_VIOLATION: Micros = 500_000;
 #[derive(Clone)]
 pub struct Recorder(Arc<Mutex<Recording>>);
 
-/// Everything that was observed in a run.
+/// The status of a broker's process.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Process {
+    /// Killed or powered off.
+    Down,
+    /// Recovering.
+    Starting,
+    /// Serving.
+    Up,
+    /// The process exited on its own, for this reason.
+    Ended(String),
+}
+
+/// Everything that was observed in a run. Each `at` is the time since the run began, and must not
+/// decrease. Of the log lines and the clients' events, the newest 200,000 are kept.
 #[derive(Default)]
 pub struct Recording {
     /// The time of the latest observation.
-    pub(super) now: Micros,
+    pub(crate) now: Micros,
     /// The status of each broker process.
-    pub(super) processes: BTreeMap<u8, Series<Status>>,
+    pub(crate) processes: BTreeMap<u8, Series<Process>>,
     /// The blocked directed links.
-    pub(super) blocked: Series<Vec<(u8, u8)>>,
-    pub(super) controller: Series<Option<u8>>,
-    pub(super) partitions: BTreeMap<TopicPartition, PartitionRecording>,
-    pub(super) faults: Vec<InjectedFault>,
-    pub(super) produces: Vec<(Micros, ProduceResult)>,
-    /// The trace, without marks and successful disk operations.
-    pub(super) lines: Vec<(Micros, Event)>,
-    /// When the nemesis ended all faults.
-    pub(super) healed: Option<Micros>,
+    pub(crate) blocked: Series<Vec<(u8, u8)>>,
+    pub(crate) controller: Series<Option<u8>>,
+    pub(crate) partitions: BTreeMap<TopicPartition, PartitionRecording>,
+    pub(crate) faults: Vec<InjectedFault>,
+    pub(crate) log: EventLog,
+    pub(crate) observers: Observers,
+    /// When all faults were ended.
+    pub(crate) healed: Option<Micros>,
     /// When the first violation was detected.
-    pub(super) violated: Option<Micros>,
+    pub(crate) violated: Option<Micros>,
     /// The applied index of the newest metadata so far.
     applied: u64,
     sample_count: u64,
@@ -57,7 +70,7 @@ pub struct Recording {
 }
 
 #[derive(Default)]
-pub(super) struct PartitionRecording {
+pub(crate) struct PartitionRecording {
     /// The state in the newest metadata; `None` after the topic was deleted.
     pub metadata: Series<Option<PartitionState>>,
     pub replicas: BTreeMap<u8, ReplicaRecording>,
@@ -65,7 +78,7 @@ pub(super) struct PartitionRecording {
 
 /// The values are `None` while the broker does not have the replica open.
 #[derive(Default)]
-pub(super) struct ReplicaRecording {
+pub(crate) struct ReplicaRecording {
     /// The role and the leader epoch.
     pub roles: Series<Option<(Role, u32)>>,
     pub offsets: Series<Option<Offsets>>,
@@ -76,7 +89,7 @@ pub(super) struct ReplicaRecording {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Role {
+pub(crate) enum Role {
     Leader,
     /// A follower of this broker.
     Follower(u8),
@@ -87,7 +100,8 @@ pub(super) enum Role {
 }
 
 impl Recorder {
-    pub(super) fn new(brokers: u8) -> Self {
+    /// Starts the recording of a cluster whose brokers have the ids 1 to `brokers`.
+    pub fn new(brokers: u8) -> Self {
         let processes = (1..=brokers).map(|broker| (broker, Series::default()));
         Self(Arc::new(Mutex::new(Recording {
             processes: processes.collect(),
@@ -99,76 +113,121 @@ impl Recorder {
     pub fn lock(&self) -> MutexGuard<'_, Recording> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
-
-    /// Samples the cluster of `workload` from now on. Call it before any task is spawned.
-    pub fn observe(self, workload: &Rc<Workload>) {
-        let workload = Rc::downgrade(workload);
-        exec::after_each_step(move || {
-            let Some(workload) = workload.upgrade() else {
-                return;
-            };
-            let mut recording = self.lock();
-            // The final shutdown of all brokers is not part of the run.
-            recording.is_finished |= workload.phase.get() == Phase::Done;
-            if recording.advance(exec::now()) {
-                recording.sample(&workload.cluster);
-            }
-        });
-    }
 }
 
 impl Recording {
-    /// Adds an event of the trace.
-    pub fn add_line(&mut self, at: Duration, event: &Event) {
+    /// Adds a step of `broker`, from `RuntimeBackend::on_observation`.
+    pub fn observe(&mut self, at: Duration, broker: u8, observation: Observation<'_>) {
         if !self.advance(at) {
             return;
         }
-        match event {
-            Event::Disk { ok: true, .. } | Event::Mark { .. } => {}
-            Event::Fault(what) if what.starts_with("VIOLATION") => {
-                self.violated.get_or_insert(self.now);
+        if let Observation::Metadata(index, state) = observation {
+            // Every broker applies every entry, and the first to do so counts.
+            if index <= self.applied {
+                return;
             }
-            Event::Fault(what) if what.starts_with("healing") => self.healed = Some(self.now),
-            _ => self.lines.push((self.now, event.clone())),
+            self.applied = index;
+            self.sample_metadata(cast(state));
+        }
+        self.log.broker = broker;
+        self.observers.observe(&mut self.log, observation);
+    }
+
+    /// Adds a log line of `broker`, which begins with its level.
+    pub fn add_log(&mut self, at: Duration, broker: u8, line: &str) {
+        let is_problem = line.starts_with("WARN ") || line.starts_with("ERROR ");
+        let kind = if is_problem {
+            EventKind::Log
+        } else {
+            EventKind::Trace
+        };
+        self.add_line(
+            at,
+            kind,
+            Some(broker),
+            format!("Broker {broker}: {}", without_fields(line)),
+        );
+    }
+
+    /// Adds any other event, such as a line of a client. A long `text` is shortened.
+    pub fn add_line(
+        &mut self,
+        at: Duration,
+        kind: EventKind,
+        broker: Option<u8>,
+        mut text: String,
+    ) {
+        if let Some((cut, _)) = text.char_indices().nth(LINE_CHARS_MAX) {
+            text.replace_range(cut.., "…");
+        }
+        if self.advance(at) {
+            self.log.push(Event::new(self.now, kind, text)).broker = broker;
         }
     }
 
-    /// Adds the result of a write that a client has just received.
-    pub fn add_produce(&mut self, result: ProduceResult) {
-        if self.advance(exec::now()) {
-            self.produces.push((self.now, result));
+    /// Sets the status of the process of `broker`.
+    pub fn set_process(&mut self, at: Duration, broker: u8, process: Process) {
+        let is_up = process == Process::Up;
+        if self.advance(at)
+            && self
+                .processes
+                .entry(broker)
+                .or_default()
+                .set(self.now, process)
+            && !is_up
+        {
+            self.log.broker = broker;
+            self.observers.stopped(&mut self.log);
         }
+    }
+
+    /// Records that a violation is detected. The recording ends half a second after the first.
+    pub fn set_violated(&mut self, at: Duration) {
+        if self.advance(at) {
+            self.violated.get_or_insert(self.now);
+        }
+    }
+
+    /// Ignores everything from now on.
+    pub fn finish(&mut self) {
+        self.is_finished = true;
     }
 
     /// Moves to the time `at`. Returns false if the recording has ended.
-    pub(super) fn advance(&mut self, at: Duration) -> bool {
+    pub(crate) fn advance(&mut self, at: Duration) -> bool {
         let at = micros(at);
         self.is_finished |= self
             .violated
             .is_some_and(|seen| at > seen + AFTER_VIOLATION);
         if !self.is_finished {
-            self.now = at;
+            (self.now, self.log.now) = (at, at);
         }
         !self.is_finished
     }
 
-    fn sample(&mut self, cluster: &SimCluster) {
+    /// Reads the roles and offsets of the replicas on `brokers`, which are all that are up. It takes
+    /// the partitions' locks, so call it between tasks: after each one for exact times.
+    pub fn sample(
+        &mut self,
+        at: Duration,
+        controller: Option<u8>,
+        brokers: impl IntoIterator<Item = (u8, Arc<Broker>)>,
+    ) {
+        if !self.advance(at) {
+            return;
+        }
         self.sample_count += 1;
         let now = self.now;
-        for (node, process) in cluster.nodes().iter().zip(self.processes.values_mut()) {
-            process.set(now, node.status());
-        }
-        self.blocked.set(now, blocked_links(cluster));
-        self.controller.set(now, cluster.controller());
-        for (node, broker) in cluster.brokers() {
-            let applied = broker.metadata().applied();
+        self.controller.set(now, controller);
+        for (id, broker) in brokers {
+            // A snapshot, such as that of a recovered cluster, has no entries to observe.
+            let (metadata, applied) = (broker.metadata(), broker.metadata().applied());
             if applied > self.applied {
-                self.applied = applied;
-                self.sample_metadata(&broker.metadata().state());
+                self.observe(at, id, Observation::Metadata(applied, &*metadata.state()));
             }
             for partition in broker.catalog().partitions() {
                 let recording = self.partitions.entry(partition.name().clone()).or_default();
-                let replica = recording.replicas.entry(node.number()).or_default();
+                let replica = recording.replicas.entry(id).or_default();
                 replica.sampled = self.sample_count;
                 replica.sample(now, partition);
             }
@@ -228,7 +287,7 @@ impl ReplicaRecording {
     }
 
     /// The leader epoch of the record at `offset`, if the log had one at the time `at`.
-    pub(super) fn epoch_of(&self, offset: u64, at: Micros) -> Option<u32> {
+    pub(crate) fn epoch_of(&self, offset: u64, at: Micros) -> Option<u32> {
         let offsets = self.last_offsets(at)?;
         if !(offsets.start..offsets.end).contains(&offset) {
             return None;
@@ -239,7 +298,7 @@ impl ReplicaRecording {
     }
 
     /// The offsets at the time `at`, or from before the broker went down.
-    pub(super) fn last_offsets(&self, at: Micros) -> Option<Offsets> {
+    pub(crate) fn last_offsets(&self, at: Micros) -> Option<Offsets> {
         let mut changes = self.offsets.until(at).iter().rev();
         changes.find_map(|(_, offsets)| *offsets)
     }
@@ -258,16 +317,4 @@ fn epochs_of(log: &Log) -> Vec<(u32, u64)> {
         }
     }
     epochs
-}
-
-fn blocked_links(cluster: &SimCluster) -> Vec<(u8, u8)> {
-    let net = cluster.net();
-    if !net.has_blocked_links() {
-        return Vec::new();
-    }
-    let machines = || cluster.nodes().iter().map(Node::number).chain([CLIENTS]);
-    let links = machines().flat_map(|from| machines().map(move |to| (from, to)));
-    links
-        .filter(|(from, to)| net.is_blocked(*from, *to))
-        .collect()
 }

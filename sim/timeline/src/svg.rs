@@ -3,15 +3,17 @@
 //! The image has its own background, so it is readable whatever the theme of the page around it.
 
 mod canvas;
+mod steps;
 
 use self::canvas::{Canvas, escaped, steps, tenths, text_width, wrapped};
-use super::model::{EventKind, Machine, Offsets, Partition, Replica, Span, Style, Timeline};
-use super::series::{Micros, seconds};
+use crate::event::EventKind;
+use crate::model::{Machine, Offsets, Partition, Replica, Span, Style, Timeline};
+use crate::series::{Micros, seconds};
 
 const WIDTH: f64 = 900.0;
 const MARGIN: f64 = 16.0;
 /// The edges of the plots.
-const LEFT: f64 = 96.0;
+const LEFT: f64 = 128.0;
 const RIGHT: f64 = WIDTH - 52.0;
 const BAND_HEIGHT: f64 = 18.0;
 const PLOT_HEIGHT: f64 = 84.0;
@@ -127,13 +129,17 @@ impl Image<'_> {
             ("Leader", &partition.leader),
             ("Split brain", &partition.split_brain),
             ("ISR", &partition.isr),
+            ("AlterIsr", &partition.alter_isr),
         ];
         for (name, spans) in strips.into_iter().filter(|(_, spans)| !spans.is_empty()) {
             self.canvas.text("name", MARGIN, self.y + 13.0, name);
             self.band(spans);
-            self.y += BAND_HEIGHT + 3.0;
+            self.y += BAND_HEIGHT;
+            self.steps(name);
+            self.y += 3.0;
         }
         self.produce_rows();
+        self.actors();
         let range = self.offset_range();
         for machine in &timeline.machines {
             self.lane(machine, range, &grid);
@@ -183,7 +189,7 @@ impl Image<'_> {
         self.y += 3.0;
         for (name, kind, class) in rows {
             let events = self.timeline.events.iter().filter(|event| {
-                let is_own = event.partition == Some(self.timeline.selected);
+                let is_own = event.partition.as_ref() == Some(&self.partition.name);
                 is_own && event.kind == kind && self.is_visible(event.at, event.at)
             });
             let ticks: Vec<_> = events
@@ -259,6 +265,7 @@ impl Image<'_> {
         }
         self.notes(&notes, height);
         self.y += height;
+        self.steps(&name);
     }
 
     fn shade(&mut self, span: &Span, height: f64) {
@@ -287,6 +294,14 @@ impl Image<'_> {
         for offset in [low, high] {
             self.canvas
                 .text("muted", RIGHT + 6.0, y(offset) + 4.0, &offset.to_string());
+        }
+        let named = self.timeline.violation.iter().flat_map(|it| &it.records);
+        for (_, offset) in
+            named.filter(|it| it.0 == self.partition.name && (low..high).contains(&it.1))
+        {
+            let level = tenths((y(*offset) + y(offset + 1)) / 2.0);
+            self.canvas
+                .path("dashed record", &format!("M{LEFT} {level}H{RIGHT}"));
         }
         let mut samples = self.samples(replica);
         // Of the values within one pixel, the last is drawn.
@@ -343,7 +358,7 @@ impl Image<'_> {
     }
 
     fn legend(&mut self) {
-        let (timeline, selected) = (self.timeline, Some(self.timeline.selected));
+        let (timeline, selected) = (self.timeline, Some(self.partition.name.clone()));
         let lost = |kind| {
             let mut events = timeline.events.iter();
             events.any(|event| event.is_lost && event.kind == kind && event.partition == selected)
@@ -366,7 +381,7 @@ impl Image<'_> {
             ("line thick critical", "m12 3v-14", lost),
             ("hatched", "m0 -9h16v10h-16z", stopped),
         ];
-        let (mut x, baseline) = (LEFT, self.y + 14.0);
+        let (mut x, baseline) = (MARGIN, self.y + 14.0);
         for (class, shape, label) in entries.into_iter().filter(|entry| !entry.2.is_empty()) {
             self.canvas.path(class, &format!("M{x} {baseline}{shape}"));
             self.canvas.text("muted", x + 22.0, baseline, label);
@@ -383,6 +398,7 @@ fn colour(span: &Span) -> String {
             format!("epoch{}", span.epoch.unwrap_or(0) % EPOCH_COLOURS)
         }
         Style::Normal | Style::Stopped => "normal".to_owned(),
+        Style::Active => "ok".to_owned(),
         Style::Degraded => "degraded".to_owned(),
         Style::Critical => "critical".to_owned(),
         Style::Network => "network".to_owned(),

@@ -39,7 +39,8 @@ function loadAddress() {
   selectEvents();
   setView(time("from") ?? run.view[0], time("until") ?? run.view[1]);
   const first = (kind) => state.byKind[kind]?.find((event) => isVisible(event.at));
-  const event = time("cursor") === null ? first("violation") ?? first("fault") : null;
+  const lastStep = run.events.findLast((event) => event.step && isVisible(event.at));
+  const event = time("cursor") === null ? first("violation") ?? lastStep ?? first("fault") : null;
   moveCursor(event?.at ?? time("cursor") ?? state.until, event);
 }
 
@@ -109,6 +110,15 @@ function bindButtons() {
     selectEvents();
     moveCursor(state.cursor);
   };
+  for (const [id, showsSteps] of [["show-steps", true], ["show-events", false]]) {
+    $(id).onclick = () => {
+      state.showsSteps = showsSteps;
+      if (showsSteps) setView(...run.view);
+      selectEvents();
+      render();
+      revealCursor();
+    };
+  }
   $("to-violation").onclick = goToViolation;
   $("zoom-in").onclick = () => zoom(1 / 2);
   $("zoom-out").onclick = () => zoom(2);
@@ -169,7 +179,7 @@ function bindPointer() {
     }
   };
   canvas.onpointerup = (pointer) => {
-    if (drag && !drag.isOverview && !drag.hasMoved) moveCursor(timeUnder(pointer));
+    if (drag && !drag.isOverview && !drag.hasMoved) moveCursor(stepUnder(pointer)?.at ?? timeUnder(pointer), stepUnder(pointer));
   };
   canvas.onlostpointercapture = () => {
     drag = null;

@@ -1,49 +1,49 @@
 //! Turns a recording into the list of events that a reader steps through.
 
+use std::collections::BTreeMap;
+
 use highwater_metadata::PartitionState;
 
-use super::acks::Survival;
-use super::faults::InjectedFault;
-use super::model::{Event, EventKind};
-use super::recorder::{PartitionRecording, Recording, ReplicaRecording, Role};
-use super::series::{Micros, seconds};
-use super::spans::{id_list, truncations};
-use crate::node::Status;
-use crate::trace::Event as TraceEvent;
-
-/// The longest text of a trace line, in characters.
-const LINE_CHARS_MAX: usize = 400;
-
-/// The fields of a log line that repeat its message.
-const LOG_FIELDS: [&str; 4] = ["topic=", "partition=", "epoch=", "broker="];
+use crate::acks::Survival;
+use crate::event::{Event, EventKind};
+use crate::faults::InjectedFault;
+use crate::recorder::{PartitionRecording, Process, Recording, ReplicaRecording, Role};
+use crate::series::seconds;
+use crate::spans::{id_list, truncations};
 
 /// All events except the violation, unsorted. `names` are those of the recorded partitions.
-pub(super) fn all(recording: &Recording, faults: &[InjectedFault], names: &[String]) -> Vec<Event> {
+pub(crate) fn all(recording: &Recording, faults: &[InjectedFault], names: &[String]) -> Vec<Event> {
     let mut events = fault_events(recording, faults);
     events.extend(process_events(recording));
-    let lines = recording.lines.iter();
-    events.extend(lines.map(|(at, line)| line_event(*at, line, names)));
-    for (index, (name, partition)) in recording.partitions.iter().enumerate() {
+    let mut survivals = BTreeMap::new();
+    for (name, partition) in names.iter().zip(recording.partitions.values()) {
         let mut own = metadata_events(partition);
         for (broker, replica) in &partition.replicas {
-            own.extend(replica_events(*broker, replica));
+            own.extend(replica_events(name, *broker, replica));
         }
-        let survival = Survival::new(partition, recording.now);
-        let produces = recording.produces.iter().filter(|(_, result)| {
-            let place = result.place;
-            place.partition as u32 == name.partition && place.topic_name() == *name.topic
-        });
-        own.extend(produces.map(|(at, result)| survival.event(*at, result)));
         for event in &mut own {
-            event.partition = Some(index);
+            event.in_partition(name);
         }
         events.append(&mut own);
+        survivals.insert(name, Survival::new(partition, recording.now));
+    }
+    for mut event in recording.log.events.iter().cloned() {
+        if matches!(event.kind, EventKind::Log | EventKind::Trace) {
+            event.partition = partition_in(&event.text, names).map(|index| names[index].clone());
+        } else if let Some(survival) = event
+            .partition
+            .as_ref()
+            .and_then(|name| survivals.get(name))
+        {
+            survival.judge(&mut event);
+        }
+        events.push(event);
     }
     events
 }
 
 /// The index in `names` of the first partition that `text` names.
-pub(super) fn partition_in(text: &str, names: &[String]) -> Option<usize> {
+pub(crate) fn partition_in(text: &str, names: &[String]) -> Option<usize> {
     let words = text.split(|c: char| !(c.is_ascii_alphanumeric() || "._-".contains(c)));
     let mut words = words.filter(|word| word.contains('-'));
     words.find_map(|word| {
@@ -62,7 +62,7 @@ fn fault_events(recording: &Recording, faults: &[InjectedFault]) -> Vec<Event> {
         };
         let event = |at, kind, text: String| Event {
             broker: *broker,
-            ..Event::new(at, kind, text)
+            ..Event::new(at, kind, text).labelled("fault")
         };
         if span.from < span.to && span.to < recording.now {
             let text = format!("{label}, for {}", seconds(span.to - span.from));
@@ -87,10 +87,10 @@ fn process_events(recording: &Recording) -> Vec<Event> {
     for (broker, process) in &recording.processes {
         for (at, status) in process.changes() {
             let text = match status {
-                Status::Down => format!("Broker {broker} is down"),
-                Status::Starting => format!("Broker {broker} starts"),
-                Status::Up => format!("Broker {broker} is up"),
-                Status::Ended(why) => format!("Broker {broker} exits: {why}"),
+                Process::Down => format!("Broker {broker} is down"),
+                Process::Starting => format!("Broker {broker} starts"),
+                Process::Up => format!("Broker {broker} is up"),
+                Process::Ended(why) => format!("Broker {broker} exits: {why}"),
             };
             events.push(Event::new(*at, EventKind::Process, text).on(*broker));
         }
@@ -107,40 +107,6 @@ fn process_events(recording: &Recording) -> Vec<Event> {
     events
 }
 
-fn line_event(at: Micros, line: &TraceEvent, names: &[String]) -> Event {
-    let mut event = match line {
-        TraceEvent::Broker { node, what } => match what.split_once(' ') {
-            Some((level @ ("WARN" | "ERROR"), message)) => {
-                let text = format!("{level} broker {node}: {}", without_fields(message));
-                Event::new(at, EventKind::Log, text).on(*node)
-            }
-            _ => Event::new(at, EventKind::Trace, format!("broker {node}: {what}")).on(*node),
-        },
-        TraceEvent::Disk { node, op, path, .. } => {
-            let text = format!("Disk of broker {node}: {op} of {path} fails");
-            Event::new(at, EventKind::Log, text).on(*node)
-        }
-        TraceEvent::Client { client, what } => {
-            Event::new(at, EventKind::Trace, format!("{client}: {what}"))
-        }
-        other => Event::new(at, EventKind::Trace, other.to_string()),
-    };
-    event.partition = partition_in(&event.text, names);
-    if let Some((cut, _)) = event.text.char_indices().nth(LINE_CHARS_MAX) {
-        event.text.replace_range(cut.., "…");
-    }
-    event
-}
-
-fn without_fields(mut message: &str) -> &str {
-    while let Some((rest, last)) = message.rsplit_once(' ')
-        && LOG_FIELDS.iter().any(|field| last.starts_with(field))
-    {
-        message = rest;
-    }
-    message
-}
-
 fn metadata_events(partition: &PartitionRecording) -> Vec<Event> {
     let mut events = Vec::new();
     for (at, before, after) in partition.metadata.transitions() {
@@ -150,7 +116,7 @@ fn metadata_events(partition: &PartitionRecording) -> Vec<Event> {
             (None, Some(state)) => {
                 let replicas = id_list(&state.replicas);
                 let text = format!("The partition is created with replicas [{replicas}]");
-                add(EventKind::Isr, text);
+                add(EventKind::Role, text);
             }
             (Some(old), Some(new)) => {
                 if (old.leader, old.leader_epoch) != (new.leader, new.leader_epoch) {
@@ -194,7 +160,7 @@ fn election(old: &PartitionState, new: &PartitionState) -> String {
     format!("Broker {} {what} in epoch {epoch}{unclean}", leader.0)
 }
 
-fn replica_events(broker: u8, replica: &ReplicaRecording) -> Vec<Event> {
+fn replica_events(name: &str, broker: u8, replica: &ReplicaRecording) -> Vec<Event> {
     let mut events = Vec::new();
     for (at, before, role) in replica.roles.transitions() {
         let Some((role, epoch)) = *role else { continue };
@@ -211,14 +177,18 @@ fn replica_events(broker: u8, replica: &ReplicaRecording) -> Vec<Event> {
     for truncation in truncations(replica) {
         let (old, new) = (truncation.old_end, truncation.new_end);
         let mut text = if truncation.is_at_recovery {
-            format!("Broker {broker} recovers its log up to offset {new}, not {old}")
+            format!("Broker {broker} is back with a log that ends at offset {new}, not {old}")
         } else {
             format!("Broker {broker} truncates its log from offset {old} to {new}")
         };
         if new < truncation.high_watermark {
             text += &format!(", below its high watermark {}", truncation.high_watermark);
         }
-        events.push(Event::new(truncation.at, EventKind::Truncation, text).on(broker));
+        let mut event = Event::new(truncation.at, EventKind::Truncation, text)
+            .on(broker)
+            .labelled("truncated");
+        event.with_records(&(name.to_owned(), new..old));
+        events.push(event);
     }
     events
 }

@@ -3,7 +3,7 @@
 //! Text from the run appears only in a JSON block, and the scripts insert it only as text. The
 //! page's content security policy forbids every request and every conversion of text to markup.
 
-use super::model::Timeline;
+use crate::model::Timeline;
 
 const TEMPLATE: &str = include_str!("page/page.html");
 
@@ -12,9 +12,10 @@ const STYLES: [&str; 2] = [
     include_str!("page/page.css"),
 ];
 
-const SCRIPTS: [&str; 4] = [
+const SCRIPTS: [&str; 5] = [
     include_str!("page/model.js"),
     include_str!("page/chart.js"),
+    include_str!("page/steps.js"),
     include_str!("page/panels.js"),
     include_str!("page/controls.js"),
 ];

@@ -2,7 +2,7 @@
 
 const canvas = $("chart");
 const pen = canvas.getContext("2d");
-const [LEFT, RIGHT_MARGIN, OVERVIEW, AXIS, BAND, NOTE, PLOT_MIN] = [100, 58, 24, 24, 20, 20, 46];
+const [LEFT, RIGHT_MARGIN, OVERVIEW, AXIS, BAND, NOTE, PLOT_MIN] = [156, 72, 24, 24, 20, 20, 40];
 const PRODUCE_ROWS = [
   ["acks=all", "ack_all", "ok"],
   ["acks=1", "ack_leader", "ok"],
@@ -123,13 +123,13 @@ function drawAxis() {
 }
 
 // Draws adjacent spans in one row, each with the longest label that fits.
-function drawBand(spans, top) {
+function drawBand(spans, top, height = BAND) {
   for (const span of visibleSpans(spans)) {
     const [left, end] = edges(span);
     const isBold = span.style === "leader";
-    box(spanColour(span), left, top, end - left - 1, BAND, isBold ? 1 : 0.2);
+    box(spanColour(span), left, top, end - left - 1, height, isBold || end - left < 3 ? 1 : 0.2);
     const text = end - left > 12 && span.labels.find((text) => textWidth(text, isBold) + 10 < end - left);
-    if (text) label(text, left + 6, top + BAND / 2, isBold ? "white" : "text", { isBold });
+    if (text) label(text, left + 6, top + height / 2, isBold ? "white" : "text", { isBold });
   }
 }
 
@@ -167,7 +167,15 @@ function offsetRange(runs) {
 
 function drawPlot(runs, [low, high], top, height) {
   const y = (offset) => top + height - 7 - ((offset - low) / (high - low)) * (height - 14);
-  for (const offset of [low, high]) label(offset, right + 7, y(offset), "muted");
+  // A line above the mark has passed the record.
+  const named = namedOffsets().filter((offset) => low <= offset && offset < high);
+  const taken = [];
+  for (const [offset, level, isNamed] of [...named.map((at) => [at, y(at + 0.5), true]), [low, y(low)], [high, y(high)]]) {
+    if (isNamed) line({ x: LEFT, y: level }, { x: right, y: level }, "record", 1, [5, 3]);
+    if (taken.some((other) => Math.abs(other - level) < 12)) continue;
+    label(isNamed ? `offset ${offset}` : offset, right + 4, level, isNamed ? "record" : "muted");
+    taken.push(level);
+  }
   const pathOf = (points) => {
     const path = new Path2D();
     for (const [x, y] of points) path.lineTo(x, y);
@@ -182,6 +190,7 @@ function drawPlot(runs, [low, high], top, height) {
       pen.fill(pathOf([...end, ...watermark.toReversed()]));
       pen.globalAlpha = 1;
       if (steps.some(([, , at]) => at[START] > low)) stroke(pathOf(points(START)), "normal", 1, [3, 3]);
+      stroke(pathOf(points(LAST_STABLE)), "epoch3", 1, [1, 2]);
       stroke(pathOf(end), "degraded");
       stroke(pathOf(watermark), "text", 1.75);
     }
@@ -214,10 +223,11 @@ function drawNotes(spans, top, height) {
 
 function drawLane({ machine, replica, runs }, range, grid, top, height) {
   label(`Broker ${machine.broker}`, 16, top + BAND / 2, "text", { isBold: true });
-  if (!replica) label("no replica", 16, top + BAND + 8, "muted");
+  if (!replica) label("no replica", 84, top + BAND / 2, "muted");
   drawBand([...machine.outages, ...(replica?.roles ?? [])], top);
-  top += BAND + 1;
-  box("panel", LEFT, top, right - LEFT, height);
+  if (replica) top += BAND + 1;
+  else height = BAND + 4;
+  if (replica) box("panel", LEFT, top, right - LEFT, height);
   verticals(grid, top, height, "border", 0.5);
   const notes = visibleSpans([...(replica?.truncations ?? []), ...machine.faults]);
   for (const span of [...visibleSpans(machine.outages), ...notes]) drawShade(span, top, height);
@@ -226,12 +236,14 @@ function drawLane({ machine, replica, runs }, range, grid, top, height) {
 }
 
 // Draws what crosses all lanes: the violation and the cursors.
-function drawOverlays(bottom) {
+function drawOverlays(violationTop, bottom) {
   const top = OVERVIEW + AXIS - 4;
   if (isVisible(state.cursor)) verticals([xOf(state.cursor)], top, bottom - top, "text");
   if (run.violation && isVisible(run.violation.at)) {
     verticals([xOf(run.violation.at)], top, bottom - top + 4, "critical", 2);
-    flag("violation", xOf(run.violation.at), bottom + 3, "critical");
+    flag("violation", xOf(run.violation.at), violationTop + 3, "critical");
+  } else if (run.violation?.at > state.until) {
+    flag(`violation at ${seconds(run.violation.at)} s →`, right, violationTop + 3, "critical");
   }
   if (state.hover !== null) verticals([xOf(state.hover)], top, bottom - top, "muted", 1, [2, 2]);
   const at = state.hover ?? state.cursor;
@@ -249,37 +261,47 @@ function resizeCanvas(width, height) {
 }
 
 function drawChart() {
-  const { leader, split_brain, isr } = partition();
-  const strips = [["Controller", run.controller], ["Leader", leader], ["Split brain", split_brain], ["ISR", isr]]
+  const { leader, split_brain, isr, alter_isr } = partition();
+  const strips = Object.entries({ Controller: run.controller, Leader: leader, "Split brain": split_brain, ISR: isr, AlterIsr: alter_isr })
     .filter(([, spans]) => spans.length > 0);
   const produceRows = PRODUCE_ROWS.filter(([, kind]) => state.byKind[kind]);
-  const lanes = run.machines.map((machine) => ({ machine, replica: replicaOn(machine.broker) }));
+  const lanes = run.machines.map((machine) => ({ machine, name: `Broker ${machine.broker}`, replica: replicaOn(machine.broker) }));
   const plotCount = lanes.filter((lane) => lane.replica).length;
-  const slim = NOTE + 6;
-  const fixed = OVERVIEW + AXIS + strips.length * (BAND + 3) + produceRows.length * 16 +
-    lanes.length * (BAND + 9) + (lanes.length - plotCount) * slim + (run.violation ? 24 : 6);
-  const plot = Math.max(Math.floor(($("plot").clientHeight - fixed) / Math.max(plotCount, 1)), PLOT_MIN);
-  resizeCanvas($("plot").clientWidth, fixed + plotCount * plot);
+  const [above, below] = splitLanes();
+  const sum = (items, height) => items.reduce((total, item) => total + height(item), 0);
+  const footer = run.violation ? 24 : 6;
+  const fixed = OVERVIEW + AXIS + sum(strips, ([name]) => BAND + 3 + stepsHeight(name)) + produceRows.length * 16 +
+    sum(above, laneHeight) + sum(lanes, ({ name }) => BAND + 7 + stepsHeight(name)) + footer;
+  // The first lanes below the brokers get room, and the rest is reached by scrolling.
+  const room = $("plot").clientHeight - fixed - sum(below.slice(0, run.violation ? 1 : 8), laneHeight);
+  const plot = Math.max(Math.floor(room / Math.max(plotCount, 1)), PLOT_MIN);
+  resizeCanvas($("plot").clientWidth, fixed + plotCount * plot + sum(below, laneHeight));
 
+  [points, stepBoxes] = [[], []];
   drawOverview();
   const grid = drawAxis();
   let top = OVERVIEW + AXIS;
   for (const [name, spans] of strips) {
     label(name, 16, top + BAND / 2, "text", { isBold: true });
     drawBand(spans, top);
-    top += BAND + 3;
+    top += BAND + 3 + placeSteps(name, top + BAND);
   }
   for (const row of produceRows) {
     drawProduceRow(row, top);
     top += 16;
   }
+  for (const lane of above) top += drawActor(lane, top + 2);
   for (const lane of lanes) lane.runs = lane.replica ? visibleRuns(lane.replica) : [];
   const range = offsetRange(lanes.flatMap((lane) => lane.runs));
   for (const lane of lanes) {
-    const height = lane.replica ? plot : slim;
-    drawLane(lane, range, grid, top + 8, height);
-    top += BAND + 9 + height;
+    drawLane(lane, range, grid, top + 6, plot);
+    top += BAND + 7 + (lane.replica ? plot : 0);
+    top += placeSteps(lane.name, top);
   }
-  drawOverlays(top);
+  const violationTop = top;
+  top += footer;
+  for (const lane of below) top += drawActor(lane, top);
+  drawOverlays(violationTop, below.length > 0 ? top : violationTop);
+  drawSteps();
 }
 

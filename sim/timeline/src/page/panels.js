@@ -22,16 +22,18 @@ function showHeading() {
   $("verdict").textContent = run.violation ? "Property violated" : "All properties held";
   $("verdict").classList.toggle("violated", !!run.violation);
   $("violation").hidden = $("to-violation").hidden = !run.violation;
+  $("tabs").hidden = !state.showsSteps;
+  $("named").hidden = !run.violation?.records.length;
   if (run.violation) {
     $("property").textContent = `Violated at ${seconds(run.violation.at)} s: ${run.violation.property}`;
     $("detail").textContent = run.violation.detail;
   }
-  const counts = run.partitions.map(() => ({ election: 0, truncation: 0 }));
+  const counts = new Map(run.partitions.map(({ name }) => [name, { election: 0, truncation: 0 }]));
   for (const { kind, partition } of run.events) {
-    if (kind === "election" || kind === "truncation") counts[partition][kind]++;
+    if (kind === "election" || kind === "truncation") (counts.get(partition) ?? {})[kind]++;
   }
-  run.partitions.forEach(({ name }, index) => {
-    const found = Object.entries(counts[index]).filter(([, count]) => count > 0);
+  run.partitions.forEach(({ name }) => {
+    const found = Object.entries(counts.get(name)).filter(([, count]) => count > 0);
     const notes = found.map(([kind, count]) => `${count} ${kind}${count > 1 ? "s" : ""}`);
     $("partition").add(new Option(notes.length ? `${name} (${notes.join(", ")})` : name));
   });
@@ -92,16 +94,20 @@ function showState() {
   }));
 }
 
-// Only the rows in view exist, so a long list costs no more than a short one.
+// Only the rows in view exist, so a long list costs no more than a short one. The steps are few, and are shown in full.
 function showEvents() {
-  $("rows").style.height = `${state.listed.length * ROW_HEIGHT}px`;
+  const { showsSteps, listed } = state;
+  $("filters").hidden = $("current").hidden = $("show-steps").ariaPressed = showsSteps;
+  $("show-events").ariaPressed = !showsSteps;
+  $("rows").className = showsSteps ? "steps" : "";
+  $("rows").style.height = `${listed.length * ROW_HEIGHT}px`;
   const first = Math.floor($("events").scrollTop / ROW_HEIGHT);
-  const visible = state.listed.slice(first, first + Math.ceil($("events").clientHeight / ROW_HEIGHT) + 1);
+  const visible = showsSteps ? listed : listed.slice(first, first + Math.ceil($("events").clientHeight / ROW_HEIGHT) + 1);
   $("rows").replaceChildren(...visible.map((event, nth) => {
     const row = element("div", "row",
       element("time", "", seconds(event.at)),
-      coloured(element("i"), eventColour(event)),
-      element("span", "", event.text));
+      event.step ? coloured(element("b", "", event.step), markColour(event)) : coloured(element("i"), eventColour(event)),
+      element("span", "", isOfPartition(event) ? event.text : `${event.partition}: ${event.text}`));
     row.classList.toggle("selected", event === state.event);
     row.classList.toggle("future", event.at > state.cursor);
     row.classList.toggle("major", MAJOR_KINDS.includes(event.kind));
@@ -115,6 +121,7 @@ function showEvents() {
 
 // Scrolls the list to the cursor, unless the cursor is in view already.
 function revealCursor() {
+  if (state.showsSteps) return $("rows").children[state.listed.indexOf(state.event)]?.scrollIntoView({ block: "nearest" });
   const list = $("events");
   const isBefore = (event) => (state.event ? event.index < state.event.index : event.at < state.cursor);
   const top = partitionPoint(state.listed, isBefore) * ROW_HEIGHT;

@@ -2,7 +2,9 @@
 
 use serde::Serialize;
 
-use super::series::{Micros, Series};
+use crate::event::Event;
+use crate::series::{Micros, Series};
+use crate::subject::Actor;
 
 /// One run.
 #[derive(Clone, Debug, Serialize)]
@@ -18,7 +20,7 @@ pub struct Timeline {
     /// The interval that the image shows, and that the page shows first.
     pub view: (Micros, Micros),
     /// The violation, if the run failed.
-    pub violation: Option<Violation>,
+    pub violation: Option<Detection>,
     /// The index of the partition that the image shows, and that the page shows first.
     pub selected: usize,
     /// The active controller; empty for a single-node broker.
@@ -27,19 +29,34 @@ pub struct Timeline {
     pub machines: Vec<Machine>,
     /// The partitions, by name. There is at least one.
     pub partitions: Vec<Partition>,
+    /// The lanes. Those that explain the violation come first.
+    pub lanes: Vec<Lane>,
     /// The events, in order of time.
     pub events: Vec<Event>,
 }
 
-/// A violated property.
+/// A violated property, as the timeline shows it.
 #[derive(Clone, Debug, Serialize)]
-pub struct Violation {
+pub struct Detection {
     /// When a checker detected it.
     pub at: Micros,
     /// The property that should have held.
     pub property: String,
     /// What the checker found.
     pub detail: String,
+    /// The partitions that it concerns, the selected one first.
+    pub partitions: Vec<String>,
+    /// The partition and offset of each copy of the record that it names.
+    pub records: Vec<(String, u64)>,
+}
+
+/// A group, transactional id, MQTT session, shared subscription or Kafka client.
+#[derive(Clone, Debug, Serialize)]
+pub struct Lane {
+    /// Its owner.
+    pub actor: Actor,
+    /// Its states. A Kafka client has none.
+    pub spans: Vec<Span>,
 }
 
 /// The faults of one broker's machine.
@@ -62,6 +79,8 @@ pub struct Partition {
     pub leader: Vec<Span>,
     /// The ISR and ELR in that metadata.
     pub isr: Vec<Span>,
+    /// The AlterIsr requests, each from its sending to its outcome.
+    pub alter_isr: Vec<Span>,
     /// When more than one broker acted as the leader.
     pub split_brain: Vec<Span>,
     /// Every broker that ever had a replica.
@@ -134,6 +153,8 @@ pub enum Style {
     Leader,
     /// Pale, in the colour of the epoch.
     Follower,
+    /// Green: a connected session, a stable group, an open transaction, an accepted request.
+    Active,
     /// Grey: nothing is wrong.
     Normal,
     /// Amber: a shrunk ISR, a replica that is offline, a fault that is not of the network.
@@ -146,58 +167,8 @@ pub enum Style {
     Stopped,
 }
 
-/// Something that happened at one moment.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Event {
-    /// When it happened.
-    pub at: Micros,
-    /// The category.
-    pub kind: EventKind,
-    /// The index of the partition, if the event concerns only one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub partition: Option<usize>,
-    /// The broker, if the event concerns only one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub broker: Option<u8>,
-    /// For an acknowledgement: whether a later leader lacks the records.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub is_lost: bool,
-    /// What happened.
-    pub text: String,
-}
-
-/// The category of an [`Event`]. Events of the same microsecond are in this order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum EventKind {
-    /// A fault was injected.
-    Fault,
-    /// A process stopped or started, or a fault ended.
-    Process,
-    /// The metadata has a new leader or leader epoch.
-    Election,
-    /// A replica changed its role, or another broker became the controller.
-    Role,
-    /// The ISR, the ELR or the assigned replicas changed.
-    Isr,
-    /// A log end offset went back.
-    Truncation,
-    /// A broker logged a warning or an error, or a disk operation failed.
-    Log,
-    /// A write with acks=all, or an MQTT PUBLISH, was acknowledged.
-    AckAll,
-    /// A write with acks=1 was acknowledged.
-    AckLeader,
-    /// A Produce request failed.
-    ProduceError,
-    /// Any other line of the trace.
-    Trace,
-    /// A checker detected the violation.
-    Violation,
-}
-
 impl Span {
-    pub(super) fn new(from: Micros, to: Micros, style: Style, label: impl Into<String>) -> Self {
+    pub(crate) fn new(from: Micros, to: Micros, style: Style, label: impl Into<String>) -> Self {
         Self {
             from,
             to,
@@ -208,31 +179,13 @@ impl Span {
     }
 
     /// Adds a shorter label.
-    pub(super) fn or(mut self, label: impl Into<String>) -> Self {
+    pub(crate) fn or(mut self, label: impl Into<String>) -> Self {
         self.labels.push(label.into());
         self
     }
 
-    pub(super) fn in_epoch(mut self, epoch: u32) -> Self {
+    pub(crate) fn in_epoch(mut self, epoch: u32) -> Self {
         self.epoch = Some(epoch);
-        self
-    }
-}
-
-impl Event {
-    pub(super) fn new(at: Micros, kind: EventKind, text: impl Into<String>) -> Self {
-        Self {
-            at,
-            kind,
-            partition: None,
-            broker: None,
-            is_lost: false,
-            text: text.into(),
-        }
-    }
-
-    pub(super) fn on(mut self, broker: u8) -> Self {
-        self.broker = Some(broker);
         self
     }
 }

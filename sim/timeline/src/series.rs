@@ -7,12 +7,12 @@ use serde::Serialize;
 /// Virtual time since the run began, in microseconds.
 pub type Micros = u64;
 
-pub(super) fn micros(time: Duration) -> Micros {
-    time.as_micros() as Micros
+pub(crate) fn micros(time: Duration) -> Micros {
+    time.as_micros().try_into().unwrap_or(Micros::MAX)
 }
 
 /// Formats `at` in seconds, to the millisecond.
-pub(super) fn seconds(at: Micros) -> String {
+pub fn seconds(at: Micros) -> String {
     format!("{}.{:03} s", at / 1_000_000, at / 1_000 % 1_000)
 }
 
@@ -28,7 +28,7 @@ impl<T> Default for Series<T> {
 
 impl<T: PartialEq> Series<T> {
     /// Sets the value from `at` on, and returns whether that is a change.
-    pub(super) fn set(&mut self, at: Micros, value: T) -> bool {
+    pub(crate) fn set(&mut self, at: Micros, value: T) -> bool {
         let is_change = self.last() != Some(&value);
         if is_change {
             self.0.push((at, value));
@@ -64,14 +64,14 @@ impl<T: PartialEq> Series<T> {
     }
 
     /// Each change with the value before it.
-    pub(super) fn transitions(&self) -> impl Iterator<Item = (Micros, Option<&T>, &T)> {
+    pub(crate) fn transitions(&self) -> impl Iterator<Item = (Micros, Option<&T>, &T)> {
         let before = std::iter::once(None).chain(self.0.iter().map(|(_, value)| Some(value)));
         let both = self.0.iter().zip(before);
         both.map(|((at, value), before)| (*at, before, value))
     }
 
     /// The series of `value` at each of `times`, which may be unsorted.
-    pub(super) fn sampled(mut times: Vec<Micros>, value: impl Fn(Micros) -> T) -> Self {
+    pub(crate) fn sampled(mut times: Vec<Micros>, value: impl Fn(Micros) -> T) -> Self {
         times.sort_unstable();
         let mut series = Self::default();
         for at in times {
@@ -81,7 +81,7 @@ impl<T: PartialEq> Series<T> {
     }
 
     /// The times of all changes.
-    pub(super) fn times(&self) -> impl Iterator<Item = Micros> {
+    pub(crate) fn times(&self) -> impl Iterator<Item = Micros> {
         self.0.iter().map(|(at, _)| *at)
     }
 }

@@ -10,12 +10,16 @@ const EPOCH_COLOURS = 5;
 
 // The filters of the event list, with their kinds of event. The violation is always listed.
 const FILTERS = {
-  Faults: ["fault", "process"],
+  Faults: ["fault", "process", "registration"],
   Leadership: ["election", "role"],
-  ISR: ["isr"],
+  ISR: ["isr", "alter_isr"],
   Truncations: ["truncation"],
   Warnings: ["log"],
-  Writes: ["ack_all", "ack_leader", "produce_error"],
+  Groups: ["group"],
+  Transactions: ["transaction"],
+  Sessions: ["session"],
+  Writes: ["write", "append", "replication", "ack_all", "ack_leader", "produce_error"],
+  Reads: ["read", "routine"],
   Trace: ["trace"],
 };
 
@@ -29,6 +33,8 @@ const state = {
   // The event at the cursor, if the cursor was moved to one.
   event: null,
   filters: new Set(["Faults", "Leadership", "ISR", "Truncations", "Warnings"]),
+  // Whether the list has the steps of the violation instead of the events that pass the filters.
+  showsSteps: run.events.some((event) => event.step),
   // The events of the partition: all, by kind, and those that pass the filters.
   events: [],
   byKind: {},
@@ -36,14 +42,17 @@ const state = {
 };
 
 const partition = () => run.partitions[state.partition];
+const isOfPartition = (event) => (event.partition ?? partition().name) === partition().name;
 const replicaOn = (broker) => partition().replicas.find((replica) => replica.broker === broker);
 const clamp = (value, low, high) => Math.min(Math.max(value, low), high);
 const seconds = (at, digits = 3) => (Math.floor(at / 10 ** (6 - digits)) / 10 ** digits).toFixed(digits);
 
 function selectEvents() {
   const kinds = new Set(["violation", ...[...state.filters].flatMap((name) => FILTERS[name])]);
-  state.events = run.events.filter((event) => (event.partition ?? state.partition) === state.partition);
-  state.listed = state.events.filter((event) => kinds.has(event.kind));
+  state.events = run.events.filter(isOfPartition);
+  state.listed = state.showsSteps
+    ? run.events.filter((event) => event.step || event.kind === "violation")
+    : state.events.filter((event) => kinds.has(event.kind));
   state.byKind = {};
   for (const event of state.events) (state.byKind[event.kind] ??= []).push(event);
 }
@@ -75,14 +84,15 @@ function neighbour(events, direction) {
 const epochColour = (epoch) => `epoch${epoch % EPOCH_COLOURS}`;
 function spanColour(span) {
   if (span.style === "leader" || span.style === "follower") return epochColour(span.epoch);
-  return span.style === "stopped" ? "normal" : span.style;
+  return { stopped: "normal", active: "ok" }[span.style] ?? span.style;
 }
 
 function eventColour(event) {
   if (event.is_lost || event.kind === "violation" || event.kind === "truncation") return "critical";
+  if (event.has_record) return "record";
   if (event.kind === "fault") return "network";
   if (event.kind === "election" || event.kind === "role") return "epoch0";
-  if (event.kind === "isr" || event.kind === "produce_error") return "degraded";
+  if (event.kind.endsWith("isr") || event.kind === "produce_error") return "degraded";
   return event.kind.startsWith("ack") ? "ok" : "border";
 }
 
