@@ -26,7 +26,7 @@ class Copier:
     def run(self, is_done):
         """After an error, a new producer fences the old one, and continues from the committed offsets."""
         while not is_done():
-            consumer = ck.Consumer(self.load.settings(group_id=NAME, enable_auto_commit=False, auto_offset_reset="earliest"))
+            consumer = ck.Consumer(self.load.settings(group_id=NAME, enable_auto_commit=False, topic_metadata_refresh_interval_ms=500))
             try:
                 self.copy(consumer, ck.Producer(self.load.settings(transactional_id=NAME, retry_backoff_ms=10)), is_done)
             except (ck.KafkaException, AssertionError) as error:
@@ -37,18 +37,20 @@ class Copier:
     def copy(self, consumer, producer, is_done):
         producer.init_transactions(TIMEOUT_S)
         committed = consumer.committed([ck.TopicPartition(SOURCE, it) for it in PARTITIONS], TIMEOUT_S)
-        self.positions = {it.partition: it.offset for it in committed}
-        consumer.assign(committed)
+        self.positions = {it.partition: max(it.offset, 0) for it in committed}
+        consumer.assign([ck.TopicPartition(SOURCE, *it) for it in self.positions.items()])
         while not is_done():
-            if not (messages := [it for it in consumer.consume(2_000, 0.2) if not it.error()]):
+            if not (messages := consumer.consume(2_000, 0.2)):
                 continue
             producer.begin_transaction()
             for message in messages:
+                if message.error():
+                    raise ck.KafkaException(message.error())
                 producer.produce(TARGET, message.value(), partition=message.partition())
             ends = {it.partition(): it.offset() + 1 for it in messages}
             offsets = [ck.TopicPartition(SOURCE, *it) for it in ends.items()]
             send = functools.partial(producer.send_offsets_to_transaction, offsets, consumer.consumer_group_metadata(), TIMEOUT_S)
-            # After the group coordinator is killed, librdkafka 2.16 can block here regardless of the timeout.
+            # After the group coordinator is killed, librdkafka ignores the timeout (its issues 5456 and 5511).
             in_threads([send], TIMEOUT_S + 1)
             producer.commit_transaction(TIMEOUT_S)
             self.positions |= ends

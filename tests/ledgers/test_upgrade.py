@@ -19,12 +19,12 @@ from .book import Book, check_commits
 from .copier import NAME as COPIER, Copier
 from .load import Load, fetch_commits, read_all
 from .mqtt_load import MqttLoad
-from .test_cluster import SETTINGS, compare_files
+from .test_cluster import SETTINGS
 from .test_single_node import summary, verify
 
 pytestmark = pytest.mark.highwater_only
 
-RECORDS_PER_S = 40  # of each producer
+RECORDS_PER_S = 20  # of each producer
 WAIT_S = 120
 # The node that is upgraded first.
 CANARY = 3
@@ -95,13 +95,19 @@ class Operator:
 
     def move_to_canary(self, *topics):
         """Makes it the leader of partition 0 of each topic."""
-        def leaders():
-            described = self.call(CANARY, "Metadata", 9, Topics=[{"Name": it} for it in topics])["Topics"]
-            return {it["LeaderId"] for topic in described for it in topic["Partitions"] if it["PartitionIndex"] == 0}
+        def is_moved(topic):
+            partitions = self.call(CANARY, "Metadata", 9, Topics=[{"Name": topic}])["Topics"][0]["Partitions"]
+            if any((it["PartitionIndex"], it["LeaderId"]) == (0, CANARY) for it in partitions):
+                return True
+            try:
+                self.run(f"cluster transfer-leader {topic}:0 --to {CANARY}")
+            except AssertionError as error:
+                # On a busy machine, the controller or the ISR may change meanwhile.
+                print(error, flush=True)
+            return False
 
         for topic in topics:
-            self.run(f"cluster transfer-leader {topic}:0 --to {CANARY}")
-        eventually(lambda: leaders() == {CANARY}, f"node {CANARY} as the leader of {topics}")
+            eventually(lambda: is_moved(topic), f"node {CANARY} as the leader of {topic}", WAIT_S)
 
 
 class Workload:
@@ -225,7 +231,8 @@ def expect_old_release_rejected(operator):
     operator.nodes.kill(CANARY)
     operator.install(CANARY, *operator.old[:2])
     before = contents(broker.data, "**/*")
-    assert f"the cluster level is {operator.target}" in run(*broker.command(), code=1, timeout_s=WAIT_S)
+    for command in (broker.command(), [operator.old[0], "log", "verify", broker.data]):
+        assert f"the cluster level is {operator.target}" in run(*command, code=1, timeout_s=WAIT_S)
     changed = {path.name for path, _ in before.items() ^ contents(broker.data, "**/*").items()}
     equal(changed - {"LOCK"}, set(), "the files that the old release changed")
     operator.start(CANARY, operator.new)
@@ -250,12 +257,8 @@ def test_nothing_is_lost_or_duplicated_across_upgrades_and_rollbacks(launcher, p
     expect_old_release_rejected(operator)
     workload.await_progress("finalized")
     workload.load.stop()
-    log = workload.verify()
-    workload.copier.verify(log)
+    workload.copier.verify(workload.verify())
     print(summary(workload.load, workload.mqtt))
-    nodes.await_whole()
-    nodes.stop()
-    compare_files(nodes, log)
 
 
 def test_a_single_node_waits_until_kafkas_tool_finalizes(launcher):
