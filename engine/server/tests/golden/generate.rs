@@ -18,7 +18,6 @@ const SETTINGS: &[(&str, &str)] = &[
     ("log.retention.check.interval.ms", "1000"),
     ("log.cleaner.backoff.ms", "1000"),
     ("log.segment.delete.delay.ms", "1000"),
-    ("log.key.index.interval.bytes", "256"),
     ("offsets.topic.num.partitions", "2"),
     ("transaction.state.log.num.partitions", "2"),
     ("mqtt.sessions.topic.num.partitions", "2"),
