@@ -37,19 +37,29 @@ thread_local! {
     static CLOCK: RefCell<Option<TimeHandle>> = const { RefCell::new(None) };
 
     /// See [`after_each_step`].
-    static OBSERVER: RefCell<Option<Box<dyn Fn()>>> = const { RefCell::new(None) };
+    static OBSERVERS: RefCell<Vec<Box<dyn Fn()>>> = const { RefCell::new(Vec::new()) };
 }
 
 /// Calls `observer` after each poll of the main task and of every task that is spawned from now on.
 /// Unlike a task of its own, an observer does not change the schedule.
 pub fn after_each_step(observer: impl Fn() + 'static) {
-    OBSERVER.set(Some(Box::new(observer)));
+    OBSERVERS.with_borrow_mut(|observers| observers.push(Box::new(observer)));
+}
+
+/// Continues with another order of the ready tasks, which `seed` selects.
+pub fn change_task_order(seed: u64) {
+    // madsim's generator cannot be seeded again, so skip some of its numbers. Runs that skip
+    // nearly the same count can converge again, so consecutive seeds are spread out.
+    let mut rng = madsim::rand::thread_rng();
+    for _ in 0..=seed.wrapping_mul(7_919) % 100_003 {
+        madsim::rand::RngCore::next_u64(&mut rng);
+    }
 }
 
 fn observed<F: Future + ?Sized>(mut task: Pin<Box<F>>) -> impl Future<Output = F::Output> {
     poll_fn(move |cx| {
         let polled = task.as_mut().poll(cx);
-        OBSERVER.with_borrow(|observer| observer.iter().for_each(|observe| observe()));
+        OBSERVERS.with_borrow(|observers| observers.iter().for_each(|observe| observe()));
         polled
     })
 }
@@ -131,6 +141,8 @@ impl Future for Sleep {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         if self.timer.is_elapsed() {
+            // The timer has fired and taken the waker, so `drop` need not lock the alarm.
+            self.alarm = None;
             return Poll::Ready(());
         }
         if let Some(alarm) = &self.alarm {
@@ -161,7 +173,7 @@ pub fn spawn(task: impl Future<Output = ()> + 'static) {
 
 /// Not generic, so that madsim's task code is compiled once and not for each type of task.
 pub fn spawn_boxed(task: Pin<Box<dyn Future<Output = ()>>>) {
-    if OBSERVER.with_borrow(Option::is_some) {
+    if OBSERVERS.with_borrow(|observers| !observers.is_empty()) {
         drop(madsim::task::spawn_local(observed(task)));
     } else {
         drop(madsim::task::spawn_local(task));

@@ -2,6 +2,8 @@
 //!
 //! A changed plan changes the schedule too, so a candidate that passes under one schedule proves
 //! little. Each candidate therefore runs under several, and is accepted if one of them fails.
+//! Most of those keep the failing run up to the candidate's first difference, and are reseeded
+//! there, so that an unlikely event in that prefix does not have to happen again.
 
 mod candidates;
 mod search;
@@ -10,7 +12,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use self::search::{Oracle, Pass, Reproduction, Search};
+use self::search::{Miss, Oracle, Pass, Reproduction, Search};
 use crate::history::Failure;
 use crate::mutant::Mutant;
 use crate::output::{Format, Output};
@@ -64,6 +66,7 @@ pub fn shrink(
         began,
         budget: budget.mul_f64(SEARCH_SHARE),
         runs: 0,
+        best: outcome.clone(),
         output: &output,
     };
     let mut search = Search::new(plan.clone(), reproduction(&outcome), &mut oracle);
@@ -103,13 +106,13 @@ pub fn shrink(
     Ok(())
 }
 
-fn run_with(plan: &Plan, mutant: Option<Mutant>) -> Outcome {
+pub(crate) fn run_with(plan: &Plan, mutant: Option<Mutant>) -> Outcome {
     let print = false;
     run::run_plan(plan.clone(), Options { print, mutant })
 }
 
 /// Whether two failures violate the same property. Panics must also be at the same source line.
-fn is_same(one: &Failure, other: &Failure) -> bool {
+pub(crate) fn is_same(one: &Failure, other: &Failure) -> bool {
     fn location(failure: &Failure) -> Option<&str> {
         failure
             .detail
@@ -135,24 +138,32 @@ struct Simulator<'a> {
     began: Duration,
     budget: Duration,
     runs: u64,
+    /// The last run that repeated the failure.
+    best: Outcome,
     output: &'a Output,
 }
 
 impl Oracle for Simulator<'_> {
-    fn reproduce(&mut self, plan: &Plan) -> Option<Reproduction> {
+    fn reproduce(&mut self, plan: &Plan) -> Result<Reproduction, Miss> {
         self.runs += 1;
         let outcome = run_with(plan, self.mutant);
-        if !is_same(outcome.failure.as_ref()?, self.failure) {
-            return None;
+        let equal_until = outcome.equal_until(&self.best);
+        if !outcome
+            .failure
+            .as_ref()
+            .is_some_and(|one| is_same(one, self.failure))
+        {
+            return Err(Miss { equal_until });
         }
         // The failure must still be due to the planted bug, and not to the simplification.
         if self.mutant.is_some() {
             self.runs += 1;
             if run_with(plan, None).failure.is_some() {
-                return None;
+                return Err(Miss { equal_until });
             }
         }
-        Some(reproduction(&outcome))
+        self.best = outcome;
+        Ok(reproduction(&self.best))
     }
 
     fn has_spent(&self, share: f64) -> bool {
@@ -183,12 +194,13 @@ impl ShrunkFile<'_> {
     fn write(&self, plan: &Plan) -> Result<(), String> {
         let text = format!(
             "# Shrunk from {}. To repeat the failure:\n#   {}\n\
-             title = {}\nfirst_schedule = {}\n{}",
+             title = {}\nfirst_schedule = {}\n{}{}",
             self.origin,
             self.origin_of(plan).command("run"),
             toml::Value::from(self.failure.property.as_str()),
             plan.seed,
             Document::of(plan).without_defaults(),
+            String::from_iter(plan.reseeds.iter().map(|reseed| reseed.to_toml())),
         );
         std::fs::write(self.path, text).map_err(|error| format!("{}: {error}", self.path))
     }

@@ -126,6 +126,54 @@ fn a_shrunk_scenario_fails_the_same_way_and_only_with_the_bug() {
 }
 
 #[test]
+fn explain_finds_the_decisive_fault_among_harmless_ones() {
+    let file = format!("{}/explain.toml", env!("CARGO_TARGET_TMPDIR"));
+    let scenario = r#"
+        title = "only the power loss loses unsynced records"
+        safety = "1500ms"
+        cluster = { brokers = 1 }
+        client = [{ kind = "producer" }]
+        at = [
+            { after = "200ms", do = "pause", for = "50ms" },
+            { after = "300ms", do = "power-loss", down = "50ms" },
+            { after = "300ms", do = "pause", for = "50ms" },
+        ]"#;
+    std::fs::write(&file, scenario).expect("the directory exists");
+    let image = format!("{file}.svg");
+    let args = [
+        "explain",
+        &file,
+        "--runs=2",
+        "--points=11",
+        "--later-faults=false",
+        "--json",
+        "-o",
+        &image,
+    ];
+    assert_eq!(sim(&args).0, 2, "a run that passes is a usage error");
+    let (code, result) = json(&[&args[..], &["--mutant=no-fsync"]].concat());
+    assert_eq!(
+        (code, &result["points"][0]["failed"]),
+        (0, &0.into()),
+        "{result}"
+    );
+    let time = |value: &Value| value["time_s"].as_f64().expect("it has a time");
+    let mut events = result["events"].as_array().into_iter().flatten();
+    let fault = events.find(|event| event["text"].to_string().contains("power loss"));
+    let step = time(&result["step"][0])..=time(&result["step"][1]);
+    assert!(
+        fault.is_some_and(|fault| step.contains(&time(fault))),
+        "{result}"
+    );
+    assert!(step.end() - step.start() < 0.2, "{result}");
+    let image = std::fs::read_to_string(image).expect("it was written");
+    assert_eq!(
+        Some(image.matches("<circle").count()),
+        result["points"].as_array().map(Vec::len)
+    );
+}
+
+#[test]
 fn an_unknown_flag_is_a_usage_error() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_highwater-sim"));
     let output = command.args(["swarm", "--seed", "3"]).output();

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::candidates;
 use crate::plan::Plan;
+use crate::reseed::Reseed;
 use crate::scenario::{Document, Key, Value};
 
 /// Keys whose default is no simpler than another value, or would change what a table means.
@@ -16,10 +17,17 @@ pub(super) struct Reproduction {
     pub detected: Duration,
 }
 
+/// A run that did not repeat the failure.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Miss {
+    /// The virtual time up to which it equals the last run that did.
+    pub equal_until: Duration,
+}
+
 /// Tests candidates and keeps the budget.
 pub(super) trait Oracle {
-    /// Runs `plan` under the schedule `plan.seed`. Returns `None` unless it fails the same way.
-    fn reproduce(&mut self, plan: &Plan) -> Option<Reproduction>;
+    /// Runs `plan` under its schedule, to see whether it fails the same way.
+    fn reproduce(&mut self, plan: &Plan) -> Result<Reproduction, Miss>;
 
     /// Whether `share` of the budget, from 0 to 1, is used up.
     fn has_spent(&self, share: f64) -> bool;
@@ -40,6 +48,8 @@ pub(super) enum Pass {
     Settings,
     /// Shortens and rounds the pauses between faults, and other durations.
     Durations,
+    /// Looks for a failing schedule without reseeds.
+    Schedule,
 }
 
 impl Pass {
@@ -65,6 +75,7 @@ impl Pass {
             all.extend(round.map(|pass| (pass, schedules, 1.0)));
             all.push((Self::Faults, 25, 1.0));
         }
+        all.push((Self::Schedule, 25, 1.0));
         all
     }
 
@@ -76,6 +87,7 @@ impl Pass {
             Self::Topology => "topology",
             Self::Settings => "settings",
             Self::Durations => "durations",
+            Self::Schedule => "schedule",
         }
     }
 }
@@ -83,7 +95,7 @@ impl Pass {
 /// The state of the search.
 pub(super) struct Search<'a> {
     oracle: &'a mut dyn Oracle,
-    /// The smallest failing plan so far. Its seed is a schedule under which it fails.
+    /// The smallest failing plan so far, with a schedule under which it fails.
     best: Plan,
     reproduction: Reproduction,
     /// The last new schedule. A candidate that is proposed again gets different ones.
@@ -115,7 +127,7 @@ impl<'a> Search<'a> {
             return false;
         }
         self.limits = (schedules, share);
-        let before = Document::of(&self.best);
+        let before = (Document::of(&self.best), self.best.reseeds.len());
         match pass {
             Pass::Cut => drop(self.accept(candidates::cut(&self.best, self.reproduction.detected))),
             Pass::Faults => self.remove_faults(),
@@ -123,8 +135,9 @@ impl<'a> Search<'a> {
             Pass::Topology => self.reduce_topology(),
             Pass::Settings => self.restore_defaults(),
             Pass::Durations => self.shorten_durations(),
+            Pass::Schedule => self.remove_reseeds(),
         }
-        Document::of(&self.best) != before
+        (Document::of(&self.best), self.best.reseeds.len()) != before
     }
 
     /// Makes `candidate` the best plan if it differs, is valid and fails under one of the schedules.
@@ -136,24 +149,50 @@ impl<'a> Search<'a> {
         {
             return false;
         }
-        let (schedules, share) = self.limits;
-        for nth in 0..schedules {
-            if self.oracle.has_spent(share) {
-                return false;
-            }
-            // The known schedule comes first: it is unchanged up to the first difference.
-            self.last_seed += u64::from(nth > 0);
-            candidate.seed = if nth == 0 {
-                self.best.seed
+        // The known schedule comes first: it is unchanged up to the first difference.
+        (candidate.seed, candidate.reseeds) = (self.best.seed, self.best.reseeds.clone());
+        let Err(Miss { equal_until }) = self.attempt(candidate.clone()) else {
+            return true;
+        };
+        (1..self.limits.0).any(|nth| {
+            // The prefix may also rule the failure out, so some schedules are new from the start.
+            let plan = if nth % 4 == 3 {
+                self.with_new_schedule(candidate.clone())
             } else {
-                self.last_seed
+                self.last_seed += 1;
+                candidate.reseeded(Reseed {
+                    at: equal_until,
+                    seed: self.last_seed,
+                    only_task_order: nth % 4 != 2,
+                })
             };
-            if let Some(reproduction) = self.oracle.reproduce(&candidate) {
-                (self.best, self.reproduction) = (candidate, reproduction);
-                return true;
+            self.attempt(plan).is_ok()
+        })
+    }
+
+    /// Makes `plan` the best plan if the budget allows a run, and that run fails.
+    fn attempt(&mut self, plan: Plan) -> Result<(), Miss> {
+        if self.oracle.has_spent(self.limits.1) {
+            return Err(Miss::default());
+        }
+        self.reproduction = self.oracle.reproduce(&plan)?;
+        self.best = plan;
+        Ok(())
+    }
+
+    fn with_new_schedule(&mut self, mut plan: Plan) -> Plan {
+        self.last_seed += 1;
+        (plan.seed, plan.reseeds) = (self.last_seed, Vec::new());
+        plan
+    }
+
+    fn remove_reseeds(&mut self) {
+        for _ in 0..self.limits.0 {
+            if !self.best.reseeds.is_empty() {
+                let plan = self.with_new_schedule(self.best.clone());
+                let _ = self.attempt(plan);
             }
         }
-        false
     }
 
     /// Applies `edit` to `base` for as many of `items` as possible.
@@ -263,12 +302,18 @@ mod tests {
     }
 
     impl Oracle for Model {
-        fn reproduce(&mut self, plan: &Plan) -> Option<Reproduction> {
+        fn reproduce(&mut self, plan: &Plan) -> Result<Reproduction, Miss> {
             self.runs += 1;
-            let fails = has_trigger(plan) && (plan.seed + plan.fault_count() as u64) % 3 == 0;
-            fails.then_some(Reproduction {
-                detected: plan.safety,
-            })
+            let fails = has_trigger(plan)
+                && (plan.reseeds.last().map_or(plan.seed, |it| it.seed)
+                    + plan.fault_count() as u64)
+                    % 3
+                    == 0;
+            fails
+                .then_some(Reproduction {
+                    detected: plan.safety,
+                })
+                .ok_or(Miss::default())
         }
 
         fn has_spent(&self, share: f64) -> bool {
@@ -297,6 +342,44 @@ mod tests {
         assert_eq!(plan.client_counts().collect::<Vec<_>>(), [(1, "producer")]);
         assert_eq!((plan.brokers, plan.partitions().count()), (3, 1));
         assert!(plan.safety < Duration::from_secs(3), "{:?}", plan.safety);
+    }
+
+    /// A failure that needs the run of this plan up to its third fault, and some luck afterwards.
+    struct RarePrefix(Plan);
+
+    impl Oracle for RarePrefix {
+        fn reproduce(&mut self, plan: &Plan) -> Result<Reproduction, Miss> {
+            let mut steps = self.0.steps.iter().enumerate();
+            let removed =
+                steps.find(|(nth, step)| plan.steps.get(*nth).is_none_or(|it| it.at != step.at));
+            let equal_until = removed.map_or(plan.safety, |(_, step)| step.at);
+            let mut changes = plan.reseeds.iter().map(|it| it.at).chain([equal_until]);
+            let has_prefix = plan.seed == self.0.seed && changes.all(|at| at > self.0.steps[2].at);
+            let is_lucky = plan
+                .reseeds
+                .last()
+                .is_some_and(|it| (it.seed + plan.fault_count() as u64) % 3 == 0);
+            let detected = plan.safety;
+            (has_prefix && is_lucky)
+                .then_some(Reproduction { detected })
+                .ok_or(Miss { equal_until })
+        }
+
+        fn has_spent(&self, _: f64) -> bool {
+            false
+        }
+    }
+
+    #[test]
+    fn faults_after_a_rare_event_are_removed_although_no_other_seed_fails() {
+        let plan = (CLUSTER_SEEDS..)
+            .map(Plan::draw)
+            .find(|plan| plan.fault_count() > 10);
+        let plan = plan.expect("the seeds do not end");
+        let (detected, mut model) = (plan.safety, RarePrefix(plan.clone()));
+        let mut search = Search::new(plan, Reproduction { detected }, &mut model);
+        search.apply(Pass::Faults, 12, 1.0);
+        assert_eq!(search.best.fault_count(), 3);
     }
 
     #[test]
