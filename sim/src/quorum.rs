@@ -139,7 +139,7 @@ pub async fn run(workload: Rc<Workload>) {
         let node = cluster.node(from);
         let sender = Sender {
             node: from,
-            incarnation: node.disk().incarnation(),
+            incarnation: node.incarnation(),
             disk: node.disk_number(),
         };
         let raft_log = || {

@@ -125,7 +125,7 @@ impl Tracked {
             }
             let end = replicas.get(&number).map(|replica| replica.end);
             if now.failed_syncs > before.failed_syncs {
-                let (incarnation, end) = (node.disk().incarnation(), end.unwrap_or(u64::MAX));
+                let (incarnation, end) = (node.incarnation(), end.unwrap_or(u64::MAX));
                 let failed = FailedSync { incarnation, end };
                 self.suspects.insert(number, Some(failed));
             } else if now != before {
@@ -158,7 +158,7 @@ impl Tracked {
                 return true;
             };
             let is_recovered = failed.is_none_or(|failed| {
-                failed.incarnation != world.node(*node).disk().incarnation()
+                failed.incarnation != world.node(*node).incarnation()
                     || replica.synced >= failed.end.min(replica.end)
             });
             let is_in_sync = world.is_single_node() || world.is_in_sync(*node, place);
