@@ -340,7 +340,7 @@ impl Member {
                     continue;
                 }
                 let what = format!(
-                    "partition {} was assigned to {} at {:?}, while {} had owned it since {:?} and \
+                    "partition {} was assigned to {} at {:.3?}, while {} had owned it since {:.3?} and \
                      had neither revoked it nor timed out",
                     self.group.label(*partition),
                     name(second.member),
