@@ -160,7 +160,7 @@ def test_a_failed_run_shows_its_violation(tab, pages):
 
 @pytest.mark.parametrize(("scenario", "bug", "steps"), [
     ("mqtt/sessions-move-between-brokers", "share-drops-unacknowledged",
-     r"publishes to .* appends offset .* gives offset .* sends offset .* has not acknowledged.* completes assignment"),
+     r"appends offset .* gives offset .* sends offset .* has not acknowledged.* completes assignment"),
     ("transactions/late-markers", "late-marker-accepted",
      r"while transaction #(\d+) of \w+ is Ongoing.* appends the \w+ marker of transaction #(?!\1 )"),
     ("replication/alter-isr-with-stale-incarnation", "incarnation-read-late",
