@@ -173,6 +173,7 @@ def force_roll_and_packing(operator):
     operator.move_to_canary("small-segments")
     operator.run("topic alter small-segments -c segment.ms=1000 -c segment.compression=zstd")
     eventually(lambda: packed().keys() - before.keys(), "a segment that is sealed and packed", WAIT_S)
+    operator.run("topic alter small-segments --delete segment.ms")
     return packed()
 
 
