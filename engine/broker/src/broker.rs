@@ -10,7 +10,9 @@ use highwater_metadata::{Metadata, NewTopic, PartitionState, Topic, settings};
 use highwater_partition::{Partition, ReadySet};
 use highwater_protocol_peer::{Request, Response};
 use highwater_runtime::task::timeout;
-use highwater_runtime::{Listener, Lock, Reader, Runtime, ShareMonitor, Writer, error};
+use highwater_runtime::{
+    DiskErrorKind, Listener, Lock, Reader, Runtime, ShareMonitor, Writer, error,
+};
 use highwater_types::{BrokerId, ClusterLevel, LeaderEpoch, TopicId, TopicIdPartition, plant};
 
 use crate::accepted::Accepted;
@@ -427,6 +429,11 @@ impl Broker {
             reported.clear();
         }
         if reported.insert(what.clone()) {
+            // Each layer has its own error type, and all of them include this message and its remedy.
+            if what.contains(&DiskErrorKind::UnknownFormat.to_string()) {
+                error!(self.ctx.runtime, "{what}");
+                return;
+            }
             let way_out = if self.ctx.is_single_node() {
                 "Restore the file from a backup, or move consumers past these offsets"
             } else {

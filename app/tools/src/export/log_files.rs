@@ -202,6 +202,9 @@ impl LogFiles {
         let file = batches.file().clone();
         let is_corrupt = |mut error: Corrupt| {
             error.reason = file.cause_of(error.reason);
+            if error.is_unknown_format() {
+                return ToolError::failed(format!("{}: {error}.", path.display()));
+            }
             corrupt(path, &error)
         };
         scanned.tip.end = segment.start;

@@ -24,7 +24,12 @@ pub enum RestoreError {
     UnknownBackup(u64),
     #[error("the backup has no topic {0:?}. Check the name, or choose another --backup")]
     UnknownTopic(String),
-    #[error("cannot restore the backup: {0}")]
+    #[error(
+        "the backup has cluster level {}, but this release supports only {}. Use a newer release, or \
+         choose a backup from before the upgrade was finalized with --backup; `highwater backup list \
+         --url URL` shows their times",
+        .0.level, .0.supported
+    )]
     Level(#[from] UnsupportedLevel),
     #[error("cannot write the data directory: {0}. Check the disk and its free space")]
     Write(#[from] BulkLoadError),

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use highwater_kafka_log::json::JsonLines;
-use highwater_kafka_log::{Fault, FaultClass, Faults, Summary};
+use highwater_kafka_log::{Fault, FaultClass, FaultKind, Faults, Summary};
 use highwater_tools::ToolError;
 use highwater_tools::directory::{Directory, PartitionLog};
 use highwater_tools::stored::StoredLog;
@@ -83,15 +83,29 @@ pub(super) fn run(args: &VerifyArgs) -> Result<(), Failure> {
         damage.truncate(REPEATED_MAX);
         damage.push(format!("and {} more", count - REPEATED_MAX as u64));
     }
+    let (dir, what) = (args.directory.display(), damage.join("\n  "));
     let advice = match directory {
+        Directory::Highwater(..) if has_unknown_format(report.corrupt.listed()) => {
+            return Err(Failure::failed(format!(
+                "cannot verify the logs in {dir}:\n  {what}\nDo not repair or delete these files."
+            )));
+        }
         Directory::Kafka(_) => KAFKA_ADVICE,
         Directory::Highwater(..) => HIGHWATER_ADVICE,
     };
-    let (dir, what) = (args.directory.display(), damage.join("\n  "));
     Err(Failure {
         code: exit::CORRUPT,
         message: format!("the logs in {dir} are corrupt:\n  {what}\n{advice}"),
     })
+}
+
+/// Whether a newer release wrote part of a Highwater segment that has `faults`.
+fn has_unknown_format(faults: &[Fault]) -> bool {
+    faults.iter().any(|fault| fault.kind == FaultKind::Magic)
+}
+
+fn verdict_of(is_corrupt: bool) -> &'static str {
+    if is_corrupt { "CORRUPT" } else { "good" }
 }
 
 struct Report {
@@ -172,7 +186,7 @@ impl Report {
             ),
         ];
         let name = format!("{topic}-{number}");
-        if let Some(value) = self.add_row(&name, &numbers, faults.is_corrupt()) {
+        if let Some(value) = self.add_row(&name, &numbers, verdict_of(faults.is_corrupt())) {
             value["corrupt"] = faults.is_corrupt().into();
         }
     }
@@ -188,8 +202,12 @@ impl Report {
                 ("bytes", verdict.bytes),
                 ("torn_bytes", verdict.torn_bytes),
             ];
-            let is_corrupt = !verdict.corruption.is_empty();
-            if let Some(value) = self.add_row(segment.partition, &numbers, is_corrupt) {
+            let shown = if has_unknown_format(&verdict.corruption) {
+                "NEWER"
+            } else {
+                verdict_of(!verdict.corruption.is_empty())
+            };
+            if let Some(value) = self.add_row(segment.partition, &numbers, shown) {
                 value["end_offset"] = verdict.end.map(|end| end.0).into();
                 value["damage"] = verdict.corruption.into_iter().map(|it| it.detail).collect();
             }
@@ -216,12 +234,12 @@ impl Report {
         &mut self,
         partition: &str,
         numbers: &[(&str, u64)],
-        is_corrupt: bool,
+        verdict: &str,
     ) -> Option<&mut Value> {
         if self.output == VerifyOutput::Table {
             let mut row = vec![partition.to_owned()];
             row.extend(numbers.iter().map(|(_, number)| number.to_string()));
-            row.push(if is_corrupt { "CORRUPT" } else { "good" }.to_owned());
+            row.push(verdict.to_owned());
             self.rows.push(row);
             return None;
         }
