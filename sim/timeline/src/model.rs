@@ -19,6 +19,8 @@ pub struct Timeline {
     pub end: Micros,
     /// The interval that the image shows, and that the page shows first.
     pub view: (Micros, Micros),
+    /// Whether the run is an application's test, whose violation names no property.
+    pub is_test: bool,
     /// The violation, if the run failed.
     pub violation: Option<Detection>,
     /// The index of the partition that the image shows, and that the page shows first.

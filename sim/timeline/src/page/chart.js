@@ -241,9 +241,9 @@ function drawOverlays(violationTop, bottom) {
   if (isVisible(state.cursor)) verticals([xOf(state.cursor)], top, bottom - top, "text");
   if (run.violation && isVisible(run.violation.at)) {
     verticals([xOf(run.violation.at)], top, bottom - top + 4, "critical", 2);
-    flag("violation", xOf(run.violation.at), violationTop + 3, "critical");
+    flag(VIOLATION, xOf(run.violation.at), violationTop + 3, "critical");
   } else if (run.violation?.at > state.until) {
-    flag(`violation at ${seconds(run.violation.at)} s →`, right, violationTop + 3, "critical");
+    flag(`${VIOLATION} at ${seconds(run.violation.at)} s →`, right, violationTop + 3, "critical");
   }
   if (state.hover !== null) verticals([xOf(state.hover)], top, bottom - top, "muted", 1, [2, 2]);
   const at = state.hover ?? state.cursor;

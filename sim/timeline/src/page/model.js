@@ -7,6 +7,7 @@ run.events.forEach((event, index) => (event.index = index));
 // The positions in an array of offsets.
 const [START, LAST_STABLE, WATERMARK, SYNCED, END] = [0, 1, 2, 3, 4];
 const EPOCH_COLOURS = 5;
+const VIOLATION = run.is_test ? "failure" : "violation";
 
 // The filters of the event list, with their kinds of event. The violation is always listed.
 const FILTERS = {

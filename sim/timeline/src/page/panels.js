@@ -19,13 +19,17 @@ function showHeading() {
   document.title = `${run.title} · Highwater timeline`;
   $("title").textContent = run.title;
   $("command").textContent = run.command;
-  $("verdict").textContent = run.violation ? "Property violated" : "All properties held";
+  $("verdict").textContent = run.is_test ? "Test failed" : run.violation ? "Property violated" : "All properties held";
+  $("verdict").hidden = run.is_test && !run.violation;
+  $("show-steps").textContent = `Steps to the ${VIOLATION}`;
+  if (run.is_test) $("to-violation").textContent = "Failure";
   $("verdict").classList.toggle("violated", !!run.violation);
   $("violation").hidden = $("to-violation").hidden = !run.violation;
   $("tabs").hidden = !state.showsSteps;
   $("named").hidden = !run.violation?.records.length;
   if (run.violation) {
-    $("property").textContent = `Violated at ${seconds(run.violation.at)} s: ${run.violation.property}`;
+    const at = seconds(run.violation.at);
+    $("property").textContent = run.is_test ? `The test failed at ${at} s` : `Violated at ${at} s: ${run.violation.property}`;
     $("detail").textContent = run.violation.detail;
   }
   const counts = new Map(run.partitions.map(({ name }) => [name, { election: 0, truncation: 0 }]));
