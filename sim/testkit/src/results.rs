@@ -92,7 +92,7 @@ pub struct CommittedOffset {
     pub offset: i64,
 }
 
-/// An injected fault, or a line of a broker's log.
+/// An injected fault, another operation, or a line of a broker's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Event {
@@ -101,7 +101,7 @@ pub struct Event {
     pub at: Duration,
     /// The node, if the event concerns only one.
     pub node: Option<u8>,
-    /// The text. It starts with `FAULT` or a log level.
+    /// The text. It starts with `FAULT`, `OPERATION` or a log level.
     pub message: String,
 }
 

@@ -22,8 +22,11 @@ class ClusterError(Exception):
 class Rule:
     """A request rule."""
 
-    def __init__(self, cluster, number):
-        self._cluster, self._number = cluster, number
+    def __init__(self, cluster, number, text):
+        self._cluster, self._number, self._text = cluster, number, text
+
+    def __repr__(self):
+        return self._text
 
     @property
     def matched(self):
@@ -31,10 +34,16 @@ class Rule:
         return self._cluster.call("matched", rule=self._number)
 
 
+class _ByNode(dict):
+    def __missing__(self, node):
+        raise KeyError(f"unknown node {node!r}; expected one of: {', '.join(map(str, self))}")
+
+
 class Cluster:
     """A running cluster. `settings` is a dictionary of broker settings.
 
     `bootstrap` is the value for `bootstrap.servers`. `kafka` maps each node id to "HOST:PORT", and `mqtt` to (host, port).
+    `rules` lists the request rules.
 
     In the methods, `nodes` is an id, "all", "controller", "leader:TOPIC/PARTITION", "follower:TOPIC/PARTITION",
     "coordinator:GROUP", "transaction-coordinator:ID", or a list of these. A fault returns the list of their ids.
@@ -54,8 +63,9 @@ class Cluster:
             raise ClusterError(f"the cluster did not start: {self._terminate()}")
         ready = json.loads(line)
         self.bootstrap, self.control = ready["bootstrap"], ready["control"]
-        self.kafka = {node["id"]: node["kafka"] for node in ready["nodes"]}
-        self.mqtt = {node["id"]: _host_and_port(node["mqtt"]) for node in ready["nodes"]}
+        self.kafka = _ByNode({node["id"]: node["kafka"] for node in ready["nodes"]})
+        self.mqtt = _ByNode({node["id"]: _host_and_port(node["mqtt"]) for node in ready["nodes"]})
+        self.rules = []
 
     def __enter__(self):
         return self
@@ -95,6 +105,13 @@ class Cluster:
         if response.status != 200:
             raise ClusterError(result["error"])
         return result
+
+    def _add_rule(self, operation, **arguments):
+        __tracebackhide__ = True
+        given = ", ".join(f"{key}={value!r}" for key, value in arguments.items() if value is not None)
+        rule = Rule(self, self.call(operation, **arguments), f"{operation.replace('-', '_')}({given})")
+        self.rules.append(rule)
+        return rule
 
     def kill(self, nodes):
         """Kills the processes, like SIGKILL. Their connections close, and the page cache survives."""
@@ -163,19 +180,19 @@ class Cluster:
     def fail_requests(self, api, error, *, topic=None, client_id=None, count=1):
         """Responds with `error` without applying the requests. It is the name of a Kafka error code or of an MQTT reason
         code, such as `NOT_LEADER_OR_FOLLOWER` or `QUOTA_EXCEEDED`."""
-        return Rule(self, self.call("fail-requests", api=api, error=error, topic=topic, client_id=client_id, count=count))
+        return self._add_rule("fail-requests", api=api, error=error, topic=topic, client_id=client_id, count=count)
 
     def delay_requests(self, api=None, *, seconds, topic=None, client_id=None, count=1):
         """Holds each request, and the later ones of its connection, for `seconds`, at most a day."""
-        return Rule(self, self.call("delay-requests", api=api, seconds=seconds, topic=topic, client_id=client_id, count=count))
+        return self._add_rule("delay-requests", api=api, seconds=seconds, topic=topic, client_id=client_id, count=count)
 
     def drop_requests(self, api=None, *, topic=None, client_id=None, count=1):
         """Closes the connection without applying the request."""
-        return Rule(self, self.call("drop-requests", api=api, topic=topic, client_id=client_id, count=count))
+        return self._add_rule("drop-requests", api=api, topic=topic, client_id=client_id, count=count)
 
     def drop_responses(self, api=None, *, topic=None, client_id=None, count=1):
         """Applies the request, and closes the connection in place of the response."""
-        return Rule(self, self.call("drop-responses", api=api, topic=topic, client_id=client_id, count=count))
+        return self._add_rule("drop-responses", api=api, topic=topic, client_id=client_id, count=count)
 
     def chaos(self, seed, seconds):
         """Injects random faults in the background for `seconds`, at most a day, into one node at a time. Returns the
@@ -187,7 +204,7 @@ class Cluster:
         self.call("heal")
 
     def advance(self, seconds):
-        """Runs the brokers through `seconds`, at most a day, as fast as possible. The clients' clocks do not move, so
+        """Runs the brokers through `seconds`, at most an hour, as fast as possible. The clients' clocks do not move, so
         clients miss their heartbeats."""
         self.call("advance", seconds=seconds)
 
