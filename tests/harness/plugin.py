@@ -47,7 +47,7 @@ def pytest_addoption(parser):
 
 
 def pytest_configure(config):
-    os.environ["HIGHWATER_TESTKIT"] = os.path.abspath(config.option.testkit)
+    os.environ["HIGHWATER_TEST_KIT"] = os.path.abspath(config.option.testkit)
     if config.option.record and config.option.broker != APACHE_KAFKA:
         raise pytest.UsageError(f"only the responses of {APACHE_KAFKA} can be recorded")
 

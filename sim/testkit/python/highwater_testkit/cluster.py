@@ -248,10 +248,10 @@ class Cluster:
 def _binary():
     """The wheel installs the binary among the interpreter's scripts, which need not be on the PATH."""
     path = os.pathsep.join([sysconfig.get_path("scripts"), *os.get_exec_path()])
-    name = os.environ.get("HIGHWATER_TESTKIT") or "highwater-testkit"
+    name = os.environ.get("HIGHWATER_TEST_KIT") or "highwater-testkit"
     if found := shutil.which(name, path=path):
         return found
-    raise ClusterError(f"cannot find the binary {name}: install the wheel, or set HIGHWATER_TESTKIT to its path")
+    raise ClusterError(f"cannot find the binary {name}: install the wheel, or set HIGHWATER_TEST_KIT to its path")
 
 
 def _host_and_port(address):
