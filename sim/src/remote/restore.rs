@@ -47,7 +47,12 @@ pub(super) fn check(
         salvages: false,
     };
     let restored = machine.block_on(restore(&machine, &options, &|_, _| true));
-    let machine = machine.power_loss(Default::default());
+    let mut machine = machine.power_loss(Default::default());
+    // Incarnation ids are random in production, but here each disk counts them from 1. The restored
+    // broker must not reuse one that the MQTT sessions in the backup have stored.
+    while machine.incarnation() <= workload.cluster.node(1).incarnation() {
+        machine = machine.kill();
+    }
     restored.map_err(|error| backup.failure(COMPLETES, error.to_string()))?;
     let served = machine.block_on(timeout(
         &machine,
