@@ -10,10 +10,11 @@ from harness.checks import eventually
 from harness.kafka import record_batch
 from harness.kafka.connection import Connection
 
-TOPICS = 50_000
+# Memory rises and falls again every 70,000 topics, so each half of the run must include one such cycle.
+TOPICS = 150_000
 TOPICS_PER_REQUEST = 100
 MIB = 1 << 20
-# Over the second half of the topics, this is about 80 bytes for each.
+# Over the second half of the topics, this is about 30 bytes for each.
 GROWTH_MAX = 2 * MIB
 GROUP = "churn"
 

@@ -1,6 +1,6 @@
 //! Topics that are created, used and deleted leave nothing in the memory of three brokers.
 //!
-//! tests/isolation/test_topic_churn.py measures real brokers over 50,000 topics.
+//! tests/isolation/test_topic_churn.py measures real brokers over 150,000 topics.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
