@@ -164,10 +164,12 @@ impl ExpiryCheck<'_> {
         let (workload, name, lifetime) = (self.workload, self.kind.name(), self.lifetime);
         let (mut stable_since, mut known) = (exec::now(), self.leaderships);
         while workload.phase.get() != Phase::Done {
+            // Read before the poll, which a suspended broker can delay until the faults have ended.
+            let is_fault_phase = workload.phase.get() == Phase::Faults;
             exec::sleep(POLL_INTERVAL).await;
             let sent = exec::now();
             let exists = leftover.exists(observer).await;
-            let has_faults = workload.phase.get() == Phase::Faults && self.last_fault().is_some();
+            let has_faults = is_fault_phase && self.last_fault().is_some();
             let current = leaderships(workload);
             if std::mem::replace(&mut known, current) != current || has_faults {
                 stable_since = exec::now();
