@@ -78,7 +78,8 @@ impl Totals {
         let single_node = self.seeds - self.clusters;
         let due = |events: &'static [&'static str], there: u64, seeds: u64| {
             let events = if there < seeds { &[] } else { events };
-            let never = |event: &&&str| self.marks.get(**event).is_none_or(|n| *n == 0);
+            let count = |event: &str| self.marks.get(event).or(self.fault_counts.get(event));
+            let never = move |event: &&&str| count(event).is_none_or(|n| *n == 0);
             events.iter().filter(never).copied()
         };
         due(SOMETIMES, single_node, SOMETIMES_SEEDS)
