@@ -36,13 +36,20 @@ pub(crate) struct TokenBucket {
     rate: Rate,
     /// The tokens that were missing at `at`, in billionths. What exceeds the capacity is debt.
     used: u128,
+    /// Usage under an earlier, higher rate that exceeds the capacity, in billionths. It counts again
+    /// if the rate is raised; otherwise each such pair of changes would allow another burst.
+    waived: u128,
     at: Duration,
 }
 
 impl TokenBucket {
     pub(crate) fn new(rate: Rate) -> Self {
-        let (used, at) = (0, Duration::ZERO);
-        Self { rate, used, at }
+        Self {
+            rate,
+            used: 0,
+            waived: 0,
+            at: Duration::ZERO,
+        }
     }
 
     /// Changes the rate from `now` on. A debt remains, but usage that the old rate allowed does not
@@ -50,14 +57,18 @@ impl TokenBucket {
     pub(crate) fn set_rate(&mut self, rate: Rate, now: Duration) {
         self.take(0, now);
         let debt = self.used.saturating_sub(self.rate.capacity());
-        self.used = (self.used - debt).min(rate.capacity()) + debt;
+        let allowed = (self.used - debt).saturating_add(self.waived);
+        self.waived = allowed.saturating_sub(rate.capacity());
+        self.used = (allowed - self.waived).saturating_add(debt);
         self.rate = rate;
     }
 
     /// Takes `tokens`, even if the bucket has fewer.
     pub(crate) fn take(&mut self, tokens: u64, now: Duration) {
         let taken = u128::from(tokens) * NANOS_PER_SECOND;
-        self.used = self.used_at(now).saturating_add(taken);
+        let earned = self.rate.earned_in(now.saturating_sub(self.at));
+        self.waived = self.waived.saturating_sub(earned.saturating_sub(self.used));
+        self.used = self.used.saturating_sub(earned).saturating_add(taken);
         // Another thread may have read the clock later, but taken the lock earlier.
         self.at = self.at.max(now);
     }
@@ -75,7 +86,8 @@ impl TokenBucket {
 
     /// The time until the bucket is full, and so equal to a new one.
     pub(crate) fn time_until_full(&self, now: Duration) -> Duration {
-        self.time_to_earn(self.used_at(now))
+        let earned = self.rate.earned_in(now.saturating_sub(self.at));
+        self.time_to_earn(self.used.saturating_add(self.waived).saturating_sub(earned))
     }
 
     /// The tokens that the bucket has, plus those that it earns in `credit`; at least 1. A debt is
@@ -143,6 +155,16 @@ mod tests {
         bucket.take(2030, START);
         bucket.set_rate(Rate::new(10, 2 * SECOND), START);
         assert_eq!(bucket.delay(START), 3 * SECOND);
+    }
+
+    #[test]
+    fn lowering_and_raising_the_rate_allows_no_second_burst() {
+        let mut bucket = bucket(1000);
+        bucket.take(2000, START);
+        bucket.set_rate(Rate::new(100, 2 * SECOND), START);
+        let now = START + 5 * SECOND;
+        bucket.set_rate(Rate::new(1000, 2 * SECOND), now);
+        assert_eq!(bucket.allowance(Duration::ZERO, now), 500);
     }
 
     #[test]
