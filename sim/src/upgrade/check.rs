@@ -157,7 +157,11 @@ impl LevelChecker {
         if is_registered || process.level_max == NEW {
             return Err(Failure::safety(READABLE, what));
         }
-        self.on_finalized(|| what.clone())?;
+        // The Raft log of a killed sole voter may end with a level change that was neither fsynced nor
+        // acknowledged. A process that exits while reading it does not commit that change.
+        if process.has_written_quorum || !self.is_requested {
+            self.on_finalized(|| what.clone())?;
+        }
         // With the level in `highwater.meta`, not even the journal is replayed.
         let is_recorded = self
             .disks

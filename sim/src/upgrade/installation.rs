@@ -40,6 +40,8 @@ pub(super) struct Process {
     /// Its first change of a partition directory before it registered, apart from the journal replay.
     pub first_log_change: Option<String>,
     pub has_replayed: bool,
+    /// Whether it has begun to make the recovered Raft log durable, which precedes any peer request.
+    pub has_written_quorum: bool,
     /// The journal is replayed before the Raft log is opened.
     has_opened_quorum: bool,
 }
@@ -117,6 +119,7 @@ impl Process {
         if ["prefetch", "read", "view", "sync", "sync_dir"].contains(&op) {
             return;
         }
+        self.has_written_quorum |= dir == "quorum";
         let describe = || format!("{op} of {path}");
         self.first_change.get_or_insert_with(describe);
         let is_partition = dir

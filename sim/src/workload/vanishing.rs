@@ -250,16 +250,25 @@ impl ExpiryCheck<'_> {
 }
 
 /// A number that changes whenever a broker restarts, or a coordinator or one of these clients'
-/// partitions gets a new leader. Timers may start over then.
+/// partitions gets a new leader or comes online. Timers may start over then.
 fn leaderships(workload: &Workload) -> u64 {
     let state = workload.cluster.latest_metadata();
     let topics = state.iter().flat_map(|state| state.topics());
-    let topics = topics.filter(|it| it.name.starts_with("__") || it.name.starts_with("expiry."));
+    let is_relevant = |name: &str| name.starts_with("__") || name.starts_with("expiry.");
+    let topics = topics.filter(|it| is_relevant(&it.name));
+    // A single node keeps the leader epoch of a partition that it cannot open.
+    let offline = workload.cluster.brokers().map(|(_, broker)| {
+        let catalog = broker.catalog();
+        let topics = catalog.topics().filter(|it| is_relevant(&it.name));
+        let partitions = topics.flat_map(|it| &it.partitions);
+        (partitions.filter(|it| it.is_offline()).count() as u64) << 32
+    });
     let epochs = topics
         .flat_map(|topic| &topic.partitions)
         .map(|it| u64::from(it.leader_epoch.0));
     let nodes = workload.cluster.nodes().iter();
     epochs
         .chain(nodes.map(|node| node.disk().incarnation()))
+        .chain(offline)
         .sum()
 }

@@ -203,14 +203,12 @@ impl MinBytesConsumer {
             let disturbed = workload.faults.last_active(&workload.cluster, |_| true);
             let undisturbed = previous.filter(|(since, _)| disturbed < Some(*since));
             let limit = WAIT_MAX + READ_TIME * fetched.records.len() as u32;
-            // A manifest, a table and a block may take longer to download than the fetch waits.
+            // A manifest, a table and a block may take as long to download as the fetch waits.
             // The records may also have left the disk while the fetch waited for more.
-            let is_loading = workload
-                .plan
-                .remote
-                .is_some_and(|it| it.latency > WAIT / 10 || !fetched.was_tiered)
-                && fetched.records.is_empty()
-                && workload
+            let is_loading =
+                workload.plan.remote.is_some_and(|it| {
+                    it.latency > WAIT / 10 || !fetched.was_tiered && fetched.records.is_empty()
+                }) && workload
                     .cluster
                     .is_only_tiered(fetched.broker, place, fetched.offset);
             match undisturbed {
