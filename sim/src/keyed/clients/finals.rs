@@ -23,6 +23,9 @@ use crate::workload::{Workload, deposed};
 /// Timeout for each step. It exceeds every transaction timeout and `delete.retention.ms`.
 const LIMIT: Duration = Duration::from_secs(30);
 
+/// The time that the three passes which remove a tombstone may spend on each segment.
+const CLEANING_TIME_PER_SEGMENT: Duration = Duration::from_millis(100);
+
 /// The final state of the keyed workload.
 #[derive(Clone, Debug, Default)]
 pub struct KeyedFinals {
@@ -76,11 +79,29 @@ pub(crate) async fn await_settled(workload: &Workload) -> Result<(), Failure> {
         let property = "no hanging transactions: the last stable offset reaches the high watermark";
         return Err(Failure::liveness(property, what).about(subject));
     }
-    if let Some(what) = exec::wait(LIMIT, || uncompacted(workload)).await {
+    if exec::wait(LIMIT, || uncompacted(workload)).await.is_some()
+        && let Some(what) = exec::wait(cleaning_time(workload), || uncompacted(workload)).await
+    {
         let property = "compaction progress: obsolete records are removed from sealed segments";
         return Err(Failure::liveness(property, what));
     }
     Ok(())
+}
+
+/// How long a partition may wait for the passes over other partitions. A broker compacts one at a
+/// time, and an internal topic can have hundreds of small segments.
+fn cleaning_time(workload: &Workload) -> Duration {
+    let counts = workload.cluster.brokers().map(|(_, broker)| {
+        let catalog = broker.catalog();
+        let topics = catalog
+            .topics()
+            .filter(|it| it.settings.cleanup_policy.compact);
+        let partitions = topics.flat_map(|it| it.online_partitions());
+        partitions
+            .map(|it| it.with_log(|log| log.segments().count()))
+            .sum::<usize>()
+    });
+    CLEANING_TIME_PER_SEGMENT * counts.max().unwrap_or(0) as u32
 }
 
 /// Describes a replica of any topic whose last stable offset is below its high watermark.
