@@ -26,7 +26,6 @@ mod recover;
 mod scrub;
 mod secure;
 mod security;
-mod share_groups;
 mod start_errors;
 mod tls;
 mod tools;

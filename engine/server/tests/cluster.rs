@@ -22,7 +22,6 @@ mod restored_directory;
 mod scrub;
 mod secret_rotation;
 mod sequence_gaps;
-mod share_fetch;
 mod throttles;
 mod unknown_outcome;
 mod unreadable;

@@ -3,7 +3,6 @@
 mod consumer;
 mod lag;
 mod metrics;
-mod share_admin;
 pub mod transactions;
 
 use std::time::Duration;

@@ -19,7 +19,6 @@ mod random_requests;
 mod remote;
 mod security;
 mod serving;
-mod share;
 mod streaming;
 mod support;
 mod topic_churn;

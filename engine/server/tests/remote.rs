@@ -4,8 +4,6 @@ mod backups;
 mod kafka;
 mod mqtt;
 mod settings;
-mod share_admin;
-mod share_fetch;
 
 use std::ops::Range;
 use std::sync::Arc;

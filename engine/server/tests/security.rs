@@ -6,8 +6,6 @@ mod every_api;
 mod logins;
 mod revocation;
 mod sessions;
-mod share_admin;
-mod share_fetch;
 mod view;
 
 use std::sync::Arc;

@@ -89,13 +89,11 @@ impl LevelChecker {
             workload.cluster.latest_metadata().unwrap_or_default(),
         );
         if state.level() < NEW
-            && let Some((group, _)) = state
-                .configured_groups()
-                .find(|it| it.1.contains_key(LABEL_KEY))
+            && let Some(topic) = state.topics().find(|it| it.configs.contains_key(LABEL_KEY))
         {
             return Err(Failure::safety(
                 GATED,
-                format!("group {group} has {LABEL_KEY} at level {OLD}"),
+                format!("{} has {LABEL_KEY} at level {OLD}", topic.name),
             ));
         }
         for node in world.nodes() {

@@ -5,7 +5,8 @@ import importlib
 import pkgutil
 from collections.abc import Callable
 
-PARTS = ("single", "cluster", "groups", "transactions", "security", "share")
+# The last part needs features that Highwater does not have, above all share groups.
+PARTS = ("single", "cluster", "groups", "transactions", "security", "unsupported")
 _scenarios = []
 
 

@@ -112,7 +112,6 @@ impl From<ClientError> for Failure {
             ClientError::Corrupt { .. } => exit::CORRUPT,
             ClientError::Broken { .. }
             | ClientError::TopicRecreated(_)
-            | ClientError::NoShareGroups(_)
             | ClientError::Malformed { .. }
             | ClientError::UnsupportedVersion { .. } => exit::FAILED,
         };

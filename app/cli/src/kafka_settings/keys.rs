@@ -43,15 +43,9 @@ const OLD_ADDRESS_KEYS: [&str; 4] = [
 /// The prefixes of the keys of features that Highwater lacks, beyond those in the registry.
 const MISSING_FEATURES: &[(&str, &str)] = &[
     ("confluent.", "it belongs to Confluent Platform"),
-    (
-        "group.share.",
-        "it configures Kafka's implementation of share groups",
-    ),
+    ("group.share.", "share groups are not implemented"),
     ("group.streams.", "streams groups are not implemented"),
-    (
-        "share.",
-        "the group coordinator stores the state of share groups",
-    ),
+    ("share.", "share groups are not implemented"),
 ];
 
 /// Keeps one key of each group of synonyms, and completes the pairs of timeouts.

@@ -154,7 +154,7 @@ impl Broker {
             .node_id;
         let me = BrokerId(node_id);
         let supported = config.settings.supported_levels();
-        plant!(DirectoryLevelIgnored => let supported = highwater_types::LevelRange::RELEASED);
+        plant!(DirectoryLevelIgnored => let supported = highwater_types::LevelRange::WITH_TESTING);
         let options = DataDirOptions {
             node_id: me,
             supported,

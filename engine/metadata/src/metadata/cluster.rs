@@ -95,10 +95,7 @@ impl Metadata {
         &self,
         registration: &Registration,
     ) -> Result<u64, CommitError<UnsupportedLevel>> {
-        let (id, levels) = (
-            registration.broker.id,
-            registration.broker.release.supported_levels(),
-        );
+        let (id, levels) = (registration.broker.id, registration.broker.release.levels);
         let command = |draft: &mut Draft<'_>| {
             levels.check(draft.state().level())?;
             if draft.state().is_decommissioned(id) {

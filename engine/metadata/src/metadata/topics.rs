@@ -259,7 +259,8 @@ impl Metadata {
         let command = |draft: &mut Draft<'_>| {
             let state = draft.state();
             let layers = state.layers(self.broker(), self.statics());
-            let record = state.alter_group_configs(group, change, by, &layers)?;
+            let settings = layers.consumer_group_settings();
+            let record = state.alter_group_configs(group, change, by, &settings)?;
             draft.add(record);
             Ok(())
         };

@@ -3,7 +3,7 @@
 use std::net::TcpStream;
 use std::time::Duration;
 
-use highwater_protocol_kafka::message::protocol::{Decodable, HeaderVersion, Request};
+use kafka_protocol::protocol::{Decodable, HeaderVersion, Request};
 
 use super::{ClientError, Connection};
 use crate::login::{Login, Stream};

@@ -3,17 +3,16 @@
 //! A group changes in memory first. At the end of an event, all its changed records are appended as
 //! one batch. If the append fails, the records stay changed and are part of the next batch, so the
 //! log always ends in a state that the group once had. For the member, a failed append is the same
-//! as a lost response. The change of a share partition is instead undone, and its sender retries.
+//! as a lost response.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use highwater_types::{TopicIdPartition, plant};
+use highwater_types::plant;
 
 use super::record::{member_key, target_key, target_record};
 use crate::groups::group::Group;
 use crate::groups::pending::Change;
-use crate::groups::share::StateChange;
 use crate::groups::step::Step;
 use crate::groups::{Append, GroupError, GroupValue, JoinResponse, Record, Response, Token};
 
@@ -48,8 +47,6 @@ impl Dirty {
 #[derive(Debug)]
 struct Write {
     keys: Dirty,
-    /// The share partitions that the batch changes.
-    states: Vec<TopicIdPartition>,
     /// The group's record, if the batch converts it to a classic group.
     classic: Option<GroupValue>,
     responses: Vec<(Token, Response)>,
@@ -78,48 +75,9 @@ impl Group {
     /// Must be called at most once per event: a failure is only reported after the event, and a
     /// second batch must not be written without the first.
     pub(crate) fn flush(&mut self, step: &mut Step<'_>) {
-        if let Some((keys, records)) = self.take_dirty() {
-            self.write(step, keys, None, records);
-        }
-    }
-
-    /// Appends `changes` of share partitions, and sends `response` once they are durable. Takes the
-    /// place of [`Group::flush`] in this event.
-    pub(crate) fn write_states(
-        &mut self,
-        step: &mut Step<'_>,
-        changes: Vec<StateChange>,
-        response: Option<(Token, Response)>,
-    ) {
-        // A value must not be in the log without the group's own record. Tombstones are appended
-        // alone, so that a nearly full disk admits them, and may be split into several batches.
-        let has_values = changes.iter().any(|(_, value)| value.is_some());
-        let (keys, mut records) = has_values
-            .then(|| self.take_dirty())
-            .flatten()
-            .unwrap_or_default();
-        let write = Write {
-            keys,
-            states: changes.iter().map(|(key, _)| *key).collect(),
-            classic: None,
-            responses: Vec::from_iter(response),
+        let Some(consumer) = self.consumer.as_mut().filter(|it| !it.dirty.is_empty()) else {
+            return;
         };
-        records.extend(
-            changes
-                .into_iter()
-                .map(|it| self.share.append(&self.id, it)),
-        );
-        let append = if has_values {
-            Append::Atomic(records)
-        } else {
-            Append::Records(records)
-        };
-        self.push_write(step, write, append);
-    }
-
-    /// Returns the changed records and their keys, if any, which the caller must append.
-    fn take_dirty(&mut self) -> Option<(Dirty, Vec<Record>)> {
-        let consumer = self.consumer.as_mut().filter(|it| !it.dirty.is_empty())?;
         consumer.check();
         let keys = std::mem::take(&mut consumer.dirty);
         let mut records = Vec::new();
@@ -140,7 +98,7 @@ impl Group {
                 None => key.tombstone(),
             });
         }
-        Some((keys, records))
+        self.write(step, keys, None, records);
     }
 
     /// Appends `records`, which are those of `keys`.
@@ -151,25 +109,19 @@ impl Group {
         classic: Option<GroupValue>,
         records: Vec<Record>,
     ) {
-        let write = Write {
+        self.writer.writes.push_back(Write {
             keys,
-            states: Vec::new(),
             classic,
             responses: Vec::new(),
-        };
-        self.push_write(step, write, Append::Atomic(records));
-    }
-
-    fn push_write(&mut self, step: &mut Step<'_>, write: Write, append: Append) {
-        self.writer.writes.push_back(write);
+        });
         self.appends += 1;
         let group = Arc::clone(&self.id);
-        step.append_any(Change::Consumer { group }, append);
+        step.append_any(Change::Consumer { group }, Append::Atomic(records));
     }
 
     /// Flushes the group, and sends `response` once the record of `member` is durable, or all
     /// records if `member` is `None`. A member does not wait for the writes of other members.
-    pub(crate) fn respond_when_durable(
+    pub(super) fn respond_when_durable(
         &mut self,
         step: &mut Step<'_>,
         member: Option<&str>,
@@ -192,9 +144,6 @@ impl Group {
         let write = self.writer.writes.pop_front().expect("a write is pending");
         self.durable = write.classic;
         self.writer.has_records = true;
-        for key in write.states {
-            self.share.append_durable(key);
-        }
         for (token, response) in write.responses {
             step.respond(token, response);
         }
@@ -204,9 +153,6 @@ impl Group {
     pub(crate) fn write_failed(&mut self, step: &mut Step<'_>) {
         let write = self.writer.writes.pop_back().expect("a write is pending");
         fail_responses(step, write.responses, GroupError::NotWritten);
-        for key in write.states {
-            self.share.append_failed(key);
-        }
         match &mut self.consumer {
             Some(consumer) => consumer.dirty.merge(write.keys),
             None => self.writer.orphans.merge(write.keys),
@@ -247,9 +193,6 @@ fn fail_responses(step: &mut Step<'_>, responses: Vec<(Token, Response)>, error:
             Response::ConsumerDescribe(_) => Response::ConsumerDescribe(Err(error)),
             Response::Join(join) => Response::Join(JoinResponse::rejected(error, join.member_id)),
             Response::Sync(_) => Response::Sync(Err(error)),
-            Response::ShareState(_) => Response::ShareState(Err(error)),
-            Response::AlterShareOffsets(_) => Response::AlterShareOffsets(Err(error)),
-            Response::DeleteShareOffsets(_) => Response::DeleteShareOffsets(Err(error)),
             other => unreachable!("{other:?} does not wait for a consumer group's write"),
         };
         step.respond(token, failed);

@@ -110,8 +110,7 @@ impl BatchHeader {
         }
     }
 
-    /// Takes a header off the front of `rest`, and validates nothing. `None` if `rest` is too short.
-    pub fn fields(rest: &mut &[u8]) -> Option<Self> {
+    fn fields(rest: &mut &[u8]) -> Option<Self> {
         if rest.len() < HEADER_BYTES {
             return None;
         }

@@ -7,7 +7,6 @@ use highwater_coordinator::groups::{
     Assignment, ConsumerDescription, ConsumerHeartbeat, ConsumerHeartbeatResponse,
     DescribedConsumer, Event, GroupError, GroupType, MetadataHandle, Response,
 };
-use highwater_coordinator::machine::Token;
 use highwater_metadata::MetadataState;
 use highwater_metadata::acl::{Operation, ResourceType};
 use highwater_protocol_kafka::message::StrBytes;
@@ -36,32 +35,24 @@ pub(crate) async fn heartbeat(
     if !broker.settings().consumer_groups.is_enabled {
         return heartbeat_error(disabled());
     }
-    let event = |metadata| {
-        // From version 1 the client generates its member id (KIP-1082).
-        let draw = (context.version() == 0).then(|| draw_member_id(broker.runtime()));
-        heartbeat_event(context, &request, draw, metadata)
+    let shard = match frontend.groups.shard_for_write(&request.group_id).await {
+        Ok(shard) => shard,
+        Err(error) => return heartbeat_error(unavailable(error)),
     };
-    let result = submit_heartbeat(frontend, context, &request.group_id, event).await;
-    result.map_or_else(heartbeat_error, |it| heartbeat_response(&it))
-}
-
-/// Passes the heartbeat that `event` builds to the coordinator of `group`.
-pub(super) async fn submit_heartbeat(
-    frontend: &KafkaFrontend,
-    context: &Context<'_>,
-    group: &str,
-    event: impl FnOnce(MetadataHandle) -> Box<ConsumerHeartbeat>,
-) -> Result<ConsumerHeartbeatResponse, ApiError> {
-    let shard = frontend
-        .groups
-        .shard_for_write(group)
+    // From version 1 the client generates its member id (KIP-1082).
+    let draw = (context.version() == 0).then(|| draw_member_id(broker.runtime()));
+    let metadata = metadata_handle(broker, context.access);
+    let beat = heartbeat_event(context, &request, draw, metadata);
+    match shard
+        .submit_write(|token| Event::ConsumerHeartbeat(token, beat))
         .await
-        .map_err(unavailable)?;
-    let beat = event(metadata_handle(&frontend.broker, context.access));
-    let response = shard.submit_write(|token| Event::ConsumerHeartbeat(token, beat));
-    match response.await.map_err(unavailable)? {
-        Response::ConsumerHeartbeat(result) => result.map_err(|error| rejected(group, error)),
-        other => unexpected_response(&other),
+    {
+        Ok(Response::ConsumerHeartbeat(Ok(response))) => heartbeat_response(&response),
+        Ok(Response::ConsumerHeartbeat(Err(error))) => {
+            heartbeat_error(rejected(&request.group_id, error))
+        }
+        Ok(other) => unexpected_response(&other),
+        Err(error) => heartbeat_error(unavailable(error)),
     }
 }
 
@@ -73,7 +64,6 @@ fn heartbeat_event(
 ) -> Box<ConsumerHeartbeat> {
     let topics = request.subscribed_topic_names.as_ref();
     Box::new(ConsumerHeartbeat {
-        group_type: GroupType::Consumer,
         owner: context.access.identity.owner().clone(),
         group: to_arc_str(&request.group_id),
         member_id: to_arc_str(&request.member_id),
@@ -134,13 +124,10 @@ pub(crate) async fn describe(
     let (mut groups, mut seen) = (Vec::new(), BTreeSet::new());
     // Deduplicate groups, so that a small, repetitive request cannot produce a large response.
     for id in request.group_ids.iter().filter(|id| seen.insert(*id)) {
-        let found = if frontend.broker.settings().consumer_groups.is_enabled {
-            find(frontend, context, id, Event::ConsumerDescribe).await
-        } else {
-            Err(disabled())
-        };
-        let mut group = match found {
-            Ok((state, group)) => described_group(context, &state, &group),
+        let found = find(frontend, context, id).await;
+        let state = frontend.broker.metadata().state();
+        let mut group = match found.and_then(|it| described_group(context, &state, &it)) {
+            Ok(group) => group,
             Err((error, message)) => described::DescribedGroup::default()
                 .with_error_code(error.code())
                 .with_error_message(Some(StrBytes::from_string(message))),
@@ -153,14 +140,14 @@ pub(crate) async fn describe(
     ConsumerGroupDescribeResponse::default().with_groups(groups)
 }
 
-/// Returns the description that `event` requests, and the metadata that names its topics. As in
-/// Kafka, fails if the client may not describe a topic that the assignments would name.
-pub(super) async fn find(
+async fn find(
     frontend: &KafkaFrontend,
     context: &Context<'_>,
     id: &StrBytes,
-    event: fn(Token, Arc<str>) -> Event,
-) -> Result<(Arc<MetadataState>, ConsumerDescription), ApiError> {
+) -> Result<ConsumerDescription, ApiError> {
+    if !frontend.broker.settings().consumer_groups.is_enabled {
+        return Err(disabled());
+    }
     context
         .access
         .group(Operation::Describe, id)
@@ -170,39 +157,35 @@ pub(super) async fn find(
     }
     let shard = frontend.groups.shard(id).map_err(unavailable)?;
     let shard = shard.ok_or_else(|| rejected(id, GroupError::GroupNotFound))?;
-    let response = shard.submit_write(|token| event(token, to_arc_str(id)));
-    let group = match response.await.map_err(unavailable)? {
-        Response::ConsumerDescribe(result) => result.map_err(|error| rejected(id, error))?,
+    let response = shard.submit_write(|token| Event::ConsumerDescribe(token, to_arc_str(id)));
+    match response.await.map_err(unavailable)? {
+        Response::ConsumerDescribe(result) => result.map_err(|error| rejected(id, error)),
         other => unexpected_response(&other),
-    };
-    let state = frontend.broker.metadata().state();
-    let mut topics: BTreeSet<&TopicId> = BTreeSet::new();
-    for member in &group.members {
-        topics.extend(member.assignment.keys().chain(member.target.keys()));
     }
-    let is_visible = topics
-        .into_iter()
-        .filter_map(|id| state.topic_by_id(*id))
-        .all(|topic| context.access.sees(ResourceType::Topic, &topic.name));
-    if !is_visible {
-        let why = "The group is assigned a topic that the client is not authorized to describe.";
-        return Err((ResponseError::TopicAuthorizationFailed, why.to_owned()));
-    }
-    Ok((state, group))
 }
 
+/// As in Kafka, fails if the client may not describe a topic that the assignments would name.
 fn described_group(
     context: &Context<'_>,
     state: &MetadataState,
     group: &ConsumerDescription,
-) -> described::DescribedGroup {
+) -> Result<described::DescribedGroup, ApiError> {
+    let mut topics: BTreeSet<&TopicId> = BTreeSet::new();
+    for member in &group.members {
+        topics.extend(member.assignment.keys().chain(member.target.keys()));
+    }
+    let mut topics = topics.into_iter().filter_map(|id| state.topic_by_id(*id));
+    if !topics.all(|topic| context.access.sees(ResourceType::Topic, &topic.name)) {
+        let why = "The group is assigned a topic that the client is not authorized to describe.";
+        return Err((ResponseError::TopicAuthorizationFailed, why.to_owned()));
+    }
     let member = |member| described_member(context.version(), state, member);
-    described::DescribedGroup::default()
+    Ok(described::DescribedGroup::default()
         .with_group_state(StrBytes::from_static_str(group.state.name()))
         .with_group_epoch(group.group_epoch)
         .with_assignment_epoch(group.assignment_epoch)
         .with_assignor_name(StrBytes::from_static_str(group.assignor.name()))
-        .with_members(group.members.iter().map(member).collect())
+        .with_members(group.members.iter().map(member).collect()))
 }
 
 fn described_member(
@@ -227,7 +210,7 @@ fn described_member(
     match (version, member.protocol) {
         (0, _) => response,
         (_, GroupType::Classic) => response.with_member_type(0),
-        (_, GroupType::Consumer | GroupType::Share) => response.with_member_type(1),
+        (_, GroupType::Consumer) => response.with_member_type(1),
     }
 }
 
@@ -243,21 +226,20 @@ fn described_assignment(state: &MetadataState, assignment: &Assignment) -> descr
     described::Assignment::default().with_topic_partitions(topics.collect())
 }
 
-pub(super) fn indexes(partitions: &BTreeSet<u32>) -> Vec<i32> {
+fn indexes(partitions: &BTreeSet<u32>) -> Vec<i32> {
     partitions.iter().map(|it| it.cast_signed()).collect()
 }
 
-pub(super) fn rejected(group: &str, error: GroupError) -> ApiError {
+fn rejected(group: &str, error: GroupError) -> ApiError {
     let message = match error {
         GroupError::GroupNotFound => format!("Group {group} not found."),
         GroupError::NotConsumerGroup => format!("Group {group} is not a consumer group."),
-        GroupError::NotShareGroup => format!("Group {group} is not a share group."),
         _ => error.to_string(),
     };
     (error.wire(), message)
 }
 
-pub(super) fn unavailable(error: ResponseError) -> ApiError {
+fn unavailable(error: ResponseError) -> ApiError {
     let why = "The group's coordinator is loading, has moved or cannot write; retry.";
     (error, why.to_owned())
 }
