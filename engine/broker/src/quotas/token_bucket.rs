@@ -56,10 +56,11 @@ impl TokenBucket {
     /// become debt.
     pub(crate) fn set_rate(&mut self, rate: Rate, now: Duration) {
         self.take(0, now);
-        let debt = self.used.saturating_sub(self.rate.capacity());
-        let allowed = (self.used - debt).saturating_add(self.waived);
-        self.waived = allowed.saturating_sub(rate.capacity());
-        self.used = (allowed - self.waived).saturating_add(debt);
+        let (old, new) = (self.rate.capacity(), rate.capacity());
+        let excess = self.used.min(old).saturating_sub(new);
+        let restored = self.waived.min(new.saturating_sub(old));
+        self.waived = (self.waived - restored).saturating_add(excess);
+        self.used = (self.used - excess).saturating_add(restored);
         self.rate = rate;
     }
 
@@ -165,6 +166,15 @@ mod tests {
         let now = START + 5 * SECOND;
         bucket.set_rate(Rate::new(1000, 2 * SECOND), now);
         assert_eq!(bucket.allowance(Duration::ZERO, now), 500);
+    }
+
+    #[test]
+    fn setting_a_lowered_rate_again_takes_no_tokens() {
+        let (mut bucket, lower) = (bucket(1000), Rate::new(100, 2 * SECOND));
+        bucket.take(2000, START);
+        bucket.set_rate(lower, START);
+        bucket.set_rate(lower, START + SECOND);
+        assert_eq!(bucket.allowance(Duration::ZERO, START + SECOND), 100);
     }
 
     #[test]
