@@ -100,7 +100,7 @@ fn setting(input: &[u8]) -> bool {
     };
     let mut keys = settings::TOPIC_KEYS
         .iter()
-        .chain(settings::GROUP_KEYS)
+        .chain(settings::group_keys())
         .chain(settings::LISTENER_KEYS);
     let Some(key) = keys
         .find(|it| it.name == name)

@@ -1,7 +1,7 @@
 //! Stored state: the quorum's log, metadata, and the records of the internal topics.
 
 use bytes::{Bytes, BytesMut};
-use highwater_coordinator::groups::{self, Committed, GroupValue, Key};
+use highwater_coordinator::groups::{self, Committed, GroupValue, Key, SharePartitionValue};
 use highwater_coordinator::machine::{Loader, Machine, Now, Record};
 use highwater_coordinator::{sessions, transactions};
 use highwater_frontend_mqtt::{RetainedMessage, fuzz as mqtt};
@@ -40,6 +40,9 @@ fn group_records(input: &[u8]) -> bool {
         let Some(value) = value else { continue };
         if let Ok(group) = GroupValue::decode(&value) {
             assert_eq!(group.record(&name).value.as_ref(), Some(&value));
+        }
+        if let (Ok(key), Ok(share)) = (Key::decode(&key), SharePartitionValue::decode(&value)) {
+            assert_eq!(share.record(&key).value.as_ref(), Some(&value));
         }
         if let Ok(offset) = Committed::decode(&value) {
             let again = offset

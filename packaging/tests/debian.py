@@ -117,14 +117,16 @@ def the_package_installs_serves_and_purges(base, work):
     service.stop()
 
 
-def build_next_release(machine):
-    """Derives /tmp/new.deb, which has another default settings file and supports one more cluster level."""
-    level = json.loads(machine.shell("highwater version -o json"))["level_max"] + 1
+def build_releases(machine):
+    """Derives two packages. /tmp/old.deb supports one cluster level less, and /tmp/new.deb has another default settings file."""
+    machine.shell("cd /tmp && dpkg-deb --raw-extract current.deb old && dpkg-deb --raw-extract current.deb new")
+    level = json.loads(machine.shell("/tmp/new/usr/bin/highwater version -o json"))["level_max"] - 1
     machine.shell(f"""
-        cd /tmp && dpkg-deb --raw-extract old.deb new
+        cd /tmp
+        sed -i 's/^ExecStart=.*/& -c testing.cluster.level.max={level}/' old{UNIT}
         sed -i 's/^Version: .*/&+1/' new/DEBIAN/control
-        sed -i 's/^ExecStart=.*/& -c testing.cluster.level.max={level}/' new{UNIT}
         echo '# A new comment.' >> new{SETTINGS}
+        dpkg-deb -Znone --build old old.deb
         dpkg-deb -Znone --build new new.deb""")
 
 
@@ -139,10 +141,10 @@ def record_systemd_calls(machine):
 
 def the_package_upgrades_and_rolls_back_under_a_running_service(base, work):
     machine, history = Machine(work, [base]), []
-    run("cp", *work.glob("*.deb"), machine.path("/tmp/old.deb"))
+    run("cp", *work.glob("*.deb"), machine.path("/tmp/current.deb"))
+    build_releases(machine)
     machine.shell(f"dpkg -i /tmp/old.deb; echo 'num.partitions = 7' >> {SETTINGS}")
     settings = machine.path(SETTINGS).read_text()
-    build_next_release(machine)
     calls = record_systemd_calls(machine)
 
     def install(name):

@@ -65,6 +65,9 @@ enum Command {
         /// Skip the seeds that have no rolling upgrade.
         #[arg(long)]
         upgrades: bool,
+        /// Skip the seeds that have no share group (KIP-932).
+        #[arg(long)]
+        share_groups: bool,
         /// List how often each coverage event occurred, and in how many seeds.
         #[arg(long)]
         coverage: bool,
@@ -307,6 +310,7 @@ fn execute(command: Command) -> Result<u8, String> {
             rebalancing,
             remote,
             upgrades,
+            share_groups,
             coverage,
             first,
             jobs,
@@ -329,6 +333,7 @@ fn execute(command: Command) -> Result<u8, String> {
                 only_rebalancing: rebalancing,
                 only_remote: remote,
                 only_upgrades: upgrades,
+                only_share_groups: share_groups,
                 lists_coverage: coverage,
                 jobs: jobs.count(),
                 mutant: bug.mutant,

@@ -87,6 +87,8 @@ pub enum Exemption {
     SharedMemberGone,
     /// An MQTT connection was closed during a fault, without a newer one for its client id.
     ClosedDuringFault,
+    /// A record may have reached the delivery limit in ShareFetch responses that were lost.
+    UnansweredShareFetch,
 }
 
 impl Exemption {
@@ -125,6 +127,7 @@ impl Exemption {
             Self::CommitNotSeen => "commit-not-seen",
             Self::SharedMemberGone => "shared-member-gone",
             Self::ClosedDuringFault => "closed-during-fault",
+            Self::UnansweredShareFetch => "unanswered-share-fetch",
         }
     }
 }

@@ -41,6 +41,7 @@ pub mod run;
 pub mod runtime;
 pub mod scenario;
 mod security;
+mod share;
 mod shrink;
 pub mod story;
 pub mod swarm;

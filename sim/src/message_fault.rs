@@ -21,9 +21,9 @@ use crate::world::CLIENTS;
 /// first frame. See `docs/format/peer.md`.
 const HANDSHAKE_LENS: (usize, usize) = (57 + 64, 57 + 33);
 
-/// The kind of the calls about transactions. A later one may overtake them, as the retry on a new
-/// connection does after the caller has given up on the old one.
-const TRANSACTION_CALL: &str = "transaction";
+/// The kinds of the calls about transactions and share partitions. A later one may overtake them, as
+/// the retry on a new connection does after the caller has given up on the old one.
+const RETRIED_CALLS: [&str; 2] = ["transaction", "share-state"];
 
 /// How long a broker waits before it repeats a lost message.
 const RESEND_TIME_MAX: Duration = Duration::from_secs(6);
@@ -140,7 +140,7 @@ impl State {
             Some(MessageFault::Drop) => Delivery::Lost,
             Some(MessageFault::Duplicate) => Delivery::Duplicated,
             Some(MessageFault::Delay(by))
-                if peer_kind::is_response(passing.message) || kind == TRANSACTION_CALL =>
+                if peer_kind::is_response(passing.message) || RETRIED_CALLS.contains(&kind) =>
             {
                 Delivery::Reordered(by)
             }

@@ -212,6 +212,13 @@ const PLANTED: &[(Mutant, ScenarioFile)] = planted! {
     Mutant::Engine(Bug::SettingNotGated) => "upgrade/rollback-blocks",
     Mutant::Engine(Bug::SnapshotOmitsLevel) => "upgrade/single-node",
     Mutant::Engine(Bug::DirectoryLevelIgnored) => "upgrade/single-node",
+    Mutant::Engine(Bug::ShareGroupAcksBeforeWrite) => "share-groups/power-losses",
+    Mutant::Engine(Bug::ShareGroupSkipsGaps) => "share-groups/power-losses",
+    Mutant::Engine(Bug::ShareGroupWriteNotFenced) => "share-groups/late-write",
+    Mutant::Engine(Bug::ShareGroupStartUnwritten) => "share-groups/latest-across-restart",
+    Mutant::Engine(Bug::ShareGroupKeepsStaleCopy) => "share-groups/resets",
+    Mutant::Engine(Bug::ShareGroupDeliversAborted) => "share-groups/transactions",
+    Mutant::Engine(Bug::ShareGroupLateLockTimeout) => "share-groups/lock-timeouts",
 };
 
 /// The single-node seeds that `.ci/run` runs.

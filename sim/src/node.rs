@@ -107,7 +107,7 @@ impl Node {
             faults.silent_sync_failure = plan.mutant == Some(Mutant::IgnoreSyncError);
         });
         let installation = Installation::default();
-        installation.install(plan.upgrade.first_release(number));
+        installation.install(plan.first_release(number));
         let installed = plan.upgrades().then(|| installation.clone());
         let observed = trace.clone();
         disk.observe(Arc::new(move |event: &DiskEvent<'_>| {

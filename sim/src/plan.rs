@@ -41,6 +41,7 @@ pub use crate::mqtt::qos2_step::Qos2Step;
 pub use crate::mqtt::session_plan::{SessionPlan, SharedSubscriptionPlan};
 pub use crate::remote::plan::RemotePlan;
 pub use crate::security::plan::{Attack, SecurePlan};
+pub use crate::share::plan::{SHARE_GROUP, ShareGroupPlan, ShareMemberPlan};
 pub use crate::upgrade::plan::{Restart, UpgradePlan};
 pub use bad_disks::DiskChange;
 pub use clients::{ClientsPlan, ExtraClient};
@@ -169,6 +170,8 @@ pub struct Plan {
     pub remote: Option<RemotePlan>,
     /// The first releases, and the operator of a rolling upgrade.
     pub upgrade: UpgradePlan,
+    /// The share group, if the run has one.
+    pub share_group: Option<ShareGroupPlan>,
     /// Producers.
     pub producers: Vec<ProducerPlan>,
     /// Number of consumers.
@@ -275,6 +278,7 @@ impl Plan {
         plan.add_rebalancing();
         plan.add_remote();
         plan.add_upgrade();
+        plan.add_share_group();
         plan
     }
 

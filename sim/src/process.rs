@@ -131,7 +131,7 @@ fn config(plan: &Plan, node: u8, level_max: ClusterLevel) -> BrokerConfig {
         ));
     }
     let mut pairs = settings(plan, node);
-    if level_max != upgrade::OLD {
+    if level_max != upgrade::NEW {
         pairs.insert(upgrade::LEVEL_MAX_KEY, level_max.to_string());
     }
     let pairs = pairs.iter().map(|(key, value)| (*key, value.as_str()));
@@ -216,6 +216,7 @@ pub fn settings(plan: &Plan, node: u8) -> BTreeMap<&'static str, String> {
             ("group.consumer.session.timeout.ms", ms(group.timeout)),
         ]);
     }
+    pairs.extend(plan.share_group.iter().flat_map(|it| it.broker_settings()));
     if let Some(keyed) = &plan.keyed {
         let segment_bytes = keyed.internal_segment_bytes.to_string();
         pairs.extend([

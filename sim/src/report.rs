@@ -95,6 +95,8 @@ impl Totals {
             .chain(due(OF_REMOTE, self.clusters, IN_CLUSTERS_SEEDS))
             .chain(due(OF_UPGRADES, single_node, RARELY_SEEDS))
             .chain(due(OF_UPGRADES, self.clusters, IN_CLUSTERS_SEEDS))
+            .chain(due(OF_SHARE_GROUPS, single_node, RARELY_SEEDS))
+            .chain(due(OF_SHARE_GROUPS, self.clusters, IN_CLUSTERS_SEEDS))
             .chain(due(&API_EVENTS, self.clusters, IN_CLUSTERS_SEEDS))
             .collect()
     }
@@ -270,6 +272,22 @@ pub const OF_SECURITY: &[&str] = &[
     "workload.resource-exhausted",
     "workload.throttled",
     "workload.unauthenticated-closed",
+];
+
+/// The events of share groups.
+const OF_SHARE_GROUPS: &[&str] = &[
+    "share-group.delivery-limit",
+    "share-group.loaded",
+    "share-group.lock-timeout",
+    "share-group.stale-copy",
+    "workload.share-accepted",
+    "workload.share-group-deleted",
+    "workload.share-member-crashed",
+    "workload.share-offsets-deleted",
+    "workload.share-offsets-reset",
+    "workload.share-rejected",
+    "workload.share-released",
+    "workload.share-renewed",
 ];
 
 /// The events of rolling upgrades.

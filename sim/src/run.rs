@@ -385,6 +385,7 @@ async fn heal_and_check(
     }
     mqtt::clients::finish(workload).await?;
     let keyed = keyed::clients::finish(workload).await?;
+    crate::share::finish(workload).await?;
     remote::await_settled(workload, objects).await?;
     crate::upgrade::await_settled(workload).await?;
     if !is_single_node {

@@ -19,12 +19,12 @@ use kafka_protocol::messages::ApiKey;
 
 use crate::history::{MQTT_TOPIC, TopicPartition, topic_name};
 use crate::plan::{
-    Attack, Expiring, ExtraClient, Plan, ProducerPlan, RemotePlan, SecurePlan, Target, TopicPlan,
-    UpgradePlan,
+    Attack, Expiring, ExtraClient, Plan, ProducerPlan, RemotePlan, SecurePlan, ShareGroupPlan,
+    ShareMemberPlan, Target, TopicPlan, UpgradePlan,
 };
 use crate::reseed::Reseed;
 use crate::workload::CODECS;
-use crate::{groups, keyed, mqtt};
+use crate::{groups, keyed, mqtt, share};
 
 pub use document::{Document, Key, Value};
 use fields::Fields;
@@ -75,9 +75,7 @@ impl Scenario {
                 Some(name) => add_named_topic(&mut plan, &mut mqtt_topic, &name, &topic)?,
             }
         }
-        for client in file.tables("client")? {
-            add_client(&mut plan, &client)?;
-        }
+        add_clients(&mut plan, &file)?;
         mqtt::scenario::configure(&mut plan, mqtt_topic, file.table("mqtt")?)?;
         if let Some(settings) = file.table("keyed")? {
             keyed::scenario::configure(&mut plan, &settings)?;
@@ -222,6 +220,21 @@ fn add_named_topic(
     fields.done()
 }
 
+fn add_clients(plan: &mut Plan, file: &Fields<'_>) -> Result<(), String> {
+    let (mut share_members, empty) = (Vec::new(), toml::Table::new());
+    for client in file.tables("client")? {
+        match client.text("kind")?.as_deref() {
+            Some(share::plan::CLIENT) => share_members.extend(ShareMemberPlan::parse(&client)?),
+            _ => add_client(plan, &client)?,
+        }
+    }
+    let settings = file
+        .table("share_group")?
+        .unwrap_or_else(|| Fields::new("share_group", &empty));
+    plan.share_group = ShareGroupPlan::parse(&settings, share_members)?;
+    Ok(())
+}
+
 fn add_client(plan: &mut Plan, client: &Fields<'_>) -> Result<(), String> {
     let kind = client.text("kind")?.ok_or("a client needs a kind")?;
     // Read only for client kinds that can have several instances. For the others, `count` is an
@@ -288,6 +301,7 @@ fn add_client(plan: &mut Plan, client: &Fields<'_>) -> Result<(), String> {
                 "commits",
                 "group",
                 groups::scenario::CLIENT,
+                share::plan::CLIENT,
                 "admin",
                 "recreate",
                 "delete-records",

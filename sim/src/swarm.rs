@@ -47,6 +47,8 @@ pub struct Batch {
     pub only_remote: bool,
     /// Whether to skip the seeds that have no rolling upgrade.
     pub only_upgrades: bool,
+    /// Whether to skip the seeds that have no share group.
+    pub only_share_groups: bool,
     /// Whether to print the counts of the coverage events.
     pub lists_coverage: bool,
     /// Number of parallel runs.
@@ -71,6 +73,7 @@ pub fn swarm(batch: Batch, format: Format) -> u8 {
             || batch.only_rebalancing && !plan.rebalances()
             || batch.only_remote && plan.remote.is_none()
             || batch.only_upgrades && !plan.upgrades()
+            || batch.only_share_groups && plan.share_group.is_none()
         {
             return true;
         }

@@ -1,7 +1,7 @@
 //! Rolling upgrades (ADR 45): the releases on the machines, the operator, and the checks.
 //!
-//! Both releases are this binary. The new one also supports the cluster level for testing, so a run
-//! tests the level checks, not old code.
+//! Both releases are this binary. The old one is limited to the previous cluster level, so a run
+//! tests the level checks, not old code. A run without an upgrade has the new release.
 
 mod check;
 mod installation;
@@ -22,13 +22,13 @@ use crate::workload::{Phase, Workload};
 use crate::{exec, nemesis};
 
 /// The highest level of the old release.
-pub(crate) const OLD: ClusterLevel = ClusterLevel::LATEST;
+pub(crate) const OLD: ClusterLevel = ClusterLevel::FIRST;
 /// The highest level of the new release.
-pub(crate) const NEW: ClusterLevel = ClusterLevel::TESTING;
+pub(crate) const NEW: ClusterLevel = ClusterLevel::LATEST;
 /// The broker setting that selects the release.
 pub(crate) const LEVEL_MAX_KEY: &str = "testing.cluster.level.max";
-/// The topic setting that needs [`NEW`].
-const LABEL_KEY: &str = "testing.label";
+/// A group setting that needs [`NEW`]. It is set only on unused groups, so it is a mere label.
+const LABEL_KEY: &str = "share.assignment.interval.ms";
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// Timeout for all brokers to reach the finalized level after the faults end.
@@ -36,10 +36,10 @@ const SETTLE_LIMIT: Duration = Duration::from_secs(10);
 
 /// Starts the checks and the operator, if the plan has an upgrade.
 pub(crate) fn start(workload: &Rc<Workload>) {
+    workload.upgrade.borrow_mut().start(&workload.plan);
     if !workload.plan.upgrades() {
         return;
     }
-    workload.upgrade.borrow_mut().start(&workload.plan);
     exec::spawn(observe(Rc::clone(workload)));
     if let Some(pause_max) = workload.plan.upgrade.label_pause_max {
         workload.spawn(

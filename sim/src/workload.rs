@@ -33,6 +33,7 @@ use crate::nemesis::FaultActivity;
 use crate::plan::{Durability, ExtraClient, Plan};
 use crate::remote::watch::StoreWatch;
 use crate::runtime::Marks;
+use crate::share::ShareGroup;
 use crate::trace::{Event, Trace, VIOLATION};
 use crate::upgrade::LevelChecker;
 use crate::watch::{LossTracker, Retention};
@@ -104,6 +105,8 @@ pub struct Workload {
     pub(crate) remote: RefCell<StoreWatch>,
     /// What is known about the cluster level.
     pub(crate) upgrade: RefCell<LevelChecker>,
+    /// The state and the history of the share group.
+    pub(crate) share: ShareGroup,
 }
 
 impl Workload {
@@ -130,6 +133,7 @@ impl Workload {
             retention: RefCell::default(),
             remote: RefCell::default(),
             upgrade: RefCell::default(),
+            share: ShareGroup::default(),
         })
     }
 
@@ -197,6 +201,7 @@ impl Workload {
         keyed::clients::start(self);
         crate::remote::start(self);
         crate::upgrade::start(self);
+        crate::share::start(self);
     }
 
     fn start_extra(self: &Rc<Self>, client: ExtraClient) {

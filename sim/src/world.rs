@@ -25,7 +25,9 @@ use crate::history::TopicPartition;
 use crate::message_fault::MessageFaults;
 use crate::nemesis::{FaultCounts, Scope};
 use crate::node::{Node, SimBroker};
-use crate::plan::{CONSUMER_GROUP, Durability, MessageRule, Plan, TRANSACTIONAL_IDS, Target};
+use crate::plan::{
+    CONSUMER_GROUP, Durability, MessageRule, Plan, SHARE_GROUP, TRANSACTIONAL_IDS, Target,
+};
 use crate::quorum::QuorumObserver;
 use crate::runtime::Marks;
 use crate::trace::Trace;
@@ -356,6 +358,7 @@ impl SimCluster {
             }
             Target::GroupCoordinator => self.coordinator(OFFSETS_TOPIC, TRANSACTIONAL_IDS[0].1),
             Target::ConsumerGroupCoordinator => self.coordinator(OFFSETS_TOPIC, CONSUMER_GROUP),
+            Target::ShareGroupCoordinator => self.coordinator(OFFSETS_TOPIC, SHARE_GROUP),
             Target::SessionCoordinator => {
                 self.coordinator(SESSIONS_TOPIC, self.mqtt_client_id.as_ref()?)
             }

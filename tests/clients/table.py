@@ -7,7 +7,7 @@ import re
 import sys
 from pathlib import Path
 
-from . import test_admin, test_apps, test_kafka, test_mqtt, test_security
+from . import test_admin, test_apps, test_kafka, test_mqtt, test_security, test_share_groups
 from .cases.model import PROGRAMS
 
 HERE = Path(__file__).resolve().parent
@@ -15,7 +15,7 @@ PAGE = HERE.parents[1] / "docs/users/compatibility.md"
 BEGIN, END = "<!-- begin generated: clients -->\n", "<!-- end generated: clients -->"
 
 SUITES = {"Kafka": test_kafka.CASES + test_admin.CASES, "MQTT": test_mqtt.CASES, "security": test_security.CASES,
-          "applications": test_apps.CASES}
+          "applications": test_apps.CASES, "share groups": test_share_groups.CASES}
 DEBIAN = "Debian's package"
 
 
@@ -51,6 +51,7 @@ def programs():
         ("kafkajs", "JavaScript", npm("kafkajs")),
         ("rdkafka", "Rust", f"{cargo('rdkafka')}, with librdkafka {librdkafka}"),
         ("segmentio/kafka-go", "Go", pinned("go/go.mod", r"kafka-go v(\S+)")),
+        ("franz-go", "Go", pinned("franz-go/go.mod", r"franz-go v(\S+)")),
         ("kcat", "C", DEBIAN),
         ("Kafka Streams", "Java", maven("kafka-streams")),
         ("Kafka Connect", "Java", maven("connect-file")),

@@ -30,6 +30,8 @@ ACCEPTED = (
     # Apache Kafka fails the whole request or closes the connection if an ACL or a filter has an invalid enum value.
     (r"^(\w+=(unknown|UNKNOWN)): connection closed$", r"\1: INVALID_REQUEST"),
     (r" (MATCH|ANY|UNKNOWN): (connection closed|UNKNOWN_SERVER_ERROR, UNKNOWN_SERVER_ERROR)$", r" \1: INVALID_REQUEST, ok"),
+    # AlterShareGroupOffsets does not reveal the id of a denied topic.
+    (r"(?<=-topic)#(?= \[TOPIC_AUTHORIZATION_FAILED)", ""),
     # Before the login is complete, Highwater does not decode requests other than those of SASL and ApiVersions.
     (r"^((only a handshake|SCRAM with only the first message): .*)ILLEGAL_SASL_STATE$", r"\1connection closed"),
 )

@@ -66,7 +66,6 @@ def start_cluster(launcher, count, settings, faults):
 
 def parameter(scenario):
     marks = [pytest.mark.alone] * (scenario.has_deadline or scenario.faults)
-    marks += [pytest.mark.unsupported] * (scenario.part == "unsupported")
     return pytest.param(scenario, id=f"{scenario.part}:{scenario.run.__name__}", marks=marks)
 
 

@@ -95,6 +95,33 @@ def test_a_reset_commits_exactly_the_previewed_offsets(tab, brokers):
     assert "billing" not in brokers.run("group", "list")
 
 
+def test_a_share_group_is_shown_reset_and_deleted(tab, brokers):
+    brokers.run("topic", "create", "jobs", "-p", 1)
+    brokers.produce("jobs", [{"value": str(number)} for number in range(10)])
+    brokers.run("group", "alter", "workers", "-c", "share.auto.offset.reset=earliest")
+    brokers.run("consume", "jobs", "--share", "workers", "-n", 4)
+    tab.go("/groups")
+    tab.rows(lambda rows: any(row[:4] == ["workers", "Empty", "share", "jobs"] and row[6] == "6" for row in rows))
+    tab.go("/group", name="workers")
+    tab.sees("share group", "Start offset")
+    tab.enter("#reset", to="offset", offset=1)
+    tab.submit("even if already accepted")
+    tab.save("share-group-reset")
+    tab.submit()
+    assert brokers.run("consume", "jobs", "--share", "workers", "-n", 1).strip() == "1"
+    tab.enter("#delete", confirm="workers")
+    tab.submit()
+    assert "workers" not in brokers.run("group", "list")
+
+    for _ in range(2):
+        brokers.spawn("consume", "jobs", "--share", "workers")
+    tab.go("/group", name="workers")
+    tab.rows(lambda rows: [row[:3] + row[4:7] for row in rows] == [["jobs", "0", "2", "10", "10", "0"]])
+    tab.save("share-group")
+    tab.go("/group", name="workers", tab="members")
+    tab.rows(lambda rows: [row[3:] for row in rows] == [["jobs 0"]] * 2)
+
+
 def test_users_acls_and_quotas_take_effect_and_no_password_is_returned(tab, brokers):
     tab.go("/users")
     tab.enter("#create", name="admin", password=PASSWORD, repeated=PASSWORD)

@@ -26,7 +26,7 @@ RECORDS_PER_S = 300  # of each producer
 RESUME_S_MAX = 3
 
 
-def run_rounds(nodes, load, faults, options):
+def run_rounds(nodes, book, faults, options):
     """Each round ends once all replicas are back in the ISR."""
     begun = time.monotonic()
     for number in itertools.count() if options.minutes else range(options.rounds or 12):
@@ -35,8 +35,8 @@ def run_rounds(nodes, load, faults, options):
         next_round = time.monotonic() + ROUND_S_MIN
         name = faults.one()
         nodes.await_whole()
-        silent = f", produce stalled for {faults.last:.2f} s" if faults.last else ""
-        print(f"round {number + 1}: {name}, {len(load.book.acked)} records acknowledged{silent}", flush=True)
+        silent = f", the load stalled for {faults.last:.2f} s" if faults.last else ""
+        print(f"round {number + 1}: {name}, {len(book.acked)} records acknowledged{silent}", flush=True)
         time.sleep(max(0, next_round - time.monotonic()))
 
 
@@ -75,7 +75,7 @@ def test_no_acknowledged_write_is_lost_and_replicas_agree_across_faults(launcher
     admin = cka.AdminClient({"bootstrap.servers": nodes.bootstrap, **RECONNECT})
     faults = Faults(nodes, admin, load.pauses, PARTITIONS, random.Random(options.seed), options.fault)
     time.sleep(2)
-    run_rounds(nodes, load, faults, options)
+    run_rounds(nodes, book, faults, options)
     load.stop()
     nodes.await_whole()
     log, fetched, retained = verify(nodes.bootstrap, book, mqtt)

@@ -1,9 +1,10 @@
 """Under the Kafka and MQTT ledgers, three nodes are upgraded, rolled back, upgraded again and finalized.
 
-The old release is `--previous`, by default the binary under test. If the new one has no higher cluster level, it runs
-with the level for tests (ADR 45).
+The old release is `--previous`, by default the binary under test. If the new one has no higher cluster level, the old
+one is limited to the level before (ADR 45).
 """
 
+import json
 import re
 import time
 
@@ -29,6 +30,7 @@ WAIT_S = 120
 # The node that is upgraded first.
 CANARY = 3
 GROUPS = {"members": "classic", "kip-848": "consumer"}
+SHARE_APIS, SHARE_LEVEL = {76, 77, 78, 79, 90, 91, 92}, 2
 COORDINATOR_TOPICS = ("__consumer_offsets", "__transaction_state", "__mqtt_sessions")
 UPGRADE_SETTINGS = SETTINGS | {
     "offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 1, "mqtt.sessions.topic.num.partitions": 1,
@@ -42,6 +44,14 @@ def upgrade_command(nodes, *arguments):
     return nodes.command("cluster", "upgrade", *arguments, "-b", nodes.bootstrap)
 
 
+def level_max(binary):
+    return json.loads(run(binary, "version", "-o", "json"))["level_max"]
+
+
+def limit_to(level):
+    return f"-ctesting.cluster.level.max={level}"
+
+
 def contents(directory, pattern):
     return {path: path.read_bytes() for path in directory.glob(pattern) if path.is_file()}
 
@@ -50,28 +60,26 @@ class Operator:
     """Starts three nodes with the old release. `old` and `new` are (binary, flags, highest level)."""
 
     def __init__(self, launcher, previous):
-        single = launcher.cluster().start()
-        latest = upgrade_command(single, "status")["level"]
-        single.stop()
+        self.target = level_max(launcher.binary)
+        self.level = min(level_max(previous), self.target - 1)
+        self.old = previous, [limit_to(self.level)] if self.level < level_max(previous) else [], self.level
+        self.new = launcher.binary, [], self.target
         self.nodes = launcher.cluster(3, UPGRADE_SETTINGS, faults=True, listeners=("kafka", "mqtt"))
         self.arguments = {node: broker.arguments[1:] for node, broker in self.nodes.brokers.items()}
         for node in self.nodes.brokers:
-            self.install(node, previous, [])
+            self.install(node, *self.old[:2])
         self.nodes.start().await_whole()
-        self.level = self.status()["level"]
-        self.target = max(latest, self.level + 1)
-        self.old = previous, [], self.level
-        self.new = launcher.binary, [f"-ctesting.cluster.level.max={self.target}"] if self.target > latest else [], self.target
+        self.expect_level(self.level)
         print(f"old: {self.old}\nnew: {self.new}")
 
     def install(self, node, binary, flags):
         self.nodes.brokers[node].arguments = [binary, *self.arguments[node], *flags]
 
     def start(self, node, release):
-        binary, flags, level_max = release
+        binary, flags, highest = release
         self.install(node, binary, flags)
         self.nodes.start(node).await_whole(WAIT_S)
-        equal(self.status()["nodes"][node - 1]["level_max"], level_max, f"the highest level of node {node}")
+        equal(self.status()["nodes"][node - 1]["level_max"], highest, f"the highest level of node {node}")
 
     def restart(self, node, release):
         self.nodes.stop(node)
@@ -92,6 +100,8 @@ class Operator:
             response = self.call(node, "ApiVersions", 3, ClientSoftwareName="test", ClientSoftwareVersion="1")
             levels = {it["Name"]: it["MaxVersionLevel"] for it in response["FinalizedFeatures"]}
             equal(levels["highwater.version"], level, f"the level of node {node}")
+            share = SHARE_APIS & {it["ApiKey"] for it in response["ApiKeys"]}, levels.get("share.version")
+            equal(share, (SHARE_APIS, 1) if level >= SHARE_LEVEL else (set(), None), f"the share APIs and share.version of node {node}")
 
     def move_to_canary(self, *topics):
         """Makes it the leader of partition 0 of each topic."""
@@ -232,7 +242,9 @@ def expect_old_release_rejected(operator):
     operator.nodes.kill(CANARY)
     operator.install(CANARY, *operator.old[:2])
     before = contents(broker.data, "**/*")
-    for command in (broker.command(), [operator.old[0], "log", "verify", broker.data]):
+    # The offline tools read no settings, so only a real old release rejects the data.
+    tools = [] if operator.old[1] else [[operator.old[0], "log", "verify", broker.data]]
+    for command in (broker.command(), *tools):
         assert f"the cluster level is {operator.target}" in run(*command, code=1, timeout_s=WAIT_S)
     changed = {path.name for path, _ in before.items() ^ contents(broker.data, "**/*").items()}
     equal(changed - {"LOCK"}, set(), "the files that the old release changed")
@@ -263,8 +275,10 @@ def test_nothing_is_lost_or_duplicated_across_upgrades_and_rollbacks(launcher, p
 
 
 def test_a_single_node_waits_until_kafkas_tool_finalizes(launcher):
-    nodes = launcher.cluster(faults=True).start()
-    broker, level = nodes.brokers[1], upgrade_command(nodes, "status")["level"]
+    nodes = launcher.cluster(faults=True)
+    broker, level = nodes.brokers[1], level_max(nodes.binary) - 1
+    broker.arguments.append(limit_to(level))
+    nodes.start()
 
     def finalize(*flags, code=0):
         return run(nodes.binary, "cluster", "upgrade", "finalize", *flags, "-b", nodes.bootstrap, code=code)
@@ -274,7 +288,7 @@ def test_a_single_node_waits_until_kafkas_tool_finalizes(launcher):
 
     nodes.stop()
     assert "not finalized" not in broker.log.read_text()
-    broker.arguments.append(f"-ctesting.cluster.level.max={level + 1}")
+    broker.arguments.remove(limit_to(level))
     nodes.start()
     eventually(lambda: "not finalized" in broker.log.read_text(), "the reminder in the banner")
     assert "cannot be undone" in finalize(code=2), "it needs a confirmation"

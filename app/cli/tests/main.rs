@@ -26,6 +26,7 @@ mod recover;
 mod scrub;
 mod secure;
 mod security;
+mod share_groups;
 mod start_errors;
 mod tls;
 mod tools;

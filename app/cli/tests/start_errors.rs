@@ -245,8 +245,8 @@ highwater: cannot use data directory DIR: a development build from before releas
 
 #[test]
 fn a_data_directory_of_a_higher_level_is_rejected_unchanged() {
-    insta::assert_snapshot!(rejection_by_all_commands(b"HWDR\x02 and other fields"), @r#"
-highwater: cannot use data directory DIR: the cluster level is 2, but this release supports only 1: run a newer release; a finalized upgrade cannot be rolled back. Nothing was changed.
+    insta::assert_snapshot!(rejection_by_all_commands(b"HWDR\x03 and other fields"), @r#"
+highwater: cannot use data directory DIR: the cluster level is 3, but this release supports only 1 to 2: run a newer release; a finalized upgrade cannot be rolled back. Nothing was changed.
 "#);
 }
 

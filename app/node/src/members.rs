@@ -144,7 +144,7 @@ impl Members {
 /// A failure that explains how to start the node.
 pub(crate) fn reject_member_as_single_node(disk: &Disk, dir: &str) -> Result<(), NodeError> {
     // If the metadata is unreadable, startup reports that later.
-    let state = read_state_prefix(disk, LevelRange::WITH_TESTING);
+    let state = read_state_prefix(disk, LevelRange::RELEASED);
     // A broker that has always been single-node has no inter-broker address.
     let nodes = state.brokers().filter(|node| !node.address.is_empty());
     let nodes: Vec<String> = nodes

@@ -72,6 +72,12 @@ pub fn export(args: &ExportOptions<'_>, observer: Rc<dyn Observer>) -> Result<Ex
     let offsets = GroupOffsets::read(&source, &topics, &decisions)?;
 
     let observer = source.observer();
+    for group in offsets.share_groups() {
+        observer.note(&format!(
+            "warning: the state of share group {group:?} is not exported. Set its start offsets \
+             before its consumers start: see docs/users/migration.md."
+        ));
+    }
     observer.begin(logs.iter().flatten().map(LogFiles::file_len).sum());
     let mut copier = Copier::new(observer);
     let mut written = Vec::new();

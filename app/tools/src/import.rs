@@ -25,7 +25,7 @@ use highwater_metadata::state::ConfigChange;
 use highwater_metadata::{MetadataRecord, MetadataState, Topic};
 use highwater_real_runtime::disk::META_FILE;
 use highwater_recovery::BulkLoadError;
-use highwater_types::{BrokerId, ProducerId};
+use highwater_types::{BrokerId, ClusterLevel, ProducerId};
 
 use crate::staging::{Layout, Staging};
 use crate::{Observer, ToolError};
@@ -152,6 +152,10 @@ fn write(
 
 fn metadata_state(topics: Vec<Topic>, defaults: &Configs, next_producer_id: i64) -> MetadataState {
     let mut state = MetadataState::default();
+    let raised = state.apply(&MetadataRecord::LevelChanged {
+        level: ClusterLevel::LATEST,
+    });
+    raised.expect("an empty state has the lowest level");
     let mut apply = |record| state.apply(&record).expect("names and ids are unique");
     let (first, end) = (0, next_producer_id);
     apply(MetadataRecord::ProducerIdsAllocated { first, end });

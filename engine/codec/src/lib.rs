@@ -12,6 +12,7 @@ mod level_types;
 mod macros;
 mod output;
 mod remote_types;
+mod share_types;
 mod types;
 
 pub use field::Field;

@@ -76,7 +76,7 @@ pub fn check_level(input: &[u8], supported: LevelRange) -> Result<(), Unsupporte
 /// Decodes the result of [`encode_all`]; `None` for other bytes. Call [`check_level`] first.
 #[must_use]
 pub fn decode_all(input: &[u8]) -> Option<Vec<MetadataRecord>> {
-    check_level(input, LevelRange::WITH_TESTING).ok()?;
+    check_level(input, LevelRange::RELEASED).ok()?;
     let records = Input::decode(Bytes::copy_from_slice(input), |input| {
         let (_, count) = <(ClusterLevel, u32)>::take(input)?;
         // A record is far larger in memory than its shortest encoding, so nothing is reserved.

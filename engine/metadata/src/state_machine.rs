@@ -562,7 +562,7 @@ mod tests {
     #[test]
     fn cancelled_waiters_are_removed() {
         let state_machine =
-            MetadataStateMachine::new(BrokerId(1), LevelRange::WITH_TESTING, Arc::default(), None);
+            MetadataStateMachine::new(BrokerId(1), LevelRange::RELEASED, Arc::default(), None);
         let waits = state_machine.lock().wait();
         for _ in 0..10_000 {
             drop(state_machine.lock().wait());

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use highwater_coordinator::groups::{Committed, Key};
+use highwater_coordinator::groups::{Committed, Key, SharePartitionValue};
 use highwater_coordinator::machine::{Record, RecordError};
 use highwater_coordinator::transactions::decode_record;
 use highwater_frontend_mqtt::recovery::{RetainedCheckpoints, restore_session, truncate_session};
@@ -36,7 +36,7 @@ const DEPENDENT_TOPICS: [&str; 4] = [
 /// How many records of the internal topics one run has replaced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Corrections {
-    /// Committed offsets that were beyond the log end offset.
+    /// Committed offsets and share partitions that were beyond the log end offset.
     pub group_offsets: usize,
     /// MQTT sessions and subscriptions that were beyond a log end offset.
     pub mqtt_positions: usize,
@@ -166,14 +166,26 @@ pub(crate) fn pending_commits(
 
 /// New records reuse the offsets of lost ones, so a group beyond the log end would skip them.
 fn truncate_offset(record: &Record, ends: &LogEnds<'_>) -> Result<Option<Record>, RecordError> {
-    let (
-        Key::Offset {
-            group,
-            topic,
-            partition,
-        },
-        Some(value),
-    ) = (Key::decode(&record.key)?, &record.value)
+    let (key, Some(value)) = (Key::decode(&record.key)?, &record.value) else {
+        return Ok(None);
+    };
+    if let Key::SharePartition { partition, .. } = key
+        && ends.metadata.topic_by_id(partition.topic).is_some()
+    {
+        // A partition that the metadata has lost may be added again, with the first leader epoch.
+        let epoch = ends
+            .metadata
+            .partition_by_id(partition)
+            .map(|it| it.leader_epoch);
+        let stored = SharePartitionValue::decode(value)?;
+        let truncated = stored.truncated(ends.position_max(partition), epoch.unwrap_or_default());
+        return Ok((truncated != stored).then(|| truncated.record(&key)));
+    }
+    let Key::Offset {
+        group,
+        topic,
+        partition,
+    } = key
     else {
         return Ok(None);
     };

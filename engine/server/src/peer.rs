@@ -2,6 +2,8 @@
 //!
 //! The receiver applies no ACLs; the sender filters what it shows to a user.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use highwater_protocol_peer::{encoded, message, tagged};
 use highwater_types::{BrokerId, Offset, TopicId, TopicIdPartition};
@@ -28,9 +30,19 @@ message! {
     /// exist.
     key 303, version 1: DescribeGroup(pub String) -> Option<Box<GroupDetails>>;
 
+    /// [`GroupsQuery`] with what the lag of share groups needs. From cluster level 2.
+    key 302, version 2: GroupsQueryV2(pub GroupsQuery) -> (GroupsPage, CompleteCounts);
+
+    /// [`DescribeGroup`] with what the lag of a share group needs. From cluster level 2.
+    key 303, version 2: DescribeGroupV2(pub String) -> (Option<Box<GroupDetails>>, CompleteCounts);
+
     /// Requests what only the receiver knows about its health.
     key 304, version 1: DescribeBrokerHealth {} -> BrokerHealth;
 }
+
+/// By share group and partition: how many offsets after the start offset are accepted, rejected or
+/// archived. Source: KIP-1226.
+pub type CompleteCounts = BTreeMap<String, BTreeMap<TopicIdPartition, u64>>;
 
 encoded! {
     /// One broker's input to the health rules. The default has no problem.
@@ -192,7 +204,7 @@ encoded! {
     pub struct GroupReport {
         /// The group id.
         pub id: String,
-        /// `classic` or `consumer`, as in ListGroups.
+        /// `classic`, `consumer` or `share`, as in ListGroups.
         pub group_type: String,
         /// The state, as in ListGroups.
         pub state: String,
@@ -200,7 +212,7 @@ encoded! {
         pub protocol_type: String,
         /// The number of members.
         pub member_count: u32,
-        /// The committed offsets by topic and partition, ordered by topic name and partition.
+        /// The committed offsets, or the start offsets of a share group, by topic and partition.
         pub offsets: Vec<(TopicId, Vec<(u32, Offset)>)>,
     }
 }
@@ -236,7 +248,7 @@ encoded! {
         pub host: String,
         /// In a classic group, the assignment as the group's leader encoded it; else empty.
         pub assignment: Bytes,
-        /// Set if the group is a consumer group.
+        /// Set if the group is a consumer group or a share group.
         pub consumer: Option<ConsumerMember>,
     }
 }

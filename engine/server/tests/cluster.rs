@@ -22,6 +22,7 @@ mod restored_directory;
 mod scrub;
 mod secret_rotation;
 mod sequence_gaps;
+mod share_fetch;
 mod throttles;
 mod unknown_outcome;
 mod unreadable;

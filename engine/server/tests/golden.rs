@@ -17,6 +17,8 @@ use highwater_protocol_mqtt::{Connect, Packet};
 use highwater_record::partition_for_key;
 use highwater_testbed::{KafkaClient, MqttClient, NodeConfig, TestBroker, TestRuntime};
 
+use crate::support::share::{ACCEPT, REJECT, RELEASE, ShareConsumer};
+
 const STORE_URL: &str = "s3://bucket";
 const USER: &str = "alice";
 

@@ -3,6 +3,7 @@
 mod consumer;
 mod lag;
 mod metrics;
+mod share_admin;
 pub mod transactions;
 
 use std::time::Duration;

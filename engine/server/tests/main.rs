@@ -19,6 +19,7 @@ mod random_requests;
 mod remote;
 mod security;
 mod serving;
+mod share;
 mod streaming;
 mod support;
 mod topic_churn;

@@ -25,6 +25,7 @@ fn every_message_has_its_golden_bytes() {
         history_and_bridges(),
         rebalance::all(),
         kafka(),
+        share_state(),
         mqtt::sessions(),
         mqtt::others(),
         mqtt::filtered_read(),
@@ -136,6 +137,50 @@ fn kafka() -> Vec<Vec<Sample>> {
     ]
 }
 
+fn share_state() -> Vec<Vec<Sample>> {
+    use ShareStateResponse::{Current, Fenced, Limited, Loaded, Unknown};
+    let (load, leader_epoch) = (ShareLoadId(9), LeaderEpoch(5));
+    let ranges = [
+        (10, DeliveryState::Available { delivery_count: 2 }),
+        (14, DeliveryState::Complete),
+    ];
+    let ranges = ranges.map(|(start, state)| ShareRange {
+        start: Offset(start),
+        end: Offset(start + 3),
+        state,
+    });
+    let state = ShareState {
+        start: Offset(8),
+        leader_epoch,
+        ranges: ranges.into(),
+    };
+    let access = |request| AccessShareState {
+        group: "g".to_owned(),
+        partition: PARTITION,
+        request,
+    };
+    let loaded = [None, Some(state.clone())].map(|state| Loaded { load, state });
+    let mut samples = vec![
+        exchange(access(ShareStateRequest::Load { leader_epoch }), loaded),
+        exchange(
+            access(ShareStateRequest::Write {
+                load,
+                sequence: 4,
+                state,
+            }),
+            [Current, Limited],
+        ),
+        exchange(
+            access(ShareStateRequest::Verify { load }),
+            [Fenced, Unknown],
+        ),
+    ];
+    for sample in samples.iter_mut().flatten() {
+        sample.level = ClusterLevel::SHARE_GROUPS;
+    }
+    samples
+}
+
 fn console() -> Vec<Vec<Sample>> {
     let query = ReplicaQuery {
         partition: TopicIdPartition::new(TOPIC, 3),
@@ -181,11 +226,27 @@ fn console() -> Vec<Vec<Sample>> {
         assignment_epoch: Some(8),
         members: vec![member],
     };
+    let counts = CompleteCounts::from([("g".into(), [(PARTITION, 4)].into())]);
+    let mut version_2 = [
+        exchange(
+            GroupsQueryV2(groups.clone()),
+            [(page.clone(), counts.clone())],
+        ),
+        exchange(
+            DescribeGroupV2("g".into()),
+            [(Some(details.clone().into()), counts)],
+        ),
+    ]
+    .concat();
+    for sample in &mut version_2 {
+        sample.level = ClusterLevel::SHARE_GROUPS;
+    }
     vec![
         exchange(DescribeStatus {}, [status().into()]),
         exchange(DescribeReplicas(vec![query]), [vec![replica]]),
         exchange(groups, [page]),
         exchange(DescribeGroup("g".into()), [Some(details.into())]),
+        version_2,
     ]
 }
 

@@ -4,6 +4,8 @@ mod backups;
 mod kafka;
 mod mqtt;
 mod settings;
+mod share_admin;
+mod share_fetch;
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -6,6 +6,8 @@ mod every_api;
 mod logins;
 mod revocation;
 mod sessions;
+mod share_admin;
+mod share_fetch;
 mod view;
 
 use std::sync::Arc;

@@ -21,7 +21,7 @@ use kafka_protocol::protocol::Encodable;
 
 use crate::support::{KafkaClient, batch_of, name, packed, start};
 
-const SHARE_FETCH: i16 = ApiKey::ShareFetch as i16;
+const READ_SHARE_STATE: i16 = ApiKey::ReadShareGroupState as i16;
 
 /// Runs `test` against a broker that has the topic `t`, and returns the events about missing
 /// features.
@@ -95,7 +95,7 @@ fn assert_messages(events: &[LogEvent], parts: &[&str]) {
 #[test]
 fn an_unsupported_api_is_logged_by_name_with_the_client() {
     let events = logged_by(async |world, address| {
-        for key in [SHARE_FETCH, ApiKey::ShareGroupHeartbeat as i16, 999] {
+        for key in [READ_SHARE_STATE, ApiKey::PushTelemetry as i16, 999] {
             let mut client = connect_as(world, address, "librdkafka").await;
             client.write(frame(key, 1, "billing")).await;
             assert_eq!(client.frame().await, None);
@@ -103,7 +103,7 @@ fn an_unsupported_api_is_logged_by_name_with_the_client() {
     });
     assert_messages(
         &events,
-        &["ShareFetch", "ShareGroupHeartbeat", "API key 999"],
+        &["ReadShareGroupState", "PushTelemetry", "API key 999"],
     );
     assert_eq!(fields(&events, "client_id"), ["billing"; 3]);
     assert_eq!(fields(&events, "client_software"), ["librdkafka/2.8.0"; 3]);
@@ -238,7 +238,7 @@ fn a_tls_client_hello_and_an_mqtt_connect_are_logged() {
 #[test]
 fn a_retrying_client_is_logged_once_per_interval_and_hides_no_other_client() {
     let events = logged_by(async |world, address| {
-        let send = async |id| send_rejected(world, address, frame(SHARE_FETCH, 1, id)).await;
+        let send = async |id| send_rejected(world, address, frame(READ_SHARE_STATE, 1, id)).await;
         for _ in 0..50 {
             send("noisy").await;
         }
@@ -256,10 +256,10 @@ fn a_client_that_varies_its_requests_is_limited_and_hides_no_other_feature() {
         for key in 1_000..1_050 {
             send_rejected(world, address, frame(key, 0, &key.to_string())).await;
         }
-        send_rejected(world, address, frame(SHARE_FETCH, 1, "quiet")).await;
+        send_rejected(world, address, frame(READ_SHARE_STATE, 1, "quiet")).await;
     });
     let mut expected = vec!["API key 100"; 10];
-    expected.push("ShareFetch");
+    expected.push("ReadShareGroupState");
     assert_messages(&events, &expected);
 }
 
@@ -271,7 +271,7 @@ fn long_names_are_truncated_and_invalid_software_is_ignored() {
             ("a\nb".into(), "c".into()),
         ] {
             let mut client = connect_as(world, address, &software).await;
-            client.write(frame(SHARE_FETCH, 1, &id)).await;
+            client.write(frame(READ_SHARE_STATE, 1, &id)).await;
             assert_eq!(client.frame().await, None);
         }
     });

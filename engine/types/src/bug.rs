@@ -324,6 +324,20 @@ PublisherHeaderUnchecked = "publisher-header-unchecked",
     ShareAssignedBeforeSave = "share-assigned-before-save",
     /// A member that leaves takes its unacknowledged QoS 1 messages with it.
     ShareDropsUnacknowledged = "share-drops-unacknowledged",
+    /// An acknowledgement of a share group succeeds before it is durable.
+    ShareGroupAcksBeforeWrite = "share-group-acks-before-write",
+    /// A share group at `read_committed` acquires aborted records.
+    ShareGroupDeliversAborted = "share-group-delivers-aborted",
+    /// The leader keeps its copy of a share partition whose offsets were reset or deleted.
+    ShareGroupKeepsStaleCopy = "share-group-keeps-stale-copy",
+    /// The lock of a record times out after its acceptance, and makes it available again.
+    ShareGroupLateLockTimeout = "share-group-late-lock-timeout",
+    /// KAFKA-18494: the records between the stored ranges of a share partition are never acquired.
+    ShareGroupSkipsGaps = "share-group-skips-gaps",
+    /// The first start offset of a share partition is not written before the first response.
+    ShareGroupStartUnwritten = "share-group-start-unwritten",
+    /// The coordinator accepts a write from an earlier load of a share partition.
+    ShareGroupWriteNotFenced = "share-group-write-not-fenced",
     /// A group by name reads the new partition of a topic name before the old one.
     ShareIgnoresRouting = "share-ignores-routing",
     /// A topic name moves to a new member while the old one has unacknowledged messages of it.

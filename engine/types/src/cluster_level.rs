@@ -10,17 +10,22 @@ pub struct ClusterLevel(pub u8);
 
 /// The released levels in ascending order, each with its first release and what it adds. The table
 /// in the upgrade guide is generated from this one.
-pub const LEVELS: &[(ClusterLevel, &str, &str)] =
-    &[(ClusterLevel::FIRST, "0.1.0", "The first stable formats.")];
+pub const LEVELS: &[(ClusterLevel, &str, &str)] = &[
+    (ClusterLevel::FIRST, "0.1.0", "The first stable formats."),
+    (
+        ClusterLevel::SHARE_GROUPS,
+        "0.2.0",
+        "Share groups and their `share.*` settings; UpdateFeatures version 2.",
+    ),
+];
 
 impl ClusterLevel {
     /// The level of release 0.1.0.
     pub const FIRST: Self = Self(1);
+    /// The level of release 0.2.0, which adds share groups (KIP-932).
+    pub const SHARE_GROUPS: Self = Self(2);
     /// The highest released level.
     pub const LATEST: Self = LEVELS[LEVELS.len() - 1].0;
-    /// A level for testing upgrades, which only `testing.cluster.level.max` enables. It adds a version
-    /// of metadata commits, the topic setting `testing.label`, and UpdateFeatures version 2.
-    pub const TESTING: Self = Self(Self::LATEST.0 + 1);
 }
 
 impl Default for ClusterLevel {
@@ -47,8 +52,6 @@ pub struct LevelRange {
 impl LevelRange {
     /// The levels that this release supports.
     pub const RELEASED: Self = Self::up_to(ClusterLevel::LATEST);
-    /// Those and [`ClusterLevel::TESTING`].
-    pub const WITH_TESTING: Self = Self::up_to(ClusterLevel::TESTING);
 
     /// The levels from the lowest that this release supports to `max`.
     #[must_use]
@@ -115,9 +118,9 @@ impl std::error::Error for UnsupportedLevel {}
 /// The binary that a node runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Release {
-    /// The version, such as `0.1.0`. Only for display.
+    /// The version, such as `0.1.0`.
     pub version: String,
-    /// The supported levels.
+    /// The levels that the node reported. Decisions use [`Release::supported_levels`].
     pub levels: LevelRange,
 }
 
@@ -129,5 +132,15 @@ impl Release {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             levels,
         }
+    }
+
+    /// The levels at which the node can run. Release 0.1.0 could report a level 2 that existed only
+    /// for tests, and then marked its version.
+    #[must_use]
+    pub fn supported_levels(&self) -> LevelRange {
+        if self.version.ends_with("+testing") {
+            return LevelRange::up_to(ClusterLevel::FIRST);
+        }
+        self.levels
     }
 }

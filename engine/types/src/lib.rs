@@ -22,6 +22,7 @@ mod remote_log;
 mod replica;
 mod sealed;
 mod session_key;
+mod share_state;
 mod shares;
 mod topic_id_partition;
 mod transaction;
@@ -53,6 +54,9 @@ pub use remote_log::{Extent, ObjectKind, ObjectName, ObjectWriter, RemoteLog, Ti
 pub use replica::{ReplicaPosition, SegmentBoundary};
 pub use sealed::{SealedReport, SealedSegment};
 pub use session_key::SessionKey;
+pub use share_state::{
+    DeliveryState, ShareLoadId, ShareRange, ShareState, ShareStateRequest, ShareStateResponse,
+};
 pub use shares::{Resource, ShareExceeded, Shares};
 pub use topic_id_partition::TopicIdPartition;
 pub use transaction::{EndTransaction, ProducerIdAndEpoch, TransactionSequence};

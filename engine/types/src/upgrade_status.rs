@@ -40,7 +40,9 @@ impl UpgradeStatus {
     #[must_use]
     pub fn target(&self) -> ClusterLevel {
         let releases = self.nodes.iter().filter_map(|node| node.release.as_ref());
-        releases.map(|it| it.levels.max).fold(self.level, Ord::max)
+        releases
+            .map(|it| it.supported_levels().max)
+            .fold(self.level, Ord::max)
     }
 
     /// The nodes that prevent finalizing `level`.
@@ -55,7 +57,7 @@ impl UpgradeStatus {
 
 impl NodeRelease {
     fn blocker(&self, level: ClusterLevel) -> Option<UpgradeBlocker> {
-        let Some(Release { levels, .. }) = self.release else {
+        let Some(levels) = self.release.as_ref().map(Release::supported_levels) else {
             return Some(UpgradeBlocker::Unregistered(self.id));
         };
         if self.is_fenced {
@@ -95,6 +97,25 @@ impl fmt::Display for UpgradeBlocker {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_testing_level_of_the_first_release_is_not_level_2() {
+        let (id, level) = (BrokerId(1), ClusterLevel::SHARE_GROUPS);
+        let release = Some(Release {
+            version: "0.1.0+testing".to_owned(),
+            levels: LevelRange::up_to(level),
+        });
+        let node = NodeRelease {
+            id,
+            release,
+            is_fenced: false,
+        };
+        let supported = LevelRange::up_to(ClusterLevel::FIRST);
+        assert_eq!(
+            node.blocker(level),
+            Some(UpgradeBlocker::Unsupported(id, supported))
+        );
+    }
 
     #[test]
     fn only_an_unfenced_broker_that_supports_a_level_does_not_block_it() {

@@ -94,7 +94,7 @@ fn kafka(seeds: &mut Seeds) {
     seeds.add("consumer-protocol", ASSIGNMENT);
     for key in settings::effective_broker_keys()
         .chain(settings::TOPIC_KEYS)
-        .chain(settings::GROUP_KEYS)
+        .chain(settings::group_keys())
     {
         for value in [key.default.unwrap_or("1"), "a/+/# -> t", "0:1,1:2"] {
             seeds.add_if_accepted("setting", format!("{}={value}", key.name).as_bytes());

@@ -160,13 +160,25 @@ async fn use_kafka(runtime: &TestRuntime, cluster: &TestCluster) {
     let init = InitProducerIdRequest::default()
         .with_transactional_id(Some(TransactionalId("a".into())))
         .with_transaction_timeout_ms(1_000);
+    let topic = alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic::default()
+        .with_topic_name(topic_name("t"))
+        .with_partitions(vec![Default::default()]);
+    let alter = AlterShareGroupOffsetsRequest::default()
+        .with_group_id(group("s"))
+        .with_topics(vec![topic]);
+    let share = ShareGroupHeartbeatRequest::default()
+        .with_group_id(group("s"))
+        .with_member_id("m".into())
+        .with_subscribed_topic_names(Some(vec![topic_name("t")]));
     let error_codes = [
+        call!(AlterShareGroupOffsets 0, alter => AlterShareGroupOffsetsResponse).error_code,
+        call!(ShareGroupHeartbeat 1, share => ShareGroupHeartbeatResponse).error_code,
         committed.topics[0].partitions[0].error_code,
         call!(SyncGroup 2, sync => SyncGroupResponse).error_code,
         call!(ConsumerGroupHeartbeat 1, heartbeat => ConsumerGroupHeartbeatResponse).error_code,
         call!(InitProducerId 1, init => InitProducerIdResponse).error_code,
     ];
-    assert_eq!(error_codes, [0; 4]);
+    assert_eq!(error_codes, [0; 6]);
 }
 
 /// Leaves a session with messages in flight, a shared subscription, and a published will.

@@ -87,6 +87,10 @@ impl Plan {
                 group.map_or(0, |it| it.members.len()),
                 "KIP-848 group member",
             ),
+            (
+                self.share_group.as_ref().map_or(0, |it| it.members.len()),
+                "share group member",
+            ),
             (mqtt + subscribers, "MQTT client"),
             (self.secure.map_or(0, |it| it.client_count()), "SASL client"),
             (self.clients.vanishing.len(), "vanishing client"),
@@ -131,6 +135,7 @@ impl fmt::Display for Target {
             Self::TransactionCoordinator => f.write_str("transaction-coordinator"),
             Self::GroupCoordinator => f.write_str("group-coordinator"),
             Self::ConsumerGroupCoordinator => f.write_str("consumer-group-coordinator"),
+            Self::ShareGroupCoordinator => f.write_str("share-group-coordinator"),
             Self::SessionCoordinator => f.write_str("session-coordinator"),
         }
     }

@@ -19,7 +19,7 @@ enum Selector {
     Responses(&'static [u16]),
 }
 
-const KINDS: [(&str, Selector); 40] = [
+const KINDS: [(&str, Selector); 42] = [
     ("ping", Frame(0)),
     ("discover", Requests(&[1])),
     ("join", Requests(&[2])),
@@ -41,6 +41,7 @@ const KINDS: [(&str, Selector); 40] = [
     ("committed-end", Requests(&[33])),
     ("forward", Requests(&[100])),
     ("transaction", Requests(&[101, 102])),
+    ("share-state", Requests(&[105])),
     (
         "mqtt",
         Requests(&[200, 201, 202, 203, 204, 205, 206, 207, 208]),
@@ -59,6 +60,7 @@ const KINDS: [(&str, Selector); 40] = [
     ("offsets", Responses(&[31, 33, 203])),
     ("forwarded", Responses(&[100])),
     ("verified", Responses(&[101])),
+    ("share-state-response", Responses(&[105])),
     ("claimed", Responses(&[200])),
     ("retained", Responses(&[201])),
     ("quorum", Frame(4)),

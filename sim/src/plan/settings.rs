@@ -60,7 +60,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use highwater_metadata::settings::{
-        GROUP_KEYS, Key, SettingsLimits, Support, effective_broker_keys, topic_keys,
+        Key, SettingsLimits, Support, effective_broker_keys, group_keys, topic_keys,
     };
 
     use super::*;
@@ -88,7 +88,7 @@ mod tests {
     #[test]
     fn every_setting_is_drawn_or_listed_with_a_reason() {
         assert_lists(BROKER_SETTINGS, effective_broker_keys());
-        assert_lists(TOPIC_SETTINGS, topic_keys().chain(GROUP_KEYS));
+        assert_lists(TOPIC_SETTINGS, topic_keys().chain(group_keys()));
     }
 
     #[test]

@@ -48,6 +48,7 @@ impl Plan {
             secure: None,
             remote: None,
             upgrade: Default::default(),
+            share_group: None,
             settings: Default::default(),
             compression: Default::default(),
             producers,

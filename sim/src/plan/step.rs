@@ -41,6 +41,8 @@ pub enum Target {
     GroupCoordinator,
     /// The coordinator of the group that uses the consumer protocol.
     ConsumerGroupCoordinator,
+    /// The coordinator of the share group.
+    ShareGroupCoordinator,
     /// The session coordinator of the first MQTT client.
     SessionCoordinator,
 }
@@ -255,7 +257,7 @@ pub struct MessageRule {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MessageFault {
     /// The message is delayed. Later messages queue up after it, unless it is a peer reply or
-    /// a call about a transaction.
+    /// a call about a transaction or a share partition.
     Delay(Duration),
     /// The message is dropped. On a client connection this also resets the connection.
     Drop,
@@ -365,4 +367,5 @@ pub const TRANSACTION_REQUESTS: [(&str, i16); 4] = [
 pub fn all_requests() -> impl Iterator<Item = (&'static str, i16)> {
     let both = REQUESTS.into_iter().chain(TRANSACTION_REQUESTS);
     both.chain([("ConsumerGroupHeartbeat", 68)])
+        .chain(crate::share::plan::REQUESTS)
 }

@@ -54,6 +54,7 @@ pub(super) fn base_plan(cluster: &Fields<'_>) -> Result<Plan, String> {
         secure: None,
         remote: None,
         upgrade: Default::default(),
+        share_group: None,
         settings: Default::default(),
         compression: CompressionPlan {
             segments: choice("segment_compression", &CompressionPlan::SEGMENTS)?,

@@ -49,6 +49,7 @@ fn parse_target(text: &str) -> Result<Target, String> {
         "session-coordinator" => return Ok(Target::SessionCoordinator),
         "group-coordinator" => return Ok(Target::GroupCoordinator),
         "consumer-group-coordinator" => return Ok(Target::ConsumerGroupCoordinator),
+        "share-group-coordinator" => return Ok(Target::ShareGroupCoordinator),
         _ => {}
     }
     if let Ok(number) = text.parse() {

@@ -62,6 +62,7 @@ impl Document {
         tables.extend(leaves.map(|kind| client("vanishing").plain("leaves", kind)));
         let group = plan.clients.consumer_group.iter();
         tables.extend(group.flat_map(groups::scenario::tables));
+        tables.extend(plan.share_group.iter().flat_map(|it| it.write()));
         let mqtt_clients = plan.mqtt.iter().flat_map(|mqtt| &mqtt.clients);
         tables.extend(mqtt_clients.map(mqtt_client));
         tables.extend(plan.keyed.iter().flat_map(keyed_clients));

@@ -12,7 +12,8 @@ const CUT_MARGIN: Duration = Duration::from_millis(500);
 const SHORT: Duration = Duration::from_millis(800);
 
 /// The reductions of the topology, largest first. Each returns `None` if nothing is left to reduce.
-pub(super) const TOPOLOGY: [fn(&Plan) -> Option<Plan>; 12] = [
+pub(super) const TOPOLOGY: [fn(&Plan) -> Option<Plan>; 13] = [
+    without_share_group,
     Plan::without_upgrade,
     without_remote,
     without_compression,
@@ -117,6 +118,11 @@ pub(super) fn rounded(key: &str, time: Duration) -> Duration {
         _ => 10_u64.pow(ms.ilog10().saturating_sub(1)),
     };
     Duration::from_millis((ms + unit / 2) / unit * unit)
+}
+
+fn without_share_group(plan: &Plan) -> Option<Plan> {
+    let mut plan = plan.clone();
+    plan.share_group.take().map(|_| plan)
 }
 
 fn without_remote(plan: &Plan) -> Option<Plan> {

@@ -89,11 +89,13 @@ impl LevelChecker {
             workload.cluster.latest_metadata().unwrap_or_default(),
         );
         if state.level() < NEW
-            && let Some(topic) = state.topics().find(|it| it.configs.contains_key(LABEL_KEY))
+            && let Some((group, _)) = state
+                .configured_groups()
+                .find(|it| it.1.contains_key(LABEL_KEY))
         {
             return Err(Failure::safety(
                 GATED,
-                format!("{} has {LABEL_KEY} at level {OLD}", topic.name),
+                format!("group {group} has {LABEL_KEY} at level {OLD}"),
             ));
         }
         for node in world.nodes() {

@@ -14,7 +14,7 @@ use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 use super::{LABEL_KEY, NEW};
 use crate::exec;
 use crate::history::{Failure, topic_name};
-use crate::log::clients::rules::alter;
+use crate::log::clients::rules::{GROUP, alter_resource};
 use crate::mqtt::clients::one_of;
 use crate::plan::pick;
 use crate::workload::route::Router;
@@ -59,7 +59,7 @@ pub(crate) fn finalize(workload: &Rc<Workload>, index: usize, node: u8, lasts: D
     });
 }
 
-/// Sets the label of random topics through random brokers, until the faults end.
+/// Sets the label of groups, named after random topics, through random brokers, until the faults end.
 pub(super) async fn set_labels(workload: Rc<Workload>, pause_max: Duration) {
     let (mut route, rng) = (
         Router::new(&workload, LABELS),
@@ -67,10 +67,11 @@ pub(super) async fn set_labels(workload: Rc<Workload>, pause_max: Duration) {
     );
     let topics = Vec::from_iter(workload.plan.all_topics().map(|(index, _)| index));
     while workload.phase.get() == Phase::Faults {
-        let (topic, sent_at) = (topic_name(one_of(rng, &topics)), exec::now());
-        match alter(&mut route, &topic, LABEL_KEY, pick(rng, 0, 999).to_string()).await {
+        let (group, sent_at) = (topic_name(one_of(rng, &topics)), exec::now());
+        let value = Some(pick(rng, 0, 999).to_string());
+        match alter_resource(&mut route, (GROUP, &group), LABEL_KEY, value).await {
             Ok(code) => {
-                route.log(format!("{LABEL_KEY} of {topic}: error {code}"));
+                route.log(format!("{LABEL_KEY} of group {group}: error {code}"));
                 check_response(&workload, &LABEL, sent_at, code);
             }
             Err(error) => workload.log_error(LABELS, &error),

@@ -17,12 +17,12 @@ use crate::scenario::fields::Fields;
 const UPGRADE_PERMILLE: u32 = 200;
 const INITIAL_LEVEL_KEY: &str = "initial.cluster.level";
 
-/// The parts of an upgrade that are not faults. By default, all machines have the old release.
+/// The parts of an upgrade that are not faults. By default, it starts with the old release everywhere.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct UpgradePlan {
     /// The brokers up to this number have the new release from the beginning.
     pub new_brokers: u8,
-    /// The maximum pause of an operator who tries a topic setting of the new level.
+    /// The maximum pause of an operator who tries a group setting of the new level.
     pub label_pause_max: Option<Duration>,
 }
 
@@ -66,11 +66,6 @@ impl Restart {
 }
 
 impl UpgradePlan {
-    /// The highest level of the release with which broker `node` first starts.
-    pub(crate) fn first_release(self, node: u8) -> ClusterLevel {
-        if node <= self.new_brokers { NEW } else { OLD }
-    }
-
     pub(crate) fn parse(fields: &Fields<'_>) -> Result<Self, String> {
         let plan = Self {
             new_brokers: fields.number_in("new_brokers", 0..=9)?.unwrap_or(0) as u8,
@@ -109,13 +104,22 @@ impl Plan {
         Some(plan)
     }
 
+    /// The highest level of the release with which broker `node` first starts.
+    pub(crate) fn first_release(&self, node: u8) -> ClusterLevel {
+        if node <= self.upgrade.new_brokers || !self.upgrades() {
+            NEW
+        } else {
+            OLD
+        }
+    }
+
     /// The level at which the cluster must be created.
-    pub(super) fn initial_level(&self) -> ClusterLevel {
+    pub(crate) fn initial_level(&self) -> ClusterLevel {
         let configured = self
             .settings
             .get(INITIAL_LEVEL_KEY)
             .and_then(|it| it.parse().ok());
-        configured.map_or(self.upgrade.first_release(self.brokers), ClusterLevel)
+        configured.map_or(self.first_release(self.brokers), ClusterLevel)
     }
 
     /// Adds an upgrade to a share of the plans, between and during their other faults.

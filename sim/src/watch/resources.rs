@@ -31,6 +31,7 @@ impl Limits {
         let group = plan.clients.consumer_group.as_ref();
         let clients = plan.producers.len()
             + group.map_or(0, |group| group.members.len())
+            + plan.share_group.as_ref().map_or(0, |it| it.members.len())
             + usize::from(plan.consumers + plan.members)
             + plan.clients.extra.len()
             + plan.clients.vanishing.len()

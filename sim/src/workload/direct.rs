@@ -6,6 +6,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use highwater_protocol_kafka::message::protocol::Request;
 use highwater_testbed::ClientError;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
@@ -13,7 +14,6 @@ use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProdu
 use kafka_protocol::messages::{
     FetchRequest, InitProducerIdRequest, ProduceRequest, TransactionalId,
 };
-use kafka_protocol::protocol::Request;
 use kafka_protocol::records::Compression;
 
 use super::records::{ProducerSequence, encode_batch};

@@ -14,9 +14,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_metadata::state::MetadataState;
+use highwater_protocol_kafka::message::protocol::Request;
 use highwater_sim_runtime::{SimRng, stream};
 use highwater_testbed::ClientError;
-use kafka_protocol::protocol::Request;
 use rand_chacha::rand_core::RngCore;
 
 use super::route::Router;

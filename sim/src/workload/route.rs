@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use highwater_protocol_kafka::message::protocol::{Request, StrBytes};
 use highwater_sim_runtime::{SimRng, stream};
 use highwater_testbed::{ClientError, KafkaConnection};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{FindCoordinatorRequest, MetadataRequest, TopicName};
-use kafka_protocol::protocol::{Request, StrBytes};
 use rand_chacha::rand_core::RngCore;
 
 use super::Workload;

@@ -3,12 +3,12 @@
 use std::sync::LazyLock;
 
 use highwater_protocol_kafka::message::api::{self, APIS};
+use highwater_protocol_kafka::message::protocol::{Request, StrBytes};
 use highwater_testbed::ClientError;
 use highwater_types::TopicId;
 use kafka_protocol::messages::{
     FetchRequest, FetchResponse, GroupId, ProduceRequest, ProduceResponse, TopicName,
 };
-use kafka_protocol::protocol::{Request, StrBytes};
 
 use super::Workload;
 use crate::history::topic_name;
@@ -29,11 +29,11 @@ pub(crate) fn api_event<R: Request>() -> &'static str {
     API_EVENTS[at.expect("clients send only served APIs")]
 }
 
-/// The newest version of `R` that the broker serves and the `kafka-protocol` crate can encode.
+/// The newest version of `R` that can be encoded, and that every release with this API serves.
 pub(crate) fn newest_version<R: Request>() -> i16 {
     let api = api::find(R::KEY).expect("clients send only served APIs");
     let served = api.version_max_at(crate::upgrade::OLD);
-    served.expect("the API is released").min(R::VERSIONS.max)
+    served.unwrap_or(api.served_max).min(R::VERSIONS.max)
 }
 
 pub(crate) fn text(text: &str) -> StrBytes {

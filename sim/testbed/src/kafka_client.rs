@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_protocol_kafka::batch::{self, Codec, WireBatch};
+use highwater_protocol_kafka::message::protocol::{Decodable, Encodable, StrBytes};
 use highwater_sim_runtime::TestRuntime;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
@@ -16,7 +17,6 @@ use kafka_protocol::messages::{
     ApiKey, BrokerId, FetchRequest, FetchResponse, MetadataRequest, MetadataResponse,
     ProduceRequest, ProduceResponse, TopicName,
 };
-use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 
 use crate::kafka_connection::decode_response;
 use crate::{ClientError, Connector, KafkaConnection, values};

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use highwater_protocol_kafka::message::protocol::{Decodable, Encodable, Request, StrBytes};
 use highwater_runtime::{Reader, Writer};
 use kafka_protocol::messages::{ApiKey, RequestHeader, ResponseHeader};
-use kafka_protocol::protocol::{Decodable, Encodable, Request, StrBytes};
 
 use crate::{ClientError, Connector};
 

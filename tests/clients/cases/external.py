@@ -14,6 +14,9 @@ JAVA = ["java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xmx512m", "-Xsh
         "-cp", f"{CACHE}/classes:{CACHE}/java/*"]
 JVM = [*JAVA, "-Dorg.slf4j.simpleLogger.defaultLogLevel=error"]
 NODE_ENVIRONMENT = {"NODE_PATH": f"{CACHE}/node_modules"}
+JAVA_CLAIM = r"^    static void (\w+)\(World world\)"
+# Its cases have brokers of their own.
+SHARE_GROUPS_JAVA = HERE / "java/ShareGroups.java"
 # These change broker settings that other cases depend on.
 EXCLUSIVE = {"broker_configs_are_altered_dynamically"}
 
@@ -46,8 +49,7 @@ def runner(command, claim, timeout_s):
 
 register_all("kafkajs", r"^claim\('(\w+)'", sorted((HERE / "js").glob("*.js")),
              ["node", str(HERE / "js" / "main.js")], 90)
-register_all("java", r"^    static void (\w+)\(World world\)", sorted((HERE / "java").glob("*.java")),
-             [*JVM, "Main"], 120)
+register_all("java", JAVA_CLAIM, sorted(set((HERE / "java").glob("*.java")) - {SHARE_GROUPS_JAVA}), [*JVM, "Main"], 120)
 register_all("rdkafka", r"^fn (\w+)\(world: &World\) \{", [HERE / "rust" / "src" / "main.rs"],
              [str(CACHE / "rust" / "release" / "highwater-client-cases")], 90)
 register_all("kafka-go", r'^\tclaim\("(\w+)"', sorted((HERE / "go").glob("*.go")),

@@ -19,7 +19,7 @@ PROGRAMS = {
     "kafka-python": {"kafka-python"}, "aiokafka": {"aiokafka"}, "kafkajs": {"kafkajs"}, "rdkafka": {"rdkafka"},
     "segmentio/kafka-go": {"kafka-go"}, "kcat": {"kcat"}, "Kafka Streams": {"streams"}, "Kafka Connect": {"connect"},
     "MirrorMaker 2": {"mirrormaker"}, "Quix Streams": {"quix"}, "paho-mqtt": {"paho-mqtt", "paho"}, "MQTT.js": {"mqtt.js"},
-    "rumqttc": {"rumqttc"}, "Mosquitto's clients and bridge": {"mosquitto"},
+    "rumqttc": {"rumqttc"}, "Mosquitto's clients and bridge": {"mosquitto"}, "franz-go": {"franz-go"},
 }
 
 

@@ -7,7 +7,8 @@ import java.util.List;
 class Main {
     /** The test classes. A test is a static method that takes a World, or a Cluster if it needs several brokers. */
     static final List<Class<?>> CLAIMS = List.of(Records.class, Groups.class, Administration.class,
-        Transactions.class, TransactionTools.class, Moves.class, Brokers.class, Traffic.class, Loss.class);
+        Transactions.class, TransactionTools.class, Moves.class, Brokers.class, Traffic.class, Loss.class,
+        ShareGroups.class);
 
     public static void main(String[] arguments) throws Exception {
         String bootstrap = arguments[0];

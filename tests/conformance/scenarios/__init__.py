@@ -5,8 +5,7 @@ import importlib
 import pkgutil
 from collections.abc import Callable
 
-# The last part needs features that Highwater does not have, above all share groups.
-PARTS = ("single", "cluster", "groups", "transactions", "security", "unsupported")
+PARTS = ("single", "cluster", "groups", "transactions", "security", "share")
 _scenarios = []
 
 

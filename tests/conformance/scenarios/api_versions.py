@@ -28,7 +28,7 @@ def api_keys(ctx):
     ctx.check("each key once", len(got) == len(ctx.call("ApiVersions", 0)["ApiKeys"]))
 
 
-@scenario("unsupported")
+@scenario("single")
 def other_api_keys(ctx):
     check_version_ranges(ctx, sorted((k for k in NAMES if k not in CORE_KEYS)))
 

@@ -9,25 +9,25 @@ def update_features(ctx):
         return {"Feature": feature, "MaxVersionLevel": level, **more}
 
     def codes(response):
-        return [response["ErrorCode"], sorted([it["Feature"], it["ErrorCode"]] for it in response["Results"])]
+        return [response["ErrorCode"], sorted([it["Feature"], it["ErrorCode"]] for it in response.get("Results", []))]
 
     same = update("transaction.version", 2)
     for label, versions, updates in (
-        ("no update", (0, 1), []),
-        ("same level", (0, 1), [same, update("group.version", 1)]),
-        ("unknown feature", (0, 1), [update("no.such.feature", 1)]),
-        ("unknown feature disabled", (1,), [update("no.such.feature", 0, UpgradeType=2)]),
-        ("above the supported level", (1,), [update("transaction.version", 99)]),
-        ("negative level", (1,), [update("transaction.version", -1)]),
-        ("downgrade without permission", (0, 1), [update("transaction.version", 1)]),
-        ("unknown upgrade type", (1,), [same | {"UpgradeType": 9}]),
-        ("one of two is invalid", (1,), [same, update("group.version", 99)]),
+        ("no update", (0, 1, 2), []),
+        ("same level", (0, 1, 2), [same, update("group.version", 1)]),
+        ("unknown feature", (0, 1, 2), [update("no.such.feature", 1)]),
+        ("unknown feature disabled", (1, 2), [update("no.such.feature", 0, UpgradeType=2)]),
+        ("above the supported level", (1, 2), [update("transaction.version", 99)]),
+        ("negative level", (1, 2), [update("transaction.version", -1)]),
+        ("downgrade without permission", (0, 1, 2), [update("transaction.version", 1)]),
+        ("unknown upgrade type", (1, 2), [same | {"UpgradeType": 9}]),
+        ("one of two is invalid", (1, 2), [same, update("group.version", 99)]),
     ):
         for version in versions:
             ctx.check_call(f"v{version} {label}", "UpdateFeatures", version, FeatureUpdates=updates, select=codes)
 
 
-@scenario("unsupported")
+@scenario("single")
 def features_and_group_configs(ctx):
     ctx.check_call(
         "unregister an unknown broker",
@@ -63,6 +63,10 @@ def features_and_group_configs(ctx):
         "share.record.lock.duration.ms",
         "share.heartbeat.interval.ms",
         "share.session.timeout.ms",
+        "share.delivery.count.limit",
+        "share.partition.max.record.locks",
+        "share.renew.acknowledge.enable",
+        "share.assignment.interval.ms",
     ):
         ctx.check(f"group key {k}", got.get(k))
 
@@ -84,3 +88,13 @@ def features_and_group_configs(ctx):
     ctx.check("unknown group key", alter_incrementally("no.such", "1"))
     ctx.check("share reset latest", alter_incrementally("share.auto.offset.reset", "latest"))
     ctx.check("share reset nonsense", alter_incrementally("share.auto.offset.reset", "sometimes"))
+    for key, values in {
+        "share.auto.offset.reset": ("none", "by_duration:PT1H", "by_duration:1h", "by_duration:-PT1H"),
+        "share.isolation.level": ("read_committed", "serializable"),
+        "share.record.lock.duration.ms": (14999, 15000, 60000, 60001),
+        "share.delivery.count.limit": (1, 2, 10, 11),
+        "share.partition.max.record.locks": (99, 100, 4000, 4001),
+        "share.heartbeat.interval.ms": (4999, 15000, 15001),
+        "share.session.timeout.ms": (44999, 60000, 60001),
+    }.items():
+        ctx.check(f"values of {key}", {value: alter_incrementally(key, str(value)) for value in values})

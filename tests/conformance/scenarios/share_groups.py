@@ -1,180 +1,20 @@
-"""Share groups (KIP-932)."""
+"""Share groups (KIP-932): membership, share sessions and offsets."""
 
-import uuid
+from harness.kafka.record_batch import record
 
-from harness.kafka.record_batch import parse, record
-
-from ..errors import Error
+from ..context import UNKNOWN_ID
 from . import scenario
+from .share_member import ACCEPT, REJECT, RELEASE, ShareMember, configure, fill, join, offsets
 
 
-class ShareMember:
-    def __init__(self, ctx, group, topics, member_id=None):
-        self.ctx, self.group, self.topics = (ctx, group, topics)
-        self.id = member_id or str(uuid.uuid5(uuid.NAMESPACE_DNS, f"{group}-{ctx.name}-{len(ctx.connections)}"))
-        self.epoch, self.session_epoch, self.connection, self.assignment = (0, 0, ctx.connect(), [])
-
-    def heartbeat(self, epoch=None, **options):
-        sent_epoch = self.epoch if epoch is None else epoch
-        response = self.connection.call(
-            "ShareGroupHeartbeat",
-            1,
-            dict(
-                GroupId=self.group,
-                MemberId=self.id,
-                MemberEpoch=sent_epoch,
-                RackId=None,
-                SubscribedTopicNames=self.topics if sent_epoch == 0 else None,
-            )
-            | options,
-        )
-        if not response["ErrorCode"] and sent_epoch >= 0:
-            self.epoch = response["MemberEpoch"]
-            if response["Assignment"] is not None:
-                self.assignment = response["Assignment"]["TopicPartitions"]
-        return response
-
-    def fetch(
-        self,
-        topic,
-        partition=0,
-        acks=(),
-        version=1,
-        session_epoch=None,
-        wait=500,
-        max_records=100,
-        topics=True,
-        forget=(),
-    ):
-        """acks: (first, last, type). Returns the top-level error and a summary of each partition."""
-        topic_id = self.ctx.topic_ids[topic]
-        sent_epoch = self.session_epoch if session_epoch is None else session_epoch
-        ack_batches = [{"FirstOffset": first, "LastOffset": last, "AcknowledgeTypes": [t]} for first, last, t in acks]
-        response = self.connection.call(
-            "ShareFetch",
-            version,
-            dict(
-                GroupId=self.group,
-                MemberId=self.id,
-                ShareSessionEpoch=sent_epoch,
-                MaxWaitMs=wait,
-                MinBytes=1,
-                MaxBytes=1 << 20,
-                MaxRecords=max_records,
-                BatchSize=max_records,
-                Topics=[
-                    {
-                        "TopicId": topic_id,
-                        "Partitions": [{"PartitionIndex": partition, "AcknowledgementBatches": ack_batches}],
-                    }
-                ]
-                if topics
-                else [],
-                ForgottenTopicsData=[{"TopicId": self.ctx.topic_ids[t], "Partitions": [p]} for t, p in forget],
-            ),
-            20,
-        )
-        if not response["ErrorCode"] and session_epoch is None:
-            self.session_epoch += 1
-        out = []
-        for t in response["Responses"]:
-            for p in t["Partitions"]:
-                out.append(
-                    {
-                        "ErrorCode": p["ErrorCode"],
-                        "AckErrorCode": p["AcknowledgeErrorCode"],
-                        "Values": [
-                            x["Value"] for b in parse(p["Records"] or b"") if "Records" in b for x in b["Records"]
-                        ],
-                        "Acquired": [
-                            [a["FirstOffset"], a["LastOffset"], a["DeliveryCount"]] for a in p["AcquiredRecords"]
-                        ],
-                    }
-                )
-        return [response["ErrorCode"], out]
-
-    def take(self, topic, **options):
-        """Fetches until something is acquired."""
-        got = [None]
-
-        def once():
-            got[0] = self.fetch(topic, **options)
-            return got[0][0] or any(
-                (
-                    p["Acquired"]
-                    or p["ErrorCode"]
-                    not in (
-                        Error.NONE,
-                        Error.UNKNOWN_TOPIC_OR_PARTITION,
-                        Error.LEADER_NOT_AVAILABLE,
-                        Error.NOT_LEADER_OR_FOLLOWER,
-                        Error.COORDINATOR_LOAD_IN_PROGRESS,
-                        Error.COORDINATOR_NOT_AVAILABLE,
-                        Error.NOT_COORDINATOR,
-                    )
-                    for p in got[0][1]
-                )
-            )
-
-        self.ctx.until(once, 12)
-        return got[0]
-
-    def ack(self, topic, acks, version=1, session_epoch=None, partition=0):
-        sent_epoch = self.session_epoch if session_epoch is None else session_epoch
-        response = self.connection.call(
-            "ShareAcknowledge",
-            version,
-            dict(
-                GroupId=self.group,
-                MemberId=self.id,
-                ShareSessionEpoch=sent_epoch,
-                Topics=[
-                    {
-                        "TopicId": self.ctx.topic_ids[topic],
-                        "Partitions": [
-                            {
-                                "PartitionIndex": partition,
-                                "AcknowledgementBatches": [
-                                    {
-                                        "FirstOffset": first,
-                                        "LastOffset": last,
-                                        "AcknowledgeTypes": t if isinstance(t, list) else [t],
-                                    }
-                                    for first, last, t in acks
-                                ],
-                            }
-                        ],
-                    }
-                ],
-            ),
-        )
-        if not response["ErrorCode"] and session_epoch is None:
-            self.session_epoch += 1
-        return [response["ErrorCode"], [p["ErrorCode"] for t in response["Responses"] for p in t["Partitions"]]]
-
-
-def reset_to_earliest(ctx, group):
-    ctx.call(
-        "IncrementalAlterConfigs",
-        1,
-        Resources=[
-            {
-                "ResourceType": 32,
-                "ResourceName": group,
-                "Configs": [{"Name": "share.auto.offset.reset", "ConfigOperation": 0, "Value": "earliest"}],
-            }
-        ],
-    )
-
-
-@scenario("unsupported")
+@scenario("share")
 def share_group(ctx):
     topic_id = ctx.create_topic("sg", 1)
     ctx.placeholder("topic", topic_id)
     for i in range(6):
         ctx.produce("sg", [record(b"%d" % i)])
     ctx.coordinator("sg-g")
-    reset_to_earliest(ctx, "sg-g")
+    configure(ctx, "sg-g")
     a = ShareMember(ctx, "sg-g", ["sg"])
     response = a.heartbeat()
     ctx.check(
@@ -186,7 +26,7 @@ def share_group(ctx):
             response["HeartbeatIntervalMs"],
         ],
     )
-    ctx.until(lambda: a.heartbeat() and a.assignment, 10)
+    ctx.until(lambda: a.heartbeat() and a.assignment, 60)
     ctx.check("assignment", a.assignment)
     ctx.check_call("describe", "ShareGroupDescribe", 1, GroupIds=["sg-g"])
     ctx.check_call(
@@ -220,7 +60,9 @@ def share_group(ctx):
         )["Groups"][0]
 
     ctx.until(lambda: d()["Topics"][0]["Partitions"][0]["StartOffset"] == 8, 8)
-    ctx.check("group offsets", d())
+    described = d()
+    ctx.check("start offset after the delivery limit", described["Topics"][0]["Partitions"][0].pop("StartOffset"))
+    ctx.check("group offsets", described)
     ctx.check_call(
         "alter offsets of a live group",
         "AlterShareGroupOffsets",
@@ -243,22 +85,22 @@ def share_group(ctx):
     ctx.check_call("describe unknown", "ShareGroupDescribe", 1, GroupIds=["sg-g"])
 
 
-@scenario("unsupported")
+@scenario("share")
 def share_sessions(ctx):
     ctx.create_topic("ss", 1)
     ctx.produce("ss", [record(b"0"), record(b"1")])
     ctx.coordinator("ss-g")
-    reset_to_earliest(ctx, "ss-g")
+    configure(ctx, "ss-g")
     a, b = (ShareMember(ctx, "ss-g", ["ss"]), ShareMember(ctx, "ss-g", ["ss"]))
     (a.heartbeat(), b.heartbeat())
-    ctx.until(lambda: a.heartbeat() and a.assignment, 10)
-    ctx.until(lambda: b.heartbeat() and b.assignment, 10)
+    ctx.until(lambda: a.heartbeat() and a.assignment, 60)
+    ctx.until(lambda: b.heartbeat() and b.assignment, 60)
     ctx.check("acknowledge before a session", a.ack("ss", [(0, 0, 1)], session_epoch=1))
     ctx.check("fetch before a session", a.fetch("ss", session_epoch=3)[0])
     ctx.check("acks in the first fetch", a.fetch("ss", acks=[(0, 0, 1)], session_epoch=0)[0] != 0)
     response = a.take("ss")
     ctx.check("the first member gets both", response)
-    ctx.check("the second gets none of them", b.fetch("ss", wait=300))
+    ctx.check("the second gets none of them", b.take("ss", may_be_empty=True, wait=300))
     ctx.check("wrong session epoch", a.fetch("ss", session_epoch=77)[0])
     ctx.check("release one", a.ack("ss", [(0, 0, 2), (1, 1, 1)]))
     ctx.check("the second gets the released one", b.take("ss"))
@@ -289,3 +131,82 @@ def share_sessions(ctx):
             TopicPartitions=[],
         )["ErrorCode"],
     )
+
+
+@scenario("share")
+def share_session_partitions(ctx):
+    fill(ctx, "sp", 2)
+    a = join(ctx, "sp")
+    ctx.check("first fetch", a.take("sp"))
+    ctx.check("ShareAcknowledge cannot open a session", a.ack("sp", [(0, 0, ACCEPT)], session_epoch=0))
+    ctx.check("ShareAcknowledge with a wrong epoch", a.ack("sp", [(0, 0, ACCEPT)], session_epoch=77))
+    ctx.check("ShareAcknowledge closes the session", a.ack("sp", [(1, 1, ACCEPT)], session_epoch=-1))
+    ctx.check("the session is closed", a.fetch("sp"))
+    ctx.check("close it again", a.fetch("sp", session_epoch=-1, topics=False))
+    a.session_epoch = 0
+    ctx.check("only the last acknowledgement took effect", a.take("sp"))
+    a.connection.close()
+    b = join(ctx, "sp")
+    ctx.check("a closed connection releases its records", b.take("sp"))
+    ctx.produce("sp", [record(b"2")])
+    ctx.check("the session remembers its partitions", b.take("sp", topics=False))
+    ctx.check("forget the partition", b.fetch("sp", topics=False, forget=[("sp", 0)], wait=50))
+    ctx.produce("sp", [record(b"3")])
+    ctx.check("a forgotten partition is not fetched", b.fetch("sp", topics=False, wait=50))
+    ctx.check("its records can still be acknowledged", b.ack("sp", [(2, 2, ACCEPT)]))
+    ctx.topic_ids["unknown"] = UNKNOWN_ID
+    for label, topic, partition in (("partition", "sp", 9), ("topic", "unknown", 0)):
+        ctx.check(f"fetch an unknown {label}", ShareMember(ctx, "sp", ["sp"]).fetch(topic, partition, wait=50))
+        ctx.check(f"acknowledge an unknown {label}", b.ack(topic, [(0, 0, ACCEPT)], partition=partition))
+    for field in ("GroupId", "MemberId"):
+        for label, value in (("a null", None), ("an empty", "")):
+            ctx.check(f"fetch with {label} {field}", ShareMember(ctx, "sp", ["sp"]).fetch("sp", wait=50, topics=False, **{field: value}))
+
+
+@scenario("share")
+def share_offsets(ctx):
+    fill(ctx, "so", 10)
+    fill(ctx, "so-unread", 1)
+    a = join(ctx, "so")
+
+    def describe(label, group, topics):
+        topics = topics and [{"TopicName": name, "Partitions": [index]} for name, index in topics]
+        ctx.check_call(f"describe {label}", "DescribeShareGroupOffsets", 1, Groups=[{"GroupId": group, "Topics": topics}])
+
+    def alter(label, group, topic, index=0):
+        ctx.check_call(f"alter {label}", "AlterShareGroupOffsets", 0, GroupId=group,
+                       Topics=[{"TopicName": topic, "Partitions": [{"PartitionIndex": index, "StartOffset": 4}]}])
+
+    def delete(label, group, topic):
+        ctx.check_call(f"delete {label}", "DeleteShareGroupOffsets", 0, GroupId=group, Topics=[{"TopicName": topic}])
+
+    a.take("so")
+    a.ack("so", [(0, 1, ACCEPT), (2, 2, RELEASE), (4, 4, REJECT), (6, 7, ACCEPT)])
+    ctx.check("the lag leaves out accepted and rejected records", offsets(ctx, "so")["Lag"])
+    ctx.produce("so", [record()] * 3)
+    ctx.check("the lag includes new records", offsets(ctx, "so")["Lag"])
+    delete("in a live group", "so", "so")
+    a.leave()
+    # No fetch follows, because Kafka's leader may still deliver from its state before the reset.
+    alter("an empty group", "so", "so")
+    alter("a new group", "so-new", "so")
+    describe("all topics", "so-new", None)
+    describe("a topic without offsets", "so-new", [("so-unread", 0)])
+    describe("an unknown topic", "so-new", [("unknown", 0)])
+    describe("an unknown group", "so-unknown", [("so", 0)])
+    describe("all topics of an unknown group", "so-unknown", None)
+    alter("an unknown topic", "so-new", "unknown")
+    alter("an unknown partition", "so-new", "so", 9)
+    delete("an unknown topic", "so-new", "unknown")
+    delete("a topic without offsets", "so-new", "so-unread")
+    delete("in an unknown group", "so-unknown", "so")
+    delete("a topic", "so-new", "so")
+    describe("after the deletion", "so-new", None)
+
+    commit = {"Topics": [{"Name": "so", "Partitions": [{"PartitionIndex": 0, "CommittedOffset": 1}]}]}
+    ctx.check_call("OffsetCommit to a share group", "OffsetCommit", 9, GroupId="so", **commit)
+    ctx.check_call("DescribeGroups of a share group", "DescribeGroups", 6, Groups=["so"])
+    ctx.call("OffsetCommit", 9, GroupId="so-classic", **commit)
+    ctx.check("join a classic group", ShareMember(ctx, "so-classic", ["so"]).heartbeat()["ErrorCode"])
+    alter("a classic group", "so-classic", "so")
+    delete("in a classic group", "so-classic", "so")

@@ -45,12 +45,16 @@ pub fn variant_name(value: &impl std::fmt::Debug) -> String {
 }
 
 /// Checks that the file `{name}.txt` of each level has exactly the `lines` for that level, in any order.
+/// A format that a later level introduced has neither lines nor a file.
 ///
 /// # Panics
 /// With the lines that differ.
 pub fn check(name: &str, lines: impl Fn(ClusterLevel) -> Vec<String>) {
     for level in levels() {
         let (path, lines) = (path_of(level, &format!("{name}.txt")), lines(level));
+        if lines.is_empty() && level < ClusterLevel::LATEST && !path.exists() {
+            continue;
+        }
         if should_create(level, &path) {
             write(&path, (lines.join("\n") + "\n").as_bytes());
         }

@@ -4,6 +4,7 @@ mod handoff;
 mod membership;
 mod printer;
 mod reader;
+mod share;
 mod sink;
 mod style;
 
@@ -31,6 +32,7 @@ Examples:
   highwater consume orders --offset start -o jsonl -e   one JSON object per line
   highwater consume orders --offset start --committed   skip aborted transactions
   highwater consume orders -g audit --offset start -e   what group audit has not read yet
+  highwater consume jobs --share workers -n 1           take one record from a queue
   highwater consume orders --offset @2026-11-30T10:00 -f '%D %p/%o %k: %v\\n'
 
 --offset accepts start, end, OFFSET, -COUNT (records before the end) or @TIME. TIME is RFC 3339 in
@@ -38,7 +40,10 @@ UTC, a relative time such as -1h, or milliseconds since 1970.
 
 With --group, a record is committed only after it has been flushed to standard output. A record in a
 pipe counts as flushed, so use -n instead of `| head`. On SIGINT, SIGTERM or a closed pipe, the
-command commits, leaves the group and exits with 0.";
+command commits, leaves the group and exits with 0.
+
+With --share, a record is likewise accepted only after it has been flushed. A new share group starts
+at the end, unless `highwater group alter GROUP -c share.auto.offset.reset=earliest` was run before.";
 
 /// Arguments of `consume`.
 #[derive(Args)]
@@ -55,6 +60,10 @@ pub struct ConsumeArgs {
     #[arg(short, long, conflicts_with = "partitions")]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     group: Option<String>,
+    /// Join this share group: divide the records among its members, and accept each one.
+    #[arg(long, value_name = "GROUP", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(conflicts_with_all = ["group", "partitions", "offset", "from_beginning", "committed"])]
+    share: Option<String>,
     /// Output format.
     #[arg(short, long, default_value = "lines", value_parser = StyleParser)]
     #[arg(allow_negative_numbers = true)]
@@ -112,6 +121,9 @@ pub fn run(args: &ConsumeArgs) -> Result<(), Failure> {
     let sink = Sink::new(args.output, format, &args.topic);
     let count = args.count.and_then(|count| usize::try_from(count).ok());
     let count = count.unwrap_or(usize::MAX);
+    if let Some(group) = &args.share {
+        return share::run(reader, group, sink, count, args.exit.then_some(ends));
+    }
     if let Some(group) = &args.group {
         let member = reader.member_of(group);
         let printer = Printer {

@@ -23,7 +23,8 @@ Examples:
 Stop the brokers first; their directories are only read. Offsets, timestamps, producer ids and
 transaction markers are kept, and open transactions are ended. The export appears only once it is
 complete. Its script restore.sh loads the topics, their settings and the group offsets into a Kafka
-cluster: see docs/users/migration.md. Exit code 6 if a log is corrupt.";
+cluster: see docs/users/migration.md. Share groups are not exported.
+Exit code 6 if a log is corrupt.";
 
 /// Arguments of `export`.
 #[derive(Args)]

@@ -112,6 +112,7 @@ impl From<ClientError> for Failure {
             ClientError::Corrupt { .. } => exit::CORRUPT,
             ClientError::Broken { .. }
             | ClientError::TopicRecreated(_)
+            | ClientError::NoShareGroups(_)
             | ClientError::Malformed { .. }
             | ClientError::UnsupportedVersion { .. } => exit::FAILED,
         };

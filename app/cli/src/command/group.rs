@@ -25,22 +25,23 @@ Examples:
 
 LAG is the number of offsets from the committed offsets to the ends, in the topics that you may
 describe. It is - if the group has no committed offset there, and ? if the lag of a partition is
-unknown, as when its leader is unavailable. In JSON both are null.";
+unknown, as when its leader is unavailable. In JSON both are null. The lag of a share group does not
+include the records that are already accepted, rejected or archived.";
 
 /// The `group` subcommands.
 #[derive(Subcommand)]
 #[command(after_help = EXAMPLES)]
 pub enum GroupCommand {
-    /// List the consumer groups with their lag.
+    /// List the consumer groups and share groups with their lag.
     #[command(after_help = LIST_EXAMPLES)]
     List(ListArgs),
     /// Show members, committed offsets and lag of groups.
     #[command(after_help = describe::EXAMPLES)]
     Describe(describe::DescribeArgs),
-    /// Change the session timeout or heartbeat interval of a group.
+    /// Change the settings of a group.
     #[command(after_help = alter::EXAMPLES)]
     Alter(alter::AlterArgs),
-    /// Reset the committed offsets of a group.
+    /// Reset the committed offsets of a group, or the start offsets of a share group.
     #[command(after_help = change::RESET_EXAMPLES)]
     Reset(change::ResetArgs),
     /// Delete groups and their committed offsets.

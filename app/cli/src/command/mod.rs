@@ -114,7 +114,7 @@ enum Command {
     /// List and disconnect Kafka and MQTT clients.
     #[command(subcommand)]
     Client(client::ClientCommand),
-    /// List, describe, configure, reset and delete consumer groups.
+    /// List, describe, configure, reset and delete consumer groups and share groups.
     #[command(subcommand)]
     Group(group::GroupCommand),
     /// List, describe and abort transactions.

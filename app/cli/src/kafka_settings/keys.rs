@@ -43,9 +43,15 @@ const OLD_ADDRESS_KEYS: [&str; 4] = [
 /// The prefixes of the keys of features that Highwater lacks, beyond those in the registry.
 const MISSING_FEATURES: &[(&str, &str)] = &[
     ("confluent.", "it belongs to Confluent Platform"),
-    ("group.share.", "share groups are not implemented"),
+    (
+        "group.share.",
+        "it configures Kafka's implementation of share groups",
+    ),
     ("group.streams.", "streams groups are not implemented"),
-    ("share.", "share groups are not implemented"),
+    (
+        "share.",
+        "the group coordinator stores the state of share groups",
+    ),
 ];
 
 /// Keeps one key of each group of synonyms, and completes the pairs of timeouts.

@@ -1,4 +1,4 @@
-//! A running `consume --group`.
+//! A running `consume --group` or `consume --share`.
 
 use std::io;
 use std::process::{Child, Stdio};
@@ -11,7 +11,16 @@ pub struct Member(Child);
 
 impl Member {
     pub fn start(bootstrap: &str) -> Self {
-        let mut command = highwater(&["consume", "t", "-g", "g", "--offset", "start"]);
+        Self::spawn(bootstrap, &["consume", "t", "-g", "g", "--offset", "start"])
+    }
+
+    /// Starts a member of a share group, which reads from the group's start offsets.
+    pub fn start_shared(bootstrap: &str) -> Self {
+        Self::spawn(bootstrap, &["consume", "t", "--share", "g"])
+    }
+
+    fn spawn(bootstrap: &str, args: &[&str]) -> Self {
+        let mut command = highwater(args);
         command.args(["-b", bootstrap]).stdout(Stdio::piped());
         Self(command.spawn().expect("the binary starts"))
     }

@@ -55,6 +55,17 @@ fn imported_data_is_served_as_kafka_served_it() {
     });
     let settings = stdout_of(&["topic", "describe", "stations", "-b", &broker.addr]);
     assert!(settings.contains("compact"), "{settings}");
+    let status = stdout_of(&[
+        "cluster",
+        "upgrade",
+        "status",
+        "-o",
+        "json",
+        "-b",
+        &broker.addr,
+    ]);
+    let status: serde_json::Value = serde_json::from_str(&status).expect("the output is JSON");
+    assert_eq!(status["level"], highwater_types::ClusterLevel::LATEST.0);
 }
 
 #[test]

@@ -11,11 +11,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use highwater_protocol_kafka::message::protocol::{
+    Decodable, Encodable, HeaderVersion, Request, StrBytes,
+};
 use highwater_protocol_peer::Response as AdminResponse;
 use kafka_protocol::messages::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, RequestHeader, ResponseHeader,
 };
-use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 
 use super::{CONNECT_LIMIT, ClientError, TIMEOUT};
 use crate::login::{DialError, Login, LoginError, Stream, is_timeout, is_tls_alert, reason};

@@ -1,7 +1,7 @@
 //! Finds the coordinator of a group or of a transactional id, and sends requests to it.
 
+use highwater_protocol_kafka::message::protocol::{Request, StrBytes};
 use kafka_protocol::messages::FindCoordinatorRequest;
-use kafka_protocol::protocol::{Request, StrBytes};
 
 use super::{Client, ClientError, Right};
 

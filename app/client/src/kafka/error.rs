@@ -137,6 +137,12 @@ pub enum ClientError {
         /// The API name.
         api: String,
     },
+    /// The broker at this address does not advertise the APIs of share groups.
+    #[error(
+        "the broker at {0} does not serve share groups, which need cluster level 2. Upgrade all \
+         nodes, then run `highwater cluster upgrade finalize`."
+    )]
+    NoShareGroups(String),
     /// The broker responded with an error code.
     #[error("cannot {what}: {} ({code}){}", code_name(*code), explained(*code, .message.as_deref()))]
     Rejected {
@@ -187,6 +193,7 @@ impl ClientError {
             | Self::TopicRecreated(_)
             | Self::Corrupt { .. }
             | Self::Malformed { .. }
+            | Self::NoShareGroups(_)
             | Self::UnsupportedVersion { .. } => false,
         }
     }

@@ -264,7 +264,7 @@ impl Client {
 }
 
 /// Groups `partitions` by the address of their leader.
-fn by_leader(
+pub(super) fn by_leader(
     cluster: &Cluster,
     topic: &Topic,
     partitions: &[i32],

@@ -1,4 +1,4 @@
-//! The list of all groups with their lag, in at most three requests per broker.
+//! The list of all groups with their lag, in at most four requests per broker.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::coordinator::Coordinator;
 use super::fetch::LIST_OFFSETS_MAX;
-use super::{Client, ClientError, Cluster};
+use super::{Client, ClientError, Cluster, GroupType};
 
 const LIST_GROUPS_MAX: i16 = 5;
 /// The first version that batches groups (KIP-709).
@@ -34,16 +34,18 @@ pub struct GroupList {
 pub struct Group {
     /// The group id.
     pub name: String,
-    /// `classic` or `consumer`; empty if the broker is too old to report it.
+    /// `classic`, `consumer` or `share`; empty if the broker is too old to report it.
     pub group_type: String,
     /// The group state; empty if the broker is too old to report it.
     pub state: String,
     /// The protocol type; `consumer` for consumer groups.
     pub protocol: String,
     /// The committed offsets in the topics that the user may describe; `None` if unavailable.
+    /// For a share group, the start offsets.
     pub committed: Option<Offsets>,
     /// The number of offsets between the committed offsets and the ends. `None` if there is no
     /// committed offset, if an end is unknown, or if a committed offset is past its end.
+    /// For a share group, the sum of [`super::ShareOffsets::lags`].
     pub lag: Option<i64>,
 }
 
@@ -70,19 +72,23 @@ impl Client {
         for (broker, _) in failures.iter().filter(|(_, error)| !error.is_rejection()) {
             cluster.brokers.remove(broker);
         }
-        let committed = groups.iter().filter_map(|group| group.committed.as_ref());
+        let commits = |group: &Group| group.group_type != GroupType::Share.name();
+        let committed = groups
+            .iter()
+            .filter(|it| commits(it))
+            .filter_map(|group| group.committed.as_ref());
         let partitions = committed.flat_map(Offsets::keys);
         let partitions = partitions.map(|(topic, index)| (topic.as_str(), *index));
         // The ends are read after the committed offsets, so that no lag is negative.
         let ends = self.end_offsets(&cluster, &partitions.collect());
-        for group in &mut groups {
+        for group in groups.iter_mut().filter(|it| commits(it)) {
             group.lag = group.committed.as_ref().and_then(|it| lag(it, &ends));
         }
         groups.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(GroupList { groups, failures })
     }
 
-    /// The groups that one broker coordinates, without their lag.
+    /// The groups that one broker coordinates. Only share groups have their lag.
     fn groups_of(&mut self, broker: i32, addr: &str) -> Result<Vec<Group>, ClientError> {
         let coordinator = Coordinator {
             subject: "some groups".to_owned(),
@@ -92,15 +98,25 @@ impl Client {
         let request = ListGroupsRequest::default();
         let response = self.call_coordinator(&coordinator, &request, LIST_GROUPS_MAX)?;
         ClientError::check("list the groups", response.error_code, None)?;
-        let ids = response.groups.iter().map(|group| group.group_id.clone());
-        let mut committed = self.committed_offsets(addr, ids.collect());
+        let ids = |is_share: bool| {
+            let groups = response.groups.iter();
+            let groups =
+                groups.filter(|it| (*it.group_type == *GroupType::Share.name()) == is_share);
+            groups.map(|it| it.group_id.clone()).collect()
+        };
+        let mut committed = self.committed_offsets(addr, ids(false));
+        let mut lags = BTreeMap::new();
+        for (id, offsets) in self.share_offsets_of_all(&coordinator, ids(true)) {
+            lags.insert(id.clone(), offsets.lag());
+            committed.insert(id, offsets.starts);
+        }
         let groups = response.groups.into_iter().map(|group| Group {
             name: group.group_id.to_string(),
             group_type: group.group_type.to_string(),
             state: group.group_state.to_string(),
             protocol: group.protocol_type.to_string(),
             committed: committed.remove(&group.group_id),
-            lag: None,
+            lag: lags.remove(&group.group_id).flatten(),
         });
         Ok(groups.collect())
     }

@@ -1,4 +1,4 @@
-//! Requests for consumer groups and their committed offsets.
+//! Requests for groups and their committed offsets.
 
 use std::collections::BTreeMap;
 
@@ -26,24 +26,51 @@ pub(super) const OFFSET_COMMIT_MAX: i16 = 8;
 /// Later versions batch several groups.
 pub(super) const OFFSET_FETCH_MAX: i16 = 7;
 
+/// The type of a group, or the protocol of a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GroupType {
+    /// JoinGroup and SyncGroup.
+    Classic,
+    /// KIP-848.
+    Consumer,
+    /// KIP-932.
+    Share,
+}
+
+impl GroupType {
+    /// The name, as in ListGroups.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Classic => "classic",
+            Self::Consumer => "consumer",
+            Self::Share => "share",
+        }
+    }
+}
+
 /// One group, with its members and offsets.
 #[derive(Clone, Debug)]
 pub struct GroupDetail {
     /// The group id.
     pub name: String,
+    /// The type; classic if the group does not exist.
+    pub group_type: GroupType,
     /// The group state.
     pub state: String,
     /// The partition assignment strategy.
     pub assignor: String,
-    /// The epochs of a consumer group (KIP-848); `None` for a classic group.
+    /// The epochs; `None` for a classic group.
     pub epochs: Option<GroupEpochs>,
     /// The members.
     pub members: Vec<GroupMember>,
-    /// The committed offsets, by topic and partition.
+    /// The committed offsets, or the start offsets of a share group, by topic and partition.
     pub committed: BTreeMap<(String, i32), i64>,
+    /// For a share group, see [`super::ShareOffsets::lags`].
+    pub share_lags: BTreeMap<(String, i32), i64>,
 }
 
-/// The epochs of a consumer group.
+/// The epochs of a consumer group or a share group.
 #[derive(Clone, Copy, Debug)]
 pub struct GroupEpochs {
     /// The group epoch.
@@ -65,11 +92,11 @@ pub struct GroupMember {
     pub host: String,
     /// The assigned partitions.
     pub assigned: Vec<(String, i32)>,
-    /// Whether the member has `group.protocol=classic`.
-    pub is_classic: bool,
+    /// The member's protocol.
+    pub protocol: GroupType,
     /// The member epoch; `None` in a classic group.
     pub epoch: Option<i32>,
-    /// The target assignment; `None` in a classic group.
+    /// The target assignment; `None` except in a consumer group.
     pub target: Option<Vec<(String, i32)>>,
 }
 
@@ -85,11 +112,13 @@ impl Client {
         let response = self.call_coordinator(&coordinator, &request, DESCRIBE_GROUPS_MAX)?;
         let mut detail = GroupDetail {
             name: name.to_owned(),
+            group_type: GroupType::Classic,
             state: "Dead".to_owned(),
             assignor: String::new(),
             epochs: None,
             members: Vec::new(),
             committed: BTreeMap::new(),
+            share_lags: BTreeMap::new(),
         };
         for group in response.groups {
             self.check(
@@ -108,13 +137,18 @@ impl Client {
                     client: member.client_id.to_string(),
                     host: member.client_host.to_string(),
                     assigned: decode_assignment(&member.member_assignment).unwrap_or_default(),
-                    is_classic: true,
+                    protocol: GroupType::Classic,
                     epoch: None,
                     target: None,
                 }));
         }
         if detail.state == "Dead" {
             self.describe_consumer_group(&coordinator, &id, &mut detail)?;
+        }
+        if detail.state == "Dead"
+            && let Some(group) = self.share_group(&coordinator, name)?
+        {
+            return Ok(group);
         }
         let request = OffsetFetchRequest::default()
             .with_group_id(id)
@@ -162,6 +196,7 @@ impl Client {
             let message = group.error_message.map(|text| text.to_string());
             ClientError::check(what, group.error_code, message)?;
             detail.state = group.group_state.to_string();
+            detail.group_type = GroupType::Consumer;
             detail.assignor = group.assignor_name.to_string();
             detail.epochs = Some(GroupEpochs {
                 group: group.group_epoch,
@@ -173,7 +208,10 @@ impl Client {
                 client: member.client_id.to_string(),
                 host: member.client_host.to_string(),
                 assigned: partitions(&member.assignment),
-                is_classic: member.member_type == CLASSIC_MEMBER,
+                protocol: match member.member_type {
+                    CLASSIC_MEMBER => GroupType::Classic,
+                    _ => GroupType::Consumer,
+                },
                 epoch: Some(member.member_epoch),
                 target: Some(partitions(&member.target_assignment)),
             });
@@ -203,30 +241,32 @@ impl Client {
         Ok(())
     }
 
-    /// Commits `offsets`, by partition of `topic`, for the group `name`, without being a member of
-    /// it.
+    /// Commits `offsets`, by partition of `topic`, for `group`, without being a member of it. For a
+    /// share group, sets the start offsets and discards the state of the records.
     ///
     /// # Errors
     /// [`ClientError::Rejected`] when it has members. Others: see [`ClientError`].
     pub fn set_offsets(
         &mut self,
-        name: &str,
+        group: &GroupDetail,
         topic: &str,
         offsets: &BTreeMap<i32, i64>,
     ) -> Result<(), ClientError> {
+        let name = &group.name;
         let coordinator = self.coordinator(CoordinatorKey::Group(name))?;
-        let request = commit_request(name, topic, offsets);
-        let response = self.call_coordinator(&coordinator, &request, OFFSET_COMMIT_MAX)?;
-        for found in response.topics.iter().flat_map(|topic| &topic.partitions) {
-            let what = format!(
-                "set an offset of group {name:?} in {topic}-{}",
-                found.partition_index
-            );
-            let right = match ResponseError::try_from_code(found.error_code) {
-                Some(ResponseError::TopicAuthorizationFailed) => Right::Topic("read", topic),
-                _ => Right::Group("read", name),
-            };
-            self.check(right, what, found.error_code, None)?;
+        let codes = if group.group_type == GroupType::Share {
+            self.alter_share_offsets(&coordinator, name, topic, offsets)?
+        } else {
+            let request = commit_request(name, topic, offsets);
+            let response = self.call_coordinator(&coordinator, &request, OFFSET_COMMIT_MAX)?;
+            let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+            partitions
+                .map(|it| (it.partition_index, it.error_code))
+                .collect()
+        };
+        for (index, code) in codes {
+            let what = format!("set an offset of group {name:?} in {topic}-{index}");
+            self.check(Right::to_consume(name, topic, code), what, code, None)?;
         }
         Ok(())
     }

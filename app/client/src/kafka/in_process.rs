@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use highwater_protocol_kafka::message::protocol::{Decodable, HeaderVersion, Request};
 use highwater_protocol_peer::{Request as AdminRequest, Response as AdminResponse};
 use kafka_protocol::messages::ResponseHeader;
-use kafka_protocol::protocol::{Decodable, HeaderVersion, Request};
 
 use super::connection::encode_request;
 use super::{Client, ClientError};

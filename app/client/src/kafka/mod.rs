@@ -26,6 +26,9 @@ mod quotas;
 mod rebalance;
 mod replicas;
 mod rights;
+mod share_fetcher;
+mod share_groups;
+mod share_member;
 mod sizes;
 mod transactions;
 mod upgrade;
@@ -37,7 +40,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use kafka_protocol::protocol::Request;
+use highwater_protocol_kafka::message::protocol::Request;
 
 use crate::login::{Login, LoginError};
 
@@ -48,7 +51,7 @@ pub use connection::{Connection, ProducePipeline};
 pub use error::ClientError;
 pub use fetch::{Isolation, OffsetSpec};
 pub use group_list::Group;
-pub use groups::{GroupDetail, GroupMember};
+pub use groups::{GroupDetail, GroupMember, GroupType};
 pub use highwater_protocol_kafka::batch::Fetched;
 pub use member::Member;
 pub use probe::Overview;
@@ -57,6 +60,9 @@ pub use producer_state::OpenTransaction;
 pub use quotas::QuotaValues;
 pub use replicas::{Election, Outcome, Reassignment};
 pub use rights::Right;
+pub use share_fetcher::{Acquired, ShareFetcher};
+pub use share_groups::ShareOffsets;
+pub use share_member::ShareMember;
 pub use transactions::{Transaction, TransactionFilter};
 
 /// The response timeout. Requests that have a timeout field derive it from this value.

@@ -18,6 +18,16 @@ pub enum Right<'a> {
     Cluster(&'static str),
 }
 
+impl<'a> Right<'a> {
+    /// The right that a consumer of `topic` in `group` lacks, if the error `code` is a denial.
+    pub(super) fn to_consume(group: &'a str, topic: &'a str, code: i16) -> Self {
+        match ResponseError::try_from_code(code) {
+            Some(ResponseError::TopicAuthorizationFailed) => Self::Topic("read", topic),
+            _ => Self::Group("read", group),
+        }
+    }
+}
+
 impl Client {
     /// Converts a response's error code into a result. If the code is a denial, the error names the
     /// command that grants `right`.

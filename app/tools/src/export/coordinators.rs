@@ -1,6 +1,6 @@
 //! Replays the coordinators' internal topics: decided transactions and committed group offsets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -68,6 +68,8 @@ pub(super) struct GroupOffsets {
     commits: BTreeMap<OffsetKey, Commit>,
     /// The commits of open transactions, in the partition that is being replayed.
     staged: Vec<(ProducerId, OffsetKey, Commit)>,
+    /// The share groups with state in an exported partition. That state is not exported.
+    shared: BTreeSet<(Arc<str>, TopicIdPartition)>,
 }
 
 impl GroupOffsets {
@@ -90,7 +92,15 @@ impl GroupOffsets {
                 }
                 let transaction = facts.transactional_producer().map(|producer| producer.id);
                 for_each_record(&log, batch, &mut |at, record| {
-                    match (decode_commit(record, topics)?, transaction) {
+                    let key = Key::decode(&record.key)?;
+                    if let Key::SharePartition { group, partition } = key {
+                        match record.value {
+                            Some(_) => offsets.shared.insert((group, partition)),
+                            None => offsets.shared.remove(&(group, partition)),
+                        };
+                        return Ok(());
+                    }
+                    match (decode_commit(key, record, topics)?, transaction) {
                         (None, _) => {}
                         (Some((key, offset)), None) => offsets.apply(key, (at, offset)),
                         (Some((key, offset)), Some(producer)) => {
@@ -105,7 +115,16 @@ impl GroupOffsets {
             }
             offsets.staged.clear();
         }
+        let ids: BTreeSet<_> = topics.iter().map(|it| it.id).collect();
+        offsets
+            .shared
+            .retain(|(_, partition)| ids.contains(&partition.topic));
         Ok(offsets)
+    }
+
+    /// The share groups that have state in the exported topics.
+    pub(super) fn share_groups(&self) -> BTreeSet<&str> {
+        self.shared.iter().map(|(group, _)| &**group).collect()
     }
 
     /// The offsets, by group, topic and partition.
@@ -133,6 +152,7 @@ impl GroupOffsets {
 
 /// Decodes `record` if it commits or deletes an offset in one of `topics`.
 fn decode_commit(
+    key: Key,
     record: &Record,
     topics: &[Arc<Topic>],
 ) -> Result<Option<(OffsetKey, Option<i64>)>, RecordError> {
@@ -140,7 +160,7 @@ fn decode_commit(
         group,
         topic,
         partition,
-    } = Key::decode(&record.key)?
+    } = key
     else {
         return Ok(None);
     };

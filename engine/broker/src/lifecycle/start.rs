@@ -154,7 +154,7 @@ impl Broker {
             .node_id;
         let me = BrokerId(node_id);
         let supported = config.settings.supported_levels();
-        plant!(DirectoryLevelIgnored => let supported = highwater_types::LevelRange::WITH_TESTING);
+        plant!(DirectoryLevelIgnored => let supported = highwater_types::LevelRange::RELEASED);
         let options = DataDirOptions {
             node_id: me,
             supported,

@@ -9,7 +9,7 @@ use highwater_metadata::state::Registration as Registered;
 use highwater_protocol_peer::{Heartbeat, HeartbeatAck, PeerRejection, Registration, Response};
 use highwater_runtime::task::{select_biased, timeout};
 use highwater_runtime::{LogLimiter, error, warn};
-use highwater_types::{ClusterLevel, Release};
+use highwater_types::Release;
 
 use crate::config::ClusterConfig;
 use crate::context::BrokerContext;
@@ -62,13 +62,6 @@ impl Membership {
     /// Registers this incarnation with the controller. A single-node broker (no `cluster`) is its
     /// own controller.
     pub(crate) async fn enter_cluster(&self, cluster: Option<&ClusterConfig>) {
-        if self.ctx.metadata.supported_levels().max == ClusterLevel::TESTING {
-            warn!(
-                self.ctx.runtime,
-                "testing.cluster.level.max enables a cluster level that no release supports: \
-                 remove this setting unless the data is disposable"
-            );
-        }
         let clean = self.ctx.lost_no_data();
         let Some(cluster) = cluster else {
             return self.register_single_node(clean).await;
@@ -115,15 +108,6 @@ impl Membership {
         }
     }
 
-    /// The level for tests has the number of the next real one, so the version shows the difference.
-    fn release(&self) -> Release {
-        let mut release = Release::current(self.ctx.metadata.supported_levels());
-        if release.levels.max == ClusterLevel::TESTING {
-            release.version.push_str("+testing");
-        }
-        release
-    }
-
     fn registered_as(&self, fenced: bool) -> BrokerState {
         let ctx = &self.ctx;
         BrokerState {
@@ -132,7 +116,7 @@ impl Membership {
             endpoints: ctx.endpoints.clone(),
             address: ctx.address.clone(),
             rack: ctx.settings().rack.clone(),
-            release: self.release(),
+            release: Release::current(ctx.metadata.supported_levels()),
             fenced,
             leaving: false,
         }

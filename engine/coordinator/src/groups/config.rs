@@ -39,6 +39,8 @@ pub struct Config {
     pub new_member_join_timeout_ms: u64,
     /// The settings of groups that use the consumer protocol.
     pub consumer: ConsumerConfig,
+    /// The maximum number of members in a share group (`group.share.max.size`).
+    pub share_group_size_max: usize,
 }
 
 /// The settings of groups that use the consumer protocol (KIP-848).
@@ -103,6 +105,7 @@ impl Default for Config {
             retention_check_interval_ms: 600_000,
             new_member_join_timeout_ms: 300_000,
             consumer: ConsumerConfig::default(),
+            share_group_size_max: 200,
         }
     }
 }

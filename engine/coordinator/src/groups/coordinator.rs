@@ -16,7 +16,7 @@ use crate::groups::timers::{Timer, Timers};
 use crate::groups::usage::Usage;
 use crate::groups::{
     Append, AppendFailure, AppendId, Commit, Committed, Config, DeleteOffsets, Effect, Event,
-    GroupError, Join, Leave, Now, Replay, Response, Signal, Token,
+    GroupError, GroupType, Join, Leave, Now, Replay, Response, Signal, Token,
 };
 use crate::machine::Machine;
 
@@ -85,7 +85,19 @@ impl Machine for Coordinator {
             Event::ConsumerHeartbeat(token, it) => {
                 self.consumer_heartbeat(now, token, &it, effects)
             }
-            Event::ConsumerDescribe(token, id) => self.consumer_describe(now, token, &id, effects),
+            Event::ConsumerDescribe(token, id) => {
+                self.consumer_describe(now, token, (&id, GroupType::Consumer), effects)
+            }
+            Event::ShareDescribe(token, id) => {
+                self.consumer_describe(now, token, (&id, GroupType::Share), effects)
+            }
+            Event::ShareState(token, it) => self.access_share_state(now, token, it, effects),
+            Event::AlterShareOffsets(token, it) => {
+                self.alter_share_offsets(now, token, &it, effects)
+            }
+            Event::DeleteShareOffsets(token, id, topics) => {
+                self.delete_share_offsets(now, token, (&id, &topics), effects)
+            }
             Event::Commit(token, commit) => self.commit(now, token, &commit, effects),
             Event::DeleteGroup(token, id) => self.delete_group(now, token, &id, effects),
             Event::DeleteOffsets(token, delete) => self.delete_offsets(now, token, delete, effects),
@@ -215,6 +227,7 @@ impl Coordinator {
         } else if join.protocol_type.is_empty()
             || join.protocols.is_empty()
             || join.protocols.len() > config.protocols_max
+            || group.is_some_and(Group::is_share)
         {
             Some(GroupError::InconsistentProtocol)
         } else if join.bytes() > config.member_bytes_max {
@@ -410,6 +423,7 @@ impl Coordinator {
         match change {
             Change::Assign { generation, .. } => group.assignment_failed(&mut step, generation),
             Change::Consumer { .. } => group.write_failed(&mut step),
+            Change::DeleteGroup { .. } => group.share.end_deletion(false),
             _ => {}
         }
         group.check();
@@ -441,7 +455,10 @@ impl Coordinator {
                 Timer::Expire => {
                     self.expire(now, effects);
                     // Retry failed writes of groups that no request has reached since.
-                    let dirty = self.groups.values().filter(|group| group.is_dirty());
+                    let dirty = self
+                        .groups
+                        .values()
+                        .filter(|group| group.is_dirty() || !group.share.deleted_topics.is_empty());
                     changed.extend(dirty.map(|group| Arc::clone(&group.id)));
                     continue;
                 }
@@ -471,7 +488,13 @@ impl Coordinator {
             changed.insert(group);
         }
         for id in changed {
-            let _ = self.in_group(now, &id, effects, |group, step| group.flush(step));
+            let _ = self.in_group(now, &id, effects, |group, step| {
+                if group.is_dirty() {
+                    group.flush(step);
+                } else {
+                    group.delete_states_of_deleted_topics(step);
+                }
+            });
         }
     }
 
@@ -554,6 +577,7 @@ fn apply(group: &mut Group, step: &mut Step<'_>, change: Change) {
             group.forget_consumer();
             group.durable = None;
             group.offsets.clear();
+            group.share.end_deletion(true);
             group.staged = StagedOffsets::default();
             if let Some(token) = token {
                 step.respond(token, Response::DeleteGroup(Ok(())));

@@ -85,7 +85,7 @@ impl Coordinator {
         })
     }
 
-    /// Returns the distinct ids of all topics for which any group has offsets.
+    /// Returns the distinct ids of all topics for which any group has offsets or share partitions.
     #[must_use]
     pub fn topics(&self) -> Vec<TopicId> {
         let mut topics: Vec<TopicId> = self
@@ -94,6 +94,8 @@ impl Coordinator {
             .flat_map(|group| group.offsets.values())
             .flat_map(|partitions| partitions.values().map(|committed| committed.topic_id))
             .collect();
+        let states = self.groups.values().flat_map(|it| it.share.durable());
+        topics.extend(states.map(|(key, _)| key.topic));
         topics.sort_unstable();
         topics.dedup();
         topics
@@ -147,13 +149,23 @@ impl Coordinator {
     /// [`GroupError::GroupNotFound`] or [`GroupError::NotConsumerGroup`].
     pub fn describe_consumer(&self, id: &str) -> Result<ConsumerDescription, GroupError> {
         let group = self.groups.get(id).ok_or(GroupError::GroupNotFound)?;
-        let consumer = group.consumer.as_ref();
+        let consumer = group.consumer.as_ref().filter(|_| !group.is_share());
         let consumer = consumer.ok_or(GroupError::NotConsumerGroup)?;
         Ok(consumer.describe(&self.config.consumer))
     }
 
-    /// Describes the classic group `id`; returns `None` if it does not exist or is a consumer
-    /// group.
+    /// Like [`Coordinator::describe_consumer`], for a share group.
+    ///
+    /// # Errors
+    /// [`GroupError::GroupNotFound`] or [`GroupError::NotShareGroup`].
+    pub fn describe_share(&self, id: &str) -> Result<ConsumerDescription, GroupError> {
+        let group = self.groups.get(id).ok_or(GroupError::GroupNotFound)?;
+        let members = group.consumer.as_ref().filter(|_| group.is_share());
+        let members = members.ok_or(GroupError::NotShareGroup)?;
+        Ok(members.describe(&self.config.consumer))
+    }
+
+    /// Describes the classic group `id`; returns `None` if it does not exist or has another type.
     #[must_use]
     pub fn describe(&self, id: &str) -> Option<Description> {
         let group = self.groups.get(id).filter(|it| it.consumer.is_none())?;

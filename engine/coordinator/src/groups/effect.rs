@@ -1,8 +1,10 @@
 //! The coordinator's output: responses to send and records to append, in order.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use highwater_types::{ShareStateResponse, TopicId};
 
 use crate::groups::{AppendFailure, ConsumerDescription, ConsumerHeartbeatResponse, GroupError};
 
@@ -24,6 +26,12 @@ pub enum Response {
     ConsumerHeartbeat(Result<ConsumerHeartbeatResponse, GroupError>),
     /// The response to [`crate::groups::Event::ConsumerDescribe`].
     ConsumerDescribe(Result<ConsumerDescription, GroupError>),
+    /// The response to [`crate::groups::Event::ShareState`].
+    ShareState(Result<ShareStateResponse, GroupError>),
+    /// The response to [`crate::groups::Event::AlterShareOffsets`].
+    AlterShareOffsets(Result<(), GroupError>),
+    /// The response to [`crate::groups::Event::DeleteShareOffsets`]: the topics that had state.
+    DeleteShareOffsets(Result<BTreeSet<TopicId>, GroupError>),
     /// The response to [`crate::groups::Event::Commit`]: one result per offset, in order.
     Commit(Vec<Result<(), GroupError>>),
     /// The response to [`crate::groups::Event::EndTransaction`].

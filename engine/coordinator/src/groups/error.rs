@@ -39,7 +39,7 @@ pub enum GroupError {
     /// Another process has joined with this `group.instance.id`: the client must stop.
     #[error("another member has taken over the instance id")]
     FencedInstance,
-    /// A ConsumerGroupHeartbeat is malformed. The client must be fixed.
+    /// A heartbeat or a share partition's state is malformed. The sender must be fixed.
     #[error("{0}")]
     InvalidRequest(&'static str),
     /// The member epoch of a heartbeat is not the current one: give up all partitions and rejoin.
@@ -60,10 +60,13 @@ pub enum GroupError {
     /// A member that uses the consumer protocol must use OffsetCommit version 9 or later.
     #[error("members that use the consumer protocol need OffsetCommit version 9 or later")]
     UnsupportedVersion,
-    /// The group is a classic group, and the request needs a consumer group. Kafka:
+    /// The group has another type, and the request needs a consumer group. Kafka:
     /// GROUP_ID_NOT_FOUND.
     #[error("the group is not a consumer group")]
     NotConsumerGroup,
+    /// The group has another type, and the request needs a share group. Kafka: GROUP_ID_NOT_FOUND.
+    #[error("the group is not a share group")]
+    NotShareGroup,
     /// The classic group cannot be converted while it has its current members. Kafka:
     /// GROUP_ID_NOT_FOUND.
     #[error("cannot upgrade the classic group to a consumer group: {0}")]

@@ -1,11 +1,14 @@
 //! The coordinator's input: requests, completed writes and timer ticks.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use highwater_types::{EndTransaction, Principal, ProducerIdAndEpoch, TopicId};
 
-use crate::groups::{ConsumerHeartbeat, MetadataHandle, Signal, Token};
+use crate::groups::{
+    AlterShareOffsets, ConsumerHeartbeat, MetadataHandle, ShareAccess, Signal, Token,
+};
 
 /// An input to the group coordinator.
 #[derive(Clone, Debug)]
@@ -19,10 +22,18 @@ pub enum Event {
     Heartbeat(Token, Heartbeat),
     /// LeaveGroup: members leave the group.
     Leave(Token, Leave),
-    /// ConsumerGroupHeartbeat: a member joins, leaves, or reconciles its assignment.
+    /// ConsumerGroupHeartbeat or ShareGroupHeartbeat: a member joins, leaves, or gets its assignment.
     ConsumerHeartbeat(Token, Box<ConsumerHeartbeat>),
     /// ConsumerGroupDescribe of one group. Responds once the described state is durable.
     ConsumerDescribe(Token, Arc<str>),
+    /// ShareGroupDescribe of one group. Has the response of `ConsumerDescribe`.
+    ShareDescribe(Token, Arc<str>),
+    /// A partition's leader loads, writes or verifies the state of a share partition.
+    ShareState(Token, ShareAccess),
+    /// AlterShareGroupOffsets: sets start offsets of an empty share group, or of a new one.
+    AlterShareOffsets(Token, AlterShareOffsets),
+    /// DeleteShareGroupOffsets: deletes the state of an empty share group for these topics.
+    DeleteShareOffsets(Token, Arc<str>, BTreeSet<TopicId>),
     /// OffsetCommit or TxnOffsetCommit: commits offsets.
     Commit(Token, Commit),
     /// DeleteGroups: deletes one group and its offsets.

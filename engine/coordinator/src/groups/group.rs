@@ -9,6 +9,7 @@ use highwater_types::Principal;
 use crate::groups::consumer::{ConsumerGroup, GroupWriter};
 use crate::groups::delayed_join::DelayedJoin;
 use crate::groups::member::Member;
+use crate::groups::share::ShareStates;
 use crate::groups::staged_offsets::StagedOffsets;
 use crate::groups::{Committed, GroupError, GroupValue, Identity, JoinedMember, subscription};
 
@@ -77,15 +78,18 @@ pub enum GroupType {
     Classic,
     /// ConsumerGroupHeartbeat; the coordinator assigns partitions (KIP-848).
     Consumer,
+    /// ShareGroupHeartbeat; several members may consume one partition (KIP-932).
+    Share,
 }
 
 impl GroupType {
-    /// Returns the type's name in ListGroups.
+    /// Returns the type's name in ListGroups. Except for Classic, it is also the protocol type.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::Classic => "classic",
             Self::Consumer => "consumer",
+            Self::Share => "share",
         }
     }
 }
@@ -122,9 +126,11 @@ pub(crate) struct Group {
     pub(crate) durable: Option<GroupValue>,
     /// The rebalances that this coordinator has started, indexed by their reason.
     pub(crate) rebalances: [u64; super::RebalanceReason::ALL.len()],
-    /// The members and assignments of a consumer group.
+    /// The members and assignments of a consumer group or a share group.
     pub(crate) consumer: Option<Box<ConsumerGroup>>,
     pub(crate) writer: GroupWriter,
+    /// What a share group stores instead of offsets.
+    pub(crate) share: ShareStates,
 }
 
 impl Group {
@@ -151,12 +157,13 @@ impl Group {
             rebalances: Default::default(),
             consumer: None,
             writer: GroupWriter::default(),
+            share: ShareStates::default(),
         }
     }
 
     pub(crate) fn group_type(&self) -> GroupType {
-        match self.consumer {
-            Some(_) => GroupType::Consumer,
+        match &self.consumer {
+            Some(it) => it.group_type(),
             None => GroupType::Classic,
         }
     }
@@ -180,7 +187,7 @@ impl Group {
                 .is_some_and(|it| it.owner_of(id).is_some())
     }
 
-    /// Whether the group, of either type, is in the state Empty.
+    /// Whether the group, of any type, is in the state Empty.
     pub(crate) fn is_empty(&self) -> bool {
         self.state == GroupState::Empty && self.member_count() == 0
     }
@@ -200,6 +207,7 @@ impl Group {
     pub(crate) fn is_unwritten(&self) -> bool {
         self.offsets.is_empty()
             && self.staged.is_empty()
+            && self.share.is_empty()
             && self.appends == 0
             && self.durable.is_none()
             && !self.writer.has_records

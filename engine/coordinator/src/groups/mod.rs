@@ -1,4 +1,4 @@
-//! The group coordinator: groups of both protocols, and their committed offsets.
+//! The group coordinator: classic, consumer and share groups, and their positions.
 //!
 //! A [`Coordinator`] is a pure state machine for one partition of `__consumer_offsets`. Requests,
 //! completed appends and time go in as [`Event`]s; responses and records come out as [`Effect`]s.
@@ -24,6 +24,7 @@ mod offsets;
 mod pending;
 mod record;
 mod replay;
+mod share;
 mod staged_offsets;
 mod step;
 mod subscription;
@@ -35,7 +36,7 @@ mod usage;
 pub use config::{Config, ConsumerConfig, MigrationPolicy};
 pub use consumer::{
     Assignment, Assignor, ConsumerDescription, ConsumerHeartbeat, ConsumerHeartbeatResponse,
-    DescribedConsumer, GroupSettings, Metadata, MetadataHandle, Subscriber,
+    DescribedConsumer, GroupSettings, Metadata, MetadataHandle, ShareSettings, Subscriber,
 };
 pub use coordinator::Coordinator;
 pub use describe::{DescribedMember, Description, Listed};
@@ -48,5 +49,9 @@ pub use group::{GroupState, GroupType};
 pub use metrics::{GroupSample, RebalanceReason};
 pub use record::{Committed, GroupValue, Key, MemberValue};
 pub use replay::Replay;
+pub use share::{
+    AlterShareOffsets, SHARE_RANGES_MAX, SHARE_RANGES_RESERVED, ShareAccess, SharePartitionValue,
+    ShareStart,
+};
 
 use crate::machine::{Append, AppendFailure, AppendId, Now, Record, RecordError, Signal, Token};

@@ -20,7 +20,7 @@ use crate::groups::{
 
 /// Limit on the group ids and topic names in the records of one request. The request has each once,
 /// and the records repeat them for every partition.
-const KEY_BYTES_MAX: usize = 4 << 20;
+pub(crate) const KEY_BYTES_MAX: usize = 4 << 20;
 
 impl Group {
     fn check_key_bytes<'a>(
@@ -162,6 +162,12 @@ impl Group {
         if let Err(error) = self.check_key_bytes(delete.partitions.iter().map(|it| &it.0)) {
             return step.respond(token, Response::DeleteOffsets(Err(error)));
         }
+        if self.is_share() {
+            return step.respond(
+                token,
+                Response::DeleteOffsets(Err(GroupError::NotConsumerGroup)),
+            );
+        }
         let is_empty = self.is_empty();
         if !is_empty && self.protocol_type.as_deref() != Some(CONSUMER) {
             return step.respond(
@@ -241,6 +247,7 @@ impl Group {
             .iter()
             .map(|key| self.offset_key(key).tombstone())
             .collect();
+        records.extend(self.share.begin_deletion(&self.id));
         records.extend(self.member_tombstones());
         records.push(Key::Group(Arc::clone(&self.id)).tombstone());
         self.appends += 1;
@@ -250,6 +257,10 @@ impl Group {
 
     /// Appends tombstones for the offsets of deleted topics.
     pub(crate) fn topics_deleted(&mut self, step: &mut Step<'_>, topics: &BTreeSet<TopicId>) {
+        if self.is_share() {
+            self.share.deleted_topics.extend(topics);
+            return self.delete_states_of_deleted_topics(step);
+        }
         let mut keys = self.keys_where(|_, committed| topics.contains(&committed.topic_id));
         let is_hit = |committed: &Committed| topics.contains(&committed.topic_id);
         keys.extend(pending_keys(step.log, self, is_hit));
@@ -272,6 +283,9 @@ impl Group {
         );
         // A pending append or an open transaction may recommit an offset that looks expired.
         if is_rebalancing || self.appends > 0 || self.is_dirty() || !self.staged.is_empty() {
+            return false;
+        }
+        if self.is_share() && !self.is_expired_share(step) {
             return false;
         }
         let expired = self.expired(step.config.offsets_retention_ms, step.time_ms);

@@ -15,6 +15,8 @@
 //!           | assignment bytes | owner bytes
 //! a member of a consumer group, and its target assignment:
 //!   key:    type u16 = 0x4858 or 0x4859 | group str | member str
+//! a partition of a share group, whose value is in `share/record.rs`:
+//!   key:    type u16 = 0x485a | group str | topic_id 16 bytes | partition u32
 //! ```
 //! The values of a consumer group are in `consumer/record.rs`. A record without a value is a
 //! tombstone. Specified in `docs/format/groups.md`; a change here must update that page and the
@@ -23,7 +25,7 @@
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use highwater_types::{Principal, TopicId};
+use highwater_types::{Principal, TopicId, TopicIdPartition};
 
 use crate::coding::{put_bytes, put_opt, put_owner, put_str, put_varint};
 use crate::groups::{Protocol, Record};
@@ -42,6 +44,7 @@ const TAG_OWNER: u32 = 0x4859;
 const TYPE_GROUP: u16 = 0x4857;
 const TYPE_MEMBER: u16 = 0x4858;
 const TYPE_TARGET: u16 = 0x4859;
+const TYPE_SHARE_PARTITION: u16 = 0x485a;
 const GROUP_VERSION: u16 = 1;
 
 /// The key of a `__consumer_offsets` record.
@@ -62,6 +65,13 @@ pub enum Key {
         group: Arc<str>,
         /// The member id.
         member: Arc<str>,
+    },
+    /// The state of a share group for a partition. From cluster level 2.
+    SharePartition {
+        /// The group id.
+        group: Arc<str>,
+        /// The topic and partition.
+        partition: TopicIdPartition,
     },
     /// A group's committed offset for a partition.
     Offset {
@@ -153,6 +163,12 @@ impl Key {
                 out.put_u16(if is_member { TYPE_MEMBER } else { TYPE_TARGET });
                 put_str(&mut out, group);
                 put_str(&mut out, member);
+            }
+            Self::SharePartition { group, partition } => {
+                out.put_u16(TYPE_SHARE_PARTITION);
+                put_str(&mut out, group);
+                out.put_slice(&partition.topic.0);
+                out.put_u32(partition.partition);
             }
             Self::Offset {
                 group,

@@ -11,7 +11,9 @@ use crate::groups::join::arm_session_timer;
 use crate::groups::member::Member;
 use crate::groups::record::Key;
 use crate::groups::step::Step;
-use crate::groups::{Committed, Config, Coordinator, GroupValue, Now, Record, RecordError};
+use crate::groups::{
+    Committed, Config, Coordinator, GroupValue, Now, Record, RecordError, SharePartitionValue,
+};
 use crate::machine::Loader;
 
 /// The state built from the records replayed so far.
@@ -40,6 +42,10 @@ impl Loader<Coordinator> for Replay {
             }
             Key::Member { group, member } => self.consumer(group).member(member, value)?,
             Key::Target { group, member } => self.consumer(group).target(member, value)?,
+            Key::SharePartition { group, partition } => {
+                let value = value.map(SharePartitionValue::decode).transpose()?;
+                self.group(group).share.restore((partition, value));
+            }
             Key::Offset {
                 group,
                 topic,

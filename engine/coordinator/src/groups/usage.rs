@@ -44,6 +44,15 @@ pub(crate) struct Size {
     pub(crate) offsets: usize,
 }
 
+impl Size {
+    pub(crate) fn offsets(offsets: usize) -> Self {
+        Self {
+            members: 0,
+            offsets,
+        }
+    }
+}
+
 /// Upper bounds on the memory of each principal.
 #[derive(Debug)]
 pub(crate) struct Usage {
@@ -146,6 +155,9 @@ impl<'a> Count<'a> {
 
     fn add_group(&mut self, group: &'a Group) {
         self.of(&group.creator).offsets += group_bytes(&group.id, group.protocol_type.as_deref());
+        for bytes in group.share.charges(&group.id) {
+            self.of(&group.creator).offsets += bytes;
+        }
         for (id, owner) in &group.pending_members {
             self.of(owner).members += MEMBER_BYTES + id.len();
         }
@@ -154,6 +166,9 @@ impl<'a> Count<'a> {
         }
         match (&group.consumer, &group.durable) {
             (Some(consumer), _) => {
+                if group.is_share() {
+                    self.of(&group.creator).offsets += consumer.reserved_state_bytes(&group.share);
+                }
                 for (owner, bytes) in consumer.charges() {
                     self.of(owner).members += bytes;
                     // Sizing a member visits each of its topics.

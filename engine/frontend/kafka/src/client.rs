@@ -14,6 +14,7 @@ use crate::authorization::AllowedCache;
 use crate::connection_memory::ConnectionMemory;
 use crate::handlers::versions::is_valid_software_name;
 use crate::metrics::CoreCounters;
+use crate::share::ConnectionSessions;
 use crate::throttles::Throttles;
 
 /// Maximum length in bytes of a logged client id, software name or software version.
@@ -35,6 +36,7 @@ pub(crate) struct Caller {
     pub(crate) software: ClientSoftware,
     pub(crate) throttles: Rc<Throttles>,
     pub(crate) memory: ConnectionMemory,
+    pub(crate) share_sessions: ConnectionSessions,
     pub(crate) counters: Arc<CoreCounters>,
 }
 

@@ -26,7 +26,7 @@ use highwater_metadata::acl::Identity;
 use highwater_metadata::settings::Listener;
 use highwater_protocol_admin::ADMIN_API_KEY;
 use highwater_protocol_kafka::message::{ApiKey, Request, RequestHeader, decode_request};
-use highwater_runtime::task::{Either, select_biased, timeout};
+use highwater_runtime::task::{Either, select_biased, timeout, yield_now};
 use highwater_runtime::{Reader, Writer};
 use highwater_sasl::Mechanism;
 use highwater_types::plant;
@@ -60,9 +60,11 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 const RESPONSE_MEMORY_WAIT: Duration = Duration::from_secs(2);
 
 /// The requests that never wait for that, because applications and group memberships depend on them.
-const URGENT_APIS: [ApiKey; 7] = [
+const URGENT_APIS: [ApiKey; 9] = [
     ApiKey::Produce,
     ApiKey::Fetch,
+    ApiKey::ShareFetch,
+    ApiKey::ShareAcknowledge,
     ApiKey::Heartbeat,
     ApiKey::ConsumerGroupHeartbeat,
     ApiKey::OffsetCommit,
@@ -117,6 +119,7 @@ pub(crate) async fn serve(
         login_end: None,
         software: ClientSoftware::default(),
         throttles: Rc::default(),
+        share_sessions: Default::default(),
         counters,
     };
     let connection = Connection {
@@ -132,6 +135,23 @@ pub(crate) async fn serve(
         responses: VecDeque::new(),
     };
     connection.run().await;
+}
+
+/// Awaits the `reply` to a ShareFetch request. Its first poll applies the acknowledgements. After
+/// that a disconnect takes precedence, because an acquisition would count as a delivery.
+async fn share_fetch_while_connected(
+    reply: impl Future<Output = Reply>,
+    input: &mut Input,
+    reader: &mut Reader,
+) -> Result<Reply, Closed> {
+    let disconnected = async {
+        yield_now().await;
+        input.wait_for_disconnect(reader).await;
+    };
+    match select_biased(disconnected, reply).await {
+        Either::First(()) => Err(Closed),
+        Either::Second(reply) => Ok(reply),
+    }
 }
 
 struct Connection {
@@ -380,6 +400,13 @@ impl Connection {
                 Either::First(reply) => reply,
                 Either::Second(()) => return Err(Closed),
             }
+        } else if key == ApiKey::ShareFetch as i16 {
+            Box::pin(share_fetch_while_connected(
+                reply,
+                &mut self.input,
+                &mut self.reader,
+            ))
+            .await?
         } else {
             reply.await
         };
@@ -507,7 +534,7 @@ impl Connection {
         let (memory, mut pool) = (&self.caller.memory, &broker.response_memory().other);
         while let Some((response, (key, began, bytes))) = self.responses.pop_front_if(is_ready) {
             memory.sub(bytes);
-            if key == ApiKey::Fetch as i16 {
+            if key == ApiKey::Fetch as i16 || key == ApiKey::ShareFetch as i16 {
                 pool = &broker.response_memory().fetch;
             }
             let now = now.get_or_insert_with(|| runtime.mono());

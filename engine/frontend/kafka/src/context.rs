@@ -14,6 +14,7 @@ use crate::authorization::Access;
 use crate::client::{Client, ClientSoftware};
 use crate::connection_memory::ConnectionMemory;
 use crate::metrics::CoreCounters;
+use crate::share::ConnectionSessions;
 use crate::throttles::Throttles;
 use crate::unsupported::{Feature, UnsupportedLog};
 
@@ -35,6 +36,8 @@ pub(crate) struct Context<'a> {
     pub(crate) throttles: &'a Throttles,
     /// The memory of the client's connection.
     pub(crate) memory: &'a ConnectionMemory,
+    /// The share sessions that the client's connection has opened.
+    pub(crate) share_sessions: &'a ConnectionSessions,
     /// The counters of the connection's core.
     pub(crate) counters: &'a CoreCounters,
     /// The front end's log of missing features.

@@ -240,6 +240,7 @@ async fn handle_request(
                 .await
         }
         Request::Fetch(body) => Box::pin(h::fetch::handle(frontend, &context, body)).await,
+        Request::ShareFetch(body) => Box::pin(h::share::fetch(frontend, &context, body)).await,
         _ => h::table::handle(frontend, &context, request).await,
     }
 }

@@ -13,6 +13,7 @@ pub(crate) use kafka_protocol::ResponseError;
 pub(crate) use admin::{broker_config, quota_filter, topic_config};
 
 use crate::fetch_session::SessionError;
+use crate::share::{AcknowledgeError, ShareSessionError};
 
 /// The error for a batch that was, or may have been, appended and is not acknowledged.
 ///
@@ -119,6 +120,27 @@ impl WireCode for SessionError {
             Self::NotFound => ResponseError::FetchSessionIdNotFound,
             Self::WrongEpoch => ResponseError::InvalidFetchSessionEpoch,
             Self::MixedIds => ResponseError::FetchSessionTopicIdError,
+        }
+    }
+}
+
+impl WireCode for ShareSessionError {
+    fn wire(&self) -> ResponseError {
+        match self {
+            Self::NotFound => ResponseError::ShareSessionNotFound,
+            Self::WrongEpoch => ResponseError::InvalidShareSessionEpoch,
+            Self::Limited(_) => ResponseError::ShareSessionLimitReached,
+        }
+    }
+}
+
+impl WireCode for AcknowledgeError {
+    fn wire(&self) -> ResponseError {
+        match self {
+            Self::Malformed | Self::NotDelivered => ResponseError::InvalidRequest,
+            Self::NotAcquired | Self::RenewDisabled => ResponseError::InvalidRecordState,
+            Self::Fenced => ResponseError::NotLeaderOrFollower,
+            Self::NotStored => ResponseError::CoordinatorNotAvailable,
         }
     }
 }

@@ -23,11 +23,12 @@ use crate::connection;
 use crate::context::Context;
 use crate::fetch_session::SessionCache;
 use crate::forward::Forwarding;
-use crate::groups::Groups;
+use crate::groups::{Groups, access_share_state};
 use crate::metrics::KafkaCounters;
-use crate::peer::Forward;
+use crate::peer::{AccessShareState, Forward};
 use crate::scratch::ScratchPool;
 use crate::sequence_gaps::SequenceGaps;
+use crate::share::{ShareManager, ShareTotals};
 use crate::transactions::{self, Transactions};
 use crate::unsupported::{Feature, UnsupportedLog, is_mqtt_connect, is_tls_handshake};
 
@@ -48,6 +49,7 @@ pub struct KafkaFrontend {
     pub(crate) quotas: Arc<ClientQuotas>,
     pub(crate) groups: Coordinators<Groups>,
     pub(crate) transactions: Coordinators<Transactions>,
+    pub(crate) share: Arc<ShareManager>,
     pub(crate) scratch: ScratchPool,
     pub(crate) buffers: Buffers,
     pub(crate) compressed: Arc<CompressedBatches>,
@@ -81,6 +83,7 @@ impl KafkaFrontend {
             broker,
             security,
             quotas,
+            share: ShareManager::new(),
             scratch: ScratchPool::default(),
             buffers: Buffers::default(),
             compressed: Arc::new(CompressedBatches::new()),
@@ -99,6 +102,11 @@ impl KafkaFrontend {
     /// The counters for metrics.
     pub fn counters(&self) -> &KafkaCounters {
         &self.counters
+    }
+
+    /// The metrics of this broker's share sessions and share partitions.
+    pub fn share_totals(&self) -> ShareTotals {
+        self.share.totals()
     }
 
     /// Serves the connections of `listener` until the broker stops. `runtime` must belong to the
@@ -153,6 +161,7 @@ impl KafkaFrontend {
             software: &caller.software,
             throttles: &caller.throttles,
             memory: &caller.memory,
+            share_sessions: &caller.share_sessions,
             counters: &caller.counters,
             unsupported: &self.unsupported,
         }
@@ -244,12 +253,14 @@ impl Frontend for KafkaFrontend {
     fn leadership_changed(&self) {
         self.groups.apply_leadership_changes();
         self.transactions.apply_leadership_changes();
+        self.share.leadership_changed(&self.broker);
     }
 
     fn topic_deleted(&self, topic: TopicId) {
         // A coordinator that is loading misses this. The offsets belong to a topic id that is never
         // reused, so they are not served, and a later load deletes them.
         self.groups.broadcast(|| Event::TopicsDeleted(vec![topic]));
+        self.share.topic_deleted(topic);
     }
 
     fn lease_changed(&self, is_expired: bool) {
@@ -263,6 +274,7 @@ impl Frontend for KafkaFrontend {
     }
 
     fn close(&self) {
+        self.share.close();
         self.groups.close();
         self.transactions.close();
     }
@@ -270,6 +282,9 @@ impl Frontend for KafkaFrontend {
     fn add_handlers(self: Arc<Self>, handlers: &mut Handlers) {
         handlers.add(&self, async |this, _, request: Forward| {
             this.handle_forwarded_request(request).await
+        });
+        handlers.add(&self, async |this, _, request: AccessShareState| {
+            access_share_state(&this, request).await
         });
         transactions::add_handlers(&self, handlers);
         crate::admin::clients::add_handlers(&self.broker, handlers);

@@ -1,5 +1,6 @@
 //! Runs the group coordinator on the partitions of `__consumer_offsets`.
 
+mod share_state;
 mod snapshot;
 
 use std::convert::Infallible;
@@ -18,6 +19,7 @@ use highwater_types::LeaderEpoch;
 use highwater_types::Principal;
 
 use crate::error_code::{ResponseError, WireCode};
+pub(crate) use share_state::access_share_state;
 pub(crate) use snapshot::metadata_handle;
 
 /// The coordinator service for consumer groups.
@@ -36,6 +38,8 @@ impl Service for Groups {
             Event::Sync(_, it) => Some(&it.sender),
             Event::Commit(_, it) => Some(&it.owner),
             Event::ConsumerHeartbeat(_, it) => Some(&it.owner),
+            Event::AlterShareOffsets(_, it) => Some(&it.owner),
+            Event::ShareState(_, it) => it.writer.as_ref(),
             _ => None,
         }
     }
@@ -64,6 +68,7 @@ impl Service for Groups {
             retention_check_interval_ms: (settings.offsets_retention_ms / 4)
                 .min(Config::default().retention_check_interval_ms),
             consumer: consumer_config(&settings.consumer_groups),
+            share_group_size_max: settings.share_groups.size_max as usize,
             ..Config::default()
         }
     }
@@ -102,6 +107,7 @@ fn consumer_config(settings: &ConsumerGroupSettings) -> ConsumerConfig {
             (Uniform, false) => &[Uniform],
             (Range, true) => &[Range, Uniform],
             (Range, false) => &[Range],
+            (Assignor::Simple, _) => unreachable!("only share groups use it"),
         },
         migration_policy: match (settings.may_upgrade, settings.may_downgrade) {
             (true, true) => MigrationPolicy::Bidirectional,

@@ -8,7 +8,7 @@ use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::fetch_response::NodeEndpoint as FetchEndpoint;
 use highwater_protocol_kafka::message::messages::produce_response::NodeEndpoint as ProduceEndpoint;
 use highwater_protocol_kafka::message::messages::{BrokerId, FetchResponse, ProduceResponse};
-use highwater_types::TopicId;
+use highwater_types::{TopicId, TopicIdPartition};
 
 use crate::error_code::ResponseError;
 
@@ -39,8 +39,30 @@ fn leader_of(
     Some((BrokerId(leader), partition.leader_epoch.wire()))
 }
 
+/// Returns the leader id and epoch for a partition of a ShareFetch or ShareAcknowledge response with
+/// the code `error`, and adds the id to `leaders`. Both are -1 if there is no hint.
+pub(crate) fn share_leader_hint(
+    broker: &Broker,
+    key: TopicIdPartition,
+    error: i16,
+    leaders: &mut BTreeSet<i32>,
+) -> (i32, i32) {
+    let moved = [
+        ResponseError::NotLeaderOrFollower.code(),
+        ResponseError::FencedLeaderEpoch.code(),
+    ];
+    if moved.contains(&error)
+        && let Some((leader, epoch)) =
+            leader_of(broker, (key.topic, "", key.partition.cast_signed()), error)
+    {
+        leaders.insert(leader.0);
+        return (leader.0, epoch);
+    }
+    (-1, -1)
+}
+
 /// Returns the endpoints of `leaders`, which the client's metadata may lack.
-fn endpoints(
+pub(crate) fn endpoints(
     broker: &Broker,
     listener: &str,
     leaders: BTreeSet<i32>,

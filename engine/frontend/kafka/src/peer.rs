@@ -4,7 +4,8 @@ use bytes::Bytes;
 use highwater_protocol_admin::{ClientFilter, ClientPage, ListClients};
 use highwater_protocol_peer::{message, tagged};
 use highwater_types::{
-    EndTransaction, LeaderEpoch, ProducerIdAndEpoch, TopicIdPartition, TransactionSequence,
+    EndTransaction, LeaderEpoch, ProducerIdAndEpoch, ShareStateRequest, ShareStateResponse,
+    TopicIdPartition, TransactionSequence,
 };
 
 message! {
@@ -55,6 +56,17 @@ message! {
 
     /// Closes client connections of the receiver. The response is their number.
     key 104, version 1: DisconnectLocalClients(pub ClientFilter) -> u64;
+
+    /// Reads or writes the state of a share partition at its group's coordinator. From cluster
+    /// level 2. Kafka: ReadShareGroupState and WriteShareGroupState.
+    key 105, version 1: AccessShareState {
+        /// The group id.
+        pub group: String,
+        /// The topic and partition, which the sender leads.
+        pub partition: TopicIdPartition,
+        /// The operation.
+        pub request: ShareStateRequest,
+    } -> ShareStateResponse;
 }
 
 /// The coordinator's response to [`VerifyTransaction`].

@@ -10,7 +10,7 @@ pub(crate) fn small_file(content: &[u8]) -> bool {
         assert_eq!(again, Read::Good(found));
         return true;
     }
-    if let Ok(found) = identity::decode(content, highwater_types::LevelRange::WITH_TESTING) {
+    if let Ok(found) = identity::decode(content, highwater_types::LevelRange::RELEASED) {
         assert_eq!(identity::encode(&found), content);
         return true;
     }

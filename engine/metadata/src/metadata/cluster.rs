@@ -95,7 +95,10 @@ impl Metadata {
         &self,
         registration: &Registration,
     ) -> Result<u64, CommitError<UnsupportedLevel>> {
-        let (id, levels) = (registration.broker.id, registration.broker.release.levels);
+        let (id, levels) = (
+            registration.broker.id,
+            registration.broker.release.supported_levels(),
+        );
         let command = |draft: &mut Draft<'_>| {
             levels.check(draft.state().level())?;
             if draft.state().is_decommissioned(id) {

@@ -259,8 +259,7 @@ impl Metadata {
         let command = |draft: &mut Draft<'_>| {
             let state = draft.state();
             let layers = state.layers(self.broker(), self.statics());
-            let settings = layers.consumer_group_settings();
-            let record = state.alter_group_configs(group, change, by, &settings)?;
+            let record = state.alter_group_configs(group, change, by, &layers)?;
             draft.add(record);
             Ok(())
         };

@@ -17,7 +17,6 @@ const CONNECTIONS: &str =
 const FILES: &str = "the broker decides how to allocate segment files, size indexes and time rolls";
 const INTERNALS: &str = "it tunes a part of Kafka that Highwater implements differently";
 const LZ4: &str = "the LZ4 compressor has one level";
-const NEW_GROUPS: &str = "share groups and streams groups are not implemented";
 const NO_METRICS: &str = "there are no metrics reporters";
 const NO_PLUGINS: &str = "the broker cannot load Java classes";
 const NO_MUTATION_QUOTA: &str = "the quota `controller_mutation_rate` is not enforced";
@@ -26,8 +25,12 @@ const QUORUM: &str = "the metadata quorum has its own timeouts and log format";
 const RACKS: &str = "consumers that set `client.rack` always fetch from a replica in their rack";
 const REPLICATION: &str = "brokers replicate over their own protocol";
 const ROLES: &str = "every node is a broker and can become the controller";
+const SHARE_ASSIGNOR: &str = "share groups always use the assignor `simple`";
+const SHARE_STATE: &str =
+    "the group coordinator stores the state of share groups in `__consumer_offsets`";
 const SHUTDOWN: &str = "a broker always hands over its leaderships when it stops";
 const SOCKETS: &str = "the broker and the operating system size socket buffers and queues";
+const STREAMS: &str = "streams groups are not implemented";
 const THREADS: &str = "the broker runs one thread per core";
 const TIMERS: &str = "each transaction and transactional id has its own timer";
 const TWO_PHASES: &str = "two-phase commit (KIP-939) is not implemented";
@@ -100,52 +103,24 @@ pub(super) static BROKER: &[Key] = &[
     no_effect("group.coordinator.background.threads", int(1), Some("2"), THREADS).at_start(),
     no_effect("group.coordinator.cached.buffer.max.bytes", int(524288), Some("1048588"), INTERNALS),
     no_effect("group.coordinator.threads", int(1), Some("4"), THREADS).at_start(),
-    no_effect("group.share.assignment.interval.ms", int(0), Some("1000"), NEW_GROUPS),
-    no_effect("group.share.assignors", Kind::List, Some("simple"), NEW_GROUPS).at_start(),
-    no_effect("group.share.delivery.count.limit", int(2), Some("5"), NEW_GROUPS).at_start(),
-    no_effect("group.share.heartbeat.interval.ms", int(1), Some("5000"), NEW_GROUPS).at_start(),
-    no_effect("group.share.max.assignment.interval.ms", int(0), Some("15000"), NEW_GROUPS)
+    no_effect("group.share.assignors", Kind::List, Some("simple"), SHARE_ASSIGNOR).at_start(),
+    no_effect("group.streams.assignment.interval.ms", int(0), Some("1000"), STREAMS),
+    no_effect("group.streams.heartbeat.interval.ms", int(1), Some("5000"), STREAMS).at_start(),
+    no_effect("group.streams.initial.rebalance.delay.ms", int(0), Some("3000"), STREAMS)
         .at_start(),
-    no_effect("group.share.max.delivery.count.limit", int(5), Some("10"), NEW_GROUPS).at_start(),
-    no_effect("group.share.max.heartbeat.interval.ms", int(1), Some("15000"), NEW_GROUPS)
+    no_effect("group.streams.max.assignment.interval.ms", int(0), Some("15000"), STREAMS)
         .at_start(),
-    no_effect("group.share.max.partition.max.record.locks", int(2000), Some("4000"), NEW_GROUPS)
+    no_effect("group.streams.max.heartbeat.interval.ms", int(1), Some("15000"), STREAMS)
         .at_start(),
-    no_effect("group.share.max.record.lock.duration.ms", int(30000), Some("60000"), NEW_GROUPS)
+    no_effect("group.streams.max.session.timeout.ms", int(1), Some("60000"), STREAMS).at_start(),
+    no_effect("group.streams.max.size", int(1), Some("2147483647"), STREAMS).at_start(),
+    no_effect("group.streams.max.standby.replicas", int(0), Some("2"), STREAMS).at_start(),
+    no_effect("group.streams.min.assignment.interval.ms", int(0), Some("0"), STREAMS).at_start(),
+    no_effect("group.streams.min.heartbeat.interval.ms", int(1), Some("5000"), STREAMS)
         .at_start(),
-    no_effect("group.share.max.session.timeout.ms", int(1), Some("60000"), NEW_GROUPS).at_start(),
-    no_effect("group.share.max.share.sessions", int(1), Some("2000"), NEW_GROUPS).at_start(),
-    no_effect("group.share.max.size", int(1), Some("200"), NEW_GROUPS).at_start(),
-    no_effect("group.share.min.assignment.interval.ms", int(0), Some("0"), NEW_GROUPS).at_start(),
-    no_effect("group.share.min.delivery.count.limit", int(2), Some("2"), NEW_GROUPS).at_start(),
-    no_effect("group.share.min.heartbeat.interval.ms", int(1), Some("5000"), NEW_GROUPS).at_start(),
-    no_effect("group.share.min.partition.max.record.locks", int(100), Some("100"), NEW_GROUPS)
-        .at_start(),
-    no_effect("group.share.min.record.lock.duration.ms", int(1000), Some("15000"), NEW_GROUPS)
-        .at_start(),
-    no_effect("group.share.min.session.timeout.ms", int(1), Some("45000"), NEW_GROUPS).at_start(),
-    no_effect("group.share.partition.max.record.locks", int(100), Some("2000"), NEW_GROUPS)
-        .at_start(),
-    no_effect("group.share.record.lock.duration.ms", int(1000), Some("30000"), NEW_GROUPS)
-        .at_start(),
-    no_effect("group.share.session.timeout.ms", int(1), Some("45000"), NEW_GROUPS).at_start(),
-    no_effect("group.streams.assignment.interval.ms", int(0), Some("1000"), NEW_GROUPS),
-    no_effect("group.streams.heartbeat.interval.ms", int(1), Some("5000"), NEW_GROUPS).at_start(),
-    no_effect("group.streams.initial.rebalance.delay.ms", int(0), Some("3000"), NEW_GROUPS)
-        .at_start(),
-    no_effect("group.streams.max.assignment.interval.ms", int(0), Some("15000"), NEW_GROUPS)
-        .at_start(),
-    no_effect("group.streams.max.heartbeat.interval.ms", int(1), Some("15000"), NEW_GROUPS)
-        .at_start(),
-    no_effect("group.streams.max.session.timeout.ms", int(1), Some("60000"), NEW_GROUPS).at_start(),
-    no_effect("group.streams.max.size", int(1), Some("2147483647"), NEW_GROUPS).at_start(),
-    no_effect("group.streams.max.standby.replicas", int(0), Some("2"), NEW_GROUPS).at_start(),
-    no_effect("group.streams.min.assignment.interval.ms", int(0), Some("0"), NEW_GROUPS).at_start(),
-    no_effect("group.streams.min.heartbeat.interval.ms", int(1), Some("5000"), NEW_GROUPS)
-        .at_start(),
-    no_effect("group.streams.min.session.timeout.ms", int(1), Some("45000"), NEW_GROUPS).at_start(),
-    no_effect("group.streams.num.standby.replicas", int(0), Some("0"), NEW_GROUPS).at_start(),
-    no_effect("group.streams.session.timeout.ms", int(1), Some("45000"), NEW_GROUPS).at_start(),
+    no_effect("group.streams.min.session.timeout.ms", int(1), Some("45000"), STREAMS).at_start(),
+    no_effect("group.streams.num.standby.replicas", int(0), Some("0"), STREAMS).at_start(),
+    no_effect("group.streams.session.timeout.ms", int(1), Some("45000"), STREAMS).at_start(),
     no_effect("initial.broker.registration.timeout.ms", int(-1), Some("60000"), QUORUM).at_start(),
     no_effect("kafka.metrics.polling.interval.secs", int(1), Some("10"), NO_METRICS).at_start(),
     only("kafka.metrics.reporters", Kind::List, "", NO_METRICS).at_start(),
@@ -210,22 +185,22 @@ pub(super) static BROKER: &[Key] = &[
     no_effect("replication.quota.window.size.seconds", int(1), Some("1"), REPLICATION).at_start(),
     no_effect("request.timeout.ms", int(-1), Some("30000"), REPLICATION).at_start(),
     no_effect("server.max.startup.time.ms", long(0), Some(LONG_MAX), INTERNALS).at_start(),
-    no_effect("share.coordinator.append.linger.ms", int(-1), Some("-1"), NEW_GROUPS).at_start(),
-    no_effect("share.coordinator.cached.buffer.max.bytes", int(524288), Some("1048588"), NEW_GROUPS),
-    no_effect("share.coordinator.load.buffer.size", int(1), Some("5242880"), NEW_GROUPS).at_start(),
-    no_effect("share.coordinator.snapshot.update.records.per.snapshot", int(0), Some("500"), NEW_GROUPS)
+    no_effect("share.coordinator.append.linger.ms", int(-1), Some("-1"), SHARE_STATE).at_start(),
+    no_effect("share.coordinator.cached.buffer.max.bytes", int(524288), Some("1048588"), SHARE_STATE),
+    no_effect("share.coordinator.load.buffer.size", int(1), Some("5242880"), SHARE_STATE).at_start(),
+    no_effect("share.coordinator.snapshot.update.records.per.snapshot", int(0), Some("500"), SHARE_STATE)
         .at_start(),
-    no_effect("share.coordinator.state.topic.compression.codec", int(-1), Some("0"), NEW_GROUPS)
+    no_effect("share.coordinator.state.topic.compression.codec", int(-1), Some("0"), SHARE_STATE)
         .at_start(),
-    no_effect("share.coordinator.state.topic.min.isr", int(1), Some("2"), NEW_GROUPS).at_start(),
-    no_effect("share.coordinator.state.topic.num.partitions", int(1), Some("50"), NEW_GROUPS)
+    no_effect("share.coordinator.state.topic.min.isr", int(1), Some("2"), SHARE_STATE).at_start(),
+    no_effect("share.coordinator.state.topic.num.partitions", int(1), Some("50"), SHARE_STATE)
         .at_start(),
-    no_effect("share.coordinator.state.topic.replication.factor", int(1), Some("3"), NEW_GROUPS)
+    no_effect("share.coordinator.state.topic.replication.factor", int(1), Some("3"), SHARE_STATE)
         .at_start(),
-    no_effect("share.coordinator.state.topic.segment.bytes", int(1), Some("104857600"), NEW_GROUPS)
+    no_effect("share.coordinator.state.topic.segment.bytes", int(1), Some("104857600"), SHARE_STATE)
         .at_start(),
-    no_effect("share.coordinator.threads", int(1), Some("1"), NEW_GROUPS).at_start(),
-    no_effect("share.coordinator.write.timeout.ms", int(1), Some("5000"), NEW_GROUPS).at_start(),
+    no_effect("share.coordinator.threads", int(1), Some("1"), SHARE_STATE).at_start(),
+    no_effect("share.coordinator.write.timeout.ms", int(1), Some("5000"), SHARE_STATE).at_start(),
     no_effect("share.fetch.purgatory.purge.interval.requests", int(-1), Some("1000"), INTERNALS)
         .at_start(),
     no_effect("socket.connection.setup.timeout.max.ms", long(-1), Some("30000"), REPLICATION)

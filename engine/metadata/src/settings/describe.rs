@@ -3,11 +3,10 @@
 use std::borrow::Cow;
 
 use super::durability;
-use super::group_keys::GROUP_KEYS;
 use super::key::{Key, Update};
 use super::kind::ValueType;
 use super::layers::{Layers, Source, SourcedValue};
-use super::registry::{broker_keys, topic_keys};
+use super::registry::{broker_keys, group_keys, topic_keys};
 use super::statics::Configs;
 use crate::Topic;
 
@@ -67,10 +66,11 @@ impl Layers<'_> {
                 source: Source::DynamicGroup,
             });
             let mut synonyms = Vec::from_iter(own);
-            synonyms.extend(self.chain_of(key.synonyms[0].key));
-            described(key, synonyms.first().map(|it| it.value.clone()), synonyms)
+            synonyms.extend(key.synonyms.iter().flat_map(|it| self.chain_of(it.key)));
+            let value = synonyms.first().map(|it| &*it.value).or(key.default);
+            described(key, value.map(str::to_owned), synonyms)
         };
-        GROUP_KEYS.iter().map(describe).collect()
+        group_keys().map(describe).collect()
     }
 
     /// Describes every setting of this broker, sorted by name. A key is also listed under each of

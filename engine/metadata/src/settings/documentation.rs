@@ -26,8 +26,9 @@ The config file and the `highwater` commands also accept [durations and sizes](.
 const GROUPS: &str = "
 ## Group settings
 
-They apply to [consumer groups](../users/consumer-groups.md#settings) with `group.protocol=consumer`. Set them with `highwater group alter` or
-`kafka-configs.sh --alter --entity-type groups`.
+The `consumer.*` keys apply to [consumer groups](../users/consumer-groups.md#settings) with `group.protocol=consumer`. Set them with `highwater group alter` or
+`kafka-configs.sh --alter --entity-type groups`. The `share.*` keys apply to share groups, and need [cluster level](upgrades.md) 2.
+A number `share.NAME` must be within `group.share.min.NAME` and `group.share.max.NAME`. A broker default outside that range extends the range.
 
 ";
 
@@ -46,7 +47,10 @@ pub fn configuration_page() -> String {
     page.push_str("\n## Topic settings\n\n");
     overrides_table(&mut page, &[TOPIC_KEYS, super::quota_keys::TOPIC]);
     page.push_str(GROUPS);
-    overrides_table(&mut page, &[super::GROUP_KEYS]);
+    overrides_table(
+        &mut page,
+        &[super::group_keys::GROUP, super::share_keys::GROUP],
+    );
     page.push_str("\n## Broker settings\n\n| key | values | default | update mode | description |\n|---|---|---|---|---|\n");
     for key in super::effective_broker_keys() {
         row(

@@ -2,14 +2,14 @@
 //! them, so a new key, value or bound passes only if it is gated, and a tighter one never does.
 
 use super::registry::broker_keys;
-use super::{GROUP_KEYS, Key, Kind, SettingsLimits, Support, Update, topic_keys};
+use super::{Key, Kind, SettingsLimits, Support, Update, group_keys, topic_keys};
 
 #[test]
 fn a_level_keeps_its_stored_keys_and_their_values() {
     highwater_golden::check("settings", |level| {
         let dynamic = broker_keys().filter(|key| key.update == Update::Dynamic);
         let keys = (topic_keys().map(|key| ("topic", key)))
-            .chain(GROUP_KEYS.iter().map(|key| ("group", key)))
+            .chain(group_keys().map(|key| ("group", key)))
             .chain(dynamic.map(|key| ("broker", key)));
         let lines = keys.filter_map(|(scope, key)| {
             let values = accepted(key, SettingsLimits::default().at_level(level));
@@ -68,6 +68,14 @@ fn bound(mut inside: i128, mut outside: i128, accepts: impl Fn(i128) -> bool) ->
 fn examples(kind: Kind) -> &'static [&'static str] {
     match kind {
         Kind::Choice { supported } | Kind::Choices { supported } => supported,
+        Kind::OffsetReset => &[
+            "earliest",
+            "latest",
+            "none",
+            "by_duration:P1DT2H3M4.5S",
+            "by_duration:pt0,5s",
+            "by_duration:P1W",
+        ],
         Kind::Bool => &["true", "false"],
         Kind::GzipLevel => &["-2", "-1", "0", "1", "9", "10"],
         Kind::Double { .. } => &["-0.1", "0", "0.5", "1", "1.1", "1e9"],

@@ -10,7 +10,7 @@ const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
 const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
 
 /// The settings of one group, sorted by name.
-pub static GROUP_KEYS: &[Key] = &[
+pub(super) static GROUP: &[Key] = &[
     key(
         HEARTBEAT_INTERVAL,
         int(1),
@@ -93,7 +93,7 @@ pub(super) static BROKER: &[Key] = &[
             supported: &["classic", "consumer", "share", "streams"],
         },
         Some("classic,consumer"),
-        "Without `consumer`, clients with `group.protocol=consumer` are rejected. `classic` is always enabled, and `share` and `streams` have no effect.",
+        "Without `consumer`, clients with `group.protocol=consumer` are rejected. `classic` and `share` are always enabled, and `streams` has no effect.",
     ),
 ];
 
@@ -110,8 +110,7 @@ pub struct ConsumerGroupSettings {
     pub may_upgrade: bool,
     /// Whether it allows the reverse.
     pub may_downgrade: bool,
-    heartbeat_interval: Bounded,
-    session_timeout: Bounded,
+    session: SessionBounds,
 }
 
 /// The effective settings of one consumer group.
@@ -123,9 +122,17 @@ pub struct GroupSettings {
     pub session_timeout_ms: u32,
 }
 
-/// The broker's default and inclusive bounds for a group setting, in milliseconds.
+/// The heartbeat interval and the session timeout of one group type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Bounded {
+pub(super) struct SessionBounds {
+    pub(super) heartbeat_interval: Bounded,
+    pub(super) session_timeout: Bounded,
+}
+
+/// The broker's default and inclusive bounds for the group setting `key`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Bounded {
+    key: &'static str,
     default: u32,
     min: u32,
     max: u32,
@@ -139,6 +146,17 @@ impl ConsumerGroupSettings {
     /// heartbeats.
     #[must_use]
     pub fn of_group(&self, overrides: &Configs) -> GroupSettings {
+        self.session.of_group(overrides)
+    }
+
+    /// Validates the `overrides` of a group against the broker's settings.
+    pub(crate) fn check(&self, overrides: &Configs) -> Result<(), SettingError> {
+        self.session.check(overrides)
+    }
+}
+
+impl SessionBounds {
+    pub(super) fn of_group(&self, overrides: &Configs) -> GroupSettings {
         let settings = self.clamped(overrides);
         if settings.heartbeat_interval_ms < settings.session_timeout_ms {
             return settings;
@@ -146,42 +164,48 @@ impl ConsumerGroupSettings {
         self.clamped(&Configs::new())
     }
 
-    /// Validates the `overrides` of a group against the broker's settings.
-    pub(crate) fn check(&self, overrides: &Configs) -> Result<(), SettingError> {
-        self.heartbeat_interval
-            .check(HEARTBEAT_INTERVAL, overrides)?;
-        self.session_timeout.check(SESSION_TIMEOUT, overrides)?;
+    pub(super) fn check(&self, overrides: &Configs) -> Result<(), SettingError> {
+        self.heartbeat_interval.check(overrides)?;
+        self.session_timeout.check(overrides)?;
         let settings = self.clamped(overrides);
         if settings.heartbeat_interval_ms < settings.session_timeout_ms {
             return Ok(());
         }
         Err(SettingError::NotSmaller {
-            low_key: HEARTBEAT_INTERVAL,
+            low_key: self.heartbeat_interval.key,
             low: settings.heartbeat_interval_ms.into(),
-            high_key: SESSION_TIMEOUT,
+            high_key: self.session_timeout.key,
             high: settings.session_timeout_ms.into(),
         })
     }
 
     fn clamped(&self, overrides: &Configs) -> GroupSettings {
         GroupSettings {
-            heartbeat_interval_ms: self.heartbeat_interval.value(HEARTBEAT_INTERVAL, overrides),
-            session_timeout_ms: self.session_timeout.value(SESSION_TIMEOUT, overrides),
+            heartbeat_interval_ms: self.heartbeat_interval.value(overrides),
+            session_timeout_ms: self.session_timeout.value(overrides),
         }
     }
 }
 
 impl Bounded {
-    fn value(self, key: &str, overrides: &Configs) -> u32 {
-        let own = overrides.get(key).and_then(|value| value.parse().ok());
+    pub(super) fn including_default(self) -> Self {
+        Self {
+            min: self.min.min(self.default),
+            max: self.max.max(self.default),
+            ..self
+        }
+    }
+
+    pub(super) fn value(self, overrides: &Configs) -> u32 {
+        let own = overrides.get(self.key).and_then(|value| value.parse().ok());
         own.unwrap_or(self.default).max(self.min).min(self.max)
     }
 
-    fn check(self, key: &'static str, overrides: &Configs) -> Result<(), SettingError> {
-        match overrides.get(key) {
-            Some(value) if value.parse() != Ok(self.value(key, overrides)) => {
+    pub(super) fn check(self, overrides: &Configs) -> Result<(), SettingError> {
+        match overrides.get(self.key) {
+            Some(value) if value.parse() != Ok(self.value(overrides)) => {
                 Err(SettingError::BadValue {
-                    key,
+                    key: self.key,
                     value: value.clone(),
                     why: BadValue::OutOfBounds {
                         min: self.min.into(),
@@ -209,29 +233,51 @@ impl Layers<'_> {
             size_max: count("group.consumer.max.size"),
             may_upgrade: matches!(&*policy, "bidirectional" | "upgrade"),
             may_downgrade: matches!(&*policy, "bidirectional" | "downgrade"),
-            heartbeat_interval: Bounded {
-                default: count("group.consumer.heartbeat.interval.ms"),
-                min: count("group.consumer.min.heartbeat.interval.ms"),
-                max: count("group.consumer.max.heartbeat.interval.ms"),
-            },
-            session_timeout: Bounded {
-                default: count("group.consumer.session.timeout.ms"),
-                min: count("group.consumer.min.session.timeout.ms"),
-                max: count("group.consumer.max.session.timeout.ms"),
+            session: SessionBounds {
+                heartbeat_interval: self.bounded(BROKER, HEARTBEAT_INTERVAL),
+                session_timeout: self.bounded(BROKER, SESSION_TIMEOUT),
             },
         }
     }
 
-    /// Returns an error if the default session would expire between two heartbeats.
+    /// For the group key `TYPE.NAME`, reads `group.TYPE.NAME`, `group.TYPE.min.NAME` and
+    /// `group.TYPE.max.NAME`, which must be in `table`.
+    pub(super) fn bounded(&self, table: &[Key], key: &'static str) -> Bounded {
+        let (group_type, name) = key.split_once('.').expect("a group key has a prefix");
+        let [default, min, max] = ["", "min.", "max."].map(|bound| {
+            let name = format!("group.{group_type}.{bound}{name}");
+            let found = table.iter().find(|it| it.name == name);
+            let number = self.number(found.expect("the key is in the table").name);
+            u32::try_from(number).expect("the bounds keep it positive")
+        });
+        Bounded {
+            key,
+            default,
+            min,
+            max,
+        }
+    }
+
+    /// Returns an error if a default session would expire between two heartbeats.
     pub(super) fn find_short_session(&self) -> Option<SettingError> {
-        let low_key = "group.consumer.heartbeat.interval.ms";
-        let high_key = "group.consumer.session.timeout.ms";
-        let (low, high) = (self.number(low_key), self.number(high_key));
-        (low >= high).then_some(SettingError::NotSmaller {
-            low_key,
-            low,
-            high_key,
-            high,
+        let pairs = [
+            (
+                "group.consumer.heartbeat.interval.ms",
+                "group.consumer.session.timeout.ms",
+            ),
+            (
+                "group.share.heartbeat.interval.ms",
+                "group.share.session.timeout.ms",
+            ),
+        ];
+        pairs.into_iter().find_map(|(low_key, high_key)| {
+            let (low, high) = (self.number(low_key), self.number(high_key));
+            (low >= high).then_some(SettingError::NotSmaller {
+                low_key,
+                low,
+                high_key,
+                high,
+            })
         })
     }
 }

@@ -112,7 +112,7 @@ pub(super) fn topic(name: &str) -> Option<Reason> {
 /// Returns why Highwater lacks the Kafka group key `name`, or `None` if Kafka has no such key.
 pub(super) fn group(name: &str) -> Option<Reason> {
     match name.split_once('.')? {
-        ("share", _) => Some("there are no share groups"),
+        ("share", "assignor.offload.enable") => Some("assignments are computed during a heartbeat"),
         ("streams", _) => Some("there are no streams groups"),
         ("consumer", "assignment.interval.ms" | "assignor.offload.enable") => {
             Some("a new target assignment is computed at the first heartbeat after a change")

@@ -75,6 +75,8 @@ pub struct SettingsLimits {
     /// The length of a minute in `offsets.retention.minutes` and in the eviction time of fetch
     /// sessions. A simulation lasts only seconds.
     pub minute_ms: u64,
+    /// Whether the numbers in `group.share.*` may be as low as 1, for short locks and small windows.
+    pub allows_tiny_share_groups: bool,
     /// The cluster level at which values are to be stored; `None` for static or already stored ones.
     pub level: Option<ClusterLevel>,
 }
@@ -84,6 +86,7 @@ impl SettingsLimits {
     pub const TINY: Self = Self {
         segment_bytes_min: 1,
         minute_ms: 1_000,
+        allows_tiny_share_groups: true,
         level: None,
     };
 
@@ -103,6 +106,7 @@ impl Default for SettingsLimits {
         Self {
             segment_bytes_min: 1 << 20,
             minute_ms: 60_000,
+            allows_tiny_share_groups: false,
             level: None,
         }
     }
@@ -119,6 +123,11 @@ impl Key {
                 min: limits.segment_bytes_min,
                 max,
             },
+            Kind::Int { min: 1.., max }
+                if limits.allows_tiny_share_groups && self.name.starts_with("group.share.") =>
+            {
+                Kind::Int { min: 1, max }
+            }
             kind => kind,
         };
         let checked = match self.support {

@@ -38,6 +38,8 @@ pub enum Kind {
         /// The supported values.
         supported: &'static [&'static str],
     },
+    /// The start of a share group: see [`super::ShareOffsetReset`].
+    OffsetReset,
     /// A list of `delete` and `compact`; may be empty.
     CleanupPolicy,
     /// `*`, or a list of `PARTITION:BROKER`; may be empty.
@@ -111,7 +113,7 @@ impl Kind {
             Self::Int { .. } | Self::GzipLevel => ValueType::Int,
             Self::Long { .. } => ValueType::Long,
             Self::ThrottledReplicas | Self::Networks => ValueType::List,
-            Self::ConnectionCounts => ValueType::String,
+            Self::ConnectionCounts | Self::OffsetReset => ValueType::String,
             Self::Double { .. } => ValueType::Double,
             Self::CleanupPolicy | Self::Listeners | Self::Nodes => ValueType::List,
             Self::Choices { .. } => ValueType::List,
@@ -183,6 +185,9 @@ impl Kind {
             Self::Networks => value
                 .parse::<super::Networks>()
                 .and(Self::List.check(value)),
+            Self::OffsetReset => value
+                .parse::<super::ShareOffsetReset>()
+                .and(Self::Text.check(value)),
             Self::CleanupPolicy => check_cleanup_policy(value),
             Self::Double { is_ratio } => {
                 let max = if is_ratio { 1.0 } else { f64::MAX };
@@ -252,6 +257,7 @@ impl Kind {
                     format!("{min} to {max}")
                 }
             }
+            Self::OffsetReset => "`earliest`, `latest`, `by_duration:PnDTnHnMn.nS`".to_owned(),
             Self::GzipLevel => "1 to 9, or -1".to_owned(),
             Self::Choice { supported } => supported
                 .iter()

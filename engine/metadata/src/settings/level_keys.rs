@@ -3,7 +3,7 @@
 use highwater_types::{ClusterLevel, LevelRange};
 
 use super::error::{BadValue, SettingError};
-use super::key::{Key, int, key};
+use super::key::{Key, key};
 use super::kind::Kind;
 use super::statics::StaticSettings;
 
@@ -22,22 +22,11 @@ pub(super) static BROKER: &[Key] = &[key(
 /// The broker key for testing upgrades. It is accepted, but neither described nor suggested.
 pub(super) static TESTING_BROKER: Key = key(
     TESTING_MAX,
-    Kind::Int { min: 1, max: ClusterLevel::TESTING.0 as i64 },
+    Kind::Int { min: 1, max: ClusterLevel::LATEST.0 as i64 },
     None,
-    "The highest cluster level that this node supports. No release supports data at an unreleased level.",
+    "The highest cluster level that this node supports. With a lower one, the node acts as an earlier release.",
 )
 .at_start();
-
-/// The topic key for testing upgrades. It is accepted, but neither described nor suggested.
-pub(super) static TESTING_TOPIC: Key = Key {
-    level_of: |_| ClusterLevel::TESTING,
-    ..key(
-        "testing.label",
-        int(0),
-        None,
-        "A number that is only stored.",
-    )
-};
 
 impl StaticSettings {
     /// The cluster levels that this node supports.

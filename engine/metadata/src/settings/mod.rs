@@ -25,11 +25,13 @@ mod metrics_keys;
 mod nearest;
 mod networks;
 mod nodes;
+mod offset_reset;
 mod principal_mapping;
 mod quota_keys;
 mod registry;
 mod remote_keys;
 mod security_keys;
+mod share_keys;
 mod statics;
 #[cfg(test)]
 mod tests;
@@ -42,7 +44,7 @@ pub use describe::SettingDescription;
 pub use documentation::configuration_page;
 pub use durability::Durability;
 pub use error::{BadValue, SettingError};
-pub use group_keys::{ConsumerGroupSettings, GROUP_KEYS, GroupSettings};
+pub use group_keys::{ConsumerGroupSettings, GroupSettings};
 pub use http_keys::{ConsoleMode, HttpSettings};
 pub use key::{Key, SettingsLimits, Support, Synonym, Update};
 pub use kind::{Kind, ValueType};
@@ -54,13 +56,15 @@ pub use metrics_keys::{MetricsDetail, MetricsSettings};
 pub use nearest::{is_misspelling, nearest};
 pub use networks::Networks;
 pub use nodes::{ClusterNode, parse as parse_nodes};
+pub use offset_reset::ShareOffsetReset;
 pub use principal_mapping::PrincipalMapping;
 pub use quota_keys::{QuotaSettings, ThrottledReplicas};
 pub use registry::{
-    broker_key, effective_broker_keys, group_key, shown_value, topic_key, topic_keys,
+    broker_key, effective_broker_keys, group_key, group_keys, shown_value, topic_key, topic_keys,
 };
 pub use remote_keys::{RemoteSettings, STORE_CREDENTIAL_KEYS, TierSettings};
 pub use security_keys::SecuritySettings;
+pub use share_keys::{ShareGroupConfig, ShareGroupSettings};
 pub use statics::{Configs, StaticSettings};
 pub(crate) use topic_keys::LONG_MAX;
 pub use topic_keys::TOPIC_KEYS;

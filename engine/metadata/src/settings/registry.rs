@@ -9,7 +9,7 @@ use super::metrics_keys::METRICS_KEYS;
 use super::nearest::nearest;
 use super::security_keys::SECURITY_KEYS;
 use super::topic_keys::TOPIC_KEYS;
-use super::{compat_keys, group_keys, kafka_only, level_keys, quota_keys};
+use super::{compat_keys, kafka_only, level_keys, quota_keys, share_keys};
 
 /// Finds a topic key.
 ///
@@ -17,9 +17,6 @@ use super::{compat_keys, group_keys, kafka_only, level_keys, quota_keys};
 /// [`SettingError::KafkaOnly`] for a key that only Kafka has, else [`SettingError::UnknownKey`]
 /// with the nearest match.
 pub fn topic_key(name: &str) -> Result<&'static Key, SettingError> {
-    if level_keys::TESTING_TOPIC.has_name(name) {
-        return Ok(&level_keys::TESTING_TOPIC);
-    }
     find(topic_keys(), "topic", kafka_only::topic, name)
 }
 
@@ -28,12 +25,7 @@ pub fn topic_key(name: &str) -> Result<&'static Key, SettingError> {
 /// # Errors
 /// As [`topic_key`].
 pub fn group_key(name: &str) -> Result<&'static Key, SettingError> {
-    find(
-        group_keys::GROUP_KEYS.iter(),
-        "group",
-        kafka_only::group,
-        name,
-    )
+    find(group_keys(), "group", kafka_only::group, name)
 }
 
 /// Finds a broker key. For a listener's override, finds the key that it overrides.
@@ -83,11 +75,17 @@ pub fn topic_keys() -> impl Iterator<Item = &'static Key> + Clone {
         .chain(compat_keys::TOPIC)
 }
 
+/// All group keys, sorted by name.
+pub fn group_keys() -> impl Iterator<Item = &'static Key> + Clone {
+    super::group_keys::GROUP.iter().chain(share_keys::GROUP)
+}
+
 /// The broker keys that have an effect: general ones, then those of each feature.
 pub fn effective_broker_keys() -> impl Iterator<Item = &'static Key> + Clone {
     [
         BROKER_KEYS,
-        group_keys::BROKER,
+        super::group_keys::BROKER,
+        share_keys::BROKER,
         LISTENER_KEYS,
         HTTP_KEYS,
         SECURITY_KEYS,

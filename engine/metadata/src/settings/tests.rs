@@ -25,7 +25,9 @@ fn tables_are_sorted_with_valid_defaults_and_synonyms() {
     for table in [
         TOPIC_KEYS,
         BROKER_KEYS,
-        GROUP_KEYS,
+        super::group_keys::GROUP,
+        share_keys::GROUP,
+        share_keys::BROKER,
         super::group_keys::BROKER,
         LISTENER_KEYS,
         super::http_keys::HTTP_KEYS,

@@ -9,6 +9,7 @@ use super::metrics_keys::MetricsSettings;
 use super::nodes::{self, ClusterNode};
 use super::quota_keys::{QuotaSettings, ThrottledReplicas};
 use super::security_keys::SecuritySettings;
+use super::share_keys::ShareGroupSettings;
 use super::topic_keys::LONG_MAX;
 use crate::Topic;
 use crate::mapping::{RULES_SETTING, Rules};
@@ -160,6 +161,8 @@ pub struct BrokerSettings {
     pub connections_max_idle_ms: u64,
     /// The settings of consumer groups (KIP-848).
     pub consumer_groups: ConsumerGroupSettings,
+    /// `group.share.*`.
+    pub share_groups: ShareGroupSettings,
     /// `data_dir`.
     pub data_dir: String,
     /// `default.replication.factor`.
@@ -434,6 +437,7 @@ impl Layers<'_> {
             cluster_secret_file: secret_file.map(|file| file.value),
             connections_max_idle_ms: count("connections.max.idle.ms"),
             consumer_groups: self.consumer_group_settings(),
+            share_groups: self.share_group_settings(),
             data_dir: text("data_dir"),
             default_replication_factor: narrow(self.number("default.replication.factor")),
             delete_topic: flag("delete.topic.enable"),

@@ -11,7 +11,7 @@ use super::configs::{ConfigOp, changed, each_once, with_the_rest_deleted};
 use super::error::AlterConfigError;
 use super::record::{ConfigChange, MetadataRecord};
 use crate::ConfigsChange;
-use crate::settings::{Configs, ConsumerGroupSettings, SettingsLimits, group_key};
+use crate::settings::{Configs, Layers, SettingsLimits, group_key};
 
 /// The limit on groups with overrides, without the headroom. Every broker keeps them in memory.
 const GROUPS_MAX: usize = 100_000;
@@ -97,7 +97,7 @@ impl MetadataState {
         group: &str,
         change: ConfigsChange<'_>,
         by: &Principal,
-        settings: &ConsumerGroupSettings,
+        settings: &Layers<'_>,
     ) -> Result<MetadataRecord, AlterConfigError> {
         if group.is_empty() || group.len() > GROUP_ID_BYTES_MAX {
             let max = GROUP_ID_BYTES_MAX;
@@ -130,7 +130,8 @@ impl MetadataState {
         };
         let mut after = present.clone();
         configure(&mut after, &changes);
-        settings.check(&after)?;
+        settings.consumer_group_settings().check(&after)?;
+        settings.share_group_settings().check(&after)?;
         if present.is_empty() && !after.is_empty() {
             let admitted = self.group_configs.shares.admit(by, 1, GROUPS_MAX);
             admitted.map_err(AlterConfigError::TooManyGroups)?;
@@ -147,19 +148,19 @@ impl MetadataState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settings::{Layers, StaticSettings};
+    use crate::settings::StaticSettings;
 
     const HEARTBEAT: &str = "consumer.heartbeat.interval.ms";
     const SESSION: &str = "consumer.session.timeout.ms";
 
-    fn settings(pairs: &[(&str, &str)]) -> ConsumerGroupSettings {
+    fn settings(pairs: &[(&str, &str)]) -> StaticSettings {
         let statics = StaticSettings::parse(pairs.iter().copied(), SettingsLimits::default());
-        Layers::of_statics(&statics.expect("valid")).consumer_group_settings()
+        statics.expect("valid")
     }
 
     fn set(
         state: &mut MetadataState,
-        settings: &ConsumerGroupSettings,
+        settings: &StaticSettings,
         (key, value): (&str, &str),
     ) -> Result<(), String> {
         let ops = [ConfigOp::set(key, Some(value))];
@@ -167,7 +168,7 @@ mod tests {
             "g",
             ConfigsChange::Ops(&ops),
             &Principal::anonymous(),
-            settings,
+            &Layers::of_statics(settings),
         );
         state
             .apply(&record.map_err(|it| it.to_string())?)
@@ -184,7 +185,7 @@ mod tests {
             ((HEARTBEAT, "4999"), "from 5000 to 15000"),
             ((SESSION, "5000"), "must be smaller than"),
             (("consumer.session.timeout", "5000"), "did you mean"),
-            (("share.isolation.level", "x"), "no share groups"),
+            (("share.isolation.level", "read_committed"), "level 2"),
         ] {
             let error = set(&mut state, &settings, pair).expect_err(expected);
             assert!(error.contains(expected), "{error}");
@@ -197,7 +198,8 @@ mod tests {
         let mut state = MetadataState::default();
         let before = settings(&[("group.consumer.min.session.timeout.ms", "1000")]);
         set(&mut state, &before, (SESSION, "6000")).expect("valid");
-        let effective = |settings: ConsumerGroupSettings| {
+        let effective = |settings: StaticSettings| {
+            let settings = Layers::of_statics(&settings).consumer_group_settings();
             let it = settings.of_group(state.group_configs("g"));
             (it.heartbeat_interval_ms, it.session_timeout_ms)
         };
@@ -220,7 +222,12 @@ mod tests {
             .add(&greedy, GROUPS_MAX - 1);
         let ops = [ConfigOp::set(SESSION, Some("55000"))];
         let alter = |group, by: &Principal| {
-            state.alter_group_configs(group, ConfigsChange::Ops(&ops), by, &settings)
+            state.alter_group_configs(
+                group,
+                ConfigsChange::Ops(&ops),
+                by,
+                &Layers::of_statics(&settings),
+            )
         };
         assert!(matches!(
             alter("h", &greedy),
@@ -244,7 +251,7 @@ mod tests {
             "g",
             ConfigsChange::Replace(&[]),
             &Principal::anonymous(),
-            &settings,
+            &Layers::of_statics(&settings),
         );
         state.apply(&record.expect("valid")).expect("consistent");
         assert_eq!(state, MetadataState::default());

@@ -10,14 +10,6 @@ const URL: &str = "s3://bucket";
 
 /// Runs `test` on a backup of `t`, which has "abcdef" in six tiered chunks and "g" only locally.
 fn with_backup(test: impl AsyncFnOnce(&TestRuntime, &TestRuntime, RestoreOptions)) {
-    with_backup_at(ClusterLevel::LATEST, test);
-}
-
-fn with_backup_at(
-    level: ClusterLevel,
-    test: impl AsyncFnOnce(&TestRuntime, &TestRuntime, RestoreOptions),
-) {
-    let level = level.to_string();
     let world = TestRuntime::new(1);
     let pairs = |all: &[(&str, &str)]| {
         Vec::from_iter(
@@ -27,7 +19,6 @@ fn with_backup_at(
     };
     let settings = [
         ("remote.storage.url", URL),
-        ("testing.cluster.level.max", &level),
         ("log.retention.check.interval.ms", "1000"),
     ];
     world.block_on(async {
@@ -191,32 +182,30 @@ fn a_salvaged_partition_starts_after_the_damage() {
 
 #[test]
 fn only_a_release_that_supports_the_level_verifies_restores_and_recovers() {
-    with_backup_at(
-        ClusterLevel::TESTING,
-        async |world, machine, mut options| {
-            let (old, new) = (LevelRange::RELEASED, LevelRange::WITH_TESTING);
-            let expected = old.check(new.max).expect_err("it is too new").to_string();
-            let store = open_backups(world, &options.store, None, SETTLE)
-                .await
-                .expect("it exists");
-            let verified = store.verify_step(1, VerifyCursor::default(), old).await;
-            assert!(verified.is_err_and(|it| it.to_string().contains(&expected)));
-            let restored = restore(machine, &options, &|_, _| true).await;
-            assert!(matches!(restored, Err(RestoreError::Level(_))));
-            assert_eq!(machine.disk().list(""), Ok(Vec::new()));
+    with_backup(async |world, machine, mut options| {
+        let (old, new) = (LevelRange::up_to(ClusterLevel::FIRST), LevelRange::RELEASED);
+        options.supported = old;
+        let expected = old.check(new.max).expect_err("it is too new").to_string();
+        let store = open_backups(world, &options.store, None, SETTLE)
+            .await
+            .expect("it exists");
+        let verified = store.verify_step(1, VerifyCursor::default(), old).await;
+        assert!(verified.is_err_and(|it| it.to_string().contains(&expected)));
+        let restored = restore(machine, &options, &|_, _| true).await;
+        assert!(matches!(restored, Err(RestoreError::Level(_))));
+        assert_eq!(machine.disk().list(""), Ok(Vec::new()));
 
-            options.supported = new;
-            restore(machine, &options, &|_, _| true)
-                .await
-                .expect("it is supported");
-            let machine = machine.kill();
-            let opened = Survivor::open(machine.handle(), old).await;
-            assert!(opened.is_err_and(|it| it.to_string() == expected));
-            let survivor = Survivor::open(machine.handle(), new)
-                .await
-                .expect("it is supported");
-            let plan = plan_recovery(&[survivor], Vec::new()).expect("it is supported");
-            assert_eq!(plan.metadata.level(), new.max);
-        },
-    );
+        options.supported = new;
+        restore(machine, &options, &|_, _| true)
+            .await
+            .expect("it is supported");
+        let machine = machine.kill();
+        let opened = Survivor::open(machine.handle(), old).await;
+        assert!(opened.is_err_and(|it| it.to_string() == expected));
+        let survivor = Survivor::open(machine.handle(), new)
+            .await
+            .expect("it is supported");
+        let plan = plan_recovery(&[survivor], Vec::new()).expect("it is supported");
+        assert_eq!(plan.metadata.level(), new.max);
+    });
 }

@@ -6,14 +6,14 @@ use bytes::Bytes;
 use highwater_coordinator::groups::{
     Assignment, Coordinator, DescribedConsumer, DescribedMember, GroupType, Listed,
 };
-use highwater_types::{Offset, TopicId};
+use highwater_types::{DeliveryState, Offset, TopicId, TopicIdPartition};
 
 use crate::peer::{
-    ConsumerMember, GroupDetails, GroupMember, GroupReport, GroupsPage, GroupsQuery,
-    OffsetSelection,
+    CompleteCounts, ConsumerMember, GroupDetails, GroupMember, GroupReport, GroupsPage,
+    GroupsQuery, OffsetSelection,
 };
 
-/// A page ends with the group that brings its cost to this limit. Each offset that is visited costs
+/// A page ends with the group that brings its cost to this limit. Each offset or range visited costs
 /// 1, and each group [`GROUP_COST`] plus 1 per [`BYTES_PER_COST`] of its strings. This bounds both
 /// the frame and the time for which coordinators are locked.
 const PAGE_COST_MAX: usize = 16_384;
@@ -24,7 +24,11 @@ const BYTES_PER_COST: usize = 64;
 pub(super) type Look<'a> = dyn FnMut(&Coordinator) + 'a;
 
 /// The page for `query`. `read` is [`highwater_frontend_kafka::KafkaFrontend::read_groups`].
-pub(super) fn page(query: &GroupsQuery, read: &dyn Fn(u32, &mut Look<'_>) -> bool) -> GroupsPage {
+pub(super) fn page(
+    query: &GroupsQuery,
+    read: &dyn Fn(u32, &mut Look<'_>) -> bool,
+) -> (GroupsPage, CompleteCounts) {
+    let mut counts = CompleteCounts::new();
     let (mut groups, mut is_complete, mut next, mut cost) = (Vec::new(), true, None, 0);
     for &partition in &query.partitions {
         let start = match &query.after {
@@ -34,7 +38,7 @@ pub(super) fn page(query: &GroupsQuery, read: &dyn Fn(u32, &mut Look<'_>) -> boo
         };
         is_complete &= read(partition, &mut |coordinator| {
             for listed in coordinator.list_from(start) {
-                let group = report(coordinator, &listed, query.offsets, &mut cost);
+                let group = report(coordinator, &listed, query.offsets, &mut counts, &mut cost);
                 if !group.offsets.is_empty() || !matches!(query.offsets, OffsetSelection::Topic(_))
                 {
                     groups.push(group);
@@ -49,18 +53,23 @@ pub(super) fn page(query: &GroupsQuery, read: &dyn Fn(u32, &mut Look<'_>) -> boo
             break;
         }
     }
-    GroupsPage {
+    let page = GroupsPage {
         groups,
         is_complete,
         next,
-    }
+    };
+    (page, counts)
 }
 
 /// The group `id` with its members; `None` if it does not exist.
-pub(super) fn details(coordinator: &Coordinator, id: &str) -> Option<Box<GroupDetails>> {
+pub(super) fn details(
+    coordinator: &Coordinator,
+    id: &str,
+    counts: &mut CompleteCounts,
+) -> Option<Box<GroupDetails>> {
     let listed = coordinator.list_from(Bound::Included(id)).next();
     let listed = listed.filter(|it| *it.group == *id)?;
-    let group = report(coordinator, &listed, OffsetSelection::All, &mut 0);
+    let group = report(coordinator, &listed, OffsetSelection::All, counts, &mut 0);
     let details = match coordinator.describe(id) {
         Some(it) => GroupDetails {
             group,
@@ -70,7 +79,8 @@ pub(super) fn details(coordinator: &Coordinator, id: &str) -> Option<Box<GroupDe
             members: it.members.iter().map(classic_member).collect(),
         },
         None => {
-            let it = coordinator.describe_consumer(id).ok()?;
+            let it = coordinator.describe_consumer(id);
+            let it = it.or_else(|_| coordinator.describe_share(id)).ok()?;
             GroupDetails {
                 group,
                 assignor: it.assignor.name().to_owned(),
@@ -121,25 +131,46 @@ fn report(
     coordinator: &Coordinator,
     listed: &Listed,
     selection: OffsetSelection,
+    counts: &mut CompleteCounts,
     cost: &mut usize,
 ) -> GroupReport {
     *cost += GROUP_COST + (listed.group.len() + listed.protocol_type.len()) / BYTES_PER_COST;
     let mut offsets: Vec<(_, Vec<_>)> = Vec::new();
-    for (_, partition, committed) in coordinator.offsets(&listed.group) {
+    let committed = coordinator.offsets(&listed.group).map(|(_, index, it)| {
+        // Clients treat a negative offset as no commit.
+        (
+            TopicIdPartition::new(it.topic_id, index),
+            Offset::from_wire(it.offset),
+            None,
+        )
+    });
+    let shared = coordinator.share_states(&listed.group);
+    let shared = shared.map(|(partition, it)| (partition, Some(it.start), Some(&it.ranges)));
+    let mut complete = Vec::new();
+    for (key, offset, ranges) in committed.chain(shared) {
         let is_selected = match selection {
             OffsetSelection::None => break,
-            OffsetSelection::Topic(id) => id == committed.topic_id,
+            OffsetSelection::Topic(id) => id == key.topic,
             OffsetSelection::All => true,
         };
         *cost += 1;
-        // Clients treat a negative offset as no commit.
-        let Some(offset) = Offset::from_wire(committed.offset).filter(|_| is_selected) else {
+        let Some(offset) = offset.filter(|_| is_selected) else {
             continue;
         };
         match offsets.last_mut() {
-            Some((id, of_topic)) if *id == committed.topic_id => of_topic.push((partition, offset)),
-            _ => offsets.push((committed.topic_id, vec![(partition, offset)])),
+            Some((id, of_topic)) if *id == key.topic => of_topic.push((key.partition, offset)),
+            _ => offsets.push((key.topic, vec![(key.partition, offset)])),
         }
+        if let Some(ranges) = ranges {
+            *cost += ranges.len();
+            let ranges = ranges
+                .iter()
+                .filter(|it| it.state == DeliveryState::Complete);
+            complete.push((key, ranges.map(|it| it.end.since(it.start)).sum()));
+        }
+    }
+    if !complete.is_empty() {
+        counts.insert(listed.group.to_string(), complete.into_iter().collect());
     }
     GroupReport {
         id: listed.group.to_string(),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use highwater_coordinator::groups::GroupType;
 use highwater_metadata::acl::Operation;
 use highwater_metadata::{MetadataState, Topic};
 use highwater_types::{BrokerId, Offset, TopicIdPartition};
@@ -32,7 +33,7 @@ pub struct GroupList {
 pub struct GroupSummary {
     /// The group id.
     pub group: String,
-    /// `classic` or `consumer` (KIP-848).
+    /// `classic`, `consumer` (KIP-848) or `share` (KIP-932).
     pub group_type: String,
     /// The state, as in ListGroups.
     pub state: String,
@@ -93,15 +94,15 @@ pub struct Member {
     pub client_id: String,
     /// The address from which the member joined.
     pub host: String,
-    /// The member's `group.protocol`: `classic` or `consumer`.
+    /// The member's protocol: `classic`, `consumer` or `share`.
     pub protocol: &'static str,
     /// The member epoch; `None` in a classic group.
     pub epoch: Option<i32>,
-    /// The current assignment; empty unless the protocol type is `consumer`.
+    /// The current assignment; empty unless the protocol type is `consumer` or `share`.
     pub assignment: Vec<AssignedTopic>,
     /// Whether `assignment` is empty because the group's assignments are too large to show.
     pub is_assignment_omitted: bool,
-    /// The target assignment; `None` in a classic group.
+    /// The target assignment; `None` except in a consumer group.
     pub target_assignment: Option<Vec<AssignedTopic>>,
 }
 
@@ -112,18 +113,19 @@ pub struct GroupOffset {
     pub topic: String,
     /// The partition.
     pub partition: u32,
-    /// The committed offset, if there is one.
+    /// The committed offset, or the start offset of a share group, if there is one.
     pub committed: Option<u64>,
     /// The leader's log start offset.
     pub log_start: Option<u64>,
     /// The leader's high watermark.
     pub high_watermark: Option<u64>,
-    /// The high watermark minus the committed offset, at least 0.
+    /// The high watermark minus the committed offset, at least 0. In a share group, without the
+    /// offsets whose delivery is complete.
     pub lag: Option<u64>,
     /// The age of the first record that a `read_committed` consumer gets from the committed offset;
     /// 0 if it gets none, and `None` if the record has no timestamp or was not read in time.
     pub lag_seconds: Option<f64>,
-    /// The member to which the partition is assigned.
+    /// The member to which the partition is assigned; `None` in a share group.
     pub member_id: Option<String>,
 }
 
@@ -152,7 +154,7 @@ pub struct TopicLag {
 pub(super) fn list(request: &Request<'_>, found: Groups, replicas: &Replicas) -> GroupList {
     let time_ms = request.local.wall_ms();
     let groups = found.groups.into_iter().map(|(coordinator, group)| {
-        let topics = topic_lags(&request.state, &group, replicas, time_ms);
+        let topics = topic_lags(request, &group, replicas, time_ms);
         let lag = total(&topics);
         GroupSummary {
             group: group.id,
@@ -176,7 +178,7 @@ pub(super) fn list(request: &Request<'_>, found: Groups, replicas: &Replicas) ->
 pub(super) fn lags(request: &Request<'_>, found: Groups, replicas: &Replicas) -> Vec<GroupLag> {
     let time_ms = request.local.wall_ms();
     let groups = found.groups.into_iter().map(|(_, group)| {
-        let topics = topic_lags(&request.state, &group, replicas, time_ms);
+        let topics = topic_lags(request, &group, replicas, time_ms);
         let topics = topics.into_iter().map(|(topic, lag)| TopicLag {
             topic: topic.name.to_string(),
             lag: lag.records,
@@ -210,17 +212,22 @@ pub(super) fn members(
             None if details.group.protocol_type == CONSUMER => parser.parse(&member.assignment),
             None => Some(Vec::new()),
         };
-        let is_classic = consumer.is_none_or(|it| it.is_classic);
+        let protocol = match consumer {
+            _ if is_share(&details.group) => GroupType::Share,
+            Some(it) if !it.is_classic => GroupType::Consumer,
+            _ => GroupType::Classic,
+        };
         Member {
             member_id: member.id.clone(),
             instance_id: member.instance_id.clone(),
             client_id: member.client_id.clone(),
             host: member.host.clone(),
-            protocol: if is_classic { "classic" } else { "consumer" },
+            protocol: protocol.name(),
             epoch: consumer.map(|it| it.epoch),
             is_assignment_omitted: assignment.is_none(),
             assignment: visible(assignment.unwrap_or_default()),
             target_assignment: consumer
+                .filter(|_| protocol != GroupType::Share)
                 .map(|it| visible(assignment::with_names(state, &it.target))),
         }
     });
@@ -254,7 +261,7 @@ pub(super) fn describe(
     }
     for (topic, index, member) in assigned(state, &members) {
         let row = rows.entry((&topic.name, index));
-        row.or_insert((topic, None, None)).2 = Some(member);
+        row.or_insert((topic, None, None)).2 = Some(member).filter(|_| !is_share(&group));
     }
     let offsets = rows
         .into_iter()
@@ -263,8 +270,13 @@ pub(super) fn describe(
                 .partitions
                 .get(index as usize)
                 .and_then(|it| it.leader);
-            let leader = replicas.led(leader, TopicIdPartition::new(topic.id, index));
-            let lag = committed.map_or_else(Lag::default, |it| Lag::at(leader, it, time_ms));
+            let key = TopicIdPartition::new(topic.id, index);
+            let (leader, complete) = (
+                replicas.led(leader, key),
+                request.complete_count(&group.id, key),
+            );
+            let lag =
+                committed.map_or_else(Lag::default, |it| Lag::at(leader, it, complete, time_ms));
             GroupOffset {
                 topic: name.to_string(),
                 partition: index,
@@ -276,7 +288,7 @@ pub(super) fn describe(
                 member_id: member.map(|it| it.member_id.clone()),
             }
         });
-    let lag = total(&topic_lags(state, &group, replicas, time_ms));
+    let lag = total(&topic_lags(request, &group, replicas, time_ms));
     Group {
         time_ms,
         offsets: offsets.collect(),
@@ -322,14 +334,26 @@ fn assigned<'a>(
     all
 }
 
+fn is_share(group: &GroupReport) -> bool {
+    group.group_type == GroupType::Share.name()
+}
+
+/// Ordered by topic name.
 fn topic_lags<'a>(
-    state: &'a MetadataState,
+    request: &'a Request<'_>,
     group: &GroupReport,
     replicas: &Replicas,
     now_ms: i64,
 ) -> Vec<(&'a Topic, Lag)> {
-    let lag = |(topic, offsets)| (topic, Lag::in_topic(topic, offsets, replicas, now_ms));
-    committed(state, group).map(lag).collect()
+    let lag = |(topic, offsets)| {
+        (
+            topic,
+            Lag::in_topic(request, &group.id, topic, offsets, replicas, now_ms),
+        )
+    };
+    let mut lags: Vec<_> = committed(&request.state, group).map(lag).collect();
+    lags.sort_by(|a, b| a.0.name.cmp(&b.0.name));
+    lags
 }
 
 fn total(topics: &[(&Topic, Lag)]) -> Lag {

@@ -3,13 +3,13 @@
 use highwater_metadata::{MetadataState, Topic};
 use highwater_types::{Offset, TopicIdPartition};
 
-use super::request::{Queries, Replicas};
+use super::request::{Queries, Replicas, Request};
 use crate::peer::{GroupReport, ReplicaReport};
 
 /// The lag in one or more partitions. A value is `None` if it is unknown for any of them.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Lag {
-    /// The sum of high watermark minus committed offset.
+    /// The sum of [`record_count`].
     pub records: Option<u64>,
     /// The age of the oldest first uncommitted record, in seconds.
     pub seconds: Option<f64>,
@@ -17,7 +17,12 @@ pub(super) struct Lag {
 
 impl Lag {
     /// The lag at the offset `committed` of the partition that `leader` reports on.
-    pub fn at(leader: Option<&ReplicaReport>, committed: Offset, now_ms: i64) -> Self {
+    pub fn at(
+        leader: Option<&ReplicaReport>,
+        committed: Offset,
+        complete_count: Option<u64>,
+        now_ms: i64,
+    ) -> Self {
         let Some(leader) = leader else {
             return Self::default();
         };
@@ -30,13 +35,15 @@ impl Lag {
             Some(timestamp) => Some(now_ms.saturating_sub(timestamp).max(0)),
         });
         Self {
-            records: Some(leader.high_watermark.since(committed)),
+            records: Some(record_count(leader, committed, complete_count)),
             seconds: age_ms.map(|ms| ms as f64 / 1e3),
         }
     }
 
-    /// The lag of a group that has committed `offsets` in `topic`.
+    /// The lag of `group`, which has committed `offsets` in `topic`.
     pub fn in_topic(
+        request: &Request<'_>,
+        group: &str,
         topic: &Topic,
         offsets: &[(u32, Offset)],
         replicas: &Replicas,
@@ -47,9 +54,11 @@ impl Lag {
                 .partitions
                 .get(index as usize)
                 .and_then(|it| it.leader);
+            let key = TopicIdPartition::new(topic.id, index);
             Self::at(
-                replicas.led(leader, TopicIdPartition::new(topic.id, index)),
+                replicas.led(leader, key),
                 committed,
+                request.complete_count(group, key),
                 now_ms,
             )
         });
@@ -65,6 +74,22 @@ impl Lag {
             records: records.map(|(a, b)| a.saturating_add(b)),
             seconds: seconds.map(|(a, b)| a.max(b)),
         }
+    }
+}
+
+/// The high watermark minus `committed`. A share group has a `complete_count`, and its lag excludes
+/// those offsets and the deleted ones. If there are both, the result is an upper bound.
+pub(super) fn record_count(
+    leader: &ReplicaReport,
+    committed: Offset,
+    complete_count: Option<u64>,
+) -> u64 {
+    let since = |offset| leader.high_watermark.since(offset);
+    match complete_count {
+        Some(count) => since(committed)
+            .saturating_sub(count)
+            .min(since(leader.log_start)),
+        None => since(committed),
     }
 }
 

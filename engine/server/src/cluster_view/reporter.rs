@@ -21,8 +21,9 @@ use super::history::History;
 use super::timestamp_cache::{LogVersion, Search, TimestampCache};
 use crate::metrics::{ProtocolTraffic, Traffic};
 use crate::peer::{
-    BridgeReport, DescribeBridges, DescribeGroup, DescribeHistory, DescribeReplicas,
-    DescribeStatus, GroupsQuery, ReplicaQuery, ReplicaReport, StatusReport, TrafficReport,
+    BridgeReport, CompleteCounts, DescribeBridges, DescribeGroup, DescribeGroupV2, DescribeHistory,
+    DescribeReplicas, DescribeStatus, GroupsPage, GroupsQuery, GroupsQueryV2, ReplicaQuery,
+    ReplicaReport, StatusReport, TrafficReport,
 };
 
 /// How many partitions a call visits before it yields to the other tasks of its thread.
@@ -61,16 +62,22 @@ impl Reporter {
         })
     }
 
-    fn group(&self, id: &str) -> Response<DescribeGroup> {
-        let mut details = None;
+    fn groups(&self, query: &GroupsQuery) -> (GroupsPage, CompleteCounts) {
+        group_pages::page(query, &|partition, look| {
+            self.kafka.read_groups(partition, look)
+        })
+    }
+
+    fn group(&self, id: &str) -> Response<DescribeGroupV2> {
+        let (mut details, mut counts) = (None, CompleteCounts::new());
         let is_read = self.kafka.group_partition(id).is_some_and(|coordinator| {
             self.kafka.read_groups(coordinator.partition, &mut |it| {
-                details = group_pages::details(it, id)
+                details = group_pages::details(it, id, &mut counts)
             })
         });
         let why = "the group's coordinator is loading or has moved";
         is_read
-            .then_some(details)
+            .then_some((details, counts))
             .ok_or_else(|| PeerRejection::unavailable(why))
     }
 
@@ -234,12 +241,17 @@ impl Frontend for Reporter {
         });
         handlers.add(&self, async |this, _, query: GroupsQuery| {
             yield_now().await;
-            let read = |partition, look: &mut group_pages::Look<'_>| {
-                this.kafka.read_groups(partition, look)
-            };
-            Ok(group_pages::page(&query, &read))
+            Ok(this.groups(&query).0)
+        });
+        handlers.add(&self, async |this, _, GroupsQueryV2(query)| {
+            yield_now().await;
+            Ok(this.groups(&query))
         });
         handlers.add(&self, async |this, _, DescribeGroup(id)| {
+            yield_now().await;
+            Ok(this.group(&id)?.0)
+        });
+        handlers.add(&self, async |this, _, DescribeGroupV2(id)| {
             yield_now().await;
             this.group(&id)
         });

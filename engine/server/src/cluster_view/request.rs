@@ -15,8 +15,9 @@ use highwater_types::{BrokerId, Offset, TopicIdPartition};
 use super::ViewError;
 use super::local::LocalBroker;
 use crate::peer::{
-    DescribeGroup, DescribeReplicas, DescribeStatus, GroupDetails, GroupReport, GroupsQuery,
-    OffsetSelection, ReplicaQuery, ReplicaReport, StatusReport,
+    CompleteCounts, DescribeGroup, DescribeGroupV2, DescribeReplicas, DescribeStatus, GroupDetails,
+    GroupReport, GroupsQuery, GroupsQueryV2, OffsetSelection, ReplicaQuery, ReplicaReport,
+    StatusReport,
 };
 
 /// A call for replicas ends once it has this many partitions and committed offsets.
@@ -74,6 +75,8 @@ pub(super) struct Request<'a> {
     started: Duration,
     /// Brokers that failed a call are not called again, so each delays the request only once.
     failed: RefCell<BTreeSet<BrokerId>>,
+    /// Of the share groups that the coordinators have reported so far.
+    complete_counts: RefCell<CompleteCounts>,
 }
 
 impl<'a> Request<'a> {
@@ -84,6 +87,7 @@ impl<'a> Request<'a> {
             is_stale: local.lease_expired(),
             started: local.mono(),
             failed: RefCell::default(),
+            complete_counts: RefCell::default(),
         }
     }
 
@@ -151,10 +155,20 @@ impl<'a> Request<'a> {
         let partition = self.state.partition_by_id(partition);
         let leader = partition.and_then(|it| it.leader);
         let leader = leader.ok_or(ViewError::CoordinatorUnavailable)?;
-        match self.call(leader, DescribeGroup(id.to_owned())).await {
+        let call = DescribeGroup(id.to_owned());
+        match self
+            .call_coordinator(leader, call, |it| DescribeGroupV2(it.0))
+            .await
+        {
             Some(details) => Ok((leader, details.ok_or(ViewError::NotFound)?)),
             _ => Err(ViewError::CoordinatorUnavailable),
         }
+    }
+
+    /// See [`CompleteCounts`]; `None` unless `group` was reported as a share group.
+    pub fn complete_count(&self, group: &str, partition: TopicIdPartition) -> Option<u64> {
+        let counts = self.complete_counts.borrow();
+        counts.get(group)?.get(&partition).copied()
     }
 
     /// Requests the pages of `query` from `leader`, one after the other, until the request is
@@ -167,7 +181,10 @@ impl<'a> Request<'a> {
     ) -> Groups {
         let (mut groups, mut has_gaps, mut is_at_end) = (Vec::new(), false, false);
         while let Some(leader) = leader.filter(|_| !is_at_end && self.elapsed() < limit) {
-            let Some(page) = self.call(leader, query.clone()).await else {
+            let Some(page) = self
+                .call_coordinator(leader, query.clone(), GroupsQueryV2)
+                .await
+            else {
                 break;
             };
             groups.extend(page.groups.into_iter().map(|group| (leader, group)));
@@ -179,6 +196,25 @@ impl<'a> Request<'a> {
             groups,
             is_complete: is_at_end && !has_gaps,
         }
+    }
+
+    /// Sends `call`, in version 2 if the cluster level allows it.
+    async fn call_coordinator<V1, V2>(
+        &self,
+        to: BrokerId,
+        call: V1,
+        to_version_2: fn(V1) -> V2,
+    ) -> Option<V1::Response>
+    where
+        V1: PeerRequest,
+        V2: PeerRequest<Response = (V1::Response, CompleteCounts)>,
+    {
+        if !self.local.has_share_groups() {
+            return self.call(to, call).await;
+        }
+        let (response, counts) = self.call(to, to_version_2(call)).await?;
+        self.complete_counts.borrow_mut().extend(counts);
+        Some(response)
     }
 
     /// Makes all `calls` concurrently.

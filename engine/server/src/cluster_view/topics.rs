@@ -7,6 +7,7 @@ use highwater_metadata::{PartitionState, Topic};
 use highwater_types::TopicIdPartition;
 use serde::Serialize;
 
+use super::lag;
 use super::request::{Groups, Queries, Replicas, Request};
 use super::rights::Rights;
 use crate::health::PartitionFacts;
@@ -135,9 +136,9 @@ pub struct ReplicaInfo {
 pub struct GroupPosition {
     /// The group id.
     pub group: String,
-    /// The committed offset.
+    /// The committed offset, or the start offset of a share group.
     pub committed: u64,
-    /// The high watermark minus the committed offset, at least 0.
+    /// See [`super::GroupOffset::lag`].
     pub lag: Option<u64>,
 }
 
@@ -227,10 +228,13 @@ pub(super) fn describe(
     for group in groups.reports().filter(|it| rights.describes_group(&it.id)) {
         for &(index, committed) in group.offsets.iter().flat_map(|(_, offsets)| offsets) {
             if let Some(partition) = partitions.get_mut(index as usize) {
+                let key = TopicIdPartition::new(topic.id, index);
+                let leader = replicas.led(topic.partitions[index as usize].leader, key);
+                let complete_count = request.complete_count(&group.id, key);
                 partition.groups.push(GroupPosition {
                     group: group.id.clone(),
                     committed: committed.0,
-                    lag: (partition.high_watermark).map(|it| it.saturating_sub(committed.0)),
+                    lag: leader.map(|it| lag::record_count(it, committed, complete_count)),
                 });
             }
         }

@@ -261,7 +261,17 @@ metrics! {
         "The size of that backup, including the chunks that it shares. Controller only.";
 
     Groups: Gauge "groups" [state group_type]
-        "Groups that this broker coordinates. The type is `classic` or `consumer` (KIP-848).";
+        "Groups that this broker coordinates. The type is `classic`, `consumer` (KIP-848) or `share` (KIP-932).";
+    ShareGroupSessions: Gauge "share_group_sessions" []
+        "Share sessions on this broker.";
+    ShareGroupPartitions: Gauge "share_group_partitions" []
+        "Share partitions that this broker has loaded as their leader.";
+    ShareGroupAcknowledged: Counter "share_group_acknowledged_records_total" [type]
+        "Records that members of share groups acknowledged with `accept`, `release`, `reject` or `renew`.";
+    ShareGroupLockTimeouts: Counter "share_group_lock_timeouts_total" []
+        "Records whose acquisition lock expired.";
+    ShareGroupDeliveryLimit: Counter "share_group_delivery_limit_records_total" []
+        "Records that were archived because they reached the delivery count limit.";
     TransactionalIds: Gauge "transactional_ids" []
         "Transactional ids that this broker coordinates.";
     TransactionsOpen: Gauge "transactions_open" []
@@ -272,7 +282,7 @@ metrics! {
         "Transactions that were `committed`, `aborted` or `timed_out`.";
 
     GroupLag: Gauge "group_lag_records" [group topic]
-        "Records between the group's committed offsets and the high watermarks. Absent while a leader does not respond.";
+        "Records between the group's committed offsets and the high watermarks; for a share group, those that remain to be processed. Absent while a leader does not respond.";
     GroupLagSeconds: Gauge "group_lag_seconds" [group topic]
         "The age of the oldest of those records, by its timestamp.";
     GroupMembers: Gauge "group_members" [group]

@@ -66,6 +66,7 @@ impl Collector {
             scrape.add(M::Throttled, &[&key.name()], time.as_secs_f64());
         }
         coordinators::add_groups(scrape, kafka.group_samples(), lags, settings);
+        coordinators::add_share_groups(scrape, &kafka.share_totals());
         let now_ms = broker.runtime().wall_ms();
         coordinators::add_transactions(scrape, &kafka.transaction_totals(), now_ms);
         let catalog = broker.catalog();

@@ -1,7 +1,7 @@
-//! The metrics of the groups and transactions that this broker coordinates.
+//! The metrics of the groups and transactions that this broker coordinates, and of its share partitions.
 
 use highwater_coordinator::groups::{GroupSample, GroupState, GroupType, RebalanceReason};
-use highwater_frontend_kafka::TransactionTotals;
+use highwater_frontend_kafka::{ShareTotals, TransactionTotals};
 use highwater_metadata::settings::{MetricsDetail, MetricsSettings};
 
 use super::scrape::SeriesLimit;
@@ -12,14 +12,18 @@ use crate::cluster_view::GroupLag;
 const GROUP_ID_BYTES_MAX: usize = 255;
 
 /// The states that a group of each type can be in.
-const STATES: [(GroupType, [GroupState; 4]); 2] = {
+const STATES: [(GroupType, &[GroupState]); 3] = {
     use GroupState::*;
     [
         (
             GroupType::Classic,
-            [Empty, PreparingRebalance, CompletingRebalance, Stable],
+            &[Empty, PreparingRebalance, CompletingRebalance, Stable],
         ),
-        (GroupType::Consumer, [Empty, Assigning, Reconciling, Stable]),
+        (
+            GroupType::Consumer,
+            &[Empty, Assigning, Reconciling, Stable],
+        ),
+        (GroupType::Share, &[Empty, Stable]),
     ]
 };
 
@@ -31,7 +35,7 @@ pub(super) fn add_groups(
     settings: MetricsSettings,
 ) {
     for (group_type, states) in STATES {
-        for state in states {
+        for &state in states {
             let of_type = groups.iter().filter(|it| it.group_type == group_type);
             let count = of_type.filter(|it| it.state == state).count();
             scrape.count(
@@ -86,6 +90,25 @@ fn add_group(
         }
     }
     unknown
+}
+
+pub(super) fn add_share_groups(scrape: &mut Scrape, totals: &ShareTotals) {
+    scrape.count(M::ShareGroupSessions, &[], totals.sessions);
+    scrape.count(M::ShareGroupPartitions, &[], totals.partitions);
+    for (kind, count) in [
+        ("accept", totals.accepted),
+        ("release", totals.released),
+        ("reject", totals.rejected),
+        ("renew", totals.renewed),
+    ] {
+        scrape.count(M::ShareGroupAcknowledged, &[&kind], count);
+    }
+    scrape.count(M::ShareGroupLockTimeouts, &[], totals.lock_timeouts);
+    scrape.count(
+        M::ShareGroupDeliveryLimit,
+        &[],
+        totals.delivery_limit_reached,
+    );
 }
 
 pub(super) fn add_transactions(scrape: &mut Scrape, totals: &TransactionTotals, now_ms: i64) {

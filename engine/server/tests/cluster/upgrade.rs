@@ -1,24 +1,26 @@
 //! The cluster level: its initial value, finalizing, what it gates, and nodes that do not support it.
 
 use highwater_frontend_kafka::peer::Forward;
+use highwater_metadata::ConfigsChange;
 use highwater_protocol_admin::DescribeUpgrade;
 use highwater_protocol_kafka::message::api::LEVEL_FEATURE;
 use highwater_protocol_kafka::message::messages::update_features_request::FeatureUpdateKey;
 use highwater_protocol_kafka::message::messages::{
-    ApiVersionsRequest, ApiVersionsResponse, UpdateFeaturesRequest, UpdateFeaturesResponse,
+    ApiVersionsRequest, ApiVersionsResponse, ShareGroupDescribeRequest, UpdateFeaturesRequest,
+    UpdateFeaturesResponse,
 };
 use highwater_protocol_peer::{PeerRejection, Registration};
 use highwater_server::Server;
 use highwater_server::metrics::Metric;
-use highwater_types::{ClusterLevel, LevelRange, Release, UpgradeBlocker};
+use highwater_types::{ClusterLevel, LevelRange, Principal, Release, UpgradeBlocker};
 
 use super::rebalance::call_broker;
 use super::*;
 use crate::metrics::scrape;
 
 /// The highest levels of two releases.
-const OLD: ClusterLevel = ClusterLevel::LATEST;
-const NEW: ClusterLevel = ClusterLevel::TESTING;
+const OLD: ClusterLevel = ClusterLevel::FIRST;
+const NEW: ClusterLevel = ClusterLevel::SHARE_GROUPS;
 
 const INVALID_UPDATE_VERSION: i16 = 95;
 
@@ -104,6 +106,17 @@ async fn expect_level(broker: &TestBroker, level: ClusterLevel) {
         .iter()
         .find(|it| it.api_key == ApiKey::UpdateFeatures as i16);
     assert_eq!(api.unwrap().max_version, if level == NEW { 2 } else { 1 });
+    let keys = response.api_keys.iter().map(|it| it.api_key);
+    let share_apis = Vec::from_iter(keys.filter(|it| matches!(it, 76..=79 | 83..=87 | 90..=92)));
+    let share = response
+        .finalized_features
+        .iter()
+        .find(|it| &*it.name == "share.version");
+    let expected = match level {
+        NEW => (vec![76, 77, 78, 79, 90, 91, 92], Some(1)),
+        _ => (vec![], None),
+    };
+    assert_eq!((share_apis, share.map(|it| it.max_version_level)), expected);
     assert_eq!(
         scrape(broker.server()).await.get(Metric::Level, &[]),
         u64::from(level.0)
@@ -193,7 +206,7 @@ fn an_old_or_fenced_broker_blocks_finalizing() {
         };
         expect_blocked(UpgradeBlocker::Unsupported(
             BrokerId(3),
-            LevelRange::RELEASED,
+            LevelRange::up_to(OLD),
         ))
         .await;
         let upgraded =
@@ -235,19 +248,38 @@ fn a_new_setting_is_rejected_until_the_upgrade_is_finalized() {
     let world = TestRuntime::new(6);
     world.block_on(async {
         let broker = start(&world, &[NEW], Some(OLD)).await.remove(0);
-        let topic = CreatableTopic::default()
-            .with_name(name("t"))
-            .with_num_partitions(1)
-            .with_replication_factor(1)
-            .with_configs(vec![min_config("7").with_name("testing.label".into())]);
-        let mut client = connect(&broker).await;
-        let request = CreateTopicsRequest::default().with_topics(vec![topic.clone()]);
-        client.send(ApiKey::CreateTopics, 7, &request).await;
-        let response: CreateTopicsResponse = client.receive(ApiKey::CreateTopics, 7).await;
-        let why = response.topics[0].error_message.as_deref().unwrap();
+        let configs = [(
+            "share.auto.offset.reset".to_owned(),
+            Some("earliest".to_owned()),
+        )];
+        let (metadata, by) = (broker.metadata(), Principal::anonymous());
+        let alter =
+            || metadata.alter_group_configs("g", ConfigsChange::Replace(&configs), &by, false);
+        let why = alter().await.map(drop).unwrap_err().to_string();
         assert!(why.contains("highwater cluster upgrade finalize"), "{why}");
         finalize(&broker).await;
-        create(&mut client, topic).await;
+        alter().await.unwrap();
+    });
+}
+
+#[test]
+fn share_groups_are_enabled_only_by_finalizing() {
+    let world = TestRuntime::new(13);
+    world.block_on(async {
+        let broker = start(&world, &[NEW], Some(OLD)).await.remove(0);
+        for is_enabled in [false, true] {
+            for version in 0..=2 {
+                let mut request = update_to(ClusterLevel(version));
+                request.feature_updates[0].feature = "share.version".into();
+                let (code, why) = update(&broker, 1, request).await;
+                assert_eq!(code == 0, version == u8::from(is_enabled), "{why}");
+            }
+            let (mut client, request) =
+                (connect(&broker).await, ShareGroupDescribeRequest::default());
+            client.send(ApiKey::ShareGroupDescribe, 1, &request).await;
+            assert_eq!(client.frame().await.is_some(), is_enabled);
+            finalize(&broker).await;
+        }
     });
 }
 
@@ -319,15 +351,22 @@ fn an_old_release_cannot_register() {
             endpoints: known.endpoints.clone(),
             address: known.address.clone(),
             rack: None,
-            release: Release::current(LevelRange::RELEASED),
+            release: Release::current(LevelRange::up_to(OLD)),
             clean: true,
             is_unverified: false,
             after: Vec::new(),
         };
-        assert_eq!(
-            call_broker(&brokers[0], request).await,
-            Err(PeerRejection::UnsupportedLevel(NEW))
-        );
+        let mut testing = request.clone();
+        testing.release = Release {
+            version: "0.1.0+testing".to_owned(),
+            levels: LevelRange::up_to(NEW),
+        };
+        for request in [request, testing] {
+            assert_eq!(
+                call_broker(&brokers[0], request).await,
+                Err(PeerRejection::UnsupportedLevel(NEW))
+            );
+        }
     });
 }
 

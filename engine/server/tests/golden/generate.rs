@@ -33,6 +33,7 @@ pub(super) fn files() -> Files {
         write_topics(&broker, &mut client).await;
         let connected = use_mqtt(&broker).await;
         join_groups(&broker, &mut client).await;
+        use_share_group(&broker).await;
         let mut producer = Producer::with_timeout(&machine, &broker.kafka_address(), 900_000).await;
         for (value, offset, commit) in [("committed", 1, true), ("aborted", 2, false)] {
             begin_transaction(&mut producer, value, offset).await;
@@ -170,6 +171,21 @@ async fn join_groups(broker: &TestBroker, client: &mut KafkaClient) {
             .error_code,
         0
     );
+}
+
+/// Leaves the start offset 3, and released records on both sides of complete ones.
+async fn use_share_group(broker: &TestBroker) {
+    let client = KafkaClient::connect(broker.machine(), &broker.kafka_address()).await;
+    let mut member = ShareConsumer::from_earliest(client, "share", "m", "packed").await;
+    assert_eq!(member.take().await.values.len(), 20);
+    let acks = [
+        (0, 2, ACCEPT),
+        (3, 4, RELEASE),
+        (5, 9, REJECT),
+        (10, 17, ACCEPT),
+        (18, 19, RELEASE),
+    ];
+    assert_eq!(member.acknowledge(&acks).await, 0);
 }
 
 async fn begin_transaction(producer: &mut Producer, value: &str, offset: i64) {

@@ -145,6 +145,21 @@ async fn metadata_and_records(
             offset
         );
     }
+    if level >= ClusterLevel::SHARE_GROUPS {
+        assert_eq!(
+            state.group_configs("share")["share.auto.offset.reset"],
+            "earliest"
+        );
+        share_state(broker).await;
+    }
+}
+
+async fn share_state(broker: &TestBroker) {
+    let client = KafkaClient::connect(broker.machine(), &broker.kafka_address()).await;
+    let mut member = ShareConsumer::new(client, "share", "m", "packed").await;
+    let mut acquired = member.take().await.acquired;
+    acquired.extend(member.fetch(500).await.acquired);
+    assert_eq!(acquired, [(3, 4, 2), (18, 19, 2)]);
 }
 
 async fn read(client: &mut KafkaClient, topic: &str) -> Vec<WireRecord> {

@@ -14,6 +14,7 @@ use super::transactions::Producer;
 use super::*;
 use crate::support::TestBroker;
 use crate::support::consumer::assignment;
+use crate::support::share::{ACCEPT, REJECT, RELEASE, ShareConsumer};
 
 /// A broker with the topic `t`.
 struct Lagging {
@@ -190,6 +191,64 @@ fn a_group_shows_its_members_and_their_partitions_without_commits() {
             let group = it.view.group(&it.who, &id).await.unwrap();
             assert!(group.members[0].assignment.is_empty(), "{id}");
         }
+    });
+}
+
+#[test]
+fn the_lag_of_a_share_group_excludes_processed_and_deleted_records() {
+    let world = TestRuntime::new(8);
+    world.block_on(async {
+        let mut it = Lagging::start(&world).await;
+        let client = KafkaClient::connect(&world, &it.address).await;
+        let mut consumer = ShareConsumer::new(client, "g", "m", "t").await;
+        consumer.join().await;
+        assert!(consumer.fetch(500).await.acquired.is_empty());
+        it.produce(&[("a", it.ago(300)); 2]).await;
+        it.produce(&[("b", it.ago(200)); 8]).await;
+        consumer.take().await;
+        assert_eq!(it.lag().await, (Some(10), Some(300)), "acquired");
+        let acks = [
+            (0, 1, ACCEPT),
+            (2, 3, RELEASE),
+            (4, 4, REJECT),
+            (6, 7, ACCEPT),
+        ];
+        assert_eq!(consumer.acknowledge(&acks).await, 0);
+        assert_eq!(it.lag().await, (Some(5), Some(200)));
+
+        let group = it.group().await;
+        let (member, row) = (&group.members[0], &group.offsets[0]);
+        assert_eq!((&*group.group_type, member.protocol), ("share", "share"));
+        assert_eq!(member.assignment[0].partitions, [0]);
+        assert_eq!(
+            (row.committed, row.lag, &row.member_id),
+            (Some(2), Some(5), &None)
+        );
+        assert_eq!(it.view.groups(&it.who).await.groups[0].lag, Some(5));
+        let topic = it.view.topic(&it.who, "t").await.unwrap();
+        assert_eq!(topic.partitions[0].groups[0].lag, Some(5));
+        let scraped = crate::metrics::scrape(it.broker.server()).await;
+        for (metric, labels, value) in [
+            (Metric::Groups, &["Stable", "share"][..], 1),
+            (Metric::GroupMembers, &["g"], 1),
+            (Metric::GroupLag, &["g", "t"], 5),
+            (Metric::GroupLagSeconds, &["g", "t"], 200),
+            (Metric::ShareGroupSessions, &[], 1),
+            (Metric::ShareGroupPartitions, &[], 1),
+            (Metric::ShareGroupAcknowledged, &["accept"], 4),
+            (Metric::ShareGroupAcknowledged, &["release"], 2),
+            (Metric::ShareGroupAcknowledged, &["reject"], 1),
+        ] {
+            assert_eq!(scraped.get(metric, labels), value, "{metric:?}{labels:?}");
+        }
+
+        world.sleep(Duration::from_secs(35)).await;
+        let scraped = crate::metrics::scrape(it.broker.server()).await;
+        assert_eq!(scraped.get(Metric::ShareGroupLockTimeouts, &[]), 3);
+        let partition = it.broker.partition_by_name("t", 0).unwrap();
+        let deleted = partition.delete_records(Some(Offset(9)), Duration::from_secs(1));
+        deleted.await.unwrap();
+        assert_eq!(it.lag().await.0, Some(1));
     });
 }
 

@@ -2,6 +2,8 @@
 
 pub mod consumer;
 pub mod quotas;
+pub mod share;
+pub mod share_admin;
 
 use std::sync::Arc;
 

@@ -22,6 +22,7 @@ use crate::workload::{Phase, Workload, is_retriable};
 /// Resource types.
 pub(crate) const TOPIC: i8 = 2;
 pub(crate) const BROKER: i8 = 4;
+pub(crate) const GROUP: i8 = 32;
 
 /// Changes `min.insync.replicas` until the faults end, then restores it.
 ///

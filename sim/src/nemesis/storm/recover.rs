@@ -168,7 +168,7 @@ async fn command(
     with: Option<Vec<Inventory>>,
     crashing: Option<&Node>,
 ) -> Result<Plan, RecoveryError> {
-    let local = vec![Survivor::open(runtime.clone(), LevelRange::WITH_TESTING).await?];
+    let local = vec![Survivor::open(runtime.clone(), LevelRange::RELEASED).await?];
     let plan = plan_recovery(&local, with.clone().unwrap_or_default())?;
     if let Some(node) = crashing {
         node.disk()

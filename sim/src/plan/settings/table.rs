@@ -159,6 +159,22 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
          remote.storage.s3.secret.access.key",
         Not("the simulated object store has no endpoint and no credentials"),
     ),
+    (
+        "group.share.assignment.interval.ms group.share.delivery.count.limit
+         group.share.heartbeat.interval.ms group.share.partition.max.record.locks
+         group.share.record.lock.duration.ms group.share.session.timeout.ms",
+        Planned,
+    ),
+    (
+        "group.share.max.share.sessions group.share.max.size
+         group.share.max.assignment.interval.ms group.share.min.assignment.interval.ms
+         group.share.max.delivery.count.limit group.share.min.delivery.count.limit
+         group.share.max.heartbeat.interval.ms group.share.min.heartbeat.interval.ms
+         group.share.max.partition.max.record.locks group.share.min.partition.max.record.locks
+         group.share.max.record.lock.duration.ms group.share.min.record.lock.duration.ms
+         group.share.max.session.timeout.ms group.share.min.session.timeout.ms",
+        REJECTS,
+    ),
     ("initial.cluster.level", Planned),
     ("audit.topic.enable", Planned),
     (
@@ -209,17 +225,20 @@ pub const TOPIC_SETTINGS: &[SettingsRow] = &[
     (
         "cleanup.policy delete.retention.ms durability min.cleanable.dirty.ratio
          min.compaction.lag.ms min.insync.replicas retention.bytes retention.ms
-         retention.budget.enable unclean.leader.election.enable",
+         retention.budget.enable unclean.leader.election.enable
+         share.auto.offset.reset share.isolation.level",
         Planned,
     ),
     (
         "inflated.batch.bytes.max max.message.bytes message.timestamp.after.max.ms
-         message.timestamp.before.max.ms",
+         message.timestamp.before.max.ms share.renew.acknowledge.enable",
         REJECTS,
     ),
     (
         "consumer.heartbeat.interval.ms consumer.session.timeout.ms local.retention.bytes
-         local.retention.ms",
+         local.retention.ms share.assignment.interval.ms share.delivery.count.limit
+         share.heartbeat.interval.ms share.partition.max.record.locks
+         share.record.lock.duration.ms share.session.timeout.ms",
         Not("the broker's default is drawn instead"),
     ),
 ];

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use highwater_metadata::acl::Permission;
 use highwater_protocol_admin::GRACE_PERIOD_TAG;
+use highwater_protocol_kafka::message::protocol::Request;
 use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
@@ -18,7 +19,6 @@ use kafka_protocol::messages::{
     DeleteAclsRequest, DescribeAclsRequest, DescribeClientQuotasRequest,
     DescribeUserScramCredentialsRequest, MetadataRequest,
 };
-use kafka_protocol::protocol::Request;
 use rand_chacha::rand_core::RngCore;
 
 use super::acls::{ACLS, FIRST_CHANGING};

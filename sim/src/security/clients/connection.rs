@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use highwater_protocol_kafka::message::protocol::Request;
 use highwater_sasl::Mechanism;
 use highwater_testbed::{ClientError, KafkaConnection};
 use kafka_protocol::messages::fetch_response::PartitionData;
@@ -11,7 +12,6 @@ use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProdu
 use kafka_protocol::messages::{
     FetchRequest, FetchResponse, ProduceRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
 };
-use kafka_protocol::protocol::Request;
 use kafka_protocol::records::Compression;
 
 use super::login::{BoundPassword, Login, Recording};

@@ -11,7 +11,7 @@ use kafka_protocol::messages::{
 };
 
 use super::{Inspected, Inspector, NAME, only};
-use crate::upgrade::{NEW, OLD};
+use crate::upgrade::NEW;
 use crate::workload::wire::{text, topic};
 
 const INVALID_REQUEST: i16 = 42;
@@ -44,12 +44,8 @@ impl Inspector {
                 )
             };
             // The broker's level may have risen during the request.
-            let highest = if self.workload.plan.upgrades() {
-                NEW
-            } else {
-                OLD
-            };
-            let levels = [before.unwrap_or(OLD), level().unwrap_or(highest)];
+            let lowest = self.workload.plan.initial_level();
+            let levels = [before.unwrap_or(lowest), level().unwrap_or(NEW)];
             let level = levels[usize::from(listed != served(levels[0]))];
             let what = "ApiVersions, keys and newest versions";
             self.expect_equal(what, listed, served(level));

@@ -57,17 +57,19 @@ class Matrix:
         for group in self.groups[::2]:
             self.world.require("OffsetCommit", 8, **self.world.commit(group, MIXED[::2]))
 
-    def ask(self, api, versions, body, note="", reduce=str, restore=None):
+    def ask(self, api, versions, body, note="", reduce=str, restore=None, prepare=None):
         """Records the outcome for each user and version. `body` is a dictionary or a function of the version.
 
-        `restore` gets each outcome, and recreates what the request deleted.
+        `prepare` gets the user's connection and the request. `restore` gets each outcome, and recreates what the request deleted.
         """
         tables = {}
         for version in versions:
             users_by_outcome = {}
             for user in USERS:
-                outcome = self.world.outcome(self.sessions[user], api, version,
-                                             **(body(version) if callable(body) else body))
+                request = body(version) if callable(body) else body
+                if prepare:
+                    prepare(self.sessions[user], request)
+                outcome = self.world.outcome(self.sessions[user], api, version, **request)
                 if outcome == "connection closed":
                     self.sessions[user] = self.world.session(user)
                 users_by_outcome.setdefault(reduce(outcome), []).append(user)
@@ -172,6 +174,40 @@ def consumer_groups(m):
     m.ask("ConsumerGroupDescribe", (0, 1), {"GroupIds": [group, *m.groups], "IncludeAuthorizedOperations": True})
     for names, note in ((None, ""), (MIXED[:2], "with topics"), (MIXED, "with other topics")):
         m.ask("ConsumerGroupHeartbeat", (0, 1), {**beat, "SubscribedTopicNames": names}, note)
+
+
+def share_groups(m):
+    """Each ShareFetch and ShareAcknowledge has a share session of its own."""
+    world = m.world
+    group, empty = (world.coordinated(name, GROUP_KEY) for name in ("my-workers", "my-idle-workers"))
+
+    def reset(names):
+        return {"GroupId": empty, "Topics": each(names, "TopicName", Partitions=[{"StartOffset": 0}])}
+
+    def restore(outcome=""):
+        if "GROUP_AUTHORIZATION_FAILED" not in outcome:
+            world.require("AlterShareGroupOffsets", 0, **reset(MIXED[::2]))
+
+    def in_session(**fields):
+        return {"GroupId": empty, "MemberId": str(uuid.uuid4()), "ShareSessionEpoch": 1,
+                "Topics": [{"TopicId": world.ids[ONE[0]], "Partitions": [fields]}]}
+
+    def open_session(connection, request):
+        connection.call("ShareFetch", 1, GroupId=empty, MemberId=request["MemberId"], **limits)
+
+    limits, release = {"MaxBytes": 1, "MaxRecords": 1, "BatchSize": 1}, [{"AcknowledgeTypes": [2]}]
+    restore()
+    member = {"GroupId": group, "MemberId": "member", "SubscribedTopicNames": ONE}
+    eventually(lambda: (world.require("ShareGroupHeartbeat", 1, **member)["Assignment"] or {}).get("TopicPartitions"), "an assignment", 60)
+    m.ask("ShareGroupDescribe", (1,), {"GroupIds": [group, *m.groups], "IncludeAuthorizedOperations": True})
+    for names, note in ((None, ""), (MIXED[:2], "with topics"), (MIXED, "with other topics")):
+        m.ask("ShareGroupHeartbeat", (1,), {**member, "MemberId": "unknown", "MemberEpoch": 5, "SubscribedTopicNames": names}, note)
+    for topics, note in ((each(MIXED, "TopicName", Partitions=[0]), ""), (None, "of all topics")):
+        m.ask("DescribeShareGroupOffsets", (0, 1), {"Groups": [{"GroupId": empty, "Topics": topics}]}, note)
+    m.ask("AlterShareGroupOffsets", (0,), reset(MIXED))
+    m.ask("DeleteShareGroupOffsets", (0,), {"GroupId": empty, "Topics": each(MIXED, "TopicName")}, restore=restore)
+    m.ask("ShareFetch", (1, 2), lambda _: in_session() | limits, reduce=denials, prepare=open_session)
+    m.ask("ShareAcknowledge", (1, 2), lambda _: in_session(AcknowledgementBatches=release), reduce=denials, prepare=open_session)
 
 
 def transactions(m):
@@ -286,5 +322,6 @@ def security(m):
 
 def run(world):
     matrix = Matrix(world)
-    for part in (listings, records, groups, consumer_groups, transactions, configs, topics, cluster, security, auto_creation):
+    for part in (listings, records, groups, consumer_groups, share_groups, transactions, configs, topics, cluster, security,
+                 auto_creation):
         part(matrix)

@@ -121,13 +121,13 @@ def run(function, count, settings, faults, launcher):
             process.kill()
 
 
-def case(application, settings=None, faults=False, alone=False):
+def case(application, settings=None, faults=False, alone=False, slow=False, name=None, cases=CASES):
     """Registers the decorated function, which takes a `Deployment`, for one node and for three."""
 
     def register(function):
         for count in (1, 3):
-            CASES.append(Case(application, sized(function.__name__, count),
-                              functools.partial(run, function, count, settings or {}, faults), TIMEOUT_S, alone,
+            cases.append(Case(application, sized(name or function.__name__, count),
+                              functools.partial(run, function, count, settings or {}, faults), TIMEOUT_S, alone, slow,
                               highwater_only=count > 1, faults=faults))
         return function
 

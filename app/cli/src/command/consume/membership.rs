@@ -21,13 +21,13 @@ use super::reader::{Offsets, RETRY_PAUSE};
 use super::sink::Sink;
 
 /// The interval of heartbeats and commits.
-const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval at which the group's leader looks for new partitions.
 const METADATA_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a rebalance or the exit waits for a blocked write to standard output.
 const WRITE_LIMIT: Duration = Duration::from_secs(2);
 /// How long the coordinator may be unavailable before the command fails.
-const OUTAGE_LIMIT: Duration = Duration::from_secs(60);
+pub(super) const OUTAGE_LIMIT: Duration = Duration::from_secs(60);
 /// How long the last commit is retried.
 const EXIT_LIMIT: Duration = Duration::from_secs(15);
 
@@ -184,6 +184,6 @@ impl Membership {
     }
 }
 
-fn is_transient(error: &ClientError) -> bool {
+pub(super) fn is_transient(error: &ClientError) -> bool {
     error.is_retriable() || error.is_unreachable()
 }

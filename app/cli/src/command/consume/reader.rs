@@ -23,9 +23,9 @@ pub(super) type Offsets = BTreeMap<i32, i64>;
 
 /// Reads the partitions of one topic.
 pub(super) struct Reader {
-    client: Client,
-    cluster: Cluster,
-    topic: Topic,
+    pub(super) client: Client,
+    pub(super) cluster: Cluster,
+    pub(super) topic: Topic,
     isolation: Isolation,
 }
 

@@ -14,10 +14,12 @@ pub(super) const EXAMPLES: &str = "\
 Examples:
   highwater group alter billing -c consumer.session.timeout.ms=1m
   highwater group alter billing --delete consumer.heartbeat.interval.ms
+  highwater group alter workers -c share.auto.offset.reset=earliest -c share.delivery.count.limit=3
 
-These two settings apply to members with group.protocol=consumer, within the bounds of the broker
-settings group.consumer.min.* and group.consumer.max.*. The group need not exist, and its settings
-remain when it is deleted. `highwater group describe` shows them.";
+The consumer.* keys apply to members with group.protocol=consumer, within the bounds of the broker
+settings group.consumer.min.* and group.consumer.max.*. The share.* keys apply to a share group: see
+docs/users/share-groups.md. The group need not exist, and its settings remain when it is deleted.
+`highwater group describe` shows them.";
 
 /// Arguments of `group alter`.
 #[derive(Args)]

@@ -4,6 +4,7 @@ use std::io::{self, Write};
 
 use clap::Args;
 use highwater_client::admin::reset::{ResetPlan, plan};
+use highwater_client::kafka::GroupType;
 use serde_json::json;
 
 use super::super::Bootstrap;
@@ -22,7 +23,7 @@ Examples:
 
 The group's consumers must be stopped. Like `consume --offset`, --to accepts start, end, OFFSET,
 -COUNT (before the end) or @TIME. An offset that is out of range is clamped to the partition's start
-or end.";
+or end. A share group gets all records from the new offset on, including those that it has accepted.";
 
 pub(super) const DELETE_EXAMPLES: &str = "\
 Examples:
@@ -46,6 +47,9 @@ pub struct ResetArgs {
     /// The position to reset to.
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true, value_parser = place::parse)]
     to: StartPosition,
+    /// If the group does not exist, create it as a share group.
+    #[arg(long)]
+    share: bool,
     /// Show the new offsets without committing them.
     #[arg(long)]
     dry_run: bool,
@@ -72,15 +76,27 @@ pub struct DeleteArgs {
 
 pub(super) fn reset(args: &ResetArgs) -> Result<(), Failure> {
     let mut client = args.bootstrap.connect()?;
-    let ResetPlan { group, targets, .. } = plan(
+    let ResetPlan {
+        mut group, targets, ..
+    } = plan(
         &mut client,
         &args.group,
         &args.topic,
         &args.partitions,
         args.to,
     )?;
+    if args.share {
+        if !is_missing(&group) && group.group_type != GroupType::Share {
+            return Err(Failure::failed(format!(
+                "group {:?} is a {} group. Omit --share, or delete the group first.",
+                group.name,
+                group.group_type.name()
+            )));
+        }
+        group.group_type = GroupType::Share;
+    }
     if !args.dry_run {
-        client.set_offsets(&args.group, &args.topic, &targets)?;
+        client.set_offsets(&group, &args.topic, &targets)?;
     }
     let before = |index: i32| group.committed.get(&(args.topic.clone(), index)).copied();
     let row = |(index, to): (&i32, &i64)| {
@@ -126,10 +142,14 @@ pub(super) fn delete(args: &DeleteArgs) -> Result<(), Failure> {
     let mut client = args.bootstrap.connect()?;
     each(&args.groups, |name| {
         let group = existing(&mut client, name)?;
+        let offset = match group.group_type {
+            GroupType::Share => "start offset",
+            _ => "committed offset",
+        };
         let plan = format!(
             "group {name:?} with {} and {}",
             output::count(group.members.len() as u64, "member"),
-            output::count(group.committed.len() as u64, "committed offset")
+            output::count(group.committed.len() as u64, offset)
         );
         if args.dry_run {
             writeln!(io::stdout(), "would delete {plan}")?;

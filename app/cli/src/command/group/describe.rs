@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use highwater_client::kafka::{
-    Client, ClientError, Config, ConfigResource, GroupDetail, GroupMember, OffsetSpec,
+    Client, ClientError, Config, ConfigResource, GroupDetail, GroupMember, GroupType, OffsetSpec,
 };
 use serde_json::json;
 
@@ -20,7 +20,8 @@ Examples:
   highwater group describe billing shipping
   highwater group describe billing -o json | jq '.[0].lag'
 
-In a group of type consumer, TARGET is the member to which a partition is moving, or - if it stays.";
+In a group of type consumer, TARGET is the member to which a partition is moving, or - if it stays.
+In a share group, no record below START is delivered again, and a partition can have several members.";
 
 /// Arguments of `group describe`.
 #[derive(Args)]
@@ -45,48 +46,49 @@ pub(super) fn run(args: &DescribeArgs) -> Result<(), Failure> {
     })
 }
 
-/// The settings of a consumer group; none for a classic group, or if the user may not see them.
+/// The settings for the group's type; none for a classic group, or if the user may not see them.
 fn configs(client: &mut Client, group: &GroupDetail) -> Result<Vec<Config>, ClientError> {
     if group.epochs.is_none() {
         return Ok(Vec::new());
     }
+    let applies = |it: &Config| it.name.starts_with(group.group_type.name());
     match client.configs(ConfigResource::Group(&group.name)) {
         Err(error) if error.is_rejection() => Ok(Vec::new()),
-        result => result,
+        result => Ok(result?.into_iter().filter(applies).collect()),
     }
 }
 
-/// A group's committed offset, end offset and assigned member for one partition.
+/// A group's committed offset, end offset and assigned members for one partition.
 struct Row {
     topic: String,
     partition: i32,
+    /// In a share group, the start offset.
     committed: Option<i64>,
     end: Option<i64>,
-    member: Option<String>,
+    /// `None` also if the committed offset is past the log end, which means that the log lost
+    /// records or was recreated.
+    lag: Option<i64>,
+    /// At most one, except in a share group.
+    members: Vec<String>,
     /// The owner in the target assignment of a consumer group.
     target: Option<String>,
-}
-
-impl Row {
-    /// The consumer lag. `None` if the committed offset is past the log end, which means that the
-    /// log lost records or was recreated.
-    fn lag(&self) -> Option<i64> {
-        Some(self.end? - self.committed?).filter(|lag| *lag >= 0)
-    }
 }
 
 /// The sum of the known lags; `None` if none is known.
 fn lag(rows: &[Row]) -> Option<i64> {
     rows.iter()
-        .filter_map(Row::lag)
+        .filter_map(|row| row.lag)
         .reduce(|sum, lag| sum + lag)
 }
 
 fn rows(client: &mut Client, group: &GroupDetail) -> Result<Vec<Row>, Failure> {
-    let (mut owners, mut targets) = (BTreeMap::new(), BTreeMap::new());
+    let (mut owners, mut targets) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
     for member in &group.members {
         for assigned in &member.assigned {
-            owners.insert(assigned.clone(), member.id.clone());
+            owners
+                .entry(assigned.clone())
+                .or_default()
+                .push(member.id.clone());
         }
         for target in member.target.iter().flatten() {
             targets.insert(target.clone(), member.id.clone());
@@ -112,20 +114,20 @@ fn rows(client: &mut Client, group: &GroupDetail) -> Result<Vec<Row>, Failure> {
             ends.insert((name.clone(), partition), end);
         }
     }
+    let lag = |place: &(String, i32)| match group.group_type {
+        GroupType::Share => group.share_lags.get(place).copied(),
+        _ => Some(ends.get(place)? - group.committed.get(place)?).filter(|lag| *lag >= 0),
+    };
     let row = |place: (String, i32)| Row {
         committed: group.committed.get(&place).copied(),
         end: ends.get(&place).copied(),
-        member: owners.get(&place).cloned(),
+        lag: lag(&place),
+        members: owners.get(&place).cloned().unwrap_or_default(),
         target: targets.get(&place).cloned(),
         topic: place.0,
         partition: place.1,
     };
     Ok(places.into_iter().map(row).collect())
-}
-
-/// The type of a group, or the `group.protocol` of a member.
-fn protocol(is_classic: bool) -> &'static str {
-    if is_classic { "classic" } else { "consumer" }
 }
 
 fn to_json(group: &GroupDetail, rows: &[Row], configs: &[Config]) -> serde_json::Value {
@@ -135,7 +137,7 @@ fn to_json(group: &GroupDetail, rows: &[Row], configs: &[Config]) -> serde_json:
             "instance": member.instance,
             "client": member.client,
             "host": member.host,
-            "protocol": protocol(member.is_classic),
+            "protocol": member.protocol.name(),
             "epoch": member.epoch,
         })
     };
@@ -145,15 +147,16 @@ fn to_json(group: &GroupDetail, rows: &[Row], configs: &[Config]) -> serde_json:
             "partition": row.partition,
             "committed_offset": row.committed,
             "end_offset": row.end,
-            "lag": row.lag(),
-            "member": row.member,
+            "lag": row.lag,
+            "member": row.members.last().filter(|_| group.group_type != GroupType::Share),
+            "members": row.members,
             "target_member": row.target,
         })
     };
     let config = |it: &Config| json!({"name": it.name, "value": it.value, "source": it.source});
     json!({
         "name": group.name,
-        "type": protocol(group.epochs.is_none()),
+        "type": group.group_type.name(),
         "state": group.state,
         "assignor": group.assignor,
         "epoch": group.epochs.map(|it| it.group),
@@ -173,14 +176,16 @@ fn to_text(group: &GroupDetail, rows: &[Row], configs: &[Config]) -> String {
     );
     if let Some(epochs) = group.epochs {
         text.push_str(&format!(
-            "type consumer  assignor {}  epoch {}  assignment epoch {}\n",
-            group.assignor, epochs.group, epochs.assignment
+            "type {}  assignor {}  epoch {}  assignment epoch {}\n",
+            group.group_type.name(),
+            group.assignor,
+            epochs.group,
+            epochs.assignment
         ));
     }
-    let is_consumer = group.epochs.is_some();
-    let mut tables = vec![partition_table(rows, is_consumer)];
+    let mut tables = vec![partition_table(rows, group.group_type)];
     if !group.members.is_empty() {
-        tables.push(member_table(&group.members, is_consumer));
+        tables.push(member_table(&group.members, group.epochs.is_some()));
     }
     if !configs.is_empty() {
         let row = |config: &Config| {
@@ -193,18 +198,27 @@ fn to_text(group: &GroupDetail, rows: &[Row], configs: &[Config]) -> String {
     text + &tables.join("\n")
 }
 
-fn partition_table(rows: &[Row], is_consumer: bool) -> String {
-    let mut header = vec!["topic", "partition", "committed", "end", "lag", "member"];
-    header.extend(is_consumer.then_some("target"));
+fn partition_table(rows: &[Row], group_type: GroupType) -> String {
+    let mut header = match group_type {
+        GroupType::Share => vec!["topic", "partition", "start", "end", "lag", "members"],
+        _ => vec!["topic", "partition", "committed", "end", "lag", "member"],
+    };
+    header.extend((group_type == GroupType::Consumer).then_some("target"));
     let cells = |row: &Row| {
-        let target = row.target.as_deref().filter(|_| row.target != row.member);
+        let target = row
+            .target
+            .as_deref()
+            .filter(|_| row.target.as_ref() != row.members.last());
         let mut cells = vec![
             row.topic.clone(),
             row.partition.to_string(),
             shown(row.committed),
             shown(row.end),
-            shown(row.lag()),
-            row.member.as_deref().unwrap_or("-").to_owned(),
+            shown(row.lag),
+            match group_type {
+                GroupType::Share => row.members.len().to_string(),
+                _ => row.members.last().map_or("-", String::as_str).to_owned(),
+            },
             target.unwrap_or("-").to_owned(),
         ];
         cells.truncate(header.len());
@@ -213,9 +227,9 @@ fn partition_table(rows: &[Row], is_consumer: bool) -> String {
     output::table(&header, &rows.iter().map(cells).collect::<Vec<_>>())
 }
 
-fn member_table(members: &[GroupMember], is_consumer: bool) -> String {
+fn member_table(members: &[GroupMember], has_epochs: bool) -> String {
     let mut header = vec!["member", "instance", "client", "host"];
-    if is_consumer {
+    if has_epochs {
         header.extend(["protocol", "epoch"]);
     }
     let cells = |member: &GroupMember| {
@@ -224,7 +238,7 @@ fn member_table(members: &[GroupMember], is_consumer: bool) -> String {
             member.instance.as_deref().unwrap_or("-").to_owned(),
             member.client.clone(),
             member.host.clone(),
-            protocol(member.is_classic).to_owned(),
+            member.protocol.name().to_owned(),
             shown(member.epoch.map(i64::from)),
         ];
         cells.truncate(header.len());

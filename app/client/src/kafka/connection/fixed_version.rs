@@ -3,7 +3,7 @@
 use std::net::TcpStream;
 use std::time::Duration;
 
-use kafka_protocol::protocol::{Decodable, HeaderVersion, Request};
+use highwater_protocol_kafka::message::protocol::{Decodable, HeaderVersion, Request};
 
 use super::{ClientError, Connection};
 use crate::login::{Login, Stream};

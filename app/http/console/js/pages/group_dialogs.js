@@ -1,4 +1,4 @@
-// The dialogs that reset the offsets of a consumer group, and delete it.
+// The dialogs that reset the offsets of a group, and delete it.
 
 import { get, post } from "../api.js";
 import { count, plural, sum } from "../format.js";
@@ -20,7 +20,13 @@ const ARGUMENTS = {
   before_end: { label: "Records per partition", type: "number", min: 0 },
 };
 
-export function resetOffsets({ group, offsets }) {
+export const isShare = ({ group_type }) => group_type === "share";
+
+/** The title of the column with a group's position in each partition. */
+export const offsetTitle = (group) => (isShare(group) ? "Start offset" : "Committed");
+
+export function resetOffsets(details) {
+  const { group, offsets } = details;
   const topics = [...new Set(offsets.map(({ topic }) => topic))];
   return {
     title: `Reset the offsets of ${group}`,
@@ -54,7 +60,7 @@ export function resetOffsets({ group, offsets }) {
         to,
         value: to === "time" ? new Date(values.time).getTime() : values[to],
       }),
-    preview,
+    preview: (plan) => preview(details, plan),
     submit: ({ topic }, { partitions }) =>
       post("admin/groups/reset", {
         group,
@@ -65,13 +71,16 @@ export function resetOffsets({ group, offsets }) {
   };
 }
 
-export function deleteGroup({ group }) {
+export function deleteGroup(details) {
+  const { group } = details;
   return {
     title: `Delete the group ${group}`,
     label: "Delete",
     isDangerous: true,
     confirm: group,
-    text: "This deletes all its committed offsets. Its consumers then start where auto.offset.reset says.",
+    text: isShare(details)
+      ? "This deletes its start offsets and acknowledgements. Its consumers then start where share.auto.offset.reset says."
+      : "This deletes all its committed offsets. Its consumers then start where auto.offset.reset says.",
     submit: async () => {
       await post("admin/groups/delete", { name: group });
       location.hash = link("/groups");
@@ -80,7 +89,7 @@ export function deleteGroup({ group }) {
   };
 }
 
-function preview({ partitions }) {
+function preview(group, { partitions }) {
   const moved = (sign) =>
     sum(partitions, ({ offset, committed }) =>
       Math.max(0, sign * (offset - (committed ?? offset))),
@@ -92,7 +101,7 @@ function preview({ partitions }) {
   });
   const columns = [
     { title: "Partition", cell: (row) => row.partition },
-    column("Committed", (row) => row.committed),
+    column(offsetTitle(group), (row) => row.committed),
     column("New offset", (row) => row.offset),
     column("New lag", (row) => row.high_watermark - row.offset),
   ];
@@ -100,5 +109,7 @@ function preview({ partitions }) {
     table(columns, partitions, (row) => row.partition),
     moved(1) > 0 && notice("warn", `The group skips up to ${plural(moved(1), "record")}.`),
     moved(-1) > 0 && notice("info", `The group reads up to ${plural(moved(-1), "record")} again.`),
+    isShare(group) &&
+      notice("info", "All records from the new offset on are delivered, even if already accepted."),
   ];
 }

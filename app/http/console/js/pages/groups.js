@@ -1,4 +1,4 @@
-// The list of consumer groups, and one group with its offsets and members.
+// The list of groups, and one group with its offsets and members.
 
 import { addressOption } from "../cluster.js";
 import { h } from "../dom.js";
@@ -23,13 +23,13 @@ import {
   tabs,
   topicLink,
 } from "../ui/widgets.js";
-import { deleteGroup, resetOffsets } from "./group_dialogs.js";
+import { deleteGroup, isShare, offsetTitle, resetOffsets } from "./group_dialogs.js";
 import { groupBar, scaleOf } from "./partitions.js";
 
 const TOPICS_SHOWN = 2;
-const LAG_HINT = "High watermark minus committed offset, in records";
-const TIME_LAG_HINT = "Age of the first record that the group has not committed";
-const TYPE_HINT = "The group protocol: classic, or consumer (KIP-848)";
+const LAG_HINT = "Records that the group has not committed or, in a share group, processed";
+const TIME_LAG_HINT = "Age of the first record that the group has not committed or processed";
+const TYPE_HINT = "The group protocol: classic, consumer (KIP-848) or share (KIP-932)";
 const LAG_COLUMNS = [
   {
     id: "lag",
@@ -187,7 +187,11 @@ function loadedGroup(group) {
       ],
     }),
     stats([
-      { label: "Lag", value: count(group.lag), note: "Records not committed" },
+      {
+        label: "Lag",
+        value: count(group.lag),
+        note: isShare(group) ? "Records not processed" : "Records not committed",
+      },
       { label: "Time lag", value: duration(group.lag_seconds), note: "Age of the oldest of them" },
       {
         label: "Members",
@@ -214,8 +218,10 @@ function loadedGroup(group) {
 
 function offsets(group) {
   if (group.offsets.length === 0)
-    return emptyState({ icon: "topics", title: "No committed offsets" });
-  const clients = new Map(group.members.map((member) => [member.member_id, member.client_id]));
+    return emptyState({
+      icon: "topics",
+      title: isShare(group) ? "No start offsets" : "No committed offsets",
+    });
   const committed = (row) =>
     row.lag > 0 && row.committed != null
       ? h(
@@ -235,23 +241,36 @@ function offsets(group) {
       cell: (row) => h("div.line.topic-names", topicLink(row.topic)),
     },
     { title: "Partition", isNumber: true, cell: (row) => row.partition },
-    {
-      title: "Member",
-      cell: ({ member_id }) =>
-        member_id == null
-          ? h("span.absent", "unassigned")
-          : h("div.clipped", { title: member_id }, clients.get(member_id) || member_id),
-    },
+    isShare(group) ? memberCountColumn(group) : ownerColumn(group),
     {
       title: "Position in the log",
       isWide: true,
       cell: (row) => groupBar(scaleOf([row.log_start, row.committed, row.high_watermark]), row),
     },
-    { title: "Committed", isNumber: true, cell: committed },
+    { title: offsetTitle(group), isNumber: true, cell: committed },
     { title: "High watermark", isNumber: true, cell: (row) => figure(count(row.high_watermark)) },
     ...LAG_COLUMNS,
   ];
   return sortedTable(columns, group.offsets, (row) => `${row.topic} ${row.partition}`, "topic");
+}
+
+function ownerColumn({ members }) {
+  const clients = new Map(members.map((member) => [member.member_id, member.client_id]));
+  return {
+    title: "Member",
+    cell: ({ member_id }) =>
+      member_id == null
+        ? h("span.absent", "unassigned")
+        : h("div.clipped", { title: member_id }, clients.get(member_id) || member_id),
+  };
+}
+
+/** In a share group, a partition can be assigned to several members. */
+function memberCountColumn({ members }) {
+  const assigned = members.flatMap((member) => member.assignment);
+  const countOf = ({ topic, partition }) =>
+    assigned.filter((it) => it.topic === topic && it.partitions.includes(partition)).length;
+  return { title: "Members", isNumber: true, cell: (row) => figure(count(countOf(row))) };
 }
 
 function members(group) {
@@ -259,7 +278,7 @@ function members(group) {
     return emptyState({
       icon: "groups",
       title: "No members",
-      text: "No consumer is connected. The committed offsets are kept.",
+      text: "No consumer is connected. The offsets are kept.",
     });
   }
   const columns = [
@@ -293,7 +312,7 @@ function members(group) {
           ? h("span.absent", "too many to show")
           : assignment(member.assignment),
     },
-    ...(group.group_type === "classic" ? [] : CONSUMER_MEMBER_COLUMNS),
+    ...(group.group_type === "consumer" ? CONSUMER_MEMBER_COLUMNS : []),
   ];
   return sortedTable(columns, group.members, (member) => member.member_id, "client");
 }

@@ -1,4 +1,4 @@
-//! Resets the offsets of consumer groups, and deletes groups.
+//! Resets the offsets of groups, and deletes groups.
 
 use std::collections::BTreeMap;
 
@@ -60,7 +60,8 @@ pub(super) fn plan_reset(client: &mut Client, input: PlanReset) -> Outcome {
 }
 
 pub(super) fn reset(client: &mut Client, input: Reset) -> Outcome {
-    client.set_offsets(&input.group, &input.topic, &input.offsets)?;
+    let group = client.group(&input.group)?;
+    client.set_offsets(&group, &input.topic, &input.offsets)?;
     done()
 }
 

@@ -13,7 +13,7 @@ use crate::groups::member::Member;
 use crate::groups::step::Step;
 use crate::groups::subscription::{CONSUMER, Subscription, decode_assignment, encode_assignment};
 use crate::groups::{
-    ConsumerConfig, GroupError, GroupState, GroupValue, MemberValue, MigrationPolicy,
+    ConsumerConfig, GroupError, GroupState, GroupType, GroupValue, MemberValue, MigrationPolicy,
 };
 
 /// The maximum size of the subscriptions and assignments of a group that is upgraded. Decoded, they
@@ -44,6 +44,7 @@ impl Group {
         }
         let epoch = self.generation.max(1);
         let header = Header {
+            group_type: GroupType::Consumer,
             since_ms: self.since_ms,
             epoch,
             assignment_epoch: epoch,
@@ -80,7 +81,8 @@ impl Group {
         Ok(group)
     }
 
-    /// Replaces the classic members by `consumer`, a result of [`Group::upgraded`].
+    /// Replaces the classic members by `consumer`, a result of [`Group::upgraded`] or a new share
+    /// group.
     pub(super) fn upgrade(&mut self, step: &mut Step<'_>, mut consumer: ConsumerGroup) {
         for member in std::mem::take(&mut self.members).values_mut() {
             fail_waiting_requests(step, member, GroupError::RebalanceInProgress);
@@ -88,7 +90,8 @@ impl Group {
         self.instances.clear();
         self.pending_members.clear();
         self.state = GroupState::Empty;
-        self.protocol_type = Some(Arc::from(CONSUMER));
+        self.protocol_type = Some(Arc::from(consumer.group_type().name()));
+        self.creator = consumer.header.creator.clone();
         (self.protocol_name, self.leader) = (None, None);
         self.delayed_join.end();
         self.assignment_pending = None;

@@ -10,7 +10,7 @@ use super::topics::{PARTITION_BYTES, Topics};
 use super::writer::Dirty;
 use super::{ConsumerDescription, DescribedConsumer};
 use crate::groups::step::Step;
-use crate::groups::{Config, ConsumerConfig, GroupError, GroupState, RebalanceReason};
+use crate::groups::{Config, ConsumerConfig, GroupError, GroupState, GroupType, RebalanceReason};
 
 /// While the tombstones of this many members are unwritten, a group admits no member and is not
 /// downgraded. Otherwise members that come and go while appends fail would add one each, forever.
@@ -19,6 +19,8 @@ const UNWRITTEN_TOMBSTONES_MAX: usize = 64;
 /// The content of a consumer group's own record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Header {
+    /// Consumer or Share.
+    pub(super) group_type: GroupType,
     /// When the last member left, in ms of coordinator time. Meaningful while the group is empty.
     pub(super) since_ms: i64,
     pub(super) epoch: i32,
@@ -41,6 +43,7 @@ pub(super) struct Header {
 ///    |               | any heartbeat                                    |
 ///    '-- no members -'-- Assigning <------- leave, timeout -------------'
 /// ```
+/// A share group has the same members and epochs, but no owners, and is Empty or Stable.
 #[derive(Debug)]
 pub(crate) struct ConsumerGroup {
     pub(super) id: Arc<str>,
@@ -52,6 +55,8 @@ pub(crate) struct ConsumerGroup {
     pub(super) owned: BTreeSet<PartitionKey>,
     pub(super) topics: Topics,
     pub(super) dirty: Dirty,
+    /// When the assignment interval of a share group ends, in monotonic milliseconds.
+    pub(super) next_assignment_ms: u64,
     /// The increases of the group epoch by this coordinator, indexed by their reason.
     pub(crate) rebalances: [u64; RebalanceReason::ALL.len()],
 }
@@ -75,8 +80,13 @@ impl ConsumerGroup {
             owned: BTreeSet::new(),
             topics: Topics::default(),
             dirty: Dirty::default(),
+            next_assignment_ms: 0,
             rebalances: Default::default(),
         }
+    }
+
+    pub(crate) fn group_type(&self) -> GroupType {
+        self.header.group_type
     }
 
     pub(crate) fn member_count(&self) -> usize {
@@ -92,6 +102,8 @@ impl ConsumerGroup {
         let epoch = self.header.assignment_epoch;
         if self.members.is_empty() {
             GroupState::Empty
+        } else if self.is_share() {
+            GroupState::Stable
         } else if self.header.epoch != epoch {
             GroupState::Assigning
         } else if self.members.values().all(|it| it.is_reconciled(epoch)) {
@@ -153,7 +165,7 @@ impl ConsumerGroup {
     }
 
     /// Whether `admission` adds a member or changes a subscription, and so may add partitions.
-    fn subscribes(&self, admission: &Admission) -> bool {
+    pub(super) fn subscribes(&self, admission: &Admission) -> bool {
         let (existing, after) = (admission.existing.as_ref(), &admission.profile);
         let before = existing.map(|id| &self.members[id].profile);
         before.is_none_or(|before| before.topics != after.topics || before.regex != after.regex)
@@ -177,12 +189,17 @@ impl ConsumerGroup {
         if is_new_id && self.is_backlogged() {
             return Err(GroupError::NotWritten);
         }
+        let size_max = if self.is_share() {
+            config.share_group_size_max
+        } else {
+            config.consumer.group_size_max
+        };
         let before = match &admission.existing {
             Some(id) if !is_new_id && self.members[id].profile == admission.profile => {
                 return Ok(0);
             }
             Some(id) => self.members[id].profile.bytes(&self.id, id),
-            None if self.members.len() >= config.consumer.group_size_max => {
+            None if self.members.len() >= size_max => {
                 return Err(GroupError::GroupFull);
             }
             None => 0,
@@ -294,6 +311,11 @@ impl ConsumerGroup {
     pub(crate) fn describe(&self, config: &ConsumerConfig) -> ConsumerDescription {
         let members = self.members.iter().map(|(id, member)| {
             let profile = &member.profile;
+            let (assignment, protocol) = if self.is_share() {
+                (member.target.clone(), GroupType::Share)
+            } else {
+                (member.assignment(), profile.protocol())
+            };
             DescribedConsumer {
                 id: Arc::clone(id),
                 instance_id: profile.instance_id.clone(),
@@ -303,9 +325,9 @@ impl ConsumerGroup {
                 client_host: Arc::clone(&profile.client_host),
                 topics: profile.topics.iter().cloned().collect(),
                 regex: profile.regex.clone(),
-                assignment: member.assignment(),
+                assignment,
                 target: member.target.clone(),
-                protocol: profile.protocol(),
+                protocol,
             }
         });
         ConsumerDescription {

@@ -8,7 +8,7 @@ use super::message::contains;
 use super::pattern::Pattern;
 use super::{Assignor, ConsumerHeartbeat, ConsumerHeartbeatResponse};
 use crate::groups::step::Step;
-use crate::groups::{ConsumerConfig, GroupError, RebalanceReason};
+use crate::groups::{ConsumerConfig, GroupError, GroupType, RebalanceReason};
 
 impl ConsumerHeartbeat {
     /// Checks everything that does not depend on the group.
@@ -24,6 +24,10 @@ impl ConsumerHeartbeat {
             return Err(GroupError::InvalidRegex);
         }
         Ok(())
+    }
+
+    pub(super) fn is_share(&self) -> bool {
+        self.group_type == GroupType::Share
     }
 
     fn malformation(&self) -> Option<&'static str> {
@@ -44,6 +48,14 @@ impl ConsumerHeartbeat {
             "the rack id is empty"
         } else if strings.any(|text| text.len() > i16::MAX as usize) {
             "a string is longer than 32767 bytes"
+        } else if self.is_share() {
+            match self.member_epoch {
+                Self::JOIN if self.topics.as_ref().is_none_or(Vec::is_empty) => {
+                    "a joining member must send topic names"
+                }
+                epoch if epoch < Self::LEAVE => "the member epoch is less than -1",
+                _ => return None,
+            }
         } else if joins && self.rebalance_timeout_ms < 0 {
             "a joining member must send its rebalance timeout"
         } else if joins && self.owned.as_ref().is_none_or(|owned| !owned.is_empty()) {
@@ -68,9 +80,12 @@ impl ConsumerHeartbeat {
 
     /// Returns `profile` with the fields that this request sets.
     fn update(&self, config: &ConsumerConfig, mut profile: Profile) -> Profile {
-        let settings = self.metadata.group_settings(&self.group);
-        profile.session_timeout_ms =
-            (settings.session_timeout_ms).unwrap_or(config.session_timeout_ms);
+        profile.session_timeout_ms = if self.is_share() {
+            self.metadata.share_settings(&self.group).session_timeout_ms
+        } else {
+            let settings = self.metadata.group_settings(&self.group);
+            (settings.session_timeout_ms).unwrap_or(config.session_timeout_ms)
+        };
         profile.owner = self.owner.clone();
         profile.client_id = Arc::clone(&self.client_id);
         profile.client_host = Arc::clone(&self.client_host);
@@ -105,7 +120,7 @@ impl ConsumerHeartbeat {
         self.member_epoch == member.epoch
             || (self.member_epoch == member.previous_epoch
                 && !member.has_left()
-                && owns_only_assigned())
+                && (self.is_share() || owns_only_assigned()))
     }
 }
 

@@ -11,6 +11,9 @@ use crate::groups::{GroupState, GroupType};
 /// field is `None` if it has not changed since the member's previous heartbeat.
 #[derive(Clone, Debug)]
 pub struct ConsumerHeartbeat {
+    /// [`GroupType::Share`] for a ShareGroupHeartbeat, which has no instance id, rebalance timeout,
+    /// regular expression, assignor or owned partitions. Otherwise [`GroupType::Consumer`].
+    pub group_type: GroupType,
     /// The sender, to whom the member is charged.
     pub owner: Principal,
     /// The group id.
@@ -66,7 +69,7 @@ pub struct ConsumerHeartbeatResponse {
     pub assignment: Option<Assignment>,
 }
 
-/// One group in a ConsumerGroupDescribe response.
+/// One group in a ConsumerGroupDescribe or ShareGroupDescribe response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerDescription {
     /// Empty, Assigning, Reconciling or Stable.
@@ -81,7 +84,7 @@ pub struct ConsumerDescription {
     pub members: Vec<DescribedConsumer>,
 }
 
-/// One member in a ConsumerGroupDescribe response.
+/// One member in a ConsumerGroupDescribe or ShareGroupDescribe response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribedConsumer {
     /// The member id.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use highwater_types::TopicId;
 
 /// An immutable snapshot of the cluster's metadata, for one request. The coordinator does not keep
-/// it. A heartbeat that changes nothing calls only `version` and `group_settings`.
+/// it. A heartbeat that changes nothing reads only the version and the settings.
 pub trait Metadata: Send + Sync {
     /// Returns a number that increases whenever a topic, a partition count or an ACL changes. It
     /// may also increase for other reasons.
@@ -23,6 +23,9 @@ pub trait Metadata: Send + Sync {
 
     /// Returns the settings of `group`.
     fn group_settings(&self, group: &str) -> GroupSettings;
+
+    /// Returns the settings of `group` as a share group.
+    fn share_settings(&self, group: &str) -> ShareSettings;
 }
 
 /// A shared [`Metadata`] snapshot.
@@ -41,4 +44,15 @@ pub struct GroupSettings {
     pub session_timeout_ms: Option<u32>,
     /// `consumer.heartbeat.interval.ms`.
     pub heartbeat_interval_ms: Option<u32>,
+}
+
+/// The settings of one share group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ShareSettings {
+    /// `share.session.timeout.ms`.
+    pub session_timeout_ms: u32,
+    /// `share.heartbeat.interval.ms`.
+    pub heartbeat_interval_ms: u32,
+    /// The minimum time between two target assignments (`share.assignment.interval.ms`).
+    pub assignment_interval_ms: u32,
 }

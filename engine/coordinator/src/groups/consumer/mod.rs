@@ -9,7 +9,7 @@
 //!  writer:    write the changed records as one batch, and respond once the member's is durable
 //! ```
 //! `classic` serves members that use JoinGroup and SyncGroup, and `convert` changes a group's
-//! type. Source: KIP-848, KIP-1251. Decisions: ADR 27.
+//! type. `share` has the differences of share groups. Source: KIP-848, KIP-1251. Decisions: ADR 27.
 
 mod assignor;
 mod classic;
@@ -25,6 +25,7 @@ mod reconcile;
 mod record;
 mod replay;
 mod requests;
+mod share;
 mod target;
 mod topics;
 mod writer;
@@ -34,6 +35,6 @@ pub(crate) use group::ConsumerGroup;
 pub use message::{
     ConsumerDescription, ConsumerHeartbeat, ConsumerHeartbeatResponse, DescribedConsumer,
 };
-pub use metadata::{GroupSettings, Metadata, MetadataHandle};
+pub use metadata::{GroupSettings, Metadata, MetadataHandle, ShareSettings};
 pub(crate) use replay::ReplayedGroup;
 pub(crate) use writer::GroupWriter;

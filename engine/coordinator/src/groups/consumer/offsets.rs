@@ -17,6 +17,9 @@ impl ConsumerGroup {
     /// An older epoch is accepted if the member has owned every partition of the request since that
     /// epoch, so that a commit does not fail because a heartbeat overtook it (KIP-1251).
     pub(crate) fn validate_commit(&self, commit: &Commit) -> Result<(), GroupError> {
+        if self.is_share() {
+            return Err(GroupError::NotConsumerGroup);
+        }
         let (epoch, is_transactional) = (commit.generation, commit.transaction.is_some());
         if epoch < 0 && self.members.is_empty() {
             return Ok(());
@@ -55,7 +58,7 @@ impl ConsumerGroup {
         member_id: Option<&str>,
         epoch: i32,
     ) -> Result<(), GroupError> {
-        if member_id.is_none() && epoch < 0 {
+        if self.is_share() || (member_id.is_none() && epoch < 0) {
             return Ok(());
         }
         match member_id.and_then(|id| self.members.get(id)) {

@@ -24,11 +24,13 @@ use super::member::{Consumer, Ownership, Partitions, Profile};
 use super::message::insert;
 use super::{Assignment, Assignor};
 use crate::coding::{Input, put_bytes, put_opt, put_owner, put_str};
-use crate::groups::{Key, Protocol, Record, RecordError};
+use crate::groups::{GroupType, Key, Protocol, Record, RecordError};
 
-/// Both types of group have the same key, so that one record decides a group's type. The high bit
+/// All types of group have the same key, so that one record decides a group's type. The high bit
 /// of the version marks a consumer group.
 const HEADER_VERSION: u16 = 0x8001;
+/// The two high bits mark a share group, which has the same fields. From cluster level 2.
+const SHARE_HEADER_VERSION: u16 = 0xc001;
 const MEMBER_VERSION: u16 = 1;
 const TARGET_VERSION: u16 = 1;
 
@@ -56,7 +58,10 @@ fn put_count(out: &mut BytesMut, count: usize) {
 impl Header {
     pub(super) fn record(&self, group: &Arc<str>) -> Record {
         let mut out = BytesMut::new();
-        out.put_u16(HEADER_VERSION);
+        out.put_u16(match self.group_type {
+            GroupType::Share => SHARE_HEADER_VERSION,
+            _ => HEADER_VERSION,
+        });
         out.put_i64(self.since_ms);
         out.put_i32(self.epoch);
         out.put_i32(self.assignment_epoch);
@@ -66,12 +71,15 @@ impl Header {
         record(&Key::Group(Arc::clone(group)), out)
     }
 
-    /// Decodes the value of a group record; `None` if it is not that of a consumer group.
+    /// Decodes the value of a group record; `None` if it is not that of a consumer or share group.
     pub(super) fn decode(value: &Bytes) -> Result<Option<Self>, RecordError> {
-        let Ok(mut input) = Input::after(HEADER_VERSION, value) else {
-            return Ok(None);
-        };
+        let mut input = Input(value.clone());
         let header = Self {
+            group_type: match input.u16() {
+                Ok(HEADER_VERSION) => GroupType::Consumer,
+                Ok(SHARE_HEADER_VERSION) => GroupType::Share,
+                _ => return Ok(None),
+            },
             since_ms: input.i64()?,
             epoch: input.i32()?,
             assignment_epoch: input.i32()?,

@@ -12,7 +12,6 @@ use super::record::decode_target;
 use super::writer::Dirty;
 use crate::groups::RecordError;
 use crate::groups::group::Group;
-use crate::groups::subscription::CONSUMER;
 
 /// The latest value of each record of one group.
 #[derive(Debug, Default)]
@@ -67,7 +66,7 @@ impl ReplayedGroup {
                 consumer.insert(&id, member);
             }
             group.consumer = Some(Box::new(consumer));
-            group.protocol_type = Some(Arc::from(CONSUMER));
+            group.protocol_type = Some(Arc::from(group.group_type().name()));
         }
         orphans.members.extend(self.members.into_keys());
         orphans.targets.extend(self.targets.into_keys());

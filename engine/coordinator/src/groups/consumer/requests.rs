@@ -3,17 +3,18 @@
 use std::sync::Arc;
 
 use super::classic::subscription;
-use super::{ConsumerHeartbeat, ConsumerHeartbeatResponse};
+use super::{ConsumerGroup, ConsumerHeartbeat, ConsumerHeartbeatResponse};
 use crate::groups::group::Group;
+use crate::groups::share::ShareStates;
 use crate::groups::step::Step;
 use crate::groups::usage::{Size, assignment_bytes};
 use crate::groups::{
-    Coordinator, Effect, GroupError, Heartbeat, Join, JoinResponse, Leave, Now, Response, Sync,
-    Token,
+    ConsumerConfig, Coordinator, Effect, GroupError, GroupType, Heartbeat, Join, JoinResponse,
+    Leave, Now, Response, Sync, Token,
 };
 
 impl Coordinator {
-    /// Handles a ConsumerGroupHeartbeat request.
+    /// Handles a ConsumerGroupHeartbeat or ShareGroupHeartbeat request.
     pub(crate) fn consumer_heartbeat(
         &mut self,
         now: Now,
@@ -36,16 +37,15 @@ impl Coordinator {
     ) -> Result<ConsumerHeartbeatResponse, GroupError> {
         let config = self.config.consumer;
         request.validate(&config)?;
-        let joins = request.member_epoch == ConsumerHeartbeat::JOIN;
         let time_ms = self.clock.timestamp(now);
         let new_group = || Group::new(Arc::clone(&request.group), request.owner.clone(), time_ms);
         let group = self.groups.get(&request.group);
         let upgraded = match group {
-            Some(group) if group.consumer.is_some() => None,
-            Some(_) if !joins => return Err(GroupError::NotConsumerGroup),
-            None if !joins => return Err(GroupError::GroupNotFound),
-            Some(group) => Some(group.upgraded(&config, &*request.metadata)?),
-            None => Some(new_group().upgraded(&config, &*request.metadata)?),
+            Some(group) => group.converted_for(&config, request, time_ms)?,
+            None if request.member_epoch == ConsumerHeartbeat::JOIN => {
+                new_group().converted_for(&config, request, time_ms)?
+            }
+            None => return Err(GroupError::GroupNotFound),
         };
         if request.member_epoch < 0 {
             let (groups, mut step) = self.split(now, effects);
@@ -72,7 +72,12 @@ impl Coordinator {
             members,
             offsets: 0,
         };
-        if !self.admit(now, (&request.group, &request.owner), growth, effects) {
+        let (no_states, creator) = (ShareStates::default(), consumer.header.creator.clone());
+        let states = group.map_or(&no_states, |it| &it.share);
+        let reserved = Size::offsets(consumer.state_growth(states, &admission, &*request.metadata));
+        if !self.admit(now, (&request.group, &request.owner), growth, effects)
+            || !self.admit(now, (&request.group, &creator), reserved, effects)
+        {
             return Err(GroupError::GroupFull);
         }
         let (groups, mut step) = self.split(now, effects);
@@ -83,6 +88,9 @@ impl Coordinator {
         }
         let consumer = group.as_consumer();
         consumer.set_topics_bytes(topics_bytes);
+        if consumer.is_share() {
+            return Ok(consumer.share_heartbeat(&mut step, admission, request));
+        }
         Ok(consumer.heartbeat(&mut step, admission, request))
     }
 
@@ -118,16 +126,17 @@ impl Coordinator {
         is_admitted
     }
 
-    /// Handles a ConsumerGroupDescribe request for the group `id`.
+    /// Handles a ConsumerGroupDescribe or ShareGroupDescribe request for the group `id`.
     pub(crate) fn consumer_describe(
         &mut self,
         now: Now,
         token: Token,
-        id: &str,
+        (id, group_type): (&str, GroupType),
         effects: &mut Vec<Effect>,
     ) {
         let description = match id {
             "" => Err(GroupError::InvalidGroupId),
+            _ if group_type == GroupType::Share => self.describe_share(id),
             _ => self.describe_consumer(id),
         };
         let (groups, mut step) = self.split(now, effects);
@@ -218,10 +227,31 @@ impl Coordinator {
     }
 }
 
+impl Group {
+    /// Returns what this group must become to serve `request`; `None` if it has the right type.
+    fn converted_for(
+        &self,
+        config: &ConsumerConfig,
+        request: &ConsumerHeartbeat,
+        time_ms: i64,
+    ) -> Result<Option<ConsumerGroup>, GroupError> {
+        let joins = request.member_epoch == ConsumerHeartbeat::JOIN;
+        match request.group_type {
+            wanted if wanted == self.group_type() => Ok(None),
+            GroupType::Share if joins && self.may_become_share() => Ok(Some(
+                ConsumerGroup::new_share(&self.id, &request.owner, time_ms),
+            )),
+            GroupType::Share => Err(GroupError::NotShareGroup),
+            _ if joins && !self.is_share() => self.upgraded(config, &*request.metadata).map(Some),
+            _ => Err(GroupError::NotConsumerGroup),
+        }
+    }
+}
+
 /// The requests of the classic protocol that only existing members send, and timers. All methods
 /// require a consumer group.
 impl Group {
-    fn as_consumer(&mut self) -> &mut super::ConsumerGroup {
+    fn as_consumer(&mut self) -> &mut ConsumerGroup {
         self.consumer.as_mut().expect("this is a consumer group")
     }
 
@@ -255,6 +285,9 @@ impl Group {
         step: &mut Step<'_>,
         leave: &Leave,
     ) -> Vec<Result<(), GroupError>> {
+        if self.is_share() {
+            return vec![Err(GroupError::UnknownMember); leave.members.len()];
+        }
         let results = self.as_consumer().classic_leave(step, leave);
         if results.iter().any(Result::is_ok) {
             self.maybe_downgrade(step);

@@ -57,19 +57,30 @@ impl ConsumerGroup {
         id: &Arc<str>,
         metadata: &dyn Metadata,
     ) {
+        self.update_epoch(config, id, metadata);
+        if self.header.epoch != self.header.assignment_epoch {
+            self.assign(self.elected_assignor(config));
+        }
+    }
+
+    /// Increases the group epoch if `metadata` makes the target assignment outdated.
+    pub(super) fn update_epoch(
+        &mut self,
+        config: &ConsumerConfig,
+        id: &Arc<str>,
+        metadata: &dyn Metadata,
+    ) {
         let mut changed = false;
         if !self.topics.is_current(metadata) {
             let mut hash = Fnv::new();
             hash.add(self.elected_assignor(config).name().as_bytes());
             self.topics.refresh(metadata, &self.members, &mut hash);
             changed = std::mem::replace(&mut self.header.topics_hash, hash.0) != hash.0;
+            self.dirty.header |= changed;
         }
         changed |= self.authorize(id, metadata);
         if changed && self.header.epoch == self.header.assignment_epoch {
             self.bump_epoch(RebalanceReason::Rejoin);
-        }
-        if self.header.epoch != self.header.assignment_epoch {
-            self.assign(self.elected_assignor(config));
         }
     }
 
@@ -101,6 +112,9 @@ impl ConsumerGroup {
 
     /// Returns the enabled assignor that most members prefer; the configured order breaks ties.
     pub(super) fn elected_assignor(&self, config: &ConsumerConfig) -> Assignor {
+        if self.is_share() {
+            return Assignor::Simple;
+        }
         let votes = |assignor: &Assignor| {
             let members = self.members.values();
             members
@@ -112,7 +126,7 @@ impl ConsumerGroup {
     }
 
     /// Computes the target assignment for the group epoch. Only changed shares are written.
-    fn assign(&mut self, assignor: Assignor) {
+    pub(super) fn assign(&mut self, assignor: Assignor) {
         let members = self.members.values();
         let topics: Vec<_> = members.map(|it| self.topics.subscribed_by(it)).collect();
         let subscribers: Vec<_> = (self.members.iter().zip(&topics))

@@ -3,16 +3,17 @@
 //! A group changes in memory first. At the end of an event, all its changed records are appended as
 //! one batch. If the append fails, the records stay changed and are part of the next batch, so the
 //! log always ends in a state that the group once had. For the member, a failed append is the same
-//! as a lost response.
+//! as a lost response. The change of a share partition is instead undone, and its sender retries.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use highwater_types::plant;
+use highwater_types::{TopicIdPartition, plant};
 
 use super::record::{member_key, target_key, target_record};
 use crate::groups::group::Group;
 use crate::groups::pending::Change;
+use crate::groups::share::StateChange;
 use crate::groups::step::Step;
 use crate::groups::{Append, GroupError, GroupValue, JoinResponse, Record, Response, Token};
 
@@ -47,6 +48,8 @@ impl Dirty {
 #[derive(Debug)]
 struct Write {
     keys: Dirty,
+    /// The share partitions that the batch changes.
+    states: Vec<TopicIdPartition>,
     /// The group's record, if the batch converts it to a classic group.
     classic: Option<GroupValue>,
     responses: Vec<(Token, Response)>,
@@ -75,9 +78,48 @@ impl Group {
     /// Must be called at most once per event: a failure is only reported after the event, and a
     /// second batch must not be written without the first.
     pub(crate) fn flush(&mut self, step: &mut Step<'_>) {
-        let Some(consumer) = self.consumer.as_mut().filter(|it| !it.dirty.is_empty()) else {
-            return;
+        if let Some((keys, records)) = self.take_dirty() {
+            self.write(step, keys, None, records);
+        }
+    }
+
+    /// Appends `changes` of share partitions, and sends `response` once they are durable. Takes the
+    /// place of [`Group::flush`] in this event.
+    pub(crate) fn write_states(
+        &mut self,
+        step: &mut Step<'_>,
+        changes: Vec<StateChange>,
+        response: Option<(Token, Response)>,
+    ) {
+        // A value must not be in the log without the group's own record. Tombstones are appended
+        // alone, so that a nearly full disk admits them, and may be split into several batches.
+        let has_values = changes.iter().any(|(_, value)| value.is_some());
+        let (keys, mut records) = has_values
+            .then(|| self.take_dirty())
+            .flatten()
+            .unwrap_or_default();
+        let write = Write {
+            keys,
+            states: changes.iter().map(|(key, _)| *key).collect(),
+            classic: None,
+            responses: Vec::from_iter(response),
         };
+        records.extend(
+            changes
+                .into_iter()
+                .map(|it| self.share.append(&self.id, it)),
+        );
+        let append = if has_values {
+            Append::Atomic(records)
+        } else {
+            Append::Records(records)
+        };
+        self.push_write(step, write, append);
+    }
+
+    /// Returns the changed records and their keys, if any, which the caller must append.
+    fn take_dirty(&mut self) -> Option<(Dirty, Vec<Record>)> {
+        let consumer = self.consumer.as_mut().filter(|it| !it.dirty.is_empty())?;
         consumer.check();
         let keys = std::mem::take(&mut consumer.dirty);
         let mut records = Vec::new();
@@ -98,7 +140,7 @@ impl Group {
                 None => key.tombstone(),
             });
         }
-        self.write(step, keys, None, records);
+        Some((keys, records))
     }
 
     /// Appends `records`, which are those of `keys`.
@@ -109,19 +151,25 @@ impl Group {
         classic: Option<GroupValue>,
         records: Vec<Record>,
     ) {
-        self.writer.writes.push_back(Write {
+        let write = Write {
             keys,
+            states: Vec::new(),
             classic,
             responses: Vec::new(),
-        });
+        };
+        self.push_write(step, write, Append::Atomic(records));
+    }
+
+    fn push_write(&mut self, step: &mut Step<'_>, write: Write, append: Append) {
+        self.writer.writes.push_back(write);
         self.appends += 1;
         let group = Arc::clone(&self.id);
-        step.append_any(Change::Consumer { group }, Append::Atomic(records));
+        step.append_any(Change::Consumer { group }, append);
     }
 
     /// Flushes the group, and sends `response` once the record of `member` is durable, or all
     /// records if `member` is `None`. A member does not wait for the writes of other members.
-    pub(super) fn respond_when_durable(
+    pub(crate) fn respond_when_durable(
         &mut self,
         step: &mut Step<'_>,
         member: Option<&str>,
@@ -144,6 +192,9 @@ impl Group {
         let write = self.writer.writes.pop_front().expect("a write is pending");
         self.durable = write.classic;
         self.writer.has_records = true;
+        for key in write.states {
+            self.share.append_durable(key);
+        }
         for (token, response) in write.responses {
             step.respond(token, response);
         }
@@ -153,6 +204,9 @@ impl Group {
     pub(crate) fn write_failed(&mut self, step: &mut Step<'_>) {
         let write = self.writer.writes.pop_back().expect("a write is pending");
         fail_responses(step, write.responses, GroupError::NotWritten);
+        for key in write.states {
+            self.share.append_failed(key);
+        }
         match &mut self.consumer {
             Some(consumer) => consumer.dirty.merge(write.keys),
             None => self.writer.orphans.merge(write.keys),
@@ -193,6 +247,9 @@ fn fail_responses(step: &mut Step<'_>, responses: Vec<(Token, Response)>, error:
             Response::ConsumerDescribe(_) => Response::ConsumerDescribe(Err(error)),
             Response::Join(join) => Response::Join(JoinResponse::rejected(error, join.member_id)),
             Response::Sync(_) => Response::Sync(Err(error)),
+            Response::ShareState(_) => Response::ShareState(Err(error)),
+            Response::AlterShareOffsets(_) => Response::AlterShareOffsets(Err(error)),
+            Response::DeleteShareOffsets(_) => Response::DeleteShareOffsets(Err(error)),
             other => unreachable!("{other:?} does not wait for a consumer group's write"),
         };
         step.respond(token, failed);

@@ -1,11 +1,12 @@
 //! Decodes `__consumer_offsets` records, treating all input as untrusted.
 
 use bytes::Bytes;
-use highwater_types::{Principal, TopicId};
+use highwater_types::{Principal, TopicId, TopicIdPartition};
 
 use super::{
     Committed, GROUP_VERSION, GroupValue, Key, MemberValue, OFFSET_VERSION, TAG_EXPIRES, TAG_OWNER,
-    TAG_SINCE, TAG_TOPIC_ID, TYPE_GROUP, TYPE_MEMBER, TYPE_OFFSET, TYPE_TARGET,
+    TAG_SINCE, TAG_TOPIC_ID, TYPE_GROUP, TYPE_MEMBER, TYPE_OFFSET, TYPE_SHARE_PARTITION,
+    TYPE_TARGET,
 };
 use crate::coding::Input;
 use crate::groups::{Protocol, RecordError};
@@ -26,6 +27,10 @@ impl Key {
             TYPE_TARGET => Self::Target {
                 group: input.str()?,
                 member: input.str()?,
+            },
+            TYPE_SHARE_PARTITION => Self::SharePartition {
+                group: input.str()?,
+                partition: TopicIdPartition::new(TopicId(input.id()?), input.u32()?),
             },
             TYPE_OFFSET => Self::Offset {
                 group: input.str()?,

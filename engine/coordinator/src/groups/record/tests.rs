@@ -66,8 +66,15 @@ fn keys_and_values_have_their_golden_bytes() {
             member: member(),
         },
     ];
+    // Its golden bytes are with those of the values of share groups.
+    let share = Key::SharePartition {
+        group: group(),
+        partition: TopicIdPartition::new(TopicId([1; 16]), 7),
+    };
+    assert_eq!(Key::decode(&share.encode()).as_ref(), Ok(&share));
     assert_covers!(
-        keys.clone(),
+        keys.iter().chain([&share]).cloned(),
+        Key::SharePartition { .. },
         Key::Group(_),
         Key::Offset { .. },
         Key::Member { .. },

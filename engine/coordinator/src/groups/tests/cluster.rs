@@ -19,6 +19,7 @@ pub(crate) struct Cluster {
     /// The topics that the requester may not describe.
     pub(crate) denied: Vec<&'static str>,
     pub(crate) settings: GroupSettings,
+    pub(crate) assignment_interval_ms: u32,
 }
 
 impl Cluster {
@@ -57,6 +58,14 @@ impl Metadata for Cluster {
     fn group_settings(&self, _: &str) -> GroupSettings {
         self.settings
     }
+
+    fn share_settings(&self, _: &str) -> ShareSettings {
+        ShareSettings {
+            session_timeout_ms: 30_000,
+            heartbeat_interval_ms: 4_000,
+            assignment_interval_ms: self.assignment_interval_ms,
+        }
+    }
 }
 
 /// Returns partitions of the topic `t`.
@@ -81,6 +90,7 @@ pub(crate) fn named(assignment: &Assignment) -> Named {
 /// A heartbeat without optional fields.
 pub(crate) fn beat(member: &str, epoch: i32) -> ConsumerHeartbeat {
     ConsumerHeartbeat {
+        group_type: GroupType::Consumer,
         group: text("g"),
         member_id: text(member),
         draw: None,

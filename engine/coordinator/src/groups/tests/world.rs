@@ -113,6 +113,13 @@ pub(crate) fn records(coordinator: &Coordinator) -> Vec<(Record, Option<Producer
         records.extend(group.durable.iter().map(|value| (value.record(id), None)));
         let offsets = coordinator.offsets(id);
         records.extend(offsets.map(|(topic, index, it)| (it.record(id, topic, index), None)));
+        for (partition, value) in group.share.durable() {
+            let group = Arc::clone(id);
+            records.push((
+                value.record(&Key::SharePartition { group, partition }),
+                None,
+            ));
+        }
         let staged = group.staged.iter();
         records.extend(staged.map(|(key, of, it)| (it.record(id, &key.0, key.1), Some(of))));
     }

@@ -68,6 +68,8 @@ rules! {
         DeleteGroups => topics::delete_groups,
         OffsetDelete => topics::delete_offsets,
         OffsetCommit => topics::reset_offsets,
+        AlterShareGroupOffsets => topics::reset_share_offsets,
+        DeleteShareGroupOffsets => topics::delete_share_offsets,
         AlterConfigs => cluster::alter_configs,
         IncrementalAlterConfigs => cluster::alter_configs_incrementally,
         CreateAcls => cluster::create_acls,
@@ -88,13 +90,14 @@ rules! {
         ListTransactions, OffsetForLeaderEpoch, DescribeConfigs, ListConfigResources,
         DescribeLogDirs, ListPartitionReassignments, DescribeClientQuotas, DescribeCluster,
         DescribeTopicPartitions, DescribeQuorum, DescribeAcls, DescribeUserScramCredentials,
+        ShareGroupDescribe, DescribeShareGroupOffsets,
         // They never change anything in Highwater.
         AlterReplicaLogDirs, CreateDelegationToken, RenewDelegationToken, ExpireDelegationToken,
         DescribeDelegationToken,
         // The normal work of producers and consumers.
         Produce, JoinGroup, Heartbeat, LeaveGroup, SyncGroup, ConsumerGroupHeartbeat,
         AddPartitionsToTxn, AddOffsetsToTxn, EndTxn, TxnOffsetCommit, SaslHandshake,
-        SaslAuthenticate,
+        SaslAuthenticate, ShareGroupHeartbeat, ShareFetch, ShareAcknowledge,
     }
 }
 

@@ -232,3 +232,38 @@ pub(super) fn reset_offsets(
         }
     }
 }
+
+pub(super) fn reset_share_offsets(
+    out: &mut Recorder<'_>,
+    request: &m::AlterShareGroupOffsetsRequest,
+    response: &m::AlterShareGroupOffsetsResponse,
+) {
+    let mut results = response.responses.iter().flat_map(|it| &it.partitions);
+    for topic in &request.topics {
+        for it in &topic.partitions {
+            let code = top_level(response.error_code).or(results.next().map(|it| it.error_code));
+            let (name, index, offset) = (
+                topic.topic_name.as_str(),
+                it.partition_index,
+                it.start_offset,
+            );
+            out.add(("group", &request.group_id), code, || {
+                format!("topic={name:.249}, partition={index}, offset={offset}")
+            });
+        }
+    }
+}
+
+pub(super) fn delete_share_offsets(
+    out: &mut Recorder<'_>,
+    request: &m::DeleteShareGroupOffsetsRequest,
+    response: &m::DeleteShareGroupOffsetsResponse,
+) {
+    let mut codes = response.responses.iter().map(|it| it.error_code);
+    for topic in &request.topics {
+        let code = top_level(response.error_code).or(codes.next());
+        out.add(("group", &request.group_id), code, || {
+            format!("topic={:.249}", topic.topic_name.as_str())
+        });
+    }
+}

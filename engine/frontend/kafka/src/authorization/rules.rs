@@ -14,7 +14,7 @@ use super::{Access, DENIED, denials, explained};
 use crate::context::Context;
 use crate::dispatch::{Reply, encoded};
 use crate::error_code::ResponseError;
-use crate::handlers::{acls, groups, produce, quotas, users};
+use crate::handlers::{acls, groups, produce, quotas, share, users};
 
 /// Returns the response to `request` if the client lacks a right that the whole request needs.
 ///
@@ -72,12 +72,14 @@ pub(crate) fn denial(broker: &Broker, context: &Context<'_>, request: &Request) 
         | Request::FindCoordinator(_)
         | Request::DescribeGroups(_)
         | Request::ConsumerGroupDescribe(_)
+        | Request::ShareGroupDescribe(_)
+        | Request::DescribeShareGroupOffsets(_)
         | Request::DeleteGroups(_)
         | Request::OffsetCommit(_)
         | Request::OffsetFetch(_)
         | Request::TxnOffsetCommit(_)
         | Request::DescribeTransactions(_) => None,
-        // The handlers of these three also check each topic.
+        // The handlers of these also check each topic.
         Request::Produce(it) => {
             let error = transactional_produce(access, it).err()?;
             Some(produce::reject_all(broker, context, it, (error, DENIED)))
@@ -85,6 +87,14 @@ pub(crate) fn denial(broker: &Broker, context: &Context<'_>, request: &Request) 
         Request::OffsetDelete(it) => {
             require!(access.group(Delete, &it.group_id) => OffsetDeleteResponse)
         }
+        Request::AlterShareGroupOffsets(it) => require!(
+            member(&it.group_id).map_err(explained),
+            groups::share_offsets::alter_error
+        ),
+        Request::DeleteShareGroupOffsets(it) => require!(
+            access.group(Delete, &it.group_id).map_err(explained),
+            groups::share_offsets::delete_error
+        ),
         Request::AddPartitionsToTxn(_) if version < 4 => None,
         Request::AddPartitionsToTxn(_) => {
             require!(cluster(ClusterAction) => AddPartitionsToTxnResponse)
@@ -98,10 +108,18 @@ pub(crate) fn denial(broker: &Broker, context: &Context<'_>, request: &Request) 
         Request::LeaveGroup(it) => require!(member(&it.group_id) => LeaveGroupResponse),
         // The coordinator omits the topics of a regular expression that the client may not describe.
         Request::ConsumerGroupHeartbeat(it) => {
-            let mut topics = it.subscribed_topic_names.iter().flatten();
-            let check = member(&it.group_id)
-                .and_then(|()| topics.try_for_each(|name| access.topic(Describe, name)));
+            let check = subscriber(access, &it.group_id, it.subscribed_topic_names.as_deref());
             require!(check.map_err(explained), groups::consumer::heartbeat_error)
+        }
+        Request::ShareGroupHeartbeat(it) => {
+            let check = subscriber(access, &it.group_id, it.subscribed_topic_names.as_deref());
+            require!(check.map_err(explained), groups::share::heartbeat_error)
+        }
+
+        // The handlers of these two also check each topic, and reject a null group id.
+        Request::ShareFetch(it) => require!(member(it.group_id.as_ref()?), share::fetch_error),
+        Request::ShareAcknowledge(it) => {
+            require!(member(it.group_id.as_ref()?), share::acknowledge_error)
         }
 
         Request::InitProducerId(it) => {
@@ -175,6 +193,19 @@ pub(crate) fn denial(broker: &Broker, context: &Context<'_>, request: &Request) 
             quotas::alter_response(it.clone(), std::iter::repeat(Err(explained(error))))
         }),
     }
+}
+
+/// A heartbeat needs READ on its group, and DESCRIBE on the topics that it names.
+fn subscriber(
+    access: Access<'_>,
+    group: &str,
+    topics: Option<&[m::TopicName]>,
+) -> Result<(), ResponseError> {
+    access.group(Read, group)?;
+    topics
+        .into_iter()
+        .flatten()
+        .try_for_each(|name| access.topic(Describe, name))
 }
 
 /// A transactional batch needs WRITE on the request's transactional id.

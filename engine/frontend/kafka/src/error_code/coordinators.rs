@@ -28,9 +28,10 @@ impl WireCode for GroupError {
             Self::UnsupportedVersion => ResponseError::UnsupportedVersion,
             Self::MetadataTooLarge => ResponseError::OffsetMetadataTooLarge,
             Self::TooManyOffsets | Self::OffsetsFull => ResponseError::InvalidCommitOffsetSize,
-            Self::GroupNotFound | Self::NotConsumerGroup | Self::NotUpgradable(_) => {
-                ResponseError::GroupIdNotFound
-            }
+            Self::GroupNotFound
+            | Self::NotConsumerGroup
+            | Self::NotShareGroup
+            | Self::NotUpgradable(_) => ResponseError::GroupIdNotFound,
             Self::GroupNotEmpty => ResponseError::NonEmptyGroup,
             Self::SubscribedToTopic => ResponseError::GroupSubscribedToTopic,
             Self::ProducerFenced => ResponseError::InvalidProducerEpoch,

@@ -110,6 +110,7 @@ impl KafkaFrontend {
             identity,
             login_end: None,
             software: ClientSoftware::default(),
+            share_sessions: Default::default(),
             throttles: Default::default(),
             counters: Arc::clone(&self.counters().forwarded),
         })

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use highwater_broker::Broker;
-use highwater_coordinator::groups::{GroupSettings, Metadata, MetadataHandle};
+use highwater_coordinator::groups::{GroupSettings, Metadata, MetadataHandle, ShareSettings};
 use highwater_metadata::MetadataState;
 use highwater_metadata::acl::{Authorizer, Identity, Operation, ResourceType};
 use highwater_metadata::settings::BrokerSettings;
@@ -54,6 +54,16 @@ impl Metadata for Snapshot {
                 authorizer.authorize(who, Operation::Describe, ResourceType::Topic, name);
             decision.is_allowed()
         })
+    }
+
+    fn share_settings(&self, group: &str) -> ShareSettings {
+        let overrides = self.state.group_configs(group);
+        let settings = self.settings.share_groups.of_group(overrides);
+        ShareSettings {
+            session_timeout_ms: settings.session_timeout_ms,
+            heartbeat_interval_ms: settings.heartbeat_interval_ms,
+            assignment_interval_ms: settings.assignment_interval_ms,
+        }
     }
 
     fn group_settings(&self, group: &str) -> GroupSettings {

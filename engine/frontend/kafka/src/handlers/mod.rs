@@ -16,6 +16,7 @@ pub(crate) mod quorum;
 pub(crate) mod quotas;
 pub(crate) mod records;
 pub(crate) mod replicas;
+pub(crate) mod share;
 pub(crate) mod table;
 pub(crate) mod topics;
 pub(crate) mod transactions;

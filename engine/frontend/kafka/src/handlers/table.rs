@@ -12,7 +12,7 @@ use highwater_protocol_kafka::message::Request;
 
 use super::{
     acls, cluster, config_resources, configs, features, groups, metadata, offsets, producers,
-    quorum, quotas, records, replicas, topics, transactions, users, versions,
+    quorum, quotas, records, replicas, share, topics, transactions, users, versions,
 };
 use crate::context::Context;
 use crate::dispatch::{Reply, encoded};
@@ -37,7 +37,7 @@ macro_rules! handlers {
         /// Returns a future that runs the handler of `request` and encodes its response.
         ///
         /// # Panics
-        /// For Produce and Fetch, whose handlers the dispatcher calls directly.
+        /// For Produce, Fetch and ShareFetch, whose handlers the dispatcher calls directly.
         pub(crate) fn handle<'a>(
             frontend: &'a Arc<KafkaFrontend>,
             context: &'a Context<'_>,
@@ -63,7 +63,9 @@ macro_rules! handlers {
                 | Request::DescribeDelegationToken(_) => {
                     users::reject_token_request(broker, context)
                 }
-                Request::Produce(_) | Request::Fetch(_) => unreachable!("not in the table"),
+                Request::Produce(_) | Request::Fetch(_) | Request::ShareFetch(_) => {
+                    unreachable!("not in the table")
+                }
             };
             Box::pin(ready(rejection))
         }
@@ -95,6 +97,11 @@ handlers! {
     SyncGroup => groups::members::sync,
     OffsetCommit => groups::offsets::commit,
     OffsetDelete => groups::offsets::delete,
+    ShareGroupDescribe => groups::share::describe,
+    ShareGroupHeartbeat => groups::share::heartbeat,
+    DescribeShareGroupOffsets => groups::share_lag::describe,
+    AlterShareGroupOffsets => groups::share_offsets::alter,
+    DeleteShareGroupOffsets => groups::share_offsets::delete,
     DescribeTopicPartitions => metadata::describe_partitions,
     Metadata => metadata::handle,
     ListOffsets => offsets::list,
@@ -110,6 +117,7 @@ handlers! {
     AlterPartitionReassignments => replicas::reassign,
     ElectLeaders => replicas::elect,
     ListPartitionReassignments => replicas::list_reassignments,
+    ShareAcknowledge => share::acknowledge,
     CreatePartitions => topics::create_partitions,
     CreateTopics => topics::create,
     DeleteTopics => topics::delete,

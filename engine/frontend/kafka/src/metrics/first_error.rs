@@ -1,6 +1,6 @@
 //! Finds the error code under which a response is counted.
 
-use highwater_protocol_kafka::message::{Response, messages};
+use highwater_protocol_kafka::message::{Response, messages, share};
 
 /// A response with one or more error codes.
 pub(crate) trait FirstError: Response + 'static {
@@ -37,6 +37,7 @@ error_codes! {
     AlterConfigsResponse: [responses];
     AlterPartitionReassignmentsResponse: [] [responses.partitions];
     AlterReplicaLogDirsResponse: [results.partitions];
+    AlterShareGroupOffsetsResponse: [] [responses.partitions];
     AlterUserScramCredentialsResponse: [results];
     ApiVersionsResponse: [];
     ConsumerGroupDescribeResponse: [groups];
@@ -48,6 +49,7 @@ error_codes! {
     DeleteAclsResponse: [filter_results] [filter_results.matching_acls];
     DeleteGroupsResponse: [results];
     DeleteRecordsResponse: [topics.partitions];
+    DeleteShareGroupOffsetsResponse: [] [responses];
     DeleteTopicsResponse: [responses];
     DescribeAclsResponse: [];
     DescribeClientQuotasResponse: [];
@@ -86,11 +88,39 @@ error_codes! {
     RenewDelegationTokenResponse: [];
     SaslAuthenticateResponse: [];
     SaslHandshakeResponse: [];
+    ShareGroupDescribeResponse: [groups];
+    ShareGroupHeartbeatResponse: [];
     SyncGroupResponse: [];
     TxnOffsetCommitResponse: [topics.partitions];
     UnregisterBrokerResponse: [];
     UpdateFeaturesResponse: [];
     WriteTxnMarkersResponse: [markers.topics.partitions];
+}
+
+impl FirstError for share::DescribeShareGroupOffsetsResponse {
+    fn first_error(&self) -> i16 {
+        first_in!(self, groups)
+            .or_else(|| first_in!(self, groups topics partitions))
+            .unwrap_or(0)
+    }
+}
+
+impl FirstError for share::ShareAcknowledgeResponse {
+    fn first_error(&self) -> i16 {
+        first_in!(self,)
+            .or_else(|| first_in!(self, responses partitions))
+            .unwrap_or(0)
+    }
+}
+
+/// Its partitions have a second error code, for their acknowledgements.
+impl FirstError for share::ShareFetchResponse {
+    fn first_error(&self) -> i16 {
+        let partitions = self.responses.iter().flat_map(|it| &it.partitions);
+        let codes = partitions.flat_map(|it| [it.error_code, it.acknowledge_error_code]);
+        let mut codes = std::iter::once(self.error_code).chain(codes);
+        codes.find(|code| *code != 0).unwrap_or(0)
+    }
 }
 
 /// Its partitions call the field `partition_error_code`.

@@ -110,7 +110,8 @@ impl BatchHeader {
         }
     }
 
-    fn fields(rest: &mut &[u8]) -> Option<Self> {
+    /// Takes a header off the front of `rest`, and validates nothing. `None` if `rest` is too short.
+    pub fn fields(rest: &mut &[u8]) -> Option<Self> {
         if rest.len() < HEADER_BYTES {
             return None;
         }

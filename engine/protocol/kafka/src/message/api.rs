@@ -76,6 +76,14 @@ const fn api(key: ApiKey, min: i16, max: i16, flexible_min: i16) -> Api {
     }
 }
 
+/// Describes an API of share groups with versions `min` to `max`.
+const fn share_api(key: ApiKey, min: i16, max: i16) -> Api {
+    Api {
+        levels: &[(0, ClusterLevel::SHARE_GROUPS)],
+        ..api(key, min, max, 0)
+    }
+}
+
 const NEVER: i16 = i16::MAX;
 
 /// The supported APIs, sorted by key.
@@ -83,7 +91,7 @@ const NEVER: i16 = i16::MAX;
 /// Produce is advertised from version 0 but served from version 3: older versions of librdkafka
 /// compress only if the lowest advertised version is not above the one that the codec needs
 /// (KAFKA-18659).
-pub static APIS: [Api; 61] = [
+pub static APIS: [Api; 68] = [
     Api {
         advertised_min: 0,
         ..api(ApiKey::Produce, 3, 13, 9)
@@ -137,7 +145,7 @@ pub static APIS: [Api; 61] = [
     api(ApiKey::AlterUserScramCredentials, 0, 0, 0),
     api(ApiKey::DescribeQuorum, 0, 2, 0),
     Api {
-        levels: &[(2, ClusterLevel::TESTING)],
+        levels: &[(2, ClusterLevel::SHARE_GROUPS)],
         ..api(ApiKey::UpdateFeatures, 0, 2, 0)
     },
     api(ApiKey::DescribeCluster, 0, 2, 0),
@@ -149,8 +157,15 @@ pub static APIS: [Api; 61] = [
     api(ApiKey::ConsumerGroupDescribe, 0, 1, 0),
     api(ApiKey::ListConfigResources, 0, 1, 0),
     api(ApiKey::DescribeTopicPartitions, 0, 0, 0),
+    share_api(ApiKey::ShareGroupHeartbeat, 1, 1),
+    share_api(ApiKey::ShareGroupDescribe, 1, 1),
+    share_api(ApiKey::ShareFetch, 1, 2),
+    share_api(ApiKey::ShareAcknowledge, 1, 2),
     api(ApiKey::AddRaftVoter, 0, 0, 0),
     api(ApiKey::RemoveRaftVoter, 0, 0, 0),
+    share_api(ApiKey::DescribeShareGroupOffsets, 0, 1),
+    share_api(ApiKey::AlterShareGroupOffsets, 0, 0),
+    share_api(ApiKey::DeleteShareGroupOffsets, 0, 0),
 ];
 
 /// Returns the API with wire key `key`, if it is supported.

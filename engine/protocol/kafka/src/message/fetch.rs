@@ -15,7 +15,7 @@ use super::response::put_header;
 use super::{FRAME_LEN_BYTES, MessageError};
 
 /// Record bytes up to this length are copied: a separate part costs more.
-const COPY_BYTES_MAX: usize = 256;
+pub(super) const COPY_BYTES_MAX: usize = 256;
 
 /// Encodes the response frame for Fetch request `correlation_id` in `version`, as a list of parts.
 ///

@@ -18,9 +18,11 @@ mod markers;
 mod offsets;
 mod produce;
 pub mod produce_response;
+pub mod protocol;
 mod reader;
 mod request;
 mod response;
+pub mod share;
 
 pub use api::{Api, ApiKey};
 pub use error::{Malformed, MalformedReason, MessageError};

@@ -1,12 +1,20 @@
 //! Request decoding: one frame becomes a [`Request`], which has one variant per API.
 
 use bytes::Bytes;
-use kafka_protocol::messages as m;
-use kafka_protocol::protocol::Decodable;
 
 use super::api::ApiKey;
 use super::error::{Malformed, MalformedReason, MessageError};
+use super::protocol::Decodable;
 use super::{RequestHeader, guard, markers, offsets, produce};
+
+/// The request bodies. Those of this crate take precedence.
+mod m {
+    pub(super) use kafka_protocol::messages::*;
+
+    pub(super) use crate::message::share::{
+        DescribeShareGroupOffsetsRequest, ShareAcknowledgeRequest, ShareFetchRequest,
+    };
+}
 
 macro_rules! requests {
     ($($name:ident($body:ident)),* $(,)?) => {
@@ -55,6 +63,13 @@ requests! {
     ListGroups(ListGroupsRequest),
     ConsumerGroupHeartbeat(ConsumerGroupHeartbeatRequest),
     ConsumerGroupDescribe(ConsumerGroupDescribeRequest),
+    ShareGroupHeartbeat(ShareGroupHeartbeatRequest),
+    ShareGroupDescribe(ShareGroupDescribeRequest),
+    ShareFetch(ShareFetchRequest),
+    ShareAcknowledge(ShareAcknowledgeRequest),
+    DescribeShareGroupOffsets(DescribeShareGroupOffsetsRequest),
+    AlterShareGroupOffsets(AlterShareGroupOffsetsRequest),
+    DeleteShareGroupOffsets(DeleteShareGroupOffsetsRequest),
     ApiVersions(ApiVersionsRequest),
     CreateTopics(CreateTopicsRequest),
     DeleteTopics(DeleteTopicsRequest),

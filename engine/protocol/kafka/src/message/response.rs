@@ -56,6 +56,8 @@ responses! {
     DescribeClientQuotasResponse, AlterClientQuotasResponse,
     CreatePartitionsResponse, DeleteGroupsResponse,
     ConsumerGroupHeartbeatResponse, ConsumerGroupDescribeResponse,
+    ShareGroupHeartbeatResponse, ShareGroupDescribeResponse, AlterShareGroupOffsetsResponse,
+    DeleteShareGroupOffsetsResponse,
     IncrementalAlterConfigsResponse, ListPartitionReassignmentsResponse, OffsetDeleteResponse,
     DescribeClusterResponse, DescribeTopicPartitionsResponse, ElectLeadersResponse,
     AlterPartitionReassignmentsResponse, DescribeQuorumResponse, UnregisterBrokerResponse,

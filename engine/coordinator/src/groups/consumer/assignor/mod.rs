@@ -3,6 +3,7 @@
 mod balancer;
 mod pool;
 mod range;
+mod simple;
 #[cfg(test)]
 mod tests;
 mod uniform;
@@ -22,6 +23,8 @@ pub enum Assignor {
     /// Gives each member a contiguous range of each topic, so that topics with the same partition
     /// count and subscribers are co-partitioned.
     Range,
+    /// The assignor of share groups, which may give a partition to several members.
+    Simple,
 }
 
 /// One member, as an assignor sees it.
@@ -39,7 +42,7 @@ pub struct Subscriber<'a> {
 }
 
 impl Assignor {
-    /// All assignors.
+    /// The assignors of consumer groups.
     pub const ALL: [Self; 2] = [Self::Uniform, Self::Range];
 
     /// Returns the name by which clients select the assignor.
@@ -48,6 +51,7 @@ impl Assignor {
         match self {
             Self::Uniform => "uniform",
             Self::Range => "range",
+            Self::Simple => "simple",
         }
     }
 
@@ -59,7 +63,8 @@ impl Assignor {
 
     /// Returns the target assignment of each of `members`, which are ordered by id, in that order.
     ///
-    /// Every partition of a topic that has a subscriber goes to exactly one of its subscribers.
+    /// Every partition of a topic that has a subscriber goes to exactly one of its subscribers, or
+    /// with [`Self::Simple`] to at least one.
     /// `partition_counts` may contain topics without a subscriber.
     #[must_use]
     pub fn assign(
@@ -69,6 +74,7 @@ impl Assignor {
     ) -> Vec<Assignment> {
         match self {
             Self::Uniform => uniform::assign(members, partition_counts),
+            Self::Simple => simple::assign(members, partition_counts),
             Self::Range => range::assign(members, partition_counts),
         }
     }

@@ -1,22 +1,27 @@
 //! Golden bytes of a consumer group's records, and a cut at every byte.
 
 use highwater_golden::line;
-use highwater_types::Principal;
+use highwater_types::{ClusterLevel, LeaderEpoch, Principal, ShareLoadId};
 
 use super::*;
-use crate::groups::ConsumerConfig;
 use crate::groups::consumer::ConsumerGroup;
 use crate::groups::tests::cluster::Cluster;
+use crate::groups::tests::share_states::{partition, state};
+use crate::groups::{ConsumerConfig, SharePartitionValue};
 
 #[test]
 fn the_records_and_the_topics_hash_are_golden() {
-    highwater_golden::check("consumer-groups", |_| {
-        vec![
+    highwater_golden::check("consumer-groups", |level| {
+        let mut lines = vec![
             group_line(),
             member_line(),
             target_line(),
             topics_hash_line(),
-        ]
+        ];
+        if level >= ClusterLevel::SHARE_GROUPS {
+            lines.extend(share_lines());
+        }
+        lines
     });
 }
 
@@ -33,6 +38,7 @@ fn checked_line(name: &str, record: &Record, decodes: &dyn Fn(&Bytes) -> bool) -
 
 fn header() -> Header {
     Header {
+        group_type: GroupType::Consumer,
         since_ms: 1,
         epoch: 3,
         assignment_epoch: 2,
@@ -102,4 +108,33 @@ fn topics_hash_line() -> String {
     group.members.insert("a".into(), member);
     group.update_target(&ConsumerConfig::default(), &"a".into(), &cluster);
     line("topics_hash", &group.header.topics_hash.to_be_bytes())
+}
+
+fn share_lines() -> [String; 3] {
+    let header = Header {
+        group_type: GroupType::Share,
+        ..header()
+    };
+    let key = Key::SharePartition {
+        group: "g".into(),
+        partition: partition(7),
+    };
+    let value_line = |load, state| {
+        let value = SharePartitionValue {
+            leader_epoch_min: LeaderEpoch(2),
+            load,
+            sequence: 3,
+            state,
+        };
+        checked_line("SharePartition", &value.record(&key), &|it| {
+            SharePartitionValue::decode(it).as_ref() == Ok(&value)
+        })
+    };
+    [
+        checked_line("ShareGroup", &header.record(&"g".into()), &|it| {
+            Header::decode(it) == Ok(Some(header.clone()))
+        }),
+        value_line(None, None),
+        value_line(Some(ShareLoadId(4)), Some(Arc::new(state(5, 2)))),
+    ]
 }

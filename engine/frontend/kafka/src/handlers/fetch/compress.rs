@@ -6,12 +6,14 @@
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use highwater_broker::MemoryHolder;
 use highwater_protocol_kafka::batch::{BatchError, BatchHeader};
 use highwater_protocol_kafka::message::messages::FetchResponse;
 use highwater_types::TopicIdPartition;
 
 use super::codecs::Codecs;
 use super::{Fetch, FetchTarget, Records};
+use crate::KafkaFrontend;
 use crate::compressed_batches::CachingCompressor;
 
 /// At most this many bytes of a partition are compressed, or one batch. This bounds how long a job
@@ -59,7 +61,8 @@ impl Fetch<'_> {
         let (mut inputs, mut outputs, mut job_len) = (Vec::new(), Vec::new(), 0);
         for one in &uncompressed {
             if job_len >= JOB_BYTES {
-                outputs.extend(self.run_job(std::mem::take(&mut inputs)).await);
+                outputs
+                    .extend(run_job(self.frontend, self.holder, std::mem::take(&mut inputs)).await);
                 job_len = 0;
             }
             let mut input = std::mem::take(&mut records[one.at]);
@@ -78,7 +81,7 @@ impl Fetch<'_> {
                 codecs: input.codecs,
             });
         }
-        outputs.extend(self.run_job(inputs).await);
+        outputs.extend(run_job(self.frontend, self.holder, inputs).await);
 
         let topics = response.responses.iter_mut();
         let mut partitions: Vec<_> = topics.flat_map(|topic| &mut topic.partitions).collect();
@@ -93,25 +96,55 @@ impl Fetch<'_> {
             }
         }
     }
+}
 
-    async fn run_job(&self, inputs: Vec<Input>) -> Vec<Output> {
-        let (runtime, cache) = (self.broker.runtime(), Arc::clone(&self.frontend.compressed));
-        let job = move || {
-            let mut compressor = cache.compressor();
-            let outputs = inputs.iter().map(|input| {
-                let mut out = BytesMut::new();
-                let verified = input.compress(&mut compressor, &mut out);
-                (out.freeze(), verified)
-            });
-            (outputs.collect(), compressor.hit_count)
-        };
-        let (outputs, hit_count) = self.frontend.compute(self.holder.principal(), job).await;
-        runtime.mark("fetch.compressed");
-        if hit_count > 0 {
-            runtime.mark("fetch.compressed-shared");
-        }
-        outputs
+/// Compresses the records that a [`super::PartitionReader`] has returned, where a codec applies.
+pub(crate) async fn compress_all(
+    frontend: &KafkaFrontend,
+    holder: &Arc<MemoryHolder>,
+    mut all: Vec<(TopicIdPartition, &mut Records)>,
+) {
+    let len = all.iter().map(|it| it.1.len()).sum();
+    all.retain(|it| it.1.len_to_compress() > 0);
+    if all.is_empty() {
+        return;
     }
+    let _reservation = frontend.broker.response_memory().fetch.reserve(holder, len);
+    let inputs = all.iter_mut().map(|(partition, records)| Input {
+        partition: *partition,
+        parts: records.encoded.clone(),
+        codecs: std::mem::take(&mut records.codecs),
+    });
+    let outputs = run_job(frontend, holder, inputs.collect()).await;
+    for ((_, records), (compressed, verified)) in all.into_iter().zip(outputs) {
+        // A share consumer would acknowledge the records of an omitted batch as gaps.
+        if verified.is_ok() {
+            records.encoded = vec![compressed];
+        }
+    }
+}
+
+async fn run_job(
+    frontend: &KafkaFrontend,
+    holder: &MemoryHolder,
+    inputs: Vec<Input>,
+) -> Vec<Output> {
+    let (runtime, cache) = (frontend.broker.runtime(), Arc::clone(&frontend.compressed));
+    let job = move || {
+        let mut compressor = cache.compressor();
+        let outputs = inputs.iter().map(|input| {
+            let mut out = BytesMut::new();
+            let verified = input.compress(&mut compressor, &mut out);
+            (out.freeze(), verified)
+        });
+        (outputs.collect(), compressor.hit_count)
+    };
+    let (outputs, hit_count) = frontend.compute(holder.principal(), job).await;
+    runtime.mark("fetch.compressed");
+    if hit_count > 0 {
+        runtime.mark("fetch.compressed-shared");
+    }
+    outputs
 }
 
 impl Input {

@@ -3,6 +3,7 @@
 mod access;
 mod codecs;
 mod compress;
+mod partition_reader;
 mod read;
 mod read_result;
 mod response;
@@ -31,7 +32,10 @@ use crate::fetch_session::{FetchContext, FetchParams, Key, SessionError};
 use crate::metrics::CoreCounters;
 use crate::throttles::throttle_time_ms;
 use access::ReadAccess;
-use read_result::{ReadResult, Records};
+pub(crate) use compress::compress_all;
+pub(crate) use partition_reader::PartitionReader;
+pub(crate) use read_result::{ReadResult, Records};
+pub(crate) use tiered::any as any_loaded;
 
 /// Handles Fetch. Responds once `min_bytes` are available, an error occurs, or `max_wait_ms`
 /// elapses.
@@ -136,6 +140,7 @@ pub(crate) async fn handle(
             .unwrap_or(0)
             .min(bytes_max),
         bytes_max,
+        records_max: None,
         rack_brokers: brokers_in_rack(broker, &request.rack_id),
         is_follower,
     };
@@ -363,6 +368,8 @@ struct Fetch<'a> {
     isolation: Isolation,
     bytes_min: usize,
     bytes_max: usize,
+    /// See [`PartitionReader::records_max`].
+    records_max: Option<u64>,
     /// The live brokers in the consumer's rack; empty if this broker is in that rack.
     rack_brokers: Vec<BrokerId>,
     is_follower: bool,

@@ -149,7 +149,7 @@ impl Fetch<'_> {
 
     /// Reads every partition, within the request's `max_bytes` (KIP-74). At the first page cache
     /// miss, the bytes of the following partitions are loaded too, concurrently.
-    async fn read(&self) -> Vec<ReadResult> {
+    pub(super) async fn read(&self) -> Vec<ReadResult> {
         let (memory, principal) = (self.broker.response_memory(), self.holder.principal());
         let mut left = self.bytes_max.min(memory.room(principal));
         let mut results = Vec::with_capacity(self.plan.len());
@@ -332,10 +332,15 @@ impl Fetch<'_> {
     pub(super) fn encode(
         &self,
         planned: &FetchTarget,
-        partition: Option<&Arc<Partition>>,
-        readable: Readable,
+        mut partition: Option<&Arc<Partition>>,
+        mut readable: Readable,
         from: Offset,
     ) -> Result<ReadResult, Corrupt> {
+        if let Some(count) = self.records_max {
+            super::partition_reader::truncate(&mut readable, from, count);
+            // A streamed response may end early, which would cut off acquired records.
+            partition = None;
+        }
         let mut records = Records::default();
         let (len, end, offsets, aborted) = match readable {
             Readable::Tail {

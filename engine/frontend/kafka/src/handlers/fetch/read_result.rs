@@ -11,23 +11,23 @@ use super::stored::Remainder;
 use crate::error_code::{ResponseError, WireCode};
 
 /// The result of reading one partition. Kafka: LogReadResult.
-pub(super) struct ReadResult {
+pub(crate) struct ReadResult {
     /// The watermarks that limited the read; `None` if the read failed.
-    pub(super) offsets: Option<Offsets>,
+    pub(crate) offsets: Option<Offsets>,
     /// The watermarks, if the error may be transient. Such an error is returned only after
     /// `max_wait_ms` has elapsed.
-    pub(super) transient_offsets: Option<Offsets>,
-    pub(super) error: Option<ResponseError>,
+    pub(crate) transient_offsets: Option<Offsets>,
+    pub(crate) error: Option<ResponseError>,
     pub(super) diverging: Option<(LeaderEpoch, Offset)>,
     /// The preferred read replica that the consumer should fetch from instead (KIP-392).
     pub(super) preferred: Option<BrokerId>,
-    pub(super) records: Records,
+    pub(crate) records: Records,
     /// With `read_committed`, the aborted transactions that overlap the records.
-    pub(super) aborted: Vec<AbortedTransaction>,
+    pub(crate) aborted: Vec<AbortedTransaction>,
     /// Set if the bytes are not in the page cache. The fetch awaits this load before it responds.
     pub(super) fetching: Option<Fetching>,
     /// Set while tiered records are loading. The fetch may respond without them.
-    pub(super) loading: Option<Loading>,
+    pub(crate) loading: Option<Loading>,
     /// The bytes that were read or requested from the tier.
     pub(super) tiered_len: usize,
     /// Number of bytes read, in their stored format.
@@ -77,8 +77,8 @@ impl ReadResult {
 
 /// The v2 batches of one partition.
 #[derive(Default)]
-pub(super) struct Records {
-    pub(super) encoded: Vec<Bytes>,
+pub(crate) struct Records {
+    pub(crate) encoded: Vec<Bytes>,
     /// The batches after `encoded`.
     pub(super) remainder: Option<Remainder>,
     /// How the batches still have to be compressed.
@@ -102,7 +102,7 @@ impl Records {
         }
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.encoded_len() + self.remainder_len()
     }
 }

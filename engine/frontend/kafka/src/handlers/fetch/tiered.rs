@@ -124,7 +124,7 @@ fn storage_error(transient_offsets: Option<Offsets>) -> ReadResult {
 }
 
 /// Completes when one of `loads` does; never if there is none.
-pub(super) fn any(mut loads: Vec<Loading>) -> impl Future<Output = ()> {
+pub(crate) fn any(mut loads: Vec<Loading>) -> impl Future<Output = ()> {
     poll_fn(move |context| {
         if loads
             .iter_mut()

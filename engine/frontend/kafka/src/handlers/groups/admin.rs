@@ -35,7 +35,7 @@ pub(crate) async fn list(
                 .any(|requested| requested.eq_ignore_ascii_case(word))
     };
     // Evaluate the filters once, not once per group.
-    let types = [GroupType::Classic, GroupType::Consumer].into_iter();
+    let types = [GroupType::Classic, GroupType::Consumer, GroupType::Share].into_iter();
     let types: Vec<GroupType> = types
         .filter(|it| fits(&request.types_filter, it.name()))
         .collect();

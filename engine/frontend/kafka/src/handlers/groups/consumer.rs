@@ -7,6 +7,7 @@ use highwater_coordinator::groups::{
     Assignment, ConsumerDescription, ConsumerHeartbeat, ConsumerHeartbeatResponse,
     DescribedConsumer, Event, GroupError, GroupType, MetadataHandle, Response,
 };
+use highwater_coordinator::machine::Token;
 use highwater_metadata::MetadataState;
 use highwater_metadata::acl::{Operation, ResourceType};
 use highwater_protocol_kafka::message::StrBytes;
@@ -35,24 +36,32 @@ pub(crate) async fn heartbeat(
     if !broker.settings().consumer_groups.is_enabled {
         return heartbeat_error(disabled());
     }
-    let shard = match frontend.groups.shard_for_write(&request.group_id).await {
-        Ok(shard) => shard,
-        Err(error) => return heartbeat_error(unavailable(error)),
+    let event = |metadata| {
+        // From version 1 the client generates its member id (KIP-1082).
+        let draw = (context.version() == 0).then(|| draw_member_id(broker.runtime()));
+        heartbeat_event(context, &request, draw, metadata)
     };
-    // From version 1 the client generates its member id (KIP-1082).
-    let draw = (context.version() == 0).then(|| draw_member_id(broker.runtime()));
-    let metadata = metadata_handle(broker, context.access);
-    let beat = heartbeat_event(context, &request, draw, metadata);
-    match shard
-        .submit_write(|token| Event::ConsumerHeartbeat(token, beat))
+    let result = submit_heartbeat(frontend, context, &request.group_id, event).await;
+    result.map_or_else(heartbeat_error, |it| heartbeat_response(&it))
+}
+
+/// Passes the heartbeat that `event` builds to the coordinator of `group`.
+pub(super) async fn submit_heartbeat(
+    frontend: &KafkaFrontend,
+    context: &Context<'_>,
+    group: &str,
+    event: impl FnOnce(MetadataHandle) -> Box<ConsumerHeartbeat>,
+) -> Result<ConsumerHeartbeatResponse, ApiError> {
+    let shard = frontend
+        .groups
+        .shard_for_write(group)
         .await
-    {
-        Ok(Response::ConsumerHeartbeat(Ok(response))) => heartbeat_response(&response),
-        Ok(Response::ConsumerHeartbeat(Err(error))) => {
-            heartbeat_error(rejected(&request.group_id, error))
-        }
-        Ok(other) => unexpected_response(&other),
-        Err(error) => heartbeat_error(unavailable(error)),
+        .map_err(unavailable)?;
+    let beat = event(metadata_handle(&frontend.broker, context.access));
+    let response = shard.submit_write(|token| Event::ConsumerHeartbeat(token, beat));
+    match response.await.map_err(unavailable)? {
+        Response::ConsumerHeartbeat(result) => result.map_err(|error| rejected(group, error)),
+        other => unexpected_response(&other),
     }
 }
 
@@ -64,6 +73,7 @@ fn heartbeat_event(
 ) -> Box<ConsumerHeartbeat> {
     let topics = request.subscribed_topic_names.as_ref();
     Box::new(ConsumerHeartbeat {
+        group_type: GroupType::Consumer,
         owner: context.access.identity.owner().clone(),
         group: to_arc_str(&request.group_id),
         member_id: to_arc_str(&request.member_id),
@@ -124,10 +134,13 @@ pub(crate) async fn describe(
     let (mut groups, mut seen) = (Vec::new(), BTreeSet::new());
     // Deduplicate groups, so that a small, repetitive request cannot produce a large response.
     for id in request.group_ids.iter().filter(|id| seen.insert(*id)) {
-        let found = find(frontend, context, id).await;
-        let state = frontend.broker.metadata().state();
-        let mut group = match found.and_then(|it| described_group(context, &state, &it)) {
-            Ok(group) => group,
+        let found = if frontend.broker.settings().consumer_groups.is_enabled {
+            find(frontend, context, id, Event::ConsumerDescribe).await
+        } else {
+            Err(disabled())
+        };
+        let mut group = match found {
+            Ok((state, group)) => described_group(context, &state, &group),
             Err((error, message)) => described::DescribedGroup::default()
                 .with_error_code(error.code())
                 .with_error_message(Some(StrBytes::from_string(message))),
@@ -140,14 +153,14 @@ pub(crate) async fn describe(
     ConsumerGroupDescribeResponse::default().with_groups(groups)
 }
 
-async fn find(
+/// Returns the description that `event` requests, and the metadata that names its topics. As in
+/// Kafka, fails if the client may not describe a topic that the assignments would name.
+pub(super) async fn find(
     frontend: &KafkaFrontend,
     context: &Context<'_>,
     id: &StrBytes,
-) -> Result<ConsumerDescription, ApiError> {
-    if !frontend.broker.settings().consumer_groups.is_enabled {
-        return Err(disabled());
-    }
+    event: fn(Token, Arc<str>) -> Event,
+) -> Result<(Arc<MetadataState>, ConsumerDescription), ApiError> {
     context
         .access
         .group(Operation::Describe, id)
@@ -157,35 +170,39 @@ async fn find(
     }
     let shard = frontend.groups.shard(id).map_err(unavailable)?;
     let shard = shard.ok_or_else(|| rejected(id, GroupError::GroupNotFound))?;
-    let response = shard.submit_write(|token| Event::ConsumerDescribe(token, to_arc_str(id)));
-    match response.await.map_err(unavailable)? {
-        Response::ConsumerDescribe(result) => result.map_err(|error| rejected(id, error)),
+    let response = shard.submit_write(|token| event(token, to_arc_str(id)));
+    let group = match response.await.map_err(unavailable)? {
+        Response::ConsumerDescribe(result) => result.map_err(|error| rejected(id, error))?,
         other => unexpected_response(&other),
-    }
-}
-
-/// As in Kafka, fails if the client may not describe a topic that the assignments would name.
-fn described_group(
-    context: &Context<'_>,
-    state: &MetadataState,
-    group: &ConsumerDescription,
-) -> Result<described::DescribedGroup, ApiError> {
+    };
+    let state = frontend.broker.metadata().state();
     let mut topics: BTreeSet<&TopicId> = BTreeSet::new();
     for member in &group.members {
         topics.extend(member.assignment.keys().chain(member.target.keys()));
     }
-    let mut topics = topics.into_iter().filter_map(|id| state.topic_by_id(*id));
-    if !topics.all(|topic| context.access.sees(ResourceType::Topic, &topic.name)) {
+    let is_visible = topics
+        .into_iter()
+        .filter_map(|id| state.topic_by_id(*id))
+        .all(|topic| context.access.sees(ResourceType::Topic, &topic.name));
+    if !is_visible {
         let why = "The group is assigned a topic that the client is not authorized to describe.";
         return Err((ResponseError::TopicAuthorizationFailed, why.to_owned()));
     }
+    Ok((state, group))
+}
+
+fn described_group(
+    context: &Context<'_>,
+    state: &MetadataState,
+    group: &ConsumerDescription,
+) -> described::DescribedGroup {
     let member = |member| described_member(context.version(), state, member);
-    Ok(described::DescribedGroup::default()
+    described::DescribedGroup::default()
         .with_group_state(StrBytes::from_static_str(group.state.name()))
         .with_group_epoch(group.group_epoch)
         .with_assignment_epoch(group.assignment_epoch)
         .with_assignor_name(StrBytes::from_static_str(group.assignor.name()))
-        .with_members(group.members.iter().map(member).collect()))
+        .with_members(group.members.iter().map(member).collect())
 }
 
 fn described_member(
@@ -210,7 +227,7 @@ fn described_member(
     match (version, member.protocol) {
         (0, _) => response,
         (_, GroupType::Classic) => response.with_member_type(0),
-        (_, GroupType::Consumer) => response.with_member_type(1),
+        (_, GroupType::Consumer | GroupType::Share) => response.with_member_type(1),
     }
 }
 
@@ -226,20 +243,21 @@ fn described_assignment(state: &MetadataState, assignment: &Assignment) -> descr
     described::Assignment::default().with_topic_partitions(topics.collect())
 }
 
-fn indexes(partitions: &BTreeSet<u32>) -> Vec<i32> {
+pub(super) fn indexes(partitions: &BTreeSet<u32>) -> Vec<i32> {
     partitions.iter().map(|it| it.cast_signed()).collect()
 }
 
-fn rejected(group: &str, error: GroupError) -> ApiError {
+pub(super) fn rejected(group: &str, error: GroupError) -> ApiError {
     let message = match error {
         GroupError::GroupNotFound => format!("Group {group} not found."),
         GroupError::NotConsumerGroup => format!("Group {group} is not a consumer group."),
+        GroupError::NotShareGroup => format!("Group {group} is not a share group."),
         _ => error.to_string(),
     };
     (error.wire(), message)
 }
 
-fn unavailable(error: ResponseError) -> ApiError {
+pub(super) fn unavailable(error: ResponseError) -> ApiError {
     let why = "The group's coordinator is loading, has moved or cannot write; retry.";
     (error, why.to_owned())
 }

@@ -1,12 +1,15 @@
-//! Consumer group requests: FindCoordinator, group membership and committed offsets.
+//! Group requests: FindCoordinator, group membership and committed offsets.
 //!
-//! Source: KIP-345, KIP-394, KIP-848.
+//! Source: KIP-345, KIP-394, KIP-848, KIP-932.
 
 pub(crate) mod admin;
 pub(crate) mod consumer;
 pub(crate) mod fetch;
 pub(crate) mod members;
 pub(crate) mod offsets;
+pub(crate) mod share;
+pub(crate) mod share_lag;
+pub(crate) mod share_offsets;
 
 use std::sync::Arc;
 
@@ -18,6 +21,7 @@ use highwater_protocol_kafka::message::messages::{
     BrokerId, FindCoordinatorRequest, FindCoordinatorResponse,
 };
 use highwater_runtime::Runtime;
+use highwater_types::ClusterLevel;
 
 use crate::KafkaFrontend;
 use crate::authorization::DENIED;
@@ -30,6 +34,8 @@ use crate::unsupported::Feature;
 const GROUP: i8 = 0;
 /// FindCoordinator key type: the key is a transactional id.
 const TRANSACTION: i8 = 1;
+/// FindCoordinator key type from version 6: the key is a share partition, `group:topic id:index`.
+const SHARE: i8 = 2;
 
 /// Handles FindCoordinator. The coordinator of a group or a transactional id is the leader of its
 /// partition of `__consumer_offsets` or `__transaction_state`.
@@ -82,12 +88,25 @@ async fn coordinator(
     key: &str,
 ) -> Result<(BrokerId, String, i32), (ResponseError, &'static str)> {
     let broker = &frontend.broker;
+    let is_share =
+        key_type == SHARE && context.version() >= 6 && broker.level() >= ClusterLevel::SHARE_GROUPS;
     let allowed = match key_type {
         GROUP => context.access.group(Operation::Describe, key),
         TRANSACTION => context.access.transaction(Operation::Describe, key),
+        _ if is_share => context.access.cluster(Operation::ClusterAction),
         _ => Ok(()),
     };
     allowed.map_err(|error| (error, DENIED))?;
+    // The state of a share partition is stored with its group.
+    let (key_type, key) = if is_share {
+        let why = "the key of a share partition must be GROUP:TOPIC_ID:PARTITION";
+        (
+            GROUP,
+            group_of_share_key(key).ok_or((ResponseError::InvalidRequest, why))?,
+        )
+    } else {
+        (key_type, key)
+    };
     // This creates the topic if it is missing, so that the client's next request succeeds without a
     // retry.
     let (found, not_served) = match key_type {
@@ -114,6 +133,13 @@ async fn coordinator(
         }
         Err(error) => Err((error, not_served)),
     }
+}
+
+fn group_of_share_key(key: &str) -> Option<&str> {
+    let (rest, partition) = key.rsplit_once(':')?;
+    let (group, topic_id) = rest.rsplit_once(':')?;
+    (!group.trim().is_empty() && topic_id.len() == 22 && partition.parse::<i32>().is_ok())
+        .then_some(group)
 }
 
 /// Copies an engine string into a protocol message.

@@ -9,6 +9,7 @@ mod data;
 mod groups;
 mod quotas;
 mod security;
+mod share;
 mod transactions;
 
 use super::schema::Struct;
@@ -41,6 +42,13 @@ pub(super) fn of(key: ApiKey) -> &'static Struct {
         ApiKey::DeleteGroups => &groups::DELETE_GROUPS,
         ApiKey::ConsumerGroupHeartbeat => &groups::CONSUMER_GROUP_HEARTBEAT,
         ApiKey::ConsumerGroupDescribe => &groups::CONSUMER_GROUP_DESCRIBE,
+        ApiKey::ShareGroupHeartbeat => &share::HEARTBEAT,
+        ApiKey::ShareGroupDescribe => &share::DESCRIBE,
+        ApiKey::ShareFetch => &share::FETCH,
+        ApiKey::ShareAcknowledge => &share::ACKNOWLEDGE,
+        ApiKey::DescribeShareGroupOffsets => &share::DESCRIBE_OFFSETS,
+        ApiKey::AlterShareGroupOffsets => &share::ALTER_OFFSETS,
+        ApiKey::DeleteShareGroupOffsets => &share::DELETE_OFFSETS,
         ApiKey::AddPartitionsToTxn => &transactions::ADD_PARTITIONS_TO_TXN,
         ApiKey::AddOffsetsToTxn => &transactions::ADD_OFFSETS_TO_TXN,
         ApiKey::EndTxn => &transactions::END_TXN,

@@ -1,0 +1,164 @@
+//! The value of a share partition's record. All integers are big-endian.
+//!
+//! ```text
+//! value: version u16 = 1 | leader_epoch_min u32 | has_load u8 | [load u64] | sequence u64
+//!        | has_state u8 | [start u64 | leader_epoch u32 | range_count u32 x range]
+//! range: start u64 | end u64 | is_available u8 | [delivery_count u16]
+//! ```
+//! Specified in `docs/format/groups.md`; a change here must update that page and the version.
+
+use std::sync::Arc;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use highwater_types::{DeliveryState, LeaderEpoch, Offset, ShareLoadId, ShareRange, ShareState};
+
+use crate::coding::Input;
+use crate::groups::{Key, Record, RecordError};
+
+/// The maximum number of ranges in the stored state of one share partition.
+pub const SHARE_RANGES_MAX: usize = 32_768;
+
+const VERSION: u16 = 1;
+
+/// What the coordinator stores for one partition of a share group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SharePartitionValue {
+    /// A load by a leader with a lower epoch is fenced.
+    pub leader_epoch_min: LeaderEpoch,
+    /// The only load that may write; `None` after a reset.
+    pub load: Option<ShareLoadId>,
+    /// The sequence number of that load's last write; 0 before the first.
+    pub sequence: u64,
+    /// `None` until there is a start offset.
+    pub state: Option<Arc<ShareState>>,
+}
+
+impl SharePartitionValue {
+    /// Encodes this value as the record of `key`.
+    #[must_use]
+    pub fn record(&self, key: &Key) -> Record {
+        let mut out = BytesMut::with_capacity(40 + 19 * self.range_count());
+        out.put_u16(VERSION);
+        out.put_u32(self.leader_epoch_min.0);
+        out.put_u8(self.load.is_some().into());
+        if let Some(load) = self.load {
+            out.put_u64(load.0);
+        }
+        out.put_u64(self.sequence);
+        out.put_u8(self.state.is_some().into());
+        if let Some(state) = &self.state {
+            put_state(&mut out, state);
+        }
+        Record {
+            key: key.encode(),
+            value: Some(out.freeze()),
+        }
+    }
+
+    /// Decodes the value of a share partition's record.
+    ///
+    /// # Errors
+    /// [`RecordError`]: the partition's groups must not be served.
+    pub fn decode(value: &Bytes) -> Result<Self, RecordError> {
+        let input = &mut Input::after(VERSION, value)?;
+        let value = Self {
+            leader_epoch_min: LeaderEpoch(input.u32()?),
+            load: optional(input, Input::u64)?.map(ShareLoadId),
+            sequence: input.u64()?,
+            state: optional(input, decode_state)?.map(Arc::new),
+        };
+        input.end()?;
+        value
+            .is_valid()
+            .then_some(value)
+            .ok_or(RecordError::Corrupt)
+    }
+
+    /// Returns this value for a recovered or restored partition, whose log ends at `end` and whose
+    /// leader epoch is `leader_epoch`. New records reuse the offsets from `end` on.
+    #[must_use]
+    pub fn truncated(&self, end: Offset, leader_epoch: LeaderEpoch) -> Self {
+        let state = self.state.as_ref().map(|state| {
+            let ranges = state.ranges.iter().filter(|it| it.start < end);
+            Arc::new(ShareState {
+                start: state.start.min(end),
+                leader_epoch: state.leader_epoch.min(leader_epoch),
+                ranges: ranges
+                    .map(|it| ShareRange {
+                        end: it.end.min(end),
+                        ..*it
+                    })
+                    .collect(),
+            })
+        });
+        Self {
+            leader_epoch_min: self.leader_epoch_min.min(leader_epoch),
+            state,
+            ..*self
+        }
+    }
+
+    pub(super) fn range_count(&self) -> usize {
+        self.state.as_ref().map_or(0, |it| it.ranges.len())
+    }
+
+    /// Checked before a value is written, and when it is read.
+    pub(super) fn is_valid(&self) -> bool {
+        self.leader_epoch_min <= LeaderEpoch::MAX
+            && self.range_count() <= SHARE_RANGES_MAX
+            && self.state.as_ref().is_none_or(|state| {
+                let end = state.ranges.last().map_or(state.start, |it| it.end);
+                state.is_valid() && end <= Offset::MAX && state.leader_epoch <= LeaderEpoch::MAX
+            })
+    }
+}
+
+fn put_state(out: &mut BytesMut, state: &ShareState) {
+    out.put_u64(state.start.0);
+    out.put_u32(state.leader_epoch.0);
+    out.put_u32(u32::try_from(state.ranges.len()).expect("the state was validated"));
+    for range in &state.ranges {
+        out.put_u64(range.start.0);
+        out.put_u64(range.end.0);
+        match range.state {
+            DeliveryState::Complete => out.put_u8(0),
+            DeliveryState::Available { delivery_count } => {
+                out.put_u8(1);
+                out.put_u16(delivery_count);
+            }
+        }
+    }
+}
+
+fn decode_state(input: &mut Input) -> Result<ShareState, RecordError> {
+    let (start, leader_epoch) = (Offset(input.u64()?), LeaderEpoch(input.u32()?));
+    let mut ranges = Vec::new();
+    for _ in 0..input.u32()? {
+        ranges.push(ShareRange {
+            start: Offset(input.u64()?),
+            end: Offset(input.u64()?),
+            state: match optional(input, Input::u16)? {
+                Some(delivery_count) => DeliveryState::Available { delivery_count },
+                None => DeliveryState::Complete,
+            },
+        });
+    }
+    ranges.shrink_to_fit();
+    Ok(ShareState {
+        start,
+        leader_epoch,
+        ranges,
+    })
+}
+
+/// Reads a flag, and a field if the flag is 1.
+fn optional<T>(
+    input: &mut Input,
+    read: fn(&mut Input) -> Result<T, RecordError>,
+) -> Result<Option<T>, RecordError> {
+    match input.u8()? {
+        0 => Ok(None),
+        1 => read(input).map(Some),
+        _ => Err(RecordError::Corrupt),
+    }
+}

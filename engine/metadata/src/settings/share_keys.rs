@@ -1,0 +1,279 @@
+//! The settings of share groups (KIP-932): those of the broker, and a group's overrides.
+
+use highwater_types::ClusterLevel;
+
+use super::error::SettingError;
+use super::group_keys::{Bounded, SessionBounds};
+use super::key::{Key, bool, int, key, same};
+use super::kind::Kind;
+use super::layers::Layers;
+use super::offset_reset::ShareOffsetReset;
+use super::statics::Configs;
+use super::topic_keys::HOUR_MS;
+
+const ASSIGNMENT_INTERVAL: &str = "share.assignment.interval.ms";
+const DELIVERY_COUNT_LIMIT: &str = "share.delivery.count.limit";
+const HEARTBEAT_INTERVAL: &str = "share.heartbeat.interval.ms";
+const ISOLATION_LEVEL: &str = "share.isolation.level";
+const LOCK_DURATION: &str = "share.record.lock.duration.ms";
+const OFFSET_RESET: &str = "share.auto.offset.reset";
+const RECORD_LOCKS: &str = "share.partition.max.record.locks";
+const RENEW: &str = "share.renew.acknowledge.enable";
+const SESSION_TIMEOUT: &str = "share.session.timeout.ms";
+
+const DELIVERIES_MAX: i64 = 25;
+const LOCKS_MAX: i64 = 10_000;
+
+/// The settings of one group, sorted by name. The broker's settings give the bounds of the numbers.
+#[rustfmt::skip]
+pub(super) static GROUP: &[Key] = &[
+    group_key(ASSIGNMENT_INTERVAL, int(0), "1000",
+        "The minimum time between two computations of the group's assignment.")
+        .synonyms(&[same("group.share.assignment.interval.ms")]),
+    group_key(OFFSET_RESET, Kind::OffsetReset, "latest",
+        "Where the group starts in a partition for which it has no start offset."),
+    group_key(DELIVERY_COUNT_LIMIT, int(1), "5",
+        "A record that has been delivered this often without being accepted is archived.")
+        .synonyms(&[same("group.share.delivery.count.limit")]),
+    group_key(HEARTBEAT_INTERVAL, int(1), "5000",
+        "The interval at which the group's members send heartbeats.")
+        .synonyms(&[same("group.share.heartbeat.interval.ms")]),
+    group_key(ISOLATION_LEVEL, Kind::Choice { supported: &["read_committed", "read_uncommitted"] }, "read_uncommitted",
+        "With `read_committed`, the group receives no records of open or aborted transactions."),
+    group_key(RECORD_LOCKS, int(1), "2000",
+        "The maximum number of records of one partition that are acquired or await redelivery.")
+        .synonyms(&[same("group.share.partition.max.record.locks")]),
+    group_key(LOCK_DURATION, int(1), "30000",
+        "An acquired record that is not acknowledged for this long is delivered again.")
+        .synonyms(&[same("group.share.record.lock.duration.ms")]),
+    group_key(RENEW, bool(), "true",
+        "Whether members may renew the locks of acquired records."),
+    group_key(SESSION_TIMEOUT, int(1), "45000",
+        "A member that sends no heartbeat for this long is removed from the group.")
+        .synonyms(&[same("group.share.session.timeout.ms")]),
+];
+
+/// The broker keys, sorted by name. Release 0.1.0 accepted them without effect, so they need no level.
+#[rustfmt::skip]
+pub(super) static BROKER: &[Key] = &[
+    key("group.share.assignment.interval.ms", int(0), Some("1000"),
+        "Default of the group setting `share.assignment.interval.ms`."),
+    static_key("group.share.delivery.count.limit", between(2, DELIVERIES_MAX), "5",
+        "Default of the group setting `share.delivery.count.limit`."),
+    static_key("group.share.heartbeat.interval.ms", int(1), "5000",
+        "Default of the group setting `share.heartbeat.interval.ms`."),
+    static_key("group.share.max.assignment.interval.ms", int(0), "15000",
+        "The highest `share.assignment.interval.ms` that a group can set."),
+    static_key("group.share.max.delivery.count.limit", between(5, DELIVERIES_MAX), "10",
+        "The highest `share.delivery.count.limit` that a group can set."),
+    static_key("group.share.max.heartbeat.interval.ms", int(1), "15000",
+        "The highest `share.heartbeat.interval.ms` that a group can set."),
+    static_key("group.share.max.partition.max.record.locks", between(2000, LOCKS_MAX), "4000",
+        "The highest `share.partition.max.record.locks` that a group can set."),
+    static_key("group.share.max.record.lock.duration.ms", between(30000, HOUR_MS), "60000",
+        "The highest `share.record.lock.duration.ms` that a group can set."),
+    static_key("group.share.max.session.timeout.ms", int(1), "60000",
+        "The highest `share.session.timeout.ms` that a group can set."),
+    static_key("group.share.max.share.sessions", int(1), "2000",
+        "The maximum number of share sessions on this broker."),
+    static_key("group.share.max.size", between(1, 1000), "200",
+        "The maximum number of members in a share group."),
+    static_key("group.share.min.assignment.interval.ms", int(0), "0",
+        "The lowest `share.assignment.interval.ms` that a group can set."),
+    static_key("group.share.min.delivery.count.limit", between(2, DELIVERIES_MAX), "2",
+        "The lowest `share.delivery.count.limit` that a group can set."),
+    static_key("group.share.min.heartbeat.interval.ms", int(1), "5000",
+        "The lowest `share.heartbeat.interval.ms` that a group can set."),
+    static_key("group.share.min.partition.max.record.locks", between(100, LOCKS_MAX), "100",
+        "The lowest `share.partition.max.record.locks` that a group can set."),
+    static_key("group.share.min.record.lock.duration.ms", between(1000, HOUR_MS), "15000",
+        "The lowest `share.record.lock.duration.ms` that a group can set."),
+    static_key("group.share.min.session.timeout.ms", int(1), "45000",
+        "The lowest `share.session.timeout.ms` that a group can set."),
+    static_key("group.share.partition.max.record.locks", between(100, LOCKS_MAX), "2000",
+        "Default of the group setting `share.partition.max.record.locks`."),
+    static_key("group.share.record.lock.duration.ms", between(1000, HOUR_MS), "30000",
+        "Default of the group setting `share.record.lock.duration.ms`."),
+    static_key("group.share.session.timeout.ms", int(1), "45000",
+        "Default of the group setting `share.session.timeout.ms`."),
+];
+
+/// The settings of the broker for share groups.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShareGroupSettings {
+    /// `group.share.max.size`.
+    pub size_max: u32,
+    /// `group.share.max.share.sessions`.
+    pub sessions_max: u32,
+    session: SessionBounds,
+    assignment_interval: Bounded,
+    lock_duration: Bounded,
+    delivery_count_limit: Bounded,
+    record_locks: Bounded,
+}
+
+/// The effective settings of one share group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ShareGroupConfig {
+    /// `share.session.timeout.ms`.
+    pub session_timeout_ms: u32,
+    /// `share.heartbeat.interval.ms`; less than the session timeout.
+    pub heartbeat_interval_ms: u32,
+    /// `share.assignment.interval.ms`; may be 0.
+    pub assignment_interval_ms: u32,
+    /// `share.record.lock.duration.ms`; at most an hour.
+    pub lock_duration_ms: u32,
+    /// `share.delivery.count.limit`; 1 to 25.
+    pub delivery_count_limit: u16,
+    /// `share.partition.max.record.locks`; 1 to 10,000.
+    pub record_locks_max: u32,
+    /// `share.renew.acknowledge.enable`.
+    pub may_renew: bool,
+    /// Whether `share.isolation.level` is `read_committed`.
+    pub is_read_committed: bool,
+    /// `share.auto.offset.reset`.
+    pub offset_reset: ShareOffsetReset,
+}
+
+impl ShareGroupSettings {
+    /// The settings of a group that has `overrides`, which are clamped to the current bounds.
+    #[must_use]
+    pub fn of_group(&self, overrides: &Configs) -> ShareGroupConfig {
+        let session = self.session.of_group(overrides);
+        let text = |key: &str| overrides.get(key).map(String::as_str);
+        let limit = self.delivery_count_limit.value(overrides);
+        ShareGroupConfig {
+            session_timeout_ms: session.session_timeout_ms,
+            heartbeat_interval_ms: session.heartbeat_interval_ms,
+            assignment_interval_ms: self.assignment_interval.value(overrides),
+            lock_duration_ms: self.lock_duration.value(overrides),
+            delivery_count_limit: u16::try_from(limit).expect("the bounds keep it small"),
+            record_locks_max: self.record_locks.value(overrides),
+            may_renew: text(RENEW) != Some("false"),
+            is_read_committed: text(ISOLATION_LEVEL) == Some("read_committed"),
+            offset_reset: text(OFFSET_RESET)
+                .and_then(|it| it.parse().ok())
+                .unwrap_or(ShareOffsetReset::Latest),
+        }
+    }
+
+    /// Validates the `overrides` of a group against the broker's settings.
+    pub(crate) fn check(&self, overrides: &Configs) -> Result<(), SettingError> {
+        self.assignment_interval.check(overrides)?;
+        self.lock_duration.check(overrides)?;
+        self.delivery_count_limit.check(overrides)?;
+        self.record_locks.check(overrides)?;
+        self.session.check(overrides)
+    }
+}
+
+impl Layers<'_> {
+    /// The broker's effective settings for share groups.
+    #[must_use]
+    pub fn share_group_settings(&self) -> ShareGroupSettings {
+        let count = |name| u32::try_from(self.number(name)).expect("the bounds keep it positive");
+        // Kafka rejects a default outside its bounds, but release 0.1.0 accepted and even stored one.
+        let bounded = |key| self.bounded(BROKER, key).including_default();
+        ShareGroupSettings {
+            size_max: count("group.share.max.size"),
+            sessions_max: count("group.share.max.share.sessions"),
+            session: SessionBounds {
+                heartbeat_interval: bounded(HEARTBEAT_INTERVAL),
+                session_timeout: bounded(SESSION_TIMEOUT),
+            },
+            assignment_interval: bounded(ASSIGNMENT_INTERVAL),
+            lock_duration: bounded(LOCK_DURATION),
+            delivery_count_limit: bounded(DELIVERY_COUNT_LIMIT),
+            record_locks: bounded(RECORD_LOCKS),
+        }
+    }
+}
+
+const fn group_key(
+    name: &'static str,
+    kind: Kind,
+    default: &'static str,
+    doc: &'static str,
+) -> Key {
+    Key {
+        level_of: |_| ClusterLevel::SHARE_GROUPS,
+        ..key(name, kind, Some(default), doc)
+    }
+}
+
+const fn static_key(
+    name: &'static str,
+    kind: Kind,
+    default: &'static str,
+    doc: &'static str,
+) -> Key {
+    key(name, kind, Some(default), doc).at_start()
+}
+
+const fn between(min: i64, max: i64) -> Kind {
+    Kind::Int { min, max }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::settings::{SettingsLimits, StaticSettings};
+
+    fn configs(pairs: &[(&str, &str)]) -> Configs {
+        Configs::from_iter(pairs.iter().map(|it| (it.0.to_owned(), it.1.to_owned())))
+    }
+
+    #[test]
+    fn every_override_takes_effect() {
+        let settings = Layers::of_statics(&StaticSettings::default()).share_group_settings();
+        let overrides = configs(&[
+            (SESSION_TIMEOUT, "50000"),
+            (HEARTBEAT_INTERVAL, "6000"),
+            (ASSIGNMENT_INTERVAL, "0"),
+            (LOCK_DURATION, "20000"),
+            (DELIVERY_COUNT_LIMIT, "3"),
+            (RECORD_LOCKS, "100"),
+            (RENEW, "false"),
+            (ISOLATION_LEVEL, "read_committed"),
+            (OFFSET_RESET, "earliest"),
+        ]);
+        assert_eq!(settings.check(&overrides), Ok(()));
+        let expected = ShareGroupConfig {
+            session_timeout_ms: 50_000,
+            heartbeat_interval_ms: 6_000,
+            assignment_interval_ms: 0,
+            lock_duration_ms: 20_000,
+            delivery_count_limit: 3,
+            record_locks_max: 100,
+            may_renew: false,
+            is_read_committed: true,
+            offset_reset: ShareOffsetReset::Earliest,
+        };
+        assert_eq!(settings.of_group(&overrides), expected);
+    }
+
+    #[test]
+    fn every_number_is_bounded_by_the_broker() {
+        let settings = Layers::of_statics(&StaticSettings::default()).share_group_settings();
+        for key in GROUP
+            .iter()
+            .filter(|it| matches!(it.kind, Kind::Int { .. }))
+        {
+            assert!(
+                settings.check(&configs(&[(key.name, "60001")])).is_err(),
+                "{}",
+                key.name
+            );
+        }
+    }
+
+    #[test]
+    fn a_default_applies_outside_the_bounds_but_only_tests_may_have_tiny_ones() {
+        let parse =
+            |limits| StaticSettings::parse([("group.share.record.lock.duration.ms", "50")], limits);
+        assert!(parse(SettingsLimits::default()).is_err());
+        let settings =
+            Layers::of_statics(&parse(SettingsLimits::TINY).unwrap()).share_group_settings();
+        assert_eq!(settings.of_group(&Configs::new()).lock_duration_ms, 50);
+    }
+}
