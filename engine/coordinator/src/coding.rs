@@ -43,8 +43,9 @@ pub(crate) fn put_owner(out: &mut BytesMut, owner: &Principal) {
     );
 }
 
-/// Writes Kafka's UNSIGNED_VARINT.
-pub(crate) fn put_varint(out: &mut BytesMut, mut value: u32) {
+/// Writes Kafka's UNSIGNED_VARINT, or its 64-bit form.
+pub(crate) fn put_varint(out: &mut BytesMut, value: impl Into<u64>) {
+    let mut value = value.into();
     while value >= 0x80 {
         out.put_u8(value as u8 | 0x80);
         value >>= 7;
@@ -67,12 +68,17 @@ impl Input {
 
     /// Reads Kafka's UNSIGNED_VARINT.
     pub(crate) fn varint(&mut self) -> Result<u32, RecordError> {
+        u32::try_from(self.varlong()?).map_err(|_| RecordError::Corrupt)
+    }
+
+    /// Reads an unsigned varint of at most 63 bits.
+    pub(crate) fn varlong(&mut self) -> Result<u64, RecordError> {
         let mut value = 0u64;
-        for shift in (0..35).step_by(7) {
+        for shift in (0..63).step_by(7) {
             let byte = self.u8()?;
             value |= u64::from(byte & 0x7f) << shift;
             if byte & 0x80 == 0 {
-                return u32::try_from(value).map_err(|_| RecordError::Corrupt);
+                return Ok(value);
             }
         }
         Err(RecordError::Corrupt)

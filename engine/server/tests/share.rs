@@ -163,7 +163,7 @@ fn a_record_that_crashes_its_consumers_reaches_the_delivery_limit_alone() {
                 .runtime
                 .take_log()
                 .concat()
-                .contains("archived the offsets 0 to 0 of t-0")
+                .contains("archives 1 of the offsets 0 to 0 of t-0")
         );
     });
 }
@@ -203,7 +203,7 @@ fn an_acknowledgement_wakes_a_member_that_waits_at_the_lock_limit() {
         assert_eq!(a.take().await.acquired, [(0, 1_999, 1)]);
         b.send_fetch(20_000, &[]).await;
         world.pass(1).await;
-        assert_eq!(a.acknowledge(&[(1, 10, ACCEPT)]).await, 0);
+        assert_eq!(a.acknowledge(&[(0, 9, ACCEPT)]).await, 0);
         assert_eq!(b.fetched().await.acquired, [(2_000, 2_009, 1)]);
         assert!(world.runtime.mono() < Duration::from_secs(20));
     });
@@ -239,8 +239,11 @@ fn a_backlog_in_one_partition_does_not_starve_another() {
             world.admin.produced().await;
             let topic = a.take().await.response.responses.remove(0);
             served.extend(topic.partitions.iter().map(|it| it.partition_index));
+            // Neither the session epoch nor a slow member affects the order.
+            a.acknowledge(&[]).await;
+            world.pass(50).await;
         }
-        assert_eq!(served, [1, 0, 1, 0]);
+        assert_eq!(served, [0, 1, 0, 1]);
     });
 }
 
@@ -302,5 +305,75 @@ fn a_share_partition_is_unloaded_when_it_is_idle_or_its_topic_is_deleted() {
         assert_eq!(a.fetched().await.error, 100, "UNKNOWN_TOPIC_ID");
         world.pass(1).await;
         assert_eq!(world.metric(Metric::ShareGroupPartitions).await, 0);
+    });
+}
+
+#[test]
+fn an_idle_member_gets_no_error() {
+    run(async |world| {
+        let mut a = world.member("a").await;
+        for wait_ms in [500; 12].into_iter().chain([6_000, 25_000]) {
+            assert_eq!(a.fetch(wait_ms).await.error, 0);
+        }
+    });
+}
+
+#[test]
+fn a_session_cannot_collect_partitions_that_do_not_exist() {
+    run(async |world| {
+        let mut a = world.member("a").await;
+        for (indexes, error) in [(0..2_000, 133), (0..600, 0), (600..1_200, 133)] {
+            let partition =
+                |it| share_fetch_request::FetchPartition::default().with_partition_index(it);
+            a.request.topics[0].partitions = indexes.map(partition).collect();
+            assert_eq!(a.fetch(0).await.response.error_code, error);
+        }
+    });
+}
+
+#[test]
+fn latest_does_not_apply_to_partitions_that_are_added_later() {
+    run(async |world| {
+        let mut a = ShareConsumer::new(world.connect().await, "g", "a", "t").await;
+        a.join().await;
+        assert_eq!(a.fetch(0).await.error, 0);
+        let topic = create_partitions_request::CreatePartitionsTopic::default();
+        let topic = topic
+            .with_name(name("t"))
+            .with_count(3)
+            .with_assignments(None);
+        let request = CreatePartitionsRequest::default().with_topics(vec![topic]);
+        world
+            .admin
+            .send(ApiKey::CreatePartitions, 2, &request)
+            .await;
+        world.admin.frame().await;
+        let batch = crate::support::packed(&batch_of(&["v"]));
+        world.admin.send_batches("t", &[&[1, 2]], &batch, -1).await;
+        world.admin.produced().await;
+        world.lose_power().await;
+        for (index, acquired) in [(1, vec![]), (2, vec![(0, 0, 1)])] {
+            let mut b = ShareConsumer::new(world.connect().await, "g", "b", "t").await;
+            b.request.topics[0].partitions[0].partition_index = index;
+            assert_eq!(b.fetch(2_000).await.acquired, acquired);
+        }
+    });
+}
+
+#[test]
+fn latest_is_evaluated_when_a_partition_joins_a_session_with_a_backlog() {
+    run(async |world| {
+        let mut a = ShareConsumer::new(world.connect().await, "g", "a", "t").await;
+        a.join().await;
+        a.fetch(0).await;
+        world.write(1).await;
+        a.request.max_records = 1;
+        a.request.topics[0].partitions[0].partition_index = 1;
+        a.take().await;
+        world.pass(1).await;
+        let batch = crate::support::packed(&batch_of(&["v"]));
+        world.admin.send_batches("t", &[&[1]], &batch, -1).await;
+        world.admin.produced().await;
+        assert_eq!(a.take().await.acquired, [(0, 0, 1)]);
     });
 }

@@ -42,7 +42,8 @@ impl ShareState {
     /// Whether `ranges` is as documented. Check this for any state from a disk or a peer.
     #[must_use]
     pub fn is_valid(&self) -> bool {
-        let follow = |end, it: &ShareRange| (end <= it.start && it.start < it.end).then_some(it.end);
+        let follow =
+            |end, it: &ShareRange| (end <= it.start && it.start < it.end).then_some(it.end);
         self.ranges.iter().try_fold(self.start, follow).is_some()
     }
 
@@ -50,7 +51,10 @@ impl ShareState {
     #[must_use]
     pub fn lag(&self, log_start: Offset, end: Offset) -> u64 {
         let count = |from: Offset, to: Offset| to.min(end).0.saturating_sub(from.max(log_start).0);
-        let complete = self.ranges.iter().filter(|it| it.state == DeliveryState::Complete);
+        let complete = self
+            .ranges
+            .iter()
+            .filter(|it| it.state == DeliveryState::Complete);
         count(self.start, end) - complete.map(|it| count(it.start, it.end)).sum::<u64>()
     }
 }

@@ -311,7 +311,7 @@ impl Member {
             Some(ResponseError::InconsistentGroupProtocol) => {
                 advice = Some(
                     "its members must be consumers that all have range, or all have roundrobin, \
-                     in partition.assignment.strategy",
+                     in partition.assignment.strategy. If it is a share group, use --share",
                 );
             }
             Some(ResponseError::InvalidSessionTimeout) => {

@@ -116,7 +116,12 @@ impl ShareMember {
             .with_subscribed_topic_names(Some(vec![TopicName(topic.clone().into())]));
         let response = client.call_coordinator(&coordinator, &request, HEARTBEAT_MAX)?;
         let (code, what) = (response.error_code, format!("join share group {group:?}"));
-        let message = response.error_message.as_deref().map(str::to_owned);
+        let mut message = response.error_message.as_deref().map(str::to_owned);
+        if let Some(text) = &mut message
+            && code == ResponseError::GroupIdNotFound.code()
+        {
+            text.push_str(" Use --group for a consumer group, or another group id.");
+        }
         client.check(Right::to_consume(group, topic, code), what, code, message)?;
         self.coordinator = Some(coordinator);
         Ok(response)

@@ -60,13 +60,14 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 const RESPONSE_MEMORY_WAIT: Duration = Duration::from_secs(2);
 
 /// The requests that never wait for that, because applications and group memberships depend on them.
-const URGENT_APIS: [ApiKey; 9] = [
+const URGENT_APIS: [ApiKey; 10] = [
     ApiKey::Produce,
     ApiKey::Fetch,
     ApiKey::ShareFetch,
     ApiKey::ShareAcknowledge,
     ApiKey::Heartbeat,
     ApiKey::ConsumerGroupHeartbeat,
+    ApiKey::ShareGroupHeartbeat,
     ApiKey::OffsetCommit,
     ApiKey::EndTxn,
     ApiKey::ApiVersions,

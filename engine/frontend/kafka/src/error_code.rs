@@ -129,7 +129,7 @@ impl WireCode for ShareSessionError {
         match self {
             Self::NotFound => ResponseError::ShareSessionNotFound,
             Self::WrongEpoch => ResponseError::InvalidShareSessionEpoch,
-            Self::Limited(_) => ResponseError::ShareSessionLimitReached,
+            Self::Limited(_) | Self::TooManyPartitions => ResponseError::ShareSessionLimitReached,
         }
     }
 }

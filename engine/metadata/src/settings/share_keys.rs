@@ -41,7 +41,7 @@ pub(super) static GROUP: &[Key] = &[
     group_key(ISOLATION_LEVEL, Kind::Choice { supported: &["read_committed", "read_uncommitted"] }, "read_uncommitted",
         "With `read_committed`, the group receives no records of open or aborted transactions."),
     group_key(RECORD_LOCKS, int(1), "2000",
-        "The maximum number of records of one partition that are acquired or await redelivery.")
+        "How many offsets of one partition can be in flight, counted from the group's start offset.")
         .synonyms(&[same("group.share.partition.max.record.locks")]),
     group_key(LOCK_DURATION, int(1), "30000",
         "An acquired record that is not acknowledged for this long is delivered again.")

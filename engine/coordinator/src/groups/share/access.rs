@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use highwater_types::{
-    LeaderEpoch, Principal, ShareLoadId, ShareState, ShareStateRequest, ShareStateResponse,
+    LeaderEpoch, Offset, Principal, ShareLoadId, ShareState, ShareStateRequest, ShareStateResponse,
     TopicIdPartition, plant,
 };
 
@@ -21,6 +21,8 @@ pub struct ShareAccess {
     pub partition: TopicIdPartition,
     /// The name of its topic.
     pub topic: Arc<str>,
+    /// The number of partitions that the topic has.
+    pub partition_count: u32,
     /// The operation.
     pub request: ShareStateRequest,
     /// A random id, if the request is a load.
@@ -142,24 +144,30 @@ fn load(group: &Group, access: &ShareAccess, leader_epoch: LeaderEpoch) -> Decis
         let subscribed = group.subscribed_topics([&access.topic].into());
         subscribed.is_some_and(|it| it.contains(&access.topic))
     };
-    if group
-        .share
-        .partitions_of(access.partition.topic)
-        .next()
-        .is_none()
-        && !is_subscribed()
-    {
+    let known = group.share.initial_partitions(access.partition.topic);
+    if known.is_none() && !is_subscribed() {
         return (ShareStateResponse::Unknown, None);
     }
     let stored = group.share.latest(access.partition);
     if stored.is_some_and(|it| leader_epoch < it.leader_epoch_min) {
         return (ShareStateResponse::Fenced, None);
     }
+    let initial_partitions = known.unwrap_or(access.partition_count);
+    let state = match stored {
+        Some(stored) => stored.state.clone(),
+        None if access.partition.partition < initial_partitions => None,
+        None => Some(Arc::new(ShareState {
+            start: Offset::ZERO,
+            leader_epoch,
+            ranges: Vec::new(),
+        })),
+    };
     let value = SharePartitionValue {
+        initial_partitions,
         leader_epoch_min: leader_epoch,
         load: Some(access.new_load),
         sequence: 0,
-        state: stored.and_then(|it| it.state.clone()),
+        state,
     };
     let (load, state) = (access.new_load, value.state.as_deref().cloned());
     (ShareStateResponse::Loaded { load, state }, Some(value))

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use highwater_types::{LeaderEpoch, Offset, Principal, ShareState, TopicId, TopicIdPartition};
 
-use super::{SharePartitionValue, StateChange, state_bytes};
+use super::{SharePartitionValue, ShareStates, StateChange, state_bytes};
 use crate::groups::group::Group;
 use crate::groups::offsets::KEY_BYTES_MAX;
 use crate::groups::step::Step;
@@ -30,13 +30,15 @@ pub struct ShareStart {
     pub offset: Option<Offset>,
     /// The partition's leader epoch in this broker's metadata.
     pub leader_epoch: LeaderEpoch,
+    /// The number of partitions that the topic has.
+    pub partition_count: u32,
 }
 
 impl ShareStart {
-    /// The value that replaces `stored`. It has no load id, so the leader's copy is fenced.
-    fn value(self, stored: Option<&SharePartitionValue>) -> SharePartitionValue {
+    /// The value that replaces that of `key`. It has no load id, so the leader's copy is fenced.
+    fn value(self, states: &ShareStates, key: TopicIdPartition) -> SharePartitionValue {
         // The leader may have applied newer metadata than this broker.
-        let leader_epoch = stored.map_or(self.leader_epoch, |it| {
+        let leader_epoch = states.latest(key).map_or(self.leader_epoch, |it| {
             it.leader_epoch_min.max(self.leader_epoch)
         });
         let state = |start| {
@@ -47,6 +49,9 @@ impl ShareStart {
             })
         };
         SharePartitionValue {
+            initial_partitions: states
+                .initial_partitions(key.topic)
+                .unwrap_or(self.partition_count),
             leader_epoch_min: leader_epoch,
             load: None,
             sequence: 0,
@@ -76,7 +81,7 @@ impl Coordinator {
         }
         let starts = alter.starts.iter();
         let changes = starts
-            .map(|(key, it)| (*key, Some(it.value(group.share.latest(*key)))))
+            .map(|(key, it)| (*key, Some(it.value(&group.share, *key))))
             .collect();
         group.write_states(
             &mut step,

@@ -1,9 +1,9 @@
 //! The value of a share partition's record. All integers are big-endian.
 //!
 //! ```text
-//! value: version u16 = 1 | leader_epoch_min u32 | has_load u8 | [load u64] | sequence u64
-//!        | has_state u8 | [start u64 | leader_epoch u32 | range_count u32 x range]
-//! range: start u64 | end u64 | is_available u8 | [delivery_count u16]
+//! value: version u16 = 1 | initial_partitions u32 | leader_epoch_min u32 | has_load u8 | [load u64]
+//!        | sequence u64 | has_state u8 | [start u64 | leader_epoch u32 | range_count u32 x range]
+//! range: gap varint | length varint | state varint
 //! ```
 //! Specified in `docs/format/groups.md`; a change here must update that page and the version.
 
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_types::{DeliveryState, LeaderEpoch, Offset, ShareLoadId, ShareRange, ShareState};
 
-use crate::coding::Input;
+use crate::coding::{Input, put_varint};
 use crate::groups::{Key, Record, RecordError};
 
 /// The maximum number of ranges in the stored state of one share partition.
@@ -23,6 +23,9 @@ const VERSION: u16 = 1;
 /// What the coordinator stores for one partition of a share group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SharePartitionValue {
+    /// The topic's partition count when the group first stored a value for it. Partitions that were
+    /// added later start at offset 0, so that `latest` skips none of their records (KAFKA-20742).
+    pub initial_partitions: u32,
     /// A load by a leader with a lower epoch is fenced.
     pub leader_epoch_min: LeaderEpoch,
     /// The only load that may write; `None` after a reset.
@@ -37,8 +40,9 @@ impl SharePartitionValue {
     /// Encodes this value as the record of `key`.
     #[must_use]
     pub fn record(&self, key: &Key) -> Record {
-        let mut out = BytesMut::with_capacity(40 + 19 * self.range_count());
+        let mut out = BytesMut::with_capacity(44 + 4 * self.range_count());
         out.put_u16(VERSION);
+        out.put_u32(self.initial_partitions);
         out.put_u32(self.leader_epoch_min.0);
         out.put_u8(self.load.is_some().into());
         if let Some(load) = self.load {
@@ -62,6 +66,7 @@ impl SharePartitionValue {
     pub fn decode(value: &Bytes) -> Result<Self, RecordError> {
         let input = &mut Input::after(VERSION, value)?;
         let value = Self {
+            initial_partitions: input.u32()?,
             leader_epoch_min: LeaderEpoch(input.u32()?),
             load: optional(input, Input::u64)?.map(ShareLoadId),
             sequence: input.u64()?,
@@ -117,31 +122,32 @@ fn put_state(out: &mut BytesMut, state: &ShareState) {
     out.put_u64(state.start.0);
     out.put_u32(state.leader_epoch.0);
     out.put_u32(u32::try_from(state.ranges.len()).expect("the state was validated"));
+    let mut end = state.start;
     for range in &state.ranges {
-        out.put_u64(range.start.0);
-        out.put_u64(range.end.0);
-        match range.state {
-            DeliveryState::Complete => out.put_u8(0),
-            DeliveryState::Available { delivery_count } => {
-                out.put_u8(1);
-                out.put_u16(delivery_count);
-            }
-        }
+        put_varint(out, range.start.since(end));
+        put_varint(out, range.end.since(range.start));
+        let code = match range.state {
+            DeliveryState::Complete => 0,
+            DeliveryState::Available { delivery_count } => u32::from(delivery_count) + 1,
+        };
+        put_varint(out, code);
+        end = range.end;
     }
 }
 
 fn decode_state(input: &mut Input) -> Result<ShareState, RecordError> {
     let (start, leader_epoch) = (Offset(input.u64()?), LeaderEpoch(input.u32()?));
-    let mut ranges = Vec::new();
+    let (mut ranges, mut end) = (Vec::new(), start);
     for _ in 0..input.u32()? {
-        ranges.push(ShareRange {
-            start: Offset(input.u64()?),
-            end: Offset(input.u64()?),
-            state: match optional(input, Input::u16)? {
-                Some(delivery_count) => DeliveryState::Available { delivery_count },
-                None => DeliveryState::Complete,
-            },
-        });
+        // A saturated offset is not valid.
+        let start = Offset(end.0.saturating_add(input.varlong()?));
+        end = Offset(start.0.saturating_add(input.varlong()?));
+        let state = match input.varint()?.checked_sub(1).map(u16::try_from) {
+            Some(Ok(delivery_count)) => DeliveryState::Available { delivery_count },
+            Some(Err(_)) => return Err(RecordError::Corrupt),
+            None => DeliveryState::Complete,
+        };
+        ranges.push(ShareRange { start, end, state });
     }
     ranges.shrink_to_fit();
     Ok(ShareState {

@@ -64,6 +64,12 @@ impl ShareStates {
         entries.filter_map(|(key, it)| it.latest().map(|_| *key))
     }
 
+    /// See [`SharePartitionValue::initial_partitions`]. `None` if `topic` has no value.
+    pub(crate) fn initial_partitions(&self, topic: TopicId) -> Option<u32> {
+        let mut entries = self.entries.range(all_of(topic));
+        entries.find_map(|(_, it)| Some(it.latest()?.initial_partitions))
+    }
+
     /// Applies a replayed record.
     pub(crate) fn restore(&mut self, (key, value): StateChange) {
         self.update(key, |it| it.durable = value);

@@ -64,6 +64,7 @@ impl Harness {
             group: text("g"),
             partition: partition(index),
             topic: text("t"),
+            partition_count: 8,
             request,
             new_load: ShareLoadId(token.0),
             writer: None,
@@ -89,6 +90,7 @@ impl Harness {
 
     pub(super) fn alter(&mut self, index: u32, start: u64) -> Option<Response> {
         let start = ShareStart {
+            partition_count: 8,
             offset: Some(Offset(start)),
             leader_epoch: LeaderEpoch(1),
         };
@@ -267,6 +269,7 @@ fn the_reservations_of_one_user_do_not_keep_another_out() {
 #[test]
 fn truncation_removes_offsets_and_epochs_that_the_partition_has_lost() {
     let value = |epoch, state| SharePartitionValue {
+        initial_partitions: 1,
         leader_epoch_min: LeaderEpoch(epoch),
         load: None,
         sequence: 0,

@@ -54,7 +54,7 @@ pub(crate) async fn access_share_state(
         ShareStateRequest::Load { .. } => broker.runtime().draw("share-load-id"),
         _ => 0,
     });
-    let topic = Arc::clone(&topic.name);
+    let (topic, partition_count) = (Arc::clone(&topic.name), topic.partitions.len() as u32);
     drop(state);
     let writer = match request {
         ShareStateRequest::Verify { .. } => None,
@@ -66,6 +66,7 @@ pub(crate) async fn access_share_state(
         group: group.into(),
         partition,
         topic,
+        partition_count,
         request,
         new_load,
         writer,

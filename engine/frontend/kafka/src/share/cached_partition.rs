@@ -15,7 +15,7 @@ use super::{
     AcknowledgeError, Acknowledgements, AcquireLimits, Acquired, LogRead, Member, ShareTotals,
 };
 
-/// No record is acquired from a copy that the coordinator has not confirmed for this long.
+/// A copy in use is verified this often, for a session that outlives a reset. Requests do not wait for it.
 const CONFIRMATION_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// One load of a share partition: loading, then loaded, then unloaded for good.
@@ -36,6 +36,8 @@ struct State {
     /// The logical time of the last call that the coordinator has confirmed, and when it did.
     confirmed: (u64, Duration),
     needs_confirmation: bool,
+    /// See [`CachedPartition::keep_loaded`].
+    used_at: Duration,
     /// Wakes the persister.
     persister: Option<Arc<DelayedFetch>>,
     /// Acknowledgements, with the sequence of the write that they wait for; ascending.
@@ -52,6 +54,8 @@ struct Waiter {
     signal: Option<Arc<DelayedFetch>>,
     /// See [`QueuedFetch::pass`].
     has_passed: bool,
+    /// Whether it waits for the group coordinator.
+    is_unconfirmed: bool,
 }
 
 /// What a ShareFetch request does next with one partition.
@@ -128,6 +132,7 @@ impl CachedPartition {
             id,
             signal: None,
             has_passed: false,
+            is_unconfirmed: false,
         });
         drop(state);
         QueuedFetch { cached: self, id }
@@ -157,7 +162,11 @@ impl CachedPartition {
             let _ = ack.send(());
         }
         if std::mem::take(&mut state.needs_confirmation) {
-            state.fetches.iter_mut().for_each(|it| wake(&mut it.signal));
+            state
+                .fetches
+                .iter_mut()
+                .filter(|it| it.is_unconfirmed)
+                .for_each(|it| wake(&mut it.signal));
         }
     }
 
@@ -169,12 +178,17 @@ impl CachedPartition {
         state.needs_confirmation
     }
 
+    /// Counts as a use at `now`, for a request that got its records from other partitions.
+    pub(crate) fn keep_loaded(&self, now: Duration) {
+        self.state.lock().used_at = now;
+    }
+
     /// Unloads the copy if it is not in use, and had no call to the coordinator since `time`.
     pub(super) fn unload_if_idle_since(&self, time: Duration) -> bool {
         let mut state = self.state.lock();
         let is_unused =
             |it: &SharePartition| it.next_deadline().is_none() && it.pending_sequence().is_none();
-        let is_idle = state.confirmed.1 < time
+        let is_idle = state.confirmed.1.max(state.used_at) < time
             && state.fetches.is_empty()
             && state.machine.as_ref().is_some_and(is_unused);
         if is_idle {
@@ -282,8 +296,15 @@ impl QueuedFetch {
         // A group's offsets are reset or deleted while it is empty, so before a member adds the
         // partition to its session.
         let (sent_at, confirmed_at) = state.confirmed;
-        let is_confirmed = sent_at > added_at && now < confirmed_at + CONFIRMATION_AGE_MAX;
-        plant!(ShareGroupKeepsStaleCopy => let is_confirmed = true);
+        let is_confirmed = next.is_some() && sent_at > added_at;
+        let is_old = now >= confirmed_at + CONFIRMATION_AGE_MAX;
+        plant!(ShareGroupKeepsStaleCopy => let is_confirmed = next.is_some());
+        plant!(ShareGroupKeepsStaleCopy => let is_old = false);
+        if !is_confirmed || is_old {
+            state.needs_confirmation = true;
+            wake(&mut state.persister);
+        }
+        state.fetches[index].is_unconfirmed = !is_confirmed;
         match next.filter(|_| is_confirmed) {
             Some(Some((from, count))) if is_due || index <= state.turn_index() => Turn::Read {
                 from,
@@ -291,11 +312,7 @@ impl QueuedFetch {
                 record_len: state.record_len,
             },
             Some(_) => Turn::Wait,
-            None => {
-                state.needs_confirmation = true;
-                wake(&mut state.persister);
-                Turn::Unconfirmed
-            }
+            None => Turn::Unconfirmed,
         }
     }
 

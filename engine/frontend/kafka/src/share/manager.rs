@@ -25,6 +25,9 @@ use crate::context::Context;
 /// the calls for transactions.
 const CALLS_MAX: usize = 512;
 
+/// How many more partitions than the cluster a session may have. Each request visits all of them.
+const UNKNOWN_PARTITIONS_MAX: usize = 1_000;
+
 /// Shared by all cores. None of its locks is held while that of a share partition is taken.
 pub(crate) struct ShareManager {
     sessions: Lock<ShareSessions>,
@@ -92,20 +95,26 @@ impl ShareManager {
         change: &SessionChange<'_>,
     ) -> Result<Arc<Member>, ShareSessionError> {
         let now = self.tick();
+        let partitions_max =
+            broker.metadata().state().partition_count() as usize + UNKNOWN_PARTITIONS_MAX;
         let result = if change.epoch == INITIAL_EPOCH {
+            if change.added.len() > partitions_max {
+                return Err(ShareSessionError::TooManyPartitions);
+            }
             let (_, connection) = context
                 .share_sessions
                 .0
                 .get_or_init(|| (Arc::downgrade(self), now));
-            let client = (context.principal(), *connection);
             let limit = broker.settings().share_groups.sessions_max as usize;
             let opened = self
                 .sessions
                 .lock()
-                .open(id, client, change.added, limit, now);
+                .open(id, *connection, change.added, limit, now);
             opened.map_err(ShareSessionError::Limited)
         } else {
-            self.sessions.lock().update(&id, change, now)
+            self.sessions
+                .lock()
+                .update(&id, change, partitions_max, now)
         };
         if let Err(ShareSessionError::Limited(exceeded)) = &result {
             broker.share_monitor().report(exceeded);

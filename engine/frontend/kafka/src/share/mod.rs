@@ -22,6 +22,7 @@ pub(crate) use cached_partition::{QueuedFetch, Turn};
 pub(crate) use manager::{ConnectionSessions, ShareManager};
 pub(crate) use partition::{AcquireLimits, Acquired, LogRead, RecordRun};
 pub(crate) use sessions::{
-    FINAL_EPOCH, INITIAL_EPOCH, Member, SessionChange, SessionPartition, ShareSessionError,
+    FINAL_EPOCH, INITIAL_EPOCH, Member, SessionChange, SessionId, SessionPartition,
+    ShareSessionError,
 };
 pub use totals::ShareTotals;

@@ -17,7 +17,7 @@ use super::spans::{NEW, Owner, Span, Spans, count_of};
 /// By how many records `share.partition.max.record.locks` may be exceeded to complete a batch.
 const OVERSHOOT_MAX: u64 = 4_096;
 
-/// Kafka's upper bound for that setting. The stored state has up to two ranges for each lock.
+/// Kafka's upper bound for that setting. The stored state has up to one range for each lock.
 const LOCKS_MAX: u32 = 10_000;
 
 /// What a read has found in the log.
@@ -65,8 +65,9 @@ pub(super) struct SharePartition {
     pub(super) config: ShareGroupConfig,
     /// What has happened since the caller last took these.
     pub(super) totals: ShareTotals,
-    /// The first records that have reached the delivery limit since the caller last took them.
-    pub(super) at_delivery_limit: Option<Range<Offset>>,
+    /// How many records have reached the delivery limit since the caller last took this, and a
+    /// range that contains them.
+    pub(super) at_delivery_limit: Option<(u64, Range<Offset>)>,
     epoch: LeaderEpoch,
     spans: Spans,
     /// The sequence of the last write that has begun.
@@ -125,7 +126,8 @@ impl SharePartition {
             _ => None,
         });
         again.or_else(|| {
-            let room = self.locks_max().saturating_sub(self.in_flight_count());
+            let in_flight = self.spans.end().since(self.spans.start());
+            let room = self.locks_max().saturating_sub(in_flight);
             (room > 0).then_some((self.spans.end(), room))
         })
     }
@@ -141,9 +143,12 @@ impl SharePartition {
     ) -> Vec<Acquired> {
         let deadline = now + self.lock_duration();
         let (mut changes, mut acquired) = (Vec::new(), Vec::<Acquired>::new());
-        let (mut in_flight, mut taken, mut last_batch) = (self.in_flight_count(), 0, None);
+        let (mut start, mut taken, mut last_batch) = (self.spans.start(), 0, None);
         for (offsets, count, batch) in available(&self.spans, read) {
             if batch.is_none() {
+                if offsets.start == start {
+                    start = offsets.end;
+                }
                 changes.push((offsets, Complete));
                 self.is_dirty = true;
                 continue;
@@ -151,7 +156,7 @@ impl SharePartition {
             let is_new = offsets.start >= self.spans.end();
             let room = |limit: u64| {
                 if is_new {
-                    limit.saturating_sub(in_flight)
+                    limit.saturating_sub(offsets.start.since(start))
                 } else {
                     limit
                 }
@@ -192,7 +197,6 @@ impl SharePartition {
                 }),
             }
             (taken, last_batch) = (taken + count_of(&locked), batch);
-            in_flight += if is_new { count_of(&locked) } else { 0 };
             if is_alone || locked != offsets {
                 break;
             }
@@ -349,18 +353,9 @@ impl SharePartition {
         Duration::from_millis(self.config.lock_duration_ms.into())
     }
 
+    /// As in Kafka, it limits all offsets from the start offset on, including complete ones.
     fn locks_max(&self) -> u64 {
         self.config.record_locks_max.min(LOCKS_MAX).into()
-    }
-
-    /// The records that were delivered and are not complete. Complete records after the start offset
-    /// do not count, so one slow record does not stop the partition.
-    fn in_flight_count(&self) -> u64 {
-        self.spans
-            .iter()
-            .filter(|it| it.1 != Complete)
-            .map(|it| count_of(&it.0))
-            .sum()
     }
 
     /// As in Kafka, the last delivery of a record has no other records of the partition. A record
@@ -402,7 +397,9 @@ impl SharePartition {
             };
         }
         self.totals.delivery_limit_reached += count_of(offsets);
-        self.at_delivery_limit.get_or_insert(offsets.clone());
+        let (total, all) = self.at_delivery_limit.get_or_insert((0, offsets.clone()));
+        *total += count_of(offsets);
+        *all = all.start.min(offsets.start)..all.end.max(offsets.end);
         Complete
     }
 

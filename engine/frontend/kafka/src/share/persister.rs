@@ -31,6 +31,7 @@ const RETRY_BACKOFF_MAX: Duration = Duration::from_millis(300);
 /// An unused share partition is unloaded after this time.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
+const DELIVERY_LIMIT_LOG_INTERVAL: Duration = Duration::from_secs(1);
 const LOGGED_GROUP_BYTES_MAX: usize = 256;
 
 /// The memory of all share partitions of a broker.
@@ -79,6 +80,9 @@ impl Persister {
 
     /// Runs until the share partition is unloaded.
     pub(super) async fn run(mut self) {
+        if !self.charge.principal().is_anonymous() {
+            self.runtime().set_task_owner(self.charge.principal());
+        }
         let cached = Arc::clone(&self.cached);
         let served = async {
             match Box::pin(self.load()).await {
@@ -170,6 +174,14 @@ impl Persister {
         loop {
             let (signal, now) = (DelayedFetch::new(0), runtime.mono());
             let needs_confirmation = cached.watch(&signal);
+            // Otherwise the records are part of a later line.
+            let may_log = || {
+                self.frontend
+                    .share
+                    .delivery_limit_log
+                    .try_log(now, DELIVERY_LIMIT_LOG_INTERVAL)
+                    .is_some()
+            };
             let Some((write, archived, len, pause)) = cached.update(|it| {
                 if it.expire_locks(now) {
                     runtime.mark("share-group.lock-timeout");
@@ -181,14 +193,15 @@ impl Persister {
                     .min(it.lock_duration());
                 (
                     it.begin_write(),
-                    it.at_delivery_limit.take(),
+                    it.at_delivery_limit.take_if(|_| may_log()),
                     it.memory_len(),
                     pause,
                 )
             }) else {
                 return Ok(());
             };
-            if archived.is_some() {
+            if let Some((count, offsets)) = archived {
+                self.log_delivery_limit(count, offsets);
                 runtime.mark("share-group.delivery-limit");
             }
             if write.is_some() || needs_confirmation {
@@ -200,9 +213,6 @@ impl Persister {
                 return Ok(());
             } else {
                 timeout(&runtime, pause, signal.woken()).await;
-            }
-            if let Some(offsets) = archived {
-                self.log_delivery_limit(offsets);
             }
             self.charge(len)?;
         }
@@ -315,15 +325,9 @@ impl Persister {
         AcknowledgeError::NotStored
     }
 
-    fn log_delivery_limit(&self, offsets: Range<Offset>) {
+    fn log_delivery_limit(&self, count: u64, offsets: Range<Offset>) {
         let runtime = self.runtime();
-        if let Ok(partition) = self.partition()
-            && let Some(suppressed) = self
-                .frontend
-                .share
-                .delivery_limit_log
-                .try_log(runtime.mono(), LOG_INTERVAL)
-        {
+        if let Ok(partition) = self.partition() {
             let (group, name) = (
                 truncated(&self.cached.group, LOGGED_GROUP_BYTES_MAX),
                 partition.name(),
@@ -332,9 +336,8 @@ impl Persister {
             warn!(
                 runtime,
                 group = group,
-                suppressed = suppressed,
-                "share group {group:?} archived the offsets {first} to {last} of {name}: they \
-                 reached share.delivery.count.limit"
+                "share group {group:?} archives {count} of the offsets {first} to {last} of {name}: \
+                 they reached share.delivery.count.limit"
             );
         }
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use highwater_runtime::Lock;
 use highwater_types::{Principal, Resource, ShareExceeded, Shares, TopicIdPartition};
 
 use super::spans::Owner;
@@ -22,11 +23,17 @@ const PARTITION_BYTES: usize = 64;
 pub(crate) enum ShareSessionError {
     NotFound,
     WrongEpoch,
+    TooManyPartitions,
     Limited(ShareExceeded),
 }
 
-/// A group id and a member id.
-pub(super) type SessionId = (Arc<str>, Arc<str>);
+/// Identifies a session. One user cannot continue, close or replace the session of another.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct SessionId {
+    pub(crate) group: Arc<str>,
+    pub(crate) member: Arc<str>,
+    pub(crate) principal: Principal,
+}
 
 /// A member, for the duration of one session.
 #[derive(Debug)]
@@ -34,11 +41,13 @@ pub(crate) struct Member {
     id: SessionId,
     pub(super) owner: Owner,
     is_closed: AtomicBool,
+    /// The first partition with records in the last response that had any.
+    pub(crate) last_served: Lock<Option<TopicIdPartition>>,
 }
 
 impl Member {
     pub(crate) fn group(&self) -> &Arc<str> {
-        &self.id.0
+        &self.id.group
     }
 
     /// Whether the session has ended. That happens before its records are released, so a request
@@ -66,7 +75,6 @@ pub(crate) struct SessionPartition {
 
 struct Session {
     member: Arc<Member>,
-    principal: Principal,
     connection: u64,
     next_epoch: i32,
     partitions: BTreeMap<TopicIdPartition, SessionPartition>,
@@ -100,17 +108,14 @@ impl ShareSessions {
     pub(super) fn open(
         &mut self,
         id: SessionId,
-        (principal, connection): (&Principal, u64),
+        connection: u64,
         added: &[TopicIdPartition],
         sessions_max: usize,
         now: u64,
     ) -> Result<Arc<Member>, ShareExceeded> {
         let partitions = BTreeMap::from_iter(added.iter().map(|it| (*it, added_at(now))));
         let len = memory_len(&id, partitions.len());
-        let own = self
-            .sessions
-            .get(&id)
-            .filter(|it| it.principal == *principal);
+        let (own, principal) = (self.sessions.get(&id), &id.principal);
         let freed = own.map_or(0, |it| memory_len(&id, it.partitions.len()));
         self.counts
             .admit(principal, usize::from(own.is_none()), sessions_max)?;
@@ -120,6 +125,7 @@ impl ShareSessions {
             owner: self.remove(&id).map_or(Owner(now), |it| it.owner),
             id: id.clone(),
             is_closed: AtomicBool::new(false),
+            last_served: Lock::default(),
         });
         self.counts.add(principal, 1);
         self.bytes.add(principal, len);
@@ -129,7 +135,6 @@ impl ShareSessions {
             .insert(id.clone());
         let session = Session {
             member: Arc::clone(&member),
-            principal: principal.clone(),
             connection,
             next_epoch: 1,
             partitions,
@@ -143,6 +148,7 @@ impl ShareSessions {
         &mut self,
         id: &SessionId,
         change: &SessionChange<'_>,
+        partitions_max: usize,
         now: u64,
     ) -> Result<Arc<Member>, ShareSessionError> {
         if change.epoch == FINAL_EPOCH {
@@ -160,10 +166,21 @@ impl ShareSessions {
         let new = change
             .added
             .iter()
-            .filter(|it| !partitions.contains_key(it));
-        let admitted =
-            self.bytes
-                .admit(&session.principal, new.count() * PARTITION_BYTES, BYTES_MAX);
+            .filter(|it| !partitions.contains_key(it))
+            .count();
+        if new > partitions_max.saturating_sub(partitions.len()) {
+            // Otherwise a client could never replace the partitions of deleted topics.
+            let forgotten = change
+                .forgotten
+                .iter()
+                .filter(|it| partitions.contains_key(it));
+            if new > BTreeSet::from_iter(forgotten).len() {
+                return Err(ShareSessionError::TooManyPartitions);
+            }
+        }
+        let admitted = self
+            .bytes
+            .admit(&id.principal, new * PARTITION_BYTES, BYTES_MAX);
         admitted.map_err(ShareSessionError::Limited)?;
         for key in change.added {
             partitions.entry(*key).or_insert(added_at(now));
@@ -172,7 +189,7 @@ impl ShareSessions {
             partitions.remove(key);
         }
         self.bytes
-            .replace(&session.principal, before, memory_len(id, partitions.len()));
+            .replace(&id.principal, before, memory_len(id, partitions.len()));
         session.next_epoch = change.epoch.checked_add(1).unwrap_or(1);
         Ok(Arc::clone(&session.member))
     }
@@ -197,9 +214,9 @@ impl ShareSessions {
         if let Some(ids) = self.by_connection.get_mut(&session.connection) {
             ids.remove(id);
         }
-        self.counts.sub(&session.principal, 1);
+        self.counts.sub(&id.principal, 1);
         self.bytes
-            .sub(&session.principal, memory_len(id, session.partitions.len()));
+            .sub(&id.principal, memory_len(id, session.partitions.len()));
         session.member.is_closed.store(true, Ordering::Release);
         Some(session.member)
     }
@@ -212,8 +229,8 @@ fn added_at(now: u64) -> SessionPartition {
     }
 }
 
-fn memory_len((group, member): &SessionId, partition_count: usize) -> usize {
-    SESSION_BYTES + group.len() + member.len() + partition_count * PARTITION_BYTES
+fn memory_len(id: &SessionId, partition_count: usize) -> usize {
+    SESSION_BYTES + id.group.len() + id.member.len() + partition_count * PARTITION_BYTES
 }
 
 #[cfg(test)]
@@ -226,10 +243,12 @@ mod tests {
         member: &str,
         connection: u64,
     ) -> Option<Arc<Member>> {
-        let client = (&Principal::user(user), connection);
-        sessions
-            .open(("g".into(), member.into()), client, &[], 2, connection)
-            .ok()
+        let id = SessionId {
+            group: "g".into(),
+            member: member.into(),
+            principal: Principal::user(user),
+        };
+        sessions.open(id, connection, &[], 2, connection).ok()
     }
 
     #[test]
@@ -246,6 +265,15 @@ mod tests {
         assert_eq!(opened, [true, true, false, true, true]);
         assert_eq!(sessions.disconnect(1).len(), 3);
         assert_eq!((sessions.counts.used(), sessions.bytes.used()), (0, 0));
+    }
+
+    #[test]
+    fn another_user_with_the_same_member_id_has_its_own_session_and_locks() {
+        let mut sessions = ShareSessions::new();
+        let ann = open(&mut sessions, "ann", "a", 1).unwrap();
+        let bob = open(&mut sessions, "bob", "a", 2).unwrap();
+        sessions.disconnect(2);
+        assert!(!ann.is_closed() && ann.owner != bob.owner);
     }
 
     #[test]

@@ -121,6 +121,7 @@ fn share_lines() -> [String; 3] {
     };
     let value_line = |load, state| {
         let value = SharePartitionValue {
+            initial_partitions: 8,
             leader_epoch_min: LeaderEpoch(2),
             load,
             sequence: 3,

@@ -63,6 +63,8 @@ pub(crate) async fn alter(
                     ShareStart {
                         offset,
                         leader_epoch,
+                        partition_count: state.topic_by_id(id).ok_or(UNKNOWN)?.partitions.len()
+                            as u32,
                     },
                 );
                 Ok(())

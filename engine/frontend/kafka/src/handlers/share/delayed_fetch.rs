@@ -21,8 +21,9 @@ const READ_BYTES_MIN: usize = 32 << 10;
 /// About how much larger a record is in the log than in a v2 batch.
 const FRAME_OVERHEAD_BYTES: usize = 64;
 
-/// How long a request waits for the group coordinator, even if its `max_wait_ms` is shorter.
-const COORDINATOR_WAIT: Duration = Duration::from_millis(500);
+/// How long a request waits for the group coordinator, whatever its `max_wait_ms` is.
+const COORDINATOR_WAIT_MIN: Duration = Duration::from_millis(500);
+const COORDINATOR_WAIT_MAX: Duration = Duration::from_secs(20);
 /// How often a request checks a condition whose end does not wake it.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -103,7 +104,7 @@ impl DelayedShareFetch<'_> {
             ..
         } = self.request;
         let runtime = frontend.broker.runtime();
-        let coordinator_deadline = self.deadline.max(runtime.mono() + COORDINATOR_WAIT);
+        let mut unavailable_since = None;
         let login_end = context.login_end.unwrap_or(Duration::MAX);
         // During a wait, other connections may use up the quota, and rights may be revoked.
         while let allowance @ 1.. = context
@@ -124,11 +125,11 @@ impl DelayedShareFetch<'_> {
             };
             let has_advanced = self.read_and_acquire(targets, &mut round, &signal).await;
             let is_unavailable = targets.iter().any(|it| it.status == Status::Unavailable);
-            let deadline = if is_unavailable {
-                coordinator_deadline
-            } else {
+            unavailable_since = is_unavailable.then_some(unavailable_since.unwrap_or(now));
+            let deadline = unavailable_since.map_or(self.deadline, |since| {
                 self.deadline
-            };
+                    .clamp(since + COORDINATOR_WAIT_MIN, since + COORDINATOR_WAIT_MAX)
+            });
             if now >= deadline
                 || targets.iter().any(|it| !it.acquired.is_empty())
                 || targets
@@ -161,7 +162,22 @@ impl DelayedShareFetch<'_> {
             let readable = select_biased(appended.woken(), any_loaded(round.loads));
             timeout(runtime, pause, select_biased(signal.woken(), readable)).await;
         }
-        targets.iter_mut().for_each(|it| it.queued = None);
+        let now = runtime.mono();
+        for target in targets {
+            target.queued = None;
+            // `latest` must not wait for the partition's turn, and it would miss a turn while loading.
+            if target.status == Status::Skipped
+                && let Ok((_, epoch)) = self.request.led_partition(target.key)
+                && let Some(cached) = frontend.share.get_or_load(
+                    frontend,
+                    context.principal(),
+                    (member.group(), target.key),
+                    epoch,
+                )
+            {
+                cached.keep_loaded(now);
+            }
+        }
     }
 
     /// Returns whether enough was read to attempt an acquisition.

@@ -142,7 +142,8 @@ async fn acquire(
     let mut targets = Vec::from_iter(partitions.into_iter().map(Target::new));
     context.memory.add(targets.len() * ELEMENT_BYTES);
     // Each request starts with another partition, so that a backlog in one does not starve the others.
-    let first = body.share_session_epoch.unsigned_abs() as usize % targets.len().max(1);
+    let last_served = *member.last_served.lock();
+    let first = targets.partition_point(|it| Some(it.key) <= last_served);
     targets.rotate_left(first);
     let size = |value: i32| u64::try_from(value).unwrap_or(0);
     let delayed = DelayedShareFetch {
@@ -157,6 +158,9 @@ async fn acquire(
         deadline,
     };
     delayed.run(&mut targets).await;
+    if let Some(served) = targets.iter().find(|it| !it.acquired.is_empty()) {
+        *member.last_served.lock() = Some(served.key);
+    }
     let records = targets.iter_mut().map(|it| (it.key, &mut it.records));
     compress_all(frontend, &context.memory.holder, records.collect()).await;
     let len = targets.iter().map(|it| it.records.len()).sum();

@@ -19,7 +19,7 @@ use crate::KafkaFrontend;
 use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
 use crate::share::{
-    AcknowledgeError, Acknowledgements, FINAL_EPOCH, Member, SessionChange, ShareManager,
+    AcknowledgeError, Acknowledgements, FINAL_EPOCH, Member, SessionChange, SessionId, ShareManager,
 };
 pub(crate) use acknowledge::{acknowledge, acknowledge_error};
 pub(crate) use fetch::{fetch, fetch_error};
@@ -63,7 +63,11 @@ impl<'a> ShareRequest<'a> {
         else {
             return Err(ResponseError::InvalidRequest);
         };
-        let id = (group.as_str().into(), member.into());
+        let id = SessionId {
+            group: group.as_str().into(),
+            member: member.into(),
+            principal: context.principal().clone(),
+        };
         let member = frontend
             .share
             .begin_request(&frontend.broker, context, id, change);

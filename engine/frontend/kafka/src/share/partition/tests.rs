@@ -73,15 +73,18 @@ fn a_huge_batch_is_acquired_in_bounded_parts() {
 }
 
 #[test]
-fn a_slow_record_neither_stops_the_others_nor_grows_the_state() {
+fn the_lock_limit_counts_from_the_start_offset() {
     let mut it = empty();
     take(&mut it, 1, 1);
-    for offset in 1..100 {
+    for offset in 1..20 {
         take(&mut it, 1, 1);
         ack(&mut it, offset, offset, ACCEPT);
     }
     let state = write(&mut it);
     assert_eq!((state.start, state.ranges.len()), (Offset(0), 1));
+    assert_eq!((it.next_read(), take(&mut it, 1, 1)), (None, vec![]));
+    ack(&mut it, 0, 0, ACCEPT);
+    assert_eq!(it.next_read(), Some((Offset(20), 20)));
 }
 
 #[test]
@@ -176,8 +179,7 @@ impl Pair {
             if record.is_complete || record.is_releasing || record.lock.is_some() {
                 continue;
             }
-            let is_full = at == self.model.len()
-                && self.model.iter().filter(|it| !it.is_complete).count() >= 20;
+            let is_full = at == self.model.len() && at - self.start() >= 20;
             if at % 7 == 0 {
                 record = DONE;
             } else if is_full
