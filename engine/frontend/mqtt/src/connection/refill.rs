@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use highwater_protocol_mqtt::ReasonCode;
+use highwater_protocol_mqtt::{ReasonCode, topic};
 use highwater_runtime::task::{Either, select_biased, yield_now};
 
 use super::{Connection, until};
@@ -12,6 +12,7 @@ use crate::delivery::message_set::MessageSetBuilder;
 use crate::delivery::queue::{Deliveries, Delivery, Page, QueuedSet, RetainedScan};
 use crate::delivery::trie::Matches;
 use crate::delivery::{DeliveryHub, Subscriber, catch_up};
+use crate::filter::topic_filter;
 use crate::mapping::Message;
 use crate::mapping::source::RecordMapper;
 use crate::mapping::topics::RETRY_BACKOFF;
@@ -150,7 +151,7 @@ async fn load_references(connection: &Connection, may_read_tier: bool) -> Result
         let (_, mapper) =
             mapper.get_or_insert_with(|| (partition, RecordMapper::new(broker, partition)));
         let mut found = mapper.messages(frame.into_iter()).next();
-        if found.is_some_and(|(_, message)| reference.is_replaced_by(&message)) {
+        if found.is_some_and(|(_, message)| is_replaced(connection, reference, &message)) {
             hub.runtime().mark("mqtt.reference-replaced");
             found = None;
         }
@@ -181,6 +182,14 @@ async fn load_references(connection: &Connection, may_read_tier: bool) -> Result
         &hub.delivery.memory,
     );
     Ok(())
+}
+
+/// Whether `message` is known to have taken the offset of a record that the partition has lost. An
+/// assignment that was never sent has no checksum, but its message matched the group's filter.
+fn is_replaced(connection: &Connection, reference: &Reference, message: &Message<'_>) -> bool {
+    let membership = (reference.ticket).and_then(|it| connection.membership(it.member));
+    reference.is_replaced_by(message)
+        || membership.is_some_and(|it| !topic::matches(topic_filter(&it.filter), message.topic))
 }
 
 /// Adds the delivery of a referenced message, with the session's current subscription identifiers.
