@@ -11,13 +11,13 @@ use crate::harness::{Broker, stdout_of};
 /// An event at each level that [`log_of`] causes.
 const DEBUG: &str = "received ApiVersions";
 const INFO: &str = "topic orders created";
-const WARN: &str = "does not support the ShareFetch API";
+const WARN: &str = "does not support the AssignReplicasToDirs API";
 
 /// A client id that tries to forge a log line.
 const CLIENT_ID: &str = "app\nERROR forged";
 
-/// Runs `highwater start` with `args`, creates a topic, sends ShareFetch to each broker, and
-/// returns the log.
+/// Runs `highwater start` with `args`, creates a topic, sends an unsupported request to each
+/// broker, and returns the log.
 fn log_of(args: &[&str], rust_log: Option<&str>) -> String {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let path = dir.path().join("log");
@@ -27,7 +27,7 @@ fn log_of(args: &[&str], rust_log: Option<&str>) -> String {
     let broker = Broker::launch(command, dir.path()).expect("the broker starts");
     stdout_of(&["topic", "create", "orders", "-b", &broker.addr]);
     let mut frame = vec![0, 0, 0, 10 + CLIENT_ID.len() as u8];
-    frame.extend([0, 78, 0, 1, 0, 0, 0, 7, 0, CLIENT_ID.len() as u8]);
+    frame.extend([0, 73, 0, 0, 0, 0, 0, 7, 0, CLIENT_ID.len() as u8]);
     frame.extend(CLIENT_ID.bytes());
     for address in &broker.all {
         let mut stream = TcpStream::connect(address).expect("the broker listens");
