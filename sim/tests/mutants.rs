@@ -8,6 +8,7 @@ use highwater_sim::run::{Options, run};
 const SEEDS: u64 = 60;
 
 #[test]
+#[ignore = "slow: ci/nightly runs it"]
 fn every_bug_planted_outside_the_engine_is_found() {
     // Bugs planted in the engine need a cluster; `highwater-sim mutants` covers them.
     let outside = Mutant::all().filter(|mutant| mutant.site().is_none());

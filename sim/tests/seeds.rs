@@ -37,6 +37,7 @@ fn a_seed_is_deterministic_within_and_across_processes() {
 }
 
 #[test]
+#[ignore = "slow: ci/nightly runs it"]
 fn a_batch_of_seeds_passes_and_prints_a_summary() {
     let (code, printed) = sim(&["swarm", "--seeds", "20", "--first", "1", "--jobs", "2"]);
     assert_eq!(code, 0, "{printed}");
@@ -109,6 +110,7 @@ fn replay_lists_only_the_selected_events() {
 }
 
 #[test]
+#[ignore = "slow: ci/nightly runs it"]
 fn a_shrunk_scenario_fails_the_same_way_and_only_with_the_bug() {
     let (code, found) = json(&["mutants", "no-fsync", "--swarm", "60", "-o", "json"]);
     assert_eq!(code, 0, "{found}");

@@ -102,11 +102,13 @@ fn more_than_the_volume_passes_at_qos_0_while_a_subscriber_receives() {
 }
 
 #[test]
+#[ignore = "slow: ci/nightly runs it"]
 fn retained_messages_are_compacted_before_they_fill_the_volume() {
     flood(true);
 }
 
 #[test]
+#[ignore = "slow: ci/nightly runs it"]
 fn large_delayed_wills_wait_for_space_and_free_it_when_they_expire() {
     let Some((it, address)) = launch() else {
         return;

@@ -191,6 +191,7 @@ fn growth_keeps_the_existing_replicas_and_spreads_leaders_and_their_successors()
 }
 
 #[test]
+#[ignore = "slow: ci/nightly runs it"]
 fn a_cluster_with_100_000_partitions_is_balanced() {
     let (brokers, mut before) = (brokers(12, 3), round_robin(100_000, 50, 3, 9));
     before
