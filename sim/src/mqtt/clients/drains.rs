@@ -92,7 +92,9 @@ fn drained(workload: &Workload) -> Vec<u8> {
     let Some(state) = workload.cluster.latest_metadata() else {
         return Vec::new();
     };
+    // Only a broker itself takes requests that change its settings.
     (1..=workload.plan.brokers)
+        .filter(|node| !workload.cluster.is_permanently_down(*node))
         .filter(|node| {
             state
                 .broker_configs(id_of(*node))
