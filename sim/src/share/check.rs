@@ -92,6 +92,8 @@ pub(super) fn after_loss(workload: &Workload, place: TopicPartition) -> Result<(
         .with(place, |it| it.first)
         .unwrap_or(i64::MAX)
         .max(workload.start_max(place));
+    // Outside the fault model: the disk of a single node has rejected its new leader epochs.
+    let is_loss_hidden = workload.marks.count("startup.epochs-kept") > 0;
     let history = workload.history.borrow();
     for sent in history.sent.get(&place).into_iter().flatten() {
         if let Some(offset) = sent.offset.filter(|it| sent.acks_all && *it >= first)
@@ -101,6 +103,7 @@ pub(super) fn after_loss(workload: &Workload, place: TopicPartition) -> Result<(
                 .is_none()
             && let Err(failure) = processed(workload, place, offset, Some(sent.timestamp))
             && !has_late_reset(workload)
+            && !(is_loss_hidden && is_rolled_back(workload, place))
         {
             return Err(failure);
         }

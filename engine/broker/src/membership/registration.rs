@@ -78,8 +78,9 @@ impl Membership {
 
     /// Registers a single-node broker with itself.
     ///
-    /// If the write fails, the broker keeps its leader epochs. This is safe: such a disk accepts no
-    /// records either, and no other broker can have been the leader in the meantime.
+    /// If the write fails, the broker keeps its leader epochs, so that an operator can free
+    /// space through it. No other broker can have been the leader in the meantime. If a power loss
+    /// has dropped records, their offsets are assigned again in the same epoch.
     async fn register_single_node(&self, clean: bool) {
         let ctx = &self.ctx;
         let registration = Registered {
@@ -101,10 +102,13 @@ impl Membership {
         match ctx.metadata.register(&registration).await {
             Ok(_) if was_in_cluster => ctx.data_dir.confirm_incarnation(start).await,
             Ok(_) => {}
-            Err(error) => error!(
-                ctx.runtime,
-                "cannot record this incarnation in the metadata: {error}"
-            ),
+            Err(error) => {
+                ctx.runtime.mark("startup.epochs-kept");
+                error!(
+                    ctx.runtime,
+                    "cannot record this incarnation in the metadata: {error}"
+                );
+            }
         }
     }
 

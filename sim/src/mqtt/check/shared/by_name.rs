@@ -26,7 +26,9 @@ pub(super) fn check(group: &Group<'_>) -> Result<(), Failure> {
     for (message, receipts) in &group.receipts {
         let message = &group.history.mqtt.messages[*message];
         let first = receipts.iter().min_by_key(|one| one.delivery.at);
-        if let Some(first) = first.filter(|_| is_exact(group.history, message.place)) {
+        if let Some(first) =
+            first.filter(|it| is_exact(group.history, message.place) && !is_returned(it))
+        {
             names
                 .entry((message.topic, message.place))
                 .or_default()
@@ -46,6 +48,14 @@ pub(super) fn check(group: &Group<'_>) -> Result<(), Failure> {
         }
     }
     Ok(())
+}
+
+/// Whether the group has taken the message back from a member that unsubscribed before it read the
+/// message. The broker must complete that delivery all the same. Source: MQTT 5, 3.10.4.
+fn is_returned(receipt: &Receipt<'_>) -> bool {
+    let unsubscribe = receipt.member.subscription.unsubscribe;
+    receipt.delivery.qos == QoS::AtLeastOnce
+        && unsubscribe.is_some_and(|one| one.sent < receipt.delivery.at)
 }
 
 /// Checks the `messages` of a topic name that has moved between partitions.
