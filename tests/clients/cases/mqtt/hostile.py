@@ -254,7 +254,9 @@ def filters_and_wills_cannot_take_unbounded_memory(world):
 @case("hostile", settings=("mqtt.max.subscriptions=100000",))
 def unsubscribing_does_not_visit_the_pending_retained_reads(world):
     client = with_full_window(world)
-    equal(set(client.subscribe(*map(str, range(60_000)))), {1}, "reason codes of SUBACK")
+    # The broker does not yield within a packet, and one with all filters could outlast its lease on a busy machine.
+    for first in range(0, 60_000, 1000):
+        equal(set(client.subscribe(*map(str, range(first, first + 1000)))), {1}, "reason codes of SUBACK")
     with unharmed(world, 64):
         # Visiting them would take ten minutes.
         for _ in range(40):
