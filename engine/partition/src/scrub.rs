@@ -77,10 +77,14 @@ impl Partition {
         found.map(|(_, start, end)| (start, end))
     }
 
-    /// Queues the segment that contains offset `from` for verification, unless it is the active
-    /// one.
+    /// Queues the segment that contains offset `from` for verification. An active segment is sealed
+    /// first if there are other replicas; see [`Partition::roll_by_time`].
     pub fn suspect_at(&self, from: Offset) {
-        self.suspect_offset(&mut self.lock(), from);
+        let mut state = self.lock();
+        if (state.log.active_segment().start..state.log.end()).contains(&from) {
+            state.suspects.mark_active_corrupt();
+        }
+        self.suspect_offset(&mut state, from);
     }
 
     pub(crate) fn suspect_offset(&self, state: &mut State, at: Offset) {

@@ -17,7 +17,7 @@ use highwater_metadata::state::{
 use highwater_protocol_peer::{BackupProgress, CopyPartition, CopyStep, Cut, PeerRejection};
 use highwater_remote::{BackupContents, ObjectId};
 use highwater_runtime::task::timeout;
-use highwater_runtime::{ObjectErrorKind, info};
+use highwater_runtime::{ObjectErrorKind, debug, info};
 use highwater_types::{BackupSummary, LogCopy, RemoteLog, RunningBackup, TopicIdPartition, plant};
 
 use super::{Backups, is_copying};
@@ -290,7 +290,10 @@ impl<'a> Attempt<'a> {
                 Err(error) if runtime.mono() >= deadline => {
                     return Err(Stop::Failed(error.to_string()));
                 }
-                Err(error) => shown = Some(error.to_string()),
+                Err(error) => {
+                    debug!(runtime, "backup {} waits: {error}", self.running.id);
+                    shown = Some(error.to_string());
+                }
             }
             progress.lock().blocked_by.clone_from(&shown);
             runtime.sleep(RETRY_BACKOFF).await;
