@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use highwater_broker::Broker;
 use highwater_log::PAGE_CACHE_TRUST_FILE;
+use highwater_metadata::MetadataState;
 use highwater_runtime::{DiskBackend, Lock, Runtime};
 use highwater_server::Server;
 use highwater_server::health::Report;
@@ -63,6 +64,8 @@ struct Inner {
     disk_number: Lock<u32>,
     status: Lock<Status>,
     server: Lock<Option<Server>>,
+    /// See [`Node::take_final_metadata`].
+    final_metadata: Lock<Option<(u64, Arc<MetadataState>)>>,
     stop: Lock<Stop>,
     last_stop: Lock<Option<(u64, Duration)>>,
     machine: Lock<Option<Machine>>,
@@ -149,6 +152,7 @@ impl Node {
             disk_number: Lock::default(),
             status: Lock::new(Status::Down),
             server: Lock::new(None),
+            final_metadata: Lock::new(None),
             stop: Lock::default(),
             machine: Lock::new(None),
         };
@@ -219,6 +223,12 @@ impl Node {
         server.map(|it| it.health())
     }
 
+    /// The applied index and the metadata with which the last process ended. It may have acted on a
+    /// commit that no other broker has applied yet.
+    pub fn take_final_metadata(&self) -> Option<(u64, Arc<MetadataState>)> {
+        self.inner.final_metadata.lock().take()
+    }
+
     fn trace_line(&self, what: String) {
         let node = self.inner.number;
         let what = what.into();
@@ -231,6 +241,9 @@ impl Node {
         self.trace_line(format!("{status:?}"));
         if status != Status::Up {
             let gone = self.inner.server.lock().take();
+            if let Some(metadata) = gone.as_ref().map(|it| it.broker().metadata()) {
+                *self.inner.final_metadata.lock() = Some((metadata.applied(), metadata.state()));
+            }
             drop(gone);
         }
         *self.inner.status.lock() = status;

@@ -147,10 +147,11 @@ impl SimCluster {
     /// The newest metadata observed on any broker so far.
     pub fn latest_metadata(&self) -> Option<Arc<MetadataState>> {
         let mut newest = self.newest.borrow_mut();
-        for (_, broker) in self.brokers() {
-            let applied = broker.metadata().applied();
+        let ended = self.nodes().iter().filter_map(Node::take_final_metadata);
+        let running =
+            (self.brokers()).map(|(_, it)| (it.metadata().applied(), it.metadata().state()));
+        for (applied, state) in ended.chain(running) {
             if newest.as_ref().is_none_or(|(known, _)| *known < applied) {
-                let state = broker.metadata().state();
                 let (known, old) = newest.take().unwrap_or_default();
                 let mut changes = self.changes.borrow_mut();
                 changes.record(&old, &state, applied > known + 1, exec::now());
