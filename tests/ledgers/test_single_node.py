@@ -17,7 +17,8 @@ from .mqtt_book import check_messages, check_retained
 from .mqtt_load import MqttLoad
 
 ROUND_S = 1.2
-ROUNDS_PER_CHECK = 10
+# The load continues during a check, so each check makes the next one longer. The last round is always checked.
+CHECKED_ROUNDS = (10, 20, 40, 80)
 RECORDS_PER_S = 800  # of each producer
 
 
@@ -75,7 +76,7 @@ def test_no_acknowledged_write_is_lost_or_duplicated_across_kill_9(launcher, pyt
         cluster.kill()
         cluster.start()
         assert quiet < 10, f"nothing was acknowledged in {quiet} rounds"
-        if number % ROUNDS_PER_CHECK == 0:
+        if number in CHECKED_ROUNDS:
             log, _, _ = verify(cluster.bootstrap, book, mqtt)
             print(f"round {number}: {len(book.acked)} acknowledged, {sum(map(len, log.values()))} in the log")
     time.sleep(ROUND_S)
