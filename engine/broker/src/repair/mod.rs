@@ -26,7 +26,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_log::{CleanError, Corruption, CorruptionKind, ReplaceError, SyncedReplacement};
+use highwater_log::{
+    CleanError, Corruption, CorruptionKind, ReplaceError, SegmentDigest, SyncedReplacement,
+};
 use highwater_partition::{Partition, ReadySet};
 use highwater_protocol_peer::{Chunk, PeerRejection, Request, SegmentFetch};
 use highwater_runtime::task::timeout;
@@ -193,6 +195,7 @@ impl Repairer {
                 // The header was rebuilt, so the checksum cannot match the metadata (see
                 // [`Repairer::rebuild_with_new_checksum`]). A follower does not report the new one.
                 Some(_) if lacks_creation_time(partition, no) => return true,
+                Some(_) if self.equals_leader(partition, no, &content).await => return true,
                 Some(corruption) => corruption,
             },
             (Some(Err(found)), _) if found.is_unknown_format() => {
@@ -287,12 +290,46 @@ impl Repairer {
     }
 
     /// The replicas to repair from: the other ISR members. A replica outside the ISR may have
-    /// different records, and the checksum in the metadata may be theirs.
+    /// different records, and the checksum in the metadata may be theirs. The leader comes last,
+    /// because its copy is accepted even if it does not have that checksum.
     fn other_replicas(&self, key: TopicIdPartition) -> Vec<BrokerId> {
         let (state, me) = (self.ctx.metadata.state(), self.ctx.metadata.broker());
         let known = state.partition_by_id(key);
         let in_sync = known.map_or(&[][..], |known| &known.in_sync);
-        in_sync.iter().copied().filter(|id| *id != me).collect()
+        let mut others = Vec::from_iter(in_sync.iter().copied().filter(|id| *id != me));
+        others.sort_by_key(|id| known.is_some_and(|known| known.leader == Some(*id)));
+        others
+    }
+
+    /// The leader of `partition` in this broker's metadata.
+    fn leader_of(&self, partition: &Partition) -> Option<BrokerId> {
+        let state = self.ctx.metadata.state();
+        state.partition_by_id(partition.key())?.leader
+    }
+
+    /// Whether segment `no` of this follower, with the checksum `content`, has exactly the leader's
+    /// batches. The metadata then describes another file, and only the leader can correct that.
+    async fn equals_leader(
+        &self,
+        partition: &Arc<Partition>,
+        no: SegmentNo,
+        content: &SegmentDigest,
+    ) -> bool {
+        let peers = self.ctx.peers.as_ref().expect("a cluster has peers");
+        let me = self.ctx.metadata.broker();
+        let Some(leader) = self.leader_of(partition).filter(|it| *it != me) else {
+            return false;
+        };
+        let Ok(link) = peers.dial(leader, DIAL_LIMIT).await else {
+            return false;
+        };
+        let source = Source {
+            link: &link,
+            partition,
+            prefix: DeletedPrefix::Required,
+        };
+        let expected = source.compute_checksum(no).await;
+        expected.is_ok_and(|it| checksum_mismatch(content, &it).is_none())
     }
 
     /// Replaces segment `no` with a copy from `replica`. The old file stays until the new one is
@@ -314,7 +351,10 @@ impl Repairer {
         let copied = if partition.with_log(|log| log.is_compacted()) {
             Err(CopyError::Compacted)
         } else {
-            self.copy_original(&source, no, record).await
+            let involves_leader =
+                partition.is_leader() || self.leader_of(partition) == Some(replica);
+            self.copy_original(&source, no, record, involves_leader)
+                .await
         };
         if !matches!(copied, Err(CopyError::Compacted)) {
             return copied;
@@ -330,6 +370,7 @@ impl Repairer {
         source: &Source<'_>,
         no: SegmentNo,
         record: Option<SealedSegment>,
+        involves_leader: bool,
     ) -> Result<(), CopyError> {
         let (link, partition) = (source.link, source.partition);
         if source.prefix == DeletedPrefix::Optional {
@@ -356,10 +397,8 @@ impl Repairer {
                         return self.rebuild_with_new_checksum(source, no, true).await;
                     }
                     // The metadata can describe the file of a removed replica, with another creation
-                    // time. Every batch has its own CRC, and the leader's checksum is authoritative.
-                    Err(CopyError::Replace(ReplaceError::Mismatch { .. }))
-                        if partition.is_leader() =>
-                    {
+                    // time. Every batch has its own CRC, and the leader's log is authoritative.
+                    Err(CopyError::Replace(ReplaceError::Mismatch { .. })) if involves_leader => {
                         return self.rebuild_with_new_checksum(source, no, true).await;
                     }
                     found => found,

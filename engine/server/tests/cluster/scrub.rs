@@ -2,7 +2,7 @@
 
 use highwater_metadata::ConfigsChange;
 use highwater_metadata::state::ConfigOp;
-use highwater_types::{Offset, SealedSegment};
+use highwater_types::{Offset, SealedReport, SealedSegment, SegmentNo};
 
 use super::support::values;
 use super::*;
@@ -388,6 +388,60 @@ fn a_segment_without_its_header_is_rebuilt_with_its_records() {
         .await;
         let marked = |event| nodes[follower].runtime.marked(event);
         assert_eq!(marked("segment.header-rebuilt"), 1);
+    });
+}
+
+/// Makes the metadata describe another file than [`FILE`], as it does after a leader with its own
+/// creation time for that segment was removed. Returns the index of a follower.
+async fn record_other_checksum(world: &TestRuntime, nodes: &[Node]) -> usize {
+    let (state, mut sealed) = (partition(&nodes[0], "t"), on_record(&nodes[0])[1]);
+    sealed.crc ^= 1;
+    let mut all = nodes.iter().map(|node| node.broker.metadata());
+    let controller = all.find(|it| it.is_controller()).expect("a controller");
+    let report = SealedReport {
+        topic: controller.state().topic("t").expect("it is known").id,
+        partition: 0,
+        leader_epoch: state.leader_epoch,
+        start: Offset::ZERO,
+        segments: vec![sealed],
+    };
+    let leader = state.leader.expect("a leader");
+    let recorded = controller.record_sealed(leader, &[report]).await;
+    recorded.expect("it is committed");
+    until(world, "every broker has the other checksum", || {
+        nodes.iter().all(|node| on_record(node)[1] == sealed)
+    })
+    .await;
+    (place_of_leader(nodes) + 1) % 3
+}
+
+#[test]
+fn a_follower_is_repaired_from_the_leader_if_the_metadata_describes_another_file() {
+    let world = TestRuntime::new(19);
+    world.block_on(async {
+        let (nodes, written) = three_with_segments(&world).await;
+        let follower = record_other_checksum(&world, &nodes).await;
+        let healthy = file(&nodes[follower], FILE);
+        rot(&nodes[follower], &[300_000]);
+        read_all(&world, follower, &written).await;
+        assert!(file(&nodes[follower], FILE) == healthy);
+        assert_eq!(nodes[follower].runtime.marked("segment.unrepaired"), 0);
+    });
+}
+
+#[test]
+fn a_follower_with_the_leaders_batches_is_intact_if_the_metadata_describes_another_file() {
+    let world = TestRuntime::new(20);
+    world.block_on(async {
+        let (nodes, _) = three_with_segments(&world).await;
+        let follower = &nodes[record_other_checksum(&world, &nodes).await];
+        let catalog = follower.broker.catalog();
+        let replica = catalog.named("t").expect("it is served").partitions[0].online();
+        let replica = replica.expect("a replica");
+        replica.suspect_segment(SegmentNo(1));
+        world.sleep(Duration::from_secs(5)).await;
+        assert!(!replica.has_suspects());
+        assert_eq!(follower.runtime.marked("segment.corrupt"), 0);
     });
 }
 
