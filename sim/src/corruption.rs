@@ -46,12 +46,12 @@ pub enum Files {
 
 /// Makes the first sector of each of `files` on `disk` unreadable and returns their paths. `trims`
 /// returns whether clients call DeleteRecords on the partition in a given directory, and
-/// `may_lose_snapshots` whether its producer snapshots are included.
+/// `may_lose_state` whether the files are included that describe its deleted records.
 pub fn make_unreadable(
     disk: &SimDisk,
     files: Files,
     trims: &dyn Fn(&str) -> bool,
-    may_lose_snapshots: &dyn Fn(&str) -> bool,
+    may_lose_state: &dyn Fn(&str) -> bool,
 ) -> Vec<String> {
     let in_dir = |dir: &str, is_meant: &dyn Fn(&str) -> bool| {
         let entries = disk.list(dir).unwrap_or_default().into_iter();
@@ -65,10 +65,13 @@ pub fn make_unreadable(
             let dirs = disk.list("").unwrap_or_default().into_iter();
             let dirs = dirs.filter(|entry| entry.is_dir).map(|entry| entry.name);
             let parts = dirs.flat_map(|dir| {
-                let has_snapshots = may_lose_snapshots(&dir);
+                let loses_state = may_lose_state(&dir);
+                // A power loss can restore a deleted segment without its successor. Only the log
+                // start offset tells that gap from lost records.
+                let has_gap = !segments(disk, &dir).is_sorted_by(|no, next| no + 1 == *next);
                 let is_index = |name: &str| {
-                    name.ends_with(".producers") && has_snapshots
-                        || name == "partition.meta" && !trims(&dir)
+                    name.ends_with(".producers") && loses_state
+                        || name == "partition.meta" && !trims(&dir) && (loses_state || !has_gap)
                 };
                 in_dir(&dir, &is_index)
             });

@@ -115,14 +115,14 @@ async fn make_unreadable(workload: &Workload, node: &Node, files: Files, down: D
         place.is_some_and(|place| topics.any(|(at, it)| at == place.topic && it.deletes_records))
     };
     // The producer state of deleted records cannot be rebuilt, so its loss counts like that of data.
-    let may_lose_snapshots = |dir: &str| {
+    let may_lose_state = |dir: &str| {
         let mut places = workload.plan.partitions();
         !places.any(|place| place.to_string() == dir && workload.may_advance_local_start(place))
             || (workload.cluster).try_charge(node.number(), Damage::Replica(dir))
     };
     let spoil = || {
         let spoilt =
-            corruption::make_unreadable(&node.disk().reboot(), files, &trims, &may_lose_snapshots);
+            corruption::make_unreadable(&node.disk().reboot(), files, &trims, &may_lose_state);
         node.log(format!("made unreadable: {spoilt:?}"));
         spoilt
     };

@@ -92,8 +92,7 @@ pub(super) fn after_loss(workload: &Workload, place: TopicPartition) -> Result<(
         .with(place, |it| it.first)
         .unwrap_or(i64::MAX)
         .max(workload.start_max(place));
-    // Outside the fault model: the disk of a single node has rejected its new leader epochs.
-    let is_loss_hidden = workload.marks.count("startup.epochs-kept") > 0;
+    let is_loss_hidden = may_reuse_offsets_in_epoch(workload, place);
     let history = workload.history.borrow();
     for sent in history.sent.get(&place).into_iter().flatten() {
         if let Some(offset) = sent.offset.filter(|it| sent.acks_all && *it >= first)
@@ -109,6 +108,14 @@ pub(super) fn after_loss(workload: &Workload, place: TopicPartition) -> Result<(
         }
     }
     Ok(())
+}
+
+/// Whether a storage fault on the only replica, which is outside the fault model, may have truncated
+/// `place` without a new leader epoch: an fsync has failed, or a full disk has rejected the epoch.
+fn may_reuse_offsets_in_epoch(workload: &Workload, place: TopicPartition) -> bool {
+    let has_failed_sync = |node| workload.cluster.node(node).data_losses().failed_syncs > 0;
+    workload.marks.count("startup.epochs-kept") > 0
+        || matches!(workload.cluster.replicas(place)[..], [only] if has_failed_sync(only))
 }
 
 fn processed(
