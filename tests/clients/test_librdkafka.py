@@ -126,9 +126,9 @@ def why(test, said):
 
 
 def numbers():
-    names = re.findall(r"^ +_TEST\((\d{4})_", (sources()[1] / "tests/test.c").read_text(), re.MULTILINE)
-    # The tests from 1000 on need a special broker.
-    return sorted({name for name in names if name < "1000"})
+    tests = re.findall(r"^ +_TEST\((\d{4})_([^)]*)", (sources()[1] / "tests/test.c").read_text(), re.MULTILINE)
+    # The tests from 1000 on need a special broker. Local ones use no broker, or librdkafka's mock cluster.
+    return sorted({number for number, flags in tests if number < "1000" and "TEST_F_LOCAL" not in flags})
 
 
 @pytest.fixture(scope="module")
