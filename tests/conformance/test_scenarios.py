@@ -61,6 +61,8 @@ def start_cluster(launcher, count, settings, faults):
     # The test kit has the same methods for faults, and exits with the case's process.
     cluster = highwater_testkit.Cluster(count, settings=({} if faults else NO_FAULT_SETTINGS) | settings)
     cluster.brokers = {node: SimpleNamespace(bootstrap=address) for node, address in cluster.kafka.items()}
+    # Unlike the other brokers of this suite, it has MQTT listeners.
+    cluster.initial_topics = ("__mqtt_retained", "__mqtt_sessions")
     return cluster
 
 

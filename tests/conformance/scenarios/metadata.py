@@ -9,10 +9,14 @@ from . import scenario
 
 @scenario("single", is_pristine=True)
 def metadata_empty(ctx):
+    def without_initial_topics(response):
+        initial = getattr(ctx.cluster, "initial_topics", ())
+        return response | {"Topics": [topic for topic in response["Topics"] if topic["Name"] not in initial]}
+
     for version in (0, 1, 9, 12, 13):
-        ctx.check_call(f"v{version} empty list", "Metadata", version, Topics=[])
+        ctx.check_call(f"v{version} empty list", "Metadata", version, without_initial_topics, Topics=[])
     for version in (1, 4, 12):
-        ctx.check_call(f"v{version} null list on an empty broker", "Metadata", version, Topics=None)
+        ctx.check_call(f"v{version} null list on an empty broker", "Metadata", version, without_initial_topics, Topics=None)
 
 
 @scenario("single")
