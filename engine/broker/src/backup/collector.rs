@@ -2,9 +2,12 @@
 //!
 //! An object is deleted if two passes find it unreferenced, and its writer is finished. Only a backup
 //! that began before the end of the first pass can refer to it again, so the second waits for those.
-//! This covers expired chunks, old manifests, deleted topics and backups, and failed uploads alike.
+//! If one of those is no longer listed, it may have passed its references on to a running backup, so the
+//! second pass counts as the first. This covers expired chunks, old manifests, deleted topics and
+//! backups, and failed uploads alike.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,8 +38,8 @@ pub(super) struct Collector {
     store: Arc<RemoteStore>,
     /// What the previous pass found unreferenced.
     candidates: BTreeMap<TopicIdPartition, BTreeSet<ObjectName>>,
-    /// The last backup that had begun at the end of that pass.
-    awaited_backup: u64,
+    /// The backups that ran during that pass, whose references it could not read.
+    awaited_backups: Range<u64>,
     /// The directories that had only referenced objects, each with a digest of its roots.
     clean: BTreeMap<TopicIdPartition, u64>,
     /// The objects of store checks that the previous pass found.
@@ -50,7 +53,7 @@ impl Collector {
             ctx: Arc::clone(ctx),
             store: Arc::clone(store),
             candidates: BTreeMap::new(),
-            awaited_backup: 0,
+            awaited_backups: 0..0,
             clean: BTreeMap::new(),
             probes: Vec::new(),
             pass_count: 0,
@@ -104,7 +107,7 @@ impl Collector {
             .backups()
             .running
             .as_ref()
-            .is_some_and(|it| it.id <= self.awaited_backup)
+            .is_some_and(|it| it.id < self.awaited_backups.end)
     }
 
     async fn pass(&mut self) -> Result<(), RemoteError> {
@@ -114,6 +117,12 @@ impl Collector {
         let partitions = store.partitions().await?;
         let state = self.current_state().await?;
         let (mut roots, contents) = references(&store, &state).await?;
+        if (self.awaited_backups.clone()).any(|id| !contents.contains_key(&id))
+            && !self.backups_since(&state).await?.is_empty()
+        {
+            self.ctx.runtime.mark("remote.deletion-postponed");
+            self.candidates.clear();
+        }
         self.pass_count += 1;
         let (mut candidates, mut clean, mut count) = (BTreeMap::new(), BTreeMap::new(), 0);
         for key in partitions {
@@ -129,7 +138,7 @@ impl Collector {
                 continue;
             }
             let live = if key == CONTENTS_DIR {
-                contents.clone()
+                contents.values().copied().collect()
             } else {
                 BTreeSet::new()
             };
@@ -161,7 +170,7 @@ impl Collector {
             candidates.insert(key, BTreeSet::from_iter(new));
         }
         self.delete_probes(&store).await?;
-        self.awaited_backup = self.current_state().await?.backups().last_id;
+        self.awaited_backups = self.backups_since(&state).await?;
         (self.candidates, self.clean) = (candidates, clean);
         Ok(())
     }
@@ -183,6 +192,13 @@ impl Collector {
         Ok(())
     }
 
+    /// The ids of the backups that were running in `state`, or have begun since.
+    async fn backups_since(&self, state: &MetadataState) -> Result<Range<u64>, PeerRejection> {
+        let before = state.backups();
+        let first = (before.running.as_ref()).map_or(before.last_id + 1, |it| it.id);
+        Ok(first..self.current_state().await?.backups().last_id + 1)
+    }
+
     /// The metadata with everything that was committed before this call.
     async fn current_state(&self) -> Result<Arc<MetadataState>, PeerRejection> {
         let metadata = &self.ctx.metadata;
@@ -194,12 +210,12 @@ impl Collector {
     }
 }
 
-/// The roots of all tiers and backups, and the contents objects of the backups.
+/// The roots of all tiers and backups, and the contents objects by backup id.
 async fn references(
     store: &ClusterStore,
     state: &MetadataState,
-) -> Result<(BTreeMap<TopicIdPartition, Roots>, BTreeSet<ObjectName>), ObjectError> {
-    let (mut roots, mut contents) = (BTreeMap::<_, Roots>::new(), BTreeSet::new());
+) -> Result<(BTreeMap<TopicIdPartition, Roots>, BTreeMap<u64, ObjectName>), ObjectError> {
+    let (mut roots, mut contents) = (BTreeMap::<_, Roots>::new(), BTreeMap::new());
     let mut add = |key, root: Option<Extent>| {
         roots
             .entry(key)
@@ -212,7 +228,7 @@ async fn references(
             Err(error) if error.kind == ObjectErrorKind::NotFound => continue,
             summary => summary?,
         };
-        contents.insert(summary.contents);
+        contents.insert(id, summary.contents);
         for (key, copy) in store.backup_contents(&summary).await?.partitions {
             add(key, copy.tiered.root);
             add(key, copy.log.root);
