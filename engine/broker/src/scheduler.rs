@@ -163,9 +163,10 @@ impl Scheduler {
             }
         }
         if due(&mut done.roll, ROLL_INTERVAL) {
-            ctx.catalog()
-                .partitions()
-                .for_each(|partition| partition.roll_by_time(now_ms, may_roll));
+            for partition in ctx.catalog().partitions() {
+                partition.roll_by_time(now_ms, may_roll);
+                partition.retry_stalled_sync();
+            }
         }
         if due(&mut done.idle, IDLE_INTERVAL) {
             ctx.read_cache.release_idle();

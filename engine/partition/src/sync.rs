@@ -66,6 +66,17 @@ impl Partition {
         }
     }
 
+    /// Writes `partition.meta` again if the last sync job had no space for it, and the disk is no
+    /// longer full. An idle partition has no later sync that would, and compaction waits for it.
+    pub fn retry_stalled_sync(self: &Arc<Self>) {
+        let mut state = self.lock();
+        if state.log.lacks_space_for_start() && state.check_writable().is_ok() {
+            self.runtime.mark("partition.meta-retried");
+            state.log.publish_start();
+            self.start_sync(&mut state);
+        }
+    }
+
     /// Waits until everything appended so far is durable, or the disk failed.
     pub async fn sync_now(self: &Arc<Self>) {
         self.flush();
