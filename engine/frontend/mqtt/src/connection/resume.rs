@@ -62,7 +62,7 @@ impl Resumed {
         };
         let ends = ends.ok_or(UNAVAILABLE)?;
         let mut highest = progress.positions.clone();
-        own_starts(&mut subscriptions).for_each(|own| highest.raise(own.iter()));
+        own_starts(&mut subscriptions, &mut progress).for_each(|own| highest.raise(own.iter()));
         let mut is_truncated = false;
         for (partition, end) in ends.iter() {
             let position = highest.of(partition);
@@ -73,7 +73,9 @@ impl Resumed {
                 progress
                     .positions
                     .set(partition, end.min(progress.positions.of(partition)));
-                for own in own_starts(&mut subscriptions).filter(|it| it.of(partition) > end) {
+                for own in own_starts(&mut subscriptions, &mut progress)
+                    .filter(|it| it.of(partition) > end)
+                {
                     Rc::make_mut(own).set(partition, end);
                 }
                 is_truncated = true;
@@ -131,16 +133,19 @@ async fn end_before(
     Err(UNAVAILABLE)
 }
 
-/// The start offsets in the records of the subscriptions that are not shared.
-fn own_starts(
-    subscriptions: &mut [StoredSubscription],
-) -> impl Iterator<Item = &mut Rc<StartOffsets>> {
+/// The start offsets of the subscriptions that are not shared, and of the pending reads of retained
+/// messages, which wait until the log is copied up to them.
+fn own_starts<'a>(
+    subscriptions: &'a mut [StoredSubscription],
+    progress: &'a mut Progress,
+) -> impl Iterator<Item = &'a mut Rc<StartOffsets>> {
     subscriptions
         .iter_mut()
         .filter_map(|it| match &mut it.source {
             Source::Log(own) => Some(own),
             Source::Member(_) => None,
         })
+        .chain(progress.scans.iter_mut().map(|(_, _, starts)| starts))
 }
 
 fn filters_of(subscriptions: &[StoredSubscription]) -> Vec<&str> {
