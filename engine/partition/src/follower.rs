@@ -37,13 +37,14 @@ impl Partition {
     }
 
     /// The fetch position to send to the leader; `None` unless this is an online follower with a
-    /// leader, and until a sync has made the producer state from the leader durable.
+    /// leader, and until a sync has made a truncation or the producer state from the leader durable.
+    /// The leader takes a position as proof that this replica's diverged records cannot return.
     pub fn position(&self) -> Option<ReplicaPosition> {
         let state = self.lock();
         if !matches!(state.role, Role::Following(Some(_))) || !state.lifecycle.is_online() {
             return None;
         }
-        if state.log.has_unsynced_producers() {
+        if state.log.has_unsynced_producers() || state.log.has_unsynced_truncation() {
             return None;
         }
         let reached = state.local_offsets();

@@ -223,6 +223,17 @@ impl LeaderState {
         Some(follower.offsets)
     }
 
+    /// Whether a replica that may be elected can still hold records of an earlier leader epoch that
+    /// this leader lacks. Its election would commit them, even if this whole log is committed now.
+    ///
+    /// Source: Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm", 5.4.2.
+    #[must_use]
+    pub fn may_have_diverged_successor(&self, high_watermark: Offset) -> bool {
+        let mut successors = (self.maximal_isr()).chain(self.isr_state.eligible.iter().copied());
+        high_watermark <= self.epoch_start_offset
+            && successors.any(|it| it != self.me && !self.followers.contains_key(&it))
+    }
+
     /// Computes the high watermark. Returns `None` while under min ISR, or while a member of the
     /// maximal ISR has not fetched yet.
     ///

@@ -15,7 +15,7 @@ use highwater_partition::{
 use highwater_protocol_peer::{CommittedEnd, PeerRejection, Read, ReadOutcome, Response};
 use highwater_record::{BatchHead, Corrupt, CrcSeed, Flags, FrameView, StagedBatch, StoredBatch};
 use highwater_runtime::task::timeout;
-use highwater_types::{Offset, Position, RoutingEpoch, TopicIdPartition};
+use highwater_types::{LeaderEpoch, Offset, Position, RoutingEpoch, TopicIdPartition};
 
 use super::Router;
 use super::router::LEADER_CHECK_INTERVAL;
@@ -446,9 +446,33 @@ pub(crate) async fn handle_committed_end(
     Ok((end.min(last_stable), routing_epoch::current(broker)))
 }
 
+/// Like [`await_committed_end`], for a caller that relies on the absence of records: no record that
+/// an earlier leader has appended can be committed at or after the returned offset.
+pub(super) async fn await_final_end(
+    broker: &Broker,
+    replica: &Arc<Partition>,
+    epoch: LeaderEpoch,
+) -> Result<Offset, PeerRejection> {
+    let (end, _) = await_committed_end(broker, replica, Some(epoch)).await?;
+    let (runtime, deadline) = (broker.runtime(), broker.runtime().mono() + COMMIT_TIMEOUT);
+    while runtime.mono() < deadline {
+        let may_diverge = replica.with_leader_state(|it| it.may_have_diverged_successor(end));
+        // After that call, to prove that it saw the state of `epoch`.
+        (replica.watermarks(Some(epoch))).map_err(PeerRejection::unavailable)?;
+        if epoch == LeaderEpoch(0) || may_diverge == Some(false) {
+            return Ok(end);
+        }
+        runtime.mark("access.truncation-awaited");
+        runtime.sleep(LEADER_CHECK_INTERVAL).await;
+    }
+    Err(PeerRejection::unavailable(
+        "an ISR or ELR member has not fetched in this leader epoch",
+    ))
+}
+
 /// Waits until the current log end offset of `replica`, a leader in the epoch `fence`, is
 /// committed. Returns that offset and the last stable offset.
-pub(super) async fn await_committed_end(
+async fn await_committed_end(
     broker: &Broker,
     replica: &Arc<Partition>,
     mut fence: EpochFence,

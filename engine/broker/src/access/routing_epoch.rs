@@ -10,8 +10,8 @@ use highwater_types::{
     LeaderEpoch, Offset, Position, ProducerIdAndEpoch, RoutingEpoch, TopicIdPartition,
 };
 
-use super::read::{NO_REPLICA, await_committed_end};
-use super::sequence::next_sequence_in;
+use super::read::{NO_REPLICA, await_final_end};
+use super::sequence::committed_sequence;
 use crate::Broker;
 
 /// How long an operation waits for the metadata of a routing epoch.
@@ -59,9 +59,7 @@ pub async fn fenced_end(
         ));
     }
     let (replica, leader_epoch) = leading_replica(broker, key)?;
-    Ok(await_committed_end(broker, &replica, Some(leader_epoch))
-        .await?
-        .0)
+    await_final_end(broker, &replica, leader_epoch).await
 }
 
 /// The response to a batch of `producer` whose routing epoch is older than this broker's.
@@ -71,8 +69,8 @@ pub(super) async fn reject(
     Producer { id, epoch, .. }: Producer,
 ) -> Response<Append> {
     let (replica, leader_epoch) = leading_replica(broker, key)?;
-    let next = next_sequence_in(&replica, ProducerIdAndEpoch { id, epoch });
-    await_committed_end(broker, &replica, Some(leader_epoch)).await?;
+    let producer = ProducerIdAndEpoch { id, epoch };
+    let next = committed_sequence(broker, (&replica, leader_epoch), producer).await?;
     Ok(AppendOutcome::Fenced(next))
 }
 

@@ -10,7 +10,7 @@ use highwater_record::{CrcSeed, StagedBatch};
 use highwater_types::{LeaderEpoch, Offset, ProducerIdAndEpoch, TopicIdPartition};
 
 use super::Router;
-use super::read::{NO_REPLICA, RESPONSE_TIMEOUT, await_committed_end};
+use super::read::{NO_REPLICA, RESPONSE_TIMEOUT, await_final_end};
 use crate::Broker;
 
 /// The bytes of `batch` for [`Router::append`] to `partition`.
@@ -78,8 +78,7 @@ pub(crate) async fn handle_next_sequence(
         Ok((_, epoch)) => epoch,
         Err(error) => return Err(PeerRejection::unavailable(error)),
     };
-    let next = next_sequence_in(&replica, producer);
-    await_committed_end(broker, &replica, Some(epoch)).await?;
+    let next = committed_sequence(broker, (&replica, epoch), producer).await?;
     // A deposed leader lacks the batches that its successor has appended.
     if broker.confirm_leadership(key).await && replica.watermarks(Some(epoch)).is_ok() {
         Ok(next)
@@ -90,8 +89,27 @@ pub(crate) async fn handle_next_sequence(
     }
 }
 
+/// Waits until the batches of `producer` in `replica`, the leader in `epoch`, are committed, and
+/// returns the sequence number that follows them.
+pub(super) async fn committed_sequence(
+    broker: &Broker,
+    (replica, epoch): (&Arc<Partition>, LeaderEpoch),
+    producer: ProducerIdAndEpoch,
+) -> Result<i32, PeerRejection> {
+    let next = next_sequence_in(replica, producer);
+    await_final_end(broker, replica, epoch).await?;
+    // After a failed fsync, the only replica truncates its log without a new leader epoch, so other
+    // records may have been committed in place of these.
+    if next_sequence_in(replica, producer) != next {
+        return Err(PeerRejection::unavailable(
+            "the producer's batches have changed",
+        ));
+    }
+    Ok(next)
+}
+
 /// The sequence number that follows the batches of `producer` in `replica`, committed or not.
-pub(super) fn next_sequence_in(replica: &Partition, producer: ProducerIdAndEpoch) -> i32 {
+fn next_sequence_in(replica: &Partition, producer: ProducerIdAndEpoch) -> i32 {
     let last = replica.with_log(|log| {
         let entry = log
             .producer(producer.id)

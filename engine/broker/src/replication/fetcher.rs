@@ -218,8 +218,8 @@ impl ReplicaFetchers {
                 continue;
             }
             followed.insert(key);
-            // A partition has no position while it recovers from a disk error or fsyncs the leader's
-            // producer state. It notifies the ready set afterwards.
+            // A partition has no position while it recovers from a disk error or fsyncs a truncation or
+            // the leader's producer state. It notifies the ready set afterwards.
             positions.extend(partition.and_then(|partition| partition.position()));
         }
         (positions, forgotten)

@@ -11,6 +11,12 @@ use crate::error::LogError;
 use crate::segment::Segment;
 
 impl Log {
+    /// Whether a power loss could restore truncated records. The next sync job ends that.
+    #[must_use]
+    pub fn has_unsynced_truncation(&self) -> bool {
+        self.sync.blocks_appends() || self.removals.restorable_leftovers().next().is_some()
+    }
+
     /// Whether the active segment may be rolled. It may not while a crash could restore truncated
     /// records: if a power loss then dropped only the active segment, the next segment would appear
     /// to follow those records.
