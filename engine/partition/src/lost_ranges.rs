@@ -13,6 +13,9 @@ pub(crate) struct LostRanges {
     tail: Option<Offset>,
     /// The log end offset before records were lost or discarded; `None` once they are refetched.
     end_before_loss: Option<Offset>,
+    /// This replica has resigned and become unverified, and there has been no leader since. The
+    /// controller elects it only after comparing its intact log with the others.
+    pub(crate) awaits_comparison: bool,
 }
 
 impl LostRanges {
@@ -34,6 +37,8 @@ impl LostRanges {
     /// Records the losses in `report`, keeping the known ones if it has none.
     pub(crate) fn record(&mut self, report: &RecoveryReport) {
         let from = |range: Option<(Offset, Offset)>| range.map(|(from, _)| from);
+        // The comparison may have used the log end offset from before this loss.
+        self.awaits_comparison &= report.missing.is_none();
         self.first = from(report.missing).or(self.first);
         self.tail = from(report.missing_end).or(self.tail);
     }
@@ -45,7 +50,7 @@ impl LostRanges {
 
     /// Records that the whole log, which ended at `had`, was discarded in order to refetch it.
     pub(crate) fn on_discard(&mut self, had: Offset) {
-        (self.first, self.tail) = (None, None);
+        (self.first, self.tail, self.awaits_comparison) = (None, None, false);
         self.refetch_to(had);
     }
 

@@ -164,6 +164,7 @@ impl Partition {
         state.verifications.clear();
         state.followers.on_election(self.runtime.mono());
         let had_resigned = matches!(state.role, Role::Resigned { .. });
+        let is_reelected = std::mem::take(&mut state.lost.awaits_comparison) || had_resigned;
         let now = self.runtime.mono();
         let began_at = end;
         plant!(IsrExpandsTooEarly => let began_at = Offset::ZERO);
@@ -211,11 +212,11 @@ impl Partition {
             self.resign(state, now + RESIGN_AGAIN_PAUSE);
         } else if state.has_lost_records()
             && wanted.in_sync.len() + wanted.eligible.len() > 1
-            && (!had_resigned || !state.config.fsync)
+            && (!is_reelected || !state.config.fsync)
         {
             // Another replica has the records that this disk lost, so it should lead and this
             // broker should fetch from it. If this broker had resigned and was re-elected, either
-            // no other replica was available or a reassignment bumped the epoch. With
+            // no replica with a longer log was available or a reassignment bumped the epoch. With
             // `durability=replicated`, acknowledged records may then be missing only here. The
             // controller does not re-elect such a broker while another ISR or ELR member may
             // return.
@@ -293,6 +294,9 @@ impl Partition {
         if matches!(state.role, Role::Leading(_)) {
             self.runtime.mark("partition.deposed");
         }
+        state.lost.awaits_comparison |=
+            matches!(state.role, Role::Resigned { .. }) && wanted.awaits_log_end_of(self.me.0);
+        state.lost.awaits_comparison &= wanted.leader.is_none();
         state.epoch = wanted.leader_epoch;
         state.role = Role::Following(wanted.leader);
         state.cleaning.reset();
@@ -302,6 +306,10 @@ impl Partition {
         state.delayed_produces.fail_all(&AckError::NotLeader);
         state.delayed_fetches.wake();
         self.repair_lost_range(state);
+        if state.lifecycle.is_online() && state.log.has_unsynced_truncation() {
+            // Recovery has found it, and fetching waits for it.
+            self.start_sync(state);
+        }
         plant!(TruncatesToHighWatermark => self.truncate(state, state.offsets.high_watermark));
     }
 
