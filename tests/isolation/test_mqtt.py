@@ -4,7 +4,7 @@ import itertools
 import math
 import time
 import urllib.error
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 
@@ -77,21 +77,33 @@ def test_kafka_records_cannot_exceed_the_limit_on_retained_messages(launcher):
 
 
 @pytest.mark.slow
-@pytest.mark.xfail(reason="an open bug in docs/operators/limits.md: the delay sometimes lasts as long as the flood")
-def test_clients_that_publish_to_each_other_do_not_delay_the_deliveries_of_another_user(launcher):
+@pytest.mark.xfail(reason="an open bug in docs/operators/limits.md: the delay can last as long as the flood")
+@pytest.mark.parametrize("subscriber_count", [100, 900])
+@pytest.mark.parametrize("prefix", ["", "$share/{}/"], ids=["plain", "shared"])
+def test_clients_that_publish_to_each_other_do_not_delay_the_deliveries_of_another_user(launcher, prefix, subscriber_count):
     world = World(launcher)
-    world.acls.allow(GREEDY, "ALL", f"mqtt:{GREEDY}/#")
-    clients = [world.mqtt(f"{GREEDY}-{number}")[0] for number in range(900)]
-    for client in clients:
-        client.subscribe(f"{GREEDY}/#", qos=0)
+    world.acls.allow(GREEDY, "ALL", f"mqtt:{GREEDY}/#", f"group:{GREEDY}*")
+    clients = [world.mqtt(f"{GREEDY}-{number}")[0] for number in range(subscriber_count)]
+    for number, client in enumerate(clients):
+        equal(client.subscribe(prefix.format(f"{GREEDY}-{number}") + f"{GREEDY}/#", qos=0), [0], "SUBACK")
     publishers = [world.mqtt(f"{GREEDY}-publisher-{number}")[0] for number in range(50)]
     packets = wire.publish(Message(f"{GREEDY}/a", b"x", 0)) * 1_000
     # The RSS includes the mapped log, which grows by gigabytes, so only anonymous memory is checked.
     memory = Memory(world.address("KAFKA"), math.inf)
-    with world.others_succeed(math.inf):
-        end = time.monotonic() + 30
+
+    def flood():
+        end = time.monotonic() + 40
         while time.monotonic() < end:
             for publisher in publishers:
                 publisher.send(packets)
             assert memory.read("RssAnon") < 512 * 1_024
-        world.expect_named("mqtt_matching_steps")
+
+    with ThreadPoolExecutor(1) as pool:
+        flooding, rounds_s = pool.submit(flood), []
+        # The other user arrives late, so the readers must have kept up while they served only one.
+        time.sleep(10)
+        while not wait([flooding], timeout=1).done:
+            rounds_s.append(world.other_succeeds(prefix))
+        flooding.result()
+    print(f"the slowest of {len(rounds_s)} rounds took {max(rounds_s):.1f} s")
+    world.expect_named("mqtt_matching_steps")

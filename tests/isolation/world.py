@@ -96,20 +96,24 @@ class World:
             rounds.result()
         print(f"peak RSS grew by {memory.check() // 1024} MiB")
 
-    def other_succeeds(self):
-        """On new connections, `OTHER` writes and reads 500 kB with both protocols, and creates a group and a stored session."""
+    def other_succeeds(self, filter_prefix=""):
+        """On new connections, `OTHER` writes and reads 500 kB with both protocols, and creates a group and a stored session.
+
+        Returns the seconds that this took. In `filter_prefix`, `{}` stands for a new group name.
+        """
         began, name = time.monotonic(), f"{OTHER}-{next(self.rounds)}"
         with self.kafka(OTHER) as session:
             produce_and_fetch(session)
             join_and_commit(session, name)
         client, code = self.mqtt(name, OTHER, clean=False, session_expiry=3600)
         equal(code, 0, "CONNACK of the other user")
-        equal(client.subscribe(f"{OTHER}/{name}"), [1], "SUBACK of the other user")
+        equal(client.subscribe(f"{filter_prefix.format(name)}{OTHER}/{name}"), [1], "SUBACK of the other user")
         client.publish(Message(f"{OTHER}/{name}", PAYLOAD, 1))
         equal(client.next().payload, PAYLOAD, "the message of the other user")
         client.disconnect(session_expiry=0)
         seconds = time.monotonic() - began
         assert seconds < ROUND_S_MAX, f"the requests of the other user took {seconds:.0f} s"
+        return seconds
 
 
 def produce(session, topic, records, partition=0):
