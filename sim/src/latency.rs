@@ -20,6 +20,10 @@ struct State {
     mean: Duration,
     /// No call completes before this time.
     stalled_until: Duration,
+    /// The mean without a fault.
+    healthy_mean: Duration,
+    /// When the operations end that began with a higher mean.
+    slow_until: Duration,
 }
 
 impl Device {
@@ -30,12 +34,19 @@ impl Device {
             rng,
             mean,
             stalled_until: Duration::ZERO,
+            healthy_mean: mean,
+            slow_until: Duration::ZERO,
         })))
     }
 
     /// Sets the mean fsync latency.
     pub fn set_mean(&self, mean: Duration) {
         self.0.lock().mean = mean;
+    }
+
+    /// Whether an operation that a fault has slowed down is still in progress.
+    pub fn has_slow_operation(&self) -> bool {
+        exec::now() < self.0.lock().slow_until
     }
 
     /// Stalls the device: no operation completes for `duration` from now.
@@ -81,6 +92,10 @@ impl Device {
         // -ln(u) with u in (0, 1]; deterministic: the same operations in the same order.
         let unit = (state.rng.next_u64() >> 11) as f64 / (1_u64 << 53) as f64;
         let factor = -(1.0 - unit).ln();
-        state.mean.mul_f64(factor.min(20.0)) + Duration::from_nanos(bytes * 5)
+        let time = state.mean.mul_f64(factor.min(20.0)) + Duration::from_nanos(bytes * 5);
+        if state.mean > state.healthy_mean {
+            state.slow_until = state.slow_until.max(exec::now() + time);
+        }
+        time
     }
 }

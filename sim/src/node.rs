@@ -533,14 +533,15 @@ impl Node {
         let until = exec::now() + limit;
         while exec::now() < until {
             match self.status() {
-                Status::Up => return true,
+                // A frozen process is about to be killed.
+                Status::Up if self.is_running() => return true,
                 Status::Ended(_) => {
                     exec::sleep(Duration::from_millis(300)).await;
                     if matches!(self.status(), Status::Ended(_)) {
                         self.start();
                     }
                 }
-                Status::Down | Status::Starting => {}
+                Status::Down | Status::Starting | Status::Up => {}
             }
             exec::sleep(Duration::from_millis(20)).await;
         }

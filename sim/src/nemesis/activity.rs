@@ -96,7 +96,7 @@ impl FaultActivity {
             let failed = counts.syncs_failed + counts.reads_failed + counts.appends_failed;
             let before = state.failed_operations.insert(node.number(), failed);
             let is_down = node.status() != Status::Up || node.disk().is_frozen();
-            if before.unwrap_or(0) != failed || is_down {
+            if before.unwrap_or(0) != failed || is_down || node.device().has_slow_operation() {
                 (state.last_active).insert(Scope::Machine(node.number()), now);
             }
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
 use highwater_types::{Offset, TopicIdPartition};
+use kafka_protocol::records::Compression;
 use rand_chacha::rand_core::RngCore;
 
 use super::consumer::{FetchPosition, fetch_request};
@@ -20,6 +21,9 @@ use crate::workload::route::Router;
 use crate::workload::{Phase, Workload, is_retriable};
 
 const NAME: &str = "minbytes";
+
+/// How long a broker does not repeat a failed read from the object store.
+const TIER_BACKOFF: Duration = Duration::from_millis(500);
 
 const OFFSET_OUT_OF_RANGE: i16 = 1;
 
@@ -54,6 +58,8 @@ struct MinBytesConsumer {
     reset_to: i64,
     /// The previous fetch, if it succeeded: when it was sent, and its high watermark.
     previous: Option<(Duration, i64)>,
+    /// The number of failed reads from the object store, and when it was last seen to rise.
+    failed_tier_reads: (u64, Option<Duration>),
 }
 
 /// One fetch that had no error.
@@ -98,6 +104,7 @@ pub(crate) async fn run(workload: Rc<Workload>) {
         positions: VecDeque::from([0]),
         reset_to: -1,
         previous: None,
+        failed_tier_reads: (0, None),
     };
     while consumer.workload.phase.get() == Phase::Faults {
         if let Err(error) = consumer.poll().await {
@@ -110,7 +117,12 @@ pub(crate) async fn run(workload: Rc<Workload>) {
 impl MinBytesConsumer {
     async fn poll(&mut self) -> Result<(), ClientError> {
         let previous = self.previous.take();
-        let Some(fetched) = self.fetch().await? else {
+        let fetched = self.fetch().await;
+        let failed = self.workload.marks.count("tier.read-failed");
+        if failed > self.failed_tier_reads.0 {
+            self.failed_tier_reads = (failed, Some(exec::now()));
+        }
+        let Some(fetched) = fetched? else {
             return Ok(());
         };
         self.check_timing(&fetched, previous);
@@ -203,17 +215,22 @@ impl MinBytesConsumer {
             let disturbed = workload.faults.last_active(&workload.cluster, |_| true);
             let undisturbed = previous.filter(|(since, _)| disturbed < Some(*since));
             let limit = WAIT_MAX + READ_TIME * fetched.records.len() as u32;
+            let is_backing_off =
+                (self.failed_tier_reads.1).is_some_and(|at| fetched.sent < at + TIER_BACKOFF);
             // A manifest, a table and a block may take as long to download as the fetch waits.
             // The records may also have left the disk while the fetch waited for more.
             let is_loading =
                 workload.plan.remote.is_some_and(|it| {
-                    it.latency > WAIT / 10 || !fetched.was_tiered && fetched.records.is_empty()
+                    is_backing_off
+                        || it.latency > WAIT / 10
+                        || !fetched.was_tiered && fetched.records.is_empty()
                 }) && workload
                     .cluster
                     .is_only_tiered(fetched.broker, place, fetched.offset);
+            let may_leave_out = is_loading || self.may_be_cut_after_wait(fetched);
             match undisturbed {
                 Some(_) if elapsed > limit => Some("max_wait_ms: a fetch returns in time"),
-                Some((_, committed)) if end < committed && !is_loading => {
+                Some((_, committed)) if end < committed && !may_leave_out => {
                     Some("min_bytes: a fetch does not wait while it leaves out committed records")
                 }
                 _ => None,
@@ -226,6 +243,19 @@ impl MinBytesConsumer {
                     .since(fetched.sent),
             );
         }
+    }
+
+    /// Whether all records may have been below `min_bytes` as compressed batches in the tail cache.
+    /// If they leave it during the wait, the memory limit can cut the larger stored batches.
+    fn may_be_cut_after_wait(&self, fetched: &Fetched) -> bool {
+        let plan = &self.workload.plan;
+        plan.secure.and_then(|it| it.greedy) == Some(Attack::Responses)
+            && !fetched.records.is_empty()
+            && plan.tail_bytes > 0
+            && plan
+                .producers
+                .iter()
+                .any(|it| it.codec != Compression::None)
     }
 
     /// Whether the broker had no reason to respond to `fetched` before `max_wait_ms`.

@@ -8,7 +8,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
-use kafka_protocol::messages::{ElectLeadersRequest, TopicName};
+use kafka_protocol::messages::{
+    AddRaftVoterRequest, ElectLeadersRequest, RemoveRaftVoterRequest, TopicName,
+};
 use kafka_protocol::protocol::StrBytes;
 
 use crate::exemption::Exemption;
@@ -42,6 +44,9 @@ pub async fn replace_corrupt_leaders(workload: &Rc<Workload>) {
         );
         let index = workload.history.borrow_mut().begin_fault(exec::now());
         let node = workload.cluster.node(number);
+        if workload.plan.brokers == 2 {
+            replace_voter(workload, number, 3 - number).await;
+        }
         nemesis::stop(node).await;
         node.kill();
         let (mut route, until) = (
@@ -57,6 +62,32 @@ pub async fn replace_corrupt_leaders(workload: &Rc<Workload>) {
         nemesis::restart(workload, node);
         node.wait_until_up(STEP_TIMEOUT).await;
         workload.history.borrow_mut().faults[index].end = exec::now();
+    }
+}
+
+/// Makes `new` the only voter of a cluster of two, which needs a controller while `old` is stopped.
+async fn replace_voter(workload: &Rc<Workload>, old: u8, new: u8) {
+    let mut route = Router::new(workload, "operator");
+    let until = exec::now() + STEP_TIMEOUT;
+    while workload.cluster.voters() != [new] && exec::now() < until {
+        workload.marks.add("workload.voter-replaced");
+        let result = if workload.cluster.voters().contains(&new) {
+            let remove = RemoveRaftVoterRequest::default().with_voter_id(old.into());
+            route
+                .call_any(0, &remove.with_cluster_id(None))
+                .await
+                .map(drop)
+        } else {
+            let add = AddRaftVoterRequest::default().with_voter_id(new.into());
+            route
+                .call_any(0, &add.with_cluster_id(None))
+                .await
+                .map(drop)
+        };
+        if let Err(error) = result {
+            workload.log_error("operator", &error);
+        }
+        exec::sleep(Duration::from_millis(200)).await;
     }
 }
 

@@ -129,7 +129,21 @@ pub fn may_be_rolled_back(history: &History, session: &Session, from: usize, to:
         from <= pair[0]
             && pair[1] <= to
             && !is_clean_stop
-            && history.mqtt.may_be_unsaved(older, newer)
+            && (history.mqtt.may_be_unsaved(older, newer) || has_late_rival(history, pair[0]))
+    })
+}
+
+/// Whether an earlier CONNECT, which a fault has delayed until its client gave up, may have taken the
+/// session from connection `index` without reaching its broker.
+fn has_late_rival(history: &History, index: usize) -> bool {
+    let connection = &history.mqtt.connections[index];
+    history.mqtt.rivals(index).any(|(_, rival)| {
+        rival.accepted.is_none()
+            && rival.node != connection.node
+            && rival.opened < connection.opened
+            && connection.may_have_missed_peer
+            && history.mqtt.may_connect_after(rival, connection.opened)
+            && !history.is_fault_free(rival.opened..connection.opened)
     })
 }
 

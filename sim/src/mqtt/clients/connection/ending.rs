@@ -124,6 +124,12 @@ impl ClientConnection<'_> {
             match self.cx.socket.read(left).await {
                 Ok(_) => {}
                 Err(ClientError::Closed) if node.is_serving(incarnation) => {
+                    // A drain may have closed the connection before the DISCONNECT arrived.
+                    crate::mqtt::clients::observe_drains(self.cx.workload);
+                    let mqtt = &self.cx.workload.history.borrow().mqtt;
+                    if mqtt.was_drained((node.number(), incarnation), began..exec::now()) {
+                        break;
+                    }
                     return Ok(End::Disconnected);
                 }
                 Err(_) => break,
