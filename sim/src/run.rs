@@ -18,6 +18,7 @@ use crate::plan::{MarkHit, Plan};
 use crate::runtime::Marks;
 use crate::security::clients::SecureWorkload;
 use crate::trace::{CLIENTS_START, Event, PLAN, Trace, VIOLATION};
+use crate::workload::reconfigurer::{raise_low_throttles, raise_small_segments};
 use crate::workload::{Phase, Workload};
 use crate::world::SimCluster;
 use crate::{converge, keyed, mqtt, quorum, remote, watch};
@@ -356,7 +357,8 @@ async fn heal_and_check(
         crate::workload::rebalancer::await_end(workload).await?;
         workload.probe().await?;
         let mut recovered = converge::await_full_isr(workload).await;
-        if recovered.is_err() && crate::workload::reconfigurer::raise_low_throttles(workload).await
+        if recovered.is_err()
+            && (raise_low_throttles(workload).await | raise_small_segments(workload).await)
         {
             recovered = converge::await_full_isr(workload).await;
         }

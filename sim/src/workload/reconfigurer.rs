@@ -2,6 +2,7 @@
 //!
 //! None of its changes may affect what the other clients check.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -24,6 +25,9 @@ use crate::mqtt::clients::one_of;
 use crate::plan::{BROKER_SETTINGS, Draw, TOPIC_SETTINGS, settings_of};
 
 const NAME: &str = "reconfigurer";
+
+/// About 20 rolls a second during the wait for a full ISR.
+const MANY_SEGMENTS: usize = 600;
 
 const INVALID_PARTITIONS: i16 = 37;
 const INVALID_REPLICATION_FACTOR: i16 = 38;
@@ -81,6 +85,26 @@ pub(crate) async fn raise_low_throttles(workload: &Rc<Workload>) -> bool {
         let _ = alter_resource(&mut route, (BROKER, node), key, rate).await;
     }
     !low.is_empty()
+}
+
+/// Raises `segment.bytes` to its minimum outside the simulator, for the topics that roll so often that
+/// a follower, which copies one segment per fetch, may never catch up. Returns whether there were any.
+pub(crate) async fn raise_small_segments(workload: &Rc<Workload>) -> bool {
+    let mut topics = BTreeSet::new();
+    for (_, broker) in workload.cluster.brokers() {
+        for partition in broker.catalog().partitions() {
+            if partition.with_log(|log| log.segments().count()) > MANY_SEGMENTS {
+                topics.insert(partition.name().topic.to_string());
+            }
+        }
+    }
+    let mut route = Router::new(workload, NAME);
+    for topic in &topics {
+        let bytes = Some((1 << 20).to_string());
+        // If this fails, the caller's next wait for the ISR does.
+        let _ = alter_resource(&mut route, (TOPIC, topic), "segment.bytes", bytes).await;
+    }
+    !topics.is_empty()
 }
 
 impl Reconfigurer {
