@@ -22,7 +22,7 @@ struct State {
     stalled_until: Duration,
     /// The mean without a fault.
     healthy_mean: Duration,
-    /// When the operations end that began with a higher mean.
+    /// When the last operation that began during a slow-disk fault completes.
     slow_until: Duration,
 }
 

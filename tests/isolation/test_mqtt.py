@@ -105,5 +105,6 @@ def test_clients_that_publish_to_each_other_do_not_delay_the_deliveries_of_anoth
         while not wait([flooding], timeout=1).done:
             rounds_s.append(world.other_succeeds(prefix))
         flooding.result()
+    rounds_s.append(world.other_succeeds(prefix))
     print(f"the slowest of {len(rounds_s)} rounds took {max(rounds_s):.1f} s")
     world.expect_named("mqtt_matching_steps")

@@ -307,7 +307,7 @@ impl Partition {
         state.delayed_fetches.wake();
         self.repair_lost_range(state);
         if state.lifecycle.is_online() && state.log.has_unsynced_truncation() {
-            // Recovery has found it, and fetching waits for it.
+            // The replica fetcher waits for the fsync of a truncation that log recovery has found.
             self.start_sync(state);
         }
         plant!(TruncatesToHighWatermark => self.truncate(state, state.offsets.high_watermark));

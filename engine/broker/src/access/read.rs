@@ -457,7 +457,7 @@ pub(super) async fn await_final_end(
     let (runtime, deadline) = (broker.runtime(), broker.runtime().mono() + COMMIT_TIMEOUT);
     while runtime.mono() < deadline {
         let may_diverge = replica.with_leader_state(|it| it.may_have_diverged_successor(end));
-        // After that call, to prove that it saw the state of `epoch`.
+        // The leader epoch is checked last, so `may_diverge` cannot be from a later one.
         (replica.watermarks(Some(epoch))).map_err(PeerRejection::unavailable)?;
         if epoch == LeaderEpoch(0) || may_diverge == Some(false) {
             return Ok(end);
