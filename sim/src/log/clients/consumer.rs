@@ -104,13 +104,20 @@ impl Consumer {
     /// Consumes until the faults have ended and all acknowledged records are read.
     pub async fn run(mut self) {
         while !self.is_done() {
-            let pause = if self.round().await {
-                self.rng.next_u64() % 30
-            } else {
-                20 + self.rng.next_u64() % 200
+            let pause = match self.round().await {
+                true if self.has_long_drain() => 0,
+                true => self.rng.next_u64() % 30,
+                false => 20 + self.rng.next_u64() % 200,
             };
             exec::sleep(Duration::from_millis(pause)).await;
         }
+    }
+
+    /// Whether so much is left after the faults that pauses would use up the time to finish. A
+    /// response covers at most one segment, which may hold only a few records.
+    fn has_long_drain(&self) -> bool {
+        let is_far_behind = |it: &Cursor| it.high_watermark - it.next > 1_000;
+        self.workload.phase.get() == Phase::Drain && self.cursors.values().any(is_far_behind)
     }
 
     fn is_done(&mut self) -> bool {
