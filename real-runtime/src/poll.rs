@@ -75,9 +75,9 @@ pub(crate) fn is_slice_used() -> bool {
     SLICE_END.get().is_some_and(|end| Instant::now() >= end)
 }
 
-/// Charges the time of the running task to `owner` from now on.
+/// Charges the time of the running task to `owner` from now on, unless that is anonymous.
 pub(crate) fn set_task_owner(owner: &Principal) {
-    if SLICE_END.get().is_some() {
+    if SLICE_END.get().is_some() && !owner.is_anonymous() {
         NEW_OWNER.set(Some(owner.clone()));
     }
 }

@@ -15,7 +15,7 @@ from harness.kafka import record_batch
 from harness.mqtt import wire
 from harness.mqtt.wire import Message
 
-from .world import GREEDY, OTHER, World, produce
+from .world import GREEDY, OTHER, ROUND_S_MAX, World, produce
 
 TOPIC_AUTHORIZATION_FAILED = 29
 POLICY_VIOLATION = 44
@@ -77,34 +77,53 @@ def test_kafka_records_cannot_exceed_the_limit_on_retained_messages(launcher):
 
 
 @pytest.mark.slow
-@pytest.mark.xfail(reason="an open bug in docs/operators/limits.md: the delay can last as long as the flood")
-@pytest.mark.parametrize("subscriber_count", [100, 900])
-@pytest.mark.parametrize("prefix", ["", "$share/{}/"], ids=["plain", "shared"])
-def test_clients_that_publish_to_each_other_do_not_delay_the_deliveries_of_another_user(launcher, prefix, subscriber_count):
+@pytest.mark.parametrize("kind, subscriber_count", [*itertools.product(["plain", "shared"], [5, 100, 900]), ("retained", 1)])
+def test_clients_that_publish_to_each_other_do_not_delay_the_deliveries_of_another_user(launcher, kind, subscriber_count):
+    prefix = "$share/{}/" if kind == "shared" else ""
     world = World(launcher)
     world.acls.allow(GREEDY, "ALL", f"mqtt:{GREEDY}/#", f"group:{GREEDY}*")
     clients = [world.mqtt(f"{GREEDY}-{number}")[0] for number in range(subscriber_count)]
     for number, client in enumerate(clients):
         equal(client.subscribe(prefix.format(f"{GREEDY}-{number}") + f"{GREEDY}/#", qos=0), [0], "SUBACK")
     publishers = [world.mqtt(f"{GREEDY}-publisher-{number}")[0] for number in range(50)]
-    packets = wire.publish(Message(f"{GREEDY}/a", b"x", 0)) * 1_000
+    names = itertools.count() if kind == "retained" else itertools.repeat("a")
+    bursts = [b"".join(wire.publish(Message(f"{GREEDY}/{next(names)}", b"x", 0, kind == "retained")) for _ in range(1_000))
+              for _ in publishers]
     # The RSS includes the mapped log, which grows by gigabytes, so only anonymous memory is checked.
     memory = Memory(world.address("KAFKA"), math.inf)
 
     def flood():
         end = time.monotonic() + 40
         while time.monotonic() < end:
-            for publisher in publishers:
-                publisher.send(packets)
+            for publisher, burst in zip(publishers, bursts):
+                publisher.send(burst)
             assert memory.read("RssAnon") < 512 * 1_024
+
+    def connect_device():
+        return world.mqtt(f"{OTHER}-device", OTHER, clean=False, session_expiry=3600)[0]
+
+    def echo(device):
+        """A session that was offline must catch up with the flood. Returns the seconds until it gets a new message."""
+        began = time.monotonic()
+        device.publish(Message(f"{OTHER}/device", b"x", 1))
+        equal(device.next().payload, b"x", "the message of the device")
+        return time.monotonic() - began
 
     with ThreadPoolExecutor(1) as pool:
         flooding, rounds_s = pool.submit(flood), []
         # The other user arrives late, so the readers must have kept up while they served only one.
         time.sleep(10)
+        rounds_s.append(world.other_succeeds(prefix))
+        device = connect_device()
+        equal(device.subscribe(f"{prefix.format(OTHER)}{OTHER}/device"), [1], "SUBACK of the device")
+        device.disconnect()
+        time.sleep(8)
+        device = connect_device()
         while not wait([flooding], timeout=1).done:
-            rounds_s.append(world.other_succeeds(prefix))
+            rounds_s += [world.other_succeeds(prefix), echo(device)]
         flooding.result()
     rounds_s.append(world.other_succeeds(prefix))
     print(f"the slowest of {len(rounds_s)} rounds took {max(rounds_s):.1f} s")
-    world.expect_named("mqtt_matching_steps")
+    assert max(rounds_s) < ROUND_S_MAX
+    if subscriber_count >= 100:
+        world.expect_named("mqtt_matching_steps")

@@ -197,7 +197,8 @@ pub trait RuntimeBackend: Send + Sync + 'static {
     fn spawn_boxed(&self, name: &'static str, task: LocalBoxFuture<'static, ()>);
 
     /// Charges the CPU time of the calling task to `owner`. On a busy core, owners take turns,
-    /// however many tasks each has. A simulated task takes no time.
+    /// however many tasks each has. The anonymous user is not charged, and a simulated task takes no
+    /// time.
     fn set_task_owner(&self, _owner: &Principal) {}
 
     /// Suspends the task until this core has polled its sockets and timers, and has run the tasks

@@ -68,9 +68,7 @@ impl Connections {
         listener: &Arc<Listener>,
         who: &Identity,
     ) -> bool {
-        if !who.owner().is_anonymous() {
-            self.ctx.runtime.set_task_owner(who.owner());
-        }
+        self.ctx.runtime.set_task_owner(who.owner());
         let max = self.logged_in_max();
         let admitted = self.registry.lock().log_in(connection, who.owner(), max);
         if let Ok(Some(exceeded)) | Err(exceeded) = &admitted {

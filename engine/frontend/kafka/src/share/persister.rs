@@ -80,9 +80,7 @@ impl Persister {
 
     /// Runs until the share partition is unloaded.
     pub(super) async fn run(mut self) {
-        if !self.charge.principal().is_anonymous() {
-            self.runtime().set_task_owner(self.charge.principal());
-        }
+        self.runtime().set_task_owner(self.charge.principal());
         let cached = Arc::clone(&self.cached);
         let served = async {
             match Box::pin(self.load()).await {

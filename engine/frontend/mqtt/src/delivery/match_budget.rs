@@ -1,10 +1,14 @@
-//! Bounds the matching in one turn of a reader that serves many principals.
+//! Bounds the work in one turn of a reader that serves many principals, and the reader's lag.
 //!
-//! If turns keep ending early, every other turn excludes the principal whose filters cost most. Its
-//! subscriptions lag and read the log themselves, so they lose nothing.
+//! A reader that stays behind the end of the log is overloaded. Until it has caught up, it reads
+//! several times in each turn, and excludes the principal whose filters cost most. Subscriptions that
+//! are excluded or cannot keep up read the log themselves, so they lose nothing.
+
+use std::time::Duration;
 
 use highwater_types::{Principal, Resource, ShareExceeded};
 
+use super::tailer::READ_BYTES;
 use super::trie::{Owner, SubscriptionTrie};
 
 const STEPS: Resource = Resource {
@@ -13,20 +17,29 @@ const STEPS: Resource = Resource {
 };
 /// One turn visits about this many trie nodes and subscriptions at most.
 const STEPS_MAX: usize = 128 << 10;
-/// A message that takes no more steps is no reason to exclude anyone.
-const CHEAP_STEPS: usize = 32;
-/// A burst of fewer exhausted turns excludes no one, because catching up costs more in total.
-const OVERRUNS_MAX: u32 = 16;
+/// A message that takes no more steps is not counted: the bytes of a turn bound that work.
+const CHEAP_STEPS: usize = 8;
+/// A reader is overloaded after this many turns behind the end of the log. A shorter burst excludes
+/// no one, because separate reads cost more in total.
+const BEHIND_TURNS_MAX: u32 = 16;
+/// The same if the reader serves one user. It bounds the lag that a second user finds.
+const BEHIND_TURNS_ALONE_MAX: u32 = 256;
+/// What an overloaded reader reads in one turn. It must exceed what publishers append meanwhile.
+const OVERLOADED_TURN_BYTES: usize = 4 << 20;
+/// How long a read at the end of the log waits for records.
+const READ_WAIT: Duration = Duration::from_secs(1);
 
-/// The matching steps of one reader.
+/// The work of one reader. A turn is what it does between two yields.
 #[derive(Default)]
 pub(crate) struct MatchBudget {
     steps: usize,
-    /// The message of this turn that took the most steps.
-    costliest_name: String,
-    costliest_steps: usize,
-    /// Rises with each exhausted turn, and falls with each other one.
-    overruns: u32,
+    turn_len: usize,
+    previous_read_len: usize,
+    /// The message that exhausted the turn, and its steps. This samples messages by their cost.
+    sampled_name: String,
+    sampled_steps: usize,
+    /// The turns since the reader was at the end of the log.
+    behind_turns: u32,
     excluded: Option<Exclusion>,
 }
 
@@ -34,8 +47,8 @@ pub(crate) struct MatchBudget {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Exclusion {
     pub(crate) owner: Owner,
-    /// Its estimated part of the previous turn.
-    pub(crate) steps: usize,
+    /// Its estimated part of the last turn that included it.
+    steps: usize,
 }
 
 impl MatchBudget {
@@ -51,42 +64,56 @@ impl MatchBudget {
     /// Counts the `steps` for one message with the topic `name`.
     #[inline]
     pub(crate) fn spend(&mut self, name: &str, steps: usize) {
-        self.steps += steps;
-        if steps > CHEAP_STEPS && steps > self.costliest_steps {
-            self.costliest_steps = steps;
-            name.clone_into(&mut self.costliest_name);
-        }
-    }
-
-    /// Renews the budget and keeps the exclusion, for a reader that is behind. Returns false, and
-    /// changes nothing, if no one is excluded or the others have exhausted this turn.
-    pub(crate) fn extend_exclusion(&mut self) -> bool {
-        let is_extended = self.excluded.is_some() && !self.is_exhausted();
-        if is_extended {
-            (self.steps, self.costliest_steps) = (0, 0);
-        }
-        is_extended
-    }
-
-    /// Decides whom the next turn excludes, and renews the budget.
-    pub(crate) fn end_turn<T>(&mut self, trie: &SubscriptionTrie<T>) {
-        if self.excluded.take().is_none() {
-            self.overruns = if self.is_exhausted() {
-                OVERRUNS_MAX.min(self.overruns + 1)
-            } else {
-                self.overruns.saturating_sub(1)
-            };
-            if self.overruns == OVERRUNS_MAX && self.costliest_steps > 0 {
-                let costliest = trie
-                    .costliest_owner(&self.costliest_name)
-                    .filter(|it| it.1 > CHEAP_STEPS);
-                self.excluded = costliest.map(|(owner, steps)| Exclusion {
-                    owner,
-                    steps: STEPS_MAX.min(STEPS_MAX * steps / self.costliest_steps),
-                });
+        if steps > CHEAP_STEPS {
+            self.steps += steps;
+            if self.is_exhausted() {
+                self.sampled_steps = steps;
+                name.clone_into(&mut self.sampled_name);
             }
         }
-        (self.steps, self.costliest_steps) = (0, 0);
+    }
+
+    /// How long the next read may wait for records. If all batches are large, only an empty read
+    /// shows that the reader keeps up.
+    pub(crate) fn read_wait(&self) -> Duration {
+        if self.behind_turns < BEHIND_TURNS_MAX / 2 {
+            READ_WAIT
+        } else {
+            Duration::ZERO
+        }
+    }
+
+    /// Counts a read of `read_len` bytes that was matched against `trie`, and decides whom the next
+    /// one excludes. Returns whether the turn has ended, so that the reader must yield.
+    pub(crate) fn end_read<T>(&mut self, trie: &SubscriptionTrie<T>, read_len: usize) -> bool {
+        // One short read does not mean the end of the log: a large batch may not have fitted.
+        let last_two_len = read_len + std::mem::replace(&mut self.previous_read_len, read_len);
+        let is_behind = self.is_exhausted() || read_len > 0 && last_two_len > READ_BYTES as usize;
+        self.turn_len += read_len;
+        let only_owner = trie.only_owner();
+        // Without logins, there is no other user to protect.
+        if !is_behind || only_owner == Some(Owner::of(&Principal::anonymous())) {
+            (self.behind_turns, self.excluded) = (0, None);
+        } else if self.behind_turns
+            < only_owner.map_or(BEHIND_TURNS_MAX, |_| BEHIND_TURNS_ALONE_MAX)
+        {
+            self.behind_turns += 1;
+        } else if self.is_exhausted() {
+            // If the others have exhausted the turn, the next one samples all owners again.
+            self.excluded = self.costliest(trie).filter(|_| self.excluded.is_none());
+        } else if self.turn_len < OVERLOADED_TURN_BYTES {
+            return false;
+        }
+        (self.steps, self.turn_len) = (0, 0);
+        true
+    }
+
+    fn costliest<T>(&self, trie: &SubscriptionTrie<T>) -> Option<Exclusion> {
+        let (owner, steps) = trie.costliest_owner(&self.sampled_name)?;
+        (steps > CHEAP_STEPS).then(|| Exclusion {
+            owner,
+            steps: STEPS_MAX.min(STEPS_MAX * steps / self.sampled_steps),
+        })
     }
 }
 
@@ -109,6 +136,7 @@ mod tests {
     use crate::delivery::trie::{Matches, Scope};
 
     const NAME: &str = "a/a/a/a/a/a/a/a";
+    const LARGE: usize = 256 << 10;
 
     fn owner(user: &str) -> Owner {
         Owner::of(&Principal::user(user))
@@ -138,22 +166,59 @@ mod tests {
         }
     }
 
+    /// The budget after `count` large batches, each of which exhausts one turn and ends in the next.
+    fn after_batches(trie: &SubscriptionTrie<()>, count: u32) -> MatchBudget {
+        let mut budget = MatchBudget::default();
+        for _ in 0..count {
+            budget.spend(NAME, STEPS_MAX);
+            assert!(budget.end_read(trie, LARGE));
+            budget.end_read(trie, LARGE);
+        }
+        budget
+    }
+
+    fn excluded(trie: &SubscriptionTrie<()>, batch_count: u32) -> Option<Owner> {
+        Some(after_batches(trie, batch_count).excluded()?.owner)
+    }
+
     #[test]
-    fn a_lasting_overload_excludes_the_costliest_owner_unless_it_is_alone() {
-        let exclusions = |other| {
-            let (trie, mut budget) = (trie(other), MatchBudget::default());
-            Vec::from_iter((1..=19).filter_map(|turn| {
-                while !budget.is_exhausted() {
-                    budget.spend(NAME, 768);
-                }
-                budget.end_turn(&trie);
-                Some((turn, budget.excluded()?.owner))
-            }))
-        };
+    fn a_lasting_overload_excludes_the_costliest_owner_and_later_if_it_is_alone() {
+        let expected = [None, Some(owner("mallory"))];
+        assert_eq!([8, 9].map(|it| excluded(&trie("alice"), it)), expected);
         assert_eq!(
-            exclusions("alice"),
-            [16, 18].map(|it| (it, owner("mallory")))
+            [128, 129].map(|it| excluded(&trie("mallory"), it)),
+            expected
         );
-        assert_eq!(exclusions("mallory"), []);
+    }
+
+    #[test]
+    fn no_one_is_excluded_without_logins() {
+        let mut trie = SubscriptionTrie::default();
+        for id in 0..256 {
+            trie.insert_for(NAME, (owner(Principal::ANONYMOUS), id), ());
+        }
+        assert_eq!(excluded(&trie, 129), None);
+    }
+
+    #[test]
+    fn an_exclusion_ends_only_at_the_end_of_the_log() {
+        let trie = trie("alice");
+        for read_lens in [[100, LARGE, 100, 100], [LARGE, LARGE, LARGE, 0]] {
+            let mut budget = after_batches(&trie, 9);
+            let states = read_lens.map(|read_len| {
+                budget.end_read(&trie, read_len);
+                (budget.excluded().is_some(), budget.read_wait())
+            });
+            assert_eq!(states[..3], [(true, Duration::ZERO); 3]);
+            assert_eq!(states[3], (false, READ_WAIT));
+        }
+    }
+
+    #[test]
+    fn a_reader_that_stays_behind_reads_more_in_a_turn_although_nothing_matches() {
+        let (trie, mut budget) = (trie("alice"), MatchBudget::default());
+        let yields = Vec::from_iter((1..=50).filter(|_| budget.end_read(&trie, LARGE)));
+        assert_eq!(yields, Vec::from_iter((1..=16).chain([32, 48])));
+        assert_eq!(budget.excluded(), None);
     }
 }

@@ -6,7 +6,6 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use highwater_broker::access::ReadFailure;
 use highwater_metadata::MetadataState;
@@ -28,13 +27,6 @@ use crate::mapping::topics::RETRY_BACKOFF;
 
 /// The size of one read from the log.
 pub(crate) const READ_BYTES: u32 = 128 << 10;
-
-/// How long one read waits for records.
-const READ_WAIT: Duration = Duration::from_secs(1);
-
-/// How many reads follow each other without a yield while the tailer is behind and excludes an owner.
-/// It must read faster than that owner can publish.
-const BACKLOG_READS_MAX: u32 = 16;
 
 /// A session with this many queued bytes starts to lag.
 const QUEUED_BYTES_MAX: usize = 1 << 20;
@@ -134,14 +126,14 @@ async fn tail(hub: Rc<DeliveryHub>, partition: TopicIdPartition, position: Rc<Ce
         )
     };
     let (mut is_at_boundary, mut budget) = (false, MatchBudget::default());
-    let mut backlog_reads = 0;
     loop {
         let from = position.get();
         while is_at_boundary && limit() <= from && Rc::strong_count(&position) > 1 {
             runtime.mark("mqtt.tailer-at-boundary");
             runtime.sleep(RETRY_BACKOFF).await;
         }
-        let read = source::follow(&hub.router, partition, from, READ_BYTES, READ_WAIT).await;
+        let wait = budget.read_wait();
+        let read = source::follow(&hub.router, partition, from, READ_BYTES, wait).await;
         if Rc::strong_count(&position) == 1 {
             return;
         }
@@ -155,18 +147,12 @@ async fn tail(hub: Rc<DeliveryHub>, partition: TopicIdPartition, position: Rc<Ce
                     queued_bytes_max,
                     is_large_read: records.stored_len() >= SHARED_PAYLOAD_BYTES_MIN,
                 };
-                let scope = excluded_owner(&hub, &budget, partition)
+                let scope = excluded_owner(&hub, &budget)
                     .map_or(Scope::All, |it| exclude(&hub, it, (partition, from)));
                 let frames = (partition, records.frames());
                 position.set(deliver(&hub, frames, end, (scope, &mut budget), reader));
-                let is_behind = records.stored_len() >= READ_BYTES as usize / 2;
-                if is_behind && matches!(scope, Scope::Without(_)) && budget.extend_exclusion() {
-                    backlog_reads = (backlog_reads + 1) % BACKLOG_READS_MAX;
-                    if backlog_reads > 0 {
-                        continue;
-                    }
-                } else {
-                    budget.end_turn(&hub.trie.borrow());
+                if !budget.end_read(&hub.trie.borrow(), records.stored_len()) {
+                    continue;
                 }
             }
             Err(ReadFailure::OutOfRange { start, .. }) if from < start => {
@@ -196,13 +182,8 @@ async fn tail(hub: Rc<DeliveryHub>, partition: TopicIdPartition, position: Rc<Ce
 }
 
 /// Reports and returns the user whose subscriptions the tailer skips; its sessions then read the log
-/// themselves. The only user on a core is skipped only if it has logged in and most of its sessions
-/// already lag, so that another user who subscribes later does not wait for a backlog.
-fn excluded_owner(
-    hub: &DeliveryHub,
-    budget: &MatchBudget,
-    partition: TopicIdPartition,
-) -> Option<Owner> {
+/// themselves.
+fn excluded_owner(hub: &DeliveryHub, budget: &MatchBudget) -> Option<Owner> {
     let subscribers = hub.subscribers.borrow();
     let mut reading = subscribers
         .values()
@@ -212,18 +193,9 @@ fn excluded_owner(
     }
     let excluded = budget.excluded()?;
     let principal = reading
-        .clone()
         .find(|it| it.owner == excluded.owner)?
         .identity
         .owner();
-    if reading.clone().all(|it| it.owner == excluded.owner) {
-        let lagging = reading
-            .clone()
-            .filter(|it| it.queue.borrow().cursors.contains_key(&partition));
-        if principal.is_anonymous() || 2 * lagging.count() <= reading.count() {
-            return None;
-        }
-    }
     hub.ctx
         .broker
         .share_monitor()

@@ -221,12 +221,13 @@ impl<T> SubscriptionTrie<T> {
         visited
     }
 
+    /// The owner of all filters since the trie was last empty, unless there were several.
+    pub(crate) fn only_owner(&self) -> Option<Owner> {
+        self.nodes[0].owner
+    }
+
     /// The owner of most of the nodes and values that a search for `name` visits, and their number.
-    /// Returns `None` if the trie has had only one owner.
     pub(crate) fn costliest_owner(&self, name: &str) -> Option<(Owner, usize)> {
-        if self.nodes[0].owner.is_some() {
-            return None;
-        }
         let (mut steps, mut matched) = (BTreeMap::<Owner, usize>::new(), Vec::new());
         let mut count = |owner| *steps.entry(owner).or_default() += 1;
         self.walk(

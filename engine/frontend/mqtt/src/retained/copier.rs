@@ -3,6 +3,7 @@
 //! The copier appends only to its own replica, so the leader epoch fences it. A new leader replays
 //! the log and resumes at the checkpoints; it may copy some records again, in their order.
 
+mod read_sizes;
 mod requests;
 
 use std::collections::BTreeMap;
@@ -18,6 +19,7 @@ use highwater_runtime::task::{Permit, Semaphore, oneshot, yield_now};
 use highwater_runtime::{Lock, Runtime, warn};
 use highwater_types::{LeaderEpoch, Offset, TopicId, TopicIdPartition, plant};
 
+use self::read_sizes::ReadSizes;
 use super::expiry::Expiry;
 use super::format::{RetainedBatches, RetainedRecord, Source};
 use super::index::RetainedIndex;
@@ -28,7 +30,7 @@ use crate::context::MqttContext;
 use crate::mapping::topics::{self, RETRY_BACKOFF};
 use crate::mapping::{Message, source};
 
-/// The size of one read from either log.
+/// The size of one read from either log, unless [`ReadSizes`] raises it.
 const READ_BYTES: u32 = 512 << 10;
 
 /// How long one read waits for records.
@@ -71,6 +73,7 @@ struct State {
     /// For each source partition that has a task, the offset below which all retained records are
     /// committed to the log and are in `index`.
     copied: BTreeMap<TopicIdPartition, Offset>,
+    read_sizes: ReadSizes,
     /// Queries that wait for `copied` to advance. Dropping a sender wakes its query.
     waiters: Vec<oneshot::Sender<()>>,
 }
@@ -172,7 +175,11 @@ impl RetainedCopier {
             let end = self
                 .copy_once((&ctx, &router), (source, from), &mut unchecked_bytes)
                 .await;
-            from = end.unwrap_or(from);
+            match end {
+                Some(end) => from = end,
+                // A smaller copy may still fit on a full disk.
+                None => self.record_read(source, 0),
+            }
             if let Some(skip) = self.skips.take(source, from, end.is_none()) {
                 let (partition, offset) = (source.partition, skip.before);
                 warn!(
@@ -201,6 +208,11 @@ impl RetainedCopier {
             }
             yield_now().await;
         }
+        self.record_read(source, 0);
+    }
+
+    fn record_read(&self, source: TopicIdPartition, len: usize) {
+        self.state.lock().read_sizes.record(source, len);
     }
 
     /// Copies one read of `source`, and returns the next offset. Returns `None` after a backoff if
@@ -217,8 +229,10 @@ impl RetainedCopier {
             runtime.sleep(RETRY_BACKOFF).await;
             return Some(from);
         }
-        let end = match source::read(router, source, from, READ_BYTES, READ_WAIT).await {
+        let bytes_max = self.state.lock().read_sizes.next(source);
+        let end = match source::read(router, source, from, bytes_max, READ_WAIT).await {
             Ok(records) => {
+                self.record_read(source, records.stored_len());
                 *unchecked_bytes += records.stored_len();
                 let end = records.end().min(self.limit(source).max(from));
                 round = select(ctx, source, &records, end);

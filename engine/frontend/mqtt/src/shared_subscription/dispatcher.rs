@@ -10,7 +10,7 @@ use std::time::Duration;
 use highwater_broker::access::Router;
 use highwater_runtime::task::{oneshot, timeout};
 use highwater_runtime::{Charge, Lock, Observation, Runtime};
-use highwater_types::{Principal, SessionKey, TopicIdPartition, plant};
+use highwater_types::{Offset, Principal, SessionKey, TopicIdPartition, plant};
 
 use super::access::MemberAccess;
 use super::backlog::{MatchedRecords, SMALL_BYTES};
@@ -111,6 +111,25 @@ impl Dispatcher {
             .add(group.take_notifications(version));
         state.waiters.clear();
         Some(result)
+    }
+
+    /// Makes the group read `partition` for itself from `offset` on. A reader repeats this for each
+    /// read that leaves the group out, so it wakes the tasks only if the group was at the tail.
+    pub(super) fn leave_tail(&self, partition: TopicIdPartition, offset: Offset) {
+        let state = &mut *self.state.lock();
+        if let Some(group) = &mut state.group {
+            group.backlog.leave_tail(partition, offset);
+            if group.backlog.has_new_lag {
+                state.waiters.clear();
+            }
+        }
+    }
+
+    /// Charges the CPU time of the calling task to the owner.
+    fn set_task_owner(&self) {
+        if let Some(owner) = &self.owner {
+            self.runtime().set_task_owner(owner);
+        }
     }
 
     /// Whether the backlog of `group`, which is this dispatcher's, has memory for `read`.

@@ -218,6 +218,7 @@ impl Membership {
     ) {
         let (this, own_hub, subscriber) = (Rc::clone(self), Rc::clone(hub), Rc::clone(subscriber));
         hub.runtime().spawn("mqtt share member", async move {
+            own_hub.runtime().set_task_owner(&this.principal);
             let stopped = this.until(|| this.is_stopped.get());
             match select_biased(stopped, this.run(&own_hub, &subscriber, ends)).await {
                 Either::First(()) => {}

@@ -26,9 +26,6 @@ use crate::mapping::offsets::StartOffsets;
 use crate::mapping::source::{self, RecordMapper};
 use crate::mapping::topics::{self, RETRY_BACKOFF};
 
-/// How long one read waits for records.
-const READ_WAIT: Duration = Duration::from_secs(1);
-
 /// Copying or hashing this much of a topic name counts as one more step.
 const STEP_NAME_BYTES: usize = 64;
 
@@ -230,12 +227,17 @@ impl Readers {
             }
         };
         self.update_groups(|group| group.backlog.has_new_lag = true);
-        let mut budget = MatchBudget::default();
+        let (mut budget, mut must_yield) = (MatchBudget::default(), true);
         loop {
             self.positions.borrow_mut().set(partition, from);
-            yield_now().await;
-            match source::follow(router, partition, from, READ_BYTES, READ_WAIT).await {
-                Ok(records) => from = self.dispatch(partition, &records, &mut budget),
+            if std::mem::replace(&mut must_yield, true) {
+                yield_now().await;
+            }
+            match source::follow(router, partition, from, READ_BYTES, budget.read_wait()).await {
+                Ok(records) => {
+                    from = self.dispatch(partition, &records, &mut budget);
+                    must_yield = budget.end_read(&self.trie.borrow(), records.stored_len());
+                }
                 Err(ReadFailure::OutOfRange { start, .. }) if from < start => {
                     report_deleted(
                         &self.dispatchers.services.ctx,
@@ -294,17 +296,13 @@ impl Readers {
                 group.backlog.push_from_tail(partition, matched, limit);
             });
         }
-        budget.end_turn(&trie);
         end
     }
 
-    /// Makes the groups of the `excluded` owner lag, if there are others, and returns the scope of those.
+    /// Makes the groups of the `excluded` owner lag, and returns the scope of the others.
     fn exclude(&self, excluded: Exclusion, partition: TopicIdPartition) -> Scope {
-        let all = self.dispatchers.all().into_iter();
-        let (own, others): (Vec<_>, Vec<_>) = all.partition(|it| it.trie_key().0 == excluded.owner);
-        if others.is_empty() {
-            return Scope::All;
-        }
+        let mut own = self.dispatchers.all();
+        own.retain(|it| it.trie_key().0 == excluded.owner);
         if let Some(principal) = own.first().and_then(|it| it.owner.as_ref()) {
             self.router
                 .broker()
@@ -313,7 +311,7 @@ impl Readers {
         }
         let from = self.positions().of(partition);
         for dispatcher in own {
-            dispatcher.update(|group| group.backlog.leave_tail(partition, from));
+            dispatcher.leave_tail(partition, from);
         }
         Scope::Without(excluded.owner)
     }

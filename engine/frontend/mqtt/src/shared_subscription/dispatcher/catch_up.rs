@@ -39,6 +39,7 @@ impl Dispatcher {
             for partition in lagging.await? {
                 let (this, readers) = (Arc::clone(self), Rc::clone(readers));
                 self.runtime().spawn("mqtt share catch-up", async move {
+                    this.set_task_owner();
                     this.catch_up(&readers, partition).await;
                     this.state.lock().catching_up.remove(&partition);
                 });

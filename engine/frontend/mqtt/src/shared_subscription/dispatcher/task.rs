@@ -34,6 +34,7 @@ impl Dispatcher {
         readers: &Rc<Readers>,
     ) -> Option<()> {
         let (runtime, router) = (self.runtime(), &readers.router);
+        self.set_task_owner();
         // The group must not expire before its first save has set the real interval.
         let key = SessionKey::internal(&self.filter);
         let mut handle = Box::pin(SessionHandle::new(&self.services.store, key, u32::MAX)).await?;
