@@ -15,7 +15,7 @@ from harness.kafka import record_batch
 from harness.mqtt import wire
 from harness.mqtt.wire import Message
 
-from .world import GREEDY, OTHER, ROUND_S_MAX, World, produce
+from .world import GREEDY, OTHER, World, produce
 
 TOPIC_AUTHORIZATION_FAILED = 29
 POLICY_VIOLATION = 44
@@ -124,6 +124,7 @@ def test_clients_that_publish_to_each_other_do_not_delay_the_deliveries_of_anoth
         flooding.result()
     rounds_s.append(world.other_succeeds(prefix))
     print(f"the slowest of {len(rounds_s)} rounds took {max(rounds_s):.1f} s")
-    assert max(rounds_s) < ROUND_S_MAX
+    # A reader that falls behind adds a large part of the time for which the flood has lasted.
+    assert max(rounds_s) < 8
     if subscriber_count >= 100:
         world.expect_named("mqtt_matching_steps")
