@@ -98,6 +98,7 @@ def page(result):
         "",
         "## Runs",
         "Both columns of a row come from the same run. The speed of a virtual machine varies, so do not compare values of different runs.",
+        "The ratios depend on the machine too: latency at a fixed rate rises steeply for a broker that is short of CPU time.",
         *run_table(result),
         *failure_table(result),
     ]
