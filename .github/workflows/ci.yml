@@ -14,6 +14,10 @@ concurrency:
 
 jobs:
   ci:
+    strategy:
+      fail-fast: false
+      matrix:
+        command: [.ci/run, ci/full client_suites, ci/full security_suites, ci/full operator_suites]
     timeout-minutes: 120
     runs-on: ubuntu-24.04
     container:
@@ -28,12 +32,12 @@ jobs:
       - run: rustup component add clippy rustfmt
       - uses: actions/cache@v4
         with:
-          key: build-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.github/workflows/ci.yml') }}
+          key: build-${{ strategy.job-index }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.github/workflows/ci.yml') }}
           path: |
             ~/.cache/highwater-ci/compiler
             ~/.cache/highwater-ci/target
       - uses: mamba-org/setup-micromamba@v2
-      - run: .ci/run
+      - run: ${{ matrix.command }}
 
   advisories:
     timeout-minutes: 15
