@@ -61,7 +61,9 @@ together() { # step...
 timed() ( # step
   begun=$SECONDS
   echo "== $1"
+  trap "record_time $1 FAILED" EXIT
   "$1"
+  trap - EXIT
   # Fields 16 and 17 are the user and system time of the children that this subshell has waited for (proc(5)).
   read -ra stat </proc/self/stat
   record_time "$1" $((SECONDS - begun)) $(((stat[15] + stat[16]) / $(getconf CLK_TCK)))

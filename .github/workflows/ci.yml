@@ -17,7 +17,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        command: [.ci/run, ci/full client_suites, ci/full security_suites, ci/full operator_suites]
+        command: [.ci/run, ci/full client_suites, ci/full security_suites, ci/full operator_suites, ci/full seeds]
     timeout-minutes: 120
     runs-on: ubuntu-24.04
     container:

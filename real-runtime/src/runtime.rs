@@ -148,9 +148,16 @@ impl EventLoop {
     /// Runs `main` to completion on this thread, as one core. Tasks that it spawns also run here,
     /// and are dropped when `main` returns.
     pub fn run<T>(self, main: impl Future<Output = T>) -> T {
+        let mut output = None;
+        self.run_boxed(Box::pin(async { output = Some(main.await) }));
+        output.expect("`main` has completed")
+    }
+
+    /// Not generic, so that tokio's scheduler is compiled once, at this crate's optimisation level.
+    fn run_boxed(self, main: LocalBoxFuture<'_, ()>) {
         let tokio = self.tokio.as_ref().expect("taken only on drop");
         let tasks = tokio::task::LocalSet::new();
-        tokio.block_on(count_turns(tasks.run_until(crate::poll::when_woken(main))))
+        tokio.block_on(count_turns(tasks.run_until(crate::poll::when_woken(main))));
     }
 }
 

@@ -20,6 +20,7 @@ Exit codes: 0 success, 1 a property was violated, 2 usage error, 3 a seed is not
 5 an expected coverage event never occurred in a large batch or in a scenario, or a large batch
 judged less than 90 % of its records.
 
+After an edit to the engine, `./simulate --profile edit COMMAND` rebuilds fastest.
 The guide is docs/contributors/simulation.md.";
 
 /// Deterministic simulation testing of the Highwater broker.
@@ -163,7 +164,7 @@ enum Command {
         /// Run only this schedule.
         #[arg(long, value_name = "N")]
         schedule: Option<u64>,
-        /// Run only the first N schedules of each file, unless an expected event needs the rest.
+        /// Run only N schedules of each file, and N more while an expected event is missing.
         #[arg(long, value_name = "N", conflicts_with = "schedule")]
         quick: Option<u64>,
         /// Print the raw trace of each run.
@@ -185,7 +186,7 @@ enum Command {
     },
     /// Check that the simulator catches each planted bug.
     ///
-    /// Enables one bug at a time and runs its scenario, or the random seeds of CI if it has
+    /// Enables one bug at a time and runs its scenario, or the random seeds of ci/full if it has
     /// none, until a run fails. That run must pass without the bug. The table shows how many
     /// seeds (schedules) were needed.
     #[command(
@@ -284,10 +285,20 @@ struct PlantedBug {
 }
 
 fn parse_mutant(name: &str) -> Result<Mutant, String> {
+    require_planted_bugs()?;
     Mutant::named(name).ok_or_else(|| {
         let names: Vec<&str> = Mutant::all().map(Mutant::name).collect();
         format!("known mutants: {}", names.join(", "))
     })
+}
+
+fn require_planted_bugs() -> Result<(), &'static str> {
+    if cfg!(debug_assertions) {
+        return Ok(());
+    }
+    Err(
+        "a release build contains no planted bugs; run this command with ./simulate and without --profile",
+    )
 }
 
 /// Runs the command line of this process and returns the exit code.
@@ -395,6 +406,7 @@ fn execute(command: Command) -> Result<u8, String> {
             jobs,
             format,
         } => {
+            require_planted_bugs()?;
             if names.is_empty() {
                 names.extend(Mutant::all());
             }

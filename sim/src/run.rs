@@ -141,8 +141,9 @@ pub fn run_traced(mut plan: Plan, mutant: Option<Mutant>, trace: &Trace) -> Outc
     let builder = std::thread::Builder::new().name(format!("seed {seed}"));
     let thread = builder.spawn(move || {
         crate::panic::catch_into(message);
+        #[cfg(debug_assertions)]
         if let Some(bug) = mutant.and_then(Mutant::site) {
-            bug.plant();
+            highwater_types::planted_bug::enable(bug);
         }
         let outcome = exec::run(seed, VIRTUAL_LIMIT, simulate(plan, inner, marks));
         let _ = done.send(outcome);

@@ -221,8 +221,8 @@ const MISSING_EVENTS: u8 = 5;
 
 /// Runs each scenario under its schedules, or `only` one, `jobs` at a time; returns the exit code.
 ///
-/// With `quick`, a scenario that passes under its first `quick` schedules, expected events
-/// included, skips the others.
+/// With `quick`, a scenario runs that many schedules at a time, until one has failed or all its
+/// expected events have occurred.
 ///
 /// # Errors
 /// A file cannot be read or parsed. No scenario has run.
@@ -247,10 +247,14 @@ pub fn scenarios(
     for (path, scenario) in paths.iter().zip(&scenarios) {
         output.bar().set_message(path.clone());
         let Range { start, end } = seeds(scenario);
-        let middle = quick.map_or(end, |count| end.min(start.saturating_add(count.max(1))));
-        let mut outcomes = run_schedules(scenario, start..middle, options, jobs, &output);
-        if verdict(scenario, &outcomes, true).0 == MISSING_EVENTS {
-            outcomes.extend(run_schedules(scenario, middle..end, options, jobs, &output));
+        let round_size = quick.map_or(u64::MAX, |count| count.max(1));
+        let mut outcomes = Vec::new();
+        for first in (start..end).step_by(round_size as usize) {
+            let round = first..end.min(first.saturating_add(round_size));
+            outcomes.extend(run_schedules(scenario, round, options, jobs, &output));
+            if verdict(scenario, &outcomes, true).0 != MISSING_EVENTS {
+                break;
+            }
         }
         let (code, remark) = verdict(scenario, &outcomes, only.is_none());
         let result = match code {

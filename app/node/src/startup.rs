@@ -4,6 +4,7 @@ use highwater_metadata::StaticSettings;
 use highwater_metadata::settings::Layers;
 use highwater_real_runtime::disk::reject_kafka_directory;
 use highwater_real_runtime::runtime::{self, RealRuntime};
+use highwater_runtime::task::LocalBoxFuture;
 
 use crate::instance::InstancePlan;
 use crate::listeners::{self, ListenerPlan};
@@ -85,8 +86,10 @@ impl Startup {
     ///
     /// # Errors
     /// [`NodeError`], whose message says what the operator must do.
-    pub async fn start(&self) -> Result<(Instance, NodeInfo), NodeError> {
-        Instance::start(&self.plan, &self.runtime, &self.directory.shown()).await
+    pub fn start(&self) -> LocalBoxFuture<'_, Result<(Instance, NodeInfo), NodeError>> {
+        Box::pin(async move {
+            Instance::start(&self.plan, &self.runtime, &self.directory.shown()).await
+        })
     }
 }
 

@@ -316,7 +316,7 @@ impl Broker {
             &state.broker(broker)?.endpoints
         };
         let found = endpoints.iter().find(|it| it.listener == listener);
-        plant!(FirstListenerAdvertised => let found = if broker == ctx.metadata.broker() {
+        plant!("first-listener-advertised" => let found = if broker == ctx.metadata.broker() {
             found
         } else {
             endpoints.first()

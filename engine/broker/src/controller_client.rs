@@ -7,7 +7,7 @@ use highwater_protocol_peer::{
     AlterIsr, Caller, Discover, Discovered, Heartbeat, PeerRejection, Registration, ReportLogEnds,
     ReportLost, ReportSealed, ReportUnreadable, Request, Response,
 };
-use highwater_runtime::task::{Either, select_biased, timeout};
+use highwater_runtime::task::{Either, LocalBoxFuture, select_biased, timeout};
 use highwater_runtime::{DiskError, LogLimiter, error};
 use highwater_types::BrokerId;
 
@@ -199,29 +199,31 @@ impl ControllerClient {
     ///
     /// Normally the leader's own messages identify it. They do not arrive if the leader or this
     /// node has joined or changed its address, and the other one does not know that address yet.
-    async fn discover_controller(&self) -> Option<BrokerId> {
-        let ctx = &self.ctx;
-        let peers = ctx.peers.as_ref()?;
-        for node in peers.known() {
-            let seen = peers.call(node, Discover {}, DISCOVER_TIMEOUT).await;
-            let Ok(Ok(Discovered { leader, .. })) = seen else {
-                continue;
-            };
-            match leader {
-                Some((leader, address)) if leader != ctx.metadata.broker() => {
-                    peers.set_address(leader, &address);
-                    return Some(leader);
-                }
-                Some(_) => {}
-                None => {
-                    // That node may have to vote for this one without knowing its address: see
-                    // `Controller::learn_peer_address`.
-                    let call = ctx.join_request(true);
-                    let _ = peers.call(node, call, DISCOVER_TIMEOUT).await;
+    fn discover_controller(&self) -> LocalBoxFuture<'_, Option<BrokerId>> {
+        Box::pin(async move {
+            let ctx = &self.ctx;
+            let peers = ctx.peers.as_ref()?;
+            for node in peers.known() {
+                let seen = peers.call(node, Discover {}, DISCOVER_TIMEOUT).await;
+                let Ok(Ok(Discovered { leader, .. })) = seen else {
+                    continue;
+                };
+                match leader {
+                    Some((leader, address)) if leader != ctx.metadata.broker() => {
+                        peers.set_address(leader, &address);
+                        return Some(leader);
+                    }
+                    Some(_) => {}
+                    None => {
+                        // That node may have to vote for this one without knowing its address: see
+                        // `Controller::learn_peer_address`.
+                        let call = ctx.join_request(true);
+                        let _ = peers.call(node, call, DISCOVER_TIMEOUT).await;
+                    }
                 }
             }
-        }
-        None
+            None
+        })
     }
 
     /// Retries a write to the data directory until it succeeds; for writes without which startup

@@ -258,7 +258,7 @@ impl IsrUpdater {
     async fn submit_isr_changes(&self, proposals: Vec<(Arc<Partition>, IsrChange)>) {
         let ctx = &self.ctx;
         let changes: Vec<IsrChange> = proposals.iter().map(|(_, change)| change.clone()).collect();
-        plant!(IncarnationReadLate => let changes = {
+        plant!("incarnation-read-late" => let changes = {
             let (state, mut changes) = (ctx.metadata.state(), changes);
             for (id, start) in changes.iter_mut().flat_map(|change| &mut change.in_sync) {
                 *start = state.broker(*id).map_or(*start, |now| now.incarnation);

@@ -147,7 +147,7 @@ impl State {
         let mut later = self.responses.range((source, from)..=(source, Offset::MAX));
         // Responses overlap if their requests started at different batches.
         let covering = later.by_ref().take(4).find(|((_, end), (first, _))| {
-            plant!(ReadCacheSkipsGap => let first = &from);
+            plant!("read-cache-skips-gap" => let first = &from);
             (*first..*end).contains(&from)
         });
         let Some(((_, end), (_, bytes))) = covering else {

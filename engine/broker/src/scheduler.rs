@@ -146,7 +146,7 @@ impl Scheduler {
         // is full.
         let full = ctx.disk_space.is_low();
         let may_roll = ctx.disk_space.allows_idle_rolls();
-        plant!(IdleLogNeverRolls => let may_roll = false);
+        plant!("idle-log-never-rolls" => let may_roll = false);
         let retention = match done.first_retention {
             _ if full => retention.min(ROLL_INTERVAL),
             Some(first) => first.saturating_sub(done.retention),

@@ -54,7 +54,7 @@ impl Place {
     pub(crate) fn frame_len(self, bytes: &[u8]) -> Option<usize> {
         let mut header = bytes.get(4..HEADER_BYTES)?;
         let (salt, position) = (header.get_u64(), u64::from(header.get_u32()));
-        plant!(RecycledCommitAccepted => let salt = if salt == 0 { 0 } else { self.salt });
+        plant!("recycled-commit-accepted" => let salt = if salt == 0 { 0 } else { self.salt });
         let len = HEADER_BYTES + header.get_u32() as usize;
         ((salt, position) == (self.salt, self.position) && len <= FRAME_BYTES_MAX).then_some(len)
     }

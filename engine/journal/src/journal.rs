@@ -114,7 +114,7 @@ impl Journal {
     /// Records that the owner of `dir` is about to fsync its file. It may add entries meanwhile.
     pub fn begin_fsync(&self, dir: &str) {
         self.lock().state.runs.begin_fsync(dir);
-        plant!(JournalReclaimsBeforeFsync => self.finish_fsync(dir));
+        plant!("journal-reclaims-before-fsync" => self.finish_fsync(dir));
     }
 
     /// Records that the fsync succeeded, so that the entries before it are no longer needed.

@@ -1,5 +1,6 @@
 //! Replays the journal at startup, and tells offline tools whether that is needed.
 
+use highwater_runtime::task::LocalBoxFuture;
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, Runtime};
 
 use crate::Journal;
@@ -39,62 +40,64 @@ impl Journal {
     /// # Errors
     /// The journal cannot be read, or its manifest not be changed. Nothing is lost; the operator
     /// must repair the disk.
-    pub async fn open(
-        runtime: &Runtime,
-        on_sync_error: &dyn Fn(),
-    ) -> Result<(Self, ReplayReport), DiskError> {
-        let (file, manifest) = ManifestFile::open(runtime.disk())?.unzip();
-        let entries = match runtime.disk().list(DIR) {
-            Ok(entries) => entries,
-            Err(error) if error.kind != DiskErrorKind::NotFound => return Err(error),
-            Err(_) if file.is_some() => Vec::new(),
-            Err(_) => {
-                let journal = Self::new(runtime, State::default(), Store::default());
-                return Ok((journal, ReplayReport::default()));
-            }
-        };
-        let manifest: Manifest = manifest.unwrap_or_default();
-        let replay = Replay::run(runtime, &manifest, on_sync_error).await?;
-        let unrestored = replay.unrestored();
-        let report = ReplayReport {
-            files: replay.targets.len(),
-            bytes: replay.bytes,
-            failed_files: unrestored
+    pub fn open<'a>(
+        runtime: &'a Runtime,
+        on_sync_error: &'a dyn Fn(),
+    ) -> LocalBoxFuture<'a, Result<(Self, ReplayReport), DiskError>> {
+        Box::pin(async move {
+            let (file, manifest) = ManifestFile::open(runtime.disk())?.unzip();
+            let entries = match runtime.disk().list(DIR) {
+                Ok(entries) => entries,
+                Err(error) if error.kind != DiskErrorKind::NotFound => return Err(error),
+                Err(_) if file.is_some() => Vec::new(),
+                Err(_) => {
+                    let journal = Self::new(runtime, State::default(), Store::default());
+                    return Ok((journal, ReplayReport::default()));
+                }
+            };
+            let manifest: Manifest = manifest.unwrap_or_default();
+            let replay = Replay::run(runtime, &manifest, on_sync_error).await?;
+            let unrestored = replay.unrestored();
+            let report = ReplayReport {
+                files: replay.targets.len(),
+                bytes: replay.bytes,
+                failed_files: unrestored
+                    .values()
+                    .filter(|it| matches!(it, Unrestored::Failed(_)))
+                    .count(),
+            };
+            let replayed = replay
+                .targets
                 .values()
-                .filter(|it| matches!(it, Unrestored::Failed(_)))
-                .count(),
-        };
-        let replayed = replay
-            .targets
-            .values()
-            .flat_map(|it| &it.runs)
-            .map(|run| run.0 + 1);
-        let next_run = replayed.fold(manifest.next_run.0 + UNLISTED_RUNS_MAX, u64::max);
-        let mut runs = Runs::starting_at(RunId(next_run));
-        for (path, target) in replay
-            .targets
-            .iter()
-            .filter(|(path, _)| unrestored.contains_key(dir_of(path)))
-        {
-            for id in &target.runs {
-                runs.insert_failed(dir_of(path), *id, 0..=manifest.files.len() as u64 - 1);
+                .flat_map(|it| &it.runs)
+                .map(|run| run.0 + 1);
+            let next_run = replayed.fold(manifest.next_run.0 + UNLISTED_RUNS_MAX, u64::max);
+            let mut runs = Runs::starting_at(RunId(next_run));
+            for (path, target) in replay
+                .targets
+                .iter()
+                .filter(|(path, _)| unrestored.contains_key(dir_of(path)))
+            {
+                for id in &target.runs {
+                    runs.insert_failed(dir_of(path), *id, 0..=manifest.files.len() as u64 - 1);
+                }
             }
-        }
-        let listed = Vec::from_iter(manifest.files.iter().map(|file| file.no));
-        let found = entries
-            .iter()
-            .filter_map(|it| it.name.strip_suffix(".wal")?.parse().ok());
-        let obsolete = Vec::from_iter(found.filter(|no| !listed.contains(no)));
-        let next_no = listed.iter().chain(&obsolete).max().map_or(0, |no| no + 1);
-        let files = Files::found(&manifest.files, obsolete);
-        let state = State::recovered(runs, files, manifest.is_corrupt || replay.is_corrupt);
-        let journal = Self::new(runtime, state, Store::found(file, next_no));
-        journal.lock().last_replay = LastReplay {
-            unrestored,
-            ended: runtime.mono(),
-        };
-        journal.write_manifest().await?;
-        Ok((journal, report))
+            let listed = Vec::from_iter(manifest.files.iter().map(|file| file.no));
+            let found = entries
+                .iter()
+                .filter_map(|it| it.name.strip_suffix(".wal")?.parse().ok());
+            let obsolete = Vec::from_iter(found.filter(|no| !listed.contains(no)));
+            let next_no = listed.iter().chain(&obsolete).max().map_or(0, |no| no + 1);
+            let files = Files::found(&manifest.files, obsolete);
+            let state = State::recovered(runs, files, manifest.is_corrupt || replay.is_corrupt);
+            let journal = Self::new(runtime, state, Store::found(file, next_no));
+            journal.lock().last_replay = LastReplay {
+                unrestored,
+                ended: runtime.mono(),
+            };
+            journal.write_manifest().await?;
+            Ok((journal, report))
+        })
     }
 }
 

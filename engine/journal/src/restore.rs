@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use highwater_runtime::task::LocalBoxFuture;
 use highwater_runtime::{DiskError, error};
 use highwater_types::plant;
 
@@ -35,36 +36,38 @@ impl Journal {
     ///
     /// # Errors
     /// An I/O error. The entries are kept; retry later.
-    pub async fn restore(
-        &self,
-        dir: &str,
-        report_loss: impl Future<Output = ()>,
-    ) -> Result<(), DiskError> {
-        plant!(JournalDropsFailedRun => self.discard(dir));
-        self.lock().state.runs.fail(dir);
-        // Also without runs: a replay in progress may still write to an earlier log in `dir`.
-        let permit = self.replays().acquire().await;
-        if self.needs_replay(dir) {
-            self.replay_failed_runs().await;
-        }
-        let unrestored = self.lock().last_replay.unrestored.get(dir).cloned();
-        drop(permit);
-        match unrestored {
-            None => {}
-            Some(Unrestored::Failed(error)) => return Err(error),
-            Some(Unrestored::Incomplete) => {
-                self.runtime().mark("journal.entries-lost");
-                error!(
-                    self.runtime(),
-                    "{dir} may have lost its last records: its segment is missing or too short, or \
-                     the journal is corrupt. They are fetched from another replica if one exists. \
-                     Check the disk"
-                );
-                report_loss.await;
-                self.discard(dir);
+    pub fn restore<'a>(
+        &'a self,
+        dir: &'a str,
+        report_loss: LocalBoxFuture<'a, ()>,
+    ) -> LocalBoxFuture<'a, Result<(), DiskError>> {
+        Box::pin(async move {
+            plant!("journal-drops-failed-run" => self.discard(dir));
+            self.lock().state.runs.fail(dir);
+            // Also without runs: a replay in progress may still write to an earlier log in `dir`.
+            let permit = self.replays().acquire().await;
+            if self.needs_replay(dir) {
+                self.replay_failed_runs().await;
             }
-        }
-        self.release(dir).await
+            let unrestored = self.lock().last_replay.unrestored.get(dir).cloned();
+            drop(permit);
+            match unrestored {
+                None => {}
+                Some(Unrestored::Failed(error)) => return Err(error),
+                Some(Unrestored::Incomplete) => {
+                    self.runtime().mark("journal.entries-lost");
+                    error!(
+                        self.runtime(),
+                        "{dir} may have lost its last records: its segment is missing or too short, or \
+                         the journal is corrupt. They are fetched from another replica if one exists. \
+                         Check the disk"
+                    );
+                    report_loss.await;
+                    self.discard(dir);
+                }
+            }
+            self.release(dir).await
+        })
     }
 
     /// The directories with lost entries, which are kept until [`Journal::restore`] has reported

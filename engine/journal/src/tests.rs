@@ -89,7 +89,10 @@ impl World {
     fn restore(&self, dir: &str) -> bool {
         let mut is_intact = true;
         self.rt
-            .block_on(self.journal.restore(dir, async { is_intact = false }))
+            .block_on(
+                self.journal
+                    .restore(dir, Box::pin(async { is_intact = false })),
+            )
             .expect("no fault");
         is_intact
     }

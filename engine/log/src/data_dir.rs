@@ -31,6 +31,7 @@ use std::sync::atomic::AtomicU8;
 
 use bytes::Bytes;
 use highwater_journal::{Journal, ReplayReport};
+use highwater_runtime::task::LocalBoxFuture;
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, Lock, Runtime};
 use highwater_types::{
     BrokerId, ClusterLevel, LevelRange, TopicId, TopicIdPartition, TopicPartition,
@@ -134,45 +135,50 @@ impl DataDir {
     ///
     /// # Errors
     /// See [`DataDirError`]; nothing was lost.
-    pub async fn open(rt: &Runtime, options: DataDirOptions) -> Result<Self, DataDirError> {
-        let disk = rt.disk().clone();
-        let entries = disk.list("")?;
-        let (identity, created) = identity::load_or_create(rt, &options, &entries).await?;
-        let has = |name| entries.iter().any(|entry| entry.name == name);
-        let clean = has(MARKER);
-        // Read before the first write, because another release may have written them.
-        let (checkpoints, is_damaged) = read_checkpoints(&disk)?;
-        let (incarnations, losses) = (incarnations::load(&disk)?, possible_loss::load(&disk)?);
-        let distrust = || drop(disk.remove(page_cache::FILE));
-        let (journal, replayed) = Journal::open(rt, &distrust).await?;
-        let page_cache_trusted = has(page_cache::FILE) && replayed.failed_files == 0;
-        plant!(PageCacheTrusted => let page_cache_trusted = true);
-        let same_boot = page_cache::same_boot(&disk);
-        // A clean shutdown writes the checkpoint before the marker.
-        let checkpoint_damaged = is_damaged || clean && !has(CHECKPOINT);
-        let has_marker = clean;
-        plant!(CleanMarkerKept => let has_marker = false);
-        if has_marker {
-            remove_durably(&disk, MARKER).await?;
-        } else if identity.level > ClusterLevel::FIRST {
-            // The previous process may have died in `raise_level`, before its rename was durable.
-            disk.sync_dir("").await?;
-        }
-        Ok(Self {
-            node_id: identity.node_id,
-            level: Arc::new(identity.level.0.into()),
-            clean,
-            page_cache_trusted,
-            same_boot,
-            created,
-            incarnations,
-            checkpoint_corrupt: checkpoint_damaged,
-            checkpoints: Arc::new(Lock::new(checkpoints)),
-            possible_losses: Arc::new(Lock::new(losses)),
-            published: Arc::default(),
-            journal,
-            replayed,
-            disk,
+    pub fn open(
+        rt: &Runtime,
+        options: DataDirOptions,
+    ) -> LocalBoxFuture<'_, Result<Self, DataDirError>> {
+        Box::pin(async move {
+            let disk = rt.disk().clone();
+            let entries = disk.list("")?;
+            let (identity, created) = identity::load_or_create(rt, &options, &entries).await?;
+            let has = |name| entries.iter().any(|entry| entry.name == name);
+            let clean = has(MARKER);
+            // Read before the first write, because another release may have written them.
+            let (checkpoints, is_damaged) = read_checkpoints(&disk)?;
+            let (incarnations, losses) = (incarnations::load(&disk)?, possible_loss::load(&disk)?);
+            let distrust = || drop(disk.remove(page_cache::FILE));
+            let (journal, replayed) = Journal::open(rt, &distrust).await?;
+            let page_cache_trusted = has(page_cache::FILE) && replayed.failed_files == 0;
+            plant!("page-cache-trusted" => let page_cache_trusted = true);
+            let same_boot = page_cache::same_boot(&disk);
+            // A clean shutdown writes the checkpoint before the marker.
+            let checkpoint_damaged = is_damaged || clean && !has(CHECKPOINT);
+            let has_marker = clean;
+            plant!("clean-marker-kept" => let has_marker = false);
+            if has_marker {
+                remove_durably(&disk, MARKER).await?;
+            } else if identity.level > ClusterLevel::FIRST {
+                // The previous process may have died in `raise_level`, before its rename was durable.
+                disk.sync_dir("").await?;
+            }
+            Ok(Self {
+                node_id: identity.node_id,
+                level: Arc::new(identity.level.0.into()),
+                clean,
+                page_cache_trusted,
+                same_boot,
+                created,
+                incarnations,
+                checkpoint_corrupt: checkpoint_damaged,
+                checkpoints: Arc::new(Lock::new(checkpoints)),
+                possible_losses: Arc::new(Lock::new(losses)),
+                published: Arc::default(),
+                journal,
+                replayed,
+                disk,
+            })
         })
     }
 

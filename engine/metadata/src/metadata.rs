@@ -280,7 +280,7 @@ impl Metadata {
     async fn confirm_leadership(&self, term: u64, deadline: Duration) -> bool {
         let (runtime, quorum) = (&self.shared.runtime, &self.shared.quorum);
         let now = runtime.mono();
-        plant!(ControllerTrustsLease => {
+        plant!("controller-trusts-lease" => {
             let contact = quorum.status().majority_contact(self.broker(), now);
             if contact.is_some_and(|contact| now <= contact + CONFIRM_LIMIT) {
                 return true;

@@ -483,8 +483,8 @@ impl Machine for MetadataStateMachine {
     fn snapshot(&self) -> Bytes {
         let state = self.state();
         let (level, records) = (state.level(), state.records());
-        plant!(SnapshotAtBinaryLevel => let level = self.supported.max);
-        plant!(SnapshotOmitsAcls => let records = {
+        plant!("snapshot-at-binary-level" => let level = self.supported.max);
+        plant!("snapshot-omits-acls" => let records = {
             let is_acl = |it: &MetadataRecord| matches!(it, MetadataRecord::AclChanged { .. });
             records.into_iter().filter(|it| !is_acl(it)).collect()
         });

@@ -92,7 +92,7 @@ impl Partition {
             return Err(ProduceError::NotLeader);
         }
         self.check_verified(&state, batch.facts())?;
-        plant!(ProducerEpochIgnored => if batch.facts().transactional_producer().is_none()
+        plant!("producer-epoch-ignored" => if batch.facts().transactional_producer().is_none()
             && let Some(producer) = batch.facts().producer
             && let Some(entry) = state.log.producer(producer.id)
         {
@@ -107,7 +107,7 @@ impl Partition {
         let is_append_time = batch.facts().attributes & TIMESTAMP_TYPE != 0;
         // A duplicate is acknowledged only once its original is committed.
         let own = state.local_offsets().counted(state.config.fsync);
-        plant!(AckBeforeReplicas => let acks = if acks == Acks::All { Acks::None } else { acks });
+        plant!("ack-before-replicas" => let acks = if acks == Acks::All { Acks::None } else { acks });
         let ack = match acks {
             Acks::None => Ack::Done,
 
@@ -255,7 +255,7 @@ impl Partition {
         state.offsets.appended(end);
         state.append_sizes.push(end, bytes);
         let needs_sync = state.config.fsync;
-        plant!(AckWaitsForPeriodicFlush => let needs_sync = false);
+        plant!("ack-waits-for-periodic-flush" => let needs_sync = false);
         if needs_sync {
             self.start_sync(state);
         } else {
@@ -280,7 +280,7 @@ impl Partition {
         // Recovered records have no byte counts, so committing them wakes every delayed fetch.
         let is_recovered = state.append_sizes.is_empty();
         if let Some(gained) = state.append_sizes.commit_to(to) {
-            plant!(CommitWakesNoFetch => let gained = 0);
+            plant!("commit-wakes-no-fetch" => let gained = 0);
             let add_bytes = |fetch: &DelayedFetch| fetch.add_bytes(gained);
             let fetches = &state.delayed_fetches;
             fetches.at(Isolation::ReadUncommitted).for_each(add_bytes);

@@ -84,7 +84,7 @@ impl Partition {
         };
         let mut replicas = self.clean_offsets(state);
         replicas.highest = replicas.highest.max(state.cleaning.requested_below);
-        plant!(PurgesWithoutAgreement => replicas.lowest = Offset::MAX);
+        plant!("purges-without-agreement" => replicas.lowest = Offset::MAX);
         if state.cleaning.is_paused() {
             replicas.lowest = Offset::ZERO;
         }

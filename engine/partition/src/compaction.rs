@@ -129,7 +129,7 @@ impl Partition {
         }
         let (is_empty, replicas) = (state.log.is_blank(), state.cleaning.replicas);
         let next = state_for_fetch(own, is_empty, end, leader, replicas);
-        plant!(PurgesWithoutAgreement => let next = next.or(Some(CompactionState {
+        plant!("purges-without-agreement" => let next = next.or(Some(CompactionState {
             basis: leader.basis.filter(|_| leader.end() > own.end()).or(own.basis),
             ..own
         })));

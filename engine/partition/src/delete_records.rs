@@ -119,7 +119,7 @@ impl Partition {
             };
             // Below min ISR, a replica outside the ISR that has not applied the deletion may become
             // the next leader.
-            plant!(DeletesOnLeaderOnly => return Ok(lowest));
+            plant!("deletes-on-leader-only" => return Ok(lowest));
             if lowest >= to && !is_short {
                 return Ok(lowest);
             }

@@ -48,7 +48,7 @@ impl Partition {
             return None;
         }
         let reached = state.local_offsets();
-        plant!(UnsyncedReportedAsSynced => let reached = highwater_replication::ReplicaOffsets {
+        plant!("unsynced-reported-as-synced" => let reached = highwater_replication::ReplicaOffsets {
             synced: reached.end,
             ..reached
         });
@@ -87,7 +87,7 @@ impl Partition {
     pub fn apply_fetch_result(self: &Arc<Self>, epoch: LeaderEpoch, update: FetchResult) {
         let mut state = self.lock();
         let is_current = state.epoch == epoch;
-        plant!(StaleFetchAccepted => let is_current = true);
+        plant!("stale-fetch-accepted" => let is_current = true);
         let follows = matches!(state.role, Role::Following(Some(_))) && is_current;
         if !follows || !state.lifecycle.is_writable() {
             if state.epoch > epoch {
@@ -127,7 +127,7 @@ impl Partition {
             FetchResult::Diverged(leader) => {
                 let own = state.log.end_offset_for(leader.epoch);
                 let to = truncation_offset(leader, own, state.log.end());
-                plant!(CommittedNeverTruncated => let to = to.max(state.offsets.high_watermark));
+                plant!("committed-never-truncated" => let to = to.max(state.offsets.high_watermark));
                 self.truncate(&mut state, to);
             }
             FetchResult::OutOfRange { start, end } => {
@@ -326,7 +326,7 @@ impl Partition {
             Ok(()) => {
                 self.runtime.mark("replica.restarted");
                 let offsets = Offsets::at(start, start);
-                plant!(RestartKeepsWatermark => let offsets = Offsets {
+                plant!("restart-keeps-watermark" => let offsets = Offsets {
                     high_watermark: state.offsets.high_watermark,
                     ..offsets
                 });

@@ -153,8 +153,8 @@ impl Partition {
             return Some(FetchResult::OutOfRange { start, end });
         }
         let last_epoch = position.last_epoch;
-        plant!(DivergenceIgnored => let last_epoch = None);
-        plant!(UnknownEpochPasses => let last_epoch = last_epoch.filter(|last| {
+        plant!("divergence-ignored" => let last_epoch = None);
+        plant!("unknown-epoch-passes" => let last_epoch = last_epoch.filter(|last| {
             state.log.end_offset_for(*last).is_none_or(|it| it.epoch == *last)
         }));
         if let Some(last) = last_epoch {

@@ -39,7 +39,7 @@ impl Partition {
         let new = packer.finish().await?;
         let (bytes, mut state) = (new.bytes, self.lock());
         state.check_online()?;
-        plant!(UnlinksBeforeRename => {
+        plant!("unlinks-before-rename" => {
             let _ = self.runtime.disk().remove(&format!("{}/{}.msg", self.name(), new.id.no));
         });
         self.runtime.mark("packed.written");

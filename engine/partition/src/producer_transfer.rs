@@ -46,7 +46,7 @@ impl Partition {
 
     /// Applies a page from the leader, and notifies the fetcher when the next request is due.
     pub(crate) fn install_producers(self: &Arc<Self>, state: &mut State, page: &ProducerPage) {
-        plant!(ProducersNotCopied => {
+        plant!("producers-not-copied" => {
             state.log.accept_producer_loss();
             return state.subscribers.notify(self.key());
         });

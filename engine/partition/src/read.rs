@@ -218,7 +218,7 @@ impl Partition {
             });
         }
         let limit = isolation.limit(&offsets);
-        plant!(ReadsUncommitted => let limit = offsets.end);
+        plant!("reads-uncommitted" => let limit = offsets.end);
         let seed = state.log.crc_seed();
         if from >= limit || (max_bytes == 0 && !at_least_one) {
             return Ok(Lookup::Done(Readable::Stored {
@@ -229,7 +229,7 @@ impl Partition {
             }));
         }
         let needs_aborts = isolation == Isolation::ReadCommitted;
-        plant!(AbortsNotListed => let needs_aborts = false);
+        plant!("aborts-not-listed" => let needs_aborts = false);
         let aborts = |state: &State, end| {
             if needs_aborts {
                 state.aborted_from(from, end)

@@ -69,7 +69,7 @@ impl Partition {
         // Runs even with unlimited retention, or the state of short-lived producers would grow
         // without bound.
         let mono_ms = self.runtime.mono().as_millis() as u64;
-        plant!(ProducersExpireByWallClock => let mono_ms = now_ms.cast_unsigned());
+        plant!("producers-expire-by-wall-clock" => let mono_ms = now_ms.cast_unsigned());
         state.log.expire_producers(mono_ms);
         if !matches!(state.role, Role::Leading(_)) {
             // Followers delete only below the leader's log start offset, and roll where it did.
@@ -89,17 +89,17 @@ impl Partition {
             return;
         }
         let limit = state.offsets.high_watermark.min(keep_from);
-        plant!(UncommittedExpires => let limit = state.log.end());
+        plant!("uncommitted-expires" => let limit = state.log.end());
         if may_roll {
             // On a full disk the segment stays active. The retention below may free space.
             let _ = state.log.roll_if_idle(now_ms);
         }
         let retained = state.log.apply_retention(limit, now_ms);
-        plant!(RetentionBytesOffByOne => if retained.by_size > 0 {
+        plant!("retention-bytes-off-by-one" => if retained.by_size > 0 {
             let next = state.log.segments().nth(1).map(|segment| segment.start);
             let _ = state.log.delete_before(next.unwrap_or_default().min(limit));
         });
-        plant!(RetentionMsOffByOne => if retained.by_time > 0 {
+        plant!("retention-ms-off-by-one" => if retained.by_time > 0 {
             let next = state.log.segments().nth(1).map(|segment| segment.start);
             let _ = state.log.delete_before(next.unwrap_or_default().min(limit));
         });
@@ -179,7 +179,7 @@ impl Partition {
                 self.start_sync(&mut state);
             }
         }
-        plant!(BudgetKeepsFiles => return false);
+        plant!("budget-keeps-files" => return false);
         state.log.remove_deleted_files()
     }
 

@@ -140,7 +140,7 @@ impl Partition {
         } else {
             Log::become_leader
         };
-        plant!(EpochNotRecorded => let record_epoch = |_: &mut Log, _| Ok(()));
+        plant!("epoch-not-recorded" => let record_epoch = |_: &mut Log, _| Ok(()));
         if let Err(error) = record_epoch(&mut state.log, epoch) {
             // The log has records from a newer epoch than the metadata, so the metadata was
             // restored from a backup. This broker must not lead in this epoch. Each resignation
@@ -167,7 +167,7 @@ impl Partition {
         let is_reelected = std::mem::take(&mut state.lost.awaits_comparison) || had_resigned;
         let now = self.runtime.mono();
         let began_at = end;
-        plant!(IsrExpandsTooEarly => let began_at = Offset::ZERO);
+        plant!("isr-expands-too-early" => let began_at = Offset::ZERO);
         let leader_state = LeaderState::new(self.me, self.isr_state(wanted), began_at, now);
         if leader_state.is_sole_replica() {
             let committed = if state.config.fsync {
@@ -310,7 +310,7 @@ impl Partition {
             // The replica fetcher waits for the fsync of a truncation that log recovery has found.
             self.start_sync(state);
         }
-        plant!(TruncatesToHighWatermark => self.truncate(state, state.offsets.high_watermark));
+        plant!("truncates-to-high-watermark" => self.truncate(state, state.offsets.high_watermark));
     }
 
     /// Resigns leadership, unless this is the only replica. Other replicas may have records that
@@ -368,10 +368,10 @@ impl Partition {
         let (partition_epoch, in_sync) = match &mut state.role {
             Role::Leading(leader_state) => {
                 let lag = (lag_max, now);
-                plant!(LagTimeInSeconds => let lag = (1_000 * lag_max, now));
+                plant!("lag-time-in-seconds" => let lag = (1_000 * lag_max, now));
                 let wanted =
                     leader_state.propose_isr(own, high_watermark, by_sync, lag, may_join)?;
-                plant!(PendingIsrIgnored => leader_state.on_rejected(now));
+                plant!("pending-isr-ignored" => leader_state.on_rejected(now));
                 (leader_state.isr_state().epoch, wanted)
             }
             Role::Resigned {
@@ -481,7 +481,7 @@ impl Partition {
 
     fn isr_state(&self, state: &PartitionState) -> IsrState {
         let eligible = state.eligible.clone();
-        plant!(MinIsrIgnored => let eligible = Vec::new());
+        plant!("min-isr-ignored" => let eligible = Vec::new());
         IsrState {
             epoch: state.partition_epoch,
             replicas: state.replicas.clone(),
@@ -505,9 +505,9 @@ impl Partition {
             self.runtime.mono()
         };
         let own = state.local_offsets();
-        plant!(MinIsrIgnored => let min = 1);
+        plant!("min-isr-ignored" => let min = 1);
         let committed = leader_state.committed(own, by_sync, min, (state.config.lag_max, now));
-        plant!(LeaderCommitsAlone => let committed = Some(own.counted(by_sync)));
+        plant!("leader-commits-alone" => let committed = Some(own.counted(by_sync)));
         let markers = &mut state.delayed_produces.markers;
         if !markers.is_empty()
             && let Some(synced) =

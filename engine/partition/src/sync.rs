@@ -282,7 +282,10 @@ impl Partition {
             if let Some(group_commit) = group_commit {
                 // Records that a corrupt journal has lost are found missing when the log is opened.
                 let dir = self.name().to_string();
-                restored = group_commit.journal().restore(&dir, async {}).await;
+                restored = group_commit
+                    .journal()
+                    .restore(&dir, Box::pin(async {}))
+                    .await;
             }
             let mut state = self.lock();
             if state.sync.end_flush() {

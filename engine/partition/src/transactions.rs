@@ -107,7 +107,7 @@ impl Partition {
         let (producer, sequence) = (end.producer.id, end.sequence);
         let is_from_coordinator = sequence.number != u64::MAX;
         let is_late = is_from_coordinator && state.verifications.is_superseded(producer, sequence);
-        plant!(LateMarkerAccepted => let is_late = false);
+        plant!("late-marker-accepted" => let is_late = false);
         if is_late {
             self.runtime.mark("txn.late-marker");
             return Err(ProduceError::LateMarker);
@@ -146,7 +146,7 @@ impl Partition {
     /// an append (KIP-98).
     pub(crate) fn update_last_stable(&self, state: &mut State) {
         let first = state.log.first_unstable(state.offsets.high_watermark);
-        plant!(OpenTransactionIsStable => let first = None);
+        plant!("open-transaction-is-stable" => let first = None);
         state.offsets.set_first_unstable(first);
     }
 }

@@ -124,7 +124,7 @@ impl<M: Machine> Quorum<M> {
             disk.create_dir(DIR_NAME)?;
         }
         let start = replay(&*machine, Some(me), log)?;
-        plant!(TermForgotten => let start = {
+        plant!("term-forgotten" => let start = {
             let mut start = start;
             let term = start.entries.last().map_or(start.base.term, |it| it.term);
             if term < start.hard.term {

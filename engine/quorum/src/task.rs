@@ -355,7 +355,7 @@ impl<M: Machine, C: Consensus + 'static> Task<M, C> {
         self.applier.report_role(&self.consensus.raft_status());
         let mut promises = Vec::new();
         for entry in work.committed {
-            plant!(MetadataChangeMissed => {
+            plant!("metadata-change-missed" => {
                 if entry.index % 16 == 0 && !self.consensus.raft_status().is_leader {
                     continue;
                 }
@@ -369,7 +369,7 @@ impl<M: Machine, C: Consensus + 'static> Task<M, C> {
             self.send(envelope);
         }
         for envelope in work.held_messages {
-            plant!(AppendAckedBeforeFsync => {
+            plant!("append-acked-before-fsync" => {
                 if let crate::message::Content::AppendAccepted { .. } = envelope.message.content {
                     self.send(envelope);
                     continue;

@@ -40,7 +40,7 @@ impl Election {
         fallback: BrokerId,
     ) -> Self {
         let best = best_log(old, logs);
-        plant!(RecoverElectsAnyReplica => let best = logs.first().copied());
+        plant!("recover-elects-any-replica" => let best = logs.first().copied());
         let assigned = old
             .replicas
             .iter()
@@ -68,7 +68,7 @@ impl Election {
         let newest = epochs.fold(old.leader_epoch, Ord::max);
         let leader_epoch =
             LeaderEpoch(newest.0.saturating_add(SKIPPED_EPOCHS)).min(LeaderEpoch::MAX);
-        plant!(RecoverReusesEpochs => let leader_epoch = newest.next());
+        plant!("recover-reuses-epochs" => let leader_epoch = newest.next());
         Self {
             leader,
             log: best.map(|(_, log)| log.clone()),

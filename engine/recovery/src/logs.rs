@@ -102,7 +102,7 @@ impl<'a> Logs<'a> {
         data_dir.record_journal_loss(key);
         let restored = data_dir
             .journal()
-            .restore(&name.to_string(), record_loss())
+            .restore(&name.to_string(), Box::pin(record_loss()))
             .await;
         restored.inspect_err(|_| self.distrust_page_cache())?;
         let options = OpenOptions {

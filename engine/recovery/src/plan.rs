@@ -99,7 +99,7 @@ impl Plan {
     /// Whether the open transaction of `producer` in `partition` is committed, and not aborted.
     #[must_use]
     pub fn commits(&self, partition: TopicIdPartition, producer: ProducerIdAndEpoch) -> bool {
-        plant!(RecoverIgnoresCommits => return false);
+        plant!("recover-ignores-commits" => return false);
         self.commits
             .contains(&(partition, producer.id, producer.epoch))
     }

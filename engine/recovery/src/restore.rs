@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use highwater_metadata::{MetadataState, codec};
 use highwater_remote::{CONTENTS_DIR, ClusterStore, ObjectId};
+use highwater_runtime::task::LocalBoxFuture;
 use highwater_runtime::{ObjectsConfig, Runtime};
 use highwater_types::{BackupSummary, BrokerId, LevelRange, Offset, RemoteLog};
 
@@ -115,70 +116,72 @@ pub async fn open_backups(
 ///
 /// # Errors
 /// [`RestoreError`]. As after a crash, the caller must discard what was written to the disk.
-pub async fn restore(
-    runtime: &Runtime,
-    options: &RestoreOptions,
-    progress: &dyn Fn(u64, u64) -> bool,
-) -> Result<Restored, RestoreError> {
-    let source = open_backups(
-        runtime,
-        &options.store,
-        options.cluster_id.as_deref(),
-        RETRY_LIMIT,
-    )
-    .await?;
-    let ids = source
-        .retry(RETRY_LIMIT, async || source.backup_ids().await)
+pub fn restore<'a>(
+    runtime: &'a Runtime,
+    options: &'a RestoreOptions,
+    progress: &'a dyn Fn(u64, u64) -> bool,
+) -> LocalBoxFuture<'a, Result<Restored, RestoreError>> {
+    Box::pin(async move {
+        let source = open_backups(
+            runtime,
+            &options.store,
+            options.cluster_id.as_deref(),
+            RETRY_LIMIT,
+        )
         .await?;
-    let id = options.backup.or(ids.last().copied()).unwrap_or_default();
-    if !ids.contains(&id) {
-        return Err(RestoreError::UnknownBackup(id));
-    }
-    let backup = source
-        .retry(RETRY_LIMIT, async || source.backup_summary(id).await)
-        .await?;
-    let mut contents = source
-        .retry(RETRY_LIMIT, async || source.backup_contents(&backup).await)
-        .await?;
-    codec::check_level(&contents.metadata, options.supported)?;
-    let mut salvaged = Vec::new();
-    for (key, copy) in contents.partitions.iter_mut().filter(|_| options.salvages) {
-        if let Some(start) = source.damage_end(*key, &copy.log, RETRY_LIMIT).await? {
-            copy.tiered = RemoteLog::default();
-            copy.log.advance_start(start);
-            salvaged.push((*key, start));
-        } else if let Some(start) = source.damage_end(*key, &copy.tiered, RETRY_LIMIT).await? {
-            copy.tiered.advance_start(start);
-            salvaged.push((*key, start));
+        let ids = source
+            .retry(RETRY_LIMIT, async || source.backup_ids().await)
+            .await?;
+        let id = options.backup.or(ids.last().copied()).unwrap_or_default();
+        if !ids.contains(&id) {
+            return Err(RestoreError::UnknownBackup(id));
         }
-    }
-    let plan = RestorePlan::new(contents, options)?
-        .ok_or_else(|| source.corrupt(ObjectId(CONTENTS_DIR, backup.contents)))?;
+        let backup = source
+            .retry(RETRY_LIMIT, async || source.backup_summary(id).await)
+            .await?;
+        let mut contents = source
+            .retry(RETRY_LIMIT, async || source.backup_contents(&backup).await)
+            .await?;
+        codec::check_level(&contents.metadata, options.supported)?;
+        let mut salvaged = Vec::new();
+        for (key, copy) in contents.partitions.iter_mut().filter(|_| options.salvages) {
+            if let Some(start) = source.damage_end(*key, &copy.log, RETRY_LIMIT).await? {
+                copy.tiered = RemoteLog::default();
+                copy.log.advance_start(start);
+                salvaged.push((*key, start));
+            } else if let Some(start) = source.damage_end(*key, &copy.tiered, RETRY_LIMIT).await? {
+                copy.tiered.advance_start(start);
+                salvaged.push((*key, start));
+            }
+        }
+        let plan = RestorePlan::new(contents, options)?
+            .ok_or_else(|| source.corrupt(ObjectId(CONTENTS_DIR, backup.contents)))?;
 
-    let mut loader = BulkLoader::create(runtime.clone(), options.node_id).await?;
-    let target = source.of_cluster(loader.cluster_id());
-    let transfer = Transfer::new(runtime, &source, &plan, progress);
-    let local_len = transfer.write_logs(&mut loader).await?;
-    let finish = async {
-        transfer.copy_tiers(&target).await?;
-        Ok(loader.finish(plan.metadata.clone()).await?)
-    };
-    if let Err(error) = finish.await {
-        // No cluster would ever delete the copies. The first error is the one to report.
-        let _ = transfer.delete_tiers(&target).await;
-        return Err(error);
-    }
-    Ok(Restored {
-        cluster_id: target.cluster_id().to_owned(),
-        source_cluster_id: source.cluster_id().to_owned(),
-        backup,
-        local_len,
-        expiring_topics: plan.expiring_topics(runtime.wall_ms()),
-        salvaged: salvaged
-            .into_iter()
-            .filter(|it| plan.logs.contains_key(&it.0))
-            .map(|(key, start)| (plan.metadata.partition_name(key), start))
-            .collect(),
-        metadata: plan.metadata,
+        let mut loader = BulkLoader::create(runtime.clone(), options.node_id).await?;
+        let target = source.of_cluster(loader.cluster_id());
+        let transfer = Transfer::new(runtime, &source, &plan, progress);
+        let local_len = transfer.write_logs(&mut loader).await?;
+        let finish = async {
+            transfer.copy_tiers(&target).await?;
+            Ok(loader.finish(plan.metadata.clone()).await?)
+        };
+        if let Err(error) = finish.await {
+            // No cluster would ever delete the copies. The first error is the one to report.
+            let _ = transfer.delete_tiers(&target).await;
+            return Err(error);
+        }
+        Ok(Restored {
+            cluster_id: target.cluster_id().to_owned(),
+            source_cluster_id: source.cluster_id().to_owned(),
+            backup,
+            local_len,
+            expiring_topics: plan.expiring_topics(runtime.wall_ms()),
+            salvaged: salvaged
+                .into_iter()
+                .filter(|it| plan.logs.contains_key(&it.0))
+                .map(|(key, start)| (plan.metadata.partition_name(key), start))
+                .collect(),
+            metadata: plan.metadata,
+        })
     })
 }

@@ -10,6 +10,7 @@ use highwater_broker::{KV_DIR, RECOVERY_DONE_FILE, RECOVERY_PENDING_FILE};
 use highwater_log::stored_node_id;
 use highwater_metadata::{MetadataState, codec, read_state_at_end};
 use highwater_quorum::{RaftLogEnd, replace_raft_log, sync_raft_log};
+use highwater_runtime::task::LocalBoxFuture;
 use highwater_runtime::{DiskErrorKind, Kv, Runtime};
 use highwater_types::{BrokerId, LevelRange};
 
@@ -62,24 +63,29 @@ pub fn plan_recovery(
 ///
 /// # Errors
 /// [`RecoveryError`]. Open the survivors again, and retry.
-pub async fn recover(local: Vec<Survivor>, plan: &Plan) -> Result<Corrections, RecoveryError> {
-    let unfinished = || local.iter().filter(|it| it.stage != Stage::Done);
-    let input = Inventory::encode_all(&plan.inventories);
-    for survivor in unfinished() {
-        let disk = survivor.runtime.disk();
-        disk.publish(RECOVERY_PENDING_FILE, input.clone()).await?;
-    }
-    let mut corrections = Corrections::default();
-    for survivor in unfinished() {
-        survivor.correct_logs(plan, &mut corrections).await?;
-        let (disk, (start, learners)) = (survivor.runtime.disk(), plan.quorum());
-        replace_raft_log(disk, start, learners, plan.metadata.to_snapshot()).await?;
-        disk.rename(RECOVERY_PENDING_FILE, RECOVERY_DONE_FILE)?;
-    }
-    for survivor in &local {
-        survivor.runtime.disk().sync_dir("").await?;
-    }
-    Ok(corrections)
+pub fn recover(
+    local: Vec<Survivor>,
+    plan: &Plan,
+) -> LocalBoxFuture<'_, Result<Corrections, RecoveryError>> {
+    Box::pin(async move {
+        let unfinished = || local.iter().filter(|it| it.stage != Stage::Done);
+        let input = Inventory::encode_all(&plan.inventories);
+        for survivor in unfinished() {
+            let disk = survivor.runtime.disk();
+            disk.publish(RECOVERY_PENDING_FILE, input.clone()).await?;
+        }
+        let mut corrections = Corrections::default();
+        for survivor in unfinished() {
+            survivor.correct_logs(plan, &mut corrections).await?;
+            let (disk, (start, learners)) = (survivor.runtime.disk(), plan.quorum());
+            replace_raft_log(disk, start, learners, plan.metadata.to_snapshot()).await?;
+            disk.rename(RECOVERY_PENDING_FILE, RECOVERY_DONE_FILE)?;
+        }
+        for survivor in &local {
+            survivor.runtime.disk().sync_dir("").await?;
+        }
+        Ok(corrections)
+    })
 }
 
 impl Survivor {
@@ -89,41 +95,46 @@ impl Survivor {
     ///
     /// # Errors
     /// [`RecoveryError`], whose message says what to do.
-    pub async fn open(runtime: Runtime, supported: LevelRange) -> Result<Self, RecoveryError> {
-        let mut survivor = Self {
-            node: stored_node_id(&runtime.disk().read("highwater.meta")?, supported)?,
-            supported,
-            kv: None,
-            runtime,
-            stage: Stage::Unchanged,
-            inventories: Vec::new(),
-        };
-        // The Raft log can have a higher level than `highwater.meta`.
-        let state = read_state_at_end(survivor.runtime.disk(), supported)?;
-        // Logs work without the index store, and the broker rebuilds a corrupt one.
-        survivor.kv = survivor.runtime.open_kv(KV_DIR).ok();
-        for (file, stage) in [
-            (RECOVERY_PENDING_FILE, Stage::Pending),
-            (RECOVERY_DONE_FILE, Stage::Done),
-        ] {
-            match survivor.runtime.disk().read(file) {
-                Err(error) if error.kind == DiskErrorKind::NotFound => {}
-                content => {
-                    let inventories = Inventory::decode_all(&content?)?;
-                    return Ok(Self {
-                        stage,
-                        inventories,
-                        ..survivor
-                    });
+    pub fn open(
+        runtime: Runtime,
+        supported: LevelRange,
+    ) -> LocalBoxFuture<'static, Result<Self, RecoveryError>> {
+        Box::pin(async move {
+            let mut survivor = Self {
+                node: stored_node_id(&runtime.disk().read("highwater.meta")?, supported)?,
+                supported,
+                kv: None,
+                runtime,
+                stage: Stage::Unchanged,
+                inventories: Vec::new(),
+            };
+            // The Raft log can have a higher level than `highwater.meta`.
+            let state = read_state_at_end(survivor.runtime.disk(), supported)?;
+            // Logs work without the index store, and the broker rebuilds a corrupt one.
+            survivor.kv = survivor.runtime.open_kv(KV_DIR).ok();
+            for (file, stage) in [
+                (RECOVERY_PENDING_FILE, Stage::Pending),
+                (RECOVERY_DONE_FILE, Stage::Done),
+            ] {
+                match survivor.runtime.disk().read(file) {
+                    Err(error) if error.kind == DiskErrorKind::NotFound => {}
+                    content => {
+                        let inventories = Inventory::decode_all(&content?)?;
+                        return Ok(Self {
+                            stage,
+                            inventories,
+                            ..survivor
+                        });
+                    }
                 }
             }
-        }
-        survivor.inventories = vec![
-            survivor
-                .take_inventory(state.as_ref().map(|it| &*it.0))
-                .await?,
-        ];
-        Ok(survivor)
+            survivor.inventories = vec![
+                survivor
+                    .take_inventory(state.as_ref().map(|it| &*it.0))
+                    .await?,
+            ];
+            Ok(survivor)
+        })
     }
 
     async fn take_inventory(

@@ -135,7 +135,7 @@ impl<'a> LogEditor<'a> {
                 && is_due(chunk, size.saturating_sub(chunk.size))
             {
                 self.log.advance_start(chunk.end);
-                plant!(TierDeletesBeforeCommit => drop(self.store.delete(ObjectId(self.partition, chunk.object))));
+                plant!("tier-deletes-before-commit" => drop(self.store.delete(ObjectId(self.partition, chunk.object))));
                 (kept, size) = (rest, size.saturating_sub(chunk.size));
             }
             self.log.oldest = kept.first().copied();

@@ -156,7 +156,7 @@ impl ClusterStore {
     #[must_use]
     pub fn new_name(&self, writer: ObjectWriter, kind: ObjectKind) -> ObjectName {
         let nonce = self.runtime.draw("remote.object-name") ^ self.runtime.incarnation();
-        plant!(ObjectKeyReused => let nonce = 0);
+        plant!("object-key-reused" => let nonce = 0);
         ObjectName {
             writer,
             nonce,

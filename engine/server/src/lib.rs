@@ -157,11 +157,9 @@ impl Server {
         let accept =
             |listener: (Arc<settings::Listener>, Listener)| -> LocalBoxFuture<'static, ()> {
                 match listener.0.protocol {
-                    Protocol::Kafka => {
-                        Box::pin(self.kafka.clone().serve(runtime.clone(), listener))
-                    }
-                    Protocol::Mqtt => Box::pin(Rc::clone(&hub).serve(listener)),
-                    Protocol::MqttWebSocket => Box::pin(Rc::clone(&hub).serve_websocket(listener)),
+                    Protocol::Kafka => self.kafka.clone().serve(runtime.clone(), listener),
+                    Protocol::Mqtt => Rc::clone(&hub).serve(listener),
+                    Protocol::MqttWebSocket => Rc::clone(&hub).serve_websocket(listener),
                     Protocol::Http => panic!("the engine does not serve HTTP"),
                 }
             };

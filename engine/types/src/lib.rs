@@ -3,8 +3,6 @@
 #![forbid(unsafe_code)]
 
 mod backup;
-#[cfg(feature = "planted-bugs")]
-mod bug;
 mod cluster_level;
 mod compaction;
 mod endpoint;
@@ -31,8 +29,6 @@ mod upgrade_status;
 pub use backup::{
     BackupFailure, BackupState, BackupSummary, LogCopy, RunningBackup, VerifyCursor, VerifyStep,
 };
-#[cfg(feature = "planted-bugs")]
-pub use bug::Bug;
 pub use cluster_level::{ClusterLevel, LEVELS, LevelRange, Release, UnsupportedLevel};
 pub use compaction::{CleanOffsets, CompactionState};
 pub use endpoint::Endpoint;
@@ -47,6 +43,8 @@ pub use mqtt_session::{
     SessionResponse, SessionWill,
 };
 pub use offset::{Offset, Position};
+#[cfg(debug_assertions)]
+pub use plant::planted_bug;
 pub use principal::Principal;
 pub use producer_id::{OwnerTag, ProducerId};
 pub use rebalance_phase::RebalancePhase;

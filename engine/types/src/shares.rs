@@ -110,7 +110,7 @@ impl Shares {
         let wanted = self.held(principal).saturating_add(amount);
         let largest = self.by_amount.iter().rev().take(RANK_MAX);
         let rank = largest.take_while(|(held, _)| *held > wanted).count();
-        plant!(HeadroomMissing => let rank = 0);
+        plant!("headroom-missing" => let rank = 0);
         if excess <= headroom - headroom.div_ceil(rank + 1) {
             return Ok(());
         }

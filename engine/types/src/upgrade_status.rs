@@ -61,7 +61,7 @@ impl NodeRelease {
             return Some(UpgradeBlocker::Unregistered(self.id));
         };
         if self.is_fenced {
-            plant!(FinalizeIgnoresFenced => return None);
+            plant!("finalize-ignores-fenced" => return None);
             return Some(UpgradeBlocker::Fenced(self.id));
         }
         (!levels.contains(level)).then_some(UpgradeBlocker::Unsupported(self.id, levels))

@@ -15,8 +15,8 @@ mod worlds;
 use std::future::Future;
 
 use highwater_runtime::Runtime;
-use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{RngCore, SeedableRng};
+use highwater_sim_runtime::{SimRng, stream};
+use rand_chacha::rand_core::RngCore;
 
 pub use worlds::{Real, RealTls, Sim};
 
@@ -36,13 +36,13 @@ pub trait World: Sized {
 }
 
 /// A seeded source of random choices for a test.
-pub struct Draws(ChaCha8Rng);
+pub struct Draws(SimRng);
 
 impl Draws {
     /// Creates a source from `seed`.
     #[must_use]
     pub fn new(seed: u64) -> Self {
-        Self(ChaCha8Rng::seed_from_u64(seed))
+        Self(stream(seed, "contract"))
     }
 
     /// A number below `end`, which is not 0.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use highwater_metadata::NewTopic;
 use highwater_protocol_peer::{self as peer, AllocateProducerIds, CreateTopics, PeerRejection};
-use highwater_runtime::task::select_biased;
+use highwater_runtime::task::{LocalBoxFuture, select_biased};
 use highwater_runtime::warn;
 use highwater_types::{Principal, ProducerId};
 
@@ -36,14 +36,21 @@ pub enum ProducerIdError {
 ///
 /// Never waits for the election of a controller. The caller's request, such as Metadata, is mostly
 /// about something else, and blocks the later requests of its connection.
-pub async fn create_topics(broker: &Arc<Broker>, topics: &[NewTopic]) {
-    let controller = broker.live_controller();
-    let lost = async {
-        while broker.is_alone() || controller.is_some() && broker.live_controller() == controller {
-            broker.runtime().sleep(CONTROLLER_CHECK_INTERVAL).await;
-        }
-    };
-    select_biased(lost, Box::pin(request_topics(broker, topics))).await;
+pub fn create_topics<'a>(
+    broker: &'a Arc<Broker>,
+    topics: &'a [NewTopic],
+) -> LocalBoxFuture<'a, ()> {
+    Box::pin(async move {
+        let controller = broker.live_controller();
+        let lost = async {
+            while broker.is_alone()
+                || controller.is_some() && broker.live_controller() == controller
+            {
+                broker.runtime().sleep(CONTROLLER_CHECK_INTERVAL).await;
+            }
+        };
+        select_biased(lost, Box::pin(request_topics(broker, topics))).await;
+    })
 }
 
 /// The missing topics that the broker needs and has recently failed to create, each with the cause.
@@ -93,8 +100,10 @@ async fn request_topics(broker: &Arc<Broker>, wanted: &[NewTopic]) {
 ///
 /// # Errors
 /// [`ProducerIdError`].
-pub async fn next_producer_id(broker: &Arc<Broker>) -> Result<ProducerId, ProducerIdError> {
-    Ok(next_serial(broker).await?.reserved())
+pub fn next_producer_id(
+    broker: &Arc<Broker>,
+) -> LocalBoxFuture<'_, Result<ProducerId, ProducerIdError>> {
+    Box::pin(async move { Ok(next_serial(broker).await?.reserved()) })
 }
 
 /// Returns an unused producer id for a client of `owner`.

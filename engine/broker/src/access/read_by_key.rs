@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_partition::Partition;
-use highwater_runtime::task::yield_now;
+use highwater_runtime::task::{LocalBoxFuture, yield_now};
 use highwater_types::{Offset, TopicIdPartition};
 
 use super::read::{Records, read_any, verified};
@@ -28,50 +28,53 @@ const CACHED_BYTES: usize = 8 << 20;
 ///
 /// Returns `None` if this broker cannot serve a record at `range.start`. [`super::Router::read`]
 /// then reports why.
-pub async fn read_by_key(
-    broker: &Broker,
+pub fn read_by_key<'a>(
+    broker: &'a Broker,
     partition: TopicIdPartition,
     range: Range<Offset>,
-    filter: &Arc<dyn KeyFilter>,
-) -> Option<Records> {
-    let replica = broker.catalog().with_key(partition).cloned()?;
-    let (offsets, epoch) = replica.replica_watermarks(None).ok()?;
-    let (from, limit) = (range.start, range.end.min(offsets.last_stable));
-    if from >= limit {
-        return None;
-    }
-    let plan = if from < offsets.start {
-        Box::pin(plan_tiered(broker, &replica, from, filter)).await?
-    } else {
-        broker.key_index.plan(&replica, from..limit, filter).await
-    };
-    let mut reader = Reader {
-        broker,
-        replica: &replica,
-        frames: Vec::new(),
-        read_len: 0,
-    };
-    let end = match plan {
-        ReadPlan::Offsets(file, offsets) => {
-            broker.runtime().mark("key-index.read");
-            let [first, end] = [from, limit].map(|bound| offsets.partition_point(|it| *it < bound));
-            let unread = reader.read_offsets(file, &offsets[first..end]).await;
-            unread.unwrap_or(file.end.min(limit))
+    filter: &'a Arc<dyn KeyFilter>,
+) -> LocalBoxFuture<'a, Option<Records>> {
+    Box::pin(async move {
+        let replica = broker.catalog().with_key(partition).cloned()?;
+        let (offsets, epoch) = replica.replica_watermarks(None).ok()?;
+        let (from, limit) = (range.start, range.end.min(offsets.last_stable));
+        if from >= limit {
+            return None;
         }
-        ReadPlan::Scan(range) => {
-            reader
-                .scan(range.start..range.end.min(limit), &**filter)
-                .await
-        }
-        ReadPlan::Unindexed(end) => {
-            let end = reader.scan(from..end, &**filter).await;
-            broker.key_index.record_scan(partition, reader.read_len);
-            end
-        }
-    };
-    // In a new leader epoch, the log may have been truncated since the files were checked.
-    replica.replica_watermarks(Some(epoch)).ok()?;
-    (end > from).then(|| Records::from_frames(reader.frames.into(), from..end))
+        let plan = if from < offsets.start {
+            Box::pin(plan_tiered(broker, &replica, from, filter)).await?
+        } else {
+            broker.key_index.plan(&replica, from..limit, filter).await
+        };
+        let mut reader = Reader {
+            broker,
+            replica: &replica,
+            frames: Vec::new(),
+            read_len: 0,
+        };
+        let end = match plan {
+            ReadPlan::Offsets(file, offsets) => {
+                broker.runtime().mark("key-index.read");
+                let [first, end] =
+                    [from, limit].map(|bound| offsets.partition_point(|it| *it < bound));
+                let unread = reader.read_offsets(file, &offsets[first..end]).await;
+                unread.unwrap_or(file.end.min(limit))
+            }
+            ReadPlan::Scan(range) => {
+                reader
+                    .scan(range.start..range.end.min(limit), &**filter)
+                    .await
+            }
+            ReadPlan::Unindexed(end) => {
+                let end = reader.scan(from..end, &**filter).await;
+                broker.key_index.record_scan(partition, reader.read_len);
+                end
+            }
+        };
+        // In a new leader epoch, the log may have been truncated since the files were checked.
+        replica.replica_watermarks(Some(epoch)).ok()?;
+        (end > from).then(|| Records::from_frames(reader.frames.into(), from..end))
+    })
 }
 
 /// Plans a read at `from` with the key index of its chunk; `None` unless `replica` can read that.

@@ -325,7 +325,7 @@ impl WriterTask {
             }
             _ => {
                 broker.runtime().mark("writer.retry");
-                plant!(RetryRenumbered => self.bump_epoch());
+                plant!("retry-renumbered" => self.bump_epoch());
             }
         }
         self.abandon_attempts();

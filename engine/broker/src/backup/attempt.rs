@@ -64,7 +64,7 @@ impl<'a> Attempt<'a> {
             BTreeMap::from_iter(self.retry(async || self.previous().await).await?.partitions);
         let mut partitions = Vec::new();
         for has_positions in [true, false] {
-            plant!(BackupCutsDataFirst => let has_positions = !has_positions);
+            plant!("backup-cuts-data-first" => let has_positions = !has_positions);
             ctx.runtime.mark("backup.phase");
             // Stale metadata could name a leader that lacks records from before this phase.
             self.confirm_controller().await?;

@@ -87,7 +87,7 @@ impl Copier {
         self.pauses
             .lock()
             .insert(key, (backup, partition.pause_cleaning()));
-        plant!(BackupIgnoresCleaner => self.pauses.lock().clear());
+        plant!("backup-ignores-cleaner" => self.pauses.lock().clear());
         let is_first = !matches!(known, Some(Cut::At(_)));
         let (old_root, mut copy) = (
             copy.log.root,
@@ -253,6 +253,6 @@ fn can_continue(copy: &LogCopy, log: &Log, epoch: LeaderEpoch) -> bool {
 }
 
 fn is_complete(copy: &LogCopy, cut: Offset) -> bool {
-    plant!(BackupIgnoresCleaner => return copy.log.end >= cut);
+    plant!("backup-ignores-cleaner" => return copy.log.end >= cut);
     copy.log.end >= cut.max(copy.compaction.end())
 }

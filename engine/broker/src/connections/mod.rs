@@ -134,7 +134,7 @@ impl Connections {
 
     /// Closes the connections of `user`, or of all users, whose credential is revoked.
     pub(crate) async fn close_revoked(&self, user: Option<&Principal>) {
-        plant!(RevokedLoginKept => if user.is_some() { return });
+        plant!("revoked-login-kept" => if user.is_some() { return });
         let is_revoked = |client: &ClientInfo| self.is_revoked(client);
         let count = self
             .close_matching(user, CloseReason::CredentialRevoked, &is_revoked)

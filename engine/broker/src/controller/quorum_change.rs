@@ -5,6 +5,7 @@ use std::time::Duration;
 use highwater_metadata::Metadata;
 use highwater_quorum::{Change, ChangeError, Member};
 use highwater_runtime::Runtime;
+use highwater_runtime::task::LocalBoxFuture;
 use highwater_types::BrokerId;
 
 /// How long a voter change waits for heartbeat responses, and how often it polls for them.
@@ -29,25 +30,27 @@ pub enum QuorumChangeError {
 ///
 /// # Errors
 /// [`QuorumChangeError`].
-pub async fn change_quorum(
-    runtime: &Runtime,
-    metadata: &Metadata,
+pub fn change_quorum<'a>(
+    runtime: &'a Runtime,
+    metadata: &'a Metadata,
     change: Change,
-) -> Result<(), QuorumChangeError> {
-    check_live_majority(runtime, metadata, change).await?;
-    let quorum = metadata.quorum();
-    let changed = quorum.change(change).await;
-    if changed == Err(ChangeError::Transfer) {
-        let status = quorum.status();
-        let others = status
-            .members
-            .iter()
-            .filter(|member| member.is_voter && Some(member.id) != status.leader);
-        if let Some(successor) = others.max_by_key(|member| member.matched) {
-            quorum.transfer(successor.id);
+) -> LocalBoxFuture<'a, Result<(), QuorumChangeError>> {
+    Box::pin(async move {
+        check_live_majority(runtime, metadata, change).await?;
+        let quorum = metadata.quorum();
+        let changed = quorum.change(change).await;
+        if changed == Err(ChangeError::Transfer) {
+            let status = quorum.status();
+            let others = status
+                .members
+                .iter()
+                .filter(|member| member.is_voter && Some(member.id) != status.leader);
+            if let Some(successor) = others.max_by_key(|member| member.matched) {
+                quorum.transfer(successor.id);
+            }
         }
-    }
-    Ok(changed?)
+        Ok(changed?)
+    })
 }
 
 /// Demotes one voter to learner when only two nodes remain, because a quorum of two voters needs

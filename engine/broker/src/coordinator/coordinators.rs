@@ -216,7 +216,7 @@ impl<S: Service> Coordinators<S> {
             return Err(CoordinatorError::NotCoordinator);
         }
         let has_lease = !self.broker.lease_expired();
-        plant!(CoordinatorIgnoresLease => let has_lease = true);
+        plant!("coordinator-ignores-lease" => let has_lease = true);
         if !has_lease {
             self.broker.runtime().mark("group.lease-expired");
             return Err(CoordinatorError::Unavailable);

@@ -180,7 +180,7 @@ pub(super) fn merge(
     inputs: &[FileName],
     name: FileName,
 ) -> Result<Vec<u8>, Box<(FileName, FileError)>> {
-    plant!(KeyIndexMergeDropsFile => let inputs = &inputs[1..]);
+    plant!("key-index-merge-drops-file" => let inputs = &inputs[1..]);
     let mut cursors = Vec::new();
     for input in inputs {
         let mut cursor = Cursor::open(disk, *input).map_err(|error| (*input, error))?;

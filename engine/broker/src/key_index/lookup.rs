@@ -99,7 +99,7 @@ impl KeyIndex {
             .compute(move || search(&disk, &files, &*filter, from))
             .await;
         self.ctx.counters.key_index.lookups.add(1);
-        plant!(KeyIndexErrorIgnored => let found = Ok(found.unwrap_or(Some(Vec::new()))));
+        plant!("key-index-error-ignored" => let found = Ok(found.unwrap_or(Some(Vec::new()))));
         let found = found.inspect_err(|error| self.discard(file, error));
         self.plan_from_search((file, digest), from, found)
     }

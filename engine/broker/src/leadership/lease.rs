@@ -81,7 +81,7 @@ impl Lease {
 
     fn set_deadline(&mut self, deadline: Duration, session: Duration) {
         (self.deadline, self.session) = (deadline, session);
-        plant!(LeaseNeverExpires => {
+        plant!("lease-never-expires" => {
             self.deadline += Duration::from_secs(3_600);
             self.session += Duration::from_secs(3_600);
         });

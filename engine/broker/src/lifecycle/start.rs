@@ -8,6 +8,7 @@ use highwater_metadata::settings::Layers;
 use highwater_metadata::{Metadata, MetadataOptions, read_state_prefix};
 use highwater_protocol_peer::Notice;
 use highwater_quorum::Transport;
+use highwater_runtime::task::LocalBoxFuture;
 use highwater_runtime::{Kv, KvError, Runtime, ShareMonitor, error, info, warn};
 use highwater_types::{BrokerId, plant};
 
@@ -59,69 +60,71 @@ impl Startup {
     /// Joins the cluster, recovers the logs and starts the background tasks. `frontends` are
     /// attached first, because other brokers forward requests during startup. `on_registered` is
     /// called when the wait for the quorum is over and log recovery begins.
-    pub async fn run(
+    pub fn run<'a>(
         mut self,
-        frontends: &[Arc<dyn Frontend>],
-        on_registered: &dyn Fn(),
-    ) -> StartReport {
-        let (broker, report) = (&self.broker, &mut self.report);
-        let ctx = &broker.ctx;
-        ctx.frontends.attach(frontends);
-        crate::dispatch::set_handlers(broker, frontends);
-        // Requests that other brokers forward may apply metadata changes. Holding this guard makes
-        // them wait until the existing topics are open.
-        let mut turn = ctx.metadata.changes().await;
-        ctx.metadata
-            .set_earlier_incarnations(ctx.data_dir.incarnations());
-        self.dispatcher.open(broker);
-        broker.membership.enter_cluster(self.cluster.as_ref()).await;
-        if !ctx.is_single_node() {
-            // Opening the logs may take long. If this node is the controller, it must keep fencing
-            // unresponsive brokers meanwhile, so that their partitions fail over.
-            ctx.runtime
-                .spawn("controller", Arc::clone(&broker.controller).run());
-        }
-        on_registered();
-        broker.publisher.publish_level().await;
-        // `open_topics` opens the current state, which already contains these commits.
-        while turn.next_commit().is_some() {}
-        // They may also have changed the broker's settings.
-        broker.publisher.publish_initial_settings();
-        let began = ctx.runtime.mono();
-        broker.logs.open_topics(report).await;
-        let recovery = ctx.runtime.mono().saturating_sub(began);
-        ctx.counters.recovery_us.set(recovery.as_micros() as u64);
-        (ctx.counters.recovery_truncated_bytes).set(report.truncated_bytes);
-        if ctx.is_single_node() {
-            broker.isr_updater.advance_metadata_past_logs().await;
-        }
-        broker.logs.log_stray_dirs();
-        ctx.frontends
-            .notify(|frontend| frontend.leadership_changed());
-        drop(turn);
-        broker.loss_reporter.report_data_loss(report).await;
-        let unclean_recovery = UncleanRecovery::new(ctx, &broker.client, &broker.leadership);
-        unclean_recovery.report_log_ends().await;
-        if !ctx.is_single_node() {
-            spawn_cluster_tasks(broker, unclean_recovery);
-        }
-        if let Err(error) = ctx.data_dir.remove_deleted() {
-            warn!(
-                ctx.runtime,
-                "cannot remove files of deleted topics: {error}"
-            );
-        }
-        let runtime = &ctx.runtime;
-        runtime.spawn("scheduler", Arc::clone(&broker.scheduler).run());
-        let cleaner = JobRunner::run(Arc::clone(ctx), LogCleaner::new(ctx));
-        runtime.spawn("log-cleaner", cleaner);
-        let packer = JobRunner::run(Arc::clone(ctx), Packer::new(ctx));
-        runtime.spawn("packer", packer);
-        broker.key_index.start();
-        broker.tiers.start();
-        broker.backups.start();
-        runtime.spawn("trimmer", Trimmer::new(ctx, &broker.key_index).run());
-        self.report
+        frontends: &'a [Arc<dyn Frontend>],
+        on_registered: &'a dyn Fn(),
+    ) -> LocalBoxFuture<'a, StartReport> {
+        Box::pin(async move {
+            let (broker, report) = (&self.broker, &mut self.report);
+            let ctx = &broker.ctx;
+            ctx.frontends.attach(frontends);
+            crate::dispatch::set_handlers(broker, frontends);
+            // Requests that other brokers forward may apply metadata changes. Holding this guard makes
+            // them wait until the existing topics are open.
+            let mut turn = ctx.metadata.changes().await;
+            ctx.metadata
+                .set_earlier_incarnations(ctx.data_dir.incarnations());
+            self.dispatcher.open(broker);
+            broker.membership.enter_cluster(self.cluster.as_ref()).await;
+            if !ctx.is_single_node() {
+                // Opening the logs may take long. If this node is the controller, it must keep fencing
+                // unresponsive brokers meanwhile, so that their partitions fail over.
+                ctx.runtime
+                    .spawn("controller", Arc::clone(&broker.controller).run());
+            }
+            on_registered();
+            broker.publisher.publish_level().await;
+            // `open_topics` opens the current state, which already contains these commits.
+            while turn.next_commit().is_some() {}
+            // They may also have changed the broker's settings.
+            broker.publisher.publish_initial_settings();
+            let began = ctx.runtime.mono();
+            broker.logs.open_topics(report).await;
+            let recovery = ctx.runtime.mono().saturating_sub(began);
+            ctx.counters.recovery_us.set(recovery.as_micros() as u64);
+            (ctx.counters.recovery_truncated_bytes).set(report.truncated_bytes);
+            if ctx.is_single_node() {
+                broker.isr_updater.advance_metadata_past_logs().await;
+            }
+            broker.logs.log_stray_dirs();
+            ctx.frontends
+                .notify(|frontend| frontend.leadership_changed());
+            drop(turn);
+            broker.loss_reporter.report_data_loss(report).await;
+            let unclean_recovery = UncleanRecovery::new(ctx, &broker.client, &broker.leadership);
+            unclean_recovery.report_log_ends().await;
+            if !ctx.is_single_node() {
+                spawn_cluster_tasks(broker, unclean_recovery);
+            }
+            if let Err(error) = ctx.data_dir.remove_deleted() {
+                warn!(
+                    ctx.runtime,
+                    "cannot remove files of deleted topics: {error}"
+                );
+            }
+            let runtime = &ctx.runtime;
+            runtime.spawn("scheduler", Arc::clone(&broker.scheduler).run());
+            let cleaner = JobRunner::run(Arc::clone(ctx), LogCleaner::new(ctx));
+            runtime.spawn("log-cleaner", cleaner);
+            let packer = JobRunner::run(Arc::clone(ctx), Packer::new(ctx));
+            runtime.spawn("packer", packer);
+            broker.key_index.start();
+            broker.tiers.start();
+            broker.backups.start();
+            runtime.spawn("trimmer", Trimmer::new(ctx, &broker.key_index).run());
+            self.report
+        })
     }
 }
 
@@ -147,44 +150,49 @@ impl Broker {
     ///
     /// # Errors
     /// [`StartError`]; the operator must act.
-    pub async fn open(runtime: Runtime, config: BrokerConfig) -> Result<Startup, StartError> {
-        let mut report = StartReport::default();
-        let node_id = Layers::of_statics(&config.settings)
-            .broker_settings()
-            .node_id;
-        let me = BrokerId(node_id);
-        let supported = config.settings.supported_levels();
-        plant!(DirectoryLevelIgnored => let supported = highwater_types::LevelRange::RELEASED);
-        let options = DataDirOptions {
-            node_id: me,
-            supported,
-            ignored: vec![LOCK_FILE.to_owned()],
-        };
-        check_recovery_files(&runtime).await?;
-        let data_dir = DataDir::open(&runtime, options).await?;
-        report.is_new = data_dir.is_new();
-        report.was_clean = data_dir.was_clean();
-        if data_dir.checkpoint_was_corrupt() {
-            warn!(
-                runtime,
-                "the file \"checkpoint\" is corrupt or missing: recovery cannot detect whether \
-                 logs have lost records at their end"
-            );
-        }
-        log_replay(&runtime, &data_dir);
-        let kv = open_kv(&runtime, &mut report);
-        let shares = ShareMonitor::new(&runtime);
-        let opened = open_metadata(&runtime, me, &config, &shares, &mut report).await?;
-        let (dispatcher, peers, metadata) = opened;
-        let ctx = BrokerContext::new(runtime, &config, data_dir, kv, metadata, peers, shares);
-        let broker = Arc::new(Self::new(Arc::clone(&ctx), config.tail_bytes));
-        ctx.learn_member_addresses();
-        ctx.disk_space.check(&ctx.runtime);
-        Ok(Startup {
-            broker,
-            dispatcher,
-            cluster: config.cluster,
-            report,
+    pub fn open(
+        runtime: Runtime,
+        config: BrokerConfig,
+    ) -> LocalBoxFuture<'static, Result<Startup, StartError>> {
+        Box::pin(async move {
+            let mut report = StartReport::default();
+            let node_id = Layers::of_statics(&config.settings)
+                .broker_settings()
+                .node_id;
+            let me = BrokerId(node_id);
+            let supported = config.settings.supported_levels();
+            plant!("directory-level-ignored" => let supported = highwater_types::LevelRange::RELEASED);
+            let options = DataDirOptions {
+                node_id: me,
+                supported,
+                ignored: vec![LOCK_FILE.to_owned()],
+            };
+            check_recovery_files(&runtime).await?;
+            let data_dir = DataDir::open(&runtime, options).await?;
+            report.is_new = data_dir.is_new();
+            report.was_clean = data_dir.was_clean();
+            if data_dir.checkpoint_was_corrupt() {
+                warn!(
+                    runtime,
+                    "the file \"checkpoint\" is corrupt or missing: recovery cannot detect whether \
+                     logs have lost records at their end"
+                );
+            }
+            log_replay(&runtime, &data_dir);
+            let kv = open_kv(&runtime, &mut report);
+            let shares = ShareMonitor::new(&runtime);
+            let opened = open_metadata(&runtime, me, &config, &shares, &mut report).await?;
+            let (dispatcher, peers, metadata) = opened;
+            let ctx = BrokerContext::new(runtime, &config, data_dir, kv, metadata, peers, shares);
+            let broker = Arc::new(Self::new(Arc::clone(&ctx), config.tail_bytes));
+            ctx.learn_member_addresses();
+            ctx.disk_space.check(&ctx.runtime);
+            Ok(Startup {
+                broker,
+                dispatcher,
+                cluster: config.cluster,
+                report,
+            })
         })
     }
 }

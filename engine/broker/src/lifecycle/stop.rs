@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use highwater_runtime::DiskError;
+use highwater_runtime::task::LocalBoxFuture;
 
 use crate::Broker;
 
@@ -13,15 +14,17 @@ impl Broker {
     /// # Errors
     /// The marker was not written. No acknowledged data is lost, but the next startup runs
     /// recovery.
-    pub async fn stop(self: &Arc<Self>) -> Result<(), DiskError> {
-        self.membership.controlled_shutdown().await;
-        let ctx = &self.ctx;
-        ctx.begin_stop();
-        self.scheduler.await_idle().await;
-        ctx.frontends.notify(|frontend| frontend.close());
-        let _turn = ctx.metadata.changes().await;
-        let checkpoints = self.logs.close().await;
-        ctx.metadata.quorum().stop().await;
-        ctx.data_dir.close(checkpoints).await
+    pub fn stop(self: &Arc<Self>) -> LocalBoxFuture<'_, Result<(), DiskError>> {
+        Box::pin(async move {
+            self.membership.controlled_shutdown().await;
+            let ctx = &self.ctx;
+            ctx.begin_stop();
+            self.scheduler.await_idle().await;
+            ctx.frontends.notify(|frontend| frontend.close());
+            let _turn = ctx.metadata.changes().await;
+            let checkpoints = self.logs.close().await;
+            ctx.metadata.quorum().stop().await;
+            ctx.data_dir.close(checkpoints).await
+        })
     }
 }

@@ -252,7 +252,7 @@ impl State {
     }
 
     fn headroom_left(&self, principal: &Principal, limit: usize) -> usize {
-        plant!(HeadroomMissing => return 0);
+        plant!("headroom-missing" => return 0);
         let largest = self.shares.largest().filter(|(it, _)| *it != principal);
         largest.map_or(0, |(_, held)| {
             Shares::headroom(limit).saturating_sub(self.shares.used() - held)
@@ -269,7 +269,7 @@ impl State {
 
     /// The reservation to reclaim because `waiter` has no room.
     fn next_for(&self, waiter: &Principal, limit: usize, now: Duration) -> Option<Key> {
-        plant!(HeadroomMissing => return None);
+        plant!("headroom-missing" => return None);
         let (largest, held) = self.shares.largest()?;
         // Among many similar holders, closing the largest would discard the most advanced work.
         let is_unfair = largest != waiter && held > limit / 2;

@@ -83,7 +83,7 @@ impl LogManager {
         let report_loss = data_dir.record_possible_loss(topic_id, name.partition);
         let restored = data_dir
             .journal()
-            .restore(&name.to_string(), report_loss)
+            .restore(&name.to_string(), Box::pin(report_loss))
             .await;
         restored.inspect_err(|_| self.page_cache.sync_failed(self.ctx.runtime.disk()))
     }

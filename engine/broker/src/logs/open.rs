@@ -131,7 +131,7 @@ impl LogManager {
                 if found.no_space {
                     partition.await_space();
                 }
-                plant!(LostHeadUnreported => let found = Default::default());
+                plant!("lost-head-unreported" => let found = Default::default());
                 partition.record_loss(&found);
                 partition.apply_partition_state(
                     &topic.partitions[index],

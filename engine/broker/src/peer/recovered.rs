@@ -15,7 +15,7 @@ use super::HandshakeError;
 
 /// The `cluster` field of a node's hello; never 0.
 pub(super) fn cluster_field(cluster_id: &str, recovery: RecoveryId) -> u64 {
-    plant!(RecoverAcceptsOldVoters => let recovery = RecoveryId::default());
+    plant!("recover-accepts-old-voters" => let recovery = RecoveryId::default());
     let hash = Sha256::digest(cluster_id);
     let hash = u32::from_be_bytes(*hash.first_chunk().expect("a hash has 32 bytes"));
     u64::from(hash.max(1)) << 32

@@ -14,7 +14,7 @@ use std::time::Duration;
 use highwater_metadata::Commit;
 use highwater_metadata::state::MetadataRecord;
 use highwater_runtime::Lock;
-use highwater_runtime::task::{oneshot, timeout};
+use highwater_runtime::task::{LocalBoxFuture, oneshot, timeout};
 use highwater_types::Principal;
 
 use crate::connections::Connections;
@@ -99,30 +99,33 @@ impl MetadataPublisher {
     /// have taken effect.
     ///
     /// The work runs in its own task, so a client disconnect cannot leave a topic half created.
-    pub(crate) async fn publish(self: &Arc<Self>) {
-        let (done, acted) = oneshot::channel();
-        let this = Arc::clone(self);
-        self.ctx.runtime.spawn("metadata-changes", async move {
-            let mut changes = this.ctx.metadata.changes().await;
-            loop {
-                let commits: Vec<Commit> = std::iter::from_fn(|| changes.next_commit()).collect();
-                if commits.is_empty() {
-                    break;
+    pub(crate) fn publish(self: &Arc<Self>) -> LocalBoxFuture<'_, ()> {
+        Box::pin(async move {
+            let (done, acted) = oneshot::channel();
+            let this = Arc::clone(self);
+            self.ctx.runtime.spawn("metadata-changes", async move {
+                let mut changes = this.ctx.metadata.changes().await;
+                loop {
+                    let commits: Vec<Commit> =
+                        std::iter::from_fn(|| changes.next_commit()).collect();
+                    if commits.is_empty() {
+                        break;
+                    }
+                    this.publish_level().await;
+                    this.close_revoked_connections(&commits).await;
+                    this.apply(&commits).await;
+                    this.mismatch_log.check(&this.ctx);
                 }
-                this.publish_level().await;
-                this.close_revoked_connections(&commits).await;
-                this.apply(&commits).await;
-                this.mismatch_log.check(&this.ctx);
-            }
-            drop(changes);
-            // Wakes the heartbeat task, which reports the progress. The controller responds to
-            // admin requests only after all live brokers have applied the change.
-            this.ctx.metadata.notify_published();
-            // The caller may have been cancelled; the changes have taken effect regardless.
-            let _ = done.send(());
-        });
-        // The sender is dropped only with the whole process.
-        let _ = acted.await;
+                drop(changes);
+                // Wakes the heartbeat task, which reports the progress. The controller responds to
+                // admin requests only after all live brokers have applied the change.
+                this.ctx.metadata.notify_published();
+                // The caller may have been cancelled; the changes have taken effect regardless.
+                let _ = done.send(());
+            });
+            // The sender is dropped only with the whole process.
+            let _ = acted.await;
+        })
     }
 
     async fn close_revoked_connections(&self, commits: &[Commit]) {

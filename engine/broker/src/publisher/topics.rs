@@ -88,7 +88,7 @@ impl MetadataPublisher {
             self.broker_configured();
         }
         let (live, gone) = self.split_live_and_deleted(changed.clone());
-        plant!(RecreatedTopicKeepsLog => let gone = {
+        plant!("recreated-topic-keeps-log" => let gone = {
             ctx.change_catalog(|catalog| {
                 for topic in &live {
                     let old = catalog.named(&topic.name).map(|old| old.id);

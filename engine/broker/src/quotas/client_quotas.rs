@@ -140,7 +140,7 @@ impl ClientQuotas {
             user: hash_if(EntityType::User, client.user),
             client_id: hash_if(EntityType::ClientId, client.client_id),
         };
-        plant!(QuotaPerConnection => table.buckets = Buckets::default());
+        plant!("quota-per-connection" => table.buckets = Buckets::default());
         let rate = Rate::new(per_second, self.burst);
         Some(table.buckets.get(key, rate, self.runtime.mono()))
     }

@@ -36,7 +36,7 @@ pub(super) async fn step(ctx: &BrokerContext, removed: &[BrokerId]) -> Result<bo
                 .is_some_and(|at| now <= at + LIVENESS_WINDOW)
     };
     let step = voter_step(&members, removed, me, is_alive);
-    plant!(DecommissionKeepsVoter => let step = step.filter(|_| removed.contains(&me)));
+    plant!("decommission-keeps-voter" => let step = step.filter(|_| removed.contains(&me)));
     let registered = removed
         .iter()
         .find(|id| !metadata.state().is_decommissioned(**id));

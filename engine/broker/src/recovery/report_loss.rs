@@ -53,7 +53,7 @@ impl LossReporter {
     pub(crate) async fn report_data_loss(&self, report: &StartReport) {
         let ctx = &self.ctx;
         let has_peers = !ctx.is_single_node();
-        plant!(LostHeadUnreported => let has_peers = false);
+        plant!("lost-head-unreported" => let has_peers = false);
         if !has_peers {
             // If the file cannot be removed, the next startup removes it.
             let _ = ctx.data_dir.clear_possible_losses().await;

@@ -14,6 +14,7 @@ use std::time::Duration;
 use highwater_metadata::acl::Identity;
 use highwater_metadata::settings::{Interface, Protocol};
 use highwater_runtime::Pool;
+use highwater_runtime::task::LocalBoxFuture;
 use highwater_sasl::{
     ClientFirst, Credential, CredentialId, Mechanism, SaslError, ScramHash, ScramServer,
     TokenError, bearer_token, plain_login,
@@ -85,37 +86,45 @@ impl Security {
     ///
     /// # Errors
     /// [`LoginFailed`].
-    pub async fn step(&self, mut login: Login, message: &[u8]) -> Result<Step, LoginFailed> {
-        let proven = match (login.mechanism, login.scram.take()) {
-            (Mechanism::Plain, _) => match plain_login(message) {
-                Ok((user, password)) => self.verify_password(&mut login, user, password).await,
-                Err(error) => Err(error),
-            },
-            (Mechanism::Scram(hash), None) => match ClientFirst::parse(message) {
-                Ok(first) => return Ok(self.challenge(login, hash, &first)),
-                Err(error) => Err(error),
-            },
-            (Mechanism::Scram(_), Some(server)) => self.verify_proof(&login, *server, message),
-            (Mechanism::OAuthBearer, _) => self.verify_token(login.peer, message).await,
-        };
-        let (client, response) = self.conclude(&login, proven).await?;
-        Ok(Step::Done(client, response))
+    pub fn step<'a>(
+        &'a self,
+        mut login: Login,
+        message: &'a [u8],
+    ) -> LocalBoxFuture<'a, Result<Step, LoginFailed>> {
+        Box::pin(async move {
+            let proven = match (login.mechanism, login.scram.take()) {
+                (Mechanism::Plain, _) => match plain_login(message) {
+                    Ok((user, password)) => self.verify_password(&mut login, user, password).await,
+                    Err(error) => Err(error),
+                },
+                (Mechanism::Scram(hash), None) => match ClientFirst::parse(message) {
+                    Ok(first) => return Ok(self.challenge(login, hash, &first)),
+                    Err(error) => Err(error),
+                },
+                (Mechanism::Scram(_), Some(server)) => self.verify_proof(&login, *server, message),
+                (Mechanism::OAuthBearer, _) => self.verify_token(login.peer, message).await,
+            };
+            let (client, response) = self.conclude(&login, proven).await?;
+            Ok(Step::Done(client, response))
+        })
     }
 
     /// Logs in with a user name and a password that did not come in a SASL message.
     ///
     /// # Errors
     /// [`LoginFailed`].
-    pub async fn check_password(
-        &self,
+    pub fn check_password<'a>(
+        &'a self,
         interface: Interface,
         peer: SocketAddr,
-        user: &str,
-        password: &[u8],
-    ) -> Result<Authenticated, LoginFailed> {
-        let mut login = Login::new(interface, Mechanism::Plain, peer);
-        let proven = self.verify_password(&mut login, user, password).await;
-        Ok(self.conclude(&login, proven).await?.0)
+        user: &'a str,
+        password: &'a [u8],
+    ) -> LocalBoxFuture<'a, Result<Authenticated, LoginFailed>> {
+        Box::pin(async move {
+            let mut login = Login::new(interface, Mechanism::Plain, peer);
+            let proven = self.verify_password(&mut login, user, password).await;
+            Ok(self.conclude(&login, proven).await?.0)
+        })
     }
 
     /// Logs and counts that the login of `peer` failed for a reason that only the front end sees.
@@ -209,7 +218,7 @@ impl Security {
             .as_flattened()
             .try_into()
             .expect("3 words have 24 bytes");
-        plant!(ScramNonceRepeats => let random = [0; 24]);
+        plant!("scram-nonce-repeats" => let random = [0; 24]);
         let (server, challenge) = first.challenge(credential, random);
         login.user.clone_from(&first.user);
         login.credential = Some(CredentialId::of(server.credential()));

@@ -78,7 +78,7 @@ impl Security {
     pub fn users(&self) -> Arc<Users> {
         let state = self.metadata.state();
         let stored = state.users();
-        plant!(InitialUsersKept => let stored = None);
+        plant!("initial-users-kept" => let stored = None);
         Arc::clone(stored.unwrap_or(&self.settings.initial_users))
     }
 

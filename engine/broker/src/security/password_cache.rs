@@ -41,7 +41,7 @@ impl PasswordCache {
         derive: impl FnOnce() -> bool,
     ) -> bool {
         let digest = credential.keyed_digest(&self.key, password);
-        plant!(PasswordCacheStale => let digest = Users::default().for_login(&Default::default(), user, None).keyed_digest(&self.key, password));
+        plant!("password-cache-stale" => let digest = Users::default().for_login(&Default::default(), user, None).keyed_digest(&self.key, password));
         // The time of the comparison reveals nothing, because a client cannot compute a digest.
         if self.state.lock().digests.get(user) == Some(&digest) {
             return true;

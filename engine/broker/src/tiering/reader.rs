@@ -99,7 +99,7 @@ impl TierRead<'_> {
         self.read_ahead(from, end, passed.sum(), max_bytes);
         self.tiers.ctx.runtime.mark("tier.read");
         let aborted = table.aborted(from..end);
-        plant!(TierAbortsFromLocalLog => let aborted = self.tiers.ctx.catalog().with_key(self.key)
+        plant!("tier-aborts-from-local-log" => let aborted = self.tiers.ctx.catalog().with_key(self.key)
             .and_then(|it| it.aborted_transactions(from..end).ok())
             .unwrap_or_default());
         let bytes = match &unpacked[..] {

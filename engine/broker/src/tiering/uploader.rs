@@ -177,7 +177,7 @@ impl Uploader {
             epoch,
         );
         let untiered = local.size_from(tier.log.end);
-        plant!(TierBytesCountedTwice => let untiered = local.size_from(local.start));
+        plant!("tier-bytes-counted-twice" => let untiered = local.size_from(local.start));
         let delay_ms = ctx.settings().initial_task_delay_ms.unwrap_or(0);
         let may_expire = ctx.runtime.mono() >= Duration::from_millis(delay_ms);
         Some(Work {
@@ -259,7 +259,7 @@ impl Uploader {
         if log.is_empty() {
             log.advance_start(work.local.start);
         }
-        plant!(TierStartsConfused => if work.tier.extended_in != work.epoch {
+        plant!("tier-starts-confused" => if work.tier.extended_in != work.epoch {
             log.advance_start(work.local.start);
         });
         let expires = work.expiry.affects(&log);

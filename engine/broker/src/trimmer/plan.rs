@@ -50,7 +50,7 @@ pub(super) fn deletions(budget: u64, logs: &[LogUsage]) -> Vec<Offset> {
     while total > budget
         && let Some((bytes, at, sealed_bytes, sealed)) = largest.pop()
     {
-        plant!(BudgetDeletesAll => if let Some((end, _)) = sealed.last() { offsets[at] = *end; break; });
+        plant!("budget-deletes-all" => if let Some((end, _)) = sealed.last() { offsets[at] = *end; break; });
         match sealed {
             [(end, len), rest @ ..] if sealed_bytes - len >= (share / KEPT_DIVISOR).max(1) => {
                 // The segment takes its proportion of the indexes with it.

@@ -174,7 +174,7 @@ impl Coordinator {
         effects: &'a mut Vec<Effect>,
     ) -> (&'a mut BTreeMap<Arc<str>, Group>, Step<'a>) {
         let time_ms = self.clock.timestamp(now);
-        plant!(OffsetsExpireByWallClock => let time_ms = now.wall_ms);
+        plant!("offsets-expire-by-wall-clock" => let time_ms = now.wall_ms);
         let Self {
             config,
             groups,

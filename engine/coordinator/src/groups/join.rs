@@ -174,7 +174,7 @@ impl Group {
             answer.leader = old_leader;
             answer.members.clear();
         }
-        plant!(StaticRejoinUnwritten => return step.respond(token, Response::Join(answer)));
+        plant!("static-rejoin-unwritten" => return step.respond(token, Response::Join(answer)));
         let value = self.value(|member| member.assignment.clone());
         let record = value.record(&self.id);
         self.appends += 1;

@@ -159,7 +159,7 @@ impl Group {
         if heartbeat.generation != self.generation {
             return Err(GroupError::IllegalGeneration);
         }
-        plant!(HeartbeatKeepsDeadline => if self.state == GroupState::Stable { return Ok(()) });
+        plant!("heartbeat-keeps-deadline" => if self.state == GroupState::Stable { return Ok(()) });
         self.renew_session(step, &id);
         match self.state {
             GroupState::PreparingRebalance => Err(GroupError::RebalanceInProgress),

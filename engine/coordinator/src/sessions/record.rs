@@ -268,7 +268,7 @@ fn session(input: &mut Input) -> Result<Session, RecordError> {
         session.timer = Some((clock_ms(input)?, 0));
     }
     session.presence_address = input.opt()?;
-    plant!(PresenceAddressNotLoaded => session.presence_address = None);
+    plant!("presence-address-not-loaded" => session.presence_address = None);
     session.progress = input.bytes()?;
     Ok(session)
 }
@@ -346,7 +346,7 @@ impl Loader<SessionCoordinator> for SessionLoader {
             session.subscriptions = self.subscriptions.remove(key).unwrap_or_default();
         }
         let disconnects = self.sessions.values().filter_map(|it| {
-            plant!(ExpiryByWallClock => {
+            plant!("expiry-by-wall-clock" => {
                 let elapsed_ms = (now.wall_ms - it.disconnected_ms?).max(0);
                 return Some(it.timer?.0 + elapsed_ms.cast_unsigned());
             });
@@ -355,7 +355,7 @@ impl Loader<SessionCoordinator> for SessionLoader {
         let time_ms = disconnects.fold(self.checkpoint_ms, u64::max);
         let clock = CoordinatorClock::resume(time_ms, now.mono_ms);
         self.wills.restart_grace(now.mono_ms);
-        plant!(PresenceQueueNotLoaded => self.presence.events.clear());
+        plant!("presence-queue-not-loaded" => self.presence.events.clear());
         let mut coordinator =
             SessionCoordinator::new(self.sessions, self.wills, self.presence, clock);
         // A large deletion takes several batches, and a crash can keep only the first. A later

@@ -357,7 +357,7 @@ impl Connection {
             if has_key(&frame, ApiKey::SaslHandshake) {
                 return self.log_in(Some((mechanism, frame))).await;
             }
-            plant!(LoginNeverExpires => let end = std::time::Duration::MAX);
+            plant!("login-never-expires" => let end = std::time::Duration::MAX);
             if self.frontend.broker.runtime().mono() >= end {
                 let why = format_args!("its session expired before it logged in again (KIP-368)");
                 self.frontend.security.log_failure(

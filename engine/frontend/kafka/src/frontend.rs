@@ -11,7 +11,7 @@ use highwater_coordinator::groups::{Coordinator, Event};
 use highwater_metadata::settings;
 use highwater_protocol_kafka::message::{MessageError, RequestHeader};
 use highwater_protocol_peer::Handlers;
-use highwater_runtime::task::Semaphore;
+use highwater_runtime::task::{LocalBoxFuture, Semaphore};
 use highwater_runtime::{Listener, Lock, LogLimiter, Runtime, warn};
 use highwater_types::{Principal, ShareExceeded, TopicId, TopicIdPartition};
 
@@ -111,17 +111,19 @@ impl KafkaFrontend {
 
     /// Serves the connections of `listener` until the broker stops. `runtime` must belong to the
     /// calling core.
-    pub async fn serve(
+    pub fn serve(
         self: Arc<Self>,
         runtime: Runtime,
         listener: (Arc<settings::Listener>, Listener),
-    ) {
-        let (broker, counters) = (Arc::clone(&self.broker), self.counters.add_core());
-        let serve = move |reader, writer, accepted, entry| {
-            let shared = (Arc::clone(&self), Arc::clone(&counters));
-            connection::serve(shared, reader, writer, accepted, entry)
-        };
-        broker.accept(runtime, listener, serve).await;
+    ) -> LocalBoxFuture<'static, ()> {
+        Box::pin(async move {
+            let (broker, counters) = (Arc::clone(&self.broker), self.counters.add_core());
+            let serve = move |reader, writer, accepted, entry| {
+                let shared = (Arc::clone(&self), Arc::clone(&counters));
+                connection::serve(shared, reader, writer, accepted, entry)
+            };
+            broker.accept(runtime, listener, serve).await;
+        })
     }
 
     /// The partition of `__consumer_offsets` that stores the group `id`; `None` until that topic

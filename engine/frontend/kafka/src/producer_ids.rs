@@ -21,7 +21,7 @@ impl Access<'_> {
         let tag = id.owner_tag();
         let is_own =
             self.is_exempt() || tag == OwnerTag::NONE || tag == OwnerTag::of(self.identity.owner());
-        plant!(ForeignProducerIdAccepted => let is_own = true);
+        plant!("foreign-producer-id-accepted" => let is_own = true);
         if is_own && !id.is_reserved() {
             Ok(())
         } else {

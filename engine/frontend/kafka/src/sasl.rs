@@ -92,7 +92,7 @@ impl Exchange<'_> {
             let step = self.frontend.security.step(login, &message).await;
             let user = self.caller.identity.user();
             let is_bound = previous.is_some();
-            plant!(LoginChangesUser => let is_bound = false);
+            plant!("login-changes-user" => let is_bound = false);
             let is_other = |it: &Authenticated| is_bound && it.identity.user() != user;
             let why = match step {
                 Ok(Step::Challenge(next, challenge)) => {

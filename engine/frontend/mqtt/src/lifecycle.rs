@@ -11,7 +11,7 @@ use highwater_broker::access::Router;
 use highwater_metadata::settings;
 use highwater_protocol_mqtt::ReasonCode;
 use highwater_protocol_peer::Handlers;
-use highwater_runtime::task::timeout;
+use highwater_runtime::task::{LocalBoxFuture, timeout};
 use highwater_runtime::{Listener, warn};
 use highwater_types::{Offset, TopicId, TopicIdPartition};
 
@@ -41,43 +41,52 @@ impl Hub {
     }
 
     /// Serves the connections of `listener` until the broker stops.
-    pub async fn serve(self: Rc<Self>, listener: (Arc<settings::Listener>, Listener)) {
-        let (broker, runtime) = (Arc::clone(&self.ctx.broker), self.runtime().clone());
-        self.ctx.add_listener();
-        let serve = move |reader, writer, client, entry| {
-            let accepted_at = self.runtime().mono();
-            connection::serve(
-                Rc::clone(&self),
-                reader,
-                writer,
-                (client, accepted_at),
-                entry,
-            )
-        };
-        broker.accept(runtime, listener, serve).await;
+    pub fn serve(
+        self: Rc<Self>,
+        listener: (Arc<settings::Listener>, Listener),
+    ) -> LocalBoxFuture<'static, ()> {
+        Box::pin(async move {
+            let (broker, runtime) = (Arc::clone(&self.ctx.broker), self.runtime().clone());
+            self.ctx.add_listener();
+            let serve = move |reader, writer, client, entry| {
+                let accepted_at = self.runtime().mono();
+                connection::serve(
+                    Rc::clone(&self),
+                    reader,
+                    writer,
+                    (client, accepted_at),
+                    entry,
+                )
+            };
+            broker.accept(runtime, listener, serve).await;
+        })
     }
 }
 
 impl MqttFrontend {
     /// Activates changed `mqtt.mapping.rules` if this is a single node, so that they apply to its
     /// first client. In a cluster, the controller does so in the background.
-    pub async fn activate_rules(&self) {
-        if self.ctx.broker.is_alone() {
-            rules::activate(&Router::shared(Arc::clone(&self.ctx.broker))).await;
-        }
+    pub fn activate_rules(&self) -> LocalBoxFuture<'_, ()> {
+        Box::pin(async move {
+            if self.ctx.broker.is_alone() {
+                rules::activate(&Router::shared(Arc::clone(&self.ctx.broker))).await;
+            }
+        })
     }
 
     /// Disconnects all clients and waits a few seconds at most for their sessions and wills.
     /// Call it before
     /// [`Broker::stop`], while the hubs are running.
-    pub async fn drain(&self) {
-        self.ctx.availability.close();
-        let runtime = self.ctx.broker.runtime();
-        let deadline = runtime.mono() + DRAIN_TIMEOUT;
-        while !self.registry.is_empty() && runtime.mono() < deadline {
-            self.registry.close_all(ReasonCode::SERVER_SHUTTING_DOWN);
-            runtime.sleep(Duration::from_millis(5)).await;
-        }
+    pub fn drain(&self) -> LocalBoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.ctx.availability.close();
+            let runtime = self.ctx.broker.runtime();
+            let deadline = runtime.mono() + DRAIN_TIMEOUT;
+            while !self.registry.is_empty() && runtime.mono() < deadline {
+                self.registry.close_all(ReasonCode::SERVER_SHUTTING_DOWN);
+                runtime.sleep(Duration::from_millis(5)).await;
+            }
+        })
     }
 
     /// Starts the background tasks on the calling core, unless another core has.

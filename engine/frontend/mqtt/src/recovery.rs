@@ -46,7 +46,7 @@ pub fn restore_session(
     end_of: &dyn Fn(TopicIdPartition) -> Offset,
 ) -> Result<Option<Record>, RecordError> {
     let truncated = truncate_session(record, end_of)?;
-    plant!(RestoreKeepsProducerIds => return Ok(truncated));
+    plant!("restore-keeps-producer-ids" => return Ok(truncated));
     let cleared = rewrite_field(
         truncated.as_ref().unwrap_or(record),
         |field, bytes| match field {

@@ -84,7 +84,7 @@ async fn run(world: &World, seed: u64, promises: &mut [Promise; 2]) -> Result<()
                 world.rt.sim_disk().fail_syncs(1);
                 fsync(dir).await.expect_err("the fault was injected");
                 journal
-                    .restore(dir, async { panic!("{dir} lost entries") })
+                    .restore(dir, Box::pin(async { panic!("{dir} lost entries") }))
                     .await?;
             }
             2..=4 => {

@@ -141,7 +141,7 @@ impl CleanerPass {
                 self.basis = Some(EpochEnd { epoch, end_offset });
             }
             let is_aborted = aborts.contains(head);
-            plant!(AbortedSupersedes => let is_aborted = false);
+            plant!("aborted-supersedes" => let is_aborted = false);
             if facts.kind != BatchKind::Records || is_aborted {
                 return Ok(());
             }

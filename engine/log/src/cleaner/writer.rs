@@ -173,7 +173,7 @@ impl SegmentWriter {
         assert!(self.verifier.is_done(), "the file ends at {}", self.next());
         self.segment.epochs = self.verifier.epochs().to_vec();
         self.file.seal().map_err(CleanError::Write)?;
-        plant!(SwapWithoutFsync => return Ok(self.segment));
+        plant!("swap-without-fsync" => return Ok(self.segment));
         self.file.sync().await.map_err(CleanError::Write)?;
         Ok(self.segment)
     }

@@ -79,7 +79,7 @@ impl Log {
             },
             producers: self.producer_windows(),
         };
-        plant!(CleanerForgetsProducers => let rules = Rules {
+        plant!("cleaner-forgets-producers" => let rules = Rules {
             producers: BTreeMap::new(),
             ..rules
         });

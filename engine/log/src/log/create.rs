@@ -77,7 +77,7 @@ impl Log {
             topic_id,
             partition,
         };
-        plant!(CrcIgnoresPartition => let partition = 0);
+        plant!("crc-ignores-partition" => let partition = 0);
         Self {
             crc_seed: CrcSeed::new(topic_id, partition),
             disk: rt.disk().clone(),

@@ -133,7 +133,7 @@ impl Journaled {
         let journal = self.buffer.as_ref()?.journal().clone();
         journal.begin_fsync(dir);
         let releases = self.unreleased.take_if(|it| it.segment != active).is_some();
-        plant!(SealedSegmentNotReleased => let releases = false);
+        plant!("sealed-segment-not-released" => let releases = false);
         Some(Reclaim { journal, releases })
     }
 

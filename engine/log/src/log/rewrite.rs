@@ -92,7 +92,7 @@ impl<'a> Rewriter<'a> {
         match StoredBatch::parse(self.bytes(len)?, Position(at), seed)? {
             Some(batch) => {
                 let verified = batch.verify();
-                plant!(RecoveryUnchecked => let verified = Ok(()));
+                plant!("recovery-unchecked" => let verified = Ok(()));
                 verified?;
             }
             None => {

@@ -198,7 +198,7 @@ impl PackedFile {
         let (at, entry) = table.blocks[index];
         let stored = read(&*self.file, at, entry.len())?;
         let block = entry.unpack(&stored);
-        plant!(PackedBlockUnchecked => let block = {
+        plant!("packed-block-unchecked" => let block = {
             let block = stored.get(super::format::ENTRY_BYTES..).unwrap_or_default();
             super::codec::decompress_unchecked(block, entry.plain_len as usize).map(|it| it.0)
         });

@@ -54,7 +54,7 @@ impl Metadata {
     pub fn is_deposed_after(&self, broker: BrokerId, index: u64) -> bool {
         let inner = self.shared.state_machine.lock();
         let is_in_snapshot = inner.snapshot_index > index;
-        plant!(LeaseIgnoresSnapshot => let is_in_snapshot = false);
+        plant!("lease-ignores-snapshot" => let is_in_snapshot = false);
         is_in_snapshot || inner.is_deposed_after(broker, index)
     }
 
@@ -114,7 +114,7 @@ impl Metadata {
             let lost = {
                 let state = draft.state();
                 let replicated = |topic: &Topic, _| {
-                    plant!(LossyReplicaStaysInIsr => {
+                    plant!("lossy-replica-stays-in-isr" => {
                         let layers = state.layers(self.broker(), self.statics());
                         if layers.topic_settings(topic).min_insync_replicas == 1 {
                             return false;
@@ -128,7 +128,7 @@ impl Metadata {
                     (false, false) => Vec::new(),
                 }
             };
-            plant!(OutageLossNotRecorded => let lost = {
+            plant!("outage-loss-not-recorded" => let lost = {
                 let mut lost = lost;
                 for record in &mut lost {
                     if let MetadataRecord::PartitionChanged { state, .. } = record {
@@ -153,7 +153,7 @@ impl Metadata {
             draft.add(record);
             lost.into_iter().for_each(|record| draft.add(record));
             self.reconcile(draft, Some(id));
-            plant!(LogEndsNotCompared => return Ok(()));
+            plant!("log-ends-not-compared" => return Ok(()));
             if registration.is_unverified && registration.broker.fenced {
                 let records = self
                     .with_draft_context(draft, |state, rulers| state.mark_unverified(id, rulers));
@@ -486,7 +486,7 @@ impl Metadata {
             let layers = state.layers(self.broker(), self.statics());
             let settings = layers.topic_settings(topic);
             let min = usize::try_from(settings.min_insync_replicas).unwrap_or(usize::MAX);
-            plant!(ElectsOutsideIsr => return (min, true));
+            plant!("elects-outside-isr" => return (min, true));
             (min, settings.unclean_leader_election)
         };
         decide(&ElectionContext {

@@ -170,7 +170,7 @@ impl MetadataState {
         let partitions = Vec::from_iter(self.all_partitions().map(|(key, state)| {
             let replicas = Vec::from_iter(state.target_replicas());
             let replication_factor = replicas.len().min(brokers.len());
-            plant!(DecommissionDropsReplicas =>
+            plant!("decommission-drops-replicas" =>
                 let replication_factor = replicas.iter().filter(|it| !removed.contains(it)).count().max(1));
             let bytes = usage.partitions.get(&key).map_or(0, |it| PARTITION_BYTES_MAX.min(*it));
             Partition { key, replicas, replication_factor, bytes }

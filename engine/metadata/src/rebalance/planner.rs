@@ -47,7 +47,7 @@ pub(super) fn balance(brokers: &[Broker<'_>], partitions: &[Partition]) -> Vec<V
     let mut assignment = Assignment::new(brokers, partitions);
     assignment.remove_rack_violations();
     assignment.add_missing_replicas();
-    plant!(RebalanceOnlyEvacuates => return assignment.finish());
+    plant!("rebalance-only-evacuates" => return assignment.finish());
     Equalizer::run(&mut assignment, Role::Replica);
     assignment.swap_for_bytes();
     Equalizer::run(&mut assignment, Role::Leader);

@@ -93,7 +93,7 @@ impl SettingsLimits {
     /// These bounds, for values that are to be stored at `level`.
     #[must_use]
     pub fn at_level(self, level: ClusterLevel) -> Self {
-        plant!(SettingNotGated => return self);
+        plant!("setting-not-gated" => return self);
         Self {
             level: Some(level),
             ..self

@@ -246,7 +246,7 @@ impl MetadataState {
                 .map(|key| MetadataRecord::MockKeyGenerated { key }),
         );
         records.push(MetadataRecord::LevelChanged { level: self.level });
-        plant!(SnapshotOmitsLevel => records.pop());
+        plant!("snapshot-omits-level" => records.pop());
         if self.recovery_id.count > 0 {
             let id = self.recovery_id;
             records.push(MetadataRecord::ClusterRecovered { id });

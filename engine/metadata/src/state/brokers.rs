@@ -120,7 +120,7 @@ impl MetadataState {
     #[must_use]
     pub fn register(&self, registration: &Registration) -> MetadataRecord {
         let broker = registration.broker.clone();
-        plant!(RegistrationKeepsLevels => let broker = match self.broker(broker.id) {
+        plant!("registration-keeps-levels" => let broker = match self.broker(broker.id) {
             Some(known) if known.release.levels.max > broker.release.levels.max => {
                 BrokerState { release: known.release.clone(), ..broker }
             }

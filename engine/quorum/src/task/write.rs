@@ -31,7 +31,7 @@ impl<M: Machine, C: Consensus + 'static> Task<M, C> {
     /// known to be durable, which may produce new work.
     pub(super) fn write(&mut self) -> bool {
         let hard = self.consensus.hard_state();
-        plant!(VoteNotPersisted => let hard = crate::entry::HardState {
+        plant!("vote-not-persisted" => let hard = crate::entry::HardState {
             vote: hard.vote.filter(|vote| *vote == self.me),
             ..hard
         });

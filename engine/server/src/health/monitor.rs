@@ -126,7 +126,7 @@ impl Monitor {
                 && previous.is_none_or(|(at, _)| *at <= began)
             {
                 let health = Arc::new(health);
-                plant!(HealthKeepsFirstReport => let health =
+                plant!("health-keeps-first-report" => let health =
                     Arc::clone(previous.map_or(&health, |it| &it.1)));
                 responses.insert(id, (began, health));
             }
@@ -158,13 +158,13 @@ impl Monitor {
             now_ms: self.broker.runtime().wall_ms(),
         };
         let own = BrokerFacts::of(&self.broker);
-        plant!(HealthIgnoresIsolation => cluster.lacks_controller = false);
-        plant!(HealthIgnoresIsolation => let own = BrokerFacts {
+        plant!("health-ignores-isolation" => cluster.lacks_controller = false);
+        plant!("health-ignores-isolation" => let own = BrokerFacts {
             is_lease_expired: false,
             ..own
         });
-        plant!(HealthIgnoresOtherBrokers => cluster = ClusterFacts::default());
-        plant!(HealthExpectsReplicasEverywhere => {
+        plant!("health-ignores-other-brokers" => cluster = ClusterFacts::default());
+        plant!("health-expects-replicas-everywhere" => {
             let partitions = state.topics().flat_map(|topic| topic.partitions.iter());
             let short = partitions.filter(|it| it.in_sync.len() < cluster.node_count);
             cluster.under_replicated.count = short.count() as u64;

@@ -40,9 +40,7 @@ fn a_restored_group_gets_the_records_that_it_had_not_accepted_and_all_new_ones()
             salvages: false,
             supported: highwater_types::LevelRange::RELEASED,
         };
-        Box::pin(restore(&machine, &options, &|_, _| true))
-            .await
-            .unwrap();
+        restore(&machine, &options, &|_, _| true).await.unwrap();
         let machine = machine.kill();
         let broker = Box::pin(TestBroker::start(
             &machine,

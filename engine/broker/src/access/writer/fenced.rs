@@ -25,7 +25,7 @@ impl WriterTask {
             producer = after(producer, batch);
             producer.base_sequence == next_sequence
         });
-        plant!(FencedBatchRepeated => let last_stored = None);
+        plant!("fenced-batch-repeated" => let last_stored = None);
         for _ in 0..last_stored.map_or(0, |index| index + 1) {
             runtime.mark("writer.fenced-after-append");
             self.complete_oldest();

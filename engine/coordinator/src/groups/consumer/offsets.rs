@@ -39,7 +39,7 @@ impl ConsumerGroup {
             ownership.is_some_and(|it| it.topic_id == offset.topic_id && it.epoch <= epoch)
         };
         let is_valid = if epoch < member.epoch {
-            plant!(StaleEpochCommits => return Ok(()));
+            plant!("stale-epoch-commits" => return Ok(()));
             commit.offsets.iter().all(is_owned_since)
         } else {
             epoch == member.epoch && !member.has_left()

@@ -25,7 +25,7 @@ impl ConsumerGroup {
         let epoch = self.header.assignment_epoch;
         let member = self.members.get_mut(id).expect("the member was admitted");
         let owns_any = |partitions: &Partitions| {
-            plant!(AssignsBeforeRevoked => return false);
+            plant!("assigns-before-revoked" => return false);
             partitions.iter().any(|(key, it)| may_own(key, it.topic_id))
         };
         if member.is_reconciled(epoch) || owns_any(&member.revoking) {

@@ -177,7 +177,7 @@ impl Group {
         response: Response,
     ) {
         self.flush(step);
-        plant!(RespondsBeforeDurable => if member.is_some() {
+        plant!("responds-before-durable" => if member.is_some() {
             return step.respond(token, response);
         });
         let mut writes = self.writer.writes.iter_mut();

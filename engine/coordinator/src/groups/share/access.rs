@@ -180,7 +180,7 @@ fn write(
     mut state: ShareState,
 ) -> Decision {
     let current = stored.filter(|it| it.load == Some(load));
-    plant!(ShareGroupWriteNotFenced => let current = stored);
+    plant!("share-group-write-not-fenced" => let current = stored);
     let Some(current) = current else {
         return (ShareStateResponse::Fenced, None);
     };

@@ -3,8 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use highwater_types::Bug;
-
 use super::cluster::Named;
 use super::model::{Client, Kind, SESSION_TIMEOUT_MS};
 use super::random::Draw;
@@ -209,9 +207,10 @@ fn no_partition_ever_has_two_owners_and_the_group_converges() {
 }
 
 #[test]
+#[cfg(debug_assertions)]
 fn the_planted_bugs_give_a_partition_two_owners() {
-    for bug in [Bug::AssignsBeforeRevoked, Bug::RespondsBeforeDurable] {
-        bug.plant();
+    for bug in ["assigns-before-revoked", "responds-before-durable"] {
+        highwater_types::planted_bug::enable(bug);
         let is_found = |seed| (Run::new(seed).run()).is_err_and(|it| it.contains("two owners"));
         assert!((0..SEEDS).any(is_found), "{bug:?}");
     }

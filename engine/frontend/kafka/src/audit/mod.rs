@@ -41,7 +41,7 @@ macro_rules! rules {
         /// Records the changes of the request in `frame`, which got `reply` or was cancelled.
         pub(crate) fn record(frontend: &KafkaFrontend, who: &Identity, frame: &Bytes, reply: Option<&Reply>) {
             let (header, request) = decode_request(frame).expect("it was decoded before");
-            plant!(AuditSkipsForwarded => if reply.is_some() && frontend.forwards(&request) { return; });
+            plant!("audit-skips-forwarded" => if reply.is_some() && frontend.forwards(&request) { return; });
             let audit = frontend.security.audit();
             match &request {
                 $(Request::$api(body) => {

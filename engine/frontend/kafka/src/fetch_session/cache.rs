@@ -78,6 +78,7 @@ struct CachedSession {
 pub(crate) struct SessionCache {
     sessions: BTreeMap<i32, CachedSession>,
     sessions_max: usize,
+    partitions_max: usize,
     /// A session that has been idle this long may be evicted for a new one.
     stale_after: Duration,
     slots: Shares,
@@ -93,6 +94,7 @@ impl SessionCache {
         Self {
             sessions: BTreeMap::new(),
             sessions_max: slots_max,
+            partitions_max: PARTITIONS_MAX,
             stale_after,
             slots: Shares::new(SLOTS),
             partitions: Shares::new(PARTITIONS),
@@ -169,7 +171,7 @@ impl SessionCache {
             self.close(id);
             return Ok(FetchContext::Sessionless);
         }
-        if self.partitions.used() > PARTITIONS_MAX
+        if self.partitions.used() > self.partitions_max
             && let user = slot.user.clone()
             && !self.make_room(&user, 0, 0, now)
         {
@@ -223,14 +225,14 @@ impl SessionCache {
     ) -> bool {
         loop {
             let has_slot = self.slots.used() + slots <= self.sessions_max;
-            if has_slot && self.partitions.used() + partitions <= PARTITIONS_MAX {
+            if has_slot && self.partitions.used() + partitions <= self.partitions_max {
                 return true;
             }
             if self.evict(now) {
                 continue;
             }
             let (shares, amount, limit) = if has_slot {
-                (&self.partitions, partitions, PARTITIONS_MAX)
+                (&self.partitions, partitions, self.partitions_max)
             } else {
                 (&self.slots, slots, self.sessions_max)
             };

@@ -100,7 +100,7 @@ impl KafkaFrontend {
         identity.interface = (!listener.is_empty()).then(|| super::http::interface(listener));
         // While the brokers' settings differ, as in a rolling restart, the stricter ones apply.
         identity.is_exempt &= is_exempt;
-        plant!(ForwardedRequestUnchecked => identity.is_exempt = true);
+        plant!("forwarded-request-unchecked" => identity.is_exempt = true);
         identity.credential = CredentialId::from_bits(request.credential);
         Some(Caller {
             memory: ConnectionMemory::new(&self.broker, identity.owner(), Waker::noop()),

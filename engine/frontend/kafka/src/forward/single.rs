@@ -15,6 +15,7 @@ use highwater_protocol_kafka::message::messages::produce_request::{
 };
 use highwater_protocol_kafka::message::produce_response;
 use highwater_protocol_peer::{PeerRejection, Response};
+use highwater_runtime::task::LocalBoxFuture;
 use highwater_types::{Offset, TopicIdPartition};
 
 use super::controller::{forward_call, frame_of};
@@ -42,19 +43,22 @@ impl KafkaFrontend {
     ///
     /// # Errors
     /// [`BrowseError`].
-    pub async fn produce_single(
-        &self,
-        router: &Router,
-        who: &Identity,
+    pub fn produce_single<'a>(
+        &'a self,
+        router: &'a Router,
+        who: &'a Identity,
         partition: TopicIdPartition,
         record: SingleRecord,
-    ) -> Result<Offset, BrowseError> {
-        let (runtime, quotas) = (self.broker.runtime(), &*self.quotas);
-        let mut throttle = await_quota((runtime, quotas), QuotaKey::ProducerByteRate, who).await?;
-        let frame = request(partition, record, runtime.wall_ms());
-        throttle.record(quotas, frame.len());
-        let call = forward_call(SocketAddr::new(who.host, 0), "", who, frame);
-        outcome(router.write_once(partition, call).await?)
+    ) -> LocalBoxFuture<'a, Result<Offset, BrowseError>> {
+        Box::pin(async move {
+            let (runtime, quotas) = (self.broker.runtime(), &*self.quotas);
+            let mut throttle =
+                await_quota((runtime, quotas), QuotaKey::ProducerByteRate, who).await?;
+            let frame = request(partition, record, runtime.wall_ms());
+            throttle.record(quotas, frame.len());
+            let call = forward_call(SocketAddr::new(who.host, 0), "", who, frame);
+            outcome(router.write_once(partition, call).await?)
+        })
     }
 }
 

@@ -193,7 +193,7 @@ impl<'a> Produce<'a> {
                 .responses
                 .iter()
                 .flat_map(|topic| &topic.partition_responses);
-            plant!(AcksZeroErrorIgnored => return Reply::NoResponse);
+            plant!("acks-zero-error-ignored" => return Reply::NoResponse);
             return if partitions.any(|partition| partition.error_code != 0) {
                 Reply::Close
             } else {

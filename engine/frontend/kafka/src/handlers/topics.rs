@@ -410,7 +410,7 @@ pub(crate) async fn create_partitions(
             yield_now().await;
         }
         let validate_only = request.validate_only;
-        plant!(ValidateOnlyIgnored => let validate_only = false);
+        plant!("validate-only-ignored" => let validate_only = false);
         let response = match context.access.topic(Operation::Alter, &topic.name) {
             Ok(()) => {
                 add_partitions(

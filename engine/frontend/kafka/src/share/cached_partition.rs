@@ -103,7 +103,7 @@ impl CachedPartition {
                 .map(|()| it.pending_sequence())
         });
         let pending = applied.ok_or(AcknowledgeError::NotAcquired)??;
-        plant!(ShareGroupAcksBeforeWrite => let pending = None);
+        plant!("share-group-acks-before-write" => let pending = None);
         let durable = pending.map(|sequence| {
             let (sender, receiver) = oneshot::channel();
             state.acks.push_back((sequence, sender));
@@ -298,8 +298,8 @@ impl QueuedFetch {
         let (sent_at, confirmed_at) = state.confirmed;
         let is_confirmed = next.is_some() && sent_at > added_at;
         let is_old = now >= confirmed_at + CONFIRMATION_AGE_MAX;
-        plant!(ShareGroupKeepsStaleCopy => let is_confirmed = next.is_some());
-        plant!(ShareGroupKeepsStaleCopy => let is_old = false);
+        plant!("share-group-keeps-stale-copy" => let is_confirmed = next.is_some());
+        plant!("share-group-keeps-stale-copy" => let is_old = false);
         if !is_confirmed || is_old {
             state.needs_confirmation = true;
             wake(&mut state.persister);

@@ -111,7 +111,7 @@ impl SharePartition {
             };
             (it.start..it.end.min(end), state)
         }));
-        plant!(ShareGroupSkipsGaps => {
+        plant!("share-group-skips-gaps" => {
             let gaps = this.spans.iter().filter(|it| it.1 == NEW);
             this.apply(Vec::from_iter(gaps.map(|it| (it.0, Complete))));
         });
@@ -265,7 +265,7 @@ impl SharePartition {
     pub(super) fn expire_locks(&mut self, now: Duration) -> bool {
         let count = self.release_if(|_, deadline| deadline <= now);
         self.totals.lock_timeouts += count;
-        plant!(ShareGroupLateLockTimeout => {
+        plant!("share-group-late-lock-timeout" => {
             let accepted = self.spans.iter().filter(|it| count > 0 && it.1 == Complete);
             self.apply(Vec::from_iter(accepted.map(|it| (it.0, Available { count: 1 }))));
         });

@@ -119,7 +119,7 @@ impl Persister {
                 self.first_start(config.offset_reset).await?,
             ),
         };
-        plant!(ShareGroupStartUnwritten => machine.begin_write());
+        plant!("share-group-start-unwritten" => machine.begin_write());
         // Without this write, the next leader would evaluate `latest` again, and skip records.
         if let Some(write) = machine.begin_write() {
             self.runtime().mark(match state {

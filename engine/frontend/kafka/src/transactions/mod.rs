@@ -77,7 +77,7 @@ impl Service for Transactions {
     fn config(broker: &Broker) -> Config {
         let settings = broker.settings();
         let id_expiration_ms = settings.transactions.id_expiration_ms;
-        plant!(TransactionalIdsStay => let id_expiration_ms = u64::MAX);
+        plant!("transactional-ids-stay" => let id_expiration_ms = u64::MAX);
         Config {
             timeout_ms_max: settings.transactions.timeout_ms_max,
             bytes_max: usize::try_from(settings.transactions.bytes_max).unwrap_or(usize::MAX),

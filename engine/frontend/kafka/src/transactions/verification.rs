@@ -136,7 +136,7 @@ pub(super) async fn handle(
             missing: granted.missing,
         }),
         Err(TransactionError::Fenced) => {
-            plant!(ZombieVerified => return Ok(Verdict::Current {
+            plant!("zombie-verified" => return Ok(Verdict::Current {
                 sequence: sequence(u64::MAX - 1),
                 missing: Vec::new(),
             }));

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use highwater_broker::access::{BROWSER_CLIENT_ID, BrowseError, ReadFailure, Records, Router};
 use highwater_metadata::acl::Identity;
-use highwater_runtime::task::{timeout, yield_now};
+use highwater_runtime::task::{LocalBoxFuture, timeout, yield_now};
 use highwater_types::{Offset, TopicId, TopicIdPartition};
 
 use crate::context::authorization::AclSnapshot;
@@ -55,65 +55,68 @@ impl MqttFrontend {
     ///
     /// # Errors
     /// [`BrowseError::Invalid`] if `name` is not a topic name.
-    pub async fn history(
-        &self,
-        router: &Router,
-        who: &Identity,
-        name: &str,
+    pub fn history<'a>(
+        &'a self,
+        router: &'a Router,
+        who: &'a Identity,
+        name: &'a str,
         limit: usize,
-    ) -> Result<(Vec<HistoryMessage>, bool), BrowseError> {
-        if as_topic_name(name.as_bytes()).is_none() {
-            let why = "Only a topic name has a history. Enter one that has no wildcards and is not under $SYS.";
-            return Err(BrowseError::Invalid(why.to_owned()));
-        }
-        let allows = |topic| {
-            AclSnapshot::new(&self.ctx)
-                .deliver((who, BROWSER_CLIENT_ID), name, topic)
-                .is_allowed()
-        };
-        let mut partitions = topics::mapped_partitions(&self.ctx.broker);
-        partitions.retain(|(key, history)| {
-            history.may_match(name) && (who.is_exempt || allows(key.topic) && allows(TopicId::NONE))
-        });
-        let runtime = self.ctx.broker.runtime();
-        let (deadline, mut all, mut is_complete) =
-            (runtime.mono() + SEARCH_TIMEOUT, Vec::new(), true);
-        let search = async |(partition, tier_end)| {
-            let (search, mut found) = (
-                Search {
-                    router,
-                    partition,
-                    name,
-                    limit,
-                },
-                Vec::new(),
-            );
-            let left = deadline.saturating_sub(runtime.mono());
-            (
-                timeout(runtime, left, search.run(tier_end, &mut found))
-                    .await
-                    .flatten(),
-                found,
-            )
-        };
-        // The disks come first, because the tier of a partition without the name can take all the time.
-        let mut tiers = Vec::new();
-        for (partition, _) in partitions {
-            let (tier_end, found) = search((partition, None)).await;
-            is_complete &= tier_end.is_some();
-            tiers.extend((tier_end > Some(Offset::ZERO)).then_some((partition, tier_end)));
-            merge(&mut all, found, limit);
-        }
-        let mut searches = stream::iter(tiers)
-            .map(&search)
-            .buffer_unordered(CONCURRENT_TIERS);
-        while all.len() < limit
-            && let Some((searched, found)) = searches.next().await
-        {
-            is_complete &= searched.is_some();
-            merge(&mut all, found, limit);
-        }
-        Ok((all.into_iter().map(|(_, it)| it).collect(), is_complete))
+    ) -> LocalBoxFuture<'a, Result<(Vec<HistoryMessage>, bool), BrowseError>> {
+        Box::pin(async move {
+            if as_topic_name(name.as_bytes()).is_none() {
+                let why = "Only a topic name has a history. Enter one that has no wildcards and is not under $SYS.";
+                return Err(BrowseError::Invalid(why.to_owned()));
+            }
+            let allows = |topic| {
+                AclSnapshot::new(&self.ctx)
+                    .deliver((who, BROWSER_CLIENT_ID), name, topic)
+                    .is_allowed()
+            };
+            let mut partitions = topics::mapped_partitions(&self.ctx.broker);
+            partitions.retain(|(key, history)| {
+                history.may_match(name)
+                    && (who.is_exempt || allows(key.topic) && allows(TopicId::NONE))
+            });
+            let runtime = self.ctx.broker.runtime();
+            let (deadline, mut all, mut is_complete) =
+                (runtime.mono() + SEARCH_TIMEOUT, Vec::new(), true);
+            let search = async |(partition, tier_end)| {
+                let (search, mut found) = (
+                    Search {
+                        router,
+                        partition,
+                        name,
+                        limit,
+                    },
+                    Vec::new(),
+                );
+                let left = deadline.saturating_sub(runtime.mono());
+                (
+                    timeout(runtime, left, search.run(tier_end, &mut found))
+                        .await
+                        .flatten(),
+                    found,
+                )
+            };
+            // The disks come first, because the tier of a partition without the name can take all the time.
+            let mut tiers = Vec::new();
+            for (partition, _) in partitions {
+                let (tier_end, found) = search((partition, None)).await;
+                is_complete &= tier_end.is_some();
+                tiers.extend((tier_end > Some(Offset::ZERO)).then_some((partition, tier_end)));
+                merge(&mut all, found, limit);
+            }
+            let mut searches = stream::iter(tiers)
+                .map(&search)
+                .buffer_unordered(CONCURRENT_TIERS);
+            while all.len() < limit
+                && let Some((searched, found)) = searches.next().await
+            {
+                is_complete &= searched.is_some();
+                merge(&mut all, found, limit);
+            }
+            Ok((all.into_iter().map(|(_, it)| it).collect(), is_complete))
+        })
     }
 }
 

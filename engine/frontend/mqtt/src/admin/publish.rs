@@ -8,7 +8,7 @@ use highwater_metadata::quotas::QuotaKey;
 use highwater_protocol_mqtt::{Properties, Property, Publish, QoS, ReasonCode, Version, topic};
 use highwater_protocol_peer::{AppendOnce, PeerRejection, Response};
 use highwater_record::{BatchBuilder, Flags, HeadersBuilder};
-use highwater_runtime::task::Semaphore;
+use highwater_runtime::task::{LocalBoxFuture, Semaphore};
 use highwater_types::{Offset, RoutingEpoch, TopicIdPartition};
 
 use super::RESPONSE_TIMEOUT;
@@ -73,67 +73,71 @@ impl MqttFrontend {
     ///
     /// # Errors
     /// [`BrowseError`].
-    pub async fn publish_single(
-        &self,
-        router: &Router,
-        who: &Identity,
+    pub fn publish_single<'a>(
+        &'a self,
+        router: &'a Router,
+        who: &'a Identity,
         message: SingleMessage,
-    ) -> Result<(TopicIdPartition, Offset), BrowseError> {
-        let (runtime, quotas) = (self.ctx.broker.runtime(), &*self.ctx.quotas);
-        let mut throttle = await_quota((runtime, quotas), QuotaKey::ProducerByteRate, who).await?;
-        let message = message.validate();
-        let message = message.map_err(|why| BrowseError::Invalid(rejected(why)))?;
-        let publish = message.as_publish();
-        let len = publish.packet_len(Version::V5, Properties::EMPTY);
-        if len > self.ctx.settings.packet_bytes_max {
-            let why = format!("a packet of {len} bytes exceeds mqtt.max.packet.bytes");
-            return Err(BrowseError::TooLarge(rejected(&why)));
-        }
-        throttle.record(quotas, len);
-        let (partition, offset) = loop {
-            let (partition, routing_epoch) =
-                Box::pin(self.admit_single(who, publish.topic)).await?;
-            match self
-                .retained
-                .admission
-                .admit(router, who, &publish, RESPONSE_TIMEOUT)
-                .await
+    ) -> LocalBoxFuture<'a, Result<(TopicIdPartition, Offset), BrowseError>> {
+        Box::pin(async move {
+            let (runtime, quotas) = (self.ctx.broker.runtime(), &*self.ctx.quotas);
+            let mut throttle =
+                await_quota((runtime, quotas), QuotaKey::ProducerByteRate, who).await?;
+            let message = message.validate();
+            let message = message.map_err(|why| BrowseError::Invalid(rejected(why)))?;
+            let publish = message.as_publish();
+            let len = publish.packet_len(Version::V5, Properties::EMPTY);
+            if len > self.ctx.settings.packet_bytes_max {
+                let why = format!("a packet of {len} bytes exceeds mqtt.max.packet.bytes");
+                return Err(BrowseError::TooLarge(rejected(&why)));
+            }
+            throttle.record(quotas, len);
+            let (partition, offset) = loop {
+                let (partition, routing_epoch) =
+                    Box::pin(self.admit_single(who, publish.topic)).await?;
+                match self
+                    .retained
+                    .admission
+                    .admit(router, who, &publish, RESPONSE_TIMEOUT)
+                    .await
+                {
+                    Some(true) => {}
+                    Some(false) => return Err(BrowseError::TooLarge(rejected(NO_ROOM))),
+                    None => return Err(BrowseError::not_stored(UNAVAILABLE)),
+                }
+                let encoder = RecordEncoder {
+                    settings: &self.ctx.settings,
+                    client_id: BROWSER_CLIENT_ID,
+                    user: who.user(),
+                    routing_epoch,
+                };
+                let mut batch = BatchBuilder::new(Flags(Flags::ORIGIN_MQTT), 0, None, len);
+                let mut headers = HeadersBuilder::default();
+                encoder.push(&publish, runtime.wall_ms(), &mut headers, &mut batch);
+                let batch = access::encode_batch(partition, &mut batch.finish());
+                let call = AppendOnce { partition, batch };
+                let reply = router.write_once(partition, call).await?;
+                // A rejected record is not stored, and the cause may be a change of the routing.
+                let next_epoch = routing_epoch.next();
+                if reply.is_ok() || !access::await_routing_epoch(&self.ctx.broker, next_epoch).await
+                {
+                    break (partition, outcome(reply)?);
+                }
+            };
+            if let Some(retained) =
+                topics::retained_partition(&self.ctx.broker).filter(|_| publish.retain)
             {
-                Some(true) => {}
-                Some(false) => return Err(BrowseError::TooLarge(rejected(NO_ROOM))),
-                None => return Err(BrowseError::not_stored(UNAVAILABLE)),
+                // The response waits for the copy, so that the user's next look at the tree has it.
+                let call = RetainedQuery {
+                    filter: publish.topic.to_owned(),
+                    after: publish.topic.to_owned(),
+                    starts: vec![(partition, offset.plus(1))],
+                    awaited: vec![partition.topic],
+                };
+                let _ = Box::pin(router.call_leader(retained, call, RESPONSE_TIMEOUT)).await;
             }
-            let encoder = RecordEncoder {
-                settings: &self.ctx.settings,
-                client_id: BROWSER_CLIENT_ID,
-                user: who.user(),
-                routing_epoch,
-            };
-            let mut batch = BatchBuilder::new(Flags(Flags::ORIGIN_MQTT), 0, None, len);
-            let mut headers = HeadersBuilder::default();
-            encoder.push(&publish, runtime.wall_ms(), &mut headers, &mut batch);
-            let batch = access::encode_batch(partition, &mut batch.finish());
-            let call = AppendOnce { partition, batch };
-            let reply = router.write_once(partition, call).await?;
-            // A rejected record is not stored, and the cause may be a change of the routing.
-            let next_epoch = routing_epoch.next();
-            if reply.is_ok() || !access::await_routing_epoch(&self.ctx.broker, next_epoch).await {
-                break (partition, outcome(reply)?);
-            }
-        };
-        if let Some(retained) =
-            topics::retained_partition(&self.ctx.broker).filter(|_| publish.retain)
-        {
-            // The response waits for the copy, so that the user's next look at the tree has it.
-            let call = RetainedQuery {
-                filter: publish.topic.to_owned(),
-                after: publish.topic.to_owned(),
-                starts: vec![(partition, offset.plus(1))],
-                awaited: vec![partition.topic],
-            };
-            let _ = Box::pin(router.call_leader(retained, call, RESPONSE_TIMEOUT)).await;
-        }
-        Ok((partition, offset))
+            Ok((partition, offset))
+        })
     }
 
     /// Checks that `who` may publish to `name`, and returns the partition for that.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use highwater_broker::access::{BrowseError, Router};
 use highwater_protocol_admin::SessionDescription;
 use highwater_protocol_mqtt::Version;
-use highwater_runtime::task::timeout;
+use highwater_runtime::task::{LocalBoxFuture, timeout};
 use highwater_types::{BrokerId, SessionInfo, SessionKey};
 use serde::Serialize;
 
@@ -81,23 +81,25 @@ pub struct SubscriptionView {
 impl MqttFrontend {
     /// Returns at most `limit` sessions after the session key `after` whose client ids contain
     /// `filter`. A page that is not the last may be shorter, or empty.
-    pub async fn sessions(
-        &self,
-        router: &Router,
+    pub fn sessions<'a>(
+        &'a self,
+        router: &'a Router,
         (after, filter): (String, String),
         limit: u32,
-    ) -> SessionList {
-        let query = SessionQuery {
-            after,
-            filter,
-            is_exact: false,
-            key: None,
-            // One more tells whether there is a next page.
-            limit: limit + 1,
-            partitions: Vec::new(),
-        };
-        let merged = self.query_brokers(router, query).await;
-        merged.finish(router, limit as usize).await
+    ) -> LocalBoxFuture<'a, SessionList> {
+        Box::pin(async move {
+            let query = SessionQuery {
+                after,
+                filter,
+                is_exact: false,
+                key: None,
+                // One more tells whether there is a next page.
+                limit: limit + 1,
+                partitions: Vec::new(),
+            };
+            let merged = self.query_brokers(router, query).await;
+            merged.finish(router, limit as usize).await
+        })
     }
 
     /// Returns the session of `client_id`.
@@ -105,41 +107,44 @@ impl MqttFrontend {
     /// # Errors
     /// [`BrowseError::NotFound`], or [`BrowseError::Unavailable`] if that cannot be known now.
     /// [`BrowseError::Invalid`] without a `user`, if several have the client id.
-    pub async fn session(
-        &self,
-        router: &Router,
+    pub fn session<'a>(
+        &'a self,
+        router: &'a Router,
         client_id: String,
-        user: Option<&str>,
-    ) -> Result<SessionView, BrowseError> {
-        let query = SessionQuery {
-            after: String::new(),
-            filter: client_id.clone(),
-            is_exact: true,
-            key: user.map(|it| session_key(client_id.as_str().into(), it)),
-            limit: 2,
-            partitions: Vec::new(),
-        };
-        let mut merged = self.query_brokers(router, query).await;
-        let stored = Box::pin(store::find((&self.store, router), &client_id, user));
-        let stored = timeout(self.ctx.broker.runtime(), RESPONSE_TIMEOUT, stored).await;
-        let is_ambiguous = stored == Some(Err(FindError::Ambiguous));
-        match stored {
-            Some(Ok(stored)) => stored.into_iter().for_each(|it| merged.add_coordinated(it)),
-            _ => merged.is_partial = true,
-        }
-        if is_ambiguous || merged.sessions.len() > 1 {
-            let why = "Several users have this client id. Choose one with the parameter `user`.";
-            return Err(BrowseError::Invalid(why.into()));
-        }
-        let mut list = merged.finish(router, 1).await;
-        list.sessions.pop().ok_or_else(|| {
-            if list.is_complete {
-                BrowseError::NotFound("No session has this client id.".into())
-            } else {
-                BrowseError::Unavailable(
-                    "A broker that may hold the MQTT session is unavailable. Try again.".into(),
-                )
+        user: Option<&'a str>,
+    ) -> LocalBoxFuture<'a, Result<SessionView, BrowseError>> {
+        Box::pin(async move {
+            let query = SessionQuery {
+                after: String::new(),
+                filter: client_id.clone(),
+                is_exact: true,
+                key: user.map(|it| session_key(client_id.as_str().into(), it)),
+                limit: 2,
+                partitions: Vec::new(),
+            };
+            let mut merged = self.query_brokers(router, query).await;
+            let stored = Box::pin(store::find((&self.store, router), &client_id, user));
+            let stored = timeout(self.ctx.broker.runtime(), RESPONSE_TIMEOUT, stored).await;
+            let is_ambiguous = stored == Some(Err(FindError::Ambiguous));
+            match stored {
+                Some(Ok(stored)) => stored.into_iter().for_each(|it| merged.add_coordinated(it)),
+                _ => merged.is_partial = true,
             }
+            if is_ambiguous || merged.sessions.len() > 1 {
+                let why =
+                    "Several users have this client id. Choose one with the parameter `user`.";
+                return Err(BrowseError::Invalid(why.into()));
+            }
+            let mut list = merged.finish(router, 1).await;
+            list.sessions.pop().ok_or_else(|| {
+                if list.is_complete {
+                    BrowseError::NotFound("No session has this client id.".into())
+                } else {
+                    BrowseError::Unavailable(
+                        "A broker that may hold the MQTT session is unavailable. Try again.".into(),
+                    )
+                }
+            })
         })
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use highwater_broker::access::{BROWSER_CLIENT_ID, Router};
 use highwater_metadata::acl::Identity;
 use highwater_metadata::state::RETAINED_TOPIC;
-use highwater_runtime::task::timeout;
+use highwater_runtime::task::{LocalBoxFuture, timeout};
 use highwater_types::{SessionInfo, TopicId};
 
 use super::{LevelBuilder, RESPONSE_TIMEOUT, Scanned, session_brokers};
@@ -20,46 +20,50 @@ impl MqttFrontend {
     /// Returns the first `limit` children of `path` after the level `after`; without `path`, of the
     /// root. Counts the retained messages that `who` may receive, and all subscriptions if
     /// `has_subscriptions`.
-    pub async fn tree(
-        &self,
-        router: &Router,
-        (who, has_subscriptions): (&Identity, bool),
+    pub fn tree<'a>(
+        &'a self,
+        router: &'a Router,
+        (who, has_subscriptions): (&'a Identity, bool),
         (path, after): (Option<String>, Option<String>),
         limit: u32,
-    ) -> TreeLevel {
-        let query = TreeQuery {
-            path,
-            after,
-            limit,
-            user: who.user().to_owned(),
-            host: who.host,
-            is_exempt: who.is_exempt,
-            has_retained: false,
-            partitions: None,
-        };
-        let (mut level, mut calls) = (LevelBuilder::new(&query), Vec::new());
-        let metadata = self.ctx.broker.metadata();
-        let (brokers, is_partial) = session_brokers(&metadata.state(), metadata.broker());
-        let retained = (metadata.state().topic(RETAINED_TOPIC)).map(|it| it.partitions[0].leader);
-        level.is_partial = has_subscriptions && is_partial
-            || retained.is_some_and(|leader| leader.is_none_or(|it| !brokers.contains_key(&it)));
-        for (broker, partitions) in brokers {
+    ) -> LocalBoxFuture<'a, TreeLevel> {
+        Box::pin(async move {
             let query = TreeQuery {
-                has_retained: retained == Some(Some(broker)),
-                partitions: has_subscriptions.then_some(partitions),
-                ..query.clone()
+                path,
+                after,
+                limit,
+                user: who.user().to_owned(),
+                host: who.host,
+                is_exempt: who.is_exempt,
+                has_retained: false,
+                partitions: None,
             };
-            if query.has_retained || has_subscriptions {
-                calls.push((broker, query));
+            let (mut level, mut calls) = (LevelBuilder::new(&query), Vec::new());
+            let metadata = self.ctx.broker.metadata();
+            let (brokers, is_partial) = session_brokers(&metadata.state(), metadata.broker());
+            let retained =
+                (metadata.state().topic(RETAINED_TOPIC)).map(|it| it.partitions[0].leader);
+            level.is_partial = has_subscriptions && is_partial
+                || retained
+                    .is_some_and(|leader| leader.is_none_or(|it| !brokers.contains_key(&it)));
+            for (broker, partitions) in brokers {
+                let query = TreeQuery {
+                    has_retained: retained == Some(Some(broker)),
+                    partitions: has_subscriptions.then_some(partitions),
+                    ..query.clone()
+                };
+                if query.has_retained || has_subscriptions {
+                    calls.push((broker, query));
+                }
             }
-        }
-        for reply in router.call_each(calls, RESPONSE_TIMEOUT, false).await {
-            match reply {
-                Some(Ok(part)) => level.merge(part),
-                _ => level.is_partial = true,
+            for reply in router.call_each(calls, RESPONSE_TIMEOUT, false).await {
+                match reply {
+                    Some(Ok(part)) => level.merge(part),
+                    _ => level.is_partial = true,
+                }
             }
-        }
-        level.finish()
+            level.finish()
+        })
     }
 
     /// This broker's part of a level.

@@ -121,7 +121,7 @@ impl BridgeRunner {
             (host, 0).into(),
         );
         let connect = handshake::resuming(&self.client_id, Version::V5);
-        plant!(BridgeDropsBacklog => let connect = highwater_protocol_mqtt::Connect { clean_start: true, ..connect });
+        plant!("bridge-drops-backlog" => let connect = highwater_protocol_mqtt::Connect { clean_start: true, ..connect });
         let options = ClientOptions {
             expiry_s: SESSION_EXPIRY_S,
             ..ClientOptions::of(&connect)

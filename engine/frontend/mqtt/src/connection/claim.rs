@@ -107,7 +107,7 @@ async fn take_over(
             .ok_or(ReasonCode::SERVER_UNAVAILABLE)?;
     }
     let is_local = is_assigned;
-    plant!(TakeoverLocalOnly => let is_local = true);
+    plant!("takeover-local-only" => let is_local = true);
     let is_claimed =
         is_local || takeover::claim(&hub.router, &frontend.missed_claims, &registration).await;
     if frontend.ctx.is_unavailable() {
@@ -137,7 +137,7 @@ async fn acquire(
                 Property::WillDelayInterval(seconds) => Some(seconds),
                 _ => None,
             });
-        plant!(WillDelayIgnored => let delay = None);
+        plant!("will-delay-ignored" => let delay = None);
         SessionWill {
             delay_s: delay.unwrap_or(0),
             message: encode_will(&will, identity),

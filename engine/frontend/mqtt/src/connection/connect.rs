@@ -287,14 +287,14 @@ async fn admit(
 ) -> Result<Box<Driver>, ReasonCode> {
     let (frontend, runtime, mut options) =
         (&hub.frontend, hub.runtime(), ClientOptions::of(connect));
-    plant!(SessionNeverExpires => if options.expiry_s > 0 { options.expiry_s = u32::MAX });
+    plant!("session-never-expires" => if options.expiry_s > 0 { options.expiry_s = u32::MAX });
     options.mechanism = exchange.as_ref().map(|(mechanism, _)| *mechanism);
     check(hub, connect, peer)?;
     if !hub.delivery.acls.may_connect(&identity, connect.client_id) {
         return Err(ReasonCode::NOT_AUTHORIZED);
     }
     let is_drained = hub.ctx.moves_clients();
-    plant!(DrainAcceptsClients => let is_drained = false);
+    plant!("drain-accepts-clients" => let is_drained = false);
     if is_drained {
         // Unlike USE_ANOTHER_SERVER, clients of all versions know this as a reason to retry.
         return Err(ReasonCode::SERVER_UNAVAILABLE);

@@ -280,7 +280,7 @@ impl Inbound {
             .receipts
             .back()
             .is_none_or(|last| !last.is_same_batch(&receipt));
-        plant!(PubackBeforeCommit => let is_new = is_new && publish.qos.level() == 2);
+        plant!("puback-before-commit" => let is_new = is_new && publish.qos.level() == 2);
         if is_new {
             // The oldest append wakes the task.
             if self.receipts.is_empty() && Pin::new(&mut receipt).poll(context).is_ready() {

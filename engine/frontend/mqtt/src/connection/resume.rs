@@ -178,7 +178,7 @@ impl Connection {
                 session.filter_changed(&filter);
             }
         }
-        plant!(ResendOutOfOrder => let progress = Progress { in_flight: progress.in_flight.into_iter().rev().collect(), ..progress });
+        plant!("resend-out-of-order" => let progress = Progress { in_flight: progress.in_flight.into_iter().rev().collect(), ..progress });
         session.restore_in_flight(&progress.in_flight, progress.last_packet_id);
         for (message, is_received) in progress.in_flight {
             if !is_received {
@@ -248,7 +248,7 @@ impl Connection {
             let [starts, qos0_starts] = &*previous.get_or_insert_with(|| {
                 subscriber.read_from(&starts, &hub.tailer);
                 let qos0_starts = starts.raised(&tails);
-                plant!(OfflineQos0Delivered => let qos0_starts = starts.clone());
+                plant!("offline-qos0-delivered" => let qos0_starts = starts.clone());
                 [Rc::new(starts), Rc::new(qos0_starts)]
             });
             let subscription = Subscription {

@@ -224,11 +224,11 @@ impl Connection {
     async fn release_session(&self, handle: &SessionHandle, end: End) {
         let hub = &self.hub;
         let has_will = end != End::Disconnected;
-        plant!(WillAfterDisconnect => let has_will = true);
+        plant!("will-after-disconnect" => let has_will = true);
         let is_moved = end == End::Closed(ReasonCode::USE_ANOTHER_SERVER)
             || end == End::Closed(ReasonCode::SERVER_SHUTTING_DOWN)
                 && hub.ctx.availability.is_leaving();
-        plant!(DrainPublishesWills => let is_moved = false);
+        plant!("drain-publishes-wills" => let is_moved = false);
         let will = if is_moved && !handle.is_id_assigned {
             ConnectionEnd::Moved {
                 grace_s: hub.ctx.broker.settings().mqtt_will_grace_s,
@@ -242,7 +242,7 @@ impl Connection {
         let (id, snapshot) = self.snapshot(0).unzip();
         let snapshot = snapshot.flatten();
         let is_complete = snapshot.is_some();
-        plant!(LastSnapshotSkipped => let snapshot = None);
+        plant!("last-snapshot-skipped" => let snapshot = None);
         let mut request = handle.request(snapshot.unwrap_or_default(), Some(will));
         if let End::Closed(reason) = end {
             request.close_reason = Some(reason.0);

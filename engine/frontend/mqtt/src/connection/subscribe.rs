@@ -275,7 +275,7 @@ impl Connection {
         }
         if self.options().is_bridge {
             (options.no_local, options.retain_as_published) = (true, true);
-            plant!(BridgeLoops => options.no_local = false);
+            plant!("bridge-loops" => options.no_local = false);
         }
         let new = |starts| Subscription {
             stored_offset_count: offset_count,

@@ -102,7 +102,7 @@ impl AclCache {
 
     /// Whether `who` may connect with `client_id`, as it is in the CONNECT. Logs a denial.
     pub(crate) fn may_connect(&self, who: &Identity, client_id: &str) -> bool {
-        plant!(MqttClientIdUnchecked => return true);
+        plant!("mqtt-client-id-unchecked" => return true);
         who.is_exempt || {
             let (acls, resource) = (self.current(), (ResourceType::MqttClientId, client_id));
             let decision = acls.authorizer.connect(who, client_id);
@@ -140,7 +140,7 @@ impl AclCache {
         name: &str,
         source: TopicId,
     ) -> bool {
-        plant!(MqttDeliveryUnchecked => return true);
+        plant!("mqtt-delivery-unchecked" => return true);
         if client.0.is_exempt {
             return true;
         }
@@ -173,6 +173,6 @@ pub(crate) fn may_publish(
 pub(crate) fn session_key(client_id: Arc<str>, user: &str) -> SessionKey {
     // A bridge keeps its session when its local.user changes. No client can have its client id.
     let has_user = !client_id.starts_with(BRIDGE_ID_PREFIX);
-    plant!(MqttSessionOwnerIgnored => let has_user = false);
+    plant!("mqtt-session-owner-ignored" => let has_user = false);
     SessionKey::new(client_id, if has_user { user } else { Identity::ANONYMOUS })
 }

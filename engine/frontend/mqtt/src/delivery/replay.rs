@@ -129,7 +129,7 @@ pub(crate) fn rewind(hub: &DeliveryHub, subscriber: &Rc<Subscriber>, starts: &St
         )
     };
     for (filter, old) in &others {
-        plant!(ReplayRewindsOthers => continue);
+        plant!("replay-rewinds-others" => continue);
         let new = Subscription {
             starts: raise(&old.starts),
             qos0_starts: raise(&old.qos0_starts),
@@ -145,7 +145,7 @@ pub(crate) fn rewind(hub: &DeliveryHub, subscriber: &Rc<Subscriber>, starts: &St
         session.filter_changed(filter);
     }
     if let Some(stored) = &mut session.stored {
-        plant!(ReplayPositionNotSaved => let starts = &positions);
+        plant!("replay-position-not-saved" => let starts = &positions);
         stored.positions = stored.positions.lowered(starts);
     }
     let mut queue = subscriber.queue.borrow_mut();

@@ -210,7 +210,7 @@ fn exclude(
     (partition, from): (TopicIdPartition, Offset),
 ) -> Scope {
     hub.runtime().mark("mqtt.owner-excluded");
-    plant!(ExcludedOwnerSkipsRecords => let from = from.plus(1));
+    plant!("excluded-owner-skips-records" => let from = from.plus(1));
     for subscriber in hub.subscribers.borrow().values() {
         if subscriber.owner == owner && subscriber.subscriptions().reads_log() {
             let cursors = &mut subscriber.queue.borrow_mut().cursors;

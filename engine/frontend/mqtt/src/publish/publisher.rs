@@ -279,7 +279,7 @@ impl RecordEncoder<'_> {
         batch: &mut BatchBuilder,
     ) {
         let is_client_id_hidden = !self.settings.client_id_header;
-        plant!(ClientIdHeaderMissing => let is_client_id_hidden = true);
+        plant!("client-id-header-missing" => let is_client_id_hidden = true);
         // The length of a name from a token or a certificate is up to its issuer.
         let has_user = self.user != Identity::ANONYMOUS && self.user.len() <= u16::MAX.into();
         let fields = MqttFields {
@@ -289,7 +289,7 @@ impl RecordEncoder<'_> {
             routing_epoch: self.routing_epoch,
             ..mapping::to_record(publish, timestamp, headers)
         };
-        plant!(UserPropertiesDropped => headers.start(&[]));
+        plant!("user-properties-dropped" => headers.start(&[]));
         let record = NewRecord {
             timestamp,
             key: Some(publish.topic.as_bytes()),

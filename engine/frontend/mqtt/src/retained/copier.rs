@@ -283,7 +283,7 @@ impl RetainedCopier {
 
     /// The offset below which `source` can be copied without overtaking an older message.
     fn limit(&self, source: TopicIdPartition) -> Offset {
-        plant!(BoundaryIgnoredByCopier => return Offset::MAX);
+        plant!("boundary-ignored-by-copier" => return Offset::MAX);
         let (metadata, state) = (self.broker.metadata().state(), self.state.lock());
         metadata.delivery_limit(source, |other| {
             Some(state.copied.get(&other).copied().unwrap_or(Offset::ZERO))
@@ -394,7 +394,7 @@ impl RetainedCopier {
                 let expiry =
                     expiry_ms.map(|it| Expiry::new((frame.timestamp, it), mono_ms, wall_ms));
                 let holding = Message::from_record(&frame).as_ref().map(Holding::of);
-                plant!(RetainedUsageNotLoaded => let holding = holding.filter(|_| state.is_loaded));
+                plant!("retained-usage-not-loaded" => let holding = holding.filter(|_| state.is_loaded));
                 state.index.apply(frame.offset, record, expiry, holding);
             }
         }

@@ -20,7 +20,7 @@ pub(super) struct Expiry {
 impl Expiry {
     /// The deadlines of a message with this `timestamp` and `expiry_ms` that is indexed now.
     pub(super) fn new((timestamp, expiry_ms): (i64, i64), mono_ms: u64, wall_ms: i64) -> Self {
-        plant!(RetainedExpiresEarly => let expiry_ms = timestamp);
+        plant!("retained-expires-early" => let expiry_ms = timestamp);
         let wait_ms = until(expiry_ms, timestamp).min(until(expiry_ms, wall_ms) + GRACE_MS);
         Self {
             wall_ms: expiry_ms,

@@ -142,7 +142,7 @@ impl Liveness {
     #[inline]
     fn expires_at(&self) -> Option<Duration> {
         let limit = 3 * self.half;
-        plant!(KeepAliveEarly => let limit = 2 * self.half);
+        plant!("keep-alive-early" => let limit = 2 * self.half);
         (!limit.is_zero()).then(|| self.last_input + limit)
     }
 }

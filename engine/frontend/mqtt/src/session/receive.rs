@@ -133,7 +133,7 @@ impl Session {
             aliased.clone_into(name);
             publish.topic = name;
         }
-        plant!(Qos2ReplayStored => self.unreleased.remove(&publish.packet_id));
+        plant!("qos2-replay-stored" => self.unreleased.remove(&publish.packet_id));
         if publish.qos == QoS::ExactlyOnce && self.unreleased.contains_key(&publish.packet_id) {
             self.effects.push(Effect::Mark("mqtt.qos2-duplicate"));
             self.respond_to(&publish, ReasonCode::SUCCESS);
@@ -199,7 +199,7 @@ impl Session {
             }
         }
         // The two routes do not keep the order between them.
-        plant!(Qos2Overtaken => self.last_route = route);
+        plant!("qos2-overtaken" => self.last_route = route);
         if route != self.last_route && !self.responses.is_all_committed() {
             return Ok(Route::Wait);
         }
@@ -211,7 +211,7 @@ impl Session {
     /// [`Session::committed`]; otherwise the message is part of an earlier append.
     #[inline]
     pub(crate) fn appended(&mut self, publish: &Publish<'_>, is_new_append: bool) {
-        plant!(BridgeAcksBeforeCommit => if self.remote.is_some() {
+        plant!("bridge-acks-before-commit" => if self.remote.is_some() {
             self.respond_to(publish, ReasonCode::SUCCESS);
             self.responses.start_append(is_new_append);
             return;
@@ -329,7 +329,7 @@ impl Session {
                 let why = "DISCONNECT sets a session expiry, but CONNECT had none";
                 return Err(Rejection::new(ReasonCode::PROTOCOL_ERROR, why));
             }
-            plant!(DisconnectExpiryIgnored => continue);
+            plant!("disconnect-expiry-ignored" => continue);
             self.options.expiry_s = expiry_s;
         }
         Ok(match disconnect.reason {

@@ -40,7 +40,7 @@ impl Session {
     /// Encodes the PUBRELs that an earlier connection owes (MQTT 5, 4.4).
     #[inline]
     pub(crate) fn transmit_releases(&mut self, out: &mut BytesMut) {
-        plant!(PubrelNotResent => return);
+        plant!("pubrel-not-resent" => return);
         self.in_flight.take_releases(|id| {
             self.effects.push(Effect::Mark("mqtt.pubrel-resent"));
             Packet::PubRel(Ack::new(id, ReasonCode::SUCCESS)).encode(self.options.version, out);
@@ -51,7 +51,7 @@ impl Session {
     #[inline]
     pub(crate) fn can_send(&self, qos: QoS, is_resend: bool) -> bool {
         if is_resend {
-            plant!(ResendsIgnoreQuota => return true);
+            plant!("resends-ignore-quota" => return true);
             return self.in_flight.has_room_to_resend();
         }
         qos == QoS::AtMostOnce || self.in_flight.has_room()
@@ -109,7 +109,7 @@ impl Session {
         if let Some((expiry_ms, now_ms)) = message.expiry_ms {
             // A delivery that has started is completed (MQTT 5, 3.3.2.3.3).
             let is_sent_anyway = publish.dup;
-            plant!(ExpiredMessageSent => let is_sent_anyway = true);
+            plant!("expired-message-sent" => let is_sent_anyway = true);
             let Some(seconds) =
                 remaining_seconds(expiry_ms, now_ms).or(is_sent_anyway.then_some(0))
             else {
@@ -129,7 +129,7 @@ impl Session {
         if publish.dup {
             self.in_flight.resend(packet_id).then_some(())?;
             self.effects.push(Effect::Mark("mqtt.resent"));
-            plant!(ResendWithoutDup => publish.dup = false);
+            plant!("resend-without-dup" => publish.dup = false);
         } else {
             publish.packet_id = self.start_delivery(&message.reference);
         }
@@ -160,7 +160,7 @@ impl Session {
         }
         // Otherwise the client could get the message again with another packet id after a crash.
         let needs_save = message.qos == QoS::ExactlyOnce;
-        plant!(Qos2SentBeforeSave => let needs_save = false);
+        plant!("qos2-sent-before-save" => let needs_save = false);
         if needs_save {
             self.save_before_write();
         }

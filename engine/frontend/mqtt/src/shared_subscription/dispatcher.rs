@@ -67,7 +67,7 @@ struct State {
 impl State {
     /// The version up to which members get their assignments.
     fn visible_version(&self) -> u64 {
-        plant!(ShareAssignedBeforeSave => return u64::MAX);
+        plant!("share-assigned-before-save" => return u64::MAX);
         self.saved_version
     }
 }
@@ -208,7 +208,7 @@ impl Dispatcher {
         let result = match &call.action {
             SharedSubscriptionAction::Poll(watcher) => return self.poll(report, *watcher),
             SharedSubscriptionAction::Join { member, starts } => {
-                plant!(EndedGroupContinues => let is_member = true);
+                plant!("ended-group-continues" => let is_member = true);
                 if !is_member {
                     Box::pin(self.remove_ended_members()).await?;
                 }

@@ -268,7 +268,7 @@ impl SharedSubscription {
     fn assign_again(&mut self, assignments: impl Iterator<Item = Assigned>) {
         for Assigned { offer, .. } in assignments {
             let sequence = offer.sequence;
-            plant!(ShareNameReordered => let sequence = sequence + (1 << 40));
+            plant!("share-name-reordered" => let sequence = sequence + (1 << 40));
             self.waiting.insert(sequence, offer);
         }
     }

@@ -198,8 +198,8 @@ impl Membership {
     /// Tells the dispatcher that the connection has ended, and for how long its session stays. The
     /// state of a stored session must be durable, because what it has not sent goes to others.
     pub(crate) async fn disconnect(&self, hub: &DeliveryHub, expiry_s: u32) {
-        plant!(ShareDropsUnacknowledged => self.unacknowledged.take());
-        plant!(ShareReturnsSent => if let Some(oldest) = self.unacknowledged.borrow().first() {
+        plant!("share-drops-unacknowledged" => self.unacknowledged.take());
+        plant!("share-returns-sent" => if let Some(oldest) = self.unacknowledged.borrow().first() {
             self.sent_below.set(*oldest);
         });
         let action = match expiry_s {

@@ -173,7 +173,7 @@ impl Readers {
     /// The offset in `partition` from which `group` must first read other partitions, because topic
     /// names have moved from there.
     pub(super) fn limit(&self, group: &SharedSubscription, partition: TopicIdPartition) -> Offset {
-        plant!(ShareIgnoresRouting => return Offset::MAX);
+        plant!("share-ignores-routing" => return Offset::MAX);
         if !group.config.is_by_name {
             return Offset::MAX;
         }

@@ -304,7 +304,7 @@ impl SessionStore {
         suspects: &mut BTreeMap<(BrokerId, u64), Duration>,
     ) {
         let runtime = self.broker.runtime();
-        plant!(LostBrokerIgnored => return);
+        plant!("lost-broker-ignored" => return);
         let before = std::mem::take(suspects);
         // Without a lease this returns nothing, because the metadata may be stale.
         for shard in self.coordinators.shards().unwrap_or_default() {

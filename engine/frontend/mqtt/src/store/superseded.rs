@@ -77,6 +77,6 @@ async fn look_up(router: &Router, will: &Candidate<'_>) -> Option<SessionKey> {
     let message = FrameView::decode(&page.frames, Position(0)).ok()??;
     // The time of the failure is an estimate, so the client's own last messages can be later.
     let is_own = message.mqtt()?.client_id == Some(will.key.client_id().as_bytes());
-    plant!(WillSupersededByOwnMessage => let is_own = false);
+    plant!("will-superseded-by-own-message" => let is_own = false);
     (!is_own && message.timestamp >= will.since_ms).then(|| will.key.clone())
 }

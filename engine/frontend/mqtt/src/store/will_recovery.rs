@@ -38,7 +38,7 @@ impl WillRecovery {
 
     /// Waits until clients may publish. After `false`, reject the client.
     pub(crate) async fn wait(&self, runtime: &Runtime) -> bool {
-        plant!(WillsNotAwaited => return true);
+        plant!("wills-not-awaited" => return true);
         let deadline = runtime.mono() + WAIT_MAX;
         while !self.is_done() && runtime.mono() < deadline {
             runtime.sleep(POLL_INTERVAL).await;

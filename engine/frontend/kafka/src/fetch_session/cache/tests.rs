@@ -99,7 +99,8 @@ fn forgetting_the_last_partition_closes_the_session() {
 #[test]
 fn sessions_share_a_bound_on_their_partitions() {
     let mut cache = SessionCache::new(10, STALE_AFTER);
-    let half = PARTITIONS_MAX as i32 / 2;
+    cache.partitions_max = 1000;
+    let half = 500;
     let one = begin(&mut cache, (0, 0), &requested(0..half), 0)
         .unwrap()
         .id();

@@ -49,7 +49,7 @@ pub(crate) async fn handle(
     let version = context.version();
     let asked = requested_partitions(&request, version);
     let forgotten = forgotten_partitions(&request, version);
-    plant!(SessionForgetsByName => let forgotten = forgotten_partitions(&request, version.min(12)));
+    plant!("session-forgets-by-name" => let forgotten = forgotten_partitions(&request, version.min(12)));
     let (quotas, throttles) = (&*frontend.quotas, context.throttles);
     let allowance = throttles.fetch_allowance(quotas, context.quota_client());
     let at = match request.session_epoch {
@@ -89,7 +89,7 @@ pub(crate) async fn handle(
         Ok(plan) => plan,
         Err(error) => return reject(broker, context, error),
     };
-    plant!(SessionForgetsEpoch => let plan = {
+    plant!("session-forgets-epoch" => let plan = {
         let mut plan = plan;
         if matches!(begin, FetchContext::Incremental { .. }) {
             plan.iter_mut().for_each(|(_, it)| it.current_epoch = -1);

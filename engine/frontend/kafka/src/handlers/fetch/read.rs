@@ -64,7 +64,7 @@ impl Fetch<'_> {
             let left = deadline.saturating_sub(runtime.mono());
             // Simulates a response that is sent before `min_bytes` or the deadline is reached.
             let is_early = runtime.buggify("fetch.early-response");
-            plant!(MinBytesIgnored => let is_early = is_early || bytes > 0);
+            plant!("min-bytes-ignored" => let is_early = is_early || bytes > 0);
             let to_compress = found.iter().map(|found| found.records.len_to_compress());
             let is_loading = bytes == 0 && found.iter().any(|it| it.loading.is_some());
             let is_due = bytes >= self.bytes_min && !is_loading
@@ -126,7 +126,7 @@ impl Fetch<'_> {
             let from = Offset::from_wire(planned.params.fetch_offset).unwrap_or(Offset::ZERO);
             partition.with_log(|log| log.segment_end(from)) < self.isolation.limit(offsets)
         };
-        plant!(WaitsAtSegmentEnd => return false);
+        plant!("waits-at-segment-end" => return false);
         self.plan.iter().zip(found).any(is_older)
     }
 
@@ -446,7 +446,7 @@ fn diverging(
         });
     };
     let parts = end.epoch < last || end.end_offset < from;
-    plant!(DivergesAtEpochEnd => let parts = parts || end.end_offset == from);
+    plant!("diverges-at-epoch-end" => let parts = parts || end.end_offset == from);
     Ok(parts.then_some((end.epoch, end.end_offset)))
 }
 

@@ -95,7 +95,7 @@ fn fetch_group(
     let group = request.group_id.clone();
     // Use the metadata rather than the catalog: this broker may not serve a new topic yet.
     let state = broker.metadata().state();
-    plant!(UnstableOffsetServed => let require_stable = false);
+    plant!("unstable-offset-served" => let require_stable = false);
     let view = View {
         state: &state,
         access,

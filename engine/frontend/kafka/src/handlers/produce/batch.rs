@@ -154,7 +154,7 @@ impl Shared<'_> {
                 .log_unsupported(self.broker.runtime(), Feature::MessageFormat, error);
         }
         let mut decoded = decoded?;
-        plant!(EmptyValueAsNull => {
+        plant!("empty-value-as-null" => {
             use highwater_record::{BatchBuilder, Flags, NewRecord};
             if decoded.batch.frames().any(|it| it.value == Some(b"")) {
                 let (facts, len) = (decoded.batch.facts(), decoded.batch.len());

@@ -16,7 +16,7 @@ impl Shared<'_> {
         topic: TopicId,
         batch: &StagedBatch,
     ) -> Result<(), BatchRejection> {
-        plant!(PublisherHeaderUnchecked => if batch.facts().attributes & highwater_record::BatchFacts::CODEC != 0 { return Ok(()) });
+        plant!("publisher-header-unchecked" => if batch.facts().attributes & highwater_record::BatchFacts::CODEC != 0 { return Ok(()) });
         let found = (0..).zip(batch.frames()).find_map(|(index, frame)| {
             Some((index, MqttFields::find_publisher_header(frame.headers)?))
         });

@@ -256,7 +256,7 @@ impl DelayedShareFetch<'_> {
             }
             Some(error) => return Err(error),
         }
-        plant!(ShareGroupDeliversAborted => found.aborted.clear());
+        plant!("share-group-delivers-aborted" => found.aborted.clear());
         let batches = Batches::new(
             std::mem::take(&mut found.records.encoded),
             from,

@@ -35,7 +35,7 @@ pub(crate) async fn end(
         bumps_epoch,
         new_id: None,
     };
-    plant!(EndKeepsEpoch => let end = Request::End {
+    plant!("end-keeps-epoch" => let end = Request::End {
         producer: producer(request.producer_id, request.producer_epoch),
         commit: request.committed,
         bumps_epoch: false,

@@ -23,7 +23,7 @@ use bytes::{Bytes, BytesMut};
 use highwater_broker::{Accepted, ClientConnection};
 use highwater_metadata::settings;
 use highwater_protocol_mqtt::ReasonCode;
-use highwater_runtime::task::{select_biased, timeout};
+use highwater_runtime::task::{LocalBoxFuture, select_biased, timeout};
 use highwater_runtime::{Listener, Reader, Writer};
 
 use crate::connection;
@@ -39,13 +39,18 @@ const READ_BYTES: usize = 1 << 10;
 
 impl Hub {
     /// Serves the WebSocket connections of `listener` until the broker stops.
-    pub async fn serve_websocket(self: Rc<Self>, listener: (Arc<settings::Listener>, Listener)) {
-        let (broker, runtime) = (Arc::clone(&self.ctx.broker), self.runtime().clone());
-        self.ctx.add_listener();
-        let serve = move |reader, writer, client, entry| {
-            serve(Rc::clone(&self), reader, writer, client, entry)
-        };
-        broker.accept(runtime, listener, serve).await;
+    pub fn serve_websocket(
+        self: Rc<Self>,
+        listener: (Arc<settings::Listener>, Listener),
+    ) -> LocalBoxFuture<'static, ()> {
+        Box::pin(async move {
+            let (broker, runtime) = (Arc::clone(&self.ctx.broker), self.runtime().clone());
+            self.ctx.add_listener();
+            let serve = move |reader, writer, client, entry| {
+                serve(Rc::clone(&self), reader, writer, client, entry)
+            };
+            broker.accept(runtime, listener, serve).await;
+        })
     }
 }
 

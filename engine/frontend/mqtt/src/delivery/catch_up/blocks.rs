@@ -136,7 +136,7 @@ impl BlockCache {
 /// Whether the log ends at `offset`, whose record was once committed. A read at that offset is just
 /// as empty on a replica that lags, but only the leader rejects a read after it.
 async fn is_lost(router: &Router, partition: TopicIdPartition, offset: Offset) -> bool {
-    plant!(AwaitsLostRecord => return false);
+    plant!("awaits-lost-record" => return false);
     let after = router.read(partition, offset.plus(1), 1, Duration::ZERO);
     matches!(after.await, Err(ReadFailure::OutOfRange { end, .. }) if end <= offset)
 }

@@ -56,7 +56,7 @@ pub(crate) async fn read_once(
         return Err(NeedsTier);
     }
     let next = from;
-    plant!(CatchUpSkipsRecord => let next = from.plus(1));
+    plant!("catch-up-skips-record" => let next = from.plus(1));
     let read = filtered::read(&hub.router, partition, next..tail, &filters).await;
     // A replay that was added during the read may need records that the result omits.
     if !subscriber
@@ -173,7 +173,7 @@ fn limit(
     partition: TopicIdPartition,
     cursors: &BTreeMap<TopicIdPartition, Offset>,
 ) -> Offset {
-    plant!(BoundaryIgnoredByCatchUp => return Offset::MAX);
+    plant!("boundary-ignored-by-catch-up" => return Offset::MAX);
     hub.tailer
         .limit(&hub.ctx.broker.metadata().state(), partition, cursors)
 }

@@ -85,7 +85,7 @@ impl RetainedCopier {
     }
 
     async fn await_copied(&self, ends: impl Iterator<Item = &(TopicIdPartition, Offset)> + Clone) {
-        plant!(RetainedReadEarly => return);
+        plant!("retained-read-early" => return);
         loop {
             let advanced = {
                 let mut state = self.state.lock();

@@ -95,7 +95,7 @@ impl Dispatcher {
         });
         // If the loop below takes long, the next tick restarts the members' timeouts.
         group.tick(runtime.mono());
-        plant!(ShareRepeatsQos0 => group.has_unsaved_qos0 = false);
+        plant!("share-repeats-qos0" => group.has_unsaved_qos0 = false);
         while group.has_unsaved_qos0 {
             let partitions = self.matchable_partitions();
             let ends = rules::fetch_end_offsets(router, &partitions, CALL_TIMEOUT).await;

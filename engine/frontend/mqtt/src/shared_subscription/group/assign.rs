@@ -124,7 +124,7 @@ impl SharedSubscription {
 
     /// Whether a member other than `owner` has an assignment with this name.
     fn is_held_by_other(&self, name_hash: u32, owner: u64) -> bool {
-        plant!(ShareNameMovesEarly => return false);
+        plant!("share-name-moves-early" => return false);
         let other = self
             .last_assignees
             .get(&name_hash)

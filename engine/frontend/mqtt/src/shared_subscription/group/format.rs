@@ -43,7 +43,7 @@ impl SharedSubscription {
             out.put_u16(*window);
             out.put_i64(expiry_s.map_or(-1, i64::from));
             let reserved = RESERVED_SERIALS;
-            plant!(ShareReusesSerials => let reserved = 0);
+            plant!("share-reuses-serials" => let reserved = 0);
             out.put_u64(member.next_serial.saturating_add(reserved));
             out.put_u32(member.epoch);
             out.put_u8(member.is_connected.into());

@@ -10,7 +10,7 @@ use highwater_sim::scenario::Scenario;
 use highwater_sim::timeline::record;
 use highwater_timeline::{Actor, Event, EventKind, Partition, Style, Timeline};
 
-const SPLIT_BRAIN: &str = include_str!("../../scenarios/replication/split-brain.toml");
+const SPLIT_BRAIN: &str = include_str!("../../../scenarios/replication/split-brain.toml");
 
 const ALL_CLIENTS: &str = r#"
     title = "a group, a transaction and a shared subscription"
@@ -42,7 +42,7 @@ fn events(timeline: &Timeline, kind: EventKind) -> impl Iterator<Item = &Event> 
 
 #[test]
 fn recording_does_not_change_the_trace() {
-    let crashes = include_str!("../../scenarios/elections/leader-and-controller-fail.toml");
+    let crashes = include_str!("../../../scenarios/elections/leader-and-controller-fail.toml");
     for plan in [
         Plan::draw(3),
         plan(SPLIT_BRAIN),
