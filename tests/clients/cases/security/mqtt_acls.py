@@ -1,4 +1,7 @@
-"""MQTT ACLs on publish, subscribe and delivery, the ownership of sessions, and the rules across protocols."""
+"""MQTT ACLs on publish, subscribe and delivery, and the rules across protocols.
+
+engine/server/tests/mqtt_security tests revocation and the ownership of sessions.
+"""
 
 import confluent_kafka as ck
 
@@ -98,28 +101,6 @@ def placeholders_stand_for_one_level(world):
 
 
 @case("mqtt acls")
-def a_revocation_stops_live_queued_and_resent_messages(world):
-    allow_markers(world)
-    world.acls.allow("alice", "ALL", "mqtt:a", "mqtt:b")
-    admin, live = connect(world, ADMIN), connect(world, "alice")
-    stored = connect(world, "alice", "stored", **STORED)
-    for client in (live, stored):
-        equal(client.subscribe("a", "b"), [1, 1], "SUBACK")
-    stored.acknowledges = False
-    in_flight, queued = ([Message("a", payload), Message("b", payload)] for payload in (b"in flight", b"queued"))
-    admin.publish(*in_flight)
-    equal(stored.take(2), in_flight, "the messages in flight")
-    stored.disconnect()
-    admin.publish(*queued)
-    live.expect(in_flight + queued)
-    world.acls.revoke("alice", "ALL", "mqtt:a")
-    admin.publish(Message("a", b"later"), Message("b", b"later"))
-    live.expect([Message("b", b"later")])
-    equal(publish_code(live, "a"), NOT_AUTHORIZED, "PUBACK on the open connection")
-    connect(world, "alice", "stored", **STORED).expect([in_flight[1], queued[1], Message("b", b"later")])
-
-
-@case("mqtt acls")
 def a_will_needs_the_right_at_connect_and_when_it_is_published(world):
     allow_markers(world)
     world.acls.allow("alice", "WRITE", "mqtt:wills/kept", "mqtt:wills/revoked")
@@ -133,21 +114,6 @@ def a_will_needs_the_right_at_connect_and_when_it_is_published(world):
     connect(world, "alice", revoked.client_id)
     kept.drop()
     reader.expect([Message("wills/kept")])
-
-
-@case("mqtt acls")
-def a_client_id_belongs_to_its_user(world):
-    allow_markers(world)
-    world.acls.allow("*", "ALL", "mqtt:a")
-    live = subscriber(world, "alice", "a", "live")
-    subscriber(world, "alice", "a", "offline", **STORED).disconnect()
-    for client_id in ("live", "offline"):
-        for options in ({}, STORED):
-            for _ in range(world.count):
-                connect(world, "bob", client_id, **options).disconnect()
-    connect(world, "bob").publish(Message("a"))
-    live.expect([Message("a")])
-    connect(world, "alice", "offline", **STORED).expect([Message("a")])
 
 
 def kafka_write(world, user, topic, key):
