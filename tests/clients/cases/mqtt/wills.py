@@ -119,6 +119,8 @@ def lose_node_1(world, fault):
 
 def expect_no_repeat_from_node_1(world):
     world.cluster.await_whole()
+    # A node that was isolated responds with Server unavailable until it notices that the controller is back.
+    eventually(lambda: world.socket(node=1).connect("probe") != 0x88, "node 1 to accept connections", 10)
     world.connect("clean", node=1)
     world.resume("stored", node=1)
     equal(published(world), ["clean", "stored", "survivor"], "wills")
