@@ -85,7 +85,7 @@ def packing(bench):
                 for segment in side.directory.glob(f"data/{row}-*/*.msg"):
                     with contextlib.suppress(FileNotFoundError):
                         packed_count += first_bytes(segment) == PACKED_MAGIC
-                # At full speed there may be no idle CPU time for packing. The page shows the count.
+                # At full speed the packer may fall behind. The page shows the count.
                 if (case == "on") != (packed_count > 0) and (pace or case == "off"):
                     raise Failed(f"{packed_count} segments were packed with packing {case}")
                 bench.record(row, case, {**figures, "packed_count": packed_count})

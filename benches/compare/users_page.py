@@ -89,7 +89,7 @@ def page(result):
         *lateness(result, "e2e_loaded", "p99", "The end-to-end latency with writes"),
         "",
         "### The cost of compression",
-        "Highwater with a feature on (the default) and off, for JSON logs sent with zstd. At full speed there is little idle CPU time, so few "
+        "Highwater with a feature on (the default) and off, for JSON logs sent with zstd. At full speed, and with the idle priority that packing had in 0.1.0, few "
         "segments are packed. For replication, three brokers share the machine.",
         *feature_table(result, goals.FEATURE_LINES, "on", "off"),
         "",

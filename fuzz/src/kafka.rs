@@ -27,6 +27,7 @@ const LIMITS: Limits = Limits {
         max: 1 << 42,
     },
     zstd: true,
+    stores_compressed_len: true,
 };
 
 /// The LZ4 library's allocation for a frame that declares linked blocks of 4 MiB, plus a margin.

@@ -48,7 +48,7 @@ struct Backend {
     /// The pools of [`Runtime::compute_on`].
     replication: Blocking,
     login: Blocking,
-    idle: Blocking,
+    packing: Blocking,
     clock: Clock,
     incarnation: u64,
     streams: Mutex<Streams>,
@@ -94,7 +94,7 @@ impl RealRuntime {
             compute: Blocking::named("compute", core_count().div_ceil(2)),
             replication: Blocking::named("repl", core_count().div_ceil(2)),
             login: Blocking::named("login", core_count().div_ceil(2)),
-            idle: Blocking::named("idle", core_count().div_ceil(2)),
+            packing: Blocking::named("packing", core_count().div_ceil(2)),
             clock: Clock::start(),
             incarnation,
             streams: Mutex::new(streams),
@@ -274,21 +274,13 @@ impl RuntimeBackend for Backend {
     }
 
     fn run_job(&self, pool: Pool, job: Box<dyn FnOnce() + Send>) -> LocalBoxFuture<'static, ()> {
-        let core = std::thread::current().id();
         let threads = match pool {
             Pool::Compute => &self.compute,
             Pool::Replication => &self.replication,
             Pool::Login => &self.login,
-            Pool::Idle => &self.idle,
+            Pool::Packing => &self.packing,
         };
-        Box::pin(run_on(threads, move || {
-            if pool == Pool::Idle && std::thread::current().id() != core {
-                // SAFETY: `sched_param` is plain data, and the call changes only this thread. If it
-                // fails, the job runs at the normal priority.
-                unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &std::mem::zeroed()) };
-            }
-            job();
-        }))
+        Box::pin(run_on(threads, job))
     }
 
     fn incarnation(&self) -> u64 {
@@ -345,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn replication_and_idle_jobs_do_not_wait_for_the_compute_pool() {
+    fn replication_and_packing_jobs_do_not_wait_for_the_compute_pool() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let disk = RealDisk::open(dir.path()).expect("the directory is free");
         let runtime = RealRuntime::new(disk).expect("random bytes");
@@ -355,10 +347,8 @@ mod tests {
             let gate = Arc::clone(&gate);
             drop(runtime.compute(move || drop(gate.lock())));
         }
-        // SAFETY: the call only reads the policy of the calling thread.
-        let is_idle = || unsafe { libc::sched_getscheduler(0) } == libc::SCHED_IDLE;
-        let on = |pool| on_core(runtime.compute_on(pool, is_idle)).expect("descriptors");
-        assert_eq!([on(Pool::Idle), on(Pool::Replication)], [true, is_idle()]);
+        let on = |pool| on_core(runtime.compute_on(pool, || 7)).expect("descriptors");
+        assert_eq!([on(Pool::Packing), on(Pool::Replication)], [7, 7]);
         drop(closed);
     }
 

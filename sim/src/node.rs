@@ -364,7 +364,7 @@ impl Node {
             clock: inner.plan.clock_of(inner.number),
             machine_state: inner.machine_state.clone(),
             buggify: inner.plan.buggify,
-
+            packer_cpu_wait: inner.plan.compression.cpu_wait,
             trace: inner.trace.clone(),
             marks: inner.marks.clone(),
         }

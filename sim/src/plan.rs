@@ -53,7 +53,7 @@ pub use fault::{Fault, SequentialFault};
 pub use mark_fault::{MarkFault, MarkHit};
 pub use settings::{BROKER_SETTINGS, Draw, TOPIC_SETTINGS, settings_of};
 pub use step::{
-    Action, Direction, MessageFault, MessageKind, MessageRule, Peers, REQUESTS, Step,
+    Action, Direction, MessageFault, MessageKind, MessageRule, Origin, Peers, REQUESTS, Step,
     TRANSACTION_REQUESTS, Target, all_requests,
 };
 

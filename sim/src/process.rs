@@ -121,7 +121,8 @@ fn exit(node: &Node, what: &str, error: &StartError) -> String {
     format!("{what}: {error}")
 }
 
-fn config(plan: &Plan, node: u8, level_max: ClusterLevel) -> BrokerConfig {
+/// The configuration of the broker `node`, whose release supports the levels up to `level_max`.
+pub fn config(plan: &Plan, node: u8, level_max: ClusterLevel) -> BrokerConfig {
     let mut endpoints = vec![Endpoint::new("PLAINTEXT", &format!("10.0.0.{node}"), PORT)];
     if plan.secure.is_some() {
         endpoints.push(Endpoint::new(

@@ -9,6 +9,7 @@ pub(crate) mod watch;
 use std::rc::Rc;
 use std::time::Duration;
 
+use highwater_remote::FIRST_SALVAGE_ID;
 use highwater_runtime::ObjectsConfig;
 use highwater_sim_runtime::ObjectFaults;
 
@@ -25,7 +26,7 @@ const LATE_MAX: Duration = Duration::from_secs(1);
 /// Timeout for each step of [`await_settled`]. Only a full pass of the collector finds a late write.
 const LIMIT: Duration = Duration::from_secs(60);
 
-fn store_config() -> ObjectsConfig {
+pub(crate) fn store_config() -> ObjectsConfig {
     ObjectsConfig {
         url: URL.to_owned(),
         ..ObjectsConfig::default()
@@ -148,12 +149,17 @@ pub(crate) async fn await_settled(workload: &Workload, urls: Vec<String>) -> Res
 pub(crate) fn check(workload: &Workload, evidence: &CheckInput<'_>) -> Result<(), Failure> {
     let mut watch = workload.remote.borrow_mut();
     watch.check(workload)?;
-    for backup in watch.backups.values() {
+    for (_, backup) in watch.backups.range(..FIRST_SALVAGE_ID) {
         backup.check(evidence)?;
         workload.marks.add("workload.backup-checked");
     }
     // The newest one has often met no fault.
-    let restored = watch.listed.iter().rev().take(2).next_back();
+    let restored = watch
+        .listed
+        .iter()
+        .rev()
+        .take(2)
+        .rfind(|id| **id < FIRST_SALVAGE_ID);
     restored.map_or(Ok(()), |id| {
         restore::check(workload, evidence, &watch.backups[id])
     })

@@ -173,6 +173,8 @@ pub struct ProcessEnv {
     pub machine_state: MachineState,
     /// How often the engine takes unlikely paths.
     pub buggify: Buggify,
+    /// The additional time of each job on [`Pool::Packing`].
+    pub packer_cpu_wait: Duration,
     /// The trace of the run.
     pub trace: Trace,
     /// The coverage counters of the run.
@@ -316,9 +318,12 @@ impl RuntimeBackend for Process {
         }
     }
 
-    fn run_job(&self, _: Pool, job: Box<dyn FnOnce() + Send>) -> LocalBoxFuture<'static, ()> {
+    fn run_job(&self, pool: Pool, job: Box<dyn FnOnce() + Send>) -> LocalBoxFuture<'static, ()> {
         let delay_us = 1 + self.draw("compute") % COMPUTE_US_MAX;
-        let delay = self.sleep(Duration::from_micros(delay_us));
+        let delay = self.sleep(
+            Duration::from_micros(delay_us)
+                + self.env.packer_cpu_wait * u32::from(pool == Pool::Packing),
+        );
         Box::pin(async move {
             delay.await;
             job();

@@ -251,7 +251,6 @@ def expect_old_release_rejected(operator):
     operator.start(CANARY, operator.new)
 
 
-# Packing uses only idle CPU time.
 @pytest.mark.alone
 def test_nothing_is_lost_or_duplicated_across_upgrades_and_rollbacks(launcher, pytestconfig):
     operator = Operator(launcher, pytestconfig.option.previous or launcher.binary)

@@ -64,11 +64,11 @@ fn a_group_is_reset_and_deleted() {
     insta::assert_snapshot!(said(run(&made)), @r#"Group "g" did not exist and was created. If this was a mistake, run `highwater group delete g`."#);
     assert_eq!(said(run(&made)), "", "the group exists now");
     assert_eq!(
-        reset(&["-1"]),
+        reset(&["-1", "-y"]),
         "TOPIC  PARTITION  BEFORE  NOW\nt      0          3       4\n"
     );
     assert_eq!(
-        reset(&["99"]),
+        reset(&["99", "-y"]),
         "TOPIC  PARTITION  BEFORE  NOW\nt      0          4       5\n"
     );
     assert_eq!(

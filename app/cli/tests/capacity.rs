@@ -322,11 +322,11 @@ fn a_nearly_full_disk_rejects_only_produce_and_new_partitions() {
         it.rejects("topic create new", "", it.limit.name());
 
         // The first commit creates `__consumer_offsets`.
-        it.ok("group reset g --topic t --to end");
+        it.ok("group reset g --topic t --to end -y");
         it.ok("topic delete-records old -p 0 --before 1 --yes");
         assert_eq!(it.ok("consume old --offset start -e"), "b\n");
         it.ok("topic delete old --yes");
-        it.ok("topic alter expiring -c retention.ms=1");
+        it.ok("topic alter expiring -c retention.ms=1 -y");
         await_log(&it, "deleted because of retention.ms");
         it.check_restarts();
         assert!(

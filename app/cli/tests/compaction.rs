@@ -36,6 +36,7 @@ fn a_log_with_a_placeholder_is_consumed_and_verified_despite_a_merged_file() {
     stdout_of(&[
         "topic",
         "alter",
+        "-y",
         "t",
         "-c",
         "cleanup.policy=compact",

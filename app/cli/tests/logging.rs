@@ -48,7 +48,8 @@ fn text_lines_have_a_level_a_target_and_fields() {
     let log = log_of(&["--node-id", "7"], None);
     assert_eq!(levels(&log), [false, true, true], "{log}");
     let line = |part| log.lines().find(|line| line.contains(part)).expect(part);
-    let created = line(" INFO highwater_broker::publisher::change_log: topic orders created");
+    let created =
+        line(" INFO highwater_broker::control::publisher::change_log: topic orders created");
     assert!(created.ends_with(" node=7 topic=orders"), "{log}");
     assert!(
         line(WARN).contains(r#"client_id="app\nERROR forged""#),

@@ -144,7 +144,7 @@ fn delete_before(dir: &str, offset: Offset) {
     with_log(dir, async |_, _, mut log| {
         log.delete_before(offset).expect("it is in the log");
         for now_ms in [NOW_MS, 2 * NOW_MS, 3 * NOW_MS] {
-            log.apply_retention(log.end(), now_ms);
+            log.apply_retention(log.start(), log.end(), now_ms);
             while let Some(job) = log.begin_sync() {
                 log.finish_sync(job.run().await.expect("the disk syncs"));
             }

@@ -230,7 +230,7 @@ fn the_acl_that_a_denial_suggests_is_all_that_the_command_needs() {
         ("topic create new", "create topic:new"),
         ("topic alter t -p 2", "alter topic:t"),
         (
-            "topic alter t -c retention.ms=60000",
+            "topic alter t -c retention.ms=60000 --yes",
             "alter-configs topic:t",
         ),
         (
@@ -267,6 +267,21 @@ fn the_acl_that_a_denial_suggests_is_all_that_the_command_needs() {
         4,
         "acl allow ann create topic:missing",
     );
+}
+
+#[test]
+fn a_shorter_retention_asks_if_the_acls_hide_what_it_deletes() {
+    let node = Secured::start("127.0.0.1:0", "").with_ann();
+    node.ok(ADMIN, "produce t");
+    node.ok(ADMIN, "acl allow ann alter-configs cluster topic:t");
+    node.fails(
+        ANN,
+        "topic alter t -c retention.ms=7",
+        2,
+        "an unknown number of records",
+    );
+    node.fails(ANN, "config set log.retention.ms=7", 2, "were not checked");
+    node.ok(ANN, "topic alter t -c retention.ms=8d");
 }
 
 #[test]

@@ -21,7 +21,7 @@ use crate::bridge_dialer::HostDialer;
 use crate::http::Http;
 use crate::listeners::{ListenerPlan, Socket};
 use crate::members::Members;
-use crate::{NodeError, NodeInfo, ReloadTrigger, serve, start_error};
+use crate::{NodeError, NodeInfo, ReloadTrigger, retention_settings, serve, start_error};
 
 /// How long a new node waits to become a voter. A non-voter also serves clients, but the quorum
 /// tolerates fewer failures.
@@ -81,6 +81,7 @@ impl Instance {
         runtime: &RealRuntime,
         dir: &str,
     ) -> Result<(Self, NodeInfo), NodeError> {
+        retention_settings::check(runtime.disk(), &plan.settings, dir)?;
         // Bind before recovery, so that a port in use is reported before the directory is modified.
         let (mut listeners, mut bound) = plan.listeners.bind(false).await?;
         let mut http = Http::start(&plan.listeners, &plan.settings, runtime, &mut bound).await?;
@@ -105,6 +106,7 @@ impl Instance {
             Some(_) => rejecting_connections(&mut listeners, starting).await,
         };
         let (server, report) = started.map_err(|error| start_error::startup_failed(&error, dir))?;
+        retention_settings::store(runtime, &plan.settings).await;
         let files_dir = server.broker().settings().mqtt_bridge_files_dir.clone();
         server.set_bridge_dialer(Arc::new(HostDialer { files_dir }));
         for (name, why) in &report.offline {

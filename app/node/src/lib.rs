@@ -30,6 +30,7 @@ mod metrics;
 mod node;
 mod ports;
 mod reload;
+mod retention_settings;
 mod serve;
 mod start_error;
 mod startup;

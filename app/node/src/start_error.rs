@@ -112,8 +112,9 @@ pub(crate) fn rejected(error: &StartError) -> NodeError {
         return NodeError::failed(format!("{error}."));
     }
     NodeError::failed(format!(
-        "{error}. If that recovery used this node's inventory, run `highwater cluster recover` \
-         here too. Otherwise move the data directory aside, because it may hold records that the \
+        "{error}. If that recovery was a mistake, stop the recovered node, and start this one again. \
+         If it used this node's inventory, run `highwater cluster recover` here too. \
+         Otherwise move the data directory aside, because it may hold records that the \
          cluster has lost, and start the node with an empty one."
     ))
 }

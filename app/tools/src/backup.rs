@@ -9,7 +9,7 @@ use highwater_real_runtime::runtime::{RealRuntime, on_core};
 use highwater_recovery::open_backups;
 pub use highwater_recovery::{RestoreError, RestoreOptions, Restored};
 use highwater_remote::ClusterStore;
-pub use highwater_remote::ListedBackup;
+pub use highwater_remote::{FIRST_SALVAGE_ID, ListedBackup};
 use highwater_runtime::{ObjectError, ObjectErrorKind, ObjectsConfig};
 use highwater_types::{LevelRange, VerifyCursor, VerifyStep};
 

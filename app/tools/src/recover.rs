@@ -9,20 +9,21 @@ use std::path::{Path, PathBuf};
 use highwater_real_runtime::disk::{META_FILE, OpenError, RealDisk};
 use highwater_real_runtime::runtime::{RealRuntime, on_core};
 pub use highwater_recovery::{Corrections, Plan, Source};
-use highwater_recovery::{Inventory, RecoveryError, Survivor, plan_recovery};
-use highwater_types::LevelRange;
+use highwater_recovery::{Inventory, RecoveryError, Survivor, check_stopped, plan_recovery};
+use highwater_types::{BrokerId, LevelRange};
 
 use crate::ToolError;
 use crate::logs::reject_cluster_directory;
 
 /// Plans the recovery of `dirs` with the survivors in the `inventory_files`, and carries it out if
-/// `confirm` returns true.
+/// `confirm` returns true and no old node responds. See [`check_stopped`] for `assumed_stopped`.
 ///
 /// # Errors
 /// The error of `confirm`, or a [`ToolError`] that says what to do before the next attempt.
 pub fn recover<E: From<ToolError>>(
     dirs: &[PathBuf],
     inventory_files: &[PathBuf],
+    assumed_stopped: &[BrokerId],
     confirm: impl FnOnce(&Plan) -> Result<bool, E>,
 ) -> Result<Option<Corrections>, E> {
     let mut remote = Vec::new();
@@ -40,9 +41,14 @@ pub fn recover<E: From<ToolError>>(
             local.push(opened.map_err(|error| failure(dir, error))?);
         }
         let plan = plan_recovery(&local, remote).map_err(failed)?;
+        let runtime = runtimes[0].handle();
+        let check = || check_stopped(&runtime, &plan, assumed_stopped);
+        check().await.map_err(failed)?;
         if !confirm(&plan)? {
             return Ok(None);
         }
+        // The question may have been open for long.
+        check().await.map_err(failed)?;
         let corrections = highwater_recovery::recover(local, &plan).await;
         Ok(Some(corrections.map_err(failed)?))
     };

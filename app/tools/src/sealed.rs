@@ -404,7 +404,8 @@ pub async fn copy(
     of: &Compared,
     record: SealedSegment,
 ) -> Result<(), ReplaceError> {
-    let file = SegmentFile::open(from, &format!("{}/{}.msg", of.directory, record.no))?;
+    let path = format!("{}/{}.msg", of.directory, record.no);
+    let file = SegmentFile::open(from, &path)?;
     match to.create_dir(&of.directory) {
         Err(error) if error.kind != DiskErrorKind::Exists => return Err(error.into()),
         _ => to.sync_dir("").await?,
@@ -424,7 +425,13 @@ pub async fn copy(
         }
         new.add(&piece[..found])?;
     }
-    new.finish().await?.publish()?;
+    let verified = new.finish().await?;
+    if file.packed_len().is_some() && file.layout_corruption()?.is_none() {
+        // Otherwise a repaired log would take the space of its uncompressed records.
+        drop(verified);
+        return Ok(to.publish(&path, from.read(&path)?).await?);
+    }
+    verified.publish()?;
     to.sync_dir(&of.directory).await?;
     Ok(())
 }

@@ -138,6 +138,7 @@ const LIMITS: Limits = Limits {
         max: 1_800_000_000_000,
     },
     zstd: true,
+    stores_compressed_len: true,
 };
 
 /// Produce path: decodes a wire batch into frames, reusing buffers.

@@ -2,7 +2,8 @@
 
 use highwater_types::{
     BackupFailure, BackupState, BackupSummary, CompactionState, Extent, LeaderEpoch, LogCopy,
-    ObjectKind, ObjectName, ObjectWriter, Offset, RemoteLog, RunningBackup, Tier, VerifyStep,
+    ObjectKind, ObjectName, ObjectWriter, Offset, RemoteLog, RunningBackup, StoreToken, Tier,
+    VerifyStep,
 };
 
 use crate::{fields, tagged};
@@ -52,6 +53,11 @@ fields!(BackupState {
     running: Option<RunningBackup>,
     last: Option<BackupSummary>,
     failure: Option<BackupFailure>,
+});
+
+fields!(StoreToken {
+    generation: u64,
+    nonce: u64,
 });
 
 fields!(RunningBackup {

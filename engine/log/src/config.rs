@@ -11,12 +11,10 @@ pub struct LogConfig {
     pub segment_bytes: u64,
     /// A segment is rolled when its records are this old, even if the log is idle (`segment.ms`).
     pub segment_ms: u64,
-    /// Segments whose newest record is older than this are deleted (`retention.ms`); `None` keeps
-    /// them.
+    /// `retention.ms`. The cleaner merges no segments whose ages differ by more than half of it.
     pub retention_ms: Option<u64>,
-    /// The oldest segment is deleted while the remaining ones total at least this many bytes
-    /// (`retention.bytes`).
-    pub retention_bytes: Option<u64>,
+    /// Retention needs the sizes of all segments once their plain files exceed this many bytes.
+    pub measured_above_bytes: Option<u64>,
     /// The minimum number of bytes between two entries of the position index.
     pub index_bytes: u64,
     /// How far a record's timestamp may be ahead of the clock (`message.timestamp.after.max.ms`).
@@ -45,7 +43,7 @@ pub struct PackingConfig {
 /// Which sealed segments are packed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SegmentCompression {
-    /// Those in which most bytes arrived in compressed batches.
+    /// Those in which over a quarter of the bytes arrived in compressed batches.
     Producer,
     /// All of them.
     Zstd,
@@ -74,7 +72,7 @@ impl Default for LogConfig {
             segment_bytes: 1 << 30,
             segment_ms: 7 * 24 * 3_600_000,
             retention_ms: Some(7 * 24 * 3_600_000),
-            retention_bytes: None,
+            measured_above_bytes: None,
             index_bytes: 16 << 10,
             timestamp_after_max_ms: 3_600_000,
             producer_expiry_ms: 24 * 3_600_000,

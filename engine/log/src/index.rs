@@ -17,6 +17,8 @@ pub(crate) const KV_BYTES: u64 = 128 << 10;
 const KV_ENTRIES_MAX: usize = 40_000;
 /// The position in the key of a sealed segment's summary.
 const SUMMARY: u64 = u64::MAX;
+/// The position in the key of a segment's `StoredSize`.
+const SIZE: u64 = u64::MAX - 1;
 const KEY_BYTES: usize = 16 + 4 + 8 + 8;
 
 /// An indexed batch, from which a search can start.
@@ -147,6 +149,11 @@ impl KvIndex {
             key: self.key(segment, SUMMARY),
             value: value.freeze(),
         }
+    }
+
+    /// The key of the `StoredSize` of `segment`, which [`KvIndex::delete_from`] covers.
+    pub(crate) fn size_key(self, segment: SegmentNo) -> Bytes {
+        self.key(segment, SIZE)
     }
 
     /// Returns the operation that deletes the entries of `segment` from `position` on, and its

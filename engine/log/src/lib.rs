@@ -29,6 +29,7 @@ mod producer_state;
 mod report;
 mod scan;
 mod segment;
+mod segment_size;
 mod verified;
 
 pub use checkpoint::LogCheckpoint;
@@ -63,3 +64,4 @@ pub use producer_state::{
     AbortedTransaction, BatchEntry, ProducerEntry, ProducerRejection, RejectedBatch,
 };
 pub use report::RecoveryReport;
+pub use segment_size::SizeScan;

@@ -23,6 +23,7 @@ mod follow;
 mod index_store;
 mod journaled;
 mod leftovers;
+mod measure;
 mod meta_file;
 mod offsets;
 mod open;

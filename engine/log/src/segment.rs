@@ -11,6 +11,7 @@ use crate::index::PositionIndex;
 use crate::log::SegmentAborts;
 use crate::packed::{BlockCache, SegmentFile};
 use crate::scan::ScanError;
+use crate::segment_size::SegmentSize;
 use crate::verified::VerifiedRanges;
 
 /// The position of the first batch in every segment, just after the header.
@@ -38,8 +39,12 @@ pub(crate) struct Segment {
     pub(crate) broken: Option<Corrupt>,
     /// Set if the file is packed. It is then durable, and is never appended to or shortened.
     pub(crate) packed: Option<Packed>,
-    /// Whether most bytes arrived in compressed batches; `None` unless this process sealed it.
+    pub(crate) size: SegmentSize,
+    /// Whether its batches arrived compressed; `None` if that is unknown, or the segment is active.
     pub(crate) arrived_compressed: Option<bool>,
+    /// This process wrote the plain file and expected it to be packed. Writers may have to wait for
+    /// such a segment, but not for older ones that a changed setting makes due.
+    pub(crate) is_backlog: bool,
     /// Packing was tried, and is not worthwhile or not possible.
     pub(crate) stays_plain: bool,
     /// Replaced together with the file, so that a packed copy of the old file is not swapped in.
@@ -119,7 +124,9 @@ impl Segment {
             last_no: no,
             broken: None,
             packed: None,
+            size: SegmentSize::default(),
             arrived_compressed: None,
+            is_backlog: false,
             stays_plain: false,
             version: Arc::default(),
             cache: Lock::new(cache),
@@ -158,6 +165,13 @@ impl Segment {
     /// The bytes that the segment takes on disk.
     pub(crate) fn stored_len(&self) -> u64 {
         self.packed.as_ref().map_or(self.len, |it| it.stored_len)
+    }
+
+    /// Forgets what was derived from the batches, after they have changed.
+    pub(crate) fn forget_content(&mut self) {
+        self.version = Arc::default();
+        self.size = SegmentSize::default();
+        self.stays_plain = false;
     }
 
     pub(crate) fn path(&self, dir: &str) -> String {

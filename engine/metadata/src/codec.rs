@@ -44,6 +44,8 @@ tagged!(MetadataRecord {
     24 QuotasChanged { entity, values },
     25 TierChanged { partition, tier },
     26 BackupsChanged { backups },
+    27 StoreTokenChanged { token, is_taking_over },
+    28 TiersReleased { topics },
 });
 
 /// Encodes one commit, or a snapshot.

@@ -111,6 +111,7 @@ impl Partition {
             let (tally, len) = self.clean_group(&pass, &group).await?;
             report.tally.add(&tally);
             report.bytes.1 += len;
+            self.await_packed(group[group.len() - 1].end).await;
         }
         self.await_log(|state| {
             // The cache holds aborted batches, which are not listed as such below `clean`.

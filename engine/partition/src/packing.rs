@@ -1,33 +1,84 @@
-//! Packs a partition's sealed segments: compresses with spare CPU time, and takes the partition lock
+//! Packs and measures a partition's segments: reads them on a thread pool, and takes the partition lock
 //! only to choose a segment and to swap its file (ADR 29).
 
 use std::sync::Arc;
 
-use highwater_log::{CleanError, PackStep, ReadError, SegmentPacker};
+use highwater_log::{CleanError, PackStep, ReadError, SegmentCompression, SegmentPacker};
+use highwater_metadata::settings::{Compression, TopicSettings};
 use highwater_runtime::Pool;
 use highwater_types::plant;
 
 use crate::Partition;
 
+/// Which segments of a topic with `settings` are packed.
+#[must_use]
+pub fn segment_compression(settings: &TopicSettings) -> SegmentCompression {
+    match (settings.segment_compression, settings.compression) {
+        (Compression::Uncompressed, _) => SegmentCompression::None,
+        (Compression::Producer, Compression::Producer | Compression::Uncompressed) => {
+            SegmentCompression::Producer
+        }
+        // With a codec in `compression.type`, Kafka stores all records compressed.
+        _ => SegmentCompression::Zstd,
+    }
+}
+
 impl Partition {
+    /// Whether [`Partition::measure_segment`] has work.
+    #[must_use]
+    pub fn has_segment_to_measure(&self) -> bool {
+        let state = self.lock();
+        state.lifecycle.is_writable() && state.log.has_segment_to_measure(state.can_pack())
+    }
+
+    /// Finds the size of one segment for retention. Returns false if there is none to measure. Batches
+    /// that cannot be read count as nothing. At most one call per partition may be running.
+    pub async fn measure_segment(&self) -> bool {
+        let scan = {
+            let state = self.lock();
+            state
+                .check_online()
+                .ok()
+                .and_then(|()| state.log.begin_measuring(state.can_pack()))
+        };
+        let Some(mut scan) = scan else { return false };
+        let mut step = Ok(false);
+        while step == Ok(false) {
+            if self.lock().check_online().is_err() {
+                return false;
+            }
+            let job = move || (scan.step(), scan);
+            (step, scan) = self.runtime.compute_on(Pool::Packing, job).await;
+        }
+        self.lock().log.finish_measuring(&scan);
+        self.runtime.mark("retention.measured");
+        true
+    }
+
     /// Whether [`Partition::pack_segment`] has work.
     #[must_use]
     pub fn has_segment_to_pack(&self) -> bool {
         let state = self.lock();
-        let (committed, now_ms) = (state.offsets.high_watermark, self.runtime.wall_ms());
-        state.check_writable().is_ok() && state.log.has_segment_to_pack(committed, now_ms)
+        let (committed, now_ms) = (state.offsets.high_watermark, self.packing_time(&state));
+        state.check_packable().is_ok() && state.log.has_segment_to_pack(committed, now_ms)
     }
 
-    /// Packs the oldest segment that is due. Returns the lengths of its plain and its packed file,
+    /// Packs a segment that is due. Returns the lengths of its plain and its packed file,
     /// or `None` if there is none or it stays plain. At most one call per partition may be running.
     ///
     /// # Errors
     /// See [`CleanError`]. A corrupt segment has been queued for repair.
     pub async fn pack_segment(self: &Arc<Self>) -> Result<Option<(u64, u64)>, CleanError> {
+        let packed = self.try_pack_segment().await;
+        self.lock().packing.has_failed = !matches!(packed, Ok(_) | Err(CleanError::Changed));
+        packed
+    }
+
+    async fn try_pack_segment(self: &Arc<Self>) -> Result<Option<(u64, u64)>, CleanError> {
         let packer = {
             let state = self.lock();
-            state.check_writable()?;
-            let (committed, now_ms) = (state.offsets.high_watermark, self.runtime.wall_ms());
+            state.check_packable()?;
+            let (committed, now_ms) = (state.offsets.high_watermark, self.packing_time(&state));
             state.log.begin_packing(committed, now_ms)?
         };
         let Some(packer) = packer else {
@@ -61,7 +112,7 @@ impl Partition {
         loop {
             let step;
             let job = move || (packer.step(), packer);
-            (step, packer) = self.runtime.compute_on(Pool::Idle, job).await;
+            (step, packer) = self.runtime.compute_on(Pool::Packing, job).await;
             let step = step.inspect_err(|error| {
                 // An I/O error may be transient. Corruption stays until a repair.
                 if !matches!(error, ReadError::Disk(_)) {
@@ -72,7 +123,7 @@ impl Partition {
             {
                 // Under the lock, because the directory of a deleted partition may get a new owner.
                 let mut state = self.lock();
-                state.check_writable()?;
+                state.check_packable()?;
                 if step == PackStep::Declined {
                     state.log.keep_plain(&packer);
                     self.runtime.mark("packed.declined");

@@ -17,6 +17,7 @@ use crate::delayed_produce::DelayedProduces;
 use crate::followers::Followers;
 use crate::lifecycle::{Lifecycle, Status};
 use crate::lost_ranges::LostRanges;
+use crate::packing_pressure::{PackerSignal, PackingState};
 use crate::ready_set::{ReadySet, Subscribers};
 use crate::role::Role;
 use crate::suspect_segments::SuspectSegments;
@@ -44,6 +45,8 @@ pub struct PartitionConfig {
     /// Set while the disk is too full to replicate records. The remaining space is reserved for
     /// metadata and deletions.
     pub disk_full: Arc<AtomicBool>,
+    /// The link to the broker's packer.
+    pub packer: Arc<PackerSignal>,
     /// Whether the next startup may trust the page cache, which requires that no log sync has
     /// failed on this broker.
     pub page_cache: Arc<PageCacheTrust>,
@@ -96,6 +99,7 @@ pub(crate) struct State {
     pub(crate) followers: Followers,
     pub(crate) tail: TailCache,
     pub(crate) cleaning: Cleaning,
+    pub(crate) packing: PackingState,
     pub(crate) verifications: Verifications,
     pub(crate) sync: SyncState,
     pub(crate) lost: LostRanges,
@@ -145,6 +149,7 @@ impl Partition {
             tail: TailCache::new(&config.tails),
             verifications: Verifications::default(),
             cleaning: Cleaning::default(),
+            packing: PackingState::default(),
             sync: SyncState::default(),
             lost: LostRanges::default(),
             append_sizes: AppendSizes::default(),
@@ -186,6 +191,11 @@ impl Partition {
     /// The latest leader epoch in the metadata.
     pub fn epoch(&self) -> LeaderEpoch {
         self.lock().epoch
+    }
+
+    /// Whether the metadata lists this replica in the ISR.
+    pub fn is_in_sync(&self) -> bool {
+        self.lock().is_in_sync
     }
 
     /// Whether the partition is online, offline or deleted.

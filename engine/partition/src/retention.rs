@@ -1,9 +1,7 @@
-//! Periodic work: time-based segment rolling and retention, which also apply to idle partitions.
+//! Rolls and deletes segments for the broker's scheduler and retention, also in idle partitions.
 
 use std::sync::Arc;
 
-use highwater_log::RetentionOutcome;
-use highwater_runtime::info;
 use highwater_types::{LeaderEpoch, Offset, plant};
 
 use crate::Partition;
@@ -44,7 +42,12 @@ impl Partition {
         }
         // Otherwise followers roll at the same offsets as the leader.
         let may_roll = may_roll && matches!(state.role, Role::Leading(_));
-        if !may_roll || state.log.due(now_ms).is_none_or(|due_ms| due_ms > now_ms) {
+        if !may_roll
+            || state
+                .log
+                .idle_roll_due_ms()
+                .is_none_or(|due_ms| due_ms > now_ms)
+        {
             return;
         }
         // On a full disk the segment stays active until retention has freed space.
@@ -59,11 +62,11 @@ impl Partition {
         }
     }
 
-    /// Rolls by time if `may_roll`, applies retention and expires idle producers. A leader keeps
-    /// the records from `keep_from` on. Called by the broker's scheduler.
-    pub fn apply_retention(self: &Arc<Self>, now_ms: i64, may_roll: bool, keep_from: Offset) {
+    /// Expires idle producers, and removes the segments below the log start offset and the files that
+    /// are due. Called at each retention check.
+    pub fn clean_up(self: &Arc<Self>, now_ms: i64) {
         let mut state = self.lock();
-        if !state.lifecycle.is_online() {
+        if !state.lifecycle.is_writable() {
             return;
         }
         // Runs even with unlimited retention, or the state of short-lived producers would grow
@@ -71,50 +74,26 @@ impl Partition {
         let mono_ms = self.runtime.mono().as_millis() as u64;
         plant!("producers-expire-by-wall-clock" => let mono_ms = now_ms.cast_unsigned());
         state.log.expire_producers(mono_ms);
-        if !matches!(state.role, Role::Leading(_)) {
-            // Followers delete only below the leader's log start offset, and roll where it did.
-            let due = state.log.due_below_start(now_ms);
-            if due.is_some_and(|due_ms| due_ms <= now_ms) {
-                let limit = state.offsets.high_watermark;
-                state.log.delete_segments_below_start(limit, now_ms);
-                state.log.release_idle();
-            }
-            match state.log.failure().cloned() {
-                Some(failure) => self.disk_failed(&mut state, failure),
-                None => self.start_sync(&mut state),
-            }
-            return;
+        let limit = state.offsets.high_watermark;
+        let is_due = state
+            .log
+            .due_below_start(now_ms)
+            .is_some_and(|it| it <= now_ms);
+        // Followers roll only where the leader did.
+        let must_roll = matches!(state.role, Role::Leading(_))
+            && state.log.start() == state.log.end()
+            && state.log.active_segment().start < state.log.end();
+        if must_roll {
+            state.log.apply_retention(Offset::ZERO, limit, now_ms);
+        } else if is_due {
+            state.log.delete_segments_below_start(limit, now_ms);
+            state.log.release_idle();
         }
-        if state.log.due(now_ms).is_none_or(|due_ms| due_ms > now_ms) {
-            return;
+        match state.log.failure().cloned() {
+            Some(failure) => self.disk_failed(&mut state, failure),
+            None if must_roll || is_due => self.start_sync(&mut state),
+            None => {}
         }
-        let limit = state.offsets.high_watermark.min(keep_from);
-        plant!("uncommitted-expires" => let limit = state.log.end());
-        if may_roll {
-            // On a full disk the segment stays active. The retention below may free space.
-            let _ = state.log.roll_if_idle(now_ms);
-        }
-        let retained = state.log.apply_retention(limit, now_ms);
-        plant!("retention-bytes-off-by-one" => if retained.by_size > 0 {
-            let next = state.log.segments().nth(1).map(|segment| segment.start);
-            let _ = state.log.delete_before(next.unwrap_or_default().min(limit));
-        });
-        plant!("retention-ms-off-by-one" => if retained.by_time > 0 {
-            let next = state.log.segments().nth(1).map(|segment| segment.start);
-            let _ = state.log.delete_before(next.unwrap_or_default().min(limit));
-        });
-        state.log.release_idle();
-        let start = state.log.start();
-        if let Some(what) = retention_message(&retained, start) {
-            info!(
-                self.runtime,
-                topic = %self.name().topic,
-                partition = self.name().partition,
-                "{}: {what}",
-                self.name()
-            );
-        }
-        self.finish_retention(&mut state);
     }
 
     /// Rolls the leader's active segment if it has reached `segment_bytes`.
@@ -152,13 +131,12 @@ impl Partition {
         if !is_leader || !state.lifecycle.is_writable() {
             return None;
         }
-        let to = to.min(state.offsets.high_watermark);
-        let ends = state.log.sealed_segments().map(|(_, _, end)| end);
-        let start = ends.take_while(|end| *end <= to).last();
-        let start = start.filter(|start| *start > state.offsets.start)?;
-        state.log.delete_before(start).ok()?;
+        let limit = state.offsets.high_watermark;
+        plant!("uncommitted-expires" => let limit = state.log.end());
+        let old_start = state.log.start();
+        state.log.apply_retention(to, limit, self.runtime.wall_ms());
         self.finish_retention(&mut state);
-        Some(start)
+        Some(state.log.start()).filter(|it| *it > old_start)
     }
 
     /// Frees the disk space below the log start offset as early as is safe. Returns whether files
@@ -197,51 +175,5 @@ impl Partition {
             Some(failure) => self.disk_failed(state, failure),
             None => self.start_sync(state),
         }
-    }
-}
-
-/// The log message for segments deleted by a retention setting. Segments removed as a result of
-/// DeleteRecords are not mentioned.
-fn retention_message(retained: &RetentionOutcome, start: Offset) -> Option<String> {
-    let RetentionOutcome {
-        by_time, by_size, ..
-    } = *retained;
-    let why = match (by_time, by_size) {
-        (0, 0) => return None,
-        (_, 0) => "retention.ms",
-        (0, _) => "retention.bytes",
-        _ => "retention.ms and retention.bytes",
-    };
-    let count = by_time + by_size;
-    let plural = if count == 1 { "" } else { "s" };
-    Some(format!(
-        "{count} segment{plural} deleted because of {why}; the log starts at offset {start} now"
-    ))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_segments_deleted_by_retention_are_logged() {
-        let text = |segments, by_time, by_size| {
-            let retained = RetentionOutcome {
-                segments,
-                by_time,
-                by_size,
-                ..RetentionOutcome::default()
-            };
-            retention_message(&retained, Offset(7))
-        };
-        assert_eq!(text(2, 0, 0), None);
-        assert_eq!(
-            text(2, 1, 0).as_deref(),
-            Some("1 segment deleted because of retention.ms; the log starts at offset 7 now")
-        );
-        assert_eq!(
-            text(3, 0, 3).as_deref(),
-            Some("3 segments deleted because of retention.bytes; the log starts at offset 7 now")
-        );
     }
 }

@@ -83,6 +83,9 @@ impl Partition {
         let same_epoch = known && wanted.leader_epoch == state.epoch;
         state.unclean = wanted.unclean;
         state.is_in_sync = wanted.in_sync.contains(&self.me.0);
+        if state.is_in_sync {
+            state.packing.copy_time_ms = None;
+        }
         if state.began_uncleanly() {
             // Producers whose records were lost continue with their next sequence number, so accept
             // any sequence from an unknown producer (KAFKA-15591).
@@ -104,7 +107,7 @@ impl Partition {
             } if same_epoch => *partition_epoch = wanted.partition_epoch,
             Role::Following(leader) if same_epoch && !leads => *leader = wanted.leader,
             _ if leads => match tier {
-                Some(tier) if !self.continue_from_tier(&mut state, tier) => {
+                Some(tier) if !self.continue_from_tier(&mut state, tier, wanted) => {
                     self.decline_leadership(&mut state, wanted)
                 }
                 Some(tier) if state.needs_producers_of(tier, wanted) => {

@@ -82,6 +82,8 @@ mod tests {
             end: Offset(no + 1),
             bytes: 100,
             packed_bytes: None,
+            retention_bytes: 0,
+            awaits_packing: false,
             created_ms: 0,
             sealed: true,
             broken,

@@ -48,6 +48,7 @@ fn config() -> PartitionConfig {
         lag_max: Duration::from_secs(10),
         tails: TailBudget::new(0),
         corruption: ReadySet::new(),
+        packer: Arc::default(),
         disk_full: Arc::new(AtomicBool::new(false)),
         page_cache: Arc::default(),
         group_commit: None,
@@ -730,9 +731,9 @@ fn idle_producers_expire_even_with_unlimited_retention() {
         append(&partition, 0, "a").expect("space");
         append(&partition, 9, "b").expect_err("a gap");
         partition.apply_partition_state(&led_by(leader, 2, &[ONE, TWO]), None);
-        partition.apply_retention(NOW_MS, true, Offset::MAX);
+        partition.clean_up(NOW_MS);
         rt.block_on(rt.sleep(Duration::from_millis(2)));
-        partition.apply_retention(NOW_MS, true, Offset::MAX);
+        partition.clean_up(NOW_MS);
         partition.apply_partition_state(&led_by(ONE, 3, &[ONE, TWO]), None);
         append(&partition, 9, "b").expect("the producer has expired");
     }

@@ -72,7 +72,12 @@ impl Partition {
 
     /// Restarts a log that is shorter than `tier`, or diverges from it, at the end of the tier.
     /// Returns false if that failed, so that this replica must not lead.
-    pub(crate) fn continue_from_tier(self: &Arc<Self>, state: &mut State, tier: &Tier) -> bool {
+    pub(crate) fn continue_from_tier(
+        self: &Arc<Self>,
+        state: &mut State,
+        tier: &Tier,
+        wanted: &PartitionState,
+    ) -> bool {
         let (end, own_end) = (tier.log.end, state.log.end());
         let own_epoch = state.log.epoch_at(Offset(end.0.saturating_sub(1)));
         let diverges = state.unclean > tier.extended_in
@@ -98,7 +103,18 @@ impl Partition {
              restarting it at offset {end}, the end of the tier",
             self.name()
         );
-        self.truncate_fully_and_start_at(state, end)
+        // The broker has run on another data directory, and the tier may lack these records.
+        let is_only_copy = wanted.replicas.len() == 1 && state.log.start() < own_end;
+        let is_reset = self.truncate_fully_and_start_at(state, end);
+        if is_reset && is_only_copy {
+            state.log.keep_discarded_segments();
+            warn!(
+                self.runtime,
+                "partition {}: keeping its former segments as *.msg.discarded",
+                self.name()
+            );
+        }
+        is_reset
     }
 }
 

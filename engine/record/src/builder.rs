@@ -60,6 +60,15 @@ impl BatchBuilder {
         }
     }
 
+    /// Sets [`BatchFacts::compressed_len`], which needs cluster level 2.
+    ///
+    /// # Panics
+    /// If a record was pushed: its frame has no space for the field.
+    pub fn set_compressed_len(&mut self, len: u32) {
+        assert!(self.is_empty(), "the first frame is written already");
+        self.facts.compressed_len = Some(len);
+    }
+
     /// Appends one record with offset delta `record_count` (deltas are contiguous from 0). Returns
     /// the CRC-32C of its value, for reuse by the caller.
     ///
@@ -170,5 +179,6 @@ pub(crate) fn empty_facts(kind: BatchKind) -> BatchFacts {
         producer: None,
         delete_horizon: None,
         marker: None,
+        compressed_len: None,
     }
 }

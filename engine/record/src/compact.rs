@@ -77,6 +77,10 @@ impl BatchRewriter {
             flags &= !Flags::TRANSACTIONAL;
         }
         facts.wire_len = wire_len::of_batch(&facts, base, survivors.iter().copied());
+        if facts.record_count < head.facts.record_count {
+            // The survivors may compress far better than the removed records.
+            facts.compressed_len = None;
+        }
 
         // The facts hold the total length, which includes their own.
         self.protocol_data.clear();

@@ -6,6 +6,7 @@
 //!   | producer_id i64, producer_epoch i16, base_sequence i32   (if bit 0 of present)
 //!   | delete_horizon i64                                       (if bit 1 of present)
 //!   | outcome u8, coordinator_epoch i32                        (if bit 2 of present)
+//!   | compressed_len u32                                       (if bit 3 of present)
 //!   | kind-specific data
 //! ```
 //!
@@ -23,7 +24,7 @@ pub(crate) const FACTS_VERSION: u8 = 1;
 pub(crate) const FACTS_FIXED_BYTES: usize = 37;
 
 /// The size with all optional fields, in bytes.
-const FACTS_BYTES_MAX: usize = FACTS_FIXED_BYTES + 14 + 8 + 5;
+const FACTS_BYTES_MAX: usize = FACTS_FIXED_BYTES + 14 + 8 + 5 + 4;
 
 /// Bit of `present`: a producer follows.
 const HAS_PRODUCER: u8 = 1 << 0;
@@ -31,6 +32,8 @@ const HAS_PRODUCER: u8 = 1 << 0;
 const HAS_DELETE_HORIZON: u8 = 1 << 1;
 /// Bit of `present`: a transaction marker follows.
 const HAS_MARKER: u8 = 1 << 2;
+/// Bit of `present`: the compressed size follows. Written from cluster level 2 on.
+const HAS_COMPRESSED_LEN: u8 = 1 << 3;
 
 /// The header fields of one stored batch. They survive compaction: the first remaining frame
 /// carries them.
@@ -62,6 +65,9 @@ pub struct BatchFacts {
     pub delete_horizon: Option<i64>,
     /// Set if the batch is a transaction marker: a control batch with a producer and one frame.
     pub marker: Option<TransactionMarker>,
+    /// The size in bytes of the compressed v2 batch that the producer sent. `None` if the batch was
+    /// uncompressed, imported or compacted, if the topic has a codec of its own, and at cluster level 1.
+    pub compressed_len: Option<u32>,
 }
 
 /// The end of a transaction in one partition. Kafka: `EndTransactionMarker`.
@@ -202,6 +208,9 @@ impl BatchFacts {
         if self.marker.is_some() {
             present |= HAS_MARKER;
         }
+        if self.compressed_len.is_some() {
+            present |= HAS_COMPRESSED_LEN;
+        }
         out.put_slice(&[self.kind.code(), FACTS_VERSION, present]);
         out.put_u32(self.base_delta);
         out.put_u32(self.last_delta);
@@ -223,6 +232,9 @@ impl BatchFacts {
             out.put_u8(marker.outcome as u8);
             out.put_i32(marker.coordinator_epoch);
         }
+        if let Some(len) = self.compressed_len {
+            out.put_u32(len);
+        }
     }
 
     /// Decodes the batch facts at the start of `protocol_data`; also returns the kind-specific
@@ -235,7 +247,7 @@ impl BatchFacts {
         let [kind, version, present] = take(&mut rest)?;
         let kind = BatchKind::from_code(kind).ok_or(CorruptReason::UnknownFormat)?;
         if version != FACTS_VERSION
-            || present & !(HAS_PRODUCER | HAS_DELETE_HORIZON | HAS_MARKER) != 0
+            || present & !(HAS_PRODUCER | HAS_DELETE_HORIZON | HAS_MARKER | HAS_COMPRESSED_LEN) != 0
         {
             return Err(CorruptReason::UnknownFormat);
         }
@@ -252,6 +264,7 @@ impl BatchFacts {
             producer: None,
             delete_horizon: None,
             marker: None,
+            compressed_len: None,
         };
         if present & HAS_PRODUCER != 0 {
             facts.producer = Some(Producer {
@@ -273,6 +286,9 @@ impl BatchFacts {
                 outcome,
                 coordinator_epoch: i32::from_be_bytes(take(&mut rest)?),
             });
+        }
+        if present & HAS_COMPRESSED_LEN != 0 {
+            facts.compressed_len = Some(u32::from_be_bytes(take(&mut rest)?));
         }
         facts.check(first_offset)?;
         Ok((facts, rest))
@@ -310,7 +326,12 @@ impl BatchFacts {
 /// Returns what follows the batch facts in the protocol data of a batch's first frame.
 pub(crate) fn skip(protocol_data: &[u8]) -> &[u8] {
     let present = protocol_data.get(2).copied().unwrap_or(0);
-    let optional = [(HAS_PRODUCER, 14), (HAS_DELETE_HORIZON, 8), (HAS_MARKER, 5)];
+    let optional = [
+        (HAS_PRODUCER, 14),
+        (HAS_DELETE_HORIZON, 8),
+        (HAS_MARKER, 5),
+        (HAS_COMPRESSED_LEN, 4),
+    ];
     let lens = optional.map(|(bit, len)| if present & bit != 0 { len } else { 0 });
     let len = FACTS_FIXED_BYTES + lens.iter().sum::<usize>();
     protocol_data.get(len..).unwrap_or_default()

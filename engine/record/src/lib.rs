@@ -5,6 +5,7 @@
 //! flagged and carries the batch header fields ([`BatchFacts`]) in its protocol data. Recovery,
 //! truncation, replication and reads all operate on whole stored batches.
 
+mod batch_sizes;
 mod builder;
 mod columns;
 mod compact;
@@ -24,6 +25,7 @@ mod stored;
 pub mod testing;
 mod wire_len;
 
+pub use batch_sizes::{BatchSizes, Packing};
 pub use builder::{BatchBuilder, NewRecord};
 pub use columns::{from_columns, to_columns};
 pub use compact::{BatchEdit, BatchRewriter, write_placeholder};

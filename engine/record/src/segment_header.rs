@@ -77,6 +77,7 @@ impl SegmentHeader {
             producer: None,
             delete_horizon: None,
             marker: None,
+            compressed_len: None,
         };
         let mut staged = StagedBatch::of_one_frame(facts, &extra);
         staged.assign(CrcSeed::SEGMENT_HEADER, self.start_offset, LeaderEpoch(0));

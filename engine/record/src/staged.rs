@@ -94,6 +94,7 @@ impl StagedBatch {
                 kind,
                 base_delta,
                 marker: None,
+                compressed_len: None,
                 ..facts.clone()
             },
             &[],

@@ -101,16 +101,6 @@ impl BatchHead {
         self.facts.frames_len as usize
     }
 
-    /// Returns the size in bytes if the producer compressed the batch, else its negation. The sum
-    /// over several batches is positive if most of their bytes arrived compressed.
-    #[must_use]
-    pub fn compression_balance(&self) -> i64 {
-        match self.facts.attributes & BatchFacts::CODEC {
-            0 => -i64::from(self.facts.frames_len),
-            _ => i64::from(self.facts.frames_len),
-        }
-    }
-
     /// Always false: a batch has at least one frame.
     #[must_use]
     pub fn is_empty(&self) -> bool {

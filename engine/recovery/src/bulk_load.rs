@@ -7,10 +7,11 @@ use std::ops::Range;
 
 use highwater_broker::KV_DIR;
 use highwater_log::{
-    AppendError, DataDir, DataDirError, DataDirOptions, Log, LogCheckpoint, LogConfig, LogError,
-    ReplicaError, delete_partition_index,
+    AppendError, CleanError, DataDir, DataDirError, DataDirOptions, Log, LogCheckpoint, LogConfig,
+    LogError, PackStep, PackingConfig, ReplicaError, delete_partition_index,
 };
-use highwater_metadata::{MetadataRecord, MetadataState, bootstrap_raft_log};
+use highwater_metadata::{MetadataRecord, MetadataState, TopicSettings, bootstrap_raft_log};
+use highwater_partition::segment_compression;
 use highwater_record::StagedBatch;
 use highwater_runtime::{DiskError, Kv, KvError, Runtime};
 use highwater_types::{
@@ -24,6 +25,9 @@ use crate::logs::disk_full;
 /// open files.
 const UNSYNCED_BYTES_MAX: u64 = 256 << 20;
 const UNSYNCED_ROLLS_MAX: u32 = 32;
+
+/// A last segment of this size is sealed if it will be packed.
+const PLAIN_TAIL_BYTES_MAX: u64 = 256 << 10;
 
 /// Above this many producers in one partition, those of the older half of the log are forgotten.
 const PRODUCERS_MAX: usize = 100_000;
@@ -44,6 +48,8 @@ pub enum BulkLoadError {
     Append(#[from] AppendError),
     #[error(transparent)]
     Replica(#[from] ReplicaError),
+    #[error(transparent)]
+    Pack(#[from] CleanError),
 }
 
 /// A data directory that is being written. It is not usable before [`BulkLoader::finish`].
@@ -61,7 +67,6 @@ pub struct BulkLog {
     pub(crate) log: Log,
     name: TopicPartition,
     topic_id: TopicId,
-    segment_bytes: u64,
     has_batches: bool,
     active_len: u64,
     unsynced_len: u64,
@@ -109,7 +114,7 @@ impl BulkLoader {
         self.runtime.wall_ms()
     }
 
-    /// Creates the log of a partition, with segments of about `segment_bytes`.
+    /// Creates the log of a partition, whose segments roll and are packed as `settings` require.
     ///
     /// # Errors
     /// [`BulkLoadError`].
@@ -117,11 +122,16 @@ impl BulkLoader {
         &self,
         name: &TopicPartition,
         topic_id: TopicId,
-        segment_bytes: u64,
+        settings: &TopicSettings,
     ) -> Result<BulkLog, BulkLoadError> {
         let config = LogConfig {
             // Only sequential reads of 1 MiB need the index in memory.
             index_bytes: 1 << 20,
+            segment_bytes: settings.segment_bytes,
+            packing: PackingConfig {
+                compression: segment_compression(settings),
+                ..PackingConfig::default()
+            },
             ..LogConfig::default()
         };
         let (kv, now_ms) = (Some(&self.kv), self.now_ms());
@@ -129,7 +139,6 @@ impl BulkLoader {
             log: Log::create(&self.runtime, kv, name, topic_id, config, now_ms)?,
             name: name.clone(),
             topic_id,
-            segment_bytes,
             has_batches: false,
             active_len: 0,
             unsynced_len: 0,
@@ -157,9 +166,18 @@ impl BulkLoader {
             self.sync(bulk).await?;
         }
         bulk.has_batches = true;
-        if (rolls || bulk.active_len + len > bulk.segment_bytes) && bulk.log.roll(now_ms)? {
+        let packed_roll_bytes = bulk.log.packed_roll_bytes();
+        let len_max = bulk
+            .log
+            .config()
+            .segment_bytes
+            .min(packed_roll_bytes.unwrap_or(u64::MAX));
+        if (rolls || bulk.active_len + len > len_max) && bulk.log.roll(now_ms)? {
             bulk.active_len = 0;
             bulk.unsynced_roll_count += 1;
+            if packed_roll_bytes.is_some() {
+                self.pack(bulk).await?;
+            }
         }
         let log = &mut bulk.log;
         let appended =
@@ -224,6 +242,10 @@ impl BulkLoader {
         gaps_end: Offset,
         epoch: Option<LeaderEpoch>,
     ) -> Result<u64, BulkLoadError> {
+        if bulk.active_len >= PLAIN_TAIL_BYTES_MAX && bulk.log.packed_roll_bytes().is_some() {
+            bulk.log.roll(self.now_ms())?;
+            self.pack(&mut bulk).await?;
+        }
         let log = &mut bulk.log;
         if gaps_end > Offset::ZERO {
             // Reads and followers expect placeholders only below `basis`. `clean` stays 0, because
@@ -297,6 +319,28 @@ impl BulkLoader {
         self.kv.sync().await?;
         disk.publish(&path, raft_log).await?;
         Ok(self.data_dir.close(self.checkpoints).await?)
+    }
+
+    /// Packs the sealed segments, so that the directory never holds more than one of them plain.
+    async fn pack(&self, bulk: &mut BulkLog) -> Result<(), BulkLoadError> {
+        self.sync(bulk).await?;
+        let log = &mut bulk.log;
+        while let Some(mut packer) = log.begin_packing(log.end(), i64::MAX)? {
+            loop {
+                let step = packer.step().map_err(CleanError::Read)?;
+                if step == PackStep::Declined {
+                    log.keep_plain(&packer);
+                    break;
+                }
+                log.create_packed_file(&mut packer)?;
+                packer.write(&self.runtime).await?;
+                if step == PackStep::Done {
+                    log.swap_packed(packer.finish().await?)?;
+                    break;
+                }
+            }
+        }
+        Ok(())
     }
 
     async fn sync(&self, bulk: &mut BulkLog) -> Result<(), BulkLoadError> {

@@ -12,7 +12,7 @@ mod transfer;
 use std::time::Duration;
 
 use highwater_metadata::{MetadataState, codec};
-use highwater_remote::{CONTENTS_DIR, ClusterStore, ObjectId};
+use highwater_remote::{CONTENTS_DIR, ClusterStore, FIRST_SALVAGE_ID, ObjectId};
 use highwater_runtime::task::LocalBoxFuture;
 use highwater_runtime::{ObjectsConfig, Runtime};
 use highwater_types::{BackupSummary, BrokerId, LevelRange, Offset, RemoteLog};
@@ -132,7 +132,11 @@ pub fn restore<'a>(
         let ids = source
             .retry(RETRY_LIMIT, async || source.backup_ids().await)
             .await?;
-        let id = options.backup.or(ids.last().copied()).unwrap_or_default();
+        let newest = ids.last().copied().filter(|id| *id < FIRST_SALVAGE_ID);
+        let id = options
+            .backup
+            .or(newest)
+            .ok_or_else(|| RestoreError::NoBackups(options.store.url.clone()))?;
         if !ids.contains(&id) {
             return Err(RestoreError::UnknownBackup(id));
         }

@@ -6,7 +6,8 @@
 //! The file holds all inventories, so another run computes the same plan and repeats the steps. A
 //! broker does not start while `recovery.pending` exists.
 
-use highwater_broker::{KV_DIR, RECOVERY_DONE_FILE, RECOVERY_PENDING_FILE};
+use futures_util::future::join_all;
+use highwater_broker::{KV_DIR, Occupant, RECOVERY_DONE_FILE, RECOVERY_PENDING_FILE, occupant_of};
 use highwater_log::stored_node_id;
 use highwater_metadata::{MetadataState, codec, read_state_at_end};
 use highwater_quorum::{RaftLogEnd, replace_raft_log, sync_raft_log};
@@ -57,6 +58,30 @@ pub fn plan_recovery(
         Some(survivor) => Err(RecoveryError::OtherSurvivors(survivor.node)),
         None => Ok(plan),
     }
+}
+
+/// Checks that no node of the old cluster responds. Call it right before [`recover`]. The nodes
+/// `assumed_stopped` count only if they identify themselves.
+///
+/// # Errors
+/// [`RecoveryError::NodeRunning`], [`RecoveryError::AddressInUse`].
+pub async fn check_stopped(
+    runtime: &Runtime,
+    plan: &Plan,
+    assumed_stopped: &[BrokerId],
+) -> Result<(), RecoveryError> {
+    let brokers = plan.metadata.brokers().filter(|it| !it.address.is_empty());
+    let checks =
+        brokers.map(
+            async |it| match occupant_of(runtime, &it.address, &plan.metadata).await {
+                Occupant::OldNode => Err(RecoveryError::NodeRunning(it.id, it.address.to_string())),
+                Occupant::Unidentified if !assumed_stopped.contains(&it.id) => {
+                    Err(RecoveryError::AddressInUse(it.id, it.address.to_string()))
+                }
+                _ => Ok(()),
+            },
+        );
+    join_all(checks).await.into_iter().collect()
 }
 
 /// Applies the result of [`plan_recovery`] to the same `local` survivors.

@@ -1,6 +1,7 @@
 //! Recovers clusters of whole brokers on simulated machines.
 
 mod backups;
+mod store_owner;
 
 use std::time::Duration;
 
@@ -137,6 +138,7 @@ async fn run(machines: &[&TestRuntime]) -> Result<(Plan, Corrections), RecoveryE
         local.push(Survivor::open(machine.handle(), LevelRange::RELEASED).await?);
     }
     let plan = plan_recovery(&local, Vec::new())?;
+    check_stopped(machines[0], &plan, &[]).await?;
     let corrections = recover(local, &plan).await?;
     Ok((plan, corrections))
 }
@@ -331,20 +333,30 @@ fn partitions_without_a_surviving_replica_restart_empty() {
 }
 
 #[test]
-fn a_running_old_majority_is_stopped_and_its_replacements_restore_the_replicas() {
+fn an_old_majority_runs_until_it_has_no_controller_and_its_replacements_restore_the_replicas() {
     with_cluster(async |world, cluster| {
         commit(world, &cluster, "g", 1).await;
         let [first, second, third] = kill_all(&cluster);
         run(&[&third]).await.expect("no fault");
-        let mut old = start(world, [(1, &first), (2, &second)]).await;
+        let old = start(world, [(1, &first), (2, &second)]).await;
         produce(world, &old[0], "t", "forked").await;
 
         let survivor = &start(world, [(3, &third.kill())]).await[0];
 
-        old.sort_by_key(|it| !it.metadata().is_controller());
+        for broker in old.iter().chain([survivor]) {
+            unless_rejected(broker, world.sleep(2 * SETTLE))
+                .await
+                .expect("it has a controller");
+            let report = broker.server().health();
+            assert!(report.codes().contains(&"cluster_conflict"), "{report:?}");
+            assert!(!format!("{report:?}").contains("empty"));
+        }
+        assert!(old[0].server().readiness().is_ok() && !survivor.server().readiness().is_ok());
+        produce(world, &old[1], "t", "forked").await;
+        first.kill();
+        let ran = unless_rejected(&old[1], world.sleep(2 * SETTLE)).await;
+        assert!(matches!(ran, Err(StartError::Superseded(BrokerId(3)))));
         for broker in old {
-            let ran = unless_rejected(&broker, world.sleep(SETTLE)).await;
-            assert!(matches!(ran, Err(StartError::Superseded(BrokerId(3)))));
             broker.machine().kill().sim_disk().kill();
             broker.machine().sim_disk().wipe();
         }
@@ -416,5 +428,28 @@ fn survivors_that_do_not_fit_together_are_rejected() {
         let file = Inventory::encode_all(&plan.inventories);
         assert_eq!(Inventory::decode_all(&file).ok(), Some(plan.inventories));
         assert!((0..file.len()).all(|cut| Inventory::decode_all(&file.slice(..cut)).is_err()));
+    });
+}
+
+#[test]
+fn a_recovery_is_rejected_while_an_old_node_runs_or_is_paused() {
+    with_cluster(async |_, cluster| {
+        let third = cluster.broker(3).machine().kill();
+        assert!(matches!(
+            run(&[&third]).await,
+            Err(RecoveryError::NodeRunning(BrokerId(1), _))
+        ));
+        cluster.broker(1).machine().kill();
+        cluster.broker(2).machine().pause();
+        assert!(matches!(
+            run(&[&third]).await,
+            Err(RecoveryError::AddressInUse(BrokerId(2), _))
+        ));
+        assert!(
+            third
+                .disk()
+                .read(highwater_broker::RECOVERY_PENDING_FILE)
+                .is_err()
+        );
     });
 }

@@ -16,6 +16,10 @@ pub const CONTENTS_DIR: TopicIdPartition = TopicIdPartition {
     partition: 0,
 };
 
+/// The ids from this one on belong to salvage backups, which have only the tiered records that a
+/// takeover found and the metadata lacked. They are listed first, so that none counts as the newest.
+pub const FIRST_SALVAGE_ID: u64 = 1_000_000_001;
+
 encoded! {
     /// What a restore needs.
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,7 +35,7 @@ encoded! {
 pub type ListedBackup = (u64, Result<BackupSummary, String>);
 
 impl ClusterStore {
-    /// The complete backups, ascending by id.
+    /// The complete backups, in the order of [`ClusterStore::backup_ids`].
     pub async fn backups(&self) -> Result<Vec<ListedBackup>, ObjectError> {
         let mut all = Vec::new();
         for ids in self.backup_ids().await?.chunks(32) {
@@ -49,12 +53,21 @@ impl ClusterStore {
         Ok(all)
     }
 
-    /// The ids of the complete backups, ascending.
+    /// The ids of the complete backups: the salvage backups and then the others, each ascending.
     pub async fn backup_ids(&self) -> Result<Vec<u64>, ObjectError> {
         let names = self.objects().list(&self.key("backups")).await?;
         let mut ids = Vec::from_iter(names.iter().filter_map(|it| it.parse::<u64>().ok()));
-        ids.sort_unstable();
+        ids.sort_unstable_by_key(|id| (*id < FIRST_SALVAGE_ID, *id));
         Ok(ids)
+    }
+
+    /// The id of the newest backup of the whole cluster.
+    pub async fn newest_backup_id(&self) -> Result<Option<u64>, ObjectError> {
+        Ok(self
+            .backup_ids()
+            .await?
+            .pop()
+            .filter(|id| *id < FIRST_SALVAGE_ID))
     }
 
     /// Reads the summary of the backup `id`.

@@ -10,7 +10,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use highwater_codec::encoded;
 use highwater_log::{AbortedTransaction, BlockCodec, compress_batches, decompress_batches};
-use highwater_record::{Corrupt, CorruptReason, CrcSeed, StoredBatch, crc};
+use highwater_record::{BatchSizes, Corrupt, CorruptReason, CrcSeed, Packing, StoredBatch, crc};
 use highwater_runtime::ObjectError;
 use highwater_types::{Extent, LeaderEpoch, Offset, Position, ProducerId, TopicIdPartition};
 
@@ -232,6 +232,8 @@ pub struct ChunkBuilder {
     stored_len: u64,
     plain_len: u64,
     size: u64,
+    /// How uncompressed batches count for `retention.bytes`.
+    pub packing: Packing,
 }
 
 /// A chunk that is ready for its upload.
@@ -255,6 +257,7 @@ impl ChunkBuilder {
             stored_len: 0,
             plain_len: 0,
             size: 0,
+            packing: Packing::Plain,
         }
     }
 
@@ -281,7 +284,9 @@ impl ChunkBuilder {
             self.next
         );
         let stored = compress_batches(batches, Position(0), self.seed, CODEC)?;
-        let (mut at, mut max_timestamp, mut compression_balance) = (0, -1, 0);
+        let mut at = 0;
+        let mut max_timestamp = -1;
+        let mut sizes = BatchSizes::default();
         while let Some(StoredBatch { head, .. }) =
             StoredBatch::parse(&batches[at..], Position(at as u64), self.seed)?
         {
@@ -301,14 +306,10 @@ impl ChunkBuilder {
                 self.epochs.push((epoch, self.next));
             }
             max_timestamp = head.facts.max_timestamp.max(max_timestamp);
-            compression_balance += head.compression_balance();
+            sizes.add(&head.facts);
             (self.next, at) = (offsets.end, at + head.len());
         }
-        self.size += if compression_balance > 0 {
-            stored.len().min(batches.len())
-        } else {
-            batches.len()
-        } as u64;
+        self.size += sizes.retention_len(self.packing, stored.len() as u64);
         self.plain_len += batches.len() as u64;
         let section = self.push_section(stored);
         self.table.blocks.push(Block {

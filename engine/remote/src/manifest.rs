@@ -2,7 +2,9 @@
 
 use highwater_codec::encoded;
 use highwater_runtime::ObjectError;
-use highwater_types::{Extent, ObjectKind, ObjectWriter, RemoteLog, TopicIdPartition, plant};
+use highwater_types::{
+    Extent, ObjectKind, ObjectName, ObjectWriter, RemoteLog, TopicIdPartition, plant,
+};
 
 use crate::{ClusterStore, NewChunk, ObjectId};
 
@@ -39,6 +41,21 @@ impl ClusterStore {
             Ok(manifest)
         } else {
             Err(self.corrupt(id))
+        }
+    }
+
+    /// The extent of the manifest `object`, to which nothing may refer.
+    pub async fn extent_of(
+        &self,
+        partition: TopicIdPartition,
+        object: ObjectName,
+    ) -> Result<Extent, ObjectError> {
+        let id = ObjectId(partition, object);
+        let Manifest { extents } = self.read(&id.path()).await?;
+        if extents.is_empty() {
+            Err(self.corrupt(id))
+        } else {
+            Ok(summary(object, &extents))
         }
     }
 
@@ -99,6 +116,26 @@ impl<'a> LogEditor<'a> {
         );
         editor.drop_oldest(|chunk, _| chunk.end <= start).await?;
         Ok(editor)
+    }
+
+    /// Begins a version of `log` that has the consecutive `chunks`, which reach its end unless there are none.
+    #[must_use]
+    pub fn of_chunks(
+        store: &'a ClusterStore,
+        partition: TopicIdPartition,
+        writer: ObjectWriter,
+        mut log: RemoteLog,
+        chunks: Vec<Extent>,
+    ) -> Self {
+        log.advance_start(chunks.first().map_or(log.end, |it| it.base));
+        log.oldest = chunks.first().copied();
+        Self {
+            store,
+            partition,
+            writer,
+            log,
+            extents: chunks,
+        }
     }
 
     /// The id for the next chunk.
@@ -195,18 +232,25 @@ impl<'a> LogEditor<'a> {
     }
 
     async fn write(&self, extents: Vec<Extent>) -> Result<Extent, ObjectError> {
-        let extent = Extent {
-            object: self.store.new_name(self.writer, ObjectKind::Manifest),
-            base: extents[0].base,
-            end: extents[extents.len() - 1].end,
-            max_timestamp: extents.iter().map(|it| it.max_timestamp).fold(-1, i64::max),
-            size: total(&extents, |it| it.size),
-            stored_len: total(&extents, |it| it.stored_len),
-            table_len: 0,
-        };
+        let extent = summary(
+            self.store.new_name(self.writer, ObjectKind::Manifest),
+            &extents,
+        );
         let path = ObjectId(self.partition, extent.object).path();
         self.store.write(&path, &Manifest { extents }).await?;
         Ok(extent)
+    }
+}
+
+fn summary(object: ObjectName, extents: &[Extent]) -> Extent {
+    Extent {
+        object,
+        base: extents[0].base,
+        end: extents[extents.len() - 1].end,
+        max_timestamp: extents.iter().map(|it| it.max_timestamp).fold(-1, i64::max),
+        size: total(extents, |it| it.size),
+        stored_len: total(extents, |it| it.stored_len),
+        table_len: 0,
     }
 }
 

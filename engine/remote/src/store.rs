@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! CLUSTER_ID/backups/ID
+//! CLUSTER_ID/owner/GENERATION-NONCE
 //! CLUSTER_ID/logs/TOPIC_ID-PARTITION/tier-EPOCH-SEQUENCE-NONCE.chunk or .manifest
 //! CLUSTER_ID/logs/TOPIC_ID-PARTITION/backup-ID-NONCE.chunk or .manifest
 //!

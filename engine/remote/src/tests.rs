@@ -44,10 +44,10 @@ async fn log_of(store: &ClusterStore, chunk_count: u64) -> RemoteLog {
     for at in 0..chunk_count {
         let mut chunk = ChunkBuilder::new(seed(), Offset(at));
         chunk.push_block(&batch(at..at + 1)).unwrap();
-        editor
-            .append(chunk.finish(editor.new_chunk_id(), &[], 0))
-            .await
-            .unwrap();
+        let mut chunk = chunk.finish(editor.new_chunk_id(), &[], 0);
+        // A placeholder counts as nothing.
+        chunk.extent.size = batch(0..1).len() as u64;
+        editor.append(chunk).await.unwrap();
     }
     editor.finish().await.unwrap()
 }

@@ -1,6 +1,7 @@
 //! A cache with a capacity in bytes, which evicts the least recently used entry.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use crate::Lock;
 
@@ -54,6 +55,26 @@ impl<K: Copy + Ord, V: Clone> LruCache<K, V> {
             .remove(&std::mem::replace(&mut entry.used, now));
         state.by_use.insert(now, key);
         Some(entry.value.clone())
+    }
+
+    /// Passes the entries with `keys` to `look`, in order. That does not count as a use.
+    pub fn with_range<T>(
+        &self,
+        keys: RangeInclusive<K>,
+        look: impl FnOnce(&mut dyn DoubleEndedIterator<Item = (K, &V)>) -> T,
+    ) -> T {
+        let state = self.state.lock();
+        look(&mut state.entries.range(keys).map(|(key, it)| (*key, &it.value)))
+    }
+
+    /// Whether the cache has no entries.
+    pub fn is_empty(&self) -> bool {
+        self.state.lock().entries.is_empty()
+    }
+
+    /// Drops all entries.
+    pub fn clear(&self) {
+        self.state.lock().evict_while(|_, _| true);
     }
 
     /// Adds or replaces the entry of `key`, which counts as `len` bytes.

@@ -36,9 +36,8 @@ pub enum Pool {
     Replication,
     /// For checking passwords and tokens, so that logins and other jobs do not wait for each other.
     Login,
-    /// Gets only CPU time that no other thread wants, so a job may be delayed without limit. It must
-    /// not take a lock that a serving core needs.
-    Idle,
+    /// For packing and measuring segments, so that fetches do not wait for that.
+    Packing,
 }
 
 impl Runtime {

@@ -205,8 +205,8 @@ impl Server {
     }
 }
 
-/// Awaits `task`, unless `broker` first learns that its cluster was recovered without it, or has a
-/// level that it does not support.
+/// Awaits `task`, unless `broker` first learns that its cluster has no controller and was recovered
+/// without it, or has a level that it does not support.
 ///
 /// # Errors
 /// [`StartError::Superseded`] or [`StartError::Level`]. End the process without a clean shutdown:

@@ -17,6 +17,7 @@ mod peer_messages;
 mod quotas;
 mod random_requests;
 mod remote;
+mod retention_bytes;
 mod security;
 mod serving;
 mod share;

@@ -20,12 +20,13 @@ async fn connect(cluster: &TestCluster, id: u8) -> MqttClient {
     client
 }
 
-/// Publishes `count` messages that take about 1,000 bytes each in the log.
+/// Publishes `count` messages that take about 1,000 bytes each in the log, and cannot be compressed.
 async fn publish(runtime: &TestRuntime, client: &mut MqttClient, name: &str, count: usize) {
     for _ in 0..count {
+        let payload = [0; 900].map(|_| runtime.draw("payload") as u8);
         client
             .send(Packet::Publish(Publish {
-                payload: &[7; 900],
+                payload: &payload,
                 ..message(name, 1, 1)
             }))
             .await;
@@ -163,4 +164,36 @@ fn internal_topics_are_created_once_a_broker_with_a_listener_sees_enough_brokers
     );
     assert!(topics(2, LISTENER).is_empty());
     assert!(topics(3, ("listeners", "0.0.0.0:9092")).is_empty());
+}
+
+#[test]
+fn presence_records_displace_no_message() {
+    let runtime = TestRuntime::new(1);
+    runtime.block_on(async {
+        let cluster = TestCluster::start(
+            &runtime,
+            1,
+            &[LISTENER, BUDGET, ("mqtt.presence.enable", "true")],
+        )
+        .await;
+        publish(
+            &runtime,
+            &mut connect(&cluster, b'p').await,
+            "telemetry",
+            80,
+        )
+        .await;
+        let start = |topic| {
+            let catalog = cluster.broker(1).catalog();
+            let partitions = catalog.named(topic).expect("it exists").online_partitions();
+            partitions.map(|it| it.offsets().start.0).sum::<u64>()
+        };
+        for _ in 0..500 {
+            connect(&cluster, b'x').await.disconnect().await;
+            runtime.sleep(Duration::from_millis(20)).await;
+        }
+        runtime.sleep(2 * PAUSE).await;
+        assert_eq!(start("mqtt.messages"), 0);
+        assert!(start("__mqtt_presence") > 0);
+    });
 }

@@ -236,6 +236,7 @@ fn console() -> Vec<Vec<Sample>> {
             DescribeGroupV2("g".into()),
             [(Some(details.clone().into()), counts)],
         ),
+        exchange(highwater_protocol_peer::TakeOverStore {}, [true]),
     ]
     .concat();
     for sample in &mut version_2 {

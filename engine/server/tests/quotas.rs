@@ -2,6 +2,7 @@
 
 mod debt;
 mod mqtt;
+mod state;
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -33,13 +34,17 @@ struct Fixture {
 }
 
 fn with_broker(test: impl AsyncFnOnce(&mut Fixture)) {
+    with_settings(&[], test);
+}
+
+fn with_settings(more: &[(&str, &str)], test: impl AsyncFnOnce(&mut Fixture)) {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let settings = [
             ("quota.window.num", "2"),
             ("mqtt.listeners", "127.0.0.1:1883"),
         ];
-        let (broker, _, address) = start_with(&world, &settings).await;
+        let (broker, _, address) = start_with(&world, &[&settings, more].concat()).await;
         let mut admin = KafkaClient::connect(&world, &address).await;
         admin.auto_create("t").await;
         let world = world.clone();

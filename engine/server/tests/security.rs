@@ -4,6 +4,7 @@ mod audit;
 mod consumer_groups;
 mod every_api;
 mod logins;
+mod retention_budget;
 mod revocation;
 mod sessions;
 mod share_admin;

@@ -15,7 +15,8 @@ pub const LEVELS: &[(ClusterLevel, &str, &str)] = &[
     (
         ClusterLevel::SHARE_GROUPS,
         "0.2.0",
-        "Share groups and their `share.*` settings; UpdateFeatures version 2.",
+        "Share groups and their `share.*` settings; UpdateFeatures version 2; the compressed \
+         size of each batch; an owner of the object store.",
     ),
 ];
 
@@ -24,6 +25,10 @@ impl ClusterLevel {
     pub const FIRST: Self = Self(1);
     /// The level of release 0.2.0, which adds share groups (KIP-932).
     pub const SHARE_GROUPS: Self = Self(2);
+    /// The level from which a stored batch has its compressed size (ADR 48).
+    pub const COMPRESSED_LEN: Self = Self(2);
+    /// The level from which the metadata has the object store's token (ADR 49).
+    pub const STORE_TOKEN: Self = Self(2);
     /// The highest released level.
     pub const LATEST: Self = LEVELS[LEVELS.len() - 1].0;
 }

@@ -48,7 +48,7 @@ pub use plant::planted_bug;
 pub use principal::Principal;
 pub use producer_id::{OwnerTag, ProducerId};
 pub use rebalance_phase::RebalancePhase;
-pub use remote_log::{Extent, ObjectKind, ObjectName, ObjectWriter, RemoteLog, Tier};
+pub use remote_log::{Extent, ObjectKind, ObjectName, ObjectWriter, RemoteLog, StoreToken, Tier};
 pub use replica::{ReplicaPosition, SegmentBoundary};
 pub use sealed::{SealedReport, SealedSegment};
 pub use session_key::SessionKey;

@@ -50,7 +50,7 @@ pub struct Extent {
     pub end: Offset,
     /// The largest timestamp in ms, or the time of the upload if no record has one.
     pub max_timestamp: i64,
-    /// The bytes that count for `retention.bytes`: compressed only if the producers compressed them.
+    /// The bytes that count for `retention.bytes` (ADR 48).
     pub size: u64,
     /// The length of the chunk, or of all chunks of the page.
     pub stored_len: u64,
@@ -82,6 +82,15 @@ pub struct Tier {
     pub extended_in: LeaderEpoch,
     /// The records. All are below the last stable offset.
     pub log: RemoteLog,
+}
+
+/// Of the clusters that share an id, the one with the greatest token may change their objects (ADR 49).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct StoreToken {
+    /// Grows with each renewal.
+    pub generation: u64,
+    /// A random number.
+    pub nonce: u64,
 }
 
 impl RemoteLog {

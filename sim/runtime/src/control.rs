@@ -20,6 +20,7 @@ use crate::state::State;
 pub struct Image {
     files: BTreeMap<Ino, Inode>,
     names: Namespace,
+    next_ino: Ino,
 }
 
 impl State {
@@ -232,15 +233,17 @@ impl SimDisk {
         Image {
             files: state.files.clone(),
             names: state.names.clone(),
+            next_ino: state.next_ino,
         }
     }
 
-    /// Restores an earlier [`SimDisk::image`] of this disk. The process must be dead. The
+    /// Restores a [`SimDisk::image`] of this or another disk. The process must be dead. The
     /// incarnation counter is kept.
     pub fn restore(&self, image: Image) {
         let mut state = self.lock();
         assert!(!state.alive, "cannot replace the disk of a live process");
         (state.files, state.names) = (image.files, image.names);
+        state.next_ino = state.next_ino.max(image.next_ino);
         state.boots += 1;
         for file in state.files.values_mut() {
             (file.open, file.views) = (0, BTreeMap::default());

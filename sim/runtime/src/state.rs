@@ -19,7 +19,7 @@ pub(crate) struct State {
     pub alive: bool,
     pub files: BTreeMap<Ino, Inode>,
     pub names: Namespace,
-    next_ino: Ino,
+    pub next_ino: Ino,
     next_view: u64,
     next_temporary: u64,
     pub faults: Faults,

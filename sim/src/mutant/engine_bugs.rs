@@ -231,12 +231,16 @@ pub(super) const ENGINE_BUGS: &[(&str, Detector)] = &[
     ("rebalance-only-evacuates", scenario!("admin/decommission")),
     // After `cluster recover`, the peer handshake accepts the nodes of the old quorum.
     ("recover-accepts-old-voters", scenario!("quorum/recover-from-one-disk")),
+    // A recovered cluster does not keep the tiered records that its metadata lacks.
+    ("recover-drops-tiered-records", scenario!("remote/recover-from-stale-survivor")),
     // `cluster recover` elects a surviving replica without comparing the logs.
     ("recover-elects-any-replica", scenario!("quorum/recover-from-two-of-five")),
     // `cluster recover` aborts the transactions whose commit markers are partly written.
     ("recover-ignores-commits", scenario!("transactions/cluster-recovery")),
     // `cluster recover` continues with the last leader epoch that the survivors know.
     ("recover-reuses-epochs", scenario!("quorum/recover-from-stale-survivor")),
+    // A broker that has a controller exits when it meets a recovered node.
+    ("recover-stops-healthy-nodes", scenario!("quorum/recover-beside-running-cluster")),
     // Recovery does not verify checksums.
     ("recovery-unchecked", scenario!("power-loss/torn-batches")),
     // KIP-516: replicas are matched by topic name, so a recreated topic has the records of the
@@ -270,6 +274,8 @@ pub(super) const ENGINE_BUGS: &[(&str, Detector)] = &[
     ("retained-usage-not-loaded", scenario!("security/retained-limit-across-restarts")),
     // `retention.bytes` deletes one segment too many.
     ("retention-bytes-off-by-one", SINGLE_NODE),
+    // `retention.bytes` counts the files of segments that are not packed yet.
+    ("retention-counts-plain-bytes", scenario!("retention/restart-before-packing")),
     // `retention.ms` deletes one segment too many.
     ("retention-ms-off-by-one", SINGLE_NODE),
     // A batch is resent with new sequence numbers after a failover.
@@ -331,6 +337,8 @@ pub(super) const ENGINE_BUGS: &[(&str, Detector)] = &[
     ("stale-fetch-accepted", scenario!("replication/stale-fetch-response")),
     // KAFKA-10284: the new member id of a restarted static member is not written to the log.
     ("static-rejoin-unwritten", SINGLE_NODE),
+    // A copy of a data directory deletes the objects of the original.
+    ("store-token-ignored", scenario!("remote/copy-beside-running-cluster")),
     // The cleaned file replaces its inputs before it is fsynced.
     ("swap-without-fsync", scenario!("compaction/power-loss-on-only-replica")),
     // A CONNECT does not close the connections on other brokers.

@@ -4,6 +4,7 @@ mod election;
 mod links;
 mod outage;
 mod recover;
+mod second_cluster;
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -174,6 +175,7 @@ impl ClusterNemesis {
                 tear,
             } => self.outage(step, *down, *stagger, *tear).await,
             Action::Recover { group, crashes } => self.recover(step, group, *crashes).await,
+            Action::SecondCluster { from, lasts } => self.second_cluster(step, *from, *lasts).await,
             Action::ColdStart { disk, ahead, .. } => {
                 self.cold_start(step, machine(), disk, *ahead).await
             }

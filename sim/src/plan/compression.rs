@@ -13,6 +13,8 @@ pub struct CompressionPlan {
     pub segments: String,
     /// `log.segment.compression.delay.ms`.
     pub delay: Duration,
+    /// How long each step of the packer waits for a busy CPU.
+    pub cpu_wait: Duration,
     /// `peer.compression`.
     pub replication: String,
 }
@@ -29,6 +31,7 @@ impl Default for CompressionPlan {
         Self {
             segments: "none".to_owned(),
             delay: Duration::ZERO,
+            cpu_wait: Duration::ZERO,
             replication: "none".to_owned(),
         }
     }
@@ -43,6 +46,7 @@ impl Plan {
             segments: CompressionPlan::SEGMENTS[segments].to_owned(),
             delay: Duration::from_millis(pick_ms(rng, 1, 3_000).as_millis() as u64),
             replication: CompressionPlan::REPLICATION[pick(rng, 0, 3) as usize].to_owned(),
+            cpu_wait: Duration::from_millis([0, 0, 20][pick(rng, 0, 2) as usize]),
         };
     }
 }

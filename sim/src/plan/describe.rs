@@ -250,6 +250,7 @@ impl Action {
             | Self::CrashVoters { .. }
             | Self::Roll { .. }
             | Self::Recover { .. }
+            | Self::SecondCluster { .. }
             | Self::Outage { .. } => None,
         }
     }
@@ -305,6 +306,9 @@ impl fmt::Display for Action {
             }
             Self::Roll { down } => format!("rolling restart, each down for {}", time(down)),
             Self::Recover { .. } => "the only survivors of a power loss, recovered".to_owned(),
+            Self::SecondCluster { from, lasts } => {
+                format!("a second cluster from a {from:?} for {}", time(lasts)).to_lowercase()
+            }
             Self::Outage { down, stagger, .. } => {
                 let (down, stagger) = (time(down), time(stagger));
                 format!("power loss, down for {down}, restarted {stagger} apart")

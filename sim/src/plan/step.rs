@@ -221,6 +221,14 @@ pub enum Action {
         #[serde(default)]
         crashes: u32,
     },
+    /// An operator starts a second cluster by mistake, and stops it again.
+    SecondCluster {
+        /// Where its data directories come from.
+        from: Origin,
+        /// How long it runs.
+        #[serde(rename = "for", default = "ms::<2_000>")]
+        lasts: Duration,
+    },
     /// A crash or an I/O error of the first broker that reaches a coverage mark.
     #[serde(skip)]
     AtMark(MarkFault),
@@ -275,6 +283,18 @@ impl Plan {
     }
 }
 
+/// How the data directories of [`Action::SecondCluster`] are made.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Origin {
+    /// Copies of all disks, which later start on another network with the same object store.
+    Copy,
+    /// The last broker is stopped and recovered alone.
+    Recovery,
+    /// The last broker is stopped, and a backup is restored in its place.
+    Restore,
+}
+
 impl Action {
     fn targets_mut(&mut self) -> Vec<&mut Target> {
         match self {
@@ -300,6 +320,7 @@ impl Action {
             Self::AtMark(_)
             | Self::CrashVoters { .. }
             | Self::Roll { .. }
+            | Self::SecondCluster { .. }
             | Self::Outage { .. } => Vec::new(),
         }
     }
@@ -330,6 +351,7 @@ impl Action {
             Self::Roll { .. } => "rolling-restart",
             Self::Outage { .. } => "outage",
             Self::Recover { .. } => "recover",
+            Self::SecondCluster { .. } => "second-cluster",
             Self::AtMark(fault) => fault.kind(),
             Self::ColdStart { .. } => "cold-start",
             Self::Blackout { .. } => "blackout",

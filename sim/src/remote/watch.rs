@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_metadata::MetadataState;
+use highwater_metadata::state::StoreOwner;
 use highwater_partition::Partition;
 use highwater_record::{BatchKind, CrcSeed, StoredBatch};
-use highwater_remote::{CONTENTS_DIR, ClusterStore, ObjectId};
+use highwater_remote::{CONTENTS_DIR, ClusterStore, FIRST_SALVAGE_ID, ObjectId};
 use highwater_runtime::ObjectError;
 use highwater_sim_runtime::TestRuntime;
 use highwater_types::{Extent, ObjectKind, Offset, Position, RemoteLog, TopicIdPartition};
@@ -40,6 +41,8 @@ pub(crate) struct StoreWatch {
     chunks: BTreeMap<ObjectId, Bytes>,
     ids: BTreeMap<String, ObjectId>,
     tiers: BTreeMap<TopicIdPartition, RemoteLog>,
+    /// The ends of the tiers before a cluster recovery, and the recovery count then, until the takeover.
+    before_recovery: Option<(BTreeMap<TopicIdPartition, Offset>, u32)>,
     committed: Watermarks,
     /// The watermarks from just before each backup began, by its id less one.
     before_backups: Vec<Watermarks>,
@@ -50,6 +53,57 @@ pub(crate) struct StoreWatch {
 }
 
 impl StoreWatch {
+    /// Records that the cluster with the metadata `old` is being recovered.
+    pub fn on_recovery(&mut self, old: &MetadataState) {
+        let ends = old.tiers().map(|(key, it)| (key, it.log.end));
+        self.before_recovery = Some((ends.collect(), old.recovery_id().count));
+        self.tiers.clear();
+    }
+
+    /// Returns whether a recovered cluster has yet to take over the store. Once it has, every record that
+    /// was tiered must be in a tier or in a salvage backup.
+    fn awaits_takeover(
+        &mut self,
+        store: &ClusterStore,
+        truth: &MetadataState,
+    ) -> Result<bool, Failure> {
+        let Some((ends, count)) = &mut self.before_recovery else {
+            return Ok(false);
+        };
+        if truth.recovery_id().count == *count {
+            return Ok(true);
+        }
+        let stored = ready(store.tokens())
+            .map_err(unreadable)?
+            .pop()
+            .unwrap_or_default();
+        if truth.store_owner(stored) != StoreOwner::This {
+            ends.retain(|key, end| truth.tier(*key).is_none_or(|it| it.log.end < *end));
+            return Ok(true);
+        }
+        let mut lost = std::mem::take(ends);
+        self.before_recovery = None;
+        self.read_backups(store, false).map_err(unreadable)?;
+        let salvaged = self
+            .backups
+            .range(FIRST_SALVAGE_ID..)
+            .flat_map(|(_, it)| &it.partitions);
+        lost.retain(|key, end| {
+            !salvaged
+                .clone()
+                .any(|(found, it)| found == key && it.copy.tiered.end >= *end)
+        });
+        lost.pop_first().map_or(Ok(false), |(key, end)| {
+            Err(Failure::safety(
+                "cluster recovery: tiered records that the survivors do not know are kept",
+                format!(
+                    "no backup has {} up to offset {end}",
+                    truth.partition_name(key)
+                ),
+            ))
+        })
+    }
+
     /// Checks what has changed since the last call.
     ///
     /// # Errors
@@ -84,6 +138,9 @@ impl StoreWatch {
             self.chunks.remove(&id);
         }
         let store = self.store(workload);
+        if self.awaits_takeover(&store, &truth)? {
+            return Ok(());
+        }
         for (key, tier) in truth.tiers() {
             let (new, old) = (
                 &tier.log,
@@ -163,6 +220,14 @@ impl StoreWatch {
         }
         let mut found = workload.cluster.objects().urls("/probe-");
         for key in ready(store.partitions()).unwrap_or_default() {
+            // Level 1 does not record the deletion of a topic, so a restart makes its objects foreign ones.
+            if workload.plan.upgrades()
+                && key != CONTENTS_DIR
+                && truth.topic_by_id(key.topic).is_none()
+                && !truth.released_tiers().contains(&key.topic)
+            {
+                continue;
+            }
             let all = ready(store.names(key))
                 .unwrap_or_default()
                 .into_iter()

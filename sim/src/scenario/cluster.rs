@@ -59,6 +59,7 @@ pub(super) fn base_plan(cluster: &Fields<'_>) -> Result<Plan, String> {
         compression: CompressionPlan {
             segments: choice("segment_compression", &CompressionPlan::SEGMENTS)?,
             delay: time("segment_compression_delay", 0)?,
+            cpu_wait: time("packer_cpu_wait", 0)?,
             replication: choice("peer_compression", &CompressionPlan::REPLICATION)?,
         },
         producers: Vec::new(),

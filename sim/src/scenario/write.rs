@@ -107,6 +107,7 @@ fn cluster(plan: &Plan) -> Table {
         )
         .text("segment_compression", &plan.compression.segments)
         .time("segment_compression_delay", plan.compression.delay)
+        .time("packer_cpu_wait", plan.compression.cpu_wait)
         .text("peer_compression", &plan.compression.replication)
         .plain("half_open", plan.half_open)
         .plain("any_segment", plan.any_segment)

@@ -7,9 +7,13 @@ use std::time::Duration;
 use super::Replica;
 use crate::exec;
 use crate::exemption::Exemption;
-use crate::history::{EPOCH_MS, Failure, Outcome, TopicPartition};
+use crate::history::{EPOCH_MS, Failure, MQTT_TOPIC, Outcome, SentRecord, TopicPartition};
 use crate::plan::Target;
 use crate::workload::Workload;
+
+/// What a record and a batch take in a segment at least, besides keys, values and headers.
+const FRAME_BYTES: usize = 47;
+const BATCH_FACTS_BYTES: usize = 37;
 
 /// What may be deleted from each partition.
 #[derive(Default)]
@@ -26,6 +30,9 @@ struct Deletable {
     /// The greatest observed size of each segment, by start offset. Truncations and compaction only
     /// shrink a log, so the sum is an upper bound of what retention saw.
     segment_bytes: BTreeMap<i64, u64>,
+    /// For each batch: the index of its first record in the history, and by how many bytes it was
+    /// smaller as the producer sent it.
+    savings: Vec<(usize, u64)>,
     /// The number of DeleteRecords requests with offset -1 that are in flight.
     in_flight: u32,
     /// The number of such requests that got no response. Each may still delete once.
@@ -35,6 +42,25 @@ struct Deletable {
 }
 
 impl Retention {
+    /// Records that a producer sends `records`, from `index` in the history of `place`, in `len` bytes.
+    pub fn on_batch(
+        &mut self,
+        place: TopicPartition,
+        index: usize,
+        records: &[SentRecord],
+        len: usize,
+    ) {
+        let contents = records.iter().flat_map(|it| [&it.key, &it.value]).flatten();
+        let plain = BATCH_FACTS_BYTES
+            + FRAME_BYTES * records.len()
+            + contents.map(|it| it.len()).sum::<usize>();
+        self.0
+            .entry(place)
+            .or_default()
+            .savings
+            .push((index, plain.saturating_sub(len) as u64));
+    }
+
     /// Records a DeleteRecords request for `place` up to offset `to`; -1 means the high watermark.
     pub fn on_request(&mut self, place: TopicPartition, to: i64) {
         let deletable = self.0.entry(place).or_default();
@@ -129,14 +155,38 @@ impl Deletable {
         (workload.exemptions).excuses(Exemption::UncleanElection, applies)
     }
 
+    /// `segment_bytes`, with the producers' bytes for the batches that are known to be in the log.
+    fn produced_bytes(&self, workload: &Workload, place: TopicPartition) -> BTreeMap<i64, u64> {
+        let mut sizes = self.segment_bytes.clone();
+        let history = workload.history.borrow();
+        // The retention budget counts bytes on disk.
+        let is_in_budget = place.topic == MQTT_TOPIC && workload.plan.retention_budget().is_some();
+        if is_in_budget
+            || history.losses.any(place)
+            || workload.plan.topic(place).compaction.is_some()
+        {
+            return sizes;
+        }
+        for (index, saved) in &self.savings {
+            let sent = &history.sent[&place][*index];
+            if let Some(offset) = sent.offset.filter(|it| {
+                sent.outcome != Outcome::Unknown && sent.acks_all && *it < self.committed_end
+            }) && let Some((_, len)) = sizes.range_mut(..=offset).next_back()
+            {
+                *len = len.saturating_sub(*saved);
+            }
+        }
+        sizes
+    }
+
     /// Why the retention limits do not justify the log start offset `start`, if they do not.
     fn objection(&self, workload: &Workload, place: TopicPartition, start: i64) -> Option<String> {
         let topic = workload.plan.topic(place);
+        let sizes = self.produced_bytes(workload, place);
         let by_size = topic.retention_bytes.map_or(0, |limit| {
-            let boundary = self.start_max_by_size(limit);
+            let boundary = self.start_max_by_size(&sizes, limit);
             // A chunk may end within that segment.
-            let is_split =
-                workload.plan.is_tiered(topic) && self.segment_bytes.values().sum::<u64>() >= limit;
+            let is_split = workload.plan.is_tiered(topic) && sizes.values().sum::<u64>() >= limit;
             let next = self
                 .segment_bytes
                 .range(boundary + 1..)
@@ -153,7 +203,7 @@ impl Deletable {
             return None;
         }
         let size = topic.retention_bytes.map(|limit| {
-            let kept: u64 = self.segment_bytes.range(start..).map(|(_, len)| len).sum();
+            let kept: u64 = sizes.range(start..).map(|(_, len)| len).sum();
             format!("only {kept} bytes remain with retention.bytes={limit}")
         });
         let Some(retention_ms) = topic.retention_ms else {
@@ -188,12 +238,12 @@ impl Deletable {
     }
 
     /// The highest segment boundary from which on the log holds at least `limit` bytes.
-    fn start_max_by_size(&self, limit: u64) -> i64 {
+    fn start_max_by_size(&self, sizes: &BTreeMap<i64, u64>, limit: u64) -> i64 {
         if limit == 0 {
             return self.committed_end;
         }
         let mut kept = 0;
-        let mut newest_first = self.segment_bytes.iter().rev();
+        let mut newest_first = sizes.iter().rev();
         let found = newest_first.find(|(_, len)| {
             kept += **len;
             kept >= limit
@@ -248,7 +298,8 @@ mod tests {
             committed_end: 25,
             ..Deletable::default()
         };
-        let starts = [0, 300, 301, 800, 801, 9_000].map(|one| deletable.start_max_by_size(one));
+        let starts = [0, 300, 301, 800, 801, 9_000]
+            .map(|one| deletable.start_max_by_size(&deletable.segment_bytes, one));
         assert_eq!(starts, [25, 20, 10, 10, 0, 0]);
     }
 }

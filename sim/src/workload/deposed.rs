@@ -3,7 +3,7 @@
 //!
 //! A broker may not know that it was deposed until its lease expires, at most one session timeout
 //! later on its own monotonic clock. After that it must reject all group requests, and must not
-//! report that a record does not exist (`engine/broker/src/leadership/lease.rs`).
+//! report that a record does not exist (`engine/broker/src/replicas/leadership/lease.rs`).
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

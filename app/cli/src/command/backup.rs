@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 use highwater_client::kafka::Client;
 use highwater_protocol_admin::BackupProgress;
 use highwater_tools::Observer;
-use highwater_tools::backup::ListedBackup;
+use highwater_tools::backup::{FIRST_SALVAGE_ID, ListedBackup};
 use highwater_types::{BackupFailure, BackupSummary, VerifyCursor};
 use serde_json::{Value, json};
 
@@ -57,6 +57,13 @@ Examples:
 
 All other backups stay complete. The cluster later deletes the objects that none of them needs.";
 
+const TAKE_OVER_EXAMPLES: &str = "\
+Examples:
+  highwater backup take-over
+
+Use this if `highwater cluster status` reports that a copy of this cluster has used the object store.
+Stop that copy first. Its additional tiered records are kept as a salvage backup.";
+
 /// The `backup` subcommands.
 #[derive(Subcommand)]
 #[command(after_help = EXAMPLES)]
@@ -73,6 +80,21 @@ pub(super) enum BackupCommand {
     /// Delete a backup, or cancel the running one.
     #[command(after_help = DELETE_EXAMPLES)]
     Delete(DeleteArgs),
+    /// Take the object store back from a copy of this cluster.
+    #[command(after_help = TAKE_OVER_EXAMPLES)]
+    TakeOver(TakeOverArgs),
+}
+
+#[derive(Args)]
+pub(super) struct TakeOverArgs {
+    #[command(flatten)]
+    common: ListArgs,
+    /// Do not ask for confirmation.
+    #[arg(short, long)]
+    yes: bool,
+    /// Only show what would happen.
+    #[arg(long)]
+    dry_run: bool,
 }
 
 #[derive(Args)]
@@ -115,6 +137,7 @@ pub(super) fn run(command: &BackupCommand) -> Result<(), Failure> {
         BackupCommand::List(args) => list(args),
         BackupCommand::Verify(args) => verify(args),
         BackupCommand::Delete(args) => delete(args),
+        BackupCommand::TakeOver(args) => take_over(args),
     }
 }
 
@@ -126,7 +149,7 @@ fn create(args: &CreateArgs) -> Result<(), Failure> {
             other.id
         ));
     }
-    let id = wait_for(|| {
+    let id = wait_for(&mut client, |client| {
         let status = client.backup_status()?;
         if status.state.running.is_none()
             && let Some(id) = client.create_backup(args.full)?
@@ -157,7 +180,7 @@ fn create(args: &CreateArgs) -> Result<(), Failure> {
 
 /// Shows the progress of the backup `id` until it ends.
 fn wait(client: &mut Client, id: u64) -> Result<BackupSummary, Failure> {
-    let state = wait_for(|| {
+    let state = wait_for(client, |client| {
         let status = client.backup_status()?;
         // A deposed controller may not know the backup.
         if status.state.last_id < id || status.state.running.as_ref().is_some_and(|it| it.id == id)
@@ -195,6 +218,8 @@ fn list(args: &SourceArgs) -> Result<(), Failure> {
             Ok(it) => {
                 let trigger = if it.is_scheduled {
                     "schedule"
+                } else if id >= FIRST_SALVAGE_ID {
+                    "salvage"
                 } else {
                     "manual"
                 };
@@ -299,11 +324,50 @@ fn delete(args: &DeleteArgs) -> Result<(), Failure> {
             &format!("would delete backup {id}"),
         );
     }
-    if !args.yes && !confirmed("delete", &format!("backup {id}"))? {
+    let loss = if id >= FIRST_SALVAGE_ID {
+        ", which may have the only copy of its records"
+    } else {
+        ""
+    };
+    if !args.yes && !confirmed("delete", &format!("backup {id}{loss}"))? {
         return Err(Failure::failed("cancelled: nothing was deleted"));
     }
     client.delete_backup(id)?;
     print(args.common.output, &json, &format!("deleted backup {id}"))
+}
+
+fn take_over(args: &TakeOverArgs) -> Result<(), Failure> {
+    let (mut client, status) = connect(&args.common.bootstrap)?;
+    let url = status.url.unwrap_or_default();
+    let plan = format!(
+        "{url}, after which any other cluster with this id cannot upload, and loses the objects that \
+         this one deletes"
+    );
+    let json = json!({ "url": url, "taken_over": !args.dry_run });
+    if args.dry_run {
+        return print(
+            args.common.output,
+            &json,
+            &format!("would take over {plan}"),
+        );
+    }
+    if !args.yes && !confirmed("take over", &plan)? {
+        return Err(Failure::failed("cancelled: nothing was changed"));
+    }
+    wait_for(&mut client, |client| {
+        Ok(if client.take_over_store()? {
+            Polled::Ended(())
+        } else {
+            Polled::Running {
+                done: 0,
+                total: 1,
+                line: "looking for newer tiered records".to_owned(),
+                blocked_by: None,
+            }
+        })
+    })?;
+    let text = format!("this cluster owns {url}; `highwater backup list` shows any salvage backup");
+    print(args.common.output, &json, &text)
 }
 
 /// The backup `id`, or the newest.

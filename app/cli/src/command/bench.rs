@@ -10,10 +10,12 @@ mod workloads;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum, value_parser};
+use highwater_client::admin::loss;
 use highwater_client::kafka::{Acks, ConfigResource};
 use highwater_client::login::Login;
 use highwater_protocol_mqtt::QoS;
 
+use super::confirm::accept_losses;
 use super::failure::Failure;
 use super::mqtt_args::{self, MqttListener};
 use super::output::Output;
@@ -60,6 +62,9 @@ pub struct BenchArgs {
     #[arg(long, required_if_eq("workload", "consume"))]
     #[arg(conflicts_with_all = ["partitions", "replicas", "configs"])]
     topic: Option<String>,
+    /// Do not ask for confirmation if writing to --topic can displace older records.
+    #[arg(short, long, requires = "topic")]
+    yes: bool,
     /// The partitions of the temporary topic.
     #[arg(long, value_name = "COUNT", default_value_t = 6)]
     #[arg(value_parser = value_parser!(i32).range(1..))]
@@ -211,6 +216,13 @@ fn measure(
     scratch: &mut Scratch,
 ) -> Result<(), Failure> {
     let mut client = scratch.connect()?;
+    if let Some(name) = args
+        .topic
+        .as_ref()
+        .filter(|_| plan.workload != Workload::Consume)
+    {
+        accept_losses(&loss::of_writing(&mut client, name), args.yes)?;
+    }
     interrupt::catch()?;
     let (cluster, topic) = match &args.topic {
         Some(name) => client.topic(name, false)?,

@@ -127,9 +127,12 @@ impl From<AdminError> for Failure {
     fn from(error: AdminError) -> Self {
         let code = match error {
             AdminError::Client(error) => return error.into(),
-            AdminError::Rule(_) => exit::USAGE,
+            AdminError::Rule(_) | AdminError::Bridge(_) => exit::USAGE,
             AdminError::RulesNotApplied(_) => exit::TIMED_OUT,
-            AdminError::UnknownRule(_) | AdminError::GroupNotEmpty { .. } => exit::FAILED,
+            AdminError::UnknownRule(_)
+            | AdminError::BridgeExists(_)
+            | AdminError::UnknownBridge(_)
+            | AdminError::GroupNotEmpty { .. } => exit::FAILED,
         };
         Self {
             code,

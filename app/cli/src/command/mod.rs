@@ -7,6 +7,7 @@ pub mod acl;
 mod backup;
 pub mod bench;
 mod bootstrap;
+mod bridge;
 pub mod client;
 pub mod cluster;
 mod completions;
@@ -108,6 +109,9 @@ enum Command {
     /// List, set, delete and test the rules that map MQTT topics to Kafka topics.
     #[command(subcommand)]
     Map(map::MapCommand),
+    /// Add, list and remove bridges to other MQTT brokers.
+    #[command(subcommand)]
+    Bridge(bridge::BridgeCommand),
     /// List, describe and delete stored MQTT sessions.
     #[command(subcommand)]
     Session(session::SessionCommand),
@@ -239,6 +243,7 @@ pub fn run(cli: Cli) -> Result<(), Failure> {
         Command::Pub(args) => publish::run(&args),
         Command::Sub(args) => subscribe::run(&args),
         Command::Map(command) => map::run(command),
+        Command::Bridge(command) => bridge::run(&command),
         Command::Session(command) => session::run(command),
         Command::Client(command) => client::run(command),
         Command::Group(command) => group::run(command),

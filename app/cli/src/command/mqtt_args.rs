@@ -8,6 +8,7 @@ use highwater_sasl::Mechanism;
 
 use super::MQTT;
 use super::bootstrap::{self, Addresses};
+use super::confirm::accept_losses;
 use super::failure::Failure;
 use super::login_args::LoginArgs;
 use crate::units;
@@ -29,6 +30,9 @@ pub(super) struct MqttArgs {
     /// broker].
     #[arg(long, value_name = "ID", value_parser = string)]
     client_id: Option<String>,
+    /// Discard a stored session of --client-id without confirmation.
+    #[arg(short, long, requires = "client_id")]
+    yes: bool,
     /// The keep alive interval; 0 disables it.
     #[arg(long, value_name = "DURATION", value_parser = units::seconds::<u16>)]
     #[arg(default_value = "60s")]
@@ -48,6 +52,15 @@ impl MqttArgs {
         address.check_protocol(&login)?;
         check_login(&login)?;
         let (addr, client_id) = (address.mqtt(&login), self.client_id.as_deref());
+        if let Some(id) = client_id.filter(|it| !it.is_empty() && !self.yes)
+            && Connection::has_session(&addr, login.clone(), id)?
+        {
+            let loss = format!(
+                "Client {id:?} loses its stored session, with the subscriptions and the backlog \
+                 that `highwater session describe` shows."
+            );
+            accept_losses(&[loss], false)?;
+        }
         Ok(Connection::open(
             &addr,
             login,

@@ -83,7 +83,9 @@ impl Scratch {
                     Ok((cluster, topic))
                 });
             match served {
-                Err(error) if error.is_retriable() && began.elapsed() < TIMEOUT => {
+                Err(error)
+                    if (error.is_retriable() || error.is_outage()) && began.elapsed() < TIMEOUT =>
+                {
                     thread::sleep(POLL_INTERVAL);
                 }
                 served => {
@@ -182,17 +184,18 @@ impl Scratch {
         // The rule goes first: while it exists, a late message would create the topic again.
         if let Some(rule) = &self.rule {
             let (owner, text) = (ConfigResource::AllBrokers, rule.to_string());
-            client.subtract_config(owner, RULES_SETTING, &text)?;
+            client.across_failover(|it| it.subtract_config(owner, RULES_SETTING, &text))?;
             await_rules(&mut client, &|active| {
                 active.split(',').all(|it| it != text)
             })?;
             self.rule = None;
             if self.overridden.is_some() && client.mapping(None)?.configured == self.overridden {
-                client.alter_configs(owner, &[(RULES_SETTING.to_owned(), None)])?;
+                let changes = [(RULES_SETTING.to_owned(), None)];
+                client.across_failover(|it| it.alter_configs(owner, &changes))?;
             }
         }
         if self.has_topic {
-            match client.delete_topic(&self.name) {
+            match client.across_failover(|it| it.delete_topic(&self.name)) {
                 Err(ClientError::Rejected { code, .. })
                     if code == ResponseError::UnknownTopicOrPartition.code() => {}
                 deleted => deleted?,
@@ -211,14 +214,8 @@ fn is_temporary(rule: &Rule) -> bool {
 
 /// The rules in the settings file of the first broker that responds.
 fn static_rules(client: &mut Client) -> Result<String, Failure> {
-    let mut configs = Ok(Vec::new());
-    for id in client.cluster()?.brokers.into_keys() {
-        configs = client.configs(ConfigResource::Broker(id));
-        if configs.is_ok() {
-            break;
-        }
-    }
-    let setting = configs?.into_iter().find(|it| it.name == RULES_SETTING);
+    let mut configs = client.configs_of_brokers()?.into_iter().flatten();
+    let setting = configs.find(|it| it.name == RULES_SETTING);
     let text = setting.and_then(|it| it.static_value).unwrap_or_default();
     Ok(text.parse::<Rules>()?.to_string())
 }

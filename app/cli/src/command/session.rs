@@ -3,12 +3,14 @@
 use std::io::{self, Write};
 
 use clap::{Args, Subcommand};
-use highwater_client::admin::user_name;
+use highwater_client::admin::{loss, user_name};
+use highwater_client::kafka::Right;
 use highwater_protocol_admin::SessionDescription;
 use highwater_real_runtime::time::rfc3339;
 use highwater_types::SessionKey;
 use serde_json::{Value, json};
 
+use super::confirm::LossArgs;
 use super::each::{describe_each, each};
 use super::failure::Failure;
 use super::output::{self, Output};
@@ -81,6 +83,8 @@ pub struct DeleteArgs {
     /// The user of the sessions, if several users have a client id.
     #[arg(long, value_name = "USER", value_parser = user_name)]
     owner: Option<String>,
+    #[command(flatten)]
+    loss: LossArgs,
 }
 
 /// Runs a session command.
@@ -133,7 +137,14 @@ fn describe(args: &DescribeArgs) -> Result<(), Failure> {
 fn delete(args: &DeleteArgs) -> Result<(), Failure> {
     let mut client = args.bootstrap.connect()?;
     each(&args.client_ids, |client_id| {
-        if client.delete_session(client_id, args.owner.as_deref())? {
+        let session = client.session(client_id, args.owner.as_deref());
+        let session = session.map_err(|error| client.needs(Right::Cluster("alter"), error))?;
+        let backlog = session.as_ref().and_then(loss::backlog);
+        let loss =
+            backlog.map(|it| format!("Client {client_id:?} never receives its backlog of {it}."));
+        if !args.loss.review(loss.as_slice())? {
+            Ok(())
+        } else if client.delete_session(client_id, args.owner.as_deref())? {
             Ok(writeln!(io::stdout(), "deleted session {client_id}")?)
         } else {
             Err(missing(client_id, args.owner.as_deref()))

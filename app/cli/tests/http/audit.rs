@@ -66,9 +66,9 @@ const REJECTED: [&str; 6] = [
     "produce __audit_log",
     "topic delete -y __audit_log",
     "topic delete-records -y __audit_log --partition 0 --before end",
-    "topic alter __audit_log -c retention.ms=1",
+    "topic alter -y __audit_log -c retention.ms=1",
     "topic alter __audit_log --partitions 9",
-    "config set mqtt.bridges=mqtt://ann:hunter2@host",
+    "config set -y mqtt.bridges=mqtt://ann:hunter2@host",
 ];
 
 fn start(nodes: &str) -> Site {

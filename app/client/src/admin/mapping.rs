@@ -54,12 +54,12 @@ pub fn await_rules(
     is_applied: &dyn Fn(&str) -> bool,
 ) -> Result<Pending, AdminError> {
     let (began, mut pending) = (Instant::now(), Vec::new());
-    for (id, addr) in client.cluster()?.brokers {
+    for (id, addr) in client.across_failover(Client::cluster)?.brokers {
         pending = loop {
             match client.mapping(Some(&addr)) {
                 Ok(status) if is_applied(&status.active) => break status.pending,
                 // A broker that has just died gets the rules before it serves again.
-                Err(error) if error.is_unreachable() => break pending,
+                Err(error) if error.is_outage() => break pending,
                 Ok(_) if began.elapsed() < TIMEOUT => thread::sleep(POLL_INTERVAL),
                 Ok(_) => return Err(AdminError::RulesNotApplied(id)),
                 Err(error) => return Err(error.into()),
@@ -74,13 +74,13 @@ fn change<T>(
     client: &mut Client,
     edit: impl FnOnce(&mut Vec<Rule>) -> Result<T, AdminError>,
 ) -> Result<(T, Pending), AdminError> {
-    let status = client.mapping(None)?;
+    let status = client.across_failover(|it| it.mapping(None))?;
     let rules: Rules = status.configured.unwrap_or(status.active).parse()?;
     let mut rules = rules.as_slice().to_vec();
     let result = edit(&mut rules)?;
     let text = Rules::new(rules)?.to_string();
-    let setting = (RULES_SETTING.to_owned(), Some(text.clone()));
-    client.alter_configs(ConfigResource::AllBrokers, &[setting])?;
+    let setting = [(RULES_SETTING.to_owned(), Some(text.clone()))];
+    client.across_failover(|it| it.alter_configs(ConfigResource::AllBrokers, &setting))?;
     let pending = await_rules(client, &|active| active == text)?;
     Ok((result, pending))
 }

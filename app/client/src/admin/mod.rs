@@ -1,12 +1,15 @@
 //! The administrative operations and the syntax that the command line and the console share.
 
 pub mod acl;
+pub mod bridges;
+pub mod loss;
 pub mod mapping;
 pub mod quota;
 pub mod reset;
 
 use std::net::{IpAddr, SocketAddr};
 
+use highwater_metadata::bridges::BridgeError;
 use highwater_metadata::mapping::RuleError;
 
 use crate::kafka::ClientError;
@@ -32,6 +35,17 @@ pub enum AdminError {
          list`."
     )]
     RulesNotApplied(i32),
+    /// The definition of a bridge is invalid. Nothing changed.
+    #[error(transparent)]
+    Bridge(#[from] BridgeError),
+    /// A bridge has this name. Nothing changed.
+    #[error(
+        "bridge {0:?} already exists. Choose another name, or change it with `highwater bridge add --replace`."
+    )]
+    BridgeExists(String),
+    /// No bridge has this name. Nothing changed.
+    #[error("bridge {0:?} does not exist. `highwater bridge list` shows the bridges.")]
+    UnknownBridge(String),
     /// Offsets cannot be reset while the group has members.
     #[error(
         "group {group:?} has {count} member{}: stop its consumers first, or their commits would \

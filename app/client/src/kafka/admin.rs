@@ -109,6 +109,8 @@ pub struct Config {
     pub source: &'static str,
     /// The value without dynamic settings: that of the broker's settings file, or the default.
     pub static_value: Option<String>,
+    /// The values of this key at each level where it is set, with Kafka's number of the source.
+    pub levels: Vec<(i8, String)>,
 }
 
 fn text(text: &str) -> StrBytes {
@@ -214,6 +216,9 @@ impl Client {
                 own(result.error_message),
             )?;
             for config in result.configs {
+                let levels = config.synonyms.iter().filter(|it| it.name == config.name);
+                let levels = levels.filter_map(|it| Some((it.source, own(it.value.clone())?)));
+                let levels = levels.collect();
                 let mut synonyms = config.synonyms.into_iter();
                 let unchanged = synonyms.find(|it| STATIC_SOURCES.contains(&it.source));
                 configs.push(Config {
@@ -221,11 +226,32 @@ impl Client {
                     value: own(config.value),
                     source: source_name(config.config_source),
                     static_value: unchanged.and_then(|it| own(it.value)),
+                    levels,
                 });
             }
         }
         configs.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(configs)
+    }
+
+    /// Returns the settings of each live broker that responds.
+    ///
+    /// # Errors
+    /// See [`ClientError`]; an outage is an error only if no broker responds.
+    pub fn configs_of_brokers(&mut self) -> Result<Vec<Vec<Config>>, ClientError> {
+        let (mut all, mut outage) = (Vec::new(), ClientError::NoController);
+        for (id, _) in self
+            .brokers()?
+            .brokers
+            .iter()
+            .filter(|(_, it)| !it.is_fenced)
+        {
+            match self.configs(ConfigResource::Broker(*id)) {
+                Err(error) if error.is_outage() => outage = error,
+                configs => all.push(configs?),
+            }
+        }
+        if all.is_empty() { Err(outage) } else { Ok(all) }
     }
 }
 
@@ -240,13 +266,19 @@ impl Client {
         owner: ConfigResource<'_>,
         changes: &[(String, Option<String>)],
     ) -> Result<(), ClientError> {
-        let change = |(key, value): &(String, Option<String>)| {
-            AlterableConfig::default()
-                .with_name(text(key))
-                .with_config_operation(if value.is_some() { OP_SET } else { OP_DELETE })
-                .with_value(value.as_deref().map(text))
-        };
-        self.apply(owner, changes.iter().map(change).collect())
+        self.apply(owner, changes.iter().map(change).collect(), false)
+    }
+
+    /// Has the broker check `changes` without applying them.
+    ///
+    /// # Errors
+    /// As [`Client::alter_configs`].
+    pub fn validate_configs(
+        &mut self,
+        owner: ConfigResource<'_>,
+        changes: &[(String, Option<String>)],
+    ) -> Result<(), ClientError> {
+        self.apply(owner, changes.iter().map(change).collect(), true)
     }
 
     /// Atomically appends the comma-separated `items` to the list `key`, unless it has them.
@@ -259,7 +291,7 @@ impl Client {
         key: &str,
         items: &str,
     ) -> Result<(), ClientError> {
-        self.apply(owner, vec![list_change(key, OP_APPEND, items)])
+        self.apply(owner, vec![list_change(key, OP_APPEND, items)], false)
     }
 
     /// Atomically removes the comma-separated `items` from the list `key`.
@@ -272,20 +304,23 @@ impl Client {
         key: &str,
         items: &str,
     ) -> Result<(), ClientError> {
-        self.apply(owner, vec![list_change(key, OP_SUBTRACT, items)])
+        self.apply(owner, vec![list_change(key, OP_SUBTRACT, items)], false)
     }
 
     fn apply(
         &mut self,
         owner: ConfigResource<'_>,
         changes: Vec<AlterableConfig>,
+        validate_only: bool,
     ) -> Result<(), ClientError> {
         let (kind, name) = owner.resource();
         let resource = AlterConfigsResource::default()
             .with_resource_type(kind)
             .with_resource_name(text(&name))
             .with_configs(changes);
-        let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+        let request = IncrementalAlterConfigsRequest::default()
+            .with_resources(vec![resource])
+            .with_validate_only(validate_only);
         let response = self.call(&request, ALTER_CONFIGS_MAX)?;
         for result in response.responses {
             let what = format!("change the settings of {owner}");
@@ -372,6 +407,13 @@ impl Client {
         )?;
         Ok(response.low_watermark)
     }
+}
+
+fn change((key, value): &(String, Option<String>)) -> AlterableConfig {
+    AlterableConfig::default()
+        .with_name(text(key))
+        .with_config_operation(if value.is_some() { OP_SET } else { OP_DELETE })
+        .with_value(value.as_deref().map(text))
 }
 
 fn list_change(key: &str, operation: i8, items: &str) -> AlterableConfig {

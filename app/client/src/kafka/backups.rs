@@ -1,7 +1,8 @@
 //! Backups, which only Highwater serves.
 
 use highwater_protocol_admin::{
-    BackupStatus, CreateBackup, DeleteBackup, DescribeBackup, ListBackups, VerifyBackup,
+    BackupStatus, CreateBackup, DeleteBackup, DescribeBackup, ListBackups, TakeOverStore,
+    VerifyBackup,
 };
 use highwater_protocol_peer::Request;
 use highwater_types::{VerifyCursor, VerifyStep};
@@ -42,7 +43,17 @@ impl Client {
         id: u64,
         cursor: VerifyCursor,
     ) -> Result<VerifyStep, ClientError> {
-        self.call_admin(None, &VerifyBackup { id, cursor }, "verify the backup")
+        let request = VerifyBackup { id, cursor };
+        self.across_failover(|it| it.call_admin(None, &request, "verify the backup"))
+    }
+
+    /// Makes the cluster take the object store from a copy of it. Returns whether it owns the store
+    /// already; repeat the call until it does.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub fn take_over_store(&mut self) -> Result<bool, ClientError> {
+        self.call_admin(None, &TakeOverStore {}, "take over the object store")
     }
 
     /// Deletes or cancels a backup. Returns whether the last attempt found it.

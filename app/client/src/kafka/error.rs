@@ -198,6 +198,17 @@ impl ClientError {
         }
     }
 
+    /// Whether a failover explains the error: a broker does not respond, or it responds with
+    /// LEADER_NOT_AVAILABLE (5), NOT_LEADER_OR_FOLLOWER (6), REQUEST_TIMED_OUT (7) or
+    /// NOT_CONTROLLER (41).
+    #[must_use]
+    pub fn is_outage(&self) -> bool {
+        match self {
+            Self::Rejected { code, .. } => [5, 6, 7, 41].contains(code),
+            _ => self.is_retriable() || self.is_unreachable(),
+        }
+    }
+
     /// Whether the broker responded, with an error code.
     #[must_use]
     pub fn is_rejection(&self) -> bool {

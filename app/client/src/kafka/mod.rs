@@ -13,6 +13,7 @@ mod connection;
 mod consumer_protocol;
 mod coordinator;
 mod error;
+mod failover;
 mod fetch;
 mod group_list;
 mod groups;
@@ -170,10 +171,7 @@ impl Client {
         mut attempt: impl FnMut(&mut Self) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
         let began = Instant::now();
-        let limit = match self.in_process {
-            Some(_) => in_process::RETRY_TIMEOUT,
-            None => TIMEOUT,
-        };
+        let limit = self.retry_timeout();
         loop {
             match attempt(self) {
                 Err(error) if error.is_retriable() && began.elapsed() < limit => {
@@ -181,6 +179,13 @@ impl Client {
                 }
                 result => return result,
             }
+        }
+    }
+
+    fn retry_timeout(&self) -> Duration {
+        match self.in_process {
+            Some(_) => in_process::RETRY_TIMEOUT,
+            None => TIMEOUT,
         }
     }
 

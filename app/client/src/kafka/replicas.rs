@@ -24,6 +24,9 @@ const PARTITIONS_PER_REQUEST: usize = 5_000;
 /// The error code for a partition that already has the requested leader.
 const ELECTION_NOT_NEEDED: i16 = 84;
 
+/// The error code for a cancellation that an earlier attempt has already made.
+const NO_REASSIGNMENT_IN_PROGRESS: i16 = 85;
+
 /// The type of a leader election. Kafka: ElectionType.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Election {
@@ -58,7 +61,9 @@ impl Client {
     ) -> Result<Vec<Outcome>, ClientError> {
         let mut outcomes = Vec::new();
         for chunk in partitions.chunks(PARTITIONS_PER_REQUEST) {
-            outcomes.extend(self.elect_chunk(election, chunk)?);
+            outcomes.extend(
+                self.across_failover(|it| fail_on_outage(it.elect_chunk(election, chunk)?))?,
+            );
         }
         Ok(outcomes)
     }
@@ -119,9 +124,13 @@ impl Client {
         &mut self,
         moves: &BTreeMap<(String, i32), Option<Vec<i32>>>,
     ) -> Result<Vec<Outcome>, ClientError> {
-        let (mut moves, mut outcomes) = (moves.iter(), Vec::new());
-        while moves.len() > 0 {
-            outcomes.extend(self.reassign_chunk(moves.by_ref().take(PARTITIONS_PER_REQUEST))?);
+        let mut outcomes = Vec::new();
+        for chunk in Vec::from_iter(moves).chunks(PARTITIONS_PER_REQUEST) {
+            let mut has_tried = false;
+            outcomes.extend(self.across_failover(|it| {
+                let is_retry = std::mem::replace(&mut has_tried, true);
+                fail_on_outage(it.reassign_chunk(chunk.iter().copied(), is_retry)?)
+            })?);
         }
         Ok(outcomes)
     }
@@ -129,6 +138,7 @@ impl Client {
     fn reassign_chunk<'a>(
         &mut self,
         moves: impl Iterator<Item = (&'a (String, i32), &'a Option<Vec<i32>>)>,
+        is_retry: bool,
     ) -> Result<Vec<Outcome>, ClientError> {
         let mut wanted: BTreeMap<&str, Vec<ReassignablePartition>> = BTreeMap::new();
         for ((topic, partition), target) in moves {
@@ -160,7 +170,11 @@ impl Client {
                 let place = (topic.name.to_string(), result.partition_index);
                 let message = result.error_message.map(|text| text.to_string());
                 let what = format!("reassign {}-{}", place.0, place.1);
-                outcomes.push((place, ClientError::check(what, result.error_code, message)));
+                let code = match result.error_code {
+                    NO_REASSIGNMENT_IN_PROGRESS if is_retry => 0,
+                    code => code,
+                };
+                outcomes.push((place, ClientError::check(what, code, message)));
             }
         }
         Ok(outcomes)
@@ -196,6 +210,15 @@ impl Client {
         }
         Ok(moves)
     }
+}
+
+/// Turns the outage of any partition into that of the request, so that it is repeated.
+fn fail_on_outage(outcomes: Vec<Outcome>) -> Result<Vec<Outcome>, ClientError> {
+    let check = |outcome: Outcome| match outcome {
+        (_, Err(error)) if error.is_outage() => Err(error),
+        outcome => Ok(outcome),
+    };
+    outcomes.into_iter().map(check).collect()
 }
 
 fn name(topic: &str) -> TopicName {

@@ -37,7 +37,7 @@ impl Client {
             .with_timeout_ms(TIMEOUT.as_millis() as i32 / 2)
             .with_feature_updates(vec![update])
             .with_validate_only(validate_only);
-        self.retry(|client| {
+        self.across_failover(|client| {
             let response = client.call(&request, UPDATE_FEATURES_MAX)?;
             let message = response.error_message.map(|text| text.to_string());
             client.check(

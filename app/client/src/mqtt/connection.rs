@@ -61,6 +61,34 @@ impl Connection {
         client_id: &str,
         keep_alive_s: u16,
     ) -> Result<Self, MqttError> {
+        Ok(Self::connect(addr, login, client_id, keep_alive_s, true)?.0)
+    }
+
+    /// Whether [`Connection::open`] would discard a session. MQTT tells that only to a client that
+    /// resumes or creates the session, which then does not expire before its next connection.
+    ///
+    /// # Errors
+    /// As for [`Connection::open`].
+    pub fn has_session(addr: &str, login: Login, client_id: &str) -> Result<bool, MqttError> {
+        match Self::connect(addr, login, client_id, 0, false) {
+            // The limits on stored sessions reject only new ones.
+            Err(MqttError::ConnectRejected { cause, .. })
+                if cause.code == ReasonCode::QUOTA_EXCEEDED =>
+            {
+                Ok(false)
+            }
+            connected => Ok(connected?.1),
+        }
+    }
+
+    /// Returns the connection and the Session Present flag.
+    fn connect(
+        addr: &str,
+        login: Login,
+        client_id: &str,
+        keep_alive_s: u16,
+        clean_start: bool,
+    ) -> Result<(Self, bool), MqttError> {
         let tls_hint = login.tls_hint();
         let stream = Stream::dial(addr, login.tls.as_ref(), CONNECT_TIMEOUT).and_then(|stream| {
             let set = stream.socket().set_write_timeout(Some(TIMEOUT));
@@ -92,12 +120,12 @@ impl Connection {
             receive_max: u16::MAX,
             packet_len_max: PACKET_BYTES_MAX,
         };
-        let connected = connection.handshake(client_id, keep_alive_s);
-        connected.map_err(|error| match error {
+        let connected = connection.handshake(client_id, keep_alive_s, clean_start);
+        let has_session = connected.map_err(|error| match error {
             MqttError::Broken { addr, .. } => MqttError::Closed { addr, tls_hint },
             error => error,
         })?;
-        Ok(connection)
+        Ok((connection, has_session))
     }
 
     /// How many QoS 1 and QoS 2 publishes may be in flight; at least 1.

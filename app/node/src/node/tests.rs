@@ -78,3 +78,27 @@ fn a_node_installs_no_signal_handler() {
         assert_eq!(caught & 1 << (number - 1), 0, "{name}");
     }
 }
+
+#[test]
+fn a_startup_without_the_longer_retention_of_the_last_one_is_rejected() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let run = |settings: &[(&str, &str)]| {
+        let mut config = config(dir.path(), "127.0.0.1:0");
+        config.settings = config
+            .settings
+            .overridden_by(settings.iter().copied())
+            .expect("it is valid");
+        Node::start(config).and_then(Node::stop)
+    };
+    run(&[("log.retention.hours", "720")]).expect("it starts");
+    let error = run(&[]).expect_err("the default is a week");
+    assert!(
+        error.to_string().contains("log.retention.hours=720"),
+        "{error}"
+    );
+    run(&[("log.retention.ms", "1000")]).expect("the value is explicit");
+    run(&[]).expect("the default keeps more");
+    let week = ("log.retention.hours", "168");
+    run(&[("log.retention.ms", "-1"), week]).expect("it starts");
+    run(&[week]).expect_err("that value had no effect before");
+}

@@ -128,7 +128,7 @@ impl InternalTopic {
                         topic: topic.name.clone(),
                         partition: index as u32,
                     };
-                    let log = loader.create_log(&name, topic.id, settings.segment_bytes)?;
+                    let log = loader.create_log(&name, topic.id, &settings)?;
                     unopened.insert((log, Offset::ZERO))
                 }
             };

@@ -2,6 +2,7 @@
 
 use highwater_kafka_log::convert::{Chunk, ConvertError, Converted, Converter};
 use highwater_kafka_log::{Batch, Partition, Summary};
+use highwater_metadata::TopicSettings;
 use highwater_record::CrcSeed;
 use highwater_recovery::BulkLog;
 use highwater_types::{Offset, TopicId, TopicPartition};
@@ -15,7 +16,7 @@ pub(super) struct PartitionWriter<'a> {
     loader: &'a mut BlockingLoader,
     name: &'a TopicPartition,
     topic_id: TopicId,
-    segment_bytes: u64,
+    settings: &'a TopicSettings,
     open: Option<(BulkLog, Converter)>,
     /// The offsets below this one were used, even if their records are lost.
     end_min: Offset,
@@ -28,13 +29,13 @@ impl<'a> PartitionWriter<'a> {
         loader: &'a mut BlockingLoader,
         name: &'a TopicPartition,
         topic_id: TopicId,
-        segment_bytes: u64,
+        settings: &'a TopicSettings,
     ) -> Self {
         Self {
             loader,
             name,
             topic_id,
-            segment_bytes,
+            settings,
             open: None,
             end_min: Offset::ZERO,
             written: Default::default(),
@@ -56,7 +57,7 @@ impl Target for PartitionWriter<'_> {
         self.end_min = partition.flushed_end();
         let epochs = partition.checkpointed_epochs()?.unwrap_or_default();
         let seed = CrcSeed::new(self.topic_id, self.name.partition);
-        let log = (self.loader).create_log(self.name, self.topic_id, self.segment_bytes);
+        let log = (self.loader).create_log(self.name, self.topic_id, self.settings);
         let log = log.map_err(|error| Stop::Failed(error.into()))?;
         self.open = Some((log, Converter::new(seed, partition.log_start, epochs)));
         Ok(())

@@ -127,7 +127,7 @@ impl Defaults<'_> {
             configs.insert("retention.bytes".to_owned(), len.to_string());
             let text = format!(
                 "retention.bytes is raised from {limit} to {len}, the size of the largest \
-                 partition, because Highwater stores records uncompressed"
+                 partition, so that no imported record is deleted"
             );
             report.note(topic, &text);
         }

@@ -262,8 +262,7 @@ impl<'a> Importer<'a> {
             partition: index,
         };
         let settings = self.defaults.layers().topic_settings(topic);
-        let segment_bytes = settings.segment_bytes;
-        let mut writer = PartitionWriter::new(&mut self.loader, &name, topic.id, segment_bytes);
+        let mut writer = PartitionWriter::new(&mut self.loader, &name, topic.id, &settings);
         let (replica, summary) = match self.reader.read(candidates, report.salvage, &mut writer)? {
             Outcome::Read(replica, summary) => (replica, summary),
             Outcome::LeftOut(why, offsets) => {

@@ -55,9 +55,10 @@ async fn respond(
         admin::PlanRebalance::KEY | admin::DescribeRebalance::KEY => require(Operation::Describe)?,
         admin::StartRebalance::KEY | admin::CancelRebalance::KEY => require(Operation::Alter)?,
         admin::DescribeBackup::KEY | admin::ListBackups::KEY => require(Operation::Describe)?,
-        admin::CreateBackup::KEY | admin::DeleteBackup::KEY | admin::VerifyBackup::KEY => {
-            require(Operation::Alter)?
-        }
+        admin::CreateBackup::KEY
+        | admin::DeleteBackup::KEY
+        | admin::VerifyBackup::KEY
+        | admin::TakeOverStore::KEY => require(Operation::Alter)?,
         admin::DeleteSession::KEY | admin::SkipRetained::KEY => require(Operation::Alter)?,
         DescribeHealth::KEY => {
             require(Operation::Describe)?;

@@ -21,7 +21,7 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use highwater_broker::{Accepted, ClientConnection, MemoryPool, QuotaClient, Throttle};
+use highwater_broker::{Accepted, ClientConnection, MemoryPool, QuotaClient, StateQuota, Throttle};
 use highwater_metadata::acl::Identity;
 use highwater_metadata::settings::Listener;
 use highwater_protocol_admin::ADMIN_API_KEY;
@@ -459,6 +459,10 @@ impl Connection {
             client_id: id.as_deref().unwrap_or_default(),
         };
         throttles.time.bind(&frontend, client);
+        let quota = StateQuota::new(&frontend.quotas, client);
+        throttles
+            .await_state_quota(quota, api_key(frame), !self.input.bytes.is_empty())
+            .await;
         if is_produce {
             throttles.bind_produce(&frontend.quotas, client);
         }

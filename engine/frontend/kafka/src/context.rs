@@ -5,14 +5,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_broker::QuotaClient;
+use highwater_broker::{QuotaClient, StateQuota};
 use highwater_protocol_kafka::message::RequestHeader;
 use highwater_runtime::Runtime;
 use highwater_types::Principal;
 
+use crate::KafkaFrontend;
 use crate::authorization::Access;
 use crate::client::{Client, ClientSoftware};
 use crate::connection_memory::ConnectionMemory;
+use crate::error_code::ResponseError;
 use crate::metrics::CoreCounters;
 use crate::share::ConnectionSessions;
 use crate::throttles::Throttles;
@@ -66,6 +68,19 @@ impl Context<'_> {
             user: self.access.identity.user(),
             client_id: self.client_id(),
         }
+    }
+
+    /// The quota for the state that the request stores.
+    pub(crate) fn state_quota<'a>(&'a self, frontend: &'a KafkaFrontend) -> StateQuota<'a> {
+        StateQuota::new(&frontend.quotas, self.quota_client())
+    }
+
+    /// Returns a retriable error if [`Throttles::await_state_quota`] has timed out for the request.
+    pub(crate) fn check_state_quota(&self, frontend: &KafkaFrontend) -> Result<(), ResponseError> {
+        if self.throttles.is_over_state_quota.get() && !frontend.quotas.is_empty() {
+            return Err(ResponseError::CoordinatorLoadInProgress);
+        }
+        Ok(())
     }
 
     /// The client's host as Kafka shows it in group descriptions.

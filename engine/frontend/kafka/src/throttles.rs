@@ -7,11 +7,11 @@ use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_broker::{Broker, ClientQuotas, QuotaClient, Throttle};
+use highwater_broker::{Broker, ClientQuotas, QuotaClient, StateQuota, Throttle, WritePriority};
 use highwater_metadata::quotas::QuotaKey;
-use highwater_protocol_kafka::message::RequestHeader;
 use highwater_protocol_kafka::message::messages::ProduceRequest;
 use highwater_protocol_kafka::message::produce_response;
+use highwater_protocol_kafka::message::{ApiKey, RequestHeader};
 use highwater_runtime::Runtime;
 
 use self::request_time::RequestTime;
@@ -21,6 +21,10 @@ use crate::dispatch::{Reply, encoded};
 /// The log stores batches uncompressed. A batch counts against `producer_byte_rate` with at least
 /// its stored size divided by this, which is above the compression ratios of ordinary data.
 const COMPRESSION_RATIO_MAX: usize = 32;
+
+/// How long a request waits for its [`StateQuota`]. A heartbeat may be queued behind it, so this is
+/// well below the minimum session timeout.
+const STATE_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The throttles of one connection. The client id, and with it the quota, may differ from one
 /// request to the next.
@@ -32,6 +36,8 @@ pub(crate) struct Throttles {
     /// The recorded bytes of the current Produce request that are not appended yet; `None` without a
     /// quota, and for a forwarded request.
     prepaid: Cell<Option<usize>>,
+    /// Whether [`Throttles::await_state_quota`] has timed out for the current request.
+    pub(crate) is_over_state_quota: Cell<bool>,
 }
 
 impl Throttles {
@@ -77,6 +83,32 @@ impl Throttles {
         self.produce
             .borrow_mut()
             .excess_debt(quotas, self.prepaid.get().unwrap_or(forwarded_len))
+    }
+
+    /// Waits for `quota` if a request with the API key `key` stores state. `is_pipelined` is whether
+    /// the client has already sent its next request.
+    pub(crate) async fn await_state_quota(
+        &self,
+        quota: StateQuota<'_>,
+        key: i16,
+        is_pipelined: bool,
+    ) {
+        let is_allowed = match ApiKey::try_from(key) {
+            // A backlog of asynchronous commits would delay the heartbeats without bound.
+            Ok(ApiKey::OffsetCommit) if is_pipelined => quota.allows(WritePriority::Low),
+            Ok(
+                ApiKey::OffsetCommit
+                | ApiKey::TxnOffsetCommit
+                | ApiKey::AddOffsetsToTxn
+                | ApiKey::AddPartitionsToTxn
+                | ApiKey::EndTxn,
+            ) => quota.wait(WritePriority::Low, STATE_WAIT_MAX).await,
+            Ok(ApiKey::JoinGroup | ApiKey::OffsetDelete | ApiKey::InitProducerId) => {
+                quota.wait(WritePriority::High, STATE_WAIT_MAX).await
+            }
+            _ => true,
+        };
+        self.is_over_state_quota.set(!is_allowed);
     }
 
     /// How many bytes of records a Fetch may return. If it is 0, the connection is muted.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use highwater_broker::Frontend;
 use highwater_broker::access::Router;
 use highwater_metadata::settings;
+use highwater_metadata::state::{PRESENCE_TOPIC, RETAINED_TOPIC, SESSIONS_TOPIC};
 use highwater_protocol_mqtt::ReasonCode;
 use highwater_protocol_peer::Handlers;
 use highwater_runtime::task::{LocalBoxFuture, timeout};
@@ -276,6 +277,14 @@ impl Frontend for MqttFrontend {
         });
         self.add_browse_handlers(handlers);
         self.add_admin_handlers(handlers);
+    }
+
+    fn compacted_topics(&self) -> &'static [&'static str] {
+        &[RETAINED_TOPIC, SESSIONS_TOPIC]
+    }
+
+    fn is_event_topic(&self, name: &str) -> bool {
+        name == PRESENCE_TOPIC
     }
 
     fn retention_limit(&self, partition: TopicIdPartition) -> Offset {

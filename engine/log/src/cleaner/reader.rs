@@ -44,6 +44,12 @@ impl SegmentReader {
         }
     }
 
+    /// Begins with the batch at `position`, whose base offset is `offset`. Call it before the first read.
+    pub(crate) fn skip_to(&mut self, position: u64, offset: Offset) {
+        self.at = position;
+        self.next = offset;
+    }
+
     /// Whether all batches were read.
     pub(crate) fn is_done(&self) -> bool {
         self.next >= self.segment.end

@@ -3,7 +3,9 @@
 use std::ops::Range;
 
 use bytes::BytesMut;
-use highwater_record::{BatchHead, CrcSeed, SegmentHeader, StoredBatch, write_placeholder};
+use highwater_record::{
+    BatchHead, BatchSizes, CrcSeed, SegmentHeader, StoredBatch, write_placeholder,
+};
 use highwater_runtime::{DiskError, File};
 use highwater_types::{LeaderEpoch, Offset, Position, SegmentNo, plant};
 
@@ -58,6 +60,7 @@ pub struct RewrittenSegment {
     pub(crate) header: SegmentHeader,
     pub(crate) temporary: TempFile,
     pub(crate) len: u64,
+    pub(crate) sizes: BatchSizes,
     pub(crate) index: PositionIndex,
     /// `i64::MIN` while the file has no batch.
     pub(crate) max_timestamp: i64,
@@ -91,6 +94,7 @@ impl SegmentWriter {
             header,
             temporary,
             len: FIRST_BATCH_AT,
+            sizes: BatchSizes::default(),
             index: PositionIndex::default(),
             max_timestamp: i64::MIN,
             epochs: Vec::new(),
@@ -228,6 +232,7 @@ impl SegmentWriter {
             };
             segment.index.maybe_append(entry, KV_BYTES);
             segment.max_timestamp = segment.max_timestamp.max(head.facts.max_timestamp);
+            segment.sizes.add(&head.facts);
             segment.len += head.len() as u64;
             rest = &rest[head.len()..];
         }

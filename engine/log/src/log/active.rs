@@ -18,8 +18,8 @@ pub(crate) struct Active {
     /// The fingerprint of the log's last batch. It ties a producer snapshot to that batch.
     /// `None` if it must be read from the log, which startup avoids because it loads the index.
     pub(crate) last_fingerprint: Option<u32>,
-    /// The sum of `BatchHead::compression_balance` over the batches; estimated after a restart.
-    pub(crate) compression_balance: i64,
+    /// Whether the first batch arrived compressed, if an earlier process wrote it.
+    pub(crate) began_compressed: bool,
 }
 
 impl Active {
@@ -32,7 +32,7 @@ impl Active {
             roll_checked: start,
             kv_due: 0,
             last_fingerprint: Some(0),
-            compression_balance: 0,
+            began_compressed: false,
         }
     }
 }

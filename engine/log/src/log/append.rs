@@ -10,6 +10,7 @@ use crate::error::AppendError;
 use crate::index::{IndexEntry, KV_BYTES, delta};
 use crate::producer_state::{self, Verdict};
 use crate::scan::fingerprint;
+use crate::segment_size::STORE_INTERVAL_BYTES;
 
 /// The result of an append. Kafka: `LogAppendInfo`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -205,7 +206,6 @@ impl Log {
             active.first_timestamp = head.facts.max_timestamp;
         }
         active.max_timestamp = active.max_timestamp.max(head.facts.max_timestamp);
-        active.compression_balance += head.compression_balance();
         self.producers.appended(head);
         self.snapshots.since_bytes += head.len() as u64;
         let segment = self.last_mut();
@@ -214,6 +214,10 @@ impl Log {
         }
         segment.len = position + head.len() as u64;
         segment.end = head.end_offset();
+        segment.size.on_append(head);
+        if segment.len / STORE_INTERVAL_BYTES != position / STORE_INTERVAL_BYTES {
+            self.store_size(self.segments.len() - 1);
+        }
         self.assign_epoch(head.facts.leader_epoch, head.base_offset());
     }
 }

@@ -233,9 +233,14 @@ impl Log {
         // Retention deletes a segment when its newest record expires, so merging without a bound
         // would keep the oldest records forever.
         let span_ms_max = self.config.retention_ms.map_or(u64::MAX, |it| it / 2);
+        // The merged file is plain until it is packed again.
+        let mut len_max = self.config.segment_bytes;
+        if self.segments.iter().any(|it| it.packed.is_some()) {
+            len_max = len_max.min(self.plain_bytes_max());
+        }
         for segment in self.live_sealed().iter().take_while(|it| it.start < end) {
             let fits = |group: &&mut Vec<SegmentId>| {
-                len + segment.len <= self.config.segment_bytes
+                len + segment.len <= len_max
                     && segment.end.since(group[0].start) <= SEGMENT_OFFSETS_MAX
                     && age_ms(created_ms, segment.created_ms) <= span_ms_max
             };

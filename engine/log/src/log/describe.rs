@@ -10,7 +10,7 @@ use crate::error::ReadError;
 use crate::producer_state::ProducerEntry;
 
 /// A description of one segment.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SegmentInfo {
     /// The segment number.
     pub no: SegmentNo,
@@ -22,6 +22,11 @@ pub struct SegmentInfo {
     pub bytes: u64,
     /// The length of the file in bytes, if it is packed. `bytes` is then the length unpacked.
     pub packed_bytes: Option<u64>,
+    /// The size that `retention.bytes` counts: that of the batches as their producers sent them. A
+    /// lower bound until the segment is measured or packed (ADR 48).
+    pub retention_bytes: u64,
+    /// Whether the file is plain, and expected to be packed.
+    pub awaits_packing: bool,
     /// The creation time, in wall-clock ms.
     pub created_ms: i64,
     /// Whether the segment is sealed, that is, no longer appended to.
@@ -104,6 +109,8 @@ impl Log {
             end: segment.end,
             bytes: segment.len,
             packed_bytes: segment.packed.as_ref().map(|_| segment.stored_len()),
+            retention_bytes: self.retention_len(segment),
+            awaits_packing: self.awaits_packing(segment),
             created_ms: segment.created_ms,
             sealed: segment.no != active,
             broken: segment.broken.is_some(),

@@ -4,6 +4,7 @@ use highwater_runtime::{Kv, KvOp};
 use highwater_types::SegmentNo;
 
 use crate::index::{IndexEntry, KvIndex};
+use crate::segment_size::StoredSize;
 
 /// The index store of one log. If the broker runs without one, nothing is queued or found.
 pub(super) struct IndexStore {
@@ -46,6 +47,10 @@ impl IndexStore {
     /// Queues [`KvIndex::put_summary`].
     pub(super) fn put_summary(&mut self, no: SegmentNo, tag: u64, max_timestamp: i64) {
         self.queue(|keys| keys.put_summary(no, tag, max_timestamp));
+    }
+
+    pub(super) fn put_size(&mut self, no: SegmentNo, size: &StoredSize) {
+        self.queue(|keys| size.put(keys.size_key(no)));
     }
 
     /// Queues [`KvIndex::delete_from`].

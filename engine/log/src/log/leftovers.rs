@@ -93,12 +93,21 @@ impl Log {
             // A failed removal is harmless: the next startup ignores data at or after the start
             // offset of the following segment.
             match leftover {
+                Leftover::Segment { path } if self.removals.keeps_leftovers => {
+                    let _ = self.disk.rename(&path, &format!("{path}.discarded"));
+                }
                 Leftover::Segment { path } => {
                     super::retain::try_remove(&self.disk, &path);
                 }
                 Leftover::Tail { no, len } => self.truncate_tail(no, len),
             }
         }
+        self.removals.keeps_leftovers &= self.removals.has_leftovers();
+    }
+
+    /// Keeps the segments that a reset has just discarded as `{no}.msg.discarded`, from the next sync job on.
+    pub fn keep_discarded_segments(&mut self) {
+        self.removals.keeps_leftovers = self.removals.has_leftovers();
     }
 
     /// A packed file cannot be shortened. Its tail stays, as after `truncate_keeping_files`.

@@ -9,6 +9,7 @@
 
 use std::sync::Arc;
 
+use highwater_record::BatchFacts;
 use highwater_types::Offset;
 
 use super::{Log, TempFile};
@@ -30,10 +31,6 @@ const ROLL_SHARE: u64 = 8;
 /// After `segment.compression.delay.ms`, it already rolls at that size divided by this.
 const LATE_ROLL_SHARE: u64 = 4;
 
-/// `retention.bytes` ignores a segment that awaits packing for twice the delay, but at most this
-/// long. A broker that has no time to pack thus exceeds the limit only by its latest writes.
-const UNCOUNTED_MS_MAX: u64 = 300_000;
-
 impl Log {
     /// Whether a sealed segment that ends at or below `committed` is due for packing.
     #[must_use]
@@ -41,8 +38,29 @@ impl Log {
         self.segment_to_pack(committed, now_ms).is_some()
     }
 
-    /// Starts packing the oldest segment that is due, if any. At most one packing per log may be in
-    /// progress.
+    /// Whether this process has written a segment that ends at or below `end` and is due for packing, at
+    /// the latest after its fsync.
+    #[must_use]
+    pub fn has_packing_backlog(&self, end: Offset, now_ms: i64) -> bool {
+        self.due_for_packing(end, now_ms).any(|it| it.is_backlog)
+    }
+
+    /// The plain bytes of the active segment and of those that this process has written, as far as they
+    /// will be packed.
+    #[must_use]
+    pub fn packing_backlog_bytes(&self) -> u64 {
+        let backlog = self
+            .segments
+            .iter()
+            .filter(|it| (it.is_backlog || it.no == self.last().no) && !it.is_empty());
+        backlog
+            .filter(|it| self.awaits_packing(it))
+            .map(|it| it.len)
+            .sum()
+    }
+
+    /// Starts packing a segment that is due, if any: the oldest of the backlog, or else the oldest. At
+    /// most one packing per log may be in progress.
     ///
     /// # Errors
     /// [`CleanError::Read`].
@@ -83,6 +101,9 @@ impl Log {
     pub fn keep_plain(&mut self, packer: &SegmentPacker) {
         if let Ok(at) = self.unchanged(packer.id, &packer.version) {
             self.segments[at].stays_plain = true;
+            self.segments[at].size.packed_estimate = packer
+                .estimated_len()
+                .or(self.segments[at].size.packed_estimate);
         }
     }
 
@@ -110,13 +131,31 @@ impl Log {
     }
 
     /// The size at which the active segment rolls because it will be packed, if it will.
-    pub(super) fn packed_roll_bytes(&self) -> Option<u64> {
-        let will_pack = match self.config.packing.compression {
-            SegmentCompression::Producer => self.active.compression_balance > 0,
-            SegmentCompression::Zstd => true,
-            SegmentCompression::None => false,
-        };
-        will_pack.then(|| ((self.size() - self.last().len) / ROLL_SHARE).max(ROLL_BYTES_MIN))
+    #[must_use]
+    pub fn packed_roll_bytes(&self) -> Option<u64> {
+        self.will_pack_active().then(|| self.plain_bytes_max())
+    }
+
+    /// The largest plain file that a log with packed segments writes.
+    pub(super) fn plain_bytes_max(&self) -> u64 {
+        // Otherwise a backlog would enlarge the next segments, which every later copy writes plain.
+        let settled = self.segments.iter().filter(|it| !self.awaits_packing(it));
+        (settled.map(Segment::stored_len).sum::<u64>() / ROLL_SHARE).max(ROLL_BYTES_MIN)
+    }
+
+    pub(super) fn will_pack_active(&self) -> bool {
+        self.awaits_packing(self.last())
+    }
+
+    /// Whether the batches of the active segment arrived compressed; `None` if that is unknown.
+    pub(super) fn active_arrived_compressed(&self) -> Option<bool> {
+        let active = self.last();
+        let known = &active.size.batches;
+        if active.unmeasured_end().is_none() || known.frames() > active.len / 4 * 3 {
+            Some(known.arrived_compressed())
+        } else {
+            (self.active.began_compressed || known.arrived_compressed()).then_some(true)
+        }
     }
 
     /// How long after its first append the active segment rolls because it will be packed.
@@ -137,54 +176,38 @@ impl Log {
             && let Ok(Some((_, head))) =
                 BatchScanner::new(&file, FIRST_BATCH_AT, last.len, self.crc_seed).next()
         {
-            let len = last.len.cast_signed();
-            self.active.compression_balance = head.compression_balance().signum() * len;
+            self.active.began_compressed = head.facts.attributes & BatchFacts::CODEC != 0;
         }
     }
 
-    /// The bytes after the first segment that count for `retention.bytes`. Counting the plain size
-    /// of segments that are about to shrink would delete records that fit.
-    pub(super) fn retained_bytes_after_first(&self, now_ms: i64) -> u64 {
-        let config = &self.config.packing;
-        let uncounted_ms = config.delay_ms.saturating_mul(2).min(UNCOUNTED_MS_MAX);
-        let counted = |pair: &[Segment]| {
-            let (segment, age_ms) = (&pair[0], now_ms.abs_diff(pair[1].created_ms));
-            let is_known = config.compression == SegmentCompression::Zstd
-                || segment.arrived_compressed.is_some();
-            if is_known && self.awaits_packing(segment) && age_ms < uncounted_ms {
-                0
-            } else {
-                segment.stored_len()
-            }
-        };
-        let rest = &self.segments[1..];
-        // Such an active segment rolls early, which bounds the bytes that are not counted.
-        let will_shrink = self.active.compression_balance > 0 && self.packed_roll_bytes().is_some();
-        let active = rest.last().filter(|_| !will_shrink);
-        rest.windows(2).map(counted).sum::<u64>() + active.map_or(0, |active| active.len)
-    }
-
-    fn awaits_packing(&self, segment: &Segment) -> bool {
+    pub(super) fn awaits_packing(&self, segment: &Segment) -> bool {
         let is_wanted = match self.config.packing.compression {
+            SegmentCompression::Producer if segment.no == self.last().no => {
+                self.active_arrived_compressed() == Some(true)
+            }
             SegmentCompression::Producer => segment.arrived_compressed != Some(false),
             SegmentCompression::Zstd => true,
             SegmentCompression::None => false,
         };
-        is_wanted && segment.packed.is_none() && !segment.stays_plain
+        is_wanted && segment.packed.is_none() && !segment.stays_plain && segment.broken.is_none()
+    }
+
+    fn due_for_packing(&self, committed: Offset, now_ms: i64) -> impl Iterator<Item = &Segment> {
+        let delay_ms = i64::try_from(self.config.packing.delay_ms).unwrap_or(i64::MAX);
+        let due = self.segments.windows(2).filter(move |pair| {
+            let segment = &pair[0];
+            self.awaits_packing(segment)
+                && segment.start.max(self.start) < segment.end
+                && segment.end <= committed
+                && pair[1].created_ms.saturating_add(delay_ms) <= now_ms
+        });
+        due.map(|pair| &pair[0])
     }
 
     fn segment_to_pack(&self, committed: Offset, now_ms: i64) -> Option<&Segment> {
-        let delay_ms = i64::try_from(self.config.packing.delay_ms).unwrap_or(i64::MAX);
-        let due = self.segments.windows(2).find(|pair| {
-            let (segment, sealed_ms) = (&pair[0], pair[1].created_ms);
-            self.awaits_packing(segment)
-                && segment.start < segment.end
-                && self.start < segment.end
-                && segment.end <= committed
-                && sealed_ms.saturating_add(delay_ms) <= now_ms
-                && self.is_settled(segment)
-        });
-        due.map(|pair| &pair[0])
+        let due = self.due_for_packing(committed, now_ms);
+        due.filter(|it| self.is_settled(it))
+            .min_by_key(|it| !it.is_backlog)
     }
 
     /// Whether `segment` and the header of the next one are durable, and no truncation is pending.

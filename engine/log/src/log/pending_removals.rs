@@ -12,6 +12,8 @@ use highwater_types::{Offset, SegmentNo};
 /// `sync_count` is always the log's number of successful sync jobs.
 #[derive(Debug, Default)]
 pub(super) struct PendingRemovals {
+    /// Whether the current leftover segments are renamed instead of removed.
+    pub(super) keeps_leftovers: bool,
     /// Oldest first.
     deletes: Vec<PendingDelete>,
     /// Each with whether it starts with a complete batch, which a power loss could restore.

@@ -7,8 +7,6 @@
 //! startup removes an unfinished file. Readers that have the old file open or mapped can keep using
 //! it.
 
-use std::sync::Arc;
-
 use highwater_record::CrcSeed;
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, File, FileBackend};
 use highwater_types::{LeaderEpoch, Offset, SealedSegment, SegmentNo, TopicId, TopicIdPartition};
@@ -330,6 +328,7 @@ impl Log {
         let segment = self.segments.iter_mut().find(|one| one.no == no);
         let segment = segment.expect("the caller checked that the segment exists");
         let mut len = len;
+        let was_packed = segment.packed.is_some();
         match file.clone() {
             Ok(file) => {
                 len = file.packed_len().map_or(len, |_| Some(file.len()));
@@ -338,7 +337,8 @@ impl Log {
             // A repair writes a plain file. If this is wrong, reads fail and cause a scrub.
             Err(_) => segment.packed = None,
         }
-        (segment.version, segment.stays_plain) = (Arc::default(), false);
+        segment.forget_content();
+        segment.is_backlog |= was_packed;
         if let Some(len) = len
             && let Ok(Some(header)) = header
         {

@@ -1,4 +1,5 @@
-//! Retention: deletes whole segments, oldest first (KAFKA-5634), and expires idle producers.
+//! Deletes whole segments, oldest first (KAFKA-5634), and expires idle producers. The broker's
+//! `retention::plan` decides which segments.
 //!
 //! A deleted segment leaves the log immediately. Its file is removed later, once the delay has
 //! passed and `partition.meta` with the new log start offset is durable. A power loss may restore
@@ -10,31 +11,17 @@ use highwater_types::Offset;
 use super::Log;
 use super::pending_removals::PendingDelete;
 use crate::error::ReadError;
+use crate::segment::Segment;
 
 /// The result of a retention pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RetentionOutcome {
     /// The number of segments deleted from the log.
     pub segments: usize,
-    /// The number deleted because of `retention.ms`.
-    pub by_time: usize,
-    /// The number deleted because of `retention.bytes`.
-    pub by_size: usize,
-    /// The total size of the deleted segments in bytes.
-    pub bytes: u64,
     /// Whether the active segment was rolled so that its records could be deleted.
     pub rolled: bool,
     /// The number of files removed from disk.
     pub files: usize,
-}
-
-/// The reason for deleting a segment.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Cause {
-    /// The segment ends below the log start.
-    Start,
-    Size,
-    Time,
 }
 
 impl Log {
@@ -52,28 +39,27 @@ impl Log {
             .remove_idle(|entry| entry.batches().iter().all(|it| it.last_offset < offset));
     }
 
-    /// Deletes the segments that exceed the retention settings, but no records at or above `limit`,
-    /// the high watermark. The new log start offset is durable after the next sync job. Call it at
-    /// the time that [`Log::due`] returns. Kafka: `deleteOldSegments`.
-    pub fn apply_retention(&mut self, limit: Offset, now_ms: i64) -> RetentionOutcome {
+    /// Deletes the segments that end at or below `before` or the log start offset, but no records at or
+    /// above `limit`, the high watermark. Rolls the active segment if it is among them. The new log
+    /// start offset is durable after the next sync job. Kafka: `deleteOldSegments`.
+    pub fn apply_retention(
+        &mut self,
+        before: Offset,
+        limit: Offset,
+        now_ms: i64,
+    ) -> RetentionOutcome {
         let mut retained = RetentionOutcome::default();
+        let before = before.max(self.start).min(limit);
         self.meta.retry();
-        if self.failed.is_none() {
-            while let Some(cause) = self.first_deletion_cause(limit, now_ms) {
-                if self.segments.len() == 1 {
-                    match self.roll(now_ms) {
-                        Ok(true) => retained.rolled = true,
-                        Ok(false) | Err(_) => break,
-                    }
+        while self.failed.is_none() && self.segments[0].end <= before {
+            if self.segments.len() == 1 {
+                match self.roll(now_ms) {
+                    Ok(true) => retained.rolled = true,
+                    Ok(false) | Err(_) => break,
                 }
-                if !self.try_delete_first(limit, now_ms, &mut retained) {
-                    break;
-                }
-                match cause {
-                    Cause::Start => {}
-                    Cause::Size => retained.by_size += 1,
-                    Cause::Time => retained.by_time += 1,
-                }
+            }
+            if !self.try_delete_first(limit, now_ms, &mut retained) {
+                break;
             }
         }
         retained.files = self.remove_pending_deletes(now_ms);
@@ -111,44 +97,31 @@ impl Log {
     ) -> bool {
         let is_known = self.ensure_snapshot_covers(self.segments[1].start, limit);
         if is_known {
-            retained.bytes += self.segments[0].stored_len();
             retained.segments += 1;
             self.delete_first(now_ms);
         }
         is_known
     }
 
-    fn first_deletion_cause(&self, limit: Offset, now_ms: i64) -> Option<Cause> {
-        let first = &self.segments[0];
-        if first.end > limit || first.is_empty() && self.segments.len() == 1 {
-            return None;
-        }
-        if first.end <= self.start {
-            return Some(Cause::Start);
-        }
-        let is_large = |most: u64| self.retained_bytes_after_first(now_ms) >= most;
-        if self.config.retention_bytes.is_some_and(is_large) {
-            return Some(Cause::Size);
-        }
-        let expiry_ms = self.expiry_ms_of_first()?;
-        (now_ms > expiry_ms).then_some(Cause::Time)
-    }
-
-    /// The time at which the first segment's newest record exceeds `retention.ms`. A segment
-    /// without timestamps ages from when it was sealed; one with a future timestamp is kept.
-    fn expiry_ms_of_first(&self) -> Option<i64> {
-        let keep_ms = i64::try_from(self.config.retention_ms?).unwrap_or(i64::MAX);
-        let first = &self.segments[0];
-        if first.is_empty() && self.segments.len() == 1 {
-            return None;
-        }
-        let newest = match self.max_timestamp_of(first) {
-            Ok(max) if max >= 0 => max,
-            _ if self.segments.len() == 1 => self.active.first_append_ms?,
-            Ok(_) => self.sealed_ms(first),
-            Err(_) => self.newest_possible_ms(first),
+    /// The end of the leading segments whose records are all older than `time_ms`; 0 if there are none.
+    /// A segment without timestamps ages from when it was sealed.
+    #[must_use]
+    pub fn end_of_segments_older_than(&self, time_ms: i64) -> Offset {
+        let is_old = |segment: &&Segment| {
+            let newest = match self.max_timestamp_of(segment) {
+                Ok(max) if max >= 0 => max,
+                _ if segment.no == self.last().no => {
+                    self.active.first_append_ms.unwrap_or(i64::MAX)
+                }
+                Ok(_) => self.sealed_ms(segment),
+                Err(_) => self.newest_possible_ms(segment),
+            };
+            newest < time_ms
         };
-        Some(newest.saturating_add(keep_ms))
+        let live = self.segments.iter().filter(|it| it.end > self.start);
+        live.take_while(is_old)
+            .last()
+            .map_or(Offset::ZERO, |it| it.end)
     }
 
     /// Removes the first segment from the log and schedules its file for deletion.
@@ -255,29 +228,7 @@ impl Log {
         }
     }
 
-    /// The wall-clock time in ms at which [`Log::roll_if_idle`] or [`Log::apply_retention`] is next
-    /// due. `None` if nothing is due before the next append or deletion.
-    #[must_use]
-    pub fn due(&self, now_ms: i64) -> Option<i64> {
-        if self.failed.is_some() {
-            return None;
-        }
-        let over_size = self.config.retention_bytes.is_some_and(|most| {
-            self.segments.len() > 1 && self.retained_bytes_after_first(now_ms) >= most
-        });
-        let first = &self.segments[0];
-        let is_deleted = !first.is_empty() && first.end <= self.start;
-        let times = [
-            (over_size || is_deleted).then_some(now_ms),
-            self.idle_roll_due_ms(),
-            self.expiry_ms_of_first(),
-            self.due_below_start(now_ms),
-        ];
-        times.into_iter().flatten().min()
-    }
-
-    /// Like [`Log::due`] for a follower: the time at which [`Log::delete_segments_below_start`] is
-    /// next due.
+    /// The wall-clock time in ms at which [`Log::delete_segments_below_start`] is next due.
     #[must_use]
     pub fn due_below_start(&self, now_ms: i64) -> Option<i64> {
         if self.failed.is_some() {

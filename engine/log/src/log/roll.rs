@@ -80,7 +80,8 @@ impl Log {
 
     /// The time at which the active segment must be rolled even without appends; `None` if it is
     /// empty.
-    pub(super) fn idle_roll_due_ms(&self) -> Option<i64> {
+    #[must_use]
+    pub fn idle_roll_due_ms(&self) -> Option<i64> {
         let first_ms = self.active.first_append_ms?;
         let age_ms = self.packed_roll_ms().unwrap_or(u64::MAX);
         let age_ms = age_ms.min(self.config.segment_ms).max(self.age_ms_min());
@@ -138,7 +139,9 @@ impl Log {
             return Err(self.no_space("roll"));
         }
         let old = self.segments.len() - 1;
-        let (max_timestamp, balance) = (self.active.max_timestamp, self.active.compression_balance);
+        let max_timestamp = self.active.max_timestamp;
+        let arrived_compressed = self.active_arrived_compressed();
+        let will_pack = self.will_pack_active();
         self.add_segment(no, self.end(), created_ms)?;
         self.meta.on_roll(self.segments[1].no);
         if self.segments[old].is_empty() {
@@ -149,7 +152,8 @@ impl Log {
         }
         let segment = &mut self.segments[old];
         let (no, len) = (segment.no, segment.len);
-        segment.arrived_compressed = (balance != 0).then_some(balance > 0);
+        segment.arrived_compressed = arrived_compressed;
+        segment.is_backlog = will_pack;
         let cache = segment.cache_mut();
         cache.max_timestamp = Some(max_timestamp);
         if let Some(index) = &mut cache.index {
@@ -161,6 +165,7 @@ impl Log {
             .expect("the active segment keeps its file open");
         file.seal()?;
         self.index_store.put_summary(no, len, max_timestamp);
+        self.store_size(old);
         self.take_snapshot();
         self.producers.transactions.roll(self.end());
         self.check();

@@ -19,6 +19,7 @@ use super::{Log, TempFile};
 use crate::cleaner::{CleanError, RewrittenSegment, SegmentId, SegmentWriter};
 use crate::packed::SegmentFile;
 use crate::segment::Segment;
+use crate::segment_size::SegmentSize;
 
 impl Log {
     /// Creates the file that replaces the corrupt sealed segment `no` of a compacted log.
@@ -64,6 +65,11 @@ impl Log {
         let mut segment = Segment::new(no, offsets.start, header.created_ms, new.len, file);
         (segment.end, segment.generation) = (offsets.end, header.generation);
         segment.last_no = header.last_no;
+        segment.size = SegmentSize::complete(new.sizes);
+        segment.arrived_compressed = Some(new.sizes.arrived_compressed());
+        segment.is_backlog = self.segments[at..at + new.inputs.len()]
+            .iter()
+            .any(|it| it.packed.is_some());
         let max_timestamp = new.max_timestamp.max(-1);
         for input in &new.inputs {
             self.index_store.delete_from(input.no, 0);
@@ -79,6 +85,7 @@ impl Log {
         for old in replaced.skip(1) {
             self.removals.add_file(old.path(&self.dir), false);
         }
+        self.store_size(at);
         self.dirty.mark_dir();
         if self.removals.has_leftovers() {
             // A sync job in progress does not cover the rename, so it must not remove the inputs.

@@ -221,3 +221,14 @@ pub(super) fn assert_no_violations(rt: &TestRuntime) {
     let violations = rt.sim_disk().take_violations();
     assert!(violations.is_empty(), "{violations:#?}");
 }
+
+impl Log {
+    /// Deletes what is older than `retention.ms` or below the log start offset.
+    fn expire(&mut self, limit: Offset, now_ms: i64) -> crate::RetentionOutcome {
+        let expired = self
+            .config
+            .retention_ms
+            .map(|ms| self.end_of_segments_older_than(now_ms - ms as i64));
+        self.apply_retention(expired.unwrap_or_default(), limit, now_ms)
+    }
+}

@@ -253,6 +253,7 @@ impl Log {
         let segment = &mut self.segments[at];
         let no = segment.no;
         segment.len = position;
+        segment.forget_content();
         let cache = segment.cache_mut();
         cache.max_timestamp = Some(stamps.max);
         cache.truncate_index(position);
@@ -291,6 +292,7 @@ impl Log {
         file.truncate(position)?;
         let segment = &mut self.segments[at];
         (segment.len, segment.end) = (position, cut);
+        segment.forget_content();
         let no = segment.no;
         segment.cache_mut().truncate_index(position);
         self.index_store.delete_from(no, position);

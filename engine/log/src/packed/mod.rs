@@ -18,6 +18,6 @@ pub(crate) use format::Table;
 pub use format::{is_packed, unpack_intact_prefix};
 pub(crate) use packed_file::PackedFile;
 pub use packed_file::corrupt_blocks_len;
-pub(crate) use packer::SUFFIX;
+pub(crate) use packer::{CODEC, SUFFIX};
 pub use packer::{PackStep, PackedSegment, SegmentPacker};
 pub use segment_file::SegmentFile;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use highwater_record::{BatchKind, Corrupt, CorruptReason, CrcSeed, SegmentHeader};
+use highwater_record::{BatchKind, BatchSizes, Corrupt, CorruptReason, CrcSeed, SegmentHeader};
 use highwater_runtime::{File, Runtime};
 use highwater_types::{Offset, Position};
 
@@ -18,7 +18,7 @@ use crate::{CleanError, ReadError, SegmentId};
 pub(crate) const SUFFIX: &str = ".packed";
 
 /// The level that Kafka's producers use by default. Level 1 is larger than their batches.
-const CODEC: BlockCodec = BlockCodec::Zstd { level: 3 };
+pub(crate) const CODEC: BlockCodec = BlockCodec::Zstd { level: 3 };
 
 /// After this many plain bytes, the savings so far decide whether packing goes on.
 const SAMPLE_BYTES: u64 = 4 << 20;
@@ -178,13 +178,21 @@ impl SegmentPacker {
         })
     }
 
+    /// The length of the packed file, extrapolated from the blocks so far; `None` without any.
+    pub(crate) fn estimated_len(&self) -> Option<u64> {
+        self.table.end_offset()?;
+        Some(self.id.len.saturating_mul(self.table.stored_end()) / self.table.plain_end())
+    }
+
     fn arrived_compressed(&self) -> bool {
         let mut scanner = BatchScanner::new(&self.input, FIRST_BATCH_AT, self.id.len, self.seed);
         let heads = std::iter::from_fn(|| scanner.next().ok().flatten());
         let records = heads.filter(|(_, head)| head.facts.kind == BatchKind::Records);
-        let probed = records.take(PROBED_BATCHES);
-        let balance: i64 = probed.map(|(_, head)| head.compression_balance()).sum();
-        balance > 0
+        let mut sizes = BatchSizes::default();
+        records
+            .take(PROBED_BATCHES)
+            .for_each(|(_, head)| sizes.add(&head.facts));
+        sizes.arrived_compressed()
     }
 
     fn read_header(&self) -> Result<Vec<u8>, ReadError> {

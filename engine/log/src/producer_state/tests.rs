@@ -26,6 +26,7 @@ fn head(id: i64, epoch: i16, sequence: i32, base: u64, count: u32) -> BatchHead 
         }),
         delete_horizon: None,
         marker: None,
+        compressed_len: None,
     };
     BatchHead {
         first_offset: Offset(base),

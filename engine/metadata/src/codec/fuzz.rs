@@ -209,6 +209,16 @@ pub(super) fn every_record() -> Vec<MetadataRecord> {
                 ..BackupState::default()
             }),
         },
+        MetadataRecord::StoreTokenChanged {
+            token: highwater_types::StoreToken {
+                generation: 2,
+                nonce: 3,
+            },
+            is_taking_over: true,
+        },
+        MetadataRecord::TiersReleased {
+            topics: vec![TopicId([9; 16])],
+        },
     ]
 }
 

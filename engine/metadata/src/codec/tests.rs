@@ -90,6 +90,8 @@ fn a_state_round_trips_through_its_records() {
                 | MetadataRecord::DecommissionChanged { .. }
                 | MetadataRecord::TierChanged { .. }
                 | MetadataRecord::BackupsChanged { .. }
+                | MetadataRecord::StoreTokenChanged { .. }
+                | MetadataRecord::TiersReleased { .. }
         )
     });
     for record in records[..11].iter().chain(later) {

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use highwater_runtime::ObjectsConfig;
-use highwater_types::{BackupState, BrokerId, LeaderEpoch, Tier, TopicIdPartition};
+use highwater_types::{BackupState, BrokerId, LeaderEpoch, StoreToken, Tier, TopicIdPartition};
 
 use super::{CommitError, ConfigsChange, Metadata};
 use crate::state_machine::Draft;
@@ -32,6 +32,26 @@ impl Metadata {
                 });
             }
             Ok(is_accepted)
+        };
+        Ok(self.run(command, false).await?.0)
+    }
+
+    /// Commits `records`, which concern the object store, if the cluster's token is still `expected`.
+    /// Returns whether it was.
+    ///
+    /// # Errors
+    /// [`CommitError`].
+    pub async fn commit_with_token(
+        &self,
+        expected: StoreToken,
+        records: Vec<MetadataRecord>,
+    ) -> Result<bool, CommitError<Infallible>> {
+        let command = |draft: &mut Draft<'_>| {
+            let is_current = draft.state().store_token() == expected;
+            if is_current {
+                records.into_iter().for_each(|it| draft.add(it));
+            }
+            Ok(is_current)
         };
         Ok(self.run(command, false).await?.0)
     }

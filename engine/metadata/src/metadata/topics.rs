@@ -9,8 +9,9 @@ use super::{Applied, CommitError, Metadata};
 use crate::mapping::Mapping;
 use crate::settings::BrokerSettings;
 use crate::state::{
-    AlterConfigError, BrokerStatus, Capacity, ConfigOp, CreatePartitionsError, CreateTopicError,
-    DeleteTopicError, MetadataRecord, MetadataState, NewTopic, PlacementRules, Topic,
+    AlterConfigError, BrokerStatus, BudgetAccess, Capacity, ConfigOp, CreatePartitionsError,
+    CreateTopicError, DeleteTopicError, MetadataRecord, MetadataState, NewTopic, PlacementRules,
+    Topic,
 };
 use crate::state_machine::Draft;
 
@@ -117,6 +118,7 @@ impl Metadata {
         count: i32,
         assignments: Option<&[Vec<i32>]>,
         by: &Principal,
+        budget: BudgetAccess,
         validate_only: bool,
     ) -> Result<Applied, CommitError<CreatePartitionsError>> {
         let limits = self.shared.runtime.limits();
@@ -130,6 +132,7 @@ impl Metadata {
             let new = draft
                 .state()
                 .create_partitions(name, count, assignments, &rules)?;
+            budget.check_growth(draft.state().topic(name).expect("the topic exists"))?;
             new.check_capacity(
                 Capacity::new(draft.state(), self.broker(), limits),
                 by,
@@ -174,6 +177,7 @@ impl Metadata {
         &self,
         name: &str,
         change: ConfigsChange<'_>,
+        budget: BudgetAccess,
         validate_only: bool,
     ) -> Result<Applied, CommitError<AlterConfigError>> {
         let limits = self.statics().limits();
@@ -194,6 +198,7 @@ impl Metadata {
                 let mut new = Topic::clone(old);
                 crate::state::configure(&mut new.configs, changes);
                 new.check_tiering(old.is_tiered(), layers)?;
+                budget.check_change(old, &new, layers)?;
             }
             let from_memory = |draft: &Draft<'_>| {
                 let topic = draft.state().topic(name);

@@ -59,6 +59,13 @@ pub(super) static BROKER: &[Key] = &[
         "Replaces `max.connections.per.ip` for these addresses. Host names are not accepted.",
     ),
     key(
+        "quota.state.min.bytes.per.second",
+        long(0),
+        Some("65536"),
+        "A client with a `producer_byte_rate` may write sessions, groups, offsets and transaction state at that rate, or at this one if it is higher. Specific to Highwater.",
+    )
+    .at_start(),
+    key(
         "quota.window.num",
         int(1),
         Some("11"),
@@ -80,6 +87,8 @@ pub struct QuotaSettings {
     /// For how long unused quota accumulates: `quota.window.num` less one, times
     /// `quota.window.size.seconds`. At least one second.
     pub burst: Duration,
+    /// `quota.state.min.bytes.per.second`.
+    pub state_rate_min: u64,
     /// `leader.replication.throttled.rate`, in bytes per second.
     pub leader_rate: Option<u64>,
     /// `follower.replication.throttled.rate`, in bytes per second.
@@ -162,6 +171,7 @@ impl Layers<'_> {
         };
         QuotaSettings {
             burst: Duration::from_secs(windows * count("quota.window.size.seconds")),
+            state_rate_min: count("quota.state.min.bytes.per.second"),
             leader_rate: optional("leader.replication.throttled.rate"),
             follower_rate: optional("follower.replication.throttled.rate"),
             connections_per_ip_max: count(PER_IP) as u32,

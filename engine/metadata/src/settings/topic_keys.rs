@@ -179,13 +179,13 @@ pub static TOPIC_KEYS: &[Key] = &[
         "retention.budget.enable",
         super::key::bool(),
         Some("false"),
-        "Whether the topic shares the retention budget, `mqtt.retention.bytes`. `mqtt.messages` and the topics that MQTT creates start with `true`. It has no effect if `retention.bytes` or `log.retention.bytes` is set, even to -1. Specific to Highwater.",
+        "Whether the topic shares the retention budget, `mqtt.retention.bytes`. `mqtt.messages` and the topics that MQTT creates start with `true`. It has no effect if `retention.bytes` or `log.retention.bytes` is set, even to -1. Enabling it requires ALTER_CONFIGS on the cluster. Specific to Highwater.",
     ),
     key(
         "retention.bytes",
         long(-1),
         Some("-1"),
-        "The size of a partition on disk above which the oldest segments are deleted; -1 for no limit.",
+        "The size of a partition, in the bytes that its producers sent, above which the oldest segments are deleted; -1 for no limit.",
     )
     .synonyms(&[same("log.retention.bytes")]),
     key(
@@ -207,7 +207,7 @@ pub static TOPIC_KEYS: &[Key] = &[
         "segment.compression",
         SEGMENT_COMPRESSION,
         Some("producer"),
-        "Which sealed segments are packed, that is, compressed on disk with zstd. `producer`: those in which most bytes arrived in compressed batches. `zstd`: all. `none`: no further ones. The active segment is never compressed. Specific to Highwater.",
+        "Which sealed segments are packed, that is, compressed on disk with zstd. `producer`: those in which over a quarter of the bytes arrived in compressed batches, or all if `compression.type` names a codec. `zstd`: all. `none`: no further ones. The active segment is never compressed. Specific to Highwater.",
     )
     .synonyms(&[same("log.segment.compression")]),
     key(

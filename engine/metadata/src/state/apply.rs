@@ -209,6 +209,11 @@ impl MetadataState {
                 self.remote.set_tier(*partition, tier);
             }
             MetadataRecord::BackupsChanged { backups } => self.remote.backups = Arc::clone(backups),
+            MetadataRecord::StoreTokenChanged {
+                token,
+                is_taking_over,
+            } => self.remote.token = Some((*token, *is_taking_over)),
+            MetadataRecord::TiersReleased { topics } => self.remote.release(topics),
             MetadataRecord::BrokerRemoved { broker } => {
                 let unknown = Inconsistent::UnknownBroker { broker: *broker };
                 self.brokers.remove(broker).ok_or(unknown)?;
@@ -354,7 +359,7 @@ impl MetadataState {
         }
         self.partition_count -= topic.partitions.len() as u64;
         self.sealed.remove_topic(id);
-        self.remote.remove_topic(id);
+        self.remote.remove_topic(&topic, self.level);
         Ok(())
     }
 

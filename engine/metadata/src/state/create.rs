@@ -140,6 +140,18 @@ impl NewTopic {
     }
 }
 
+/// The overrides that a new topic gets unless its creator sets them.
+pub(super) fn default_configs_of(name: &str) -> &'static [(&'static str, &'static str)] {
+    match name {
+        PRESENCE_TOPIC => PRESENCE_CONFIGS,
+        AUDIT_TOPIC => &[],
+        // Not left to the MQTT front end, because a Kafka client may create the topic first.
+        crate::mapping::MESSAGES_TOPIC => &[("retention.budget.enable", "true")],
+        _ if INTERNAL_TOPICS.contains(&name) => &[("cleanup.policy", "compact")],
+        _ => &[],
+    }
+}
+
 impl MetadataState {
     /// Returns the record that creates topic `new` with the unused id `id`, and counts its replicas
     /// in `capacity`.
@@ -185,15 +197,7 @@ impl MetadataState {
             internal,
         )?;
         let mut configs = overrides_after(Configs::new(), &changes)?;
-        let defaults = match &*new.name {
-            PRESENCE_TOPIC => PRESENCE_CONFIGS,
-            AUDIT_TOPIC => &[],
-            // Not left to the MQTT front end, because a Kafka client may create the topic first.
-            crate::mapping::MESSAGES_TOPIC => &[("retention.budget.enable", "true")],
-            _ if internal => &[("cleanup.policy", "compact")],
-            _ => &[],
-        };
-        for &(key, value) in defaults {
+        for &(key, value) in default_configs_of(&new.name) {
             configs.entry(key.to_owned()).or_insert(value.to_owned());
         }
         // Any client can cause the creation of the broker's own topics with the default size.

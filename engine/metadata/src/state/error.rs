@@ -181,6 +181,9 @@ pub enum DeleteTopicError {
 /// Why partitions cannot be added to a topic.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum CreatePartitionsError {
+    /// The sender may not add partitions to the retention budget.
+    #[error(transparent)]
+    Budget(#[from] super::BudgetDenied),
     /// It does not exist.
     #[error(transparent)]
     Unknown(#[from] UnknownTopic),
@@ -245,6 +248,9 @@ pub enum CreatePartitionsError {
 /// Why settings are not changed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum AlterConfigError {
+    /// The sender may not add partitions to the retention budget.
+    #[error(transparent)]
+    Budget(#[from] super::BudgetDenied),
     /// The topic does not exist.
     #[error(transparent)]
     UnknownTopic(#[from] UnknownTopic),

@@ -83,6 +83,9 @@ impl MetadataRecord {
         };
         let level = match self {
             Self::LevelChanged { level } => Some(*level),
+            Self::StoreTokenChanged { .. } | Self::TiersReleased { .. } => {
+                Some(ClusterLevel::STORE_TOKEN)
+            }
             Self::TopicCreated { topic } => topic
                 .configs
                 .iter()

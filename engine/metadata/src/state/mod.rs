@@ -3,6 +3,7 @@
 mod alter_isr;
 mod apply;
 mod brokers;
+mod budget;
 mod capacity;
 mod configs;
 mod create;
@@ -46,6 +47,7 @@ pub use apply::Inconsistent;
 pub(crate) use apply::configure;
 pub use brokers::{Loss, Registration, ResponsiveBrokers};
 pub(crate) use brokers::{NO_INCARNATION, lacks_incarnation};
+pub use budget::{BudgetAccess, BudgetDenied};
 pub(crate) use capacity::Capacity;
 pub use capacity::CapacityError;
 pub use configs::{ConfigOp, ConfigOpKind};
@@ -64,6 +66,7 @@ pub use names::{TOPIC_NAME_BYTES_MAX, check_topic_name};
 pub use reassign::ReassignError;
 pub use record::{BrokerState, ConfigChange, MetadataRecord, PartitionState, Topic};
 pub use recovery::{RecoveryId, SKIPPED_EPOCHS};
+pub use remote::StoreOwner;
 
 /// How many producer ids a broker gets at once; ids that it does not use are lost.
 pub const PRODUCER_ID_BLOCK: i64 = 1_000;

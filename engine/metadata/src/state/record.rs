@@ -6,7 +6,7 @@ use std::sync::Arc;
 use highwater_sasl::MockKey;
 use highwater_types::{
     BackupState, BrokerId, ClusterLevel, Endpoint, LeaderEpoch, LevelRange, Offset, Principal,
-    Release, SealedSegment, Tier, TopicId, TopicIdPartition,
+    Release, SealedSegment, StoreToken, Tier, TopicId, TopicIdPartition,
 };
 
 use crate::acl::Acl;
@@ -144,6 +144,18 @@ pub enum MetadataRecord {
         /// The whole state.
         backups: Arc<BackupState>,
     },
+    /// The cluster has renewed its token in the object store, or is to take the store over.
+    StoreTokenChanged {
+        /// The token.
+        token: StoreToken,
+        /// Whether a recovery or an operator has requested a takeover that is not complete.
+        is_taking_over: bool,
+    },
+    /// The objects of topics that do not exist may be deleted once no backup refers to them.
+    TiersReleased {
+        /// Oldest first.
+        topics: Vec<TopicId>,
+    },
     /// A broker was decommissioned, or a new broker has taken its id.
     DecommissionChanged {
         /// The broker.
@@ -218,6 +230,8 @@ impl MetadataRecord {
             | Self::ProducerIdsAllocated { .. }
             | Self::TierChanged { .. }
             | Self::BackupsChanged { .. }
+            | Self::StoreTokenChanged { .. }
+            | Self::TiersReleased { .. }
             | Self::SegmentsSealed { .. } => false,
         }
     }

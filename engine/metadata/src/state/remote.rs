@@ -4,16 +4,25 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_types::{BackupState, LeaderEpoch, ObjectWriter, Tier, TopicId, TopicIdPartition};
+use highwater_types::{
+    BackupState, ClusterLevel, LeaderEpoch, ObjectWriter, StoreToken, Tier, TopicId,
+    TopicIdPartition,
+};
 
 use super::{AlterConfigError, MetadataRecord, MetadataState, Topic};
 use crate::settings::{Layers, STORE_CREDENTIAL_KEYS};
+
+/// So many deleted topics are remembered. The objects that an older one still has are kept and reported.
+const RELEASED_TOPICS_MAX: usize = 10_000;
 
 /// What the metadata knows about the object store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct RemoteState {
     tiers: BTreeMap<TopicId, Arc<BTreeMap<u32, Arc<Tier>>>>,
     pub(super) backups: Arc<BackupState>,
+    /// The fields of the last [`MetadataRecord::StoreTokenChanged`].
+    pub(super) token: Option<(StoreToken, bool)>,
+    released: Arc<Vec<TopicId>>,
 }
 
 impl RemoteState {
@@ -38,8 +47,17 @@ impl RemoteState {
         }
     }
 
-    pub(super) fn remove_topic(&mut self, topic: TopicId) {
-        self.tiers.remove(&topic);
+    pub(super) fn remove_topic(&mut self, topic: &Topic, level: ClusterLevel) {
+        let had_tiers = self.tiers.remove(&topic.id).is_some();
+        if (had_tiers || topic.is_tiered()) && level >= ClusterLevel::STORE_TOKEN {
+            self.release(&[topic.id]);
+        }
+    }
+
+    pub(super) fn release(&mut self, topics: &[TopicId]) {
+        let released = Arc::make_mut(&mut self.released);
+        released.extend(topics);
+        released.drain(..released.len().saturating_sub(RELEASED_TOPICS_MAX));
     }
 
     pub(super) fn records(&self) -> impl Iterator<Item = MetadataRecord> {
@@ -50,7 +68,17 @@ impl RemoteState {
                 tier: Arc::clone(tier),
             });
         let backups = Some(Arc::clone(&self.backups)).filter(|it| **it != BackupState::default());
-        tiers.chain(backups.map(|backups| MetadataRecord::BackupsChanged { backups }))
+        let token = self.token.map(
+            |(token, is_taking_over)| MetadataRecord::StoreTokenChanged {
+                token,
+                is_taking_over,
+            },
+        );
+        let released = Some(self.released.to_vec()).filter(|it| !it.is_empty());
+        tiers
+            .chain(backups.map(|backups| MetadataRecord::BackupsChanged { backups }))
+            .chain(token)
+            .chain(released.map(|topics| MetadataRecord::TiersReleased { topics }))
     }
 
     fn tiers(&self) -> impl Iterator<Item = (TopicIdPartition, &Arc<Tier>)> {
@@ -110,7 +138,46 @@ impl Topic {
     }
 }
 
+/// Whether a cluster may change its objects (ADR 49).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StoreOwner {
+    /// It may.
+    This,
+    /// It was recovered or told to take the store over, and its controller has not finished that.
+    TakingOver,
+    /// A copy of this cluster has used the store since, or this metadata is not current.
+    Other,
+}
+
 impl MetadataState {
+    /// The cluster's token. At level 1, which stores none, it only tells the recoveries apart.
+    #[must_use]
+    pub fn store_token(&self) -> StoreToken {
+        let unstored = StoreToken {
+            generation: self.recovery_id.count.into(),
+            nonce: self.recovery_id.checksum.into(),
+        };
+        self.remote.token.map_or(unstored, |(token, _)| token)
+    }
+
+    /// Who owns a store whose greatest token is `stored`, the default if it has none.
+    #[must_use]
+    pub fn store_owner(&self, stored: StoreToken) -> StoreOwner {
+        let own = self.store_token();
+        match self.remote.token {
+            Some((_, true)) => StoreOwner::TakingOver,
+            None if stored < own => StoreOwner::TakingOver,
+            _ if stored > own => StoreOwner::Other,
+            _ => StoreOwner::This,
+        }
+    }
+
+    /// The tiered topics that were deleted at level 2 or later.
+    #[must_use]
+    pub fn released_tiers(&self) -> &[TopicId] {
+        &self.remote.released
+    }
+
     /// The tier of a partition, which may be empty; `None` before its first change.
     #[must_use]
     pub fn tier(&self, key: TopicIdPartition) -> Option<&Arc<Tier>> {

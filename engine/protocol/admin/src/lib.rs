@@ -25,7 +25,7 @@ pub use clients::{
 pub use highwater_protocol_peer::{
     BackupProgress, BackupStatus, BrokerPlan, CancelRebalance, CreateBackup, DeleteBackup,
     DescribeBackup, DescribeRebalance, DescribeUpgrade, ListBackups, PartitionMove, PlanRebalance,
-    RebalancePlan, RebalanceStatus, StartRebalance, VerifyBackup,
+    RebalancePlan, RebalanceStatus, StartRebalance, TakeOverStore, VerifyBackup,
 };
 pub use requests::{
     AccessQuery, Authorization, DeleteSession, DescribeMapping, DescribeSession, ListSessions,

@@ -48,7 +48,7 @@ pub use rebalance::{
 };
 pub use remote::{
     BackupProgress, BackupStatus, CommitTier, CopyPartition, CopyStep, CreateBackup, Cut,
-    DeleteBackup, DescribeBackup, ListBackups, ReadProbe, VerifyBackup,
+    DeleteBackup, DescribeBackup, ListBackups, ReadProbe, TakeOverStore, VerifyBackup,
 };
 pub use replication::{
     Chunk, CompactedRecords, FetchCompactedRecords, FetchRecords, PartitionFetchResponse,

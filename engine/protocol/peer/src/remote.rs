@@ -67,6 +67,10 @@ message! {
         /// From the previous response.
         pub cursor: VerifyCursor,
     } -> VerifyStep;
+
+    /// Makes the cluster take the object store from a copy of it. The response is whether it owns the
+    /// store already; repeat the request until it does. From cluster level 2.
+    key 445, version 1: TakeOverStore {} -> bool;
 }
 
 /// Where the copy of a partition ends.

@@ -34,7 +34,7 @@ pub(super) struct PlannedLog {
     pub(super) compaction: CompactionState,
     /// No broker leads in this epoch, in which the restore appends.
     pub(super) epoch: LeaderEpoch,
-    pub(super) segment_bytes: u64,
+    pub(super) settings: highwater_metadata::TopicSettings,
     /// When the oldest chunk exceeds `retention.ms`.
     expires_ms: Option<i64>,
 }
@@ -97,7 +97,7 @@ impl RestorePlan {
                 roots: copy.tiered.root.into_iter().chain(copy.log.root).collect(),
                 compaction: copy.compaction,
                 epoch: partition.leader_epoch,
-                segment_bytes: settings.segment_bytes,
+                settings: settings.clone(),
                 expires_ms: oldest
                     .zip(retention_ms)
                     .map(|(it, ms)| it.max_timestamp.saturating_add_unsigned(ms)),
@@ -190,6 +190,8 @@ fn new_metadata(
         | MetadataRecord::DecommissionChanged { .. }
         | MetadataRecord::GracePeriodGranted { .. }
         | MetadataRecord::TierChanged { .. }
+        | MetadataRecord::StoreTokenChanged { .. }
+        | MetadataRecord::TiersReleased { .. }
         | MetadataRecord::BackupsChanged { .. } => false,
         MetadataRecord::TopicCreated { topic } => topic.internal || is_selected(&topic.name),
         MetadataRecord::BrokerConfigured { changes, .. } => {

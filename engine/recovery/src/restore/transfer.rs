@@ -63,7 +63,7 @@ impl<'a> Transfer<'a> {
         let mut chunks = pin!(downloads.buffered(CONCURRENT_REQUESTS));
         let (mut remaining, mut len) = (extents.iter().peekable(), 0);
         for (key, planned) in &self.plan.logs {
-            let mut log = loader.create_log(&planned.name, key.topic, planned.segment_bytes)?;
+            let mut log = loader.create_log(&planned.name, key.topic, &planned.settings)?;
             while remaining.next_if(|it| it.0 == *key).is_some() {
                 let chunk = self
                     .next(&mut chunks)

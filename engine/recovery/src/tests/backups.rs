@@ -1,12 +1,13 @@
 //! Verifies and restores a backup of a simulated cluster.
 
 use highwater_metadata::ConfigsChange;
+use highwater_metadata::state::BudgetAccess;
 use highwater_runtime::ObjectsConfig;
 use highwater_types::{ClusterLevel, VerifyCursor};
 
 use super::*;
 
-const URL: &str = "s3://bucket";
+pub(super) const URL: &str = "s3://bucket";
 
 /// Runs `test` on a backup of `t`, which has "abcdef" in six tiered chunks and "g" only locally.
 fn with_backup(test: impl AsyncFnOnce(&TestRuntime, &TestRuntime, RestoreOptions)) {
@@ -26,10 +27,12 @@ fn with_backup(test: impl AsyncFnOnce(&TestRuntime, &TestRuntime, RestoreOptions
         let (broker, tiered) = (cluster.broker(1), ("remote.storage.enable", "true"));
         let configure = async |setting| {
             let all = pairs(&[tiered, setting]);
-            let changed =
-                broker
-                    .metadata()
-                    .alter_topic_configs("t", ConfigsChange::Replace(&all), false);
+            let changed = broker.metadata().alter_topic_configs(
+                "t",
+                ConfigsChange::Replace(&all),
+                BudgetAccess::Allowed,
+                false,
+            );
             changed.await.expect("it is valid");
         };
         produce(&world, broker, "t", "a").await;
@@ -48,21 +51,24 @@ fn with_backup(test: impl AsyncFnOnce(&TestRuntime, &TestRuntime, RestoreOptions
         changed.await.expect("it is valid");
         world.sleep(SETTLE).await;
         assert_eq!(world.sim_objects().urls(".chunk").len(), 7);
-        let options = RestoreOptions {
-            store: ObjectsConfig {
-                url: URL.to_owned(),
-                ..ObjectsConfig::default()
-            },
-            cluster_id: None,
-            backup: None,
-            topics: Vec::new(),
-            node_id: BrokerId(1),
-            is_drill: true,
-            salvages: false,
-            supported: LevelRange::RELEASED,
-        };
-        test(&world, &wiped(broker.machine()), options).await;
+        test(&world, &wiped(broker.machine()), options()).await;
     });
+}
+
+pub(super) fn options() -> RestoreOptions {
+    RestoreOptions {
+        store: ObjectsConfig {
+            url: URL.to_owned(),
+            ..ObjectsConfig::default()
+        },
+        cluster_id: None,
+        backup: None,
+        topics: Vec::new(),
+        node_id: BrokerId(1),
+        is_drill: true,
+        salvages: false,
+        supported: LevelRange::RELEASED,
+    }
 }
 
 fn wiped(machine: &TestRuntime) -> TestRuntime {
@@ -207,5 +213,46 @@ fn only_a_release_that_supports_the_level_verifies_restores_and_recovers() {
             .expect("it is supported");
         let plan = plan_recovery(&[survivor], Vec::new()).expect("it is supported");
         assert_eq!(plan.metadata.level(), new.max);
+    });
+}
+
+#[test]
+fn nodes_that_were_all_restored_from_one_backup_are_not_ready() {
+    with_backup(async |world, first, mut options| {
+        let machines = [first.clone(), world.machine(2), world.machine(3)];
+        for (machine, node) in machines.iter().zip(1..) {
+            options.node_id = BrokerId(node);
+            restore(machine, &options, &|_, _| true)
+                .await
+                .expect("no fault");
+        }
+        let [one, two, three] = machines.map(|it| it.kill());
+        for broker in start(world, [(1, &one), (2, &two), (3, &three)]).await {
+            assert_eq!(broker.server().readiness().codes(), ["cluster_conflict"]);
+            assert!(!broker.server().health().is_healthy());
+        }
+    });
+}
+
+#[test]
+fn a_restore_of_compressed_records_needs_about_the_space_of_the_original() {
+    let world = TestRuntime::new(1);
+    world.block_on(async {
+        let settings = [("remote.storage.url", URL), ("backup.interval.ms", "10000")];
+        let cluster = TestCluster::start(&world, 1, &settings).await;
+        let mut client = cluster.kafka_client(1).await;
+        client.auto_create("t").await;
+        let batch = highwater_testbed::packed(&batch_of(&[&"x".repeat(500_000)]));
+        for _ in 0..60 {
+            client.send_batches("t", &[&[0]], &batch, -1).await;
+            assert_eq!(client.produced().await.error_code, 0);
+        }
+        world.sleep(2 * SETTLE).await;
+        let machine = wiped(cluster.broker(1).machine());
+        machine.sim_disk().set_free(10 << 20);
+        let restored = restore(&machine, &options(), &|_, _| true)
+            .await
+            .expect("it fits");
+        assert!((1_000..1 << 20).contains(&restored.local_len));
     });
 }

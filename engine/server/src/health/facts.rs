@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use highwater_broker::Broker;
+use highwater_broker::{Broker, ForeignNodes};
 use highwater_metadata::{MetadataState, PartitionState, Topic};
 use highwater_types::BrokerId;
 
@@ -82,7 +82,7 @@ impl Affected {
 }
 
 /// What decides whether a broker serves clients.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct BrokerFacts {
     /// Whether the broker is fenced or not registered.
     pub is_fenced: bool,
@@ -92,6 +92,7 @@ pub(super) struct BrokerFacts {
     pub is_stopping: bool,
     /// Whether it was removed from the cluster.
     pub is_decommissioned: bool,
+    pub foreign: ForeignNodes,
 }
 
 impl BrokerFacts {
@@ -103,6 +104,10 @@ impl BrokerFacts {
             is_lease_expired: broker.lease_expired(),
             is_stopping: broker.is_stopping(),
             is_decommissioned: state.is_decommissioned(metadata.broker()),
+            foreign: broker
+                .peers()
+                .and_then(|it| it.foreign_nodes())
+                .unwrap_or_default(),
         }
     }
 }

@@ -11,6 +11,7 @@
 mod facts;
 mod monitor;
 mod remote;
+mod retention;
 mod rules;
 mod security;
 #[cfg(test)]

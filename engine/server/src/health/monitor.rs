@@ -19,7 +19,7 @@ use highwater_types::{BrokerId, TopicId, plant};
 use super::facts::{BrokerFacts, ClusterFacts, Facts};
 use super::remote::BackupFacts;
 use super::rules::assess;
-use super::{Report, security};
+use super::{Report, retention, security};
 use crate::peer::{BrokerHealth, DescribeBrokerHealth, FailingBridge};
 
 /// The pause between two polls of the other brokers.
@@ -130,6 +130,16 @@ impl Monitor {
                     Arc::clone(previous.map_or(&health, |it| &it.1)));
                 responses.insert(id, (began, health));
             }
+        }
+        let reported = responses
+            .values()
+            .filter_map(|(_, it)| retention::reported_ms(&it.security_digests));
+        if let Some(longest) = reported.max() {
+            let is_longer = Some(longest) > retention::reported_ms(&self.security_digests);
+            self.broker
+                .retention_budget()
+                .peer_retention_ms
+                .store(if is_longer { longest } else { 0 }, Ordering::Relaxed);
         }
     }
 

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use highwater_broker::{Activity, RemoteError};
 use highwater_types::{BackupState, BrokerId};
 
 use super::Report;
@@ -64,6 +65,15 @@ pub(super) fn assess_store(id: BrokerId, health: &BrokerHealth, report: &mut Rep
              read their older records. Set remote.storage.url."
         );
         warn("object_store_missing", message);
+    } else if health
+        .failing_store_activities
+        .iter()
+        .any(|it| it == Activity::Ownership.name())
+    {
+        warn(
+            "object_store_conflict",
+            format!("Broker {id} finds that {}.", RemoteError::OtherOwner),
+        );
     } else if !health.failing_store_activities.is_empty() {
         let message = format!(
             "Broker {id} has failures with the object store ({}), and keeps retrying. Its log has \

@@ -1,10 +1,13 @@
 //! The rules of readiness and health: pure functions of [`Facts`].
 
+use std::collections::BTreeSet;
+
+use highwater_broker::{Conflict, ForeignNodes};
 use highwater_types::BrokerId;
 
 use super::Status::{self, Degraded, Down, Warning};
 use super::facts::{Affected, BrokerFacts, ClusterFacts, Facts, VOTERS_MIN, id_list};
-use super::{Report, remote, security};
+use super::{Report, remote, retention, security};
 use crate::peer::BrokerHealth;
 
 /// Whether a broker serves clients. Problems of other brokers or of single partitions do not count:
@@ -34,14 +37,46 @@ pub(super) fn assess_readiness(broker: &BrokerFacts) -> Report {
             "This broker is fenced until it has caught up with the controller.",
         );
     }
+    if broker.foreign.are_majority {
+        assess_conflicts(&broker.foreign, Down, &mut report);
+    }
     report
+}
+
+fn assess_conflicts(foreign: &ForeignNodes, severity: Status, report: &mut Report) {
+    for conflict in BTreeSet::from_iter(foreign.nodes.values()) {
+        let nodes = foreign.nodes.iter().filter(|(_, it)| *it == conflict);
+        let nodes = Vec::from_iter(nodes.map(|(id, _)| *id));
+        let cause = match conflict {
+            Conflict::OtherId => {
+                "The cluster ids differ, as after a restore or an import on one side"
+            }
+            Conflict::Recovered => "`highwater cluster recover` was run there without this broker",
+            Conflict::NotRecovered => "`highwater cluster recover` was run here without that side",
+            Conflict::RecoveredSeparately => {
+                "`highwater cluster recover` was run on each side alone"
+            }
+        };
+        let message = format!(
+            "{} in another cluster. {cause}. Each side may have records that the other lacks: stop the \
+             side that clients must not use, and keep its data directories. See \"Two clusters\" in \
+             docs/operators/disaster-recovery.md.",
+            named(&nodes)
+        );
+        report
+            .add(severity, "cluster_conflict", message)
+            .set_brokers(&nodes);
+    }
 }
 
 /// The health of the cluster and of the broker that collected `facts`.
 pub(super) fn assess(facts: &Facts) -> Report {
     let mut report = assess_readiness(&facts.own);
-    for reason in &mut report.reasons {
+    for reason in report.reasons.iter_mut().filter(|it| it.brokers.is_empty()) {
         reason.set_brokers(&[facts.id]);
+    }
+    if !facts.own.foreign.are_majority {
+        assess_conflicts(&facts.own.foreign, Degraded, &mut report);
     }
     if facts.cluster.lacks_controller {
         let message = "No controller is reachable: a majority of the voters must be up. If their \
@@ -56,6 +91,7 @@ pub(super) fn assess(facts: &Facts) -> Report {
         facts.cluster.backups.assess(&mut report);
     }
     assess_disks(facts, &mut report);
+    retention::assess(&facts.brokers, &mut report);
     for (id, health) in &facts.brokers {
         assess_broker(*id, health, &mut report);
         remote::assess_store(*id, health, &mut report);

@@ -1,5 +1,6 @@
 //! Seeks, cursors, the live tail, and the limits of one request.
 
+use highwater_metadata::state::BudgetAccess;
 use highwater_protocol_kafka::message::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
@@ -302,9 +303,10 @@ fn a_cursor_counts_deleted_records_and_includes_added_partitions() {
         world.produce("t", 0, records.into()).await;
         delete_records(world, ("t", 0), 2).await;
         let by = highwater_types::Principal::anonymous();
-        let added = world
-            .controller()
-            .create_partitions("t", 2, None, &by, false);
+        let added =
+            world
+                .controller()
+                .create_partitions("t", 2, None, &by, BudgetAccess::Allowed, false);
         added.await.expect("the count is valid");
         world.pass(1_000).await;
         world.produce("t", 1, vec![record(2, "k", "d")]).await;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use highwater_metadata::ConfigsChange;
-use highwater_metadata::state::ConfigOp;
+use highwater_metadata::state::{BudgetAccess, ConfigOp};
 use highwater_protocol_kafka::batch::{self, WireBatch};
 use highwater_protocol_kafka::message::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
@@ -38,7 +38,7 @@ async fn configure(world: &TestRuntime, nodes: &[Node], settings: &[(&str, &str)
     let mut all = nodes.iter().map(|node| node.broker.metadata());
     let controller = all.find(|it| it.is_controller()).expect("a controller");
     let altered = controller
-        .alter_topic_configs("t", ConfigsChange::Ops(&ops), false)
+        .alter_topic_configs("t", ConfigsChange::Ops(&ops), BudgetAccess::Allowed, false)
         .await;
     altered.expect("good settings");
     world.sleep(Duration::from_secs(1)).await;

@@ -1,7 +1,7 @@
 //! Bit rot in sealed segments: corrupt data is never served, and is repaired from another replica.
 
 use highwater_metadata::ConfigsChange;
-use highwater_metadata::state::ConfigOp;
+use highwater_metadata::state::{BudgetAccess, ConfigOp};
 use highwater_types::{Offset, SealedReport, SealedSegment, SegmentNo};
 
 use super::support::values;
@@ -35,7 +35,9 @@ async fn three_with_new_segments(world: &TestRuntime) -> (Vec<Node>, Vec<(i64, S
         let metadata = node.broker.metadata();
         if metadata.is_controller() {
             let change = ConfigsChange::Ops(std::slice::from_ref(&set));
-            let altered = metadata.alter_topic_configs("t", change, false).await;
+            let altered = metadata
+                .alter_topic_configs("t", change, BudgetAccess::Allowed, false)
+                .await;
             altered.expect("a good setting");
         }
     }

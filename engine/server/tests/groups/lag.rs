@@ -5,7 +5,7 @@ use std::task::Poll;
 
 use highwater_metadata::ConfigsChange;
 use highwater_metadata::acl::Identity;
-use highwater_metadata::state::ConfigOp;
+use highwater_metadata::state::{BudgetAccess, ConfigOp};
 use highwater_server::cluster_view::{ClusterView, Group, ViewError};
 use highwater_server::metrics::Metric;
 use highwater_types::Offset;
@@ -127,7 +127,12 @@ fn deleted_and_compacted_records_have_no_age() {
         deleted.await.unwrap();
         assert_eq!(it.lag().await, (Some(4), Some(300)));
         let metadata = it.broker.metadata();
-        let altered = metadata.alter_topic_configs("t", ConfigsChange::Ops(&ops), false);
+        let altered = metadata.alter_topic_configs(
+            "t",
+            ConfigsChange::Ops(&ops),
+            BudgetAccess::Allowed,
+            false,
+        );
         altered.await.unwrap();
         world.sleep(Duration::from_secs(60)).await;
         assert_eq!(it.lag().await, (Some(4), Some(160)));

@@ -41,7 +41,7 @@ fn copy_disable_keeps_the_tier_and_disabling_deletes_it() {
         let disable = "remote.storage.enable=false remote.log.delete.on.disable=true";
         world.alter("t", disable).await.unwrap();
         world.pass(10).await;
-        assert_eq!(world.objects().urls(""), [""; 0]);
+        assert_eq!(world.objects().urls(""), world.objects().urls("/owner/"));
         world.assert_log(30..40).await;
         let enable = "remote.storage.enable=TRUE remote.log.copy.disable=false";
         world.alter("t", enable).await.unwrap();

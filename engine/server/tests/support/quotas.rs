@@ -29,6 +29,20 @@ pub async fn configure(
     key: &str,
     value: Option<&str>,
 ) {
+    assert_eq!(
+        try_configure(client, resource, key, value).await,
+        0,
+        "{key}={value:?}"
+    );
+}
+
+/// Like [`configure`], but returns the error code.
+pub async fn try_configure(
+    client: &mut KafkaClient,
+    resource: (i8, &str),
+    key: &str,
+    value: Option<&str>,
+) -> i16 {
     let config = AlterableConfig::default()
         .with_name(text(key))
         .with_config_operation(value.is_none().into())
@@ -41,7 +55,7 @@ pub async fn configure(
     let api = ApiKey::IncrementalAlterConfigs;
     client.send(api, 1, &request).await;
     let response: IncrementalAlterConfigsResponse = client.receive(api, 1).await;
-    assert_eq!(response.responses[0].error_code, 0, "{response:?}");
+    response.responses[0].error_code
 }
 
 /// An entry that sets or deletes one quota of an entity: a type, and a name or the default.

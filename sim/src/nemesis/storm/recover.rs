@@ -64,6 +64,7 @@ impl ClusterNemesis {
         for node in world.nodes() {
             lose_power(workload, node, Tear::default());
         }
+        workload.remote.borrow_mut().on_recovery(&old);
         let mut inventories = Vec::new();
         for node in survivors {
             inventories.extend(run_command(node, None, false).await?.inventories);

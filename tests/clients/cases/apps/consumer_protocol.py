@@ -212,7 +212,7 @@ def groups_are_listed_described_configured_reset_and_deleted(deployment):
         equal({f"in:{one['partition']}": names[one[field]] for one in group["partitions"]}, owners, field)
     equal({one["client"]: (one["protocol"], one["epoch"]) for one in group["members"]},
           {"new": ("consumer", group["epoch"]), "old": ("classic", group["epoch"])}, "members")
-    reset = ["reset", GROUP, "--topic", "in", "--to", "5"]
+    reset = ["reset", GROUP, "--topic", "in", "--to", "5", "--yes"]
     program([deployment.binary, "group", *reset, "-b", deployment.bootstrap], code=1)
     members.stop("old")
     members.stop("new")

@@ -14,7 +14,6 @@ from .deployment import WAIT_S, Follower, case, until_exit
 RECORD_COUNT = 60_000
 
 
-# Packing uses only idle CPU time.
 @case("confluent-kafka", {"log.segment.compression.delay.ms": 1000}, faults=True, alone=True)
 def zstd_logs_are_packed_and_survive_sigkill(deployment):
     deployment.create_topics(1, "logs")

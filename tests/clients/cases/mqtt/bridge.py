@@ -70,7 +70,7 @@ def sessions(world):
 
 def define(world, url, *options):
     """Sets the only bridge, and waits until it buffers messages."""
-    highwater(world, "config", "set", f"mqtt.bridges={NAME} {url} {' '.join(options)}")
+    highwater(world, "config", "set", "--yes", f"mqtt.bridges={NAME} {url} {' '.join(options)}")
     eventually(lambda: SESSION in sessions(world), "the bridge's session")
 
 
@@ -167,7 +167,7 @@ def an_outbound_bridge_verifies_tls_and_logs_in(world):
         definitions = [f"{name} mqtts://localhost:{mosquitto.port} out=up client.id={name} user=edge password.file={password} "
                        f"ca.file={ca} cert.file=edge.pem key.file=edge.key"
                        for name, password, ca in ((NAME, "right", "ca.pem"), ("badlogin", "wrong", "ca.pem"), ("badca", "right", "other.pem"))]
-        highwater(world, "config", "set", f"mqtt.bridges={','.join(definitions)}")
+        highwater(world, "config", "set", "--yes", f"mqtt.bridges={','.join(definitions)}")
         await_connection(world)
         world.connect().publish(*numbered("up", 5))
         same(remote.take(5), numbered("up", 5), "forwarded messages")
@@ -255,7 +255,7 @@ def an_outbound_bridge_reports_its_backlog_in_health_and_ends_with_its_definitio
         await_connection(world)
         same(remote.take(len(sent)), sent, "forwarded messages")
         eventually(lambda: not finding(world) and metric(world, "backlog_messages") == 0, "no finding and no backlog")
-        highwater(world, "config", "set", "--delete", "mqtt.bridges")
+        highwater(world, "config", "set", "--yes", "--delete", "mqtt.bridges")
         eventually(lambda: not sessions(world) and not connected_nodes(world) and not finding(world), "the bridge is gone")
         eventually(lambda: re.search("[Cc]lient edge", mosquitto.log.read_text()), "mosquitto logs the end of the connection")
 
@@ -276,5 +276,5 @@ def an_outbound_bridge_with_an_invalid_definition_is_rejected(world):
                        *(f"{valid} {option}" for option in options)):
         error = highwater(world, "config", "set", f"mqtt.bridges={definition}", code=1)
         assert "mqtt.bridges" in error, f"the error for {definition!r} does not name the setting: {error}"
-    highwater(world, "config", "set", f"mqtt.bridges={valid}")
+    highwater(world, "config", "set", "--yes", f"mqtt.bridges={valid}")
     eventually(lambda: sessions(world) == ["$bridge/a"], "the session of the valid definition")

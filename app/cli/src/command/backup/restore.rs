@@ -146,6 +146,13 @@ fn print_notes(args: &RestoreArgs, restored: &Restored) {
             restored.expiring_topics.join(", ")
         ));
     }
+    if restored.backup.id >= highwater_tools::backup::FIRST_SALVAGE_ID {
+        return output::note(&format!(
+            "Read it with: highwater start --data-dir {} --node-id {} --kafka 127.0.0.1:19092",
+            args.data_dir.display(),
+            args.node_id
+        ));
+    }
     output::note(&format!(
         "Start the broker with: highwater start --data-dir {} --node-id {}\n\
          Add --config with the original settings file: a backup does not have its listeners, \

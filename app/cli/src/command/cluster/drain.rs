@@ -1,15 +1,13 @@
 //! `highwater cluster drain` and `cluster undrain`: move leadership and MQTT clients off a broker.
 
-use std::thread;
-use std::time::{Duration, Instant};
-
 use clap::Args;
-use highwater_client::kafka::{Client, ConfigResource, Election};
+use highwater_client::kafka::{Client, ClientError, ConfigResource, Election};
 use highwater_protocol_admin::{ClientCursor, ClientFilter};
 use highwater_types::BrokerId;
 
-use super::super::failure::{Failure, exit};
+use super::super::failure::Failure;
 use super::super::output;
+use super::super::wait::wait_until_done;
 use super::view::{BrokerState, View};
 use super::{ChangeOptions, PartitionChange, abbreviated_list, check_all};
 use crate::units;
@@ -36,9 +34,6 @@ replicas are in the ISR. Exit code 5 if some do not join the ISR in time.";
 
 /// The setting that excludes a broker from leadership.
 const SETTING: &str = "broker.drained";
-
-/// The polling interval.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Arguments of `cluster drain`.
 #[derive(Args)]
@@ -98,10 +93,12 @@ pub(super) fn drain(args: &DrainArgs) -> Result<(), Failure> {
             Some(it.to_string()),
         )
     }));
-    client.alter_configs(ConfigResource::Broker(id), &changes)?;
-    let (began, limit) = (Instant::now(), Duration::from_secs(args.timeout));
-    let left = loop {
-        let now = View::of(&mut client)?;
+    client.across_failover(|it| it.alter_configs(ConfigResource::Broker(id), &changes))?;
+    let advice = "The drain continues; check its progress with `highwater cluster status` and \
+                  `highwater client list --protocol mqtt`.";
+    let mut left = Vec::new();
+    wait_until_done(&mut client, args.timeout, advice, |client| {
+        let now = View::of(client)?;
         for one in &mut moved {
             let mut partitions = now.partitions();
             let found = partitions
@@ -111,41 +108,23 @@ pub(super) fn drain(args: &DrainArgs) -> Result<(), Failure> {
         let led = now.partitions().filter(|(_, one)| one.leader == id);
         let (late, alone): (Vec<_>, Vec<_>) =
             led.partition(|(_, one)| now.others_can_lead(one, id));
-        if late.is_empty() {
-            let names = alone.iter();
-            let names = names.map(|(topic, one)| format!("{topic}-{}", one.index));
-            break names.collect::<Vec<_>>();
+        if !late.is_empty() {
+            let count = output::count(late.len() as u64, "partition");
+            return Ok(Some(format!(
+                "broker {id} still leads {count} that other brokers can lead"
+            )));
         }
-        if began.elapsed() >= limit {
-            return Err(Failure {
-                code: exit::TIMED_OUT,
-                message: format!(
-                    "broker {id} still leads {} that other brokers can lead after {} seconds. The \
-                     handover continues; check its progress with `highwater cluster status`.",
-                    output::count(late.len() as u64, "partition"),
-                    args.timeout
-                ),
-            });
-        }
-        thread::sleep(POLL_INTERVAL);
-    };
-    let has_other = before
-        .states
-        .iter()
-        .any(|(other, state)| *other != id && *state == BrokerState::Live);
-    while has_other && has_mqtt_clients(&mut client, id)? {
-        if began.elapsed() >= limit {
-            return Err(Failure {
-                code: exit::TIMED_OUT,
-                message: format!(
-                    "broker {id} may still have MQTT clients after {} seconds. The drain \
-                     continues; check its progress with `highwater client list --protocol mqtt`.",
-                    args.timeout
-                ),
-            });
-        }
-        thread::sleep(POLL_INTERVAL);
-    }
+        left = Vec::from_iter(
+            alone
+                .iter()
+                .map(|(topic, one)| format!("{topic}-{}", one.index)),
+        );
+        let mut states = now.states.iter();
+        let has_other = states.any(|(other, state)| *other != id && *state == BrokerState::Live);
+        let is_up = now.states.get(&id) != Some(&BrokerState::Fenced);
+        let has_clients = has_other && is_up && has_mqtt_clients(client, id)?;
+        Ok(has_clients.then(|| format!("broker {id} may still have MQTT clients")))
+    })?;
     let rest = match left.len() {
         0 => "nothing".to_owned(),
         count => format!(
@@ -178,7 +157,8 @@ pub(super) fn undrain(args: &UndrainArgs) -> Result<(), Failure> {
         })
         .collect();
     if !moving.dry_run {
-        client.alter_configs(ConfigResource::Broker(id), &[(SETTING.to_owned(), None)])?;
+        let changes = [(SETTING.to_owned(), None)];
+        client.across_failover(|it| it.alter_configs(ConfigResource::Broker(id), &changes))?;
         if !due.is_empty() {
             catch_up(&mut client, id, args.timeout)?;
             let places = due.iter().map(|one| (one.topic.clone(), one.partition));
@@ -194,7 +174,7 @@ pub(super) fn undrain(args: &UndrainArgs) -> Result<(), Failure> {
 }
 
 /// Whether broker `id` has an MQTT client, or does not respond.
-fn has_mqtt_clients(client: &mut Client, id: i32) -> Result<bool, Failure> {
+fn has_mqtt_clients(client: &mut Client, id: i32) -> Result<bool, ClientError> {
     let filter = ClientFilter {
         protocol: Some("mqtt".to_owned()),
         ..ClientFilter::default()
@@ -220,34 +200,23 @@ fn has_mqtt_clients(client: &mut Client, id: i32) -> Result<bool, Failure> {
 
 /// Waits until broker `id` is in the ISR of every partition for which it is the preferred replica.
 fn catch_up(client: &mut Client, id: i32, seconds: u64) -> Result<(), Failure> {
-    let began = Instant::now();
-    loop {
+    let advice = "Run `highwater cluster elect` later to restore its leadership.";
+    wait_until_done(client, seconds, advice, |client| {
         let now = client.cluster()?;
         let partitions = now.topics.values().flat_map(|topic| &topic.partitions);
         let late = partitions
             .filter(|one| one.replicas.first() == Some(&id) && !one.isr.contains(&id))
             .count() as u64;
-        if late == 0 {
-            return Ok(());
-        }
-        if began.elapsed() >= Duration::from_secs(seconds) {
-            return Err(Failure {
-                code: exit::TIMED_OUT,
-                message: format!(
-                    "broker {id} is undrained, but its replicas of {} are not in the ISR after \
-                     {seconds} seconds. Run `highwater cluster elect` later to restore its \
-                     leadership.",
-                    output::count(late, "partition")
-                ),
-            });
-        }
-        thread::sleep(POLL_INTERVAL);
-    }
+        let count = output::count(late, "partition");
+        Ok((late > 0).then(|| {
+            format!("broker {id} is undrained, but its replicas of {count} are not in the ISR")
+        }))
+    })
 }
 
 /// Fetches the cluster view. Fails unless broker `id` is registered and unfenced.
 fn view_with(client: &mut Client, id: i32) -> Result<View, Failure> {
-    let view = View::of(client)?;
+    let view = client.across_failover(View::of)?;
     match view.states.get(&id) {
         Some(BrokerState::Live | BrokerState::Drained | BrokerState::Unreachable) => Ok(view),
         Some(BrokerState::Fenced) => Err(Failure::failed(format!(

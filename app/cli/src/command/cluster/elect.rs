@@ -11,7 +11,7 @@ use super::super::failure::Failure;
 use super::super::output;
 use super::view::{BrokerState, View};
 use super::which::{self, PartitionSelector};
-use super::{ChangeOptions, PartitionChange, check_all};
+use super::{ChangeOptions, PartitionChange, abbreviated_list, check_all};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -72,7 +72,9 @@ pub(super) fn run(args: &ElectArgs) -> Result<(), Failure> {
     let mut outcome = Ok(());
     if !moving.dry_run && !due.is_empty() {
         let count = output::count(due.len() as u64, "partition");
-        let plan = format!("possible data loss from unclean election in {count}");
+        let names = Vec::from_iter(due.iter().map(|(topic, index)| format!("{topic}-{index}")));
+        let names = abbreviated_list(&names);
+        let plan = format!("possible data loss from unclean election in {count} ({names})");
         if args.unclean && !args.yes && !confirmed("accept", &plan)? {
             return Err(Failure::failed("cancelled: no leader was elected"));
         }
@@ -94,7 +96,7 @@ pub(super) fn run(args: &ElectArgs) -> Result<(), Failure> {
     let after = if moving.dry_run {
         before.clone()
     } else {
-        client.cluster()?
+        client.across_failover(Client::cluster)?
     };
     let moved = due.iter().map(|(topic, index)| {
         let leader = |cluster: &Cluster| {

@@ -2,15 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
-use std::thread;
-use std::time::{Duration, Instant};
 
 use clap::Args;
 use highwater_client::kafka::Client;
 
 use super::super::confirm::confirmed;
-use super::super::failure::{Failure, exit};
+use super::super::failure::Failure;
 use super::super::output;
+use super::super::wait::wait_until_done;
 use super::view::original_replica_count;
 use super::which::{self, PartitionSelector};
 use super::{ChangeOptions, PartitionChange, check_all, throttle};
@@ -36,9 +35,6 @@ not their order.
 
 --throttle is removed when the reassignment has completed. If the command ends earlier, run it
 again, with the same or another rate.";
-
-/// The polling interval.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Arguments of `cluster reassign`.
 #[derive(Args)]
@@ -83,7 +79,7 @@ pub(super) fn run(args: &ReassignArgs) -> Result<(), Failure> {
     if moving.dry_run || args.throttle.is_some() {
         args.check_brokers(&mut client)?;
     }
-    let under_way = client.reassignments()?;
+    let under_way = client.across_failover(Client::reassignments)?;
     let (mut moves, mut moved) = (BTreeMap::new(), Vec::new());
     // The current replica count of each partition whose replication factor is being reduced.
     let mut shrinking = Vec::new();
@@ -124,14 +120,13 @@ pub(super) fn run(args: &ReassignArgs) -> Result<(), Failure> {
         if let Some(rate) = args.throttle {
             throttle::set(&mut client, &topic, &moved, rate)?;
         }
-        check_all(client.reassign(&moves)?)?;
-        args.warn_of_fenced(&mut client)?;
-        if let Some(seconds) = args.wait {
-            await_reassignment(&mut client, moves.keys().cloned().collect(), seconds)?;
-        }
-        if args.throttle.is_some() {
-            throttle::remove(&mut client, &topic.name)?;
-        }
+        args.execute(&mut client, &moves).map_err(|mut failure| {
+            if args.throttle.is_some() {
+                failure.message +=
+                    "\nThe throttle is still set. Run this command again to remove it.";
+            }
+            failure
+        })?;
     }
     // An operator may stop a broker based on this output, so it must show whether the reassignment
     // has completed. A cancellation completes immediately, unless too few of the old replicas are
@@ -139,7 +134,7 @@ pub(super) fn run(args: &ReassignArgs) -> Result<(), Failure> {
     let is_back = args.cancel
         && (moving.dry_run
             || client
-                .reassignments()?
+                .across_failover(Client::reassignments)?
                 .keys()
                 .all(|place| !moves.contains_key(place)));
     let is_there = args.wait.is_some() || is_back;
@@ -152,10 +147,34 @@ pub(super) fn run(args: &ReassignArgs) -> Result<(), Failure> {
 }
 
 impl ReassignArgs {
+    /// Starts `moves`. With `--wait`, waits for them and removes the throttle.
+    fn execute(
+        &self,
+        client: &mut Client,
+        moves: &BTreeMap<(String, i32), Option<Vec<i32>>>,
+    ) -> Result<(), Failure> {
+        check_all(client.reassign(moves)?)?;
+        self.warn_of_fenced(client)?;
+        if let Some(seconds) = self.wait {
+            let advice = "It continues; check its progress with `highwater cluster status`.";
+            wait_until_done(client, seconds, advice, |client| {
+                let mut left = client.reassignments()?;
+                left.retain(|place, _| moves.contains_key(place));
+                let count = output::count(left.len() as u64, "partition");
+                Ok((!left.is_empty())
+                    .then(|| format!("the reassignment of {count} is still in progress")))
+            })?;
+        }
+        if self.throttle.is_some() {
+            throttle::remove(client, &self.which.topic)?;
+        }
+        Ok(())
+    }
+
     /// Validates the target brokers as the controller would. AlterPartitionReassignments has no
     /// validate-only mode.
     fn check_brokers(&self, client: &mut Client) -> Result<(), Failure> {
-        let known = client.brokers()?.brokers;
+        let known = client.across_failover(Client::brokers)?.brokers;
         for (at, id) in self.to.iter().enumerate() {
             if !known.contains_key(id) {
                 return Err(Failure::failed(format!(
@@ -188,7 +207,7 @@ impl ReassignArgs {
 
     /// Warns about fenced target brokers: the reassignment waits for them.
     fn warn_of_fenced(&self, client: &mut Client) -> Result<(), Failure> {
-        let known = client.brokers()?.brokers;
+        let known = client.across_failover(Client::brokers)?.brokers;
         let is_absent = |id: &&i32| known.get(id).is_some_and(|broker| broker.is_fenced);
         for id in self.to.iter().filter(is_absent) {
             writeln!(
@@ -225,33 +244,5 @@ impl ReassignArgs {
             self.to.len()
         );
         confirmed("shrink", &plan)
-    }
-}
-
-/// Waits until no partition in `places` is being reassigned.
-fn await_reassignment(
-    client: &mut Client,
-    places: Vec<(String, i32)>,
-    seconds: u64,
-) -> Result<(), Failure> {
-    let began = Instant::now();
-    loop {
-        let moves = client.reassignments()?;
-        let left = places.iter().filter(|place| moves.contains_key(place));
-        let left = left.count() as u64;
-        if left == 0 {
-            return Ok(());
-        }
-        if began.elapsed() >= Duration::from_secs(seconds) {
-            return Err(Failure {
-                code: exit::TIMED_OUT,
-                message: format!(
-                    "the reassignment of {} is still in progress after {seconds} seconds. It \
-                     continues; check its progress with `highwater cluster status`.",
-                    output::count(left, "partition")
-                ),
-            });
-        }
-        thread::sleep(POLL_INTERVAL);
     }
 }

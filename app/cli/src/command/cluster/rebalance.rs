@@ -5,7 +5,7 @@ mod report;
 use std::io::{self, Write};
 
 use clap::Args;
-use highwater_client::kafka::Client;
+use highwater_client::kafka::{Client, ClientError};
 use highwater_protocol_admin::{RebalancePlan, RebalanceStatus};
 use highwater_types::{BrokerId, RebalancePhase};
 use serde_json::json;
@@ -101,10 +101,8 @@ pub(super) fn decommission(args: &DecommissionArgs) -> Result<(), Failure> {
 impl StartOptions {
     fn run(&self, removed: Vec<BrokerId>) -> Result<(), Failure> {
         let mut client = self.change.bootstrap.connect()?;
-        // Discovers the brokers to ask if the bootstrap broker fails.
-        client.cluster()?;
         let running = client
-            .rebalance_status()?
+            .across_failover(Client::rebalance_status)?
             .filter(|it| it.phase.is_running());
         let is_running =
             running.is_some_and(|it| removed.iter().all(|id| it.decommission.contains(id)));
@@ -170,8 +168,11 @@ fn wait(client: &mut Client, id: u64) -> Result<RebalanceStatus, Failure> {
     output::note(&format!(
         "waiting for rebalance {id}, which continues if this command is interrupted"
     ));
-    let ended = wait_for(|| {
-        Ok(match client.rebalance_status()?.filter(|it| it.id == id) {
+    let ended = wait_for(client, |client| {
+        let status = client.rebalance_status()?.filter(|it| it.id >= id);
+        // A deposed controller may not know the rebalance.
+        let status = status.ok_or(ClientError::NoController)?;
+        Ok(match Some(status).filter(|it| it.id == id) {
             Some(status) if status.phase.is_running() => Polled::Running {
                 done: status.bytes_done.saturating_add(status.moves_done),
                 total: status.bytes_total.saturating_add(status.moves_total),

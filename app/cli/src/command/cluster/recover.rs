@@ -37,6 +37,9 @@ pub struct RecoverArgs {
     /// The inventories of the survivors on other machines.
     #[arg(long, value_name = "FILE", num_args = 1..)]
     with: Vec<PathBuf>,
+    /// Nodes that are stopped, although something accepts connections at their addresses.
+    #[arg(long, value_name = "IDS", value_delimiter = ',')]
+    assume_stopped: Vec<u32>,
     /// Show what may be lost, without recovering.
     #[arg(long)]
     dry_run: bool,
@@ -47,7 +50,8 @@ pub struct RecoverArgs {
 
 pub(super) fn run(args: &RecoverArgs) -> Result<(), Failure> {
     let (mut out, mut next_steps) = (io::stdout(), String::new());
-    let recovered = recover(&args.directories, &args.with, |plan| {
+    let stopped = Vec::from_iter(args.assume_stopped.iter().copied().map(BrokerId));
+    let recovered = recover(&args.directories, &args.with, &stopped, |plan| {
         let survivors = nodes(&plan.survivors());
         if let Some(file) = &args.export {
             export(plan, file)?;
@@ -119,6 +123,12 @@ fn print_plan(out: &mut impl Write, plan: &Plan) -> io::Result<()> {
         "If the cluster kept running without the survivors, everything since then is also lost:\n\
          records, offset commits, MQTT sessions, and changes of topics, settings, users and ACLs.\n"
     )?;
+    writeln!(
+        out,
+        "If the cluster has an object store, the recovered cluster takes it over. It keeps tiered records\n\
+         that the survivors do not know as a salvage backup: find it with `highwater backup list`, and\n\
+         read it with `highwater restore --backup ID`.\n"
+    )?;
     if plan.has_majority() {
         writeln!(
             out,
@@ -185,7 +195,8 @@ fn describe_next_steps(plan: &Plan, local_count: usize) -> String {
     if !lost.is_empty() {
         steps.push(format!(
             "Then start {} with empty data directories, and with a survivor in \
-             cluster.nodes.\nUntil they are in sync, acks=all \
+             cluster.nodes.\nIf an old directory still exists, move it aside instead of deleting it.\n\
+             Until they are in sync, acks=all \
              may store fewer copies than min.insync.replicas.",
             nodes(&lost)
         ));

@@ -1,8 +1,9 @@
 //! The replication throttle of `highwater cluster reassign --throttle`.
 
-use highwater_client::kafka::{Client, ConfigResource, Topic};
+use highwater_client::kafka::{Client, ClientError, ConfigResource, Topic};
 
 use super::super::failure::Failure;
+use super::super::wait::{Polled, wait_for};
 use super::PartitionChange;
 use crate::units::ByteRate;
 
@@ -31,18 +32,26 @@ pub(super) fn set(
         followers.extend(copying.map(replica));
     }
     let rates = RATES.map(|key| (key.to_owned(), Some(rate.0.to_string())));
-    client.alter_configs(ConfigResource::AllBrokers, &rates)?;
     let lists = REPLICAS.iter().zip([leaders, followers]);
     let lists = lists.map(|(key, list)| (key.to_string(), Some(list.join(","))));
-    Ok(client.alter_configs(ConfigResource::Topic(&topic.name), &Vec::from_iter(lists))?)
+    let lists = Vec::from_iter(lists);
+    Ok(client.across_failover(|client| {
+        client.alter_configs(ConfigResource::AllBrokers, &rates)?;
+        client.alter_configs(ConfigResource::Topic(&topic.name), &lists)
+    })?)
 }
 
 /// Removes the throttle of `topic`. The rates stay while other reassignments may rely on them.
-pub(super) fn remove(client: &mut Client, topic: &str) -> Result<(), Failure> {
+pub(super) fn remove(client: &mut Client, topic: &str) -> Result<(), ClientError> {
     let deleted = |keys: [&str; 2]| keys.map(|key| (key.to_owned(), None));
-    client.alter_configs(ConfigResource::Topic(topic), &deleted(REPLICAS))?;
-    if client.reassignments()?.is_empty() {
-        client.alter_configs(ConfigResource::AllBrokers, &deleted(RATES))?;
-    }
-    Ok(())
+    wait_for(client, |client| {
+        match client.alter_configs(ConfigResource::Topic(topic), &deleted(REPLICAS)) {
+            Err(error) if error.is_unknown_topic() => {}
+            altered => altered?,
+        }
+        if client.reassignments()?.is_empty() {
+            client.alter_configs(ConfigResource::AllBrokers, &deleted(RATES))?;
+        }
+        Ok(Polled::Ended(()))
+    })
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use highwater_client::kafka::Election;
+use highwater_client::kafka::{Client, Election};
 
 use super::super::failure::Failure;
 use super::view::{BrokerState, View};
@@ -69,7 +69,10 @@ pub(super) fn run(args: &TransferArgs) -> Result<(), Failure> {
         )));
     }
     let place = (topic.name.clone(), partition);
-    if client.reassignments()?.contains_key(&place) {
+    if client
+        .across_failover(Client::reassignments)?
+        .contains_key(&place)
+    {
         return Err(Failure::failed(format!(
             "{name} is being reassigned: wait for the reassignment to complete, or cancel it with \
              `highwater cluster reassign {}:{} --cancel`",

@@ -192,7 +192,7 @@ fn finalize(args: &FinalizeArgs) -> Result<(), Failure> {
 /// Waits until every unfenced broker has applied `level`.
 fn await_applied(client: &mut Client, level: ClusterLevel) -> Result<(), Failure> {
     let began = Instant::now();
-    wait_for(|| {
+    wait_for(client, |client| {
         let mut brokers = client.brokers()?.brokers;
         brokers.retain(|_, broker| !broker.is_fenced);
         let behind = Vec::from_iter(brokers.iter().filter_map(|(id, broker)| {

@@ -9,6 +9,7 @@ use highwater_metadata::settings::{Support, broker_key};
 use serde_json::json;
 
 use super::super::Bootstrap;
+use super::super::confirm::LossArgs;
 use super::super::failure::Failure;
 use super::super::output::{self, Output};
 use super::super::topic::{key_value, setting};
@@ -28,7 +29,7 @@ Examples:
   highwater config set --from-file remote.storage.s3.secret.access.key=secret.txt
 
 `highwater config default` shows which settings can be changed at runtime. Put the others in the
-file passed to `start --config`.";
+file passed to `start --config`. If the change would lose stored data, the command asks first.";
 
 /// Arguments of `config get`.
 #[derive(Args)]
@@ -61,6 +62,8 @@ pub struct SetArgs {
     /// Remove a dynamic override; may be repeated.
     #[arg(long, value_name = "KEY")]
     delete: Vec<String>,
+    #[command(flatten)]
+    loss: LossArgs,
 }
 
 pub(super) fn get(args: &GetArgs) -> Result<(), Failure> {
@@ -127,6 +130,9 @@ pub(super) fn set(args: &SetArgs) -> Result<(), Failure> {
         .map(|(key, value)| (key, Some(value)))
         .chain(taken.map(|key| (key, None)))
         .collect();
+    if !args.loss.review_settings(&mut client, None, &changes)? {
+        return Ok(());
+    }
     client.alter_configs(ConfigResource::AllBrokers, &changes)?;
     let changed = output::count(changes.len() as u64, "setting");
     writeln!(io::stdout(), "changed {changed} on all brokers")?;

@@ -8,7 +8,7 @@ use highwater_client::kafka::GroupType;
 use serde_json::json;
 
 use super::super::Bootstrap;
-use super::super::confirm::confirmed;
+use super::super::confirm::{accept_losses, confirmed};
 use super::super::each::each;
 use super::super::failure::Failure;
 use super::super::output::{self, Output};
@@ -50,6 +50,9 @@ pub struct ResetArgs {
     /// If the group does not exist, create it as a share group.
     #[arg(long)]
     share: bool,
+    /// Do not ask for confirmation before skipping unread records.
+    #[arg(short, long)]
+    yes: bool,
     /// Show the new offsets without committing them.
     #[arg(long)]
     dry_run: bool,
@@ -95,10 +98,21 @@ pub(super) fn reset(args: &ResetArgs) -> Result<(), Failure> {
         }
         group.group_type = GroupType::Share;
     }
+    let before = |index: i32| group.committed.get(&(args.topic.clone(), index)).copied();
     if !args.dry_run {
+        let skipped = targets
+            .iter()
+            .filter_map(|(index, to)| u64::try_from(to - before(*index)?).ok());
+        let loss = Some(skipped.sum()).filter(|it| *it > 0).map(|count| {
+            let records = output::count(count, "unread record");
+            format!(
+                "Group {:?} skips up to {records} of topic {:?}.",
+                args.group, args.topic
+            )
+        });
+        accept_losses(loss.as_slice(), args.yes)?;
         client.set_offsets(&group, &args.topic, &targets)?;
     }
-    let before = |index: i32| group.committed.get(&(args.topic.clone(), index)).copied();
     let row = |(index, to): (&i32, &i64)| {
         let before = before(*index).map_or("-".to_owned(), |offset| offset.to_string());
         vec![

@@ -6,6 +6,7 @@ use clap::Args;
 use highwater_client::kafka::ConfigResource;
 use highwater_metadata::settings::topic_key;
 
+use super::super::confirm::LossArgs;
 use super::super::failure::Failure;
 use super::super::{Bootstrap, output};
 use super::setting;
@@ -16,6 +17,7 @@ Examples:
   highwater topic alter orders --delete retention.ms
   highwater topic alter orders --partitions 8
 
+If the change lets the broker delete stored records, the command says which and asks first.
 Adding partitions changes which partition a key maps to; existing records are not moved.";
 
 /// Arguments of `topic alter`.
@@ -35,6 +37,8 @@ pub struct AlterArgs {
     /// The new partition count; it can only be increased.
     #[arg(short, long, value_name = "COUNT")]
     partitions: Option<i32>,
+    #[command(flatten)]
+    loss: LossArgs,
 }
 
 pub(super) fn run(args: &AlterArgs) -> Result<(), Failure> {
@@ -50,6 +54,12 @@ pub(super) fn run(args: &AlterArgs) -> Result<(), Failure> {
         .map(|(key, value)| (key, Some(value)))
         .chain(taken.map(|key| (key, None)))
         .collect();
+    if !args
+        .loss
+        .review_settings(&mut client, Some(name), &changes)?
+    {
+        return Ok(());
+    }
     if !changes.is_empty() {
         client.alter_configs(ConfigResource::Topic(name), &changes)?;
         let changed = output::count(changes.len() as u64, "setting");

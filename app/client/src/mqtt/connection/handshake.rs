@@ -17,12 +17,13 @@ impl Connection {
         &mut self,
         client_id: &str,
         keep_alive_s: u16,
-    ) -> Result<(), MqttError> {
+        clean_start: bool,
+    ) -> Result<bool, MqttError> {
         let sasl = self.login.sasl.clone();
         let mut connect = Connect {
             version: VERSION,
             is_bridge: false,
-            clean_start: true,
+            clean_start,
             keep_alive_s,
             properties: Properties::EMPTY,
             client_id,
@@ -31,7 +32,11 @@ impl Connection {
             password: None,
         };
         let mut scram = None;
-        let (properties, token);
+        let mut properties = BytesMut::new();
+        if !clean_start {
+            Property::SessionExpiryInterval(u32::MAX).encode(&mut properties);
+        }
+        let token;
         match &sasl {
             None => {}
             Some(Sasl::Password {
@@ -48,11 +53,11 @@ impl Connection {
             }
             Some(sasl) => {
                 let (exchange, first) = Exchange::start(sasl, &self.addr)?;
-                properties = self.authentication(sasl.mechanism(), &first)?;
-                connect.properties = Properties::from_encoded(&properties);
+                properties.extend(self.authentication(sasl.mechanism(), &first)?);
                 scram = Some((exchange, sasl.mechanism()));
             }
         }
+        connect.properties = Properties::from_encoded(&properties);
         self.send(&Packet::Connect(connect))?;
         let mut buffer = BytesMut::new();
         if let Some((exchange, mechanism)) = &mut scram {
@@ -81,7 +86,7 @@ impl Connection {
             exchange.respond(authentication_data(connack.properties))?;
         }
         self.accept(&connack, keep_alive_s);
-        Ok(())
+        Ok(connack.session_present)
     }
 
     /// Encodes the properties that carry one SCRAM message.

@@ -61,11 +61,16 @@ function stateChip(bridge) {
 }
 
 function setBridge(bridge) {
+  const save = ({ name, address, options }, dry_run) =>
+    post("admin/bridges/set", {
+      definition: `${name} ${address} ${options}`.trim().replace(/\s+/g, " "),
+      is_new: !bridge,
+      dry_run,
+    });
   return {
     title: bridge ? `Edit the bridge ${bridge.name}` : "Add a bridge",
     label: "Save",
-    isDangerous: bridge !== null,
-    text: bridge && "Messages in the backlog that no remaining filter matches are never forwarded.",
+    confirm: bridge?.name ?? "save",
     values: { ...bridge, options: bridge?.options.join("\n") },
     fields: () => [
       { name: "name", label: "Name", required: true, disabled: bridge !== null, isHalf: true },
@@ -85,22 +90,19 @@ function setBridge(bridge) {
         hint: OPTIONS_HINT,
       },
     ],
-    submit: ({ name, address, options }) =>
-      post("admin/bridges/set", {
-        definition: `${name} ${address} ${options}`.trim().replace(/\s+/g, " "),
-        is_new: !bridge,
-      }),
+    dryRun: (values) => save(values, true),
+    submit: (values) => save(values, false),
     done: ({ name }) => `Saved the bridge \`${name}\`.`,
   };
 }
 
-function deleteBridge({ name }) {
+function deleteBridge({ name, status: report }) {
   return {
     title: `Delete the bridge ${name}`,
     label: "Delete",
     isDangerous: true,
     confirm: name,
-    text: "This deletes its session, so the messages in its backlog are never forwarded.",
+    text: `This deletes its session, so the messages in its backlog (${backlog(report)}) are never forwarded.`,
     submit: () => post("admin/bridges/delete", { name }),
     done: () => `Deleted the bridge \`${name}\`.`,
   };

@@ -76,13 +76,13 @@ export function disconnect({ user, client_id, address, protocol }) {
 }
 
 /** The dialog that deletes a stored MQTT session. */
-export function deleteSession({ client_id, user }) {
+export function deleteSession({ client_id, user }, backlog) {
   return {
     title: `Delete the session ${client_id}`,
     label: "Delete",
     isDangerous: true,
     confirm: client_id,
-    text: "The client loses its subscriptions and the messages that it has not received, and is disconnected.",
+    text: `The client loses its subscriptions, its messages in flight and its backlog (${backlog}), and is disconnected.`,
     submit: async () => {
       await post("admin/sessions/delete", { client_id, user });
       location.hash = link("/mqtt/sessions");

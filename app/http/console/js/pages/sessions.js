@@ -169,7 +169,8 @@ function loadedSession(session) {
     pageHeader(session.client_id, {
       chips: [stateChip(session), sessionChips(session)],
       actions: [
-        session.is_stored && action("delete", "Delete", () => deleteSession(session), "danger"),
+        session.is_stored &&
+          action("delete", "Delete", () => deleteSession(session, backlog(session)), "danger"),
         session.is_connected &&
           action("disconnect", "Disconnect", () => disconnect({ ...session, protocol: "mqtt" })),
       ],

@@ -6,8 +6,6 @@ import { link } from "../router.js";
 import { optionalNumber } from "../ui/dialog.js";
 
 const UNITS_HINT = "Durations and sizes may have units, as in `7d` and `10GiB`.";
-const DELETES_RECORDS =
-  /^(retention\.|cleanup\.policy|unclean\.|delete\.retention|m..\.compaction\.lag)/;
 
 export function createTopic() {
   const number = { type: "number", min: 1, placeholder: "The broker's default", isHalf: true };
@@ -59,14 +57,16 @@ export function addPartitions({ name, partitions }) {
 }
 
 export function editSetting({ name }, setting) {
+  const alter = ({ source, value }, dry_run) =>
+    post("admin/topics/alter", {
+      name,
+      settings: { [setting.name]: source === "topic" ? value : null },
+      dry_run,
+    });
   return {
     title: `Change ${setting.name}`,
     label: "Save",
-    ...(DELETES_RECORDS.test(setting.name) && {
-      isDangerous: true,
-      confirm: name,
-      text: "Changing this setting can delete records permanently.",
-    }),
+    confirm: name,
     values: { source: "topic", value: setting.value },
     fields: ({ source }) => [
       source === "topic" && {
@@ -83,11 +83,8 @@ export function editSetting({ name }, setting) {
         ],
       },
     ],
-    submit: ({ source, value }) =>
-      post("admin/topics/alter", {
-        name,
-        settings: { [setting.name]: source === "topic" ? value : null },
-      }),
+    dryRun: (values) => alter(values, true),
+    submit: (values) => alter(values, false),
     done: () => `Changed \`${setting.name}\`.`,
   };
 }

@@ -41,6 +41,7 @@ export function actionColumn(actions) {
  * - `values`, the initial texts, and `fields(values)`, a list of `{name, label, hint, options, ...attributes}`.
  * - `confirm`, a name that the user must type, for a change that destroys data.
  * - `plan(values)` and `preview(plan)`. The user must see the plan for the current values first.
+ * - `dryRun(values)`, which returns `{losses}`. Only if there are any, they are shown and need `confirm`.
  * - `submit(values, plan)`, which makes the change, and `done(values, response)`, which describes it.
  */
 function openDialog(description) {
@@ -78,7 +79,9 @@ export function optionalNumber(text) {
 
 function dialog(form) {
   const needsPlan = form.plan && !form.planned;
-  const isConfirmed = needsPlan || !form.confirm || form.values.confirm === form.confirm;
+  const hasLosses = form.losses?.length > 0;
+  const needsName = form.confirm && !needsPlan && (!form.dryRun || hasLosses);
+  const isConfirmed = !needsName || form.values.confirm === form.confirm;
   const onsubmit = (event) => {
     event.preventDefault();
     if (isConfirmed && !form.isBusy) send(form, needsPlan);
@@ -99,7 +102,8 @@ function dialog(form) {
       form.text && (form.isDangerous ? notice("warn", form.text) : h("p.muted", form.text)),
       form.fields?.(form.values).map((one) => one && field(form, one)),
       form.planned && h("div.preview", form.preview(form.planned)),
-      form.confirm && !needsPlan && field(form, confirmation),
+      hasLosses && notice("warn", form.losses.join(" ")),
+      needsName && field(form, confirmation),
       form.error && notice("bad", apiMessage(form.error)),
       h(
         "footer",
@@ -112,7 +116,7 @@ function dialog(form) {
           "button.button.primary",
           {
             type: "submit",
-            class: form.isDangerous && !needsPlan && "danger",
+            class: (form.isDangerous || hasLosses) && !needsPlan && "danger",
             "aria-disabled": !isConfirmed || form.isBusy === true,
           },
           form.isBusy ? "Working…" : needsPlan ? ["Preview", icon("right")] : form.label,
@@ -125,7 +129,7 @@ function dialog(form) {
 function field(form, { name, label, hint, options, isHalf, ...more }) {
   const oninput = ({ target }) => {
     form.values = { ...form.values, [name]: target.value };
-    if (name !== "confirm") form.planned = null;
+    if (name !== "confirm") form.planned = form.losses = null;
     redrawNow();
   };
   const attributes = {
@@ -154,7 +158,7 @@ async function send(form, needsPlan) {
     if (needsPlan) {
       const plan = await form.plan(values);
       if (form.values === values) form.planned = plan;
-    } else {
+    } else if (await isReviewed(form)) {
       report("info", form.done(values, await form.submit(values, form.planned)));
       if (current === form) closeDialog();
       reloadShown();
@@ -166,6 +170,15 @@ async function send(form, needsPlan) {
   }
   form.isBusy = false;
   redraw();
+}
+
+/** Whether the change loses no data, or the user has seen what it loses. */
+async function isReviewed(form) {
+  if (!form.dryRun || form.losses?.length > 0) return true;
+  const { values } = form;
+  const { losses } = await form.dryRun(values);
+  if (form.values === values) Object.assign(form, { losses, values: { ...values, confirm: "" } });
+  return losses.length === 0;
 }
 
 addEventListener("popstate", () => current && closeDialog());

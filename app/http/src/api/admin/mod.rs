@@ -21,7 +21,8 @@ use axum::http::StatusCode;
 use axum::routing::{MethodRouter, get, post};
 use axum::{Json, Router};
 use highwater_client::admin::AdminError;
-use highwater_client::kafka::{Client, ClientError};
+use highwater_client::admin::loss::{self, Change};
+use highwater_client::kafka::{Client, ClientError, ConfigResource};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -68,8 +69,8 @@ pub(crate) fn routes() -> Router<AppState> {
         ("rules/set", change(mqtt::set_rule)),
         ("rules/delete", change(mqtt::delete_rule)),
         ("bridges", get(mqtt::bridges)),
-        ("bridges/set", post(mqtt::set_bridge)),
-        ("bridges/delete", post(mqtt::delete_bridge)),
+        ("bridges/set", change(mqtt::set_bridge)),
+        ("bridges/delete", change(mqtt::delete_bridge)),
         ("rebalance", read(rebalance::status)),
         ("rebalance/plan", read(rebalance::plan)),
         ("rebalance/start", change(rebalance::start)),
@@ -135,6 +136,13 @@ async fn run(
         .map(Json)
 }
 
+/// The response to a dry run of `changes` to the settings of `topic`, or else of all brokers.
+fn losses(client: &mut Client, topic: Option<&str>, changes: &[Change]) -> Outcome {
+    let owner = topic.map_or(ConfigResource::AllBrokers, ConfigResource::Topic);
+    client.validate_configs(owner, changes)?;
+    Ok(json!({ "losses": loss::of_settings(client, topic, changes) }))
+}
+
 fn done() -> Outcome {
     Ok(json!({}))
 }
@@ -173,10 +181,12 @@ impl From<AdminError> for ApiError {
     fn from(error: AdminError) -> Self {
         let status = match error {
             AdminError::Client(error) => return error.into(),
-            AdminError::Rule(_) => StatusCode::BAD_REQUEST,
+            AdminError::Rule(_) | AdminError::Bridge(_) => StatusCode::BAD_REQUEST,
             AdminError::UnknownRule(_) => StatusCode::NOT_FOUND,
             AdminError::RulesNotApplied(_) => StatusCode::GATEWAY_TIMEOUT,
-            AdminError::GroupNotEmpty { .. } => StatusCode::CONFLICT,
+            AdminError::GroupNotEmpty { .. }
+            | AdminError::BridgeExists(_)
+            | AdminError::UnknownBridge(_) => StatusCode::CONFLICT,
         };
         Self::new(status, error.to_string())
     }

@@ -2,18 +2,15 @@
 
 use axum::Json;
 use axum::extract::State;
+use highwater_client::admin::bridges::{self, definitions, name_of};
 use highwater_client::admin::mapping;
 use highwater_client::kafka::{Client, ConfigResource};
-use highwater_metadata::bridges::BridgeDefinition;
 use highwater_metadata::mapping::{MESSAGES_TOPIC, Rule, Rules};
-use highwater_types::BrokerId;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Empty, Named, Outcome, conflict, done, invalid, run};
+use super::{Empty, Named, Outcome, done, invalid, losses, run};
 use crate::{ApiError, AppState, User};
-
-const BRIDGES_SETTING: &str = "mqtt.bridges";
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -41,6 +38,8 @@ pub(super) struct SetBridge {
     /// Whether to reject the name of an existing bridge.
     #[serde(default)]
     is_new: bool,
+    #[serde(default)]
+    dry_run: bool,
 }
 
 pub(super) fn rules(client: &mut Client, _: Empty) -> Outcome {
@@ -77,13 +76,13 @@ pub(super) async fn bridges(
     State(state): State<AppState>,
     user: User,
 ) -> Result<Json<Value>, ApiError> {
-    let (broker, who) = (state.config.broker, user.0.clone());
+    let who = user.0.clone();
     let running = state
         .engine
         .call(|engine| async move { engine.cluster.bridges(&who).await })
         .await?;
     let list = move |client: &mut Client| {
-        let bridges = definitions(client, broker)?.into_iter().map(|text| {
+        let bridges = definitions(client)?.into_iter().map(|text| {
             let found = running.iter().find(|(_, it)| it.name == name_of(&text));
             let status = found.map(|(broker, it)| {
                 json!({
@@ -100,75 +99,17 @@ pub(super) async fn bridges(
     run(state, user, Box::new(list)).await
 }
 
-pub(super) async fn set_bridge(
-    State(state): State<AppState>,
-    user: User,
-    Json(input): Json<SetBridge>,
-) -> Result<Json<Value>, ApiError> {
-    if input.definition.contains(',') {
-        return Err(invalid(
-            "Write a comma in the definition of a bridge as `%2C`.",
-        ));
+pub(super) fn set_bridge(client: &mut Client, input: SetBridge) -> Outcome {
+    let changes = [bridges::with(client, &input.definition, input.is_new)?];
+    if input.dry_run {
+        return losses(client, None, &changes);
     }
-    let BridgeDefinition { name, .. } = input.definition.parse().map_err(invalid)?;
-    change_bridges(state, user, move |all| {
-        match all.iter_mut().find(|it| name_of(it) == name) {
-            Some(_) if input.is_new => {
-                return Err(conflict(format!(
-                    "The bridge `{name}` exists. Edit it instead."
-                )));
-            }
-            Some(old) => *old = input.definition,
-            None => all.push(input.definition),
-        }
-        Ok(())
-    })
-    .await
+    client.alter_configs(ConfigResource::AllBrokers, &changes)?;
+    done()
 }
 
-pub(super) async fn delete_bridge(
-    State(state): State<AppState>,
-    user: User,
-    Json(Named { name }): Json<Named>,
-) -> Result<Json<Value>, ApiError> {
-    change_bridges(state, user, move |all| {
-        let at = all.iter().position(|it| name_of(it) == name);
-        all.remove(at.ok_or_else(|| conflict(format!("The bridge `{name}` does not exist.")))?);
-        Ok(())
-    })
-    .await
-}
-
-/// Applies `edit` to this broker's definitions, and sets the result for all brokers.
-async fn change_bridges(
-    state: AppState,
-    user: User,
-    edit: impl FnOnce(&mut Vec<String>) -> Result<(), ApiError> + Send + 'static,
-) -> Result<Json<Value>, ApiError> {
-    let broker = state.config.broker;
-    let change = move |client: &mut Client| {
-        let mut all = definitions(client, broker)?;
-        edit(&mut all)?;
-        let setting = (BRIDGES_SETTING.to_owned(), Some(all.join(",")));
-        client.alter_configs(ConfigResource::AllBrokers, &[setting])?;
-        done()
-    };
-    run(state, user, Box::new(change)).await
-}
-
-/// The definitions that apply on `broker`, also if they are from its settings file.
-fn definitions(client: &mut Client, broker: BrokerId) -> Result<Vec<String>, ApiError> {
-    let configs = client.configs(ConfigResource::Broker(broker.0.cast_signed()))?;
-    let setting = configs.into_iter().find(|it| it.name == BRIDGES_SETTING);
-    let text = setting.and_then(|it| it.value).unwrap_or_default();
-    Ok(text
-        .split(',')
-        .map(str::trim)
-        .filter(|it| !it.is_empty())
-        .map(str::to_owned)
-        .collect())
-}
-
-fn name_of(definition: &str) -> &str {
-    definition.split_whitespace().next().unwrap_or_default()
+pub(super) fn delete_bridge(client: &mut Client, Named { name }: Named) -> Outcome {
+    let change = bridges::without(client, &name)?;
+    client.alter_configs(ConfigResource::AllBrokers, &[change])?;
+    done()
 }

@@ -7,7 +7,7 @@ use highwater_client::units::setting::to_plain;
 use highwater_metadata::settings::topic_key;
 use serde::Deserialize;
 
-use super::{Named, Outcome, done, invalid};
+use super::{Named, Outcome, done, invalid, losses};
 use crate::ApiError;
 
 #[derive(Deserialize)]
@@ -28,6 +28,8 @@ pub(super) struct Alter {
     /// `None` removes the topic's own value.
     #[serde(default)]
     settings: BTreeMap<String, Option<String>>,
+    #[serde(default)]
+    dry_run: bool,
 }
 
 pub(super) fn create(client: &mut Client, input: Create) -> Outcome {
@@ -51,6 +53,9 @@ pub(super) fn alter(client: &mut Client, input: Alter) -> Outcome {
         topic_key(&key).map_err(invalid)?;
         let value = value.map(|it| plain(&key, &it)).transpose()?;
         changes.push((key, value));
+    }
+    if input.dry_run {
+        return losses(client, Some(&input.name), &changes);
     }
     if !changes.is_empty() {
         client.alter_configs(ConfigResource::Topic(&input.name), &changes)?;

@@ -87,6 +87,8 @@ pub(crate) fn record(
             CLUSTER,
             &format!("decommission={ids:?}{throttle}"),
         );
+    } else if request.is::<admin::TakeOverStore>() {
+        write("TakeOverStore", CLUSTER, "");
     } else if request.is::<admin::CancelRebalance>() {
         write("CancelRebalance", CLUSTER, "");
     } else if let Some((admin::CreateBackup { is_full }, id)) = decode(request, response) {

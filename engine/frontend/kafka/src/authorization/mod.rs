@@ -10,6 +10,7 @@ mod rules;
 
 use highwater_broker::Security;
 use highwater_metadata::acl::{CLUSTER_NAME, Identity, Operation, ResourceType};
+use highwater_metadata::state::BudgetAccess;
 
 use crate::error_code::ResponseError;
 use crate::handlers::topics::ApiError;
@@ -61,6 +62,15 @@ impl Access<'_> {
     /// [`Access::allows`] for the cluster.
     pub(crate) fn allows_on_cluster(self, operation: Operation) -> bool {
         self.allows(operation, ResourceType::Cluster, CLUSTER_NAME)
+    }
+
+    /// Whether the client may add partitions to the retention budget.
+    pub(crate) fn budget(self) -> BudgetAccess {
+        if self.allows_on_cluster(Operation::AlterConfigs) {
+            BudgetAccess::Allowed
+        } else {
+            BudgetAccess::Denied
+        }
     }
 
     /// Whether a listing may show the resource.

@@ -99,6 +99,7 @@ impl WireCode for CreatePartitionsError {
     fn wire(&self) -> ResponseError {
         match self {
             Self::Unknown(error) => error.wire(),
+            Self::Budget(_) => ResponseError::ClusterAuthorizationFailed,
             Self::Same { .. } | Self::Fewer { .. } | Self::TooManyPartitions { .. } => {
                 ResponseError::InvalidPartitions
             }
@@ -165,6 +166,7 @@ pub(crate) fn quota_filter(error: &QuotaError) -> ResponseError {
 pub(crate) fn topic_config(error: &AlterConfigError) -> ResponseError {
     match error {
         AlterConfigError::UnknownTopic(error) => error.wire(),
+        AlterConfigError::Budget(_) => ResponseError::ClusterAuthorizationFailed,
         AlterConfigError::Setting(_)
         | AlterConfigError::Internal { .. }
         | AlterConfigError::Tiering { .. }

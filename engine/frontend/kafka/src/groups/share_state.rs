@@ -2,9 +2,12 @@
 
 use std::sync::Arc;
 
+use highwater_broker::{StateQuota, WritePriority};
 use highwater_coordinator::groups::{Event, GroupError, Response, ShareAccess};
 use highwater_protocol_peer::PeerRejection;
-use highwater_types::{ClusterLevel, ShareLoadId, ShareStateRequest, ShareStateResponse};
+use highwater_types::{
+    ClusterLevel, Principal, ShareLoadId, ShareStateRequest, ShareStateResponse,
+};
 
 use crate::KafkaFrontend;
 use crate::handlers::groups::unexpected_response;
@@ -62,6 +65,13 @@ pub(crate) async fn access_share_state(
             .read(|it| it.share_group_owner(&group).cloned())
             .map_err(PeerRejection::unavailable)?,
     };
+    let user = writer.as_ref().and_then(Principal::user_name);
+    let quota = user.map(|it| StateQuota::of_user(&frontend.quotas, it));
+    if quota.is_some_and(|it| !it.allows(WritePriority::Low)) {
+        return Err(PeerRejection::unavailable(
+            "the group's owner has exceeded its producer_byte_rate",
+        ));
+    }
     let access = ShareAccess {
         group: group.into(),
         partition,
@@ -69,9 +79,9 @@ pub(crate) async fn access_share_state(
         partition_count,
         request,
         new_load,
-        writer,
+        writer: writer.clone(),
     };
-    let response = shard.submit_write(|token| Event::ShareState(token, access));
+    let response = shard.submit_write(quota, |token| Event::ShareState(token, access));
     match response.await.map_err(PeerRejection::unavailable)? {
         Response::ShareState(Err(GroupError::InvalidRequest(why))) => {
             Err(PeerRejection::impossible(why))

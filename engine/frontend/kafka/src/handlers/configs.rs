@@ -354,7 +354,7 @@ async fn alter_one(
     {
         Resource::Topic(name) => (
             metadata
-                .alter_topic_configs(&name, change, validate_only)
+                .alter_topic_configs(&name, change, context.access.budget(), validate_only)
                 .await,
             topic_config,
         ),

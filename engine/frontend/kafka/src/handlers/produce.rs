@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_broker::TopicEntry;
 use highwater_metadata::acl::Operation;
+use highwater_partition::PACKER_POLL_INTERVAL;
 use highwater_partition::{Ack, Acks, Appended};
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::produce_request::{
@@ -38,6 +39,17 @@ pub(crate) use repeated_partition::{has_repeated_partition, reject_all};
 /// row. Decompressing and validating them takes about 2 ms, and a small request can hold many
 /// batches that decompress to tens of megabytes each.
 const YIELD_AFTER_BYTES: usize = 1 << 20;
+
+/// A request waits for the packer for half of its timeout, but no longer than this.
+const PACKER_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// How far [`Produce::append_some`] got.
+#[derive(PartialEq, Eq)]
+enum Step {
+    Done,
+    Yield,
+    AwaitPacker,
+}
 
 /// The progress of appending a request's batches.
 pub(crate) enum Progress<'a> {
@@ -68,7 +80,7 @@ pub(crate) fn handle<'a>(
 ) -> Progress<'a> {
     let mut produce = Produce::new(frontend, context, request);
     let pending = produce.shared.begin_verification(&produce.request);
-    if pending.is_none() && produce.excess_debt().is_zero() && produce.append_some() {
+    if pending.is_none() && produce.excess_debt().is_zero() && produce.append_some() == Step::Done {
         return Progress::Appended(produce.into_reply());
     }
     Progress::Appending(Box::pin(async move {
@@ -85,10 +97,14 @@ pub(crate) fn handle<'a>(
         loop {
             let is_repaid = await_repayment(runtime, deadline, || produce.excess_debt()).await;
             produce.shared.is_over_quota = !is_repaid;
-            if produce.append_some() {
-                return produce.into_reply();
+            match produce.append_some() {
+                Step::Done => return produce.into_reply(),
+                Step::Yield => runtime.yield_to_io().await,
+                Step::AwaitPacker => {
+                    runtime.sleep(PACKER_POLL_INTERVAL).await;
+                    produce.packer_wait = produce.packer_wait.saturating_sub(PACKER_POLL_INTERVAL);
+                }
             }
-            runtime.yield_to_io().await;
         }
     }))
 }
@@ -103,6 +119,8 @@ struct Produce<'a> {
     /// One per topic, holding the responses for the batches processed so far.
     responses: Vec<TopicProduceResponse>,
     pending: PendingResponses,
+    /// How much longer the request may wait for the packer.
+    packer_wait: Duration,
 }
 
 impl<'a> Produce<'a> {
@@ -119,6 +137,7 @@ impl<'a> Produce<'a> {
             broker,
             catalog: broker.catalog(),
             version,
+            level: broker.level(),
             acks: match request.acks {
                 0 => Ok(Acks::None),
                 1 => Ok(Acks::Leader),
@@ -144,6 +163,8 @@ impl<'a> Produce<'a> {
             shared,
             context,
             responses: answers.collect(),
+            packer_wait: PACKER_WAIT_MAX
+                .min(Duration::from_millis(request.timeout_ms.max(0) as u64 / 2)),
             request,
             at: 0,
             pending: PendingResponses::default(),
@@ -160,16 +181,20 @@ impl<'a> Produce<'a> {
             .produce_excess(&self.shared.frontend.quotas, self.shared.bytes)
     }
 
-    /// Appends batches until none is left or [`YIELD_AFTER_BYTES`] have been processed. In the
-    /// latter case returns `false` and must be called again.
-    fn append_some(&mut self) -> bool {
+    /// Appends batches until none is left, [`YIELD_AFTER_BYTES`] have been processed, or one must wait.
+    fn append_some(&mut self) -> Step {
         let mut work = 0;
         while let Some(topic) = self.request.topic_data.get_mut(self.at) {
             let entry = self.shared.topic(topic);
             let responses = &mut self.responses[self.at].partition_responses;
             for data in &mut topic.partition_data[responses.len()..] {
                 if work >= YIELD_AFTER_BYTES {
-                    return false;
+                    return Step::Yield;
+                }
+                if !self.packer_wait.is_zero()
+                    && entry.is_ok_and(|it| self.shared.awaits_packer(it, data.index))
+                {
+                    return Step::AwaitPacker;
                 }
                 let place = (self.at, responses.len());
                 let undecided = &mut self.pending;
@@ -180,7 +205,11 @@ impl<'a> Produce<'a> {
             }
             self.at += 1;
         }
-        work < YIELD_AFTER_BYTES
+        if work < YIELD_AFTER_BYTES {
+            Step::Done
+        } else {
+            Step::Yield
+        }
     }
 
     /// Returns the reply, which is delayed until outstanding acknowledgements arrive. Every batch

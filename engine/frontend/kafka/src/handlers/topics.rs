@@ -3,6 +3,7 @@
 //! Sources: KIP-599 (settings in responses), KIP-516 (topic ids).
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use highwater_broker::Broker;
@@ -65,7 +66,7 @@ pub(crate) async fn create(
     let broker = &frontend.broker;
     let names = count_occurrences(request.topics.iter().map(|topic| &topic.name.0));
     let access = context.access;
-    let rejected: BTreeMap<&StrBytes, ApiError> = (names.iter())
+    let mut rejected: BTreeMap<&StrBytes, ApiError> = (names.iter())
         .filter_map(|(name, times)| match times {
             Occurrence::Repeated => Some((name, duplicate_topic_error())),
             Occurrence::Once if name.as_str() == AUDIT_TOPIC => {
@@ -77,12 +78,16 @@ pub(crate) async fn create(
             Occurrence::Once => Some((name, authorize_creation(broker, access, name).err()?)),
         })
         .collect();
-    let wanted: Vec<NewTopic> = request
-        .topics
-        .iter()
-        .filter(|topic| !rejected.contains_key(&topic.name.0))
-        .map(|topic| new_topic(topic, access.identity.owner()))
-        .collect();
+    let mut wanted = Vec::new();
+    for topic in &request.topics {
+        if let Entry::Vacant(entry) = rejected.entry(&topic.name.0) {
+            let new = new_topic(topic, access.identity.owner());
+            match authorize_budget(broker, access, &new) {
+                Ok(()) => wanted.push(new),
+                Err(error) => _ = entry.insert(error),
+            }
+        }
+    }
     let made = broker
         .metadata()
         .create_topics(&wanted, request.validate_only)
@@ -137,6 +142,19 @@ fn authorize_creation(broker: &Broker, access: Access<'_>, name: &str) -> Result
                        requires ALTER_CONFIGS on the topic or the cluster.";
             (denied, why.to_owned())
         })
+}
+
+/// An application that creates its topics at every start must still get TOPIC_ALREADY_EXISTS.
+fn authorize_budget(broker: &Broker, access: Access<'_>, new: &NewTopic) -> Result<(), ApiError> {
+    access.budget().check_creation(new).map_err(|denied| {
+        match broker.metadata().state().check_new_name(&new.name) {
+            Ok(()) => (
+                ResponseError::ClusterAuthorizationFailed,
+                denied.to_string(),
+            ),
+            Err(error) => (error.wire(), error.to_string()),
+        }
+    })
 }
 
 fn new_topic(requested: &CreatableTopic, creator: &Principal) -> NewTopic {
@@ -412,15 +430,7 @@ pub(crate) async fn create_partitions(
         let validate_only = request.validate_only;
         plant!("validate-only-ignored" => let validate_only = false);
         let response = match context.access.topic(Operation::Alter, &topic.name) {
-            Ok(()) => {
-                add_partitions(
-                    broker,
-                    topic,
-                    context.access.identity.owner(),
-                    validate_only,
-                )
-                .await
-            }
+            Ok(()) => add_partitions(broker, topic, context.access, validate_only).await,
             Err(error) => Err(explained(error)),
         };
         results.push(partitions_result(&topic.name, response));
@@ -432,7 +442,7 @@ pub(crate) async fn create_partitions(
 async fn add_partitions(
     broker: &Broker,
     asked: &CreatePartitionsTopic,
-    by: &Principal,
+    access: Access<'_>,
     validate_only: bool,
 ) -> Result<(), ApiError> {
     let assignments: Option<Vec<Vec<i32>>> = asked.assignments.as_ref().map(|assignments| {
@@ -447,7 +457,8 @@ async fn add_partitions(
             &asked.name,
             asked.count,
             assignments.as_deref(),
-            by,
+            access.identity.owner(),
+            access.budget(),
             validate_only,
         )
         .await;

@@ -45,7 +45,7 @@ pub(crate) async fn append_marker(
             return Err(ResponseError::NotLeaderOrFollower);
         }
         let response = shard
-            .submit_write(|token| Event::EndTransaction(token, end))
+            .submit_write(None, |token| Event::EndTransaction(token, end))
             .await;
         return match response.map_err(not_leader)? {
             Response::EndTransaction(result) => result.map_err(|failure| failure.wire()),

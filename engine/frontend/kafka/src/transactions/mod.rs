@@ -7,6 +7,7 @@
 //! ```
 
 mod markers;
+mod quota;
 mod verification;
 
 use std::sync::{Arc, MutexGuard};
@@ -30,6 +31,7 @@ use highwater_types::{
 use crate::peer::{VerifyTransaction, WriteTxnMarker};
 
 pub(crate) use markers::append_marker;
+pub(crate) use quota::stored_len;
 pub(crate) use verification::{Unverified, VerifyError, verify};
 
 use crate::KafkaFrontend;

@@ -8,6 +8,7 @@ use highwater_types::{
     Principal, ProducerIdAndEpoch, TopicIdPartition, TransactionSequence, plant,
 };
 
+use super::quota::charge_owner;
 use crate::KafkaFrontend;
 use crate::error_code::{ResponseError, WireCode};
 use crate::peer::{Verdict, VerifyTransaction};
@@ -123,12 +124,15 @@ pub(super) async fn handle(
     } else {
         Request::Verify(producer, partitions)
     };
+    if add && !frontend.quotas.is_empty() {
+        shard.read(|it| charge_owner(&frontend.quotas, it, id, &request))??;
+    }
     let sequence = |number| TransactionSequence {
         coordinator_epoch: shard.epoch().wire(),
         number,
     };
     match shard
-        .submit_write(|token| Event::Request(token, id.into(), request))
+        .submit_write(None, |token| Event::Request(token, id.into(), request))
         .await?
     {
         Ok(granted) => Ok(Verdict::Current {

@@ -17,7 +17,7 @@ use crate::frontend::MqttFrontend;
 use crate::mapping::routes::Routes;
 use crate::mapping::{OwnedPublish, check_name, encode_properties, topics};
 use crate::peer::RetainedQuery;
-use crate::publish::RecordEncoder;
+use crate::publish::{RecordEncoder, quota_len};
 use crate::retained::admission::{NO_ROOM, UNAVAILABLE};
 
 /// The content of one PUBLISH, not validated yet.
@@ -91,7 +91,7 @@ impl MqttFrontend {
                 let why = format!("a packet of {len} bytes exceeds mqtt.max.packet.bytes");
                 return Err(BrowseError::TooLarge(rejected(&why)));
             }
-            throttle.record(quotas, len);
+            throttle.record(quotas, quota_len(&publish, len, (who, BROWSER_CLIENT_ID)));
             let (partition, offset) = loop {
                 let (partition, routing_epoch) =
                     Box::pin(self.admit_single(who, publish.topic)).await?;

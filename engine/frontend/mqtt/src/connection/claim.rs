@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use highwater_broker::{QuotaClient, StateQuota};
 use highwater_metadata::acl::Identity;
 use highwater_protocol_mqtt::{Connect, Property, ReasonCode};
 use highwater_runtime::task::timeout;
@@ -148,9 +149,17 @@ async fn acquire(
     });
     match timeout(hub.runtime(), SESSION_TIMEOUT, Box::pin(acquired)).await {
         Some(Ok(None)) => Ok(None),
-        Some(Ok(Some(state))) => Box::pin(Resumed::load(hub, identity.owner(), state))
-            .await
-            .map(Some),
+        Some(Ok(Some(state))) => {
+            // The coordinator has written the progress again, with the new owner.
+            let client = QuotaClient {
+                user: identity.user(),
+                client_id: connect.client_id,
+            };
+            StateQuota::new(&hub.ctx.quotas, client).record(state.1.len());
+            Box::pin(Resumed::load(hub, identity.owner(), state))
+                .await
+                .map(Some)
+        }
         Some(Err(AcquireError::TooManySessions)) => Err((
             ReasonCode::QUOTA_EXCEEDED,
             "its session would exceed mqtt.max.sessions",

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use highwater_broker::{ClientConnection, QuotaClient, Throttle};
+use highwater_broker::{ClientConnection, QuotaClient, StateQuota, Throttle, WritePriority};
 use highwater_metadata::acl::Identity;
 use highwater_metadata::quotas::QuotaKey;
 use highwater_protocol_mqtt::{
@@ -25,6 +25,7 @@ use crate::frontend::Hub;
 use crate::mapping::{check_properties, encode_properties};
 use crate::retained::admission::NO_ROOM;
 use crate::session::{ClientOptions, TOPIC_ALIAS_MAXIMUM};
+use crate::store::SESSION_RECORD_BYTES;
 
 /// A client id is stored in every record that its client publishes.
 const CLIENT_ID_BYTES_MAX: usize = 1_024;
@@ -34,8 +35,8 @@ const WILL_PROPERTIES_BYTES_MAX: usize = 256 << 10;
 /// How long a CONNECT waits to learn whether its retained will has room.
 const WILL_DECISION_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The will of a CONNECT up to this size counts towards no quota, so that a fleet at its quota can
-/// still reconnect.
+/// The will of a CONNECT up to this size counts only as state, so that a fleet that publishes at
+/// its quota can still reconnect.
 const FREE_CONNECT_BYTES: usize = 1 << 10;
 
 /// The packet type of CONNECT, in the upper half of the first byte.
@@ -149,6 +150,16 @@ async fn handshake(
         ))
         .await?;
     }
+    if !hub.ctx.quotas.is_empty() {
+        let packet = &input.buffered()[..len];
+        Box::pin(charge_state(
+            hub,
+            packet,
+            login.identity.user(),
+            client.peer,
+        ))
+        .await?;
+    }
     let admitted = async move || {
         // The client may have given up and connected again, and must not be displaced by this CONNECT.
         if runtime.mono() >= arrived_at + ABANDONED_AFTER
@@ -168,6 +179,43 @@ async fn handshake(
         Ok(driver)
     };
     hub.connects.run(hub.runtime(), &principal, admitted).await
+}
+
+/// Waits for the [`StateQuota`] of `user`, and charges what the start and the end of the connection
+/// will store. The end cannot wait, and may be written after this broker has failed.
+async fn charge_state(
+    hub: &Hub,
+    packet: &[u8],
+    user: &str,
+    peer: SocketAddr,
+) -> Result<(), ReasonCode> {
+    let connect = decode_connect(packet);
+    let client_id = connect.client_id;
+    let record_len = SESSION_RECORD_BYTES + client_id.len() + user.len();
+    // A will or a presence event is stored, copied into a round and published; a tombstone follows.
+    let event_len = |len| 5 * record_len + 3 * len;
+    let will_len = connect.will.map_or(0, |it| {
+        event_len(it.topic.len() + it.properties.as_bytes().len() + it.payload.len())
+    });
+    let presence_len = if hub.ctx.settings.has_presence {
+        2 * event_len(client_id.len())
+    } else {
+        0
+    };
+    if will_len + presence_len == 0 && ClientOptions::of(&connect).expiry_s == 0 {
+        return Ok(());
+    }
+    let quota = StateQuota::new(&hub.ctx.quotas, QuotaClient { user, client_id });
+    if !quota.wait(WritePriority::High, connect_timeout(hub)).await {
+        let why =
+            "its user writes sessions faster than its producer_byte_rate allows; raise that quota";
+        hub.ctx
+            .client_log
+            .closed(peer, client_id, ReasonCode::QUOTA_EXCEEDED, why);
+        return Err(ReasonCode::QUOTA_EXCEEDED);
+    }
+    quota.record(record_len + will_len + presence_len);
+    Ok(())
 }
 
 /// Counts the CONNECT `packet` as a publish if it has a will, and waits for the quota of `user`.

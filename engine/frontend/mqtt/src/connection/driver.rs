@@ -109,21 +109,25 @@ impl Driver {
             .stored
             .as_deref()
             .map_or((false, false), needs);
-        if is_awaited {
+        if is_awaited && connection.is_over_state_quota() {
+            if !jobs.is_running(Job::AwaitQuota) {
+                let connection = Rc::clone(connection);
+                jobs.start(context, Job::AwaitQuota, async move {
+                    connection.await_state_quota().await;
+                    Ok(())
+                })?;
+            }
+        } else if is_awaited {
             let connection = Rc::clone(connection);
-            jobs.start(context, Job::Save, async move { connection.save().await })?;
+            jobs.start(
+                context,
+                Job::Save,
+                async move { connection.save_now().await },
+            )?;
         } else if is_due && !jobs.is_running(Job::PeriodicSave) {
             let connection = Rc::clone(connection);
             jobs.start(context, Job::PeriodicSave, async move {
-                connection
-                    .hub
-                    .saves
-                    .run(
-                        connection.hub.runtime(),
-                        connection.subscriber.identity.owner(),
-                        || connection.save(),
-                    )
-                    .await
+                connection.save_periodically().await
             })?;
         }
         if !jobs.is_running(Job::Refill) && refill::is_due(connection, outbound.is_writing()) {

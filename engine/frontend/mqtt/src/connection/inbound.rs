@@ -19,8 +19,8 @@ use super::{Connection, login, subscribe};
 use crate::frontend::Hub;
 use crate::mapping::check_properties;
 use crate::peer::AdmitRetained;
-use crate::publish::Blocked;
 use crate::publish::exactly_once::Round;
+use crate::publish::{Blocked, quota_len};
 use crate::retained::admission::{DECISION_TIMEOUT, NO_ROOM, UNAVAILABLE};
 use crate::session::{End, Received, Rejection, Request, Route, Session, Verdict};
 
@@ -168,10 +168,14 @@ impl Inbound {
             if session.is_full() {
                 break;
             }
+            let mut charged_len = len;
             let step = match session.receive(packet, &mut name)? {
                 Received::Done => Step::Done,
                 Received::Wait => Step::Wait,
                 Received::Publish(publish) => {
+                    if has_quotas {
+                        charged_len = quota_len(&publish, len, connection.subscriber.client());
+                    }
                     self.publish(context, (connection, &mut session), &publish)?
                 }
                 Received::Request(request) => {
@@ -210,7 +214,7 @@ impl Inbound {
                 }
             }
             if is_publish {
-                self.throttle.record(connection, len);
+                self.throttle.record(connection, charged_len);
             }
             self.time_throttle.record_time(connection, began);
             hub.delivery.counters.received.add(packet);
@@ -345,6 +349,10 @@ async fn handle(
     packet: TakenPacket,
 ) -> Result<(), Rejection> {
     let (hub, packet) = (&connection.hub, &packet.bytes[..]);
+    if request != Request::Authenticate {
+        // Otherwise changes would accumulate for the last snapshot, which never waits.
+        connection.await_state_quota().await;
+    }
     match request {
         Request::Subscribe => {
             hub.subscribes

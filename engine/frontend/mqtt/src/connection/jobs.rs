@@ -15,6 +15,8 @@ pub(super) enum Job {
     Refill,
     /// Sends the `$SYS` topics.
     Sys,
+    /// Waits until the quota allows a [`Job::Save`].
+    AwaitQuota,
     /// Saves the snapshot that a write waits for.
     Save,
     /// Saves a snapshot that nothing waits for.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_broker::access::Router;
+use highwater_broker::{QuotaClient, StateQuota, WritePriority};
 use highwater_protocol_mqtt::ReasonCode;
 use highwater_runtime::task::timeout;
 use highwater_types::{ConnectionEnd, Principal, plant};
@@ -17,7 +18,7 @@ use crate::publish::exactly_once::RoundOwner;
 use crate::session::ledger::Ledger;
 use crate::session::{End, RECORD_BYTES, Rejection, SnapshotId, Stored};
 use crate::store::format::{Progress, encode_subscription};
-use crate::store::{SaveError, SessionHandle, Snapshot};
+use crate::store::{SESSION_RECORD_BYTES, SaveError, SessionHandle, Snapshot};
 
 /// How long a packet waits for its snapshot before the connection is closed.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -78,8 +79,48 @@ impl RoundOwner for Connection {
 }
 
 impl Connection {
-    /// Completes when the session, as it is now, is durable.
+    /// Waits for the quota, and saves the session.
     pub(crate) async fn save(&self) -> Result<(), Rejection> {
+        self.await_state_quota().await;
+        self.save_now().await
+    }
+
+    /// Saves a snapshot that no packet waits for. Deliveries continue while the quota delays it.
+    pub(super) async fn save_periodically(&self) -> Result<(), Rejection> {
+        self.state_quota()
+            .wait(WritePriority::Low, Duration::MAX)
+            .await;
+        self.hub
+            .saves
+            .run(self.hub.runtime(), self.principal(), || self.save_now())
+            .await
+    }
+
+    fn state_quota(&self) -> StateQuota<'_> {
+        let client = QuotaClient {
+            user: self.user(),
+            client_id: self.client_id(),
+        };
+        StateQuota::new(&self.hub.ctx.quotas, client)
+    }
+
+    /// Whether the quota delays the next snapshot. Nothing may delay the will of a closed session.
+    pub(super) fn is_over_state_quota(&self) -> bool {
+        let session = self.session();
+        session.stored.is_some()
+            && !session.is_closed()
+            && !self.state_quota().allows(WritePriority::High)
+    }
+
+    pub(super) async fn await_state_quota(&self) {
+        while self.is_over_state_quota() {
+            let pause = self.state_quota().pause().await;
+            self.session().throttled(self.hub.runtime().mono(), pause);
+        }
+    }
+
+    /// Completes when the session, as it is now, is durable.
+    pub(super) async fn save_now(&self) -> Result<(), Rejection> {
         let (Some(handle), Some((id, snapshot))) = (&self.handle, self.snapshot(PACKET_ID_MARGIN))
         else {
             return Ok(());
@@ -157,6 +198,8 @@ impl Connection {
         }
     }
 
+    /// Takes a snapshot, and charges it to the quota.
+    ///
     /// Returns `None` if the session is not stored, and no snapshot if it is too large.
     fn snapshot(&self, packet_id_margin: u16) -> Option<(SnapshotId, Option<Snapshot>)> {
         self.update_positions();
@@ -196,6 +239,8 @@ impl Connection {
                 RECORD_BYTES + self.key_len() + filter.len() + value.as_ref().map_or(0, Bytes::len);
             subscriptions.push((filter.to_owned(), value));
         }
+        self.state_quota()
+            .record(SESSION_RECORD_BYTES + self.key_len() + len);
         Some((
             id,
             (len <= SNAPSHOT_BYTES_MAX).then_some(Snapshot {

@@ -299,3 +299,15 @@ impl RecordEncoder<'_> {
         batch.push_mqtt(&record, &fields);
     }
 }
+
+/// What `publish` counts against `producer_byte_rate`. Its record can be much larger than its packet,
+/// which has no client id or user, and may have a topic alias. A retained message is stored twice.
+pub(crate) fn quota_len(
+    publish: &Publish<'_>,
+    packet_len: usize,
+    (who, client_id): (&Identity, &str),
+) -> usize {
+    let names_len = publish.topic.len() + client_id.len() + who.user().len();
+    let record_len = names_len + publish.properties.as_bytes().len() + publish.payload.len();
+    packet_len.max(record_len) * (1 + usize::from(publish.retain))
+}

@@ -26,7 +26,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use highwater_broker::coordinator::{CoordinatorError, Coordinators, Service};
-use highwater_broker::{Broker, Security};
+use highwater_broker::{Broker, Security, StateQuota};
 use highwater_coordinator::machine::Signal;
 use highwater_coordinator::sessions::{Call, Event, SessionCoordinator, SessionShares};
 use highwater_metadata::settings::{BrokerSettings, InternalTopicSettings};
@@ -45,6 +45,9 @@ pub(crate) use handle::{
     AcquireError, FindError, SaveError, SessionHandle, Snapshot, describe, find,
 };
 pub(crate) use will_recovery::WillRecovery;
+
+/// About what the record of a session takes in the log, without its key and its progress.
+pub(crate) const SESSION_RECORD_BYTES: usize = StateQuota::RECORD_BYTES + 64;
 
 /// The connections of a broker count as lost once it has been fenced for this long. It has closed
 /// them two seconds earlier, if it is running.
@@ -238,8 +241,9 @@ impl SessionStore {
                 room,
             }
         };
+        // The sender has charged the quota, because only it can pause the client.
         shard
-            .submit_write(event)
+            .submit_write(None, event)
             .await
             .map_err(PeerRejection::unavailable)
     }

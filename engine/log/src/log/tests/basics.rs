@@ -132,7 +132,7 @@ fn a_duplicate_is_recognised_after_its_records_were_deleted() {
     log.append(&mut batch_of(5, 0, 0, &["a", "b"]), LeaderEpoch(0), NOW_MS)
         .expect("new");
     log.delete_before(Offset(2)).expect("the end");
-    log.apply_retention(Offset(2), NOW_MS);
+    log.expire(Offset(2), NOW_MS);
     sync(&rt, &mut log);
     let checkpoint = log.checkpoint();
     drop(log);

@@ -59,12 +59,12 @@ const SCRIPT: [(&str, Step); 14] = [
     }),
     ("retain", |log| {
         let limit = log.synced();
-        log.apply_retention(limit, NOW_MS);
+        log.expire(limit, NOW_MS);
     }),
     ("sync", |_| {}),
     ("retain", |log| {
         let limit = log.synced();
-        log.apply_retention(limit, NOW_MS);
+        log.expire(limit, NOW_MS);
     }),
     ("close", |log| log.close()),
     ("sync", |_| {}),

@@ -134,8 +134,8 @@ fn a_log_whose_records_were_deleted() {
     let rt = TestRuntime::new(1);
     let mut log = two_segments(&rt);
     log.delete_before(Offset(4)).expect("below the end");
-    log.apply_retention(log.end(), NOW_MS);
+    log.expire(log.end(), NOW_MS);
     sync(&rt, &mut log);
-    log.apply_retention(log.end(), NOW_MS);
+    log.expire(log.end(), NOW_MS);
     insta::assert_snapshot!(dumped(&rt));
 }

@@ -42,7 +42,11 @@ fn a_failed_append_takes_the_log_offline_and_synced_records_stay_readable() {
         matches!(again, Err(AppendError::Failed(_))),
         "nothing is retried"
     );
-    assert!(log.begin_sync().is_none() && log.failure().is_some() && log.due(NOW_MS).is_none());
+    assert!(
+        log.begin_sync().is_none()
+            && log.failure().is_some()
+            && log.due_below_start(NOW_MS).is_none()
+    );
     assert!(matches!(
         log.truncate_to(Offset(0), NOW_MS),
         Err(LogError::Failed(_))

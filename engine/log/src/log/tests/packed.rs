@@ -167,7 +167,7 @@ fn only_committed_synced_segments_of_compressing_producers_are_packed_after_the_
     let mut log = create_synced(&rt);
     let mut config = packing(SegmentCompression::Producer);
     log.reconfigure(config.clone());
-    for codecs in [[ZSTD, ZSTD, 0], [0, 0, ZSTD]] {
+    for codecs in [[0, ZSTD, 0], [0, 0, 0]] {
         codecs
             .into_iter()
             .for_each(|codec| append_in(&mut log, codec, 9, &[b'k'; 40]));
@@ -361,49 +361,65 @@ fn a_log_whose_last_file_is_packed_continues_in_a_new_segment() {
     assert_eq!(records(&log), expected);
 }
 
+/// The sizes for retention, after all scans.
+fn measured(log: &mut TestLog) -> Vec<u64> {
+    log.reconfigure(LogConfig {
+        measured_above_bytes: Some(0),
+        ..log.config().clone()
+    });
+    while let Some(mut scan) = log.begin_measuring(true) {
+        while !scan.step().expect("it is intact") {}
+        log.finish_measuring(&scan);
+    }
+    log.segments().map(|it| it.retention_bytes).collect()
+}
+
 #[test]
-fn retention_by_size_counts_the_bytes_on_disk() {
+fn the_producers_bytes_count_after_packing_a_restart_and_a_truncation() {
     let rt = TestRuntime::new(1);
-    let mut log = plain_log(&rt);
-    pack_all(&rt, &mut log);
-    let first = log.segments().next().and_then(|it| it.packed_bytes);
-    let limit = log.size() - first.expect("it is packed");
-    for (retention_bytes, deleted) in [(limit + 1, 0), (limit, 1)] {
-        log.reconfigure(LogConfig {
-            retention_bytes: Some(retention_bytes),
-            retention_ms: None,
-            ..config()
+    let mut log = create_synced(&rt);
+    log.reconfigure(packing(SegmentCompression::Producer));
+    let append = |log: &mut TestLog| {
+        let mut builder = BatchBuilder::new(Flags::default(), ZSTD, None, 0);
+        builder.set_compressed_len(100);
+        builder.push(&NewRecord {
+            timestamp: 0,
+            key: None,
+            value: Some(&[0; 1_000]),
+            headers: &[],
         });
-        assert_eq!(log.apply_retention(log.end(), NOW_MS).by_size, deleted);
-    }
+        log.append(&mut builder.finish(), LeaderEpoch(0), NOW_MS)
+            .expect("space");
+    };
+    (0..7).for_each(|_| append(&mut log));
+    sync(&rt, &mut log);
+    assert_eq!(measured(&mut log), [300, 300, 100]);
+    assert_eq!(pack_all(&rt, &mut log), [true, true, false]);
+    assert_eq!(measured(&mut log), [300, 300, 100]);
+
+    let (mut log, _) = open(&rt.kill(), Some(log.checkpoint()), true);
+    log.reconfigure(packing(SegmentCompression::None));
+    append(&mut log);
+    assert_eq!(measured(&mut log), [300, 300, 200]);
+    log.truncate_to(Offset(5), NOW_MS).expect("space");
+    assert_eq!(measured(&mut log), [300, 200, 0]);
 }
 
 #[test]
-fn retention_by_size_ignores_segments_that_await_packing_until_they_are_overdue() {
+fn batches_of_level_1_count_as_they_would_be_packed_and_until_then_as_nothing() {
     let rt = TestRuntime::new(1);
     let mut log = plain_log(&rt);
-    let mut config = packing(SegmentCompression::Producer);
-    (config.retention_bytes, config.retention_ms) = (Some(3_000), None);
-    config.packing.delay_ms = 500;
-    log.reconfigure(config);
-    assert_eq!(log.apply_retention(log.end(), NOW_MS + 999).by_size, 0);
-    assert_eq!(log.apply_retention(log.end(), NOW_MS + 1_000).by_size, 2);
-}
-
-#[test]
-fn retention_by_size_ignores_an_active_segment_of_compressing_producers() {
-    for (codec, deleted) in [(ZSTD, 0), (0, 1)] {
-        let rt = TestRuntime::new(1);
-        let mut log = create_synced(&rt);
-        let mut config = packing(SegmentCompression::Producer);
-        (config.retention_bytes, config.retention_ms) = (Some(500), None);
-        log.reconfigure(config);
-        while log.segments().count() < 2 {
-            append_in(&mut log, codec, 1, &[0; 1_000]);
-        }
-        sync(&rt, &mut log);
-        assert_eq!(log.apply_retention(log.end(), NOW_MS).by_size, deleted);
-    }
+    assert_eq!(measured(&mut log), [0; 4]);
+    log.reconfigure(packing(SegmentCompression::None));
+    let estimate = measured(&mut log)[0];
+    log.reconfigure(packing(SegmentCompression::Producer));
+    pack_all(&rt, &mut log);
+    let packed = measured(&mut log)[0];
+    assert_eq!(
+        Some(packed),
+        log.segments().next().and_then(|it| it.packed_bytes)
+    );
+    assert!((1..=packed).contains(&estimate), "{estimate}, {packed}");
 }
 
 #[test]

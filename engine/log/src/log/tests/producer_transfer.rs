@@ -49,7 +49,7 @@ fn a_log_without_producers_lacks_none_after_a_deletion_and_a_crash() {
     append_until_rolled(&mut log, 2);
     log.delete_before(log.end()).expect("in range");
     for now_ms in [NOW_MS, i64::MAX] {
-        log.apply_retention(log.end(), now_ms);
+        log.expire(log.end(), now_ms);
         sync(&rt, &mut log);
     }
     let (log, _) = open(&rt.kill(), Some(checkpoint), false);

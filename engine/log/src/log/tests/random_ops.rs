@@ -197,7 +197,6 @@ impl Run {
 
     fn retain(&mut self) {
         let config = LogConfig {
-            retention_bytes: (self.below(2) == 0).then_some(6000),
             retention_ms: (self.below(8) == 0).then_some(300),
             ..config()
         };
@@ -206,7 +205,10 @@ impl Run {
         let segments = self.log.segments().count();
         let retained = match self.below(3) {
             0 => self.log.delete_segments_below_start(limit, self.now_ms),
-            _ => self.log.apply_retention(limit, self.now_ms),
+            1 => self
+                .log
+                .apply_retention(Offset(limit.0.saturating_sub(60)), limit, self.now_ms),
+            _ => self.log.expire(limit, self.now_ms),
         };
         assert!(
             self.log.start().0 <= self.model.synced.max(self.model.start),

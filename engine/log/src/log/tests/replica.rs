@@ -87,7 +87,7 @@ fn lead(log: &mut TestLog, replicated: Offset, rng: &mut SimRng, sequences: &mut
             let span = replicated.since(log.start()) + 1;
             let to = log.start().plus(below(span));
             log.delete_before(to).expect("below the end");
-            log.apply_retention(replicated, NOW_MS);
+            log.expire(replicated, NOW_MS);
         }
         _ => {
             let values: Vec<String> = (0..1 + below(5))
@@ -268,7 +268,7 @@ fn a_follower_resets_its_log_to_the_leaders_log_start() {
     }
     append(&mut leader, &["d"]);
     leader.delete_before(Offset(7)).expect("below the end");
-    leader.apply_retention(leader.end(), NOW_MS);
+    leader.expire(leader.end(), NOW_MS);
     assert_eq!(
         follower.follow_start(Offset(7)),
         Err(crate::LogError::PastEnd {

@@ -1,4 +1,4 @@
-//! Retention by time, size and log start; deleting records.
+//! Retention by time and log start; deleting records.
 
 use super::*;
 
@@ -35,13 +35,11 @@ fn four_segments(rt: &TestRuntime, change: impl FnOnce(&mut LogConfig)) -> TestL
 fn expired_segments_are_deleted_including_the_active_one() {
     let rt = TestRuntime::new(1);
     let mut log = four_segments(&rt, |config| config.retention_ms = Some(1000));
-    assert_eq!(log.due(NOW_MS), Some(NOW_MS + 1000));
-    assert_eq!(log.apply_retention(log.end(), NOW_MS + 1000).segments, 0);
-    assert_eq!(log.apply_retention(log.end(), NOW_MS + 1101).segments, 2);
+    assert_eq!(log.expire(log.end(), NOW_MS + 1000).segments, 0);
+    assert_eq!(log.expire(log.end(), NOW_MS + 1101).segments, 2);
     assert_eq!(log.start(), Offset(4));
-    let all = log.apply_retention(log.end(), NOW_MS + 9000);
+    let all = log.expire(log.end(), NOW_MS + 9000);
     assert_eq!((all.segments, all.rolled), (2, true));
-    assert_eq!((all.by_time, all.by_size), (2, 0));
     assert_eq!((log.start(), log.end()), (Offset(8), Offset(8)));
     assert_eq!(append(&mut log, &["next"]).base, Offset(8));
 }
@@ -50,7 +48,7 @@ fn expired_segments_are_deleted_including_the_active_one() {
 fn nothing_at_or_above_the_limit_is_deleted() {
     let rt = TestRuntime::new(1);
     let mut log = four_segments(&rt, |config| config.retention_ms = Some(1));
-    assert_eq!(log.apply_retention(Offset(3), NOW_MS + 9000).segments, 1);
+    assert_eq!(log.expire(Offset(3), NOW_MS + 9000).segments, 1);
     assert_eq!(log.start(), Offset(2));
 }
 
@@ -67,7 +65,7 @@ fn a_future_timestamp_keeps_its_segment_and_all_after_it() {
             .expect("space");
         log.roll(NOW_MS).expect("space");
     }
-    assert_eq!(log.apply_retention(log.end(), NOW_MS + 1000).segments, 0);
+    assert_eq!(log.expire(log.end(), NOW_MS + 1000).segments, 0);
 }
 
 #[test]
@@ -81,27 +79,8 @@ fn records_without_timestamps_count_from_when_their_segment_was_sealed() {
     log.append(&mut batch_at(&["v"], -1), LeaderEpoch(0), NOW_MS)
         .expect("space");
     log.roll(NOW_MS + 50).expect("space");
-    assert_eq!(log.apply_retention(log.end(), NOW_MS + 60).segments, 0);
-    assert_eq!(log.apply_retention(log.end(), NOW_MS + 61).segments, 1);
-}
-
-#[test]
-fn the_log_stays_at_least_as_large_as_its_size_limit() {
-    let rt = TestRuntime::new(1);
-    let mut log = four_segments(&rt, |_| {});
-    let segment = log.segments().next().expect("one").bytes;
-    log.reconfigure(LogConfig {
-        retention_bytes: Some(segment * 2 + 1),
-        ..log.config().clone()
-    });
-    let retained = log.apply_retention(log.end(), NOW_MS);
-    assert_eq!((retained.segments, retained.by_size), (1, 1));
-    let idle_roll_ms = NOW_MS + config().segment_ms as i64;
-    assert_eq!(
-        log.due(NOW_MS),
-        Some(idle_roll_ms),
-        "size is not due any more"
-    );
+    assert_eq!(log.expire(log.end(), NOW_MS + 60).segments, 0);
+    assert_eq!(log.expire(log.end(), NOW_MS + 61).segments, 1);
 }
 
 #[test]
@@ -131,18 +110,17 @@ fn files_are_removed_only_after_the_delay_and_a_durable_log_start() {
     let rt = TestRuntime::new(1);
     let mut log = four_segments(&rt, |config| config.file_delete_delay_ms = 500);
     log.delete_before(Offset(4)).expect("below the end");
-    assert_eq!(log.due(NOW_MS), Some(NOW_MS));
-    let retained = log.apply_retention(log.end(), NOW_MS);
+    let retained = log.expire(log.end(), NOW_MS);
     assert_eq!((retained.segments, retained.files), (2, 0));
     assert_eq!(
-        log.apply_retention(log.end(), NOW_MS + 500).files,
+        log.expire(log.end(), NOW_MS + 500).files,
         0,
         "the log start is not durable"
     );
     sync(&rt, &mut log);
-    assert_eq!(log.apply_retention(log.end(), NOW_MS + 499).files, 0);
-    assert_eq!(log.due(NOW_MS), Some(NOW_MS + 500));
-    assert_eq!(log.apply_retention(log.end(), NOW_MS + 500).files, 2);
+    assert_eq!(log.expire(log.end(), NOW_MS + 499).files, 0);
+    assert_eq!(log.due_below_start(NOW_MS), Some(NOW_MS + 500));
+    assert_eq!(log.expire(log.end(), NOW_MS + 500).files, 2);
     assert_eq!(files(&rt), ["2.msg", "3.msg"]);
 }
 
@@ -151,13 +129,10 @@ fn the_active_segment_is_due_once_all_its_records_are_deleted() {
     let rt = TestRuntime::new(1);
     let mut log = four_segments(&rt, |_| {});
     log.delete_before(Offset(7)).expect("below the end");
-    assert_eq!(log.apply_retention(log.end(), NOW_MS).segments, 3);
-    assert_ne!(log.due(NOW_MS), Some(NOW_MS));
+    assert_eq!(log.expire(log.end(), NOW_MS).segments, 3);
 
     log.delete_before(log.end()).expect("the end");
-    assert_eq!(log.due(NOW_MS), Some(NOW_MS));
-    assert!(log.apply_retention(log.end(), NOW_MS).rolled);
-    assert_ne!(log.due(NOW_MS), Some(NOW_MS));
+    assert!(log.expire(log.end(), NOW_MS).rolled);
 }
 
 #[test]
@@ -168,9 +143,9 @@ fn a_slice_stays_readable_after_its_segment_is_deleted() {
         .read(Offset(0), log.end(), 1000, true)
         .expect("in range");
     log.delete_before(log.end()).expect("the end");
-    log.apply_retention(log.end(), NOW_MS);
+    log.expire(log.end(), NOW_MS);
     sync(&rt, &mut log);
-    log.apply_retention(log.end(), NOW_MS);
+    log.expire(log.end(), NOW_MS);
     assert_eq!(files(&rt), ["4.msg"]);
     assert_eq!(records_of(&slice.bytes, Offset(0)).len(), 2);
     assert_no_violations(&rt);
@@ -182,13 +157,13 @@ fn on_a_full_disk_retention_still_frees_space() {
     let mut log = four_segments(&rt, |_| {});
     rt.sim_disk().set_free(0);
     log.delete_before(Offset(6)).expect("below the end");
-    assert_eq!(log.apply_retention(log.end(), NOW_MS).segments, 3);
+    assert_eq!(log.expire(log.end(), NOW_MS).segments, 3);
     for _ in 0..5 {
         if let Some(job) = log.begin_sync() {
             let done = rt.block_on(job.run()).expect("a full disk is no failure");
             log.finish_sync(done);
         }
-        log.apply_retention(log.end(), NOW_MS);
+        log.expire(log.end(), NOW_MS);
     }
     assert_eq!(files(&rt), ["3.msg"]);
     assert!(!log.needs_sync());
@@ -212,7 +187,7 @@ fn removing_a_file_on_a_full_disk_loses_no_other_segment() {
     sync(&rt, &mut log);
     let second = log.segments().nth(1).expect("there are four").start;
     log.delete_before(second).expect("below the end");
-    log.apply_retention(log.end(), NOW_MS);
+    log.expire(log.end(), NOW_MS);
     let kept = records(&log);
     sync_without_space(&rt, &mut log);
     assert!(!files(&rt).contains(&"0.msg".to_owned()));
@@ -231,15 +206,15 @@ fn a_full_disk_removes_no_file_before_the_next_one_is_durable() {
     sync(&rt, &mut log);
     // The first file is gone already.
     log.delete_before(log.end()).expect("the end");
-    log.apply_retention(log.end(), NOW_MS);
+    log.expire(log.end(), NOW_MS);
     sync(&rt, &mut log);
-    log.apply_retention(log.end(), NOW_MS);
+    log.expire(log.end(), NOW_MS);
     append(&mut log, &["synced"]);
     sync(&rt, &mut log);
     log.delete_before(log.end()).expect("the end");
     let job = log.begin_sync().expect("the log start is new");
     log.roll(NOW_MS).expect("space");
-    log.apply_retention(log.end(), NOW_MS);
+    log.expire(log.end(), NOW_MS);
     rt.sim_disk().set_free(0);
     let done = rt.block_on(job.run()).expect("a full disk is no failure");
     log.finish_sync(done);
@@ -276,4 +251,20 @@ fn idle_sealed_segments_release_their_files_and_indexes() {
     log.release_idle();
     assert_eq!(log.release_idle(), 3);
     assert_eq!(records(&log).len(), 8);
+}
+
+#[test]
+fn the_segments_that_a_reset_discards_can_be_kept_beside_the_log() {
+    let rt = TestRuntime::new(1);
+    let mut log = four_segments(&rt, |_| {});
+    let bytes = rt.disk().read("orders-0/3.msg").expect("it exists");
+    log.reset_to(Offset(100), NOW_MS).expect("space");
+    log.keep_discarded_segments();
+    sync(&rt, &mut log);
+    let rt = rt.kill();
+    assert_eq!(
+        open(&rt, Some(log.checkpoint()), false).0.start(),
+        Offset(100)
+    );
+    assert_eq!(rt.disk().read("orders-0/3.msg.discarded"), Ok(bytes));
 }

@@ -173,9 +173,9 @@ fn truncation_restores_an_older_producer_epoch_whose_records_are_deleted() {
     append(&mut log, &["b"]);
     sync(&rt, &mut log);
     log.delete_before(Offset(1)).expect("below the end");
-    log.apply_retention(Offset(2), NOW_MS);
+    log.expire(Offset(2), NOW_MS);
     sync(&rt, &mut log);
-    log.apply_retention(Offset(2), NOW_MS);
+    log.expire(Offset(2), NOW_MS);
     write(&mut log, 4, 0);
     sync(&rt, &mut log);
     log.truncate_to(Offset(2), NOW_MS).expect("space");

@@ -22,6 +22,8 @@ pub struct Limits {
     pub timestamps: Timestamps,
     /// Whether zstd is allowed, which requires Produce version 7 or later.
     pub zstd: bool,
+    /// Whether a compressed batch stores its size, which needs cluster level 2.
+    pub stores_compressed_len: bool,
 }
 
 impl Limits {
@@ -153,6 +155,9 @@ pub fn decode(wire: &[u8], limits: &Limits, scratch: &mut Scratch) -> Result<Dec
     match codec {
         Codec::None => records.push_all(payload)?,
         _ => {
+            if limits.stores_compressed_len {
+                records.builder.set_compressed_len(wire_len as u32);
+            }
             let mut inflate = scratch.inflate(codec, payload, limits.inflated_bytes_max);
             records.inflate_all(&mut inflate)?;
             records.is_portable &=

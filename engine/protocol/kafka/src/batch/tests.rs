@@ -23,6 +23,7 @@ const LIMITS: Limits = Limits {
         max: i64::MAX,
     },
     zstd: true,
+    stores_compressed_len: true,
 };
 
 fn crc_seed() -> CrcSeed {

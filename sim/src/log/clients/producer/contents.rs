@@ -53,11 +53,19 @@ impl Producer {
         };
         lane.next_number += records.len() as u64;
         lane.next_sequence += records.len() as i32;
+        let bytes = encode(&records, stamp, self.plan.codec);
+        // At level 1, the size of a compressed batch is an estimate.
+        if !self.workload.plan.upgrades() {
+            self.workload
+                .retention
+                .borrow_mut()
+                .on_batch(place, index, &records, bytes.len());
+        }
         lane.batches.push_back(Batch {
             index,
             count: records.len(),
             stamp,
-            bytes: encode(&records, stamp, self.plan.codec),
+            bytes,
             nth: lane.batch_count,
             in_flight_to: None,
         });

@@ -155,7 +155,7 @@ pub(crate) async fn delete(
     let mut results = Vec::with_capacity(request.groups_names.len());
     for id in request.groups_names {
         let deleted = match context.access.group(Operation::Delete, &id) {
-            Ok(()) => delete_one(frontend, &id).await,
+            Ok(()) => delete_one(frontend, context, &id).await,
             denied => denied,
         };
         let code = deleted.err().map_or(0, |error| error.code());
@@ -168,13 +168,19 @@ pub(crate) async fn delete(
     DeleteGroupsResponse::default().with_results(results)
 }
 
-async fn delete_one(frontend: &Arc<KafkaFrontend>, id: &GroupId) -> Result<(), ResponseError> {
+async fn delete_one(
+    frontend: &Arc<KafkaFrontend>,
+    context: &Context<'_>,
+    id: &GroupId,
+) -> Result<(), ResponseError> {
     let shard = frontend
         .groups
         .shard(&id.0)?
         .ok_or(ResponseError::GroupIdNotFound)?;
     match shard
-        .submit_write(|token| Event::DeleteGroup(token, to_arc_str(&id.0)))
+        .submit_write(Some(context.state_quota(frontend)), |token| {
+            Event::DeleteGroup(token, to_arc_str(&id.0))
+        })
         .await?
     {
         Response::DeleteGroup(result) => result.map_err(|error| error.wire()),

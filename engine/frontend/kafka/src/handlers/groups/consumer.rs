@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use highwater_broker::WritePriority;
 use highwater_coordinator::groups::{
     Assignment, ConsumerDescription, ConsumerHeartbeat, ConsumerHeartbeatResponse,
     DescribedConsumer, Event, GroupError, GroupType, MetadataHandle, Response,
@@ -58,7 +59,16 @@ pub(super) async fn submit_heartbeat(
         .await
         .map_err(unavailable)?;
     let beat = event(metadata_handle(&frontend.broker, context.access));
-    let response = shard.submit_write(|token| Event::ConsumerHeartbeat(token, beat));
+    let quota = context.state_quota(frontend);
+    // After a rejected append the group would keep the change, and a timer would write it.
+    let subscribes = beat.member_epoch >= ConsumerHeartbeat::JOIN
+        && (beat.topics.is_some() || beat.regex.is_some());
+    if subscribes && !quota.allows(WritePriority::High) {
+        let why =
+            "This client has written more state than its producer_byte_rate allows. Retry later.";
+        return Err((ResponseError::CoordinatorLoadInProgress, why.to_owned()));
+    }
+    let response = shard.submit_write(Some(quota), |token| Event::ConsumerHeartbeat(token, beat));
     match response.await.map_err(unavailable)? {
         Response::ConsumerHeartbeat(result) => result.map_err(|error| rejected(group, error)),
         other => unexpected_response(&other),
@@ -170,7 +180,9 @@ pub(super) async fn find(
     }
     let shard = frontend.groups.shard(id).map_err(unavailable)?;
     let shard = shard.ok_or_else(|| rejected(id, GroupError::GroupNotFound))?;
-    let response = shard.submit_write(|token| event(token, to_arc_str(id)));
+    let response = shard.submit_write(Some(context.state_quota(frontend)), |token| {
+        event(token, to_arc_str(id))
+    });
     let group = match response.await.map_err(unavailable)? {
         Response::ConsumerDescribe(result) => result.map_err(|error| rejected(id, error))?,
         other => unexpected_response(&other),

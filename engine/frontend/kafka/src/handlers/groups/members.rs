@@ -57,12 +57,20 @@ pub(crate) async fn join(
     // separately.
     let unseen = JoinResponse::rejected(GroupError::NotCoordinator, to_arc_str(&request.member_id));
     let rejected = |error: ResponseError| join_response(version, error.code(), &unseen);
+    if let Err(error) = context.check_state_quota(frontend) {
+        return rejected(error);
+    }
     let shard = match frontend.groups.shard_for_write(&request.group_id.0).await {
         Ok(shard) => shard,
         Err(error) => return rejected(error),
     };
     let join = join(metadata_handle(broker, context.access));
-    match shard.submit(|token| Event::Join(token, join)).await {
+    match shard
+        .submit(Some(context.state_quota(frontend)), |token| {
+            Event::Join(token, join)
+        })
+        .await
+    {
         Ok(Response::Join(response)) => {
             // The first generation does not count as a rebalance.
             if response.generation > 1 {
@@ -133,7 +141,12 @@ pub(crate) async fn sync(
             ));
         }
     };
-    match shard.submit(|token| Event::Sync(token, sync)).await {
+    match shard
+        .submit(Some(context.state_quota(frontend)), |token| {
+            Event::Sync(token, sync)
+        })
+        .await
+    {
         Ok(Response::Sync(Ok(response))) => SyncGroupResponse::default()
             .with_protocol_type(response.protocol_type.as_ref().map(to_str_bytes))
             .with_protocol_name(response.protocol_name.as_ref().map(to_str_bytes))
@@ -174,7 +187,12 @@ pub(crate) async fn heartbeat(
         generation: request.generation_id,
         metadata: metadata_handle(&frontend.broker, context.access),
     };
-    match shard.submit(|token| Event::Heartbeat(token, beat)).await {
+    match shard
+        .submit(Some(context.state_quota(frontend)), |token| {
+            Event::Heartbeat(token, beat)
+        })
+        .await
+    {
         Ok(Response::Heartbeat(result)) => {
             response.with_error_code(result.err().map_or(0, |error| error.code()))
         }
@@ -211,7 +229,12 @@ pub(crate) async fn leave(
         Ok(shard) => shard,
         Err(error) => return rejected(error),
     };
-    let results = match shard.submit(|token| Event::Leave(token, leave)).await {
+    let results = match shard
+        .submit(Some(context.state_quota(frontend)), |token| {
+            Event::Leave(token, leave)
+        })
+        .await
+    {
         Ok(Response::Leave(results)) => results,
         Ok(other) => unexpected_response(&other),
         Err(error) => return rejected(error),

@@ -63,7 +63,7 @@ pub(crate) async fn commit(
             transaction: None,
             offsets,
         };
-        commit_offsets(frontend, commit).await
+        commit_offsets(frontend, context, commit).await
     };
     let mut next = 0;
     let topics = request
@@ -141,6 +141,7 @@ fn validate_topic(
 /// Commits the offsets through the coordinator. Returns one error code per offset.
 pub(crate) async fn commit_offsets(
     frontend: &KafkaFrontend,
+    context: &Context<'_>,
     commit: Commit,
 ) -> Result<Vec<i16>, ResponseError> {
     let broker = &frontend.broker;
@@ -148,9 +149,12 @@ pub(crate) async fn commit_offsets(
         // Retriable: the client's next commit succeeds once disk space has been freed.
         return Err(ResponseError::CoordinatorNotAvailable);
     }
+    context.check_state_quota(frontend)?;
     let shard = frontend.groups.shard_for_write(&commit.group).await?;
     match shard
-        .submit_write(|token| Event::Commit(token, commit))
+        .submit_write(Some(context.state_quota(frontend)), |token| {
+            Event::Commit(token, commit)
+        })
         .await?
     {
         Response::Commit(results) => {
@@ -191,7 +195,7 @@ pub(crate) async fn delete(
         partitions.extend(there.map(|partition| (Arc::clone(&entry.name), partition)));
     }
     let requested = partitions.clone();
-    let results = match delete_offsets(frontend, &request, partitions).await {
+    let results = match delete_offsets(frontend, context, &request, partitions).await {
         Ok(results) => results,
         Err(error) => return OffsetDeleteResponse::default().with_error_code(error.code()),
     };
@@ -216,9 +220,11 @@ pub(crate) async fn delete(
 
 async fn delete_offsets(
     frontend: &Arc<KafkaFrontend>,
+    context: &Context<'_>,
     request: &OffsetDeleteRequest,
     partitions: Vec<(Arc<str>, u32)>,
 ) -> Result<Vec<i16>, ResponseError> {
+    context.check_state_quota(frontend)?;
     let shard = frontend.groups.shard(&request.group_id.0)?;
     let shard = shard.ok_or(ResponseError::GroupIdNotFound)?;
     let delete = DeleteOffsets {
@@ -226,7 +232,9 @@ async fn delete_offsets(
         partitions,
     };
     match shard
-        .submit_write(|token| Event::DeleteOffsets(token, delete))
+        .submit_write(Some(context.state_quota(frontend)), |token| {
+            Event::DeleteOffsets(token, delete)
+        })
         .await?
     {
         Response::DeleteOffsets(Ok(results)) => {

@@ -85,20 +85,26 @@ pub(crate) async fn alter(
         group: to_arc_str(&request.group_id),
         starts,
     };
-    match submit_alter(frontend, alter).await {
+    match submit_alter(frontend, context, alter).await {
         Ok(()) => AlterShareGroupOffsetsResponse::default().with_responses(responses),
         Err(error) => alter_error(error),
     }
 }
 
-async fn submit_alter(frontend: &KafkaFrontend, alter: AlterShareOffsets) -> Result<(), ApiError> {
+async fn submit_alter(
+    frontend: &KafkaFrontend,
+    context: &Context<'_>,
+    alter: AlterShareOffsets,
+) -> Result<(), ApiError> {
     let group = Arc::clone(&alter.group);
     let shard = frontend
         .groups
         .shard_for_write(&group)
         .await
         .map_err(unavailable)?;
-    let response = shard.submit_write(|token| Event::AlterShareOffsets(token, alter));
+    let response = shard.submit_write(Some(context.state_quota(frontend)), |token| {
+        Event::AlterShareOffsets(token, alter)
+    });
     match response.await.map_err(unavailable)? {
         Response::AlterShareOffsets(result) => result.map_err(|error| rejected(&group, error)),
         other => unexpected_response(&other),
@@ -127,7 +133,7 @@ pub(crate) async fn delete(
     );
     drop(state);
     let topics = ids.iter().flatten().copied().collect();
-    let deleted = match submit_delete(frontend, &request.group_id, topics).await {
+    let deleted = match submit_delete(frontend, context, &request.group_id, topics).await {
         Ok(deleted) => deleted,
         Err(error) => return delete_error(error),
     };
@@ -147,13 +153,15 @@ pub(crate) async fn delete(
 /// Returns those of `topics` for which the group had state.
 async fn submit_delete(
     frontend: &KafkaFrontend,
+    context: &Context<'_>,
     group: &str,
     topics: BTreeSet<TopicId>,
 ) -> Result<BTreeSet<TopicId>, ApiError> {
     let shard = frontend.groups.shard(group).map_err(unavailable)?;
     let shard = shard.ok_or_else(|| rejected(group, GroupError::GroupNotFound))?;
-    let response =
-        shard.submit_write(|token| Event::DeleteShareOffsets(token, group.into(), topics));
+    let response = shard.submit_write(Some(context.state_quota(frontend)), |token| {
+        Event::DeleteShareOffsets(token, group.into(), topics)
+    });
     match response.await.map_err(unavailable)? {
         Response::DeleteShareOffsets(result) => result.map_err(|error| rejected(group, error)),
         other => unexpected_response(&other),

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_broker::access::{AppendRejection, append_to_leader};
+use highwater_broker::access::{AppendRejection, append_to_leader, awaits_packer};
 use highwater_broker::{Broker, Catalog, HostedPartition, TopicEntry};
 use highwater_log::{AppendError, ProducerRejection};
 use highwater_metadata::settings::{TimestampType, TopicSettings};
 use highwater_partition::{Acks, Appended, Partition, ProduceError};
 use highwater_protocol_kafka::batch::{self, BatchError, Limits, Timestamps};
-use highwater_types::{ProducerIdAndEpoch, TopicIdPartition, plant};
+use highwater_types::{ClusterLevel, ProducerIdAndEpoch, TopicIdPartition, plant};
 
 use crate::KafkaFrontend;
 use crate::compression::codec_of;
@@ -30,6 +30,7 @@ pub(super) struct Shared<'a> {
     pub(super) broker: &'a Arc<Broker>,
     pub(super) catalog: Arc<Catalog>,
     pub(super) version: i16,
+    pub(super) level: ClusterLevel,
     pub(super) acks: Result<Acks, ResponseError>,
     /// The producer of the first transactional batch, if the request has a transactional id.
     pub(super) producer: Option<ProducerIdAndEpoch>,
@@ -73,6 +74,12 @@ impl Shared<'_> {
             self.frontend.report(limited);
         }
         appended
+    }
+
+    /// Whether the batch for partition `index` of `topic` should wait until a segment is packed.
+    pub(super) fn awaits_packer(&self, topic: &TopicEntry, index: i32) -> bool {
+        matches!(topic.partitions.get(index as usize), Some(HostedPartition::Online(it))
+            if awaits_packer(self.broker, it, &topic.settings))
     }
 
     fn append_at(
@@ -140,7 +147,7 @@ impl Shared<'_> {
             ));
         }
         let now_ms = self.broker.runtime().wall_ms();
-        let limits = limits(self.version, &topic.settings, now_ms);
+        let limits = limits(self.version, self.level, &topic.settings, now_ms);
         let mut scratch = self.frontend.scratch.take();
         let decoded = batch::decode(wire, &limits, &mut scratch);
         self.frontend.scratch.put(scratch);
@@ -249,7 +256,7 @@ impl Shared<'_> {
     }
 }
 
-fn limits(version: i16, settings: &TopicSettings, now_ms: i64) -> Limits {
+fn limits(version: i16, level: ClusterLevel, settings: &TopicSettings, now_ms: i64) -> Limits {
     let bytes = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
     let ms = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
     let (before, after) = (
@@ -264,5 +271,8 @@ fn limits(version: i16, settings: &TopicSettings, now_ms: i64) -> Limits {
             TimestampType::LogAppendTime => Timestamps::Append,
         },
         zstd: version >= 7,
+        // Kafka counts the size in the topic's codec, for which the packed size stands in.
+        stores_compressed_len: level >= ClusterLevel::COMPRESSED_LEN
+            && codec_of(settings.compression).is_none_or(|it| it == batch::Codec::None),
     }
 }

@@ -18,6 +18,7 @@ use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicIdPart
 use crate::KafkaFrontend;
 use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
+use crate::transactions::stored_len;
 
 /// The first EndTxn version whose clients continue with the epoch in the response (TV2).
 const NEW_EPOCH_SINCE: i16 = 5;
@@ -65,13 +66,18 @@ pub(super) async fn submit(
     if id.is_empty() {
         return Err(ResponseError::InvalidRequest);
     }
+    context.check_state_quota(frontend)?;
     let (shard, id) = (
         frontend.transactions.shard_for_write(id).await?,
         Arc::from(id),
     );
+    if !frontend.quotas.is_empty() {
+        let len = shard.read(|it| stored_len(it, &id, &request))?;
+        context.state_quota(frontend).record(len);
+    }
     loop {
         let event = |token| Event::Request(token, Arc::clone(&id), request.clone());
-        let result = shard.submit_write(event).await?;
+        let result = shard.submit_write(None, event).await?;
         let new_id = match (&result, &mut request) {
             (
                 Err(TransactionError::NeedsProducerId),

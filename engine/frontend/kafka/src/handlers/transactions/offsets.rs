@@ -132,5 +132,5 @@ async fn verify_and_commit(
         transaction: Some(producer),
         offsets,
     };
-    commit_offsets(frontend, commit).await
+    commit_offsets(frontend, context, commit).await
 }

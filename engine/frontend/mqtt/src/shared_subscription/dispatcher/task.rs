@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_broker::access::Router;
+use highwater_broker::{StateQuota, WritePriority};
 use highwater_runtime::task::{select_biased, timeout};
 use highwater_runtime::{Observation, error};
 use highwater_types::{ConnectionEnd, Principal, SessionKey, plant};
@@ -18,7 +19,7 @@ use crate::shared_subscription::access::MemberAccess;
 use crate::shared_subscription::dormant::DormantGroup;
 use crate::shared_subscription::group::{GroupConfig, SharedSubscription};
 use crate::shared_subscription::readers::Readers;
-use crate::store::{SessionHandle, Snapshot};
+use crate::store::{SESSION_RECORD_BYTES, SessionHandle, Snapshot};
 
 /// A dispatcher stops after this long without a connected member.
 const IDLE: Duration = Duration::from_secs(5);
@@ -35,6 +36,15 @@ impl Dispatcher {
     ) -> Option<()> {
         let (runtime, router) = (self.runtime(), &readers.router);
         self.set_task_owner();
+        if self
+            .quota()
+            .is_some_and(|it| !it.allows(WritePriority::High))
+        {
+            // The members retry, and one of another user can then start the group.
+            self.stop();
+            return None;
+        }
+        self.charge_record(0);
         // The group must not expire before its first save has set the real interval.
         let key = SessionKey::internal(&self.filter);
         let mut handle = Box::pin(SessionHandle::new(&self.services.store, key, u32::MAX)).await?;
@@ -120,10 +130,24 @@ impl Dispatcher {
         loop {
             let due = self.until(|state| {
                 let version = state.group.as_ref()?.version;
-                (version > state.saved_version || state.is_save_due).then_some(())?;
-                Some((version, self.snapshot(state, readers, handle)?))
+                if version > state.saved_version {
+                    Some(WritePriority::High)
+                } else {
+                    state.is_save_due.then_some(WritePriority::Low)
+                }
             });
-            let (version, snapshot) = due.await?;
+            let priority = due.await?;
+            if let Some(quota) = self.quota().filter(|it| !it.allows(priority)) {
+                quota.pause().await;
+                continue;
+            }
+            let (version, snapshot) = {
+                let state = &mut *self.state.lock();
+                (
+                    state.group.as_ref()?.version,
+                    self.snapshot(state, readers, handle)?,
+                )
+            };
             Box::pin(handle.save(&readers.router, &handle.request(snapshot, None)))
                 .await
                 .ok()?;
@@ -143,10 +167,24 @@ impl Dispatcher {
         state.saved_cursors = group.backlog.first_unassigned(&readers.positions());
         state.saved_at = self.runtime().mono();
         handle.expiry_s.set(group.expiry_s());
+        let progress = group.encode(&state.saved_cursors);
+        self.charge_record(progress.len());
         Some(Snapshot {
-            progress: Some(group.encode(&state.saved_cursors)),
+            progress: Some(progress),
             ..Snapshot::default()
         })
+    }
+
+    fn quota(&self) -> Option<StateQuota<'_>> {
+        let user = self.owner.as_ref()?.user_name()?;
+        Some(StateQuota::of_user(&self.services.ctx.quotas, user))
+    }
+
+    /// Charges one write of the group's record to the owner.
+    fn charge_record(&self, progress_len: usize) {
+        if let Some(quota) = self.quota() {
+            quota.record(SESSION_RECORD_BYTES + self.filter.len() + progress_len);
+        }
     }
 
     /// Makes the next tick save the cursors of a group without messages, if the stored ones are old.

@@ -1,0 +1,144 @@
+//! `highwater bridge`: adds, lists and removes bridges to other MQTT brokers.
+
+use std::io::{self, Write};
+
+use clap::{Args, Subcommand};
+use highwater_client::admin::loss::Change;
+use highwater_client::admin::{AdminError, bridges};
+use highwater_client::kafka::{Client, ConfigResource};
+use serde_json::json;
+
+use super::confirm::LossArgs;
+use super::failure::Failure;
+use super::{Bootstrap, ListArgs, output};
+
+const EXAMPLES: &str = "\
+Examples:
+  highwater bridge add cloud mqtt://192.0.2.7 'out=sensors/#'
+  highwater bridge list
+  highwater bridge remove cloud";
+
+const ADD_EXAMPLES: &str = "\
+Examples:
+  highwater bridge add cloud mqtt://192.0.2.7 'out=sensors/#' remote.prefix=site7/
+  highwater bridge add cloud mqtt://192.0.2.7 'out=sensors/#' 'in=commands/#' --replace
+
+The other bridges are kept. docs/users/mqtt-bridge.md lists the options.";
+
+const LIST_EXAMPLES: &str = "\
+Examples:
+  highwater bridge list
+  highwater bridge list -o json | jq '.[].backlog'
+
+The backlog is the number of messages that the remote broker has not acknowledged. A + after it
+marks a lower bound. `highwater cluster status` reports the bridges that are not connected.";
+
+const REMOVE_EXAMPLES: &str = "\
+Examples:
+  highwater bridge remove cloud --dry-run
+  highwater bridge remove cloud
+
+The bridge's backlog is never forwarded. The command shows its size and asks first.";
+
+/// The `bridge` subcommands.
+#[derive(Subcommand)]
+#[command(after_help = EXAMPLES)]
+pub(super) enum BridgeCommand {
+    /// Add a bridge, or change one.
+    #[command(after_help = ADD_EXAMPLES)]
+    Add(AddArgs),
+    /// List the bridges with their backlogs.
+    #[command(after_help = LIST_EXAMPLES)]
+    List(ListArgs),
+    /// Remove a bridge, and discard its backlog.
+    #[command(after_help = REMOVE_EXAMPLES, alias = "delete")]
+    Remove(EditArgs),
+}
+
+#[derive(Args)]
+pub(super) struct EditArgs {
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+    /// The name of the bridge.
+    name: String,
+    #[command(flatten)]
+    loss: LossArgs,
+}
+
+#[derive(Args)]
+pub(super) struct AddArgs {
+    #[command(flatten)]
+    edit: EditArgs,
+    /// The remote broker, with the scheme mqtt, or mqtts for TLS.
+    url: String,
+    /// At least one out=FILTER, in=FILTER or both=FILTER, and any other options.
+    #[arg(required = true, value_name = "KEY=VALUE")]
+    options: Vec<String>,
+    /// Replace the definition of an existing bridge with this name.
+    #[arg(long)]
+    replace: bool,
+}
+
+pub(super) fn run(command: &BridgeCommand) -> Result<(), Failure> {
+    match command {
+        BridgeCommand::Add(args) => {
+            let text = format!("{} {} {}", args.edit.name, args.url, args.options.join(" "));
+            args.edit.apply("saved", |client| {
+                bridges::with(client, &text, !args.replace)
+            })
+        }
+        BridgeCommand::List(args) => list(args),
+        BridgeCommand::Remove(args) => {
+            args.apply("removed", |client| bridges::without(client, &args.name))
+        }
+    }
+}
+
+impl EditArgs {
+    fn apply(
+        &self,
+        verb: &str,
+        edit: impl Fn(&mut Client) -> Result<Change, AdminError>,
+    ) -> Result<(), Failure> {
+        let mut client = self.bootstrap.connect()?;
+        let planned = edit(&mut client)?;
+        if self.loss.review_settings(&mut client, None, &[planned])? {
+            // Another bridge may have been added during the prompt.
+            let change = edit(&mut client)?;
+            client.alter_configs(ConfigResource::AllBrokers, &[change])?;
+            writeln!(io::stdout(), "{verb} bridge {:?}", self.name)?;
+        }
+        Ok(())
+    }
+}
+
+fn list(args: &ListArgs) -> Result<(), Failure> {
+    let mut client = args.bootstrap.connect()?;
+    let (mut rows, mut values) = (Vec::new(), Vec::new());
+    for definition in bridges::definitions(&mut client)? {
+        let words = Vec::from_iter(definition.split_whitespace());
+        let [name, url, options @ ..] = &words[..] else {
+            continue;
+        };
+        let session = bridges::session(&mut client, name)?;
+        let is_exact = session.as_ref().is_some_and(|it| it.is_backlog_exact);
+        let backlog = session.map(|it| it.backlog + u64::from(it.in_flight_count));
+        let more = if is_exact { "" } else { "+" };
+        let shown = backlog.map_or("?".to_owned(), |it| format!("{it}{more}"));
+        rows.push(vec![
+            (*name).to_owned(),
+            (*url).to_owned(),
+            shown,
+            options.join(" "),
+        ]);
+        values.push(json!({
+            "name": name,
+            "url": url,
+            "options": options,
+            "backlog": backlog,
+            "backlog_is_exact": is_exact,
+        }));
+    }
+    let header = ["name", "url", "backlog", "options"];
+    Ok(output::print(args.output, &values.into(), &header, &rows)?)
+}

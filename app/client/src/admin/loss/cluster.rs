@@ -1,0 +1,148 @@
+//! The losses from a change of cluster-wide settings.
+
+use std::collections::BTreeSet;
+
+use highwater_metadata::bridges::{BridgeDefinition, parse};
+use highwater_metadata::mapping::{MESSAGES_TOPIC, Rule};
+
+use super::broker_levels::BrokerLevels;
+use super::{Change, CheckError, backlog, count, limit, retention};
+use crate::admin::bridges;
+use crate::kafka::{Client, ClientError};
+
+const BACKUP_COUNT: &str = "backup.retention.count";
+const OFFSETS_RETENTION: &str = "offsets.retention.minutes";
+const STORE_ENDPOINT: &str = "remote.storage.s3.endpoint";
+const STORE_URL: &str = "remote.storage.url";
+
+/// The broker keys that can lose data, besides the defaults of [`retention::KEYS`].
+pub(super) const KEYS: [&str; 6] = [
+    BACKUP_COUNT,
+    OFFSETS_RETENTION,
+    STORE_ENDPOINT,
+    STORE_URL,
+    bridges::SETTING,
+    retention::BUDGET,
+];
+
+pub(super) fn losses(client: &mut Client, changes: &[Change]) -> Result<Vec<String>, CheckError> {
+    let mut losses = BTreeSet::new();
+    for before in &BrokerLevels::fetch(client)? {
+        let after = &before.with(changes);
+        let is_changed = |key| before.value(key) != after.value(key);
+        let lowered =
+            |key| Some(limit(&after.value(key))).filter(|it| *it < limit(&before.value(key)));
+        losses.extend(retention::of_defaults(client, before, after)?);
+        let [old, new] = [before, after]
+            .map(|it| parse(&it.value(bridges::SETTING)).expect("the value was validated"));
+        for old in &old {
+            losses.extend(of_bridge(
+                client,
+                old,
+                new.iter().find(|it| it.name == old.name),
+            ));
+        }
+        if let Some(minutes) = lowered(OFFSETS_RETENTION) {
+            losses.extend(of_offsets(client, minutes)?);
+        }
+        let url = before.value(STORE_URL);
+        let is_moved =
+            is_changed(STORE_URL) || url.starts_with("s3:") && is_changed(STORE_ENDPOINT);
+        let kept = lowered(BACKUP_COUNT);
+        if url.is_empty()
+            || !is_moved && kept.is_none()
+            || client.backup_status()?.state.last_id == 0
+        {
+            continue;
+        }
+        let backups = client.backups()?;
+        if is_moved && !backups.is_empty() {
+            losses.insert(format!(
+                "The cluster no longer lists or maintains its {} at {url}, unless the objects \
+                 were copied to the new location.",
+                count(backups.len() as u64, "backup")
+            ));
+        }
+        let newest_first = backups.into_iter().rev().filter_map(|(_, it)| it.ok());
+        let expired = newest_first
+            .filter(|it| it.is_scheduled)
+            .skip(kept.map_or(usize::MAX, |it| it as usize));
+        losses.extend(expired.map(|it| format!("The scheduled backup {} is deleted.", it.id)));
+    }
+    Ok(Vec::from_iter(losses))
+}
+
+fn of_offsets(client: &mut Client, minutes: u64) -> Result<Vec<String>, ClientError> {
+    let mut list = client.groups()?;
+    if let Some((_, error)) = list.failures.pop() {
+        return Err(error);
+    }
+    list.groups.retain(|it| {
+        it.state == "Empty" && it.committed.as_ref().is_none_or(|all| !all.is_empty())
+    });
+    let age = count(minutes, "minute");
+    Ok(Vec::from_iter(list.groups.iter().map(|it| {
+        format!(
+            "Group {:?} loses its offsets once it has been empty for {age}.",
+            it.name
+        )
+    })))
+}
+
+/// The losses from replacing the bridge `old` with `new`, or from removing it.
+fn of_bridge(
+    client: &mut Client,
+    old: &BridgeDefinition,
+    new: Option<&BridgeDefinition>,
+) -> Vec<String> {
+    let name = &old.name;
+    let mut waiting = || match bridges::session(client, name) {
+        Ok(session) => session.as_ref().and_then(backlog),
+        Err(_) => Some("an unknown number of messages".to_owned()),
+    };
+    let mut losses = Vec::from_iter(match new {
+        // Also without a backlog: the messages from now on are never forwarded.
+        None => Some(format!(
+            "Bridge {name:?} is removed, and its backlog of {} is never forwarded.",
+            waiting().as_deref().unwrap_or("0 messages")
+        )),
+        Some(new) => dropped_part(old, new).and_then(|part| {
+            Some(format!(
+                "Bridge {name:?} has a backlog of {}, and drops those that {part}.",
+                waiting()?
+            ))
+        }),
+    });
+    let keeps_remote_session = new.is_some_and(|new| {
+        (&new.address, &new.client_id, &new.user) == (&old.address, &old.client_id, &old.user)
+            && covers(&new.inbound, &old.inbound)
+    });
+    if !old.inbound.is_empty() && !keeps_remote_session {
+        losses.push(format!(
+            "Bridge {name:?} may never receive the messages that {} has queued for it.",
+            old.address
+        ));
+    }
+    losses
+}
+
+/// Which messages of the backlog of `old` the definition `new` does not forward.
+fn dropped_part(old: &BridgeDefinition, new: &BridgeDefinition) -> Option<&'static str> {
+    if new.qos < old.qos {
+        Some("it cannot send at once with qos=0")
+    } else if !covers(&new.outbound, &old.outbound) {
+        Some("the new filters do not match")
+    } else {
+        (new.local_user != old.local_user).then_some("the new local.user may not read")
+    }
+}
+
+/// Whether each of the topic filters `old` is within one of `new`.
+fn covers(new: &[String], old: &[String]) -> bool {
+    let rules = Vec::from_iter(
+        new.iter()
+            .flat_map(|it| Rule::store(it, MESSAGES_TOPIC, &[])),
+    );
+    old.iter()
+        .all(|it| new.contains(it) || rules.iter().any(|rule| rule.covers(it)))
+}

@@ -1,0 +1,290 @@
+//! Online backups (ADR 43). The controller numbers and drives a backup; the leaders upload.
+
+mod attempt;
+mod collector;
+mod copier;
+mod requests;
+mod salvage;
+mod token;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_protocol_peer::{BackupProgress, PeerRejection};
+use highwater_remote::{ClusterStore, FIRST_SALVAGE_ID, ListedBackup};
+use highwater_runtime::task::Semaphore;
+use highwater_runtime::{Lock, error, info};
+use highwater_types::{BackupFailure, BackupState, BackupSummary, RunningBackup};
+
+use self::attempt::Attempt;
+use self::collector::Collector;
+use self::copier::Copier;
+use self::token::TokenKeeper;
+use crate::background::remote::{Activity, RemoteError, RemoteStore};
+use crate::base::context::BrokerContext;
+use crate::control::controller::requests::commit_rejection;
+use crate::control::controller_client::ControllerClient;
+
+const TICK: Duration = Duration::from_millis(500);
+const RETRY_BACKOFF: Duration = Duration::from_secs(2);
+/// After a failure, the schedule tries again within this time.
+const SCHEDULE_RETRY_MS: i64 = 300_000;
+
+/// Exists on every node. All but the copier is active only on the controller.
+pub(crate) struct Backups {
+    ctx: Arc<BrokerContext>,
+    client: Arc<ControllerClient>,
+    store: Arc<RemoteStore>,
+    copier: Copier,
+    progress: Lock<BackupProgress>,
+    /// The store in which this node has last looked for the newest backup.
+    listed: Lock<Option<ClusterStore>>,
+    /// One verification step at a time bounds their memory.
+    verifying: Semaphore,
+}
+
+impl Backups {
+    pub(crate) fn new(
+        ctx: &Arc<BrokerContext>,
+        client: &Arc<ControllerClient>,
+        store: &Arc<RemoteStore>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            ctx: Arc::clone(ctx),
+            client: Arc::clone(client),
+            store: Arc::clone(store),
+            copier: Copier::new(ctx, store),
+            progress: Lock::default(),
+            listed: Lock::default(),
+            verifying: Semaphore::new(1),
+        })
+    }
+
+    pub(crate) fn start(self: &Arc<Self>) {
+        self.ctx.runtime.spawn("backups", Arc::clone(self).run());
+    }
+
+    async fn run(self: Arc<Self>) {
+        let (ctx, mut collector) = (&self.ctx, Some(Collector::new(&self.ctx, &self.store)));
+        while !ctx.is_stopping() {
+            self.copier.release_idle();
+            let mut pause = TICK;
+            if ctx.settings().remote.store.is_some() {
+                if let Some(collector) = collector.take() {
+                    ctx.runtime.spawn("object-cleanup", collector.run());
+                    ctx.runtime
+                        .spawn("store-token", TokenKeeper::new(ctx, &self.store).run());
+                }
+                // Every broker reports wrong static settings, before anything needs the store.
+                let done = match self.store.writable().await {
+                    Ok(store) => self.step(&store).await.map_err(|it| (Activity::Backup, it)),
+                    Err(error) => Err((Activity::Check, error)),
+                };
+                match done {
+                    Ok(()) | Err((_, RemoteError::Peer(_))) => {}
+                    Err((activity, error)) => {
+                        self.progress.lock().blocked_by = Some(error.to_string());
+                        self.store.report(activity, error);
+                        pause = RETRY_BACKOFF;
+                    }
+                }
+            }
+            ctx.runtime.sleep(pause).await;
+        }
+    }
+
+    /// Starts a scheduled backup if one is due, and completes the running one.
+    async fn step(&self, store: &ClusterStore) -> Result<(), RemoteError> {
+        let ctx = &self.ctx;
+        let state = || Arc::clone(ctx.metadata.state().backups());
+        if !ctx.metadata.is_controller() {
+            return Ok(());
+        }
+        if self
+            .listed
+            .lock()
+            .as_ref()
+            .is_none_or(|it| !it.is_same_client(store))
+        {
+            self.reload_last(store).await?;
+        }
+        if ctx
+            .settings()
+            .remote
+            .backup_interval_ms
+            .is_some_and(|it| is_due(&state(), it, ctx.runtime.wall_ms()))
+        {
+            self.begin(store, true, false).await?;
+        }
+        if let Some(running) = state().running.as_ref().filter(|it| it.summary.is_none()) {
+            self.store.ensure_owner(store).await?;
+            match Attempt::new(self, running).run().await {
+                Ok(summary) => {
+                    _ = self
+                        .change_running(running.id, |it| {
+                            it.running = Some(RunningBackup {
+                                summary: Some(summary),
+                                ..running.clone()
+                            })
+                        })
+                        .await?
+                }
+                Err(attempt::Stop::Failed(why)) => _ = self.abandon(running.id, Some(why)).await?,
+                Err(attempt::Stop::Superseded) => {}
+            }
+        }
+        match state().running.as_ref().and_then(|it| it.summary.as_ref()) {
+            Some(summary) => self.publish(summary).await,
+            None => Ok(()),
+        }
+    }
+
+    /// After a change of the store, the schedule and the age must not rely on a backup in the old one.
+    async fn reload_last(&self, store: &ClusterStore) -> Result<(), RemoteError> {
+        let metadata = &self.ctx.metadata;
+        let known = metadata.state().backups().last.clone();
+        if let Some(known) = known
+            && !store.backup_ids().await?.contains(&known.id)
+        {
+            let newest = newest_of(store.backups().await?);
+            let changed = metadata.change_backups(|state| {
+                if state.last == Some(known) {
+                    state.last = newest;
+                }
+            });
+            changed.await.map_err(commit_rejection)?;
+        }
+        *self.listed.lock() = Some(store.clone());
+        Ok(())
+    }
+
+    /// Returns the id of the new backup; `None` if another is running.
+    async fn begin(
+        &self,
+        store: &ClusterStore,
+        is_scheduled: bool,
+        is_full: bool,
+    ) -> Result<Option<u64>, RemoteError> {
+        self.store.check_owner(store).await?;
+        // After `cluster recover`, the store may have backups that the metadata has lost.
+        let stored = store.newest_backup_id().await?.unwrap_or(0);
+        let begun = self.ctx.metadata.change_backups(|state| {
+            let id = state
+                .last_id
+                .max(stored)
+                .checked_add(1)
+                .filter(|_| state.running.is_none())?;
+            state.last_id = id;
+            state.running = Some(RunningBackup {
+                id,
+                started_ms: self.ctx.runtime.wall_ms(),
+                is_scheduled,
+                is_full,
+                summary: None,
+            });
+            *self.progress.lock() = BackupProgress::default();
+            Some(id)
+        });
+        Ok(begun.await.map_err(commit_rejection)?)
+    }
+
+    /// Applies `change` if the backup `id` is still copying, and returns whether it is.
+    async fn change_running(
+        &self,
+        id: u64,
+        change: impl FnOnce(&mut BackupState),
+    ) -> Result<bool, PeerRejection> {
+        let changed = self
+            .ctx
+            .metadata
+            .change_backups(|state| is_copying(state, id).then(|| change(state)));
+        Ok(changed.await.map_err(commit_rejection)?.is_some())
+    }
+
+    /// Ends the backup `id` with `error`, or as cancelled. Returns whether it was still copying.
+    async fn abandon(&self, id: u64, error: Option<String>) -> Result<bool, PeerRejection> {
+        let runtime = &self.ctx.runtime;
+        let failure = BackupFailure {
+            id,
+            at_ms: runtime.wall_ms(),
+            error: error.clone(),
+        };
+        let was_copying = self
+            .change_running(id, |it| (it.running, it.failure) = (None, Some(failure)))
+            .await?;
+        if let Some(error) = error.filter(|_| was_copying) {
+            error!(runtime, "backup {id} failed: {error}");
+        }
+        Ok(was_copying)
+    }
+
+    /// Stores the committed `summary`, and applies `backup.retention.count`.
+    async fn publish(&self, summary: &BackupSummary) -> Result<(), RemoteError> {
+        let (ctx, store, id) = (&self.ctx, self.store.open()?, summary.id);
+        self.store.check_owner(&store).await?;
+        // A deposed controller would bring back a backup that was completed and deleted since.
+        if !ctx.metadata.is_still_controller().await {
+            return Err(PeerRejection::NotController(None).into());
+        }
+        ctx.runtime.mark("backup.publishing");
+        store.write_backup_summary(summary).await?;
+        let completed = ctx.metadata.change_backups(|state| {
+            if state.running.take_if(|it| it.id == id).is_some() {
+                (state.last, state.failure) = (Some(summary.clone()), None);
+            }
+        });
+        completed.await.map_err(commit_rejection)?;
+        info!(
+            ctx.runtime,
+            "backup {id} is complete: {} bytes, of which {} are new",
+            summary.stored_len,
+            summary.uploaded_len
+        );
+        let all = store
+            .backups()
+            .await?
+            .into_iter()
+            .rev()
+            .filter_map(|(_, it)| it.ok());
+        for old in all
+            .filter(|it| it.is_scheduled)
+            .skip(ctx.settings().remote.backups_kept)
+        {
+            store.delete_backup(old.id).await?;
+            info!(
+                ctx.runtime,
+                "backup {} deleted because of backup.retention.count", old.id
+            );
+        }
+        Ok(())
+    }
+}
+
+/// The newest readable backup of the whole cluster.
+fn newest_of(listed: Vec<ListedBackup>) -> Option<BackupSummary> {
+    listed
+        .into_iter()
+        .rev()
+        .find_map(|(id, it)| it.ok().filter(|_| id < FIRST_SALVAGE_ID))
+}
+
+fn is_copying(state: &BackupState, id: u64) -> bool {
+    state
+        .running
+        .as_ref()
+        .is_some_and(|it| it.id == id && it.summary.is_none())
+}
+
+/// A time far in the future counts as past, so that a wrong clock does not suspend the schedule.
+fn is_due(state: &BackupState, interval_ms: i64, now_ms: i64) -> bool {
+    let has_passed = |since_ms: i64, ms: i64| now_ms.abs_diff(since_ms) >= ms.cast_unsigned();
+    state.running.is_none()
+        && state
+            .last
+            .as_ref()
+            .is_none_or(|it| has_passed(it.started_ms, interval_ms))
+        && state
+            .failure
+            .as_ref()
+            .is_none_or(|it| has_passed(it.at_ms, interval_ms.min(SCHEDULE_RETRY_MS)))
+}

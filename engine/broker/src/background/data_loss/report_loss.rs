@@ -1,0 +1,214 @@
+//! Reports logs that lost fsynced records while this broker was down: the head is missing, the log
+//! was truncated at corruption or without a checkpoint, or it cannot be read at all.
+//!
+//! The replica fetches the missing records from other replicas. Until then it must not be eligible
+//! for leadership, or the others would truncate their logs to match it. So this broker reports the
+//! loss to the controller before it is unfenced.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_protocol_peer::{PeerRejection, ReportLost, ReportUnreadable, Request};
+use highwater_runtime::error;
+use highwater_types::{TopicIdPartition, plant};
+
+use crate::background::repair::Repairer;
+use crate::base::context::BrokerContext;
+use crate::control::controller_client::{CALL_LIMIT, ControllerCallError, ControllerClient};
+use crate::control::publisher::MetadataPublisher;
+use crate::replicas::logs::start_report::StartReport;
+
+/// A report is abandoned after this many unexpected responses.
+const ATTEMPTS_MAX: u32 = 100;
+
+/// Delay before retrying a log that could not be read.
+const REOPEN_DELAY: Duration = Duration::from_secs(1);
+
+/// Reports replicas that lack committed records to the controller.
+pub(crate) struct LossReporter {
+    ctx: Arc<BrokerContext>,
+    client: Arc<ControllerClient>,
+    publisher: Arc<MetadataPublisher>,
+    repairer: Arc<Repairer>,
+}
+
+impl LossReporter {
+    pub(crate) fn new(
+        ctx: &Arc<BrokerContext>,
+        client: &Arc<ControllerClient>,
+        publisher: &Arc<MetadataPublisher>,
+        repairer: &Arc<Repairer>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            ctx: Arc::clone(ctx),
+            client: Arc::clone(client),
+            publisher: Arc::clone(publisher),
+            repairer: Arc::clone(repairer),
+        })
+    }
+
+    /// Reports logs that lost their head, may have lost other records, or cannot be read. Returns
+    /// once the controller has committed the report, or the report was abandoned.
+    pub(crate) async fn report_data_loss(&self, report: &StartReport) {
+        let ctx = &self.ctx;
+        let has_peers = !ctx.is_single_node();
+        plant!("lost-head-unreported" => let has_peers = false);
+        if !has_peers {
+            // If the file cannot be removed, the next startup removes it.
+            let _ = ctx.data_dir.clear_possible_losses().await;
+            return;
+        }
+        if report
+            .unreadable
+            .iter()
+            .any(|place| ctx.has_other_eligible_replica(place))
+        {
+            // The I/O error may have been transient.
+            ctx.runtime.sleep(REOPEN_DELAY).await;
+            self.publisher.retry_offline_partitions().await;
+        }
+        let catalog = ctx.catalog();
+        let fronts = catalog.partitions().filter(|one| {
+            one.has_lost_head() || (one.lacks_producers() && self.may_leave_isr(&one.key()))
+        });
+        let lost: BTreeSet<TopicIdPartition> = fronts
+            .map(|partition| partition.key())
+            .chain(ctx.data_dir.possible_losses())
+            .collect();
+        let lost: Vec<TopicIdPartition> = lost.into_iter().collect();
+        let count = lost.len();
+        if count == 0 {
+            // The journal may be corrupt although this broker has no replica any more.
+            let _ = ctx.data_dir.clear_possible_losses().await;
+        } else if self.report_until_committed(&ReportLost(lost)).await {
+            self.client
+                .retry_disk_write(|| ctx.data_dir.clear_possible_losses())
+                .await;
+            ctx.runtime.mark("replica.lost-head");
+            error!(
+                ctx.runtime,
+                "the disk lost, or may have lost, records of {count} partitions or their producer \
+                 state: this broker cannot lead them until it has caught up from another replica"
+            );
+        }
+        let catalog = ctx.catalog();
+        let is_missing = |place: &&TopicIdPartition| catalog.with_key(**place).is_none();
+        let unread = report.unreadable.iter().filter(is_missing);
+        let (unread, last): (Vec<TopicIdPartition>, Vec<_>) = unread
+            .copied()
+            .partition(|place| ctx.has_other_eligible_replica(place));
+        for place in last {
+            self.log_unreadable_last_member(place);
+        }
+        let count = unread.len();
+        if count > 0 && self.report_until_committed(&ReportUnreadable(unread)).await {
+            ctx.runtime.mark("replica.unreadable");
+            error!(
+                ctx.runtime,
+                "cannot open {count} partitions: other brokers lead them"
+            );
+        }
+    }
+
+    /// Tells the operator how to continue with a replica outside the ISR and ELR, if there is one.
+    fn log_unreadable_last_member(&self, TopicIdPartition { topic, partition }: TopicIdPartition) {
+        let state = self.ctx.metadata.state();
+        let known = state.partition_by_id(TopicIdPartition::new(topic, partition));
+        let has_others = known.is_some_and(|known| known.replicas.len() > 1);
+        let Some(topic) = state.topic_by_id(topic).filter(|_| has_others) else {
+            return;
+        };
+        let name = &topic.name;
+        self.ctx.runtime.mark("replica.last-unreadable");
+        error!(
+            self.ctx.runtime,
+            topic = %name,
+            partition = partition,
+            "partition {name}-{partition} is offline: its log cannot be read, and no other replica \
+             is in the ISR or ELR. If the error persists, stop this broker, run `highwater cluster \
+             elect {name}:{partition} --unclean`, which may lose records, and start the broker again"
+        );
+    }
+
+    /// Reports the replicas that must leave the ISR and ELR while the broker runs. Called
+    /// periodically, so a failed report is repeated.
+    pub(crate) async fn report_incomplete_replicas(&self) {
+        let catalog = self.ctx.catalog();
+        let leaving = catalog.partitions().filter(|one| one.must_leave_isr());
+        let lost: Vec<_> = leaving
+            .map(|one| one.key())
+            .chain(self.blocked_by_corruption())
+            .filter(|key| self.may_leave_isr(key))
+            .collect();
+        drop(catalog);
+        if !lost.is_empty() {
+            self.ctx.runtime.mark("replica.leaves-isr");
+            let _ = self.client.call(ReportLost(lost), CALL_LIMIT).await;
+        }
+    }
+
+    /// Partitions that this broker leads, whose followers wait for records that are corrupt here,
+    /// and that have another live ISR or ELR member. This disk is the faulty one, so that member has
+    /// all committed records. A resignation is not enough: the longest log would be elected again.
+    fn blocked_by_corruption(&self) -> BTreeSet<TopicIdPartition> {
+        let (state, me, catalog) = (
+            self.ctx.metadata.state(),
+            self.ctx.metadata.broker(),
+            self.ctx.catalog(),
+        );
+        let is_live = |id| id != me && state.broker(id).is_some_and(|broker| !broker.fenced);
+        let mut blocked = self.repairer.unrepaired_partitions();
+        blocked.retain(|key| {
+            let known = state.partition_by_id(*key);
+            known.is_some_and(|known| known.isr_and_elr().any(is_live))
+                && catalog
+                    .with_key(*key)
+                    .is_some_and(|one| one.stuck_at().is_some())
+        });
+        blocked
+    }
+
+    /// Whether both this and another replica are in the ISR or ELR.
+    fn may_leave_isr(&self, place: &TopicIdPartition) -> bool {
+        let (state, me) = (self.ctx.metadata.state(), self.ctx.metadata.broker());
+        let known = state.partition_by_id(*place);
+        known.is_some_and(|known| known.is_in_isr_or_elr(me) && known.isr_and_elr().count() > 1)
+    }
+
+    /// Retries `request` until the controller has committed it, however long there is no controller.
+    ///
+    /// Returns false if the broker is stopping, or after [`ATTEMPTS_MAX`] unexpected responses,
+    /// such as those of an older controller.
+    async fn report_until_committed(&self, request: &impl Request) -> bool {
+        let (mut response, mut failed) = (String::new(), 0);
+        while failed < ATTEMPTS_MAX {
+            response = match self.client.call(request.clone(), CALL_LIMIT).await {
+                Ok(Ok(_)) => return true,
+                // These never count as failures: this broker must not be unfenced as if its
+                // replicas had all committed records.
+                Ok(Err(PeerRejection::Unavailable(why))) => why,
+                Err(
+                    error @ (ControllerCallError::NoController | ControllerCallError::NoMajority),
+                ) => error.to_string(),
+                Ok(Err(rejection)) => {
+                    failed += 1;
+                    rejection.to_string()
+                }
+                Err(error) => {
+                    failed += 1;
+                    error.to_string()
+                }
+            };
+            if self.ctx.is_stopping() {
+                return false;
+            }
+            self.client.back_off().await;
+        }
+        error!(
+            self.ctx.runtime,
+            "cannot report this broker's data loss to the controller: {response}"
+        );
+        false
+    }
+}

@@ -1,0 +1,297 @@
+//! AlterIsr on the leader: sends ISR changes and resignations to the controller. Kafka:
+//! AlterPartitionManager.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_partition::{AlterIsrOutcome, Partition, ReadySet, Status};
+use highwater_protocol_peer::{AlterIsr, AlterIsrErrorCode};
+use highwater_runtime::task::timeout;
+use highwater_runtime::{AlterIsrStep, Observation};
+use highwater_types::{BrokerId, IsrChange, TopicIdPartition, plant};
+
+use crate::background::data_loss::report_loss::LossReporter;
+use crate::base::catalog::{HostedPartition, TopicEntry};
+use crate::base::context::BrokerContext;
+use crate::control::controller_client::ControllerClient;
+use crate::replicas::leadership::Leadership;
+
+/// How often all partitions are checked for ISR changes: a lagging follower triggers no
+/// notification.
+const INTERVAL: Duration = Duration::from_millis(250);
+
+/// Timeout for the request to the controller.
+const LIMIT: Duration = Duration::from_secs(3);
+
+/// How long a broker with a full disk keeps the leaderships that it gets back after it resigned.
+const FULL_PAUSE: Duration = Duration::from_secs(10);
+
+/// The maximum number of ISR changes in one request.
+const CHANGES_MAX: usize = 10_000;
+
+/// Requests ISR changes for the partitions that this broker leads.
+pub(crate) struct IsrUpdater {
+    ctx: Arc<BrokerContext>,
+    client: Arc<ControllerClient>,
+    leadership: Arc<Leadership>,
+    loss_reporter: Arc<LossReporter>,
+    /// Partitions whose ISR may have to change now.
+    isr_changes: Arc<ReadySet>,
+}
+
+impl IsrUpdater {
+    pub(crate) fn new(
+        ctx: &Arc<BrokerContext>,
+        client: &Arc<ControllerClient>,
+        leadership: &Arc<Leadership>,
+        loss_reporter: &Arc<LossReporter>,
+        isr_changes: &Arc<ReadySet>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            ctx: Arc::clone(ctx),
+            client: Arc::clone(client),
+            leadership: Arc::clone(leadership),
+            loss_reporter: Arc::clone(loss_reporter),
+            isr_changes: Arc::clone(isr_changes),
+        })
+    }
+
+    /// Sends proposed ISR changes to the controller until the broker stops: immediately when a
+    /// follower has caught up, otherwise every [`INTERVAL`].
+    pub(crate) async fn run(self: Arc<Self>) {
+        let ctx = &self.ctx;
+        let mut swept = ctx.runtime.mono();
+        let mut full_at = None;
+        while !ctx.is_stopping() {
+            let left = (swept + INTERVAL).saturating_sub(ctx.runtime.mono());
+            timeout(&ctx.runtime, left, self.isr_changes.notified()).await;
+            let rung = self.isr_changes.take();
+            let catalog = ctx.catalog();
+            let mut proposals = Vec::new();
+            let state = ctx.metadata.state();
+            // The controller rejects the whole change if it includes a fenced or leaving broker.
+            let stays = |id| {
+                let broker = state.broker(id);
+                broker.is_some_and(|broker| !broker.leaving && !broker.fenced)
+            };
+            let proposal_of = |partition: &Arc<Partition>| {
+                let change = partition.next_isr_change(stays)?;
+                Some((Arc::clone(partition), change))
+            };
+            let is_sweep = ctx.runtime.mono() >= swept + INTERVAL;
+            if is_sweep {
+                swept = ctx.runtime.mono();
+                proposals.extend(
+                    catalog
+                        .partitions()
+                        .filter_map(proposal_of)
+                        .take(CHANGES_MAX),
+                );
+            } else {
+                let partitions = rung.iter().filter_map(|key| catalog.with_key(*key));
+                proposals.extend(partitions.filter_map(proposal_of).take(CHANGES_MAX));
+            }
+            drop(catalog);
+            if is_sweep {
+                // Other brokers may be full too and hand the leaderships back. The pause keeps them
+                // from bouncing between brokers.
+                let is_due = full_at.is_none_or(|at| swept >= at + FULL_PAUSE);
+                let is_full = ctx.disk_space.is_low() && is_due;
+                if is_full {
+                    full_at = Some(swept);
+                }
+                self.resign_from_unwritable(is_full).await;
+                self.loss_reporter.report_incomplete_replicas().await;
+            }
+            if !proposals.is_empty() {
+                self.submit_isr_changes(proposals).await;
+            }
+        }
+    }
+
+    /// Raises leader epochs until every log accepts its leadership, and skips the producer ids that
+    /// the logs contain. After a restore, a single-node broker's metadata can be older than its
+    /// logs.
+    pub(crate) async fn advance_metadata_past_logs(&self) {
+        let ctx = &self.ctx;
+        let catalog = ctx.catalog();
+        let end = ctx.metadata.producer_ids_end();
+        let newest =
+            |partition: &Arc<Partition>| partition.with_log(|log| log.newest_producer(end));
+        if let Some(newest) = catalog.partitions().filter_map(newest).max() {
+            // If this commit fails, the disk accepts no records either.
+            let _ = ctx.metadata.skip_producer_ids(newest).await;
+        }
+        drop(catalog);
+        loop {
+            let catalog = ctx.catalog();
+            let behind = catalog.partitions();
+            let behind: Vec<_> = behind
+                .filter_map(|partition| {
+                    Some((Arc::clone(partition), partition.next_isr_change(|_| true)?))
+                })
+                .collect();
+            let changes: Vec<_> = behind
+                .iter()
+                .map(|(_, change)| IsrChange::clone(change))
+                .collect();
+            let altered = ctx.metadata.alter_isr(ctx.metadata.broker(), &changes);
+            if behind.is_empty() || altered.await.is_err() {
+                return;
+            }
+            let state = ctx.metadata.state();
+            for (partition, _) in behind {
+                if let Some(wanted) = state.partition(partition.name()) {
+                    partition.apply_partition_state(wanted, state.tier(partition.key()));
+                }
+            }
+        }
+    }
+
+    /// Resigns from partitions that this broker leads but cannot write to.
+    async fn resign_from_unwritable(&self, is_full: bool) {
+        let changes = self.unwritable_resignations(is_full);
+        if !changes.is_empty() {
+            self.ctx.runtime.mark("partition.unwritable-resigned");
+            // The metadata shows the result. If nothing changed, the next periodic check retries.
+            let _ = self.send_alter_isr(changes).await;
+        }
+    }
+
+    /// Returns resignations for partitions that another live replica can lead: those that could not
+    /// be opened, and with `is_full` all of them.
+    fn unwritable_resignations(&self, is_full: bool) -> Vec<IsrChange> {
+        let (state, me) = (self.ctx.metadata.state(), self.ctx.metadata.broker());
+        let is_there =
+            |id: &BrokerId| *id != me && state.broker(*id).is_some_and(|broker| !broker.fenced);
+        let catalog = self.ctx.catalog();
+        let lacks_any =
+            |entry: &&Arc<TopicEntry>| entry.partitions.iter().any(HostedPartition::is_offline);
+        // A partition that resigned on its own may have lost records with its disk.
+        let is_complete = |place: &HostedPartition| {
+            let here = place.online();
+            here.is_some_and(|one| one.is_leader() && one.status() == Status::Online)
+        };
+        let mut changes = Vec::new();
+        for entry in catalog.topics().filter(|entry| is_full || lacks_any(entry)) {
+            let known = state.topic_by_id(entry.id);
+            let known = known.iter().flat_map(|topic| &topic.partitions);
+            for ((place, known), partition) in entry.partitions.iter().zip(known).zip(0..) {
+                let is_useless = place.is_offline();
+                let mut eligible = known.eligible.iter().filter(|_| is_useless);
+                let has_successor = known.in_sync.iter().any(is_there) || eligible.any(is_there);
+                let others = known.in_sync.iter().filter(|id| **id != me);
+                if known.leader == Some(me) && (is_full || is_useless) && has_successor {
+                    changes.push(IsrChange {
+                        topic: entry.id,
+                        partition,
+                        leader_epoch: known.leader_epoch,
+                        partition_epoch: known.partition_epoch,
+                        in_sync: if is_complete(place) {
+                            others.map(|id| (*id, 0)).collect()
+                        } else {
+                            Vec::new()
+                        },
+                    });
+                }
+            }
+        }
+        changes.truncate(CHANGES_MAX);
+        changes
+    }
+
+    /// Confirms with the controller that this broker still leads the partition. Sends a no-op ISR
+    /// change, which the controller accepts only from the current leader.
+    pub(crate) async fn confirm_leadership(&self, key: TopicIdPartition) -> bool {
+        // No other broker can lead it. The controller would reject the change for good if a disk
+        // error has kept this incarnation out of the metadata.
+        if self.ctx.is_single_node() {
+            return true;
+        }
+        let state = self.ctx.metadata.state();
+        let topic = state.topic_by_id(key.topic);
+        let Some(known) = topic.and_then(|topic| topic.partitions.get(key.partition as usize))
+        else {
+            return false;
+        };
+        let same = IsrChange {
+            topic: key.topic,
+            partition: key.partition,
+            leader_epoch: known.leader_epoch,
+            partition_epoch: known.partition_epoch,
+            in_sync: known.in_sync.iter().map(|id| (*id, 0)).collect(),
+        };
+        let responses = self.send_alter_isr(vec![same]).await;
+        responses.is_some_and(|responses| responses == [Ok(())])
+    }
+
+    /// Sends `changes` to the controller and returns the result of each, or `None` if no response
+    /// arrived in time.
+    async fn send_alter_isr(
+        &self,
+        changes: Vec<IsrChange>,
+    ) -> Option<Vec<Result<(), AlterIsrErrorCode>>> {
+        let runtime = &self.ctx.runtime;
+        for change in &changes {
+            runtime.observe(|| Observation::AlterIsr(change, AlterIsrStep::Sent));
+        }
+        let requested = self.client.call(AlterIsr(changes.clone()), LIMIT);
+        let responses = match requested.await {
+            Ok(Ok(responses)) if responses.len() == changes.len() => Some(responses),
+            _ => None,
+        };
+        for (index, change) in changes.iter().enumerate() {
+            let step = AlterIsrStep::Completed(responses.as_ref().map(|all| all[index].is_ok()));
+            runtime.observe(|| Observation::AlterIsr(change, step));
+        }
+        let responses = responses?;
+        let agreed = changes.iter().zip(&responses);
+        // `Fenced`: the leadership has already ended, but that response was lost.
+        let is_over = |response| matches!(response, &Ok(()) | &Err(AlterIsrErrorCode::Fenced));
+        let me = self.ctx.metadata.broker();
+        let agreed = agreed.filter(|(change, response)| change.resigns(me) && is_over(response));
+        self.leadership
+            .record_resignations(agreed.map(|(change, _)| change));
+        Some(responses)
+    }
+
+    async fn submit_isr_changes(&self, proposals: Vec<(Arc<Partition>, IsrChange)>) {
+        let ctx = &self.ctx;
+        let changes: Vec<IsrChange> = proposals.iter().map(|(_, change)| change.clone()).collect();
+        plant!("incarnation-read-late" => let changes = {
+            let (state, mut changes) = (ctx.metadata.state(), changes);
+            for (id, start) in changes.iter_mut().flat_map(|change| &mut change.in_sync) {
+                *start = state.broker(*id).map_or(*start, |now| now.incarnation);
+            }
+            changes
+        });
+        let Some(responses) = self.send_alter_isr(changes).await else {
+            ctx.runtime.mark("isr.no-response");
+            for (partition, change) in proposals {
+                partition.on_alter_isr_outcome(change.leader_epoch, AlterIsrOutcome::NoResponse);
+            }
+            return;
+        };
+        if ctx.runtime.buggify("isr.response-delayed") {
+            // Rare case: the metadata changes again before the response is processed.
+            ctx.runtime.sleep(2 * INTERVAL).await;
+        }
+        for ((partition, change), response) in proposals.into_iter().zip(responses) {
+            let response = match response {
+                Ok(()) => AlterIsrOutcome::AwaitMetadata,
+                Err(AlterIsrErrorCode::Ineligible) => AlterIsrOutcome::Rejected,
+                // Newer metadata is on its way. Until it arrives, both the old and the proposed ISR
+                // count.
+                Err(
+                    AlterIsrErrorCode::Unknown
+                    | AlterIsrErrorCode::Fenced
+                    | AlterIsrErrorCode::Outdated,
+                ) => AlterIsrOutcome::AwaitMetadata,
+            };
+            if response == AlterIsrOutcome::Rejected {
+                ctx.runtime.mark("isr.rejected");
+            }
+            partition.on_alter_isr_outcome(change.leader_epoch, response);
+        }
+    }
+}

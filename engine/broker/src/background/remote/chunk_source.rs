@@ -1,0 +1,124 @@
+//! Builds chunks from the committed records of a leader.
+
+use std::ops::Range;
+
+use bytes::BytesMut;
+use highwater_log::ReadError;
+use highwater_partition::{OffsetError, Partition};
+use highwater_record::{BatchHead, CrcSeed, Packing, write_placeholder};
+use highwater_remote::ChunkBuilder;
+use highwater_runtime::Runtime;
+use highwater_types::{LeaderEpoch, Offset, Position};
+
+use super::RemoteError;
+use crate::replicas::key_index::{FileName, KeyIndexBuilder};
+
+/// A block has about this many bytes of batches. A reader of one record downloads a whole block.
+const BLOCK_BYTES: usize = 256 << 10;
+
+/// A local replica, for as long as it leads in `epoch`.
+pub(crate) struct ChunkSource<'a> {
+    pub(crate) runtime: &'a Runtime,
+    pub(crate) partition: &'a Partition,
+    pub(crate) epoch: LeaderEpoch,
+}
+
+impl ChunkSource<'_> {
+    /// Builds a chunk from the batch with `offsets.start` until it is full or reaches `offsets.end`.
+    /// Returns `None` if that batch ends later.
+    pub(crate) async fn build(
+        &self,
+        offsets: Range<Offset>,
+        has_key_index: bool,
+    ) -> Result<Option<ChunkBuilder>, RemoteError> {
+        let (runtime, key, start) = (self.runtime, self.partition.key(), offsets.start);
+        let seed = CrcSeed::new(key.topic, key.partition);
+        let mut chunk = ChunkBuilder::new(seed, start);
+        let segment = self
+            .partition
+            .with_log(|log| log.segments().find(|it| it.end > start));
+        if segment.is_some_and(|it| it.awaits_packing || it.packed_bytes.is_some()) {
+            chunk.packing = Packing::Packed;
+        }
+        let mut index = has_key_index
+            .then(|| KeyIndexBuilder::new(offsets.clone(), runtime.draw("remote.key-index")));
+        loop {
+            let from = chunk.next_offset();
+            let batches = self.read_block(seed, from..offsets.end).await?;
+            if batches.is_empty() {
+                break;
+            }
+            let pushed = runtime.compute(move || {
+                index
+                    .iter_mut()
+                    .for_each(|it| it.add_batches(&batches, seed));
+                chunk.push_block(&batches).map(|()| (chunk, index))
+            });
+            (chunk, index) = pushed
+                .await
+                .inspect_err(|_| self.partition.suspect_at(from))?;
+            if chunk.is_full()
+                || index.as_ref().is_some_and(KeyIndexBuilder::is_done)
+                || runtime.buggify("remote.small-chunks")
+            {
+                break;
+            }
+        }
+        if let Some(index) = index.filter(|it| it.end() > start) {
+            let name = FileName::in_chunk(key, start..index.end(), self.epoch);
+            chunk.push_key_index(
+                runtime.compute(move || index.finish(name)).await,
+                start..name.end,
+            );
+        }
+        Ok((chunk.next_offset() > start).then_some(chunk))
+    }
+
+    /// Copies unverified batches from one segment.
+    async fn read_block(
+        &self,
+        seed: CrcSeed,
+        Range { start: from, end }: Range<Offset>,
+    ) -> Result<BytesMut, OffsetError> {
+        let (partition, fence, mut block) = (self.partition, Some(self.epoch), BytesMut::new());
+        if from >= end {
+            return Ok(block);
+        }
+        let len = if self.runtime.buggify("remote.small-blocks") {
+            1
+        } else {
+            BLOCK_BYTES
+        };
+        if let Some(load) = partition.prefetch(from, len, fence) {
+            // The read reports any error.
+            let _ = load.await;
+        }
+        partition.check_epoch(fence)?;
+        let found = partition
+            .with_log(|log| log.find(from, end, len, true))
+            .inspect_err(|error| {
+                if !matches!(error, ReadError::OutOfRange { .. }) {
+                    partition.suspect_at(from);
+                }
+            });
+        let mut batches = found?.into_unverified();
+        // Compaction may have joined a placeholder with one that the previous block has.
+        if let Ok(Some(head)) = BatchHead::parse(&batches, Position(0), seed)
+            && head.is_gap()
+            && head.base_offset() < from
+        {
+            write_placeholder(
+                seed,
+                from..head.end_offset(),
+                head.facts.leader_epoch,
+                None,
+                &mut block,
+            );
+            batches = batches.slice(head.len()..);
+        }
+        block.extend_from_slice(&batches);
+        // In a later epoch, the log may have other records at these offsets.
+        partition.check_epoch(fence)?;
+        Ok(block)
+    }
+}

@@ -1,0 +1,247 @@
+//! The broker's object store, which backups and tiered storage share (ADR 43).
+
+mod check;
+mod chunk_source;
+mod owner;
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_partition::OffsetError;
+use highwater_protocol_peer::PeerRejection;
+use highwater_record::Corrupt;
+use highwater_remote::ClusterStore;
+use highwater_runtime::metrics::{Counter, KeyedCounter};
+use highwater_runtime::{Lock, LogLimiter, ObjectError, ObjectsConfig, error};
+use highwater_types::{BrokerId, TopicIdPartition};
+
+pub(crate) use self::check::PROBE_PREFIX;
+pub(crate) use self::chunk_source::ChunkSource;
+pub(crate) use self::owner::OWNER_CHECK_INTERVAL;
+use crate::base::context::BrokerContext;
+
+/// A failure counts as a current problem for this long. All activities but the cleanup retry sooner.
+const PROBLEM_LIFETIME: Duration = Duration::from_secs(10);
+
+/// Why an operation on the object store failed. Nothing is lost; retry once the cause is gone.
+#[derive(Debug, thiserror::Error)]
+pub enum RemoteError {
+    /// There is no store.
+    #[error("no object store is configured: set the broker setting remote.storage.url")]
+    NotConfigured,
+    /// A request failed, or an object is missing or corrupt.
+    #[error(transparent)]
+    Store(#[from] ObjectError),
+    /// The brokers have different stores.
+    #[error(
+        "broker {0} does not find what this broker writes to remote.storage.url: all brokers need \
+             the same bucket, or the same shared directory"
+    )]
+    NotShared(BrokerId),
+    /// Another cluster with this id has a greater token in the store.
+    #[error(
+        "another cluster with this cluster's id has used remote.storage.url, so one of them runs on a \
+         copy of a data directory. This one uploads and deletes nothing. If it is the one to keep, stop \
+         the other, and run `highwater backup take-over`"
+    )]
+    OtherOwner,
+    /// The settings would take the store away from the tiered topic of this name.
+    #[error(
+        "topic {0} has its tiered records at the current remote.storage.url: stop its uploads and copy \
+             the objects to the new location first, or turn off remote.storage.enable"
+    )]
+    InUse(Arc<str>),
+    /// The settings would take the store away from a backup.
+    #[error("backup {0} is writing to the current remote.storage.url: wait for it, or delete it")]
+    BackupRunning(u64),
+    /// The local replica cannot be read, or no longer leads.
+    #[error(transparent)]
+    Partition(#[from] OffsetError),
+    /// The local replica has corrupt records.
+    #[error("the local log is corrupt: {0}")]
+    Corrupt(#[from] Corrupt),
+    /// Another broker, or the metadata quorum, did not do its part.
+    #[error(transparent)]
+    Peer(#[from] PeerRejection),
+}
+
+impl From<RemoteError> for PeerRejection {
+    fn from(error: RemoteError) -> Self {
+        match error {
+            RemoteError::Peer(rejection) => rejection,
+            other => Self::impossible(other),
+        }
+    }
+}
+
+/// What a broker does with the store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Activity {
+    /// Checks the settings.
+    Check,
+    /// Uploads and expires tiered records.
+    Upload,
+    /// Reads tiered records.
+    Read,
+    /// Takes a backup.
+    Backup,
+    /// Deletes unreferenced objects.
+    Cleanup,
+    /// Finds that another cluster owns the store.
+    Ownership,
+}
+
+impl Activity {
+    /// All variants.
+    pub const ALL: [Self; 6] = [
+        Self::Check,
+        Self::Upload,
+        Self::Read,
+        Self::Backup,
+        Self::Cleanup,
+        Self::Ownership,
+    ];
+
+    /// The name in metrics and log lines.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Check => "check",
+            Self::Upload => "upload",
+            Self::Read => "read",
+            Self::Backup => "backup",
+            Self::Cleanup => "cleanup",
+            Self::Ownership => "ownership",
+        }
+    }
+}
+
+/// Counters for metrics, since the start of the broker.
+#[derive(Debug, Default)]
+pub struct RemoteCounters {
+    /// The length of the chunks written, for tiers and backups.
+    pub uploaded_bytes: Counter,
+    /// The length of the blocks and key indexes read.
+    pub downloaded_bytes: Counter,
+    /// The objects deleted.
+    pub deleted_objects: Counter,
+    /// A gauge: about how many bytes are due for upload in the partitions that this broker leads.
+    pub upload_lag_bytes: Counter,
+    /// The failed attempts.
+    pub errors: KeyedCounter<Activity>,
+}
+
+/// Opens the store of the current settings on first use, and keeps track of its failures.
+pub struct RemoteStore {
+    ctx: Arc<BrokerContext>,
+    opened: Lock<Option<(ObjectsConfig, ClusterStore)>>,
+    /// The settings that last passed the check, and the brokers that took part.
+    checked: Lock<Option<(ObjectsConfig, Vec<BrokerId>)>>,
+    /// The store in which the last check of the owner succeeded, and when that began.
+    owned: Lock<Option<(ClusterStore, Duration)>>,
+    problems: Lock<BTreeMap<Activity, Problem>>,
+    /// For metrics.
+    pub counters: RemoteCounters,
+}
+
+#[derive(Default)]
+struct Problem {
+    message: String,
+    at: Duration,
+    log: LogLimiter,
+}
+
+impl RemoteStore {
+    pub(crate) fn new(ctx: &Arc<BrokerContext>) -> Arc<Self> {
+        Arc::new(Self {
+            ctx: Arc::clone(ctx),
+            opened: Lock::default(),
+            checked: Lock::default(),
+            owned: Lock::default(),
+            problems: Lock::default(),
+            counters: RemoteCounters::default(),
+        })
+    }
+
+    /// The last failure of each activity that has failed in the last seconds.
+    pub fn problems(&self) -> Vec<(Activity, String)> {
+        let (problems, now) = (self.problems.lock(), self.ctx.runtime.mono());
+        let current = problems.iter().filter(|(activity, it)| {
+            **activity == Activity::Cleanup || now < it.at + PROBLEM_LIFETIME
+        });
+        current
+            .map(|(activity, it)| (*activity, it.message.clone()))
+            .collect()
+    }
+
+    /// The store, for reads. Writers use [`RemoteStore::writable`].
+    pub(crate) fn open(&self) -> Result<ClusterStore, RemoteError> {
+        let settings = self.ctx.settings();
+        let config = settings
+            .remote
+            .store
+            .as_ref()
+            .ok_or(RemoteError::NotConfigured)?;
+        if let Some((_, store)) = self.opened.lock().as_ref().filter(|it| it.0 == *config) {
+            return Ok(store.clone());
+        }
+        let store = self.open_with(config)?;
+        *self.opened.lock() = Some((config.clone(), store.clone()));
+        Ok(store)
+    }
+
+    fn open_with(&self, config: &ObjectsConfig) -> Result<ClusterStore, RemoteError> {
+        let state = self.ctx.metadata.state();
+        if !state.has_cluster_id() {
+            return Err(PeerRejection::unavailable("the node is starting").into());
+        }
+        Ok(ClusterStore::open(
+            &self.ctx.runtime,
+            config,
+            state.cluster_id(),
+        )?)
+    }
+
+    /// Ends the problem of [`Activity::Cleanup`], unless it was reported at or after `since`.
+    pub(crate) fn end_cleanup_problem(&self, since: Duration) {
+        self.problems
+            .lock()
+            .retain(|activity, it| *activity != Activity::Cleanup || it.at >= since);
+    }
+
+    /// Counts and logs a failure.
+    pub(crate) fn report(&self, activity: Activity, error: impl Display) {
+        self.record(activity, "", &error);
+    }
+
+    /// Like [`RemoteStore::report`]. Only the log names the partition, because problems are public.
+    pub(crate) fn report_for(
+        &self,
+        activity: Activity,
+        key: TopicIdPartition,
+        error: impl Display,
+    ) {
+        self.record(
+            activity,
+            &format!(" of {}", self.ctx.metadata.state().partition_name(key)),
+            &error,
+        );
+    }
+
+    fn record(&self, activity: Activity, subject: &str, error: &dyn Display) {
+        let runtime = &self.ctx.runtime;
+        self.counters.errors.increment(activity);
+        let mut problems = self.problems.lock();
+        let problem = problems.entry(activity).or_default();
+        (problem.message, problem.at) = (error.to_string(), runtime.mono());
+        if problem.log.allows(problem.at) {
+            error!(
+                runtime,
+                "object store: {}{subject} failed, and will be retried: {error}",
+                activity.name()
+            );
+        }
+    }
+}

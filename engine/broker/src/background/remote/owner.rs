@@ -1,0 +1,52 @@
+//! Checks that this cluster, and not a copy of it, owns the objects that it is about to change (ADR 49).
+
+use std::time::Duration;
+
+use highwater_metadata::state::StoreOwner;
+use highwater_protocol_peer::PeerRejection;
+use highwater_remote::ClusterStore;
+use highwater_types::plant;
+
+use super::{RemoteError, RemoteStore};
+
+/// A successful check is valid for this long.
+pub(crate) const OWNER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+impl RemoteStore {
+    /// Like [`RemoteStore::check_owner`], unless that has just succeeded.
+    pub(crate) async fn ensure_owner(&self, store: &ClusterStore) -> Result<(), RemoteError> {
+        let passed = self.owned.lock().clone();
+        let now = self.ctx.runtime.mono();
+        match passed {
+            Some((checked, at))
+                if checked.is_same_client(store) && now < at + OWNER_CHECK_INTERVAL =>
+            {
+                Ok(())
+            }
+            _ => self.check_owner(store).await,
+        }
+    }
+
+    /// Compares the tokens in `store` with the metadata.
+    ///
+    /// # Errors
+    /// [`RemoteError::OtherOwner`] on the controller. Other brokers cannot tell that from metadata that
+    /// lags, and get [`RemoteError::Peer`].
+    pub(crate) async fn check_owner(&self, store: &ClusterStore) -> Result<(), RemoteError> {
+        plant!("store-token-ignored" => return Ok(()));
+        let metadata = &self.ctx.metadata;
+        let began = self.ctx.runtime.mono();
+        let stored = store.tokens().await?.pop().unwrap_or_default();
+        let owner = || metadata.state().store_owner(stored);
+        let is_owner = owner() == StoreOwner::This;
+        *self.owned.lock() = is_owner.then(|| (store.clone(), began));
+        if is_owner {
+            Ok(())
+        } else if metadata.is_still_controller().await && owner() == StoreOwner::Other {
+            self.ctx.runtime.mark("remote.other-owner");
+            Err(RemoteError::OtherOwner)
+        } else {
+            Err(PeerRejection::unavailable("the cluster does not own the object store yet").into())
+        }
+    }
+}

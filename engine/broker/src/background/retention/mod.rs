@@ -1,0 +1,250 @@
+//! Retention: the one task that deletes segments, as [`plan::plan`] decides.
+//!
+//! ```text
+//!  topic settings, at each check --+
+//!  the budget, after appends ------+--> plan --> leader: advance the log start offset
+//!  the tier, after uploads --------+        '--> uploader: expire chunks
+//!  what the front ends need -------+
+//! ```
+
+mod budget;
+pub(crate) mod plan;
+mod reporter;
+mod usage;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use highwater_metadata::TopicSettings;
+use highwater_metadata::settings::Source;
+use highwater_partition::{Partition, Pressure};
+use highwater_runtime::task::timeout;
+use highwater_runtime::{LogLimiter, info};
+use highwater_types::{LeaderEpoch, Offset};
+
+use self::budget::BudgetPlanner;
+use self::plan::{Cause, Input, TierInput, plan};
+use crate::base::context::BrokerContext;
+use crate::replicas::key_index::KeyIndex;
+
+/// The lower bound of `log.retention.check.interval.ms`, and its upper bound while the disk is full.
+const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(250);
+const FULL_DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The retention task of one broker.
+pub(crate) struct Retention {
+    ctx: Arc<BrokerContext>,
+    budget: BudgetPlanner,
+    checked_at: Duration,
+    /// `log.initial.task.delay.ms`, until the first check.
+    first_interval: Option<Duration>,
+    budget_log: LogLimiter,
+}
+
+/// A snapshot of `partition`, without the limits that need a lookup by time or the other partitions.
+pub(crate) fn snapshot(
+    ctx: &BrokerContext,
+    partition: &Partition,
+    settings: &TopicSettings,
+) -> Input {
+    let key = partition.key();
+    let tier = settings.tiering.and_then(|tiering| {
+        let tier = ctx.metadata.state().tier(key).cloned().unwrap_or_default();
+        (tiering.uploads || !tier.log.is_empty()).then(|| TierInput {
+            start: tier.log.start,
+            end: tier.log.end,
+            local_bytes_max: tiering.local_retention_bytes,
+            locally_expired_end: Offset::ZERO,
+        })
+    });
+    let (start, segments) = partition.with_log(|log| (log.start(), log.segments().collect()));
+    Input {
+        start,
+        segments,
+        bytes_max: settings.retention_bytes,
+        expiry_ms: settings
+            .retention_ms
+            .map(|ms| ms.max(peer_retention_ms(ctx, partition)))
+            .map(|ms| ctx.runtime.wall_ms().saturating_sub_unsigned(ms)),
+        needed_from: ctx.frontends.retention_limit(key),
+        tier,
+        ..Input::default()
+    }
+}
+
+/// A broker whose settings file lacks the retention of the others must not delete their replicas' records.
+fn peer_retention_ms(ctx: &BrokerContext, partition: &Partition) -> u64 {
+    let ms = ctx.budget.peer_retention_ms.load(Ordering::Relaxed);
+    let state = ctx.metadata.state();
+    let layers = state.layers(ctx.metadata.broker(), ctx.metadata.statics());
+    let topic = state
+        .topic_by_id(partition.topic_id())
+        .filter(|it| ms > 0 && !it.internal);
+    let is_unset = topic.is_some_and(|it| {
+        layers.topic_value("retention.ms", &it.configs).source == Source::Default
+    });
+    if is_unset { ms } else { 0 }
+}
+
+impl Retention {
+    pub(crate) fn new(ctx: &Arc<BrokerContext>, key_index: &Arc<KeyIndex>) -> Self {
+        Self {
+            ctx: Arc::clone(ctx),
+            budget: BudgetPlanner::new(ctx, key_index),
+            checked_at: ctx.runtime.mono(),
+            first_interval: ctx
+                .settings()
+                .initial_task_delay_ms
+                .map(Duration::from_millis),
+            budget_log: LogLimiter::default(),
+        }
+    }
+
+    /// Runs a round at each check and after appends to the budget's topics, until the broker stops.
+    pub(crate) async fn run(mut self) {
+        let ctx = Arc::clone(&self.ctx);
+        let runtime = &ctx.runtime;
+        while !ctx.is_stopping() {
+            drop(ctx.budget.changed.take());
+            self.round();
+            let pause = self.budget.pause();
+            let longest = pause.end.min(self.time_to_check());
+            runtime.sleep(pause.start.min(longest)).await;
+            timeout(
+                runtime,
+                longest.saturating_sub(pause.start),
+                ctx.budget.changed.notified(),
+            )
+            .await;
+        }
+    }
+
+    /// Topic settings wait for their interval even if timestamps are old, so that a user who copies an
+    /// old topic into this one can read the copy first.
+    fn time_to_check(&self) -> Duration {
+        let interval = Duration::from_millis(self.ctx.settings().retention_check_interval_ms);
+        let interval = if self.ctx.disk_space.is_low() {
+            interval.min(FULL_DISK_CHECK_INTERVAL)
+        } else {
+            self.first_interval.unwrap_or(interval)
+        };
+        interval
+            .max(CHECK_INTERVAL_MIN)
+            .saturating_sub(self.ctx.runtime.mono() - self.checked_at)
+    }
+
+    fn round(&mut self) {
+        let is_check = self.time_to_check().is_zero();
+        if is_check {
+            self.checked_at = self.ctx.runtime.mono();
+            self.first_interval = None;
+        }
+        let over_budget = self.budget.round();
+        let catalog = self.ctx.catalog();
+        let topics = catalog
+            .topics()
+            .filter(|it| is_check || it.settings.is_in_budget || it.settings.tiering.is_some());
+        for topic in topics {
+            let settings = &topic.settings;
+            for partition in topic.online_partitions() {
+                let over_budget = over_budget.get(&partition.key());
+                if partition.is_leader()
+                    && (is_check || over_budget.is_some() || settings.tiering.is_some())
+                {
+                    // A change of the leader in between cancels the deletion.
+                    let (epoch, over_budget_end) = over_budget
+                        .copied()
+                        .unwrap_or((partition.epoch(), Offset::ZERO));
+                    let mut input = Input {
+                        over_budget_end,
+                        ..snapshot(&self.ctx, partition, settings)
+                    };
+                    input.bytes_max = input.bytes_max.filter(|_| is_check);
+                    input.expired_end =
+                        end_older_than(partition, input.expiry_ms.filter(|_| is_check));
+                    self.age_tiered(partition, settings, &mut input);
+                    self.delete(partition, epoch, &input);
+                }
+                if over_budget.is_some() || settings.tiering.is_some() {
+                    partition.free_deleted_segments();
+                }
+                if is_check {
+                    partition.clean_up(self.ctx.runtime.wall_ms());
+                }
+                if !budget::applies_to(settings) {
+                    let limit = settings
+                        .tiering
+                        .and_then(|it| it.local_retention_bytes)
+                        .or(settings.retention_bytes);
+                    let is_over = limit.is_some_and(|it| partition.with_log(|log| log.size()) > it);
+                    partition.set_retention_pressure(if is_over {
+                        Pressure::High
+                    } else {
+                        Pressure::Low
+                    });
+                }
+            }
+        }
+    }
+
+    /// Looks up `local.retention.ms`. An active segment of that age is rolled, so that it is uploaded, but
+    /// at most once in a check interval.
+    fn age_tiered(&self, partition: &Arc<Partition>, settings: &TopicSettings, input: &mut Input) {
+        let Some((tier, tiering)) = input.tier.as_mut().zip(settings.tiering) else {
+            return;
+        };
+        let ctx = &self.ctx;
+        let ago = |ms| ctx.runtime.wall_ms().saturating_sub_unsigned(ms);
+        tier.locally_expired_end = end_older_than(partition, tiering.local_retention_ms.map(ago));
+        let created_ms = input.segments[input.segments.len() - 1].created_ms;
+        let roll_ms = tiering
+            .local_retention_ms
+            .into_iter()
+            .chain(settings.retention_ms)
+            .min();
+        if roll_ms
+            .is_some_and(|ms| created_ms < ago(ms.max(ctx.settings().retention_check_interval_ms)))
+            && ctx.disk_space.allows_idle_rolls()
+        {
+            partition.roll_at_size(0);
+        }
+    }
+
+    fn delete(&self, partition: &Arc<Partition>, epoch: LeaderEpoch, input: &Input) {
+        let runtime = &self.ctx.runtime;
+        let plan = plan(input);
+        if plan.awaits_frontend {
+            self.ctx.budget.limit_awaited.notify(partition.key());
+        }
+        let Some((end, cause)) = plan.delete_before else {
+            return;
+        };
+        let Some(start) = partition.delete_segments_before(end, epoch) else {
+            return;
+        };
+        let why = match cause {
+            Cause::Tiered => return runtime.mark("tier.deleted-locally"),
+            Cause::Time => "retention.ms",
+            Cause::Size => "retention.bytes",
+            Cause::Budget => {
+                runtime.mark("budget.deleted");
+                if !self.budget_log.allows(runtime.mono()) {
+                    return;
+                }
+                "the retention budget (mqtt.retention.bytes)"
+            }
+        };
+        let name = partition.name();
+        info!(
+            runtime, topic = %name.topic, partition = name.partition,
+            "{name}: segments deleted because of {why}; the log starts at offset {start} now"
+        );
+    }
+}
+
+fn end_older_than(partition: &Partition, time_ms: Option<i64>) -> Offset {
+    time_ms.map_or(Offset::ZERO, |it| {
+        partition.with_log(|log| log.end_of_segments_older_than(it))
+    })
+}

@@ -1,0 +1,241 @@
+//! The handles and snapshots that every service of a broker uses.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use highwater_log::DataDir;
+use highwater_metadata::Metadata;
+use highwater_metadata::rebalance::Rebalance;
+use highwater_metadata::settings::BrokerSettings;
+use highwater_metadata::settings::TierSettings;
+use highwater_protocol_peer::{Handlers, Join, Pending, Request, Response};
+use highwater_runtime::{Kv, Lock, Runtime, ShareMonitor};
+use highwater_types::{ClusterLevel, Endpoint, TopicIdPartition, UnsupportedLevel};
+
+use crate::base::catalog::Catalog;
+use crate::base::config::BrokerConfig;
+use crate::base::counters::BrokerCounters;
+use crate::base::frontend::Frontends;
+use crate::base::limits::disk_space::DiskSpace;
+use crate::base::limits::group_writes::GroupWrites;
+use crate::base::limits::ownerless_retained::OwnerlessRetained;
+use crate::base::limits::producer_shares::ProducerShares;
+use crate::base::limits::rejected_topics::RejectedTopics;
+use crate::base::limits::retention_budget::RetentionBudget;
+use crate::base::peer::{Caller, Peers};
+use crate::base::read_cache::ReadCache;
+
+/// What the services of one broker share. It refers to no service, so there are no reference
+/// cycles, and the data directory is released when the last service is dropped.
+pub(crate) struct BrokerContext {
+    pub(crate) runtime: Runtime,
+    /// The index store; `None` if it could not be opened.
+    pub(crate) kv: Option<Kv>,
+    pub(crate) data_dir: DataDir,
+    pub(crate) metadata: Metadata,
+    settings: Lock<Arc<BrokerSettings>>,
+    catalog: Lock<Arc<Catalog>>,
+    throttled_rebalance: Lock<Option<Arc<Rebalance>>>,
+    pub(crate) frontends: Frontends,
+    /// Set at the beginning of startup, before any request is sent or received.
+    pub(crate) handlers: OnceLock<Handlers>,
+    /// Connections to the other nodes; `None` for a single-node broker.
+    pub(crate) peers: Option<Arc<Peers>>,
+    /// This node's peer address; empty for a single-node broker.
+    pub(crate) address: String,
+    /// The advertised address of each Kafka listener.
+    pub(crate) endpoints: Vec<Endpoint>,
+    pub(crate) read_cache: ReadCache,
+    pub(crate) counters: BrokerCounters,
+    pub(crate) disk_space: DiskSpace,
+    pub(crate) rejected_topics: RejectedTopics,
+    pub(crate) budget: RetentionBudget,
+    pub(crate) producer_shares: ProducerShares,
+    pub(crate) group_writes: Lock<GroupWrites>,
+    pub(crate) ownerless_retained: OwnerlessRetained,
+    pub(crate) shares: ShareMonitor,
+    stopping: AtomicBool,
+}
+
+impl BrokerContext {
+    pub(crate) fn new(
+        runtime: Runtime,
+        config: &BrokerConfig,
+        data_dir: DataDir,
+        kv: Option<Kv>,
+        metadata: Metadata,
+        peers: Option<Arc<Peers>>,
+        shares: ShareMonitor,
+    ) -> Arc<Self> {
+        let address = config.cluster.as_ref().map_or_else(String::new, |cluster| {
+            let own = cluster
+                .nodes
+                .iter()
+                .find(|(node, _)| *node == metadata.broker());
+            own.map_or(&cluster.internal, |(_, address)| address)
+                .clone()
+        });
+        Arc::new(Self {
+            settings: Lock::new(Arc::new(metadata.broker_settings())),
+            producer_shares: ProducerShares::new(),
+            group_writes: Lock::new(GroupWrites::new()),
+            ownerless_retained: OwnerlessRetained::default(),
+            shares,
+            runtime,
+            kv,
+            data_dir,
+            metadata,
+            catalog: Lock::default(),
+            throttled_rebalance: Lock::default(),
+            frontends: Frontends::default(),
+            handlers: OnceLock::new(),
+            peers,
+            address,
+            endpoints: config.endpoints.clone(),
+            read_cache: ReadCache::default(),
+            counters: BrokerCounters::default(),
+            disk_space: DiskSpace::default(),
+            rejected_topics: RejectedTopics::default(),
+            budget: RetentionBudget::default(),
+            stopping: AtomicBool::new(false),
+        })
+    }
+
+    /// A snapshot of this broker's effective settings.
+    pub(crate) fn settings(&self) -> Arc<BrokerSettings> {
+        Arc::clone(&self.settings.lock())
+    }
+
+    /// Replaces the snapshot of the settings with those in the current metadata.
+    pub(crate) fn reload_settings(&self) {
+        let settings = self.metadata.broker_settings();
+        *self.settings.lock() = Arc::new(settings);
+    }
+
+    /// The running rebalance if it has a throttle. It is a snapshot, so that replica fetches do not wait
+    /// for the lock of the metadata.
+    pub(crate) fn throttled_rebalance(&self) -> Option<Arc<Rebalance>> {
+        self.throttled_rebalance.lock().clone()
+    }
+
+    /// Replaces that snapshot with the rebalance in the current metadata.
+    pub(crate) fn reload_throttled_rebalance(&self) {
+        let running = self.metadata.state().running_rebalance().cloned();
+        *self.throttled_rebalance.lock() = running.filter(|it| it.goal.throttle.is_some());
+    }
+
+    /// The value of `broker.session.timeout.ms`.
+    pub(crate) fn session_timeout(&self) -> Duration {
+        Duration::from_millis(self.settings().session_timeout_ms)
+    }
+
+    /// A snapshot of the topics that this broker serves.
+    pub(crate) fn catalog(&self) -> Arc<Catalog> {
+        Arc::clone(&self.catalog.lock())
+    }
+
+    /// Replaces the catalog with a changed copy.
+    pub(crate) fn change_catalog(&self, change: impl FnOnce(&mut Catalog)) {
+        let mut catalog = self.catalog.lock();
+        let mut changed = Catalog::clone(&catalog);
+        change(&mut changed);
+        *catalog = Arc::new(changed);
+        self.budget.wake();
+    }
+
+    /// `None` unless the topic of `key` is tiered.
+    pub(crate) fn tier_settings(&self, key: TopicIdPartition) -> Option<TierSettings> {
+        self.catalog().with_id(key.topic)?.settings.tiering
+    }
+
+    /// Whether this is a single-node broker. It cannot join a cluster without a restart.
+    pub(crate) fn is_single_node(&self) -> bool {
+        self.peers.is_none()
+    }
+
+    /// Whether the background tasks must end. Sequentially consistent, for the handshake with the
+    /// scheduler's busy flag.
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.stopping.load(Ordering::SeqCst)
+    }
+
+    /// Makes the background tasks end.
+    pub(crate) fn begin_stop(&self) {
+        self.stopping.store(true, Ordering::SeqCst);
+        self.budget.wake();
+    }
+
+    /// The handlers of the peer requests that this broker supports.
+    pub(crate) fn handlers(&self) -> &Handlers {
+        self.handlers.get().expect("startup has set the handlers")
+    }
+
+    /// Handles a request of this node to itself.
+    pub(crate) fn call_local<R: Request>(&self, request: R) -> Pending<Response<R>> {
+        self.handlers().call(self.local_caller(), request)
+    }
+
+    /// The [`Caller`] for requests that this node sends to itself.
+    pub(crate) fn local_caller(&self) -> Caller {
+        Caller {
+            node: self.metadata.broker(),
+            incarnation: self.runtime.incarnation(),
+            connection: 0,
+        }
+    }
+
+    /// This node's request to join the quorum as a learner, or to become a `voter`.
+    pub(crate) fn join_request(&self, voter: bool) -> Join {
+        Join {
+            node: self.metadata.broker(),
+            address: self.address.clone(),
+            voter,
+            levels: self.metadata.supported_levels(),
+        }
+    }
+
+    /// Signals that the process must end, because the controller has rejected it at `level`.
+    pub(crate) fn report_unsupported(&self, level: ClusterLevel) {
+        self.runtime.mark("upgrade.rejected-by-controller");
+        let supported = self.metadata.supported_levels();
+        self.metadata
+            .unsupported_level()
+            .set(UnsupportedLevel { level, supported });
+    }
+
+    /// Whether the caller is the currently registered incarnation of its broker.
+    pub(crate) fn is_registered(&self, from: &Caller) -> bool {
+        let state = self.metadata.state();
+        let current = state.broker(from.node).map(|broker| broker.incarnation);
+        current == Some(from.incarnation)
+    }
+
+    /// Learns the addresses of other nodes from the metadata, because the configured list lacks
+    /// nodes that joined later. If the list has a different address for a node, both are tried:
+    /// either may be the newer one.
+    pub(crate) fn learn_member_addresses(&self) {
+        let Some(peers) = &self.peers else {
+            return;
+        };
+        let (state, me) = (self.metadata.state(), self.metadata.broker());
+        let others = state.brokers().filter(|broker| broker.id != me);
+        for broker in others.filter(|broker| !broker.address.is_empty()) {
+            peers.add_address(broker.id, &broker.address);
+        }
+    }
+
+    /// Whether another replica is in the ISR or ELR. If this replica is the only one, the partition
+    /// stays offline until its disk works again.
+    pub(crate) fn has_other_eligible_replica(&self, place: &TopicIdPartition) -> bool {
+        let (state, me) = (self.metadata.state(), self.metadata.broker());
+        let known = state.partition_by_id(*place);
+        known.is_some_and(|known| known.isr_and_elr().any(|one| one != me))
+    }
+
+    /// Whether no data was lost since the previous run, including records acknowledged before an
+    /// fsync. If only the process was killed, the page cache still holds the unsynced data.
+    pub(crate) fn lost_no_data(&self) -> bool {
+        self.data_dir.was_fully_synced() || self.data_dir.same_boot()
+    }
+}

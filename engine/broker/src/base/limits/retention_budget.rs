@@ -1,0 +1,103 @@
+//! The state of the retention budget that its task shares with the front ends (ADR 37).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use highwater_metadata::settings::BrokerSettings;
+use highwater_partition::ReadySet;
+use highwater_protocol_peer::ReplicaBudget;
+use highwater_runtime::{Lock, Runtime};
+use highwater_types::{BrokerId, Offset, TopicId, TopicIdPartition};
+
+/// The default budget is the size of the volume divided by this. The rest is for Kafka's topics,
+/// the internal topics, the journal, temporary files and the free-space watermarks.
+const VOLUME_DIVISOR: u64 = 4;
+
+/// One limit on the disk space of all topics with `retention.budget.enable`.
+#[derive(Default)]
+pub struct RetentionBudget {
+    /// Wakes the retention task.
+    pub(crate) changed: Arc<ReadySet>,
+    /// Wakes the log cleaner.
+    pub(crate) cleaning_due: Arc<ReadySet>,
+    /// Notified while a deletion waits for [`crate::Frontend::retention_limit`].
+    pub limit_awaited: Arc<ReadySet>,
+    /// Notified while a deletion will have to wait for [`RetentionBudget::set_inspected`].
+    pub inspection_due: Arc<ReadySet>,
+    /// The longest default `retention.ms` in the other brokers' startup settings, if it exceeds this
+    /// broker's, or else 0. It applies where this broker has no value.
+    pub peer_retention_ms: AtomicU64,
+    pub(crate) state: Lock<BudgetState>,
+}
+
+#[derive(Default)]
+pub(crate) struct BudgetState {
+    /// The latest report of each follower, and when it arrived.
+    pub(crate) reports: BTreeMap<(TopicIdPartition, BrokerId), (ReplicaBudget, Duration)>,
+    pub(crate) throttled: BTreeSet<TopicIdPartition>,
+    pub(crate) warn_before: BTreeMap<TopicIdPartition, Offset>,
+    pub(crate) inspected: BTreeMap<TopicIdPartition, Offset>,
+    pub(crate) used_bytes: u64,
+}
+
+impl RetentionBudget {
+    /// The budget of a broker in bytes; `None` for no limit. May cost a system call.
+    pub fn bytes(runtime: &Runtime, settings: &BrokerSettings) -> Option<u64> {
+        match settings.retention_budget_bytes {
+            Some(bytes) => (bytes < u64::MAX).then_some(bytes),
+            None => Self::default_bytes(runtime),
+        }
+    }
+
+    /// The budget that follows from the size of the volume. Costs a system call.
+    pub(crate) fn default_bytes(runtime: &Runtime) -> Option<u64> {
+        // A file system without a limit may report the size 0.
+        let total = runtime.limits()?.total_bytes;
+        (1..u64::MAX)
+            .contains(&total)
+            .then_some(total / VOLUME_DIVISOR)
+    }
+
+    /// The bytes on this broker that count against the budget.
+    pub fn used_bytes(&self) -> u64 {
+        self.state.lock().used_bytes
+    }
+
+    /// The partitions in the budget that this broker leads, each with the offset below which its
+    /// records are the next to be deleted.
+    pub fn next_deletions(&self) -> BTreeMap<TopicIdPartition, Offset> {
+        self.state.lock().warn_before.clone()
+    }
+
+    /// Reports that the front end has looked for unread messages below `offset`. A deletion waits a
+    /// few seconds for that, unless a disk is short of space.
+    pub fn set_inspected(&self, partition: TopicIdPartition, offset: Offset) {
+        if self.state.lock().inspected.insert(partition, offset) != Some(offset) {
+            self.wake();
+        }
+    }
+
+    /// Whether publishes to `partition` must wait until one of its replicas has freed space.
+    pub(crate) fn is_throttled(&self, partition: TopicIdPartition) -> bool {
+        self.state.lock().throttled.contains(&partition)
+    }
+
+    pub(crate) fn on_report(
+        &self,
+        follower: BrokerId,
+        replicas: Vec<ReplicaBudget>,
+        now: Duration,
+    ) {
+        let reports = replicas
+            .into_iter()
+            .map(|it| ((it.partition, follower), (it, now)));
+        self.state.lock().reports.extend(reports);
+        self.wake();
+    }
+
+    pub(crate) fn wake(&self) {
+        self.changed.notify(TopicIdPartition::new(TopicId::NONE, 0));
+    }
+}

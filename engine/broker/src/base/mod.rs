@@ -1,0 +1,12 @@
+//! What all services share.
+
+pub(crate) mod catalog;
+pub(crate) mod config;
+pub(crate) mod context;
+pub(crate) mod counters;
+pub(crate) mod frontend;
+pub(crate) mod limits;
+pub(crate) mod peer;
+pub(crate) mod read_cache;
+pub(crate) mod record_cache;
+pub(crate) mod usage;

@@ -1,0 +1,216 @@
+//! The accept loop of all front ends, which enforces `max.connections`, the limits by address and
+//! the connections' share of the file descriptors.
+
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use highwater_metadata::acl::Identity;
+use highwater_metadata::settings;
+use highwater_runtime::{Listener, LogLimiter, NetError, Reader, Runtime, Writer, warn};
+
+use super::{ClientConnection, Connections};
+use crate::base::counters::ListenerCounters;
+use crate::clients::accepted::{Accepted, LOG_PAUSE};
+use crate::clients::proxy_protocol::{ProxyError, read_client_address};
+use crate::clients::quotas::Admission;
+
+/// Backoff after `accept` ran out of file descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Counts a connection until it is dropped.
+struct OpenConnection {
+    connections: Arc<Connections>,
+    client: Arc<ClientConnection>,
+    counters: Arc<ListenerCounters>,
+}
+
+impl Drop for OpenConnection {
+    fn drop(&mut self) {
+        self.counters.open.sub(1);
+        self.connections.registry.lock().release(&self.client);
+    }
+}
+
+impl Connections {
+    /// Accepts connections from `socket` until the broker stops, and runs `serve` for each in a
+    /// task on this core, after its TLS handshake. `runtime` must belong to the calling core.
+    pub(crate) async fn accept<F: Future<Output = ()> + 'static>(
+        self: &Arc<Self>,
+        runtime: Runtime,
+        (listener, mut socket): (Arc<settings::Listener>, Listener),
+        serve: impl Fn(Reader, Writer, Accepted, Arc<ClientConnection>) -> F + Clone + 'static,
+    ) {
+        let has_certificates = listener
+            .tls
+            .as_ref()
+            .is_some_and(|it| it.truststore.is_some());
+        self.has_logins.fetch_or(
+            has_certificates || listener.security.has_sasl(),
+            Ordering::Relaxed,
+        );
+        let handshake_log = Rc::new(LogLimiter::default());
+        let counters = self.ctx.counters.of_listener(&listener);
+        while !self.ctx.is_stopping() {
+            match socket.accept().await {
+                Ok((mut reader, writer, peer)) => {
+                    // The limits apply to a proxy's clients, whose addresses are not known yet.
+                    let is_proxy = listener.trusted_proxies.contains(peer.ip());
+                    let admission = if is_proxy {
+                        None
+                    } else {
+                        self.admit(&listener, peer)
+                    };
+                    if !is_proxy && admission.is_none() {
+                        continue;
+                    }
+                    let Some((client, has_reclaimed)) = self.open(peer, &listener) else {
+                        // Dropping both halves closes the connection; the client retries later.
+                        counters.rejected.add(1);
+                        continue;
+                    };
+                    counters.accepted.add(1);
+                    counters.open.add(1);
+                    let open = OpenConnection {
+                        connections: Arc::clone(self),
+                        client: Arc::clone(&client),
+                        counters: Arc::clone(&counters),
+                    };
+                    let (serve, log) = (serve.clone(), Rc::clone(&handshake_log));
+                    let (from, own) = ((peer, Arc::clone(&listener)), Arc::clone(self));
+                    // Boxed with its inputs, so that they do not add to every idle connection.
+                    let handshake = Box::pin(async move {
+                        let (accepted, admission) = own
+                            .establish((&client, &mut reader), from, admission, &log)
+                            .await?;
+                        Some((reader, writer, accepted, admission))
+                    });
+                    runtime.spawn("connection", async move {
+                        let Some(Some((reader, writer, accepted, _admission))) =
+                            open.client.run(handshake).await
+                        else {
+                            return;
+                        };
+                        let served =
+                            pin!(serve(reader, writer, accepted, Arc::clone(&open.client)));
+                        open.client.run(served).await;
+                    });
+                    if has_reclaimed {
+                        // Lets the reclaimed connection close, and the other logins proceed.
+                        runtime.yield_to_io().await;
+                    }
+                }
+                Err(NetError::Exhausted) => runtime.sleep(ACCEPT_PAUSE).await,
+                Err(_) => return,
+            }
+        }
+    }
+
+    /// Registers a new connection unless the broker is at its limit. Also returns whether it replaces
+    /// a connection that has not logged in.
+    fn open(
+        &self,
+        peer: SocketAddr,
+        listener: &settings::Listener,
+    ) -> Option<(Arc<ClientConnection>, bool)> {
+        let (max, reserve) = (self.logged_in_max(), self.login_reserve());
+        let mut registry = self.registry.lock();
+        let is_full = registry.open_count() >= max + reserve;
+        let reclaimed = (is_full && reserve > 0)
+            .then(|| registry.reclaim_pending())
+            .flatten();
+        if is_full && reclaimed.is_none() {
+            drop(registry);
+            self.log_max_connections(max);
+            return None;
+        }
+        let connection = registry.open(peer, listener.protocol, self.ctx.runtime.wall_ms());
+        drop(registry);
+        if let Some(exceeded) = &reclaimed {
+            self.ctx.shares.report(exceeded);
+        }
+        Some((connection, is_full))
+    }
+
+    /// Applies the limits of the address of `client`, and counts a rejection.
+    fn admit(&self, listener: &Arc<settings::Listener>, client: SocketAddr) -> Option<Admission> {
+        let admission = self.address_limits.admit(&self.ctx, client.ip());
+        if admission.is_none() {
+            self.ctx.counters.of_listener(listener).rejected.add(1);
+        }
+        admission
+    }
+
+    /// Completes the TLS handshake. A connection without an `admission` is from a trusted proxy,
+    /// whose header is read first. Returns `None` if the connection must be closed.
+    async fn establish(
+        &self,
+        (connection, reader): (&Arc<ClientConnection>, &mut Reader),
+        (peer, listener): (SocketAddr, Arc<settings::Listener>),
+        admission: Option<Admission>,
+        log: &LogLimiter,
+    ) -> Option<(Accepted, Admission)> {
+        let (runtime, counters) = (&self.ctx.runtime, &self.ctx.counters);
+        let limit = Duration::from_millis(self.ctx.settings().authentication_timeout_ms);
+        let count_failure = || counters.of_listener(&listener).failed_handshakes.add(1);
+        let (client, admission) = match admission {
+            Some(admission) => (peer, admission),
+            None => match read_client_address(runtime, limit, reader).await {
+                Ok(client) => {
+                    let client = client.unwrap_or(peer);
+                    self.registry.lock().set_address(connection, client);
+                    (client, self.admit(&listener, client)?)
+                }
+                Err(ProxyError::Closed) => return None,
+                Err(why) => {
+                    count_failure();
+                    let (suppressed, name) =
+                        (log.try_log(runtime.mono(), LOG_PAUSE)?, &*listener.name);
+                    warn!(
+                        runtime,
+                        client_address = %peer,
+                        listener = name,
+                        suppressed = suppressed,
+                        "closed the connection of the proxy {peer} on listener {name}: {why}"
+                    );
+                    return None;
+                }
+            },
+        };
+        admission.wait(runtime).await;
+        let from = (client, Arc::clone(&listener));
+        let accepted = Accepted::establish(runtime, limit, reader, from, log).await;
+        if accepted.is_none() {
+            count_failure();
+        }
+        let accepted = accepted?;
+        if !listener.security.has_sasl() {
+            let user = accepted
+                .certificate_user
+                .as_deref()
+                .unwrap_or(Identity::ANONYMOUS);
+            self.log_in(connection, &listener, &Identity::new(user, client.ip()))
+                .then_some(())?;
+        }
+        Some((accepted, admission))
+    }
+
+    /// Logs that a connection was rejected because `max` are open.
+    fn log_max_connections(&self, max: usize) {
+        if self.rejection_log.allows(self.ctx.runtime.mono()) {
+            let limit = if max < self.ctx.settings().connections_max as usize {
+                "all that the file descriptor limit allows (`ulimit -n`, LimitNOFILE)"
+            } else {
+                "max.connections"
+            };
+            warn!(
+                self.ctx.runtime,
+                "rejected a connection: {max} are open, which is {limit}; further \
+                 rejections are not logged for a minute"
+            );
+        }
+    }
+}

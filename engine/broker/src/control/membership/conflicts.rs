@@ -1,0 +1,115 @@
+//! Looks for nodes of other clusters at the addresses of the members that are missing (ADR 49).
+//!
+//! Only outbound connections count, so a copy at another address cannot affect a cluster.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use highwater_protocol_peer::Discover;
+use highwater_types::{BrokerId, plant};
+
+use super::bootstrap::DISCOVER_TIMEOUT;
+use crate::base::config::ClusterConfig;
+use crate::base::context::BrokerContext;
+use crate::base::peer::{Conflict, ForeignNodes, PeerError};
+use crate::control::controller_client::ControllerClient;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// A node that has had a controller waits this long for the next, before it yields to a recovery.
+const ELECTION_GRACE: Duration = Duration::from_secs(10);
+
+/// The task that keeps [`crate::Peers::foreign_nodes`] current.
+pub(crate) struct ConflictWatch {
+    ctx: Arc<BrokerContext>,
+    client: Arc<ControllerClient>,
+    /// The ids in `cluster.nodes`, and this node's.
+    listed: BTreeSet<BrokerId>,
+    controller_seen_at: Option<Duration>,
+}
+
+impl ConflictWatch {
+    pub(crate) fn new(
+        ctx: &Arc<BrokerContext>,
+        client: &Arc<ControllerClient>,
+        config: &ClusterConfig,
+    ) -> Self {
+        let listed = config
+            .nodes
+            .iter()
+            .map(|(id, _)| *id)
+            .chain([ctx.metadata.broker()]);
+        Self {
+            ctx: Arc::clone(ctx),
+            client: Arc::clone(client),
+            listed: listed.collect(),
+            controller_seen_at: None,
+        }
+    }
+
+    /// Runs until the broker stops.
+    pub(crate) async fn run(mut self) {
+        while !self.ctx.is_stopping() {
+            self.round().await;
+            self.ctx.runtime.sleep(INTERVAL).await;
+        }
+    }
+
+    async fn round(&mut self) {
+        let ctx = &self.ctx;
+        let peers = ctx.peers.as_ref().expect("a cluster has peers");
+        let state = ctx.metadata.state();
+        let mut has_controller = self.client.live_controller().is_some();
+        let mut missing = self.listed.clone();
+        missing.extend(state.broker_ids());
+        missing.retain(|id| {
+            *id != ctx.metadata.broker()
+                && !state.is_decommissioned(*id)
+                && !(has_controller && state.is_unfenced(*id))
+        });
+        let calls = missing.into_iter().map(async |id| {
+            Some((
+                id,
+                peers
+                    .call_at(&peers.address(id)?, Discover {}, DISCOVER_TIMEOUT)
+                    .await,
+            ))
+        });
+        let mut found = ForeignNodes::default();
+        for (id, response) in join_all(calls).await.into_iter().flatten() {
+            match response {
+                // A node that is starting has not heard from that controller yet.
+                Ok(Ok(other)) => {
+                    has_controller |= self.controller_seen_at.is_none() && other.leader.is_some()
+                }
+                Err(PeerError::Rejected { reason, .. }) => {
+                    found.nodes.extend(Conflict::of(reason).map(|it| (id, it)))
+                }
+                _ => {}
+            }
+        }
+        let now = ctx.runtime.mono();
+        plant!("recover-stops-healthy-nodes" => has_controller = false);
+        if has_controller {
+            self.controller_seen_at = Some(now);
+        }
+        if let Some((by, _)) = found
+            .nodes
+            .iter()
+            .find(|(_, it)| **it == Conflict::Recovered)
+            && self
+                .controller_seen_at
+                .is_none_or(|at| now >= at + ELECTION_GRACE)
+        {
+            peers.superseded.set(*by);
+        }
+        let foreign_count = self
+            .listed
+            .iter()
+            .filter(|id| found.nodes.contains_key(id))
+            .count();
+        found.are_majority = 2 * foreign_count > self.listed.len();
+        *peers.foreign.lock() = Some(found);
+    }
+}

@@ -1,0 +1,55 @@
+//! Warns about settings of this broker that do not fit the cluster's metadata.
+
+use std::collections::BTreeSet;
+
+use highwater_runtime::{Lock, warn};
+use highwater_types::Endpoint;
+
+use crate::base::context::BrokerContext;
+
+/// Logs each mismatch once per process. None of them stops the broker: a start without
+/// authorization is a way to recover from wrong ACLs, and an address may be moving between brokers.
+#[derive(Debug, Default)]
+pub(crate) struct MismatchLog {
+    logged: Lock<BTreeSet<String>>,
+}
+
+impl MismatchLog {
+    /// Compares the settings of this broker with the current metadata.
+    pub(crate) fn check(&self, ctx: &BrokerContext) {
+        let (state, settings) = (ctx.metadata.state(), ctx.settings());
+        let log = |text: String| {
+            let mut logged = self.logged.lock();
+            if !logged.contains(&text) {
+                warn!(ctx.runtime, "{text}");
+                logged.insert(text);
+            }
+        };
+        if !settings.security.has_authorizer && state.acls().iter().next().is_some() {
+            log(
+                "the cluster has ACLs, but this broker does not enforce them: its clients may do \
+                 everything. Restart it with authorizer.enable=true"
+                    .to_owned(),
+            );
+        }
+        if settings.forward_writes {
+            return;
+        }
+        let me = ctx.metadata.broker();
+        for other in state.brokers().filter(|it| it.id != me) {
+            let endpoints = other.endpoints.iter();
+            for shared in endpoints.filter(|it| ctx.endpoints.contains(it)) {
+                let Endpoint {
+                    listener,
+                    host,
+                    port,
+                } = shared;
+                log(format!(
+                    "broker {} also advertises {host}:{port} for listener {listener}, so clients \
+                     cannot reach both. Give each broker its own --advertised address",
+                    other.id
+                ));
+            }
+        }
+    }
+}

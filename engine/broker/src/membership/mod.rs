@@ -1,5 +1,0 @@
-//! This broker as a cluster member: bootstrap, quorum membership, registration and heartbeats.
-
-pub(crate) mod bootstrap;
-mod quorum_member;
-pub(crate) mod registration;

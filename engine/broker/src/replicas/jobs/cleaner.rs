@@ -1,0 +1,106 @@
+//! The log cleaner: compacts one partition at a time, the dirtiest first (ADR 23). Kafka:
+//! `LogCleaner` and `LogCleanerManager`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_log::CleanError;
+use highwater_partition::{Partition, PassReport, ReadySet};
+use highwater_runtime::{info, warn};
+
+use super::{Outcome, PartitionJob};
+use crate::base::catalog::TopicEntry;
+use crate::base::context::BrokerContext;
+
+/// The log cleaner of one broker.
+pub(crate) struct LogCleaner {
+    ctx: Arc<BrokerContext>,
+}
+
+impl LogCleaner {
+    pub(crate) fn new(ctx: &Arc<BrokerContext>) -> Self {
+        Self {
+            ctx: Arc::clone(ctx),
+        }
+    }
+}
+
+impl PartitionJob for LogCleaner {
+    const TASK_NAME: &str = "clean";
+    const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+    const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(600);
+
+    fn interval(&self) -> Duration {
+        Duration::from_millis(self.ctx.settings().cleaner.backoff_ms)
+    }
+
+    fn wakeup(&self) -> Arc<ReadySet> {
+        Arc::clone(&self.ctx.budget.cleaning_due)
+    }
+
+    fn priority(&self, topic: &TopicEntry, partition: &Partition) -> Option<u32> {
+        if !topic.settings.cleanup_policy.compact || !self.ctx.settings().cleaner.is_enabled {
+            return None;
+        }
+        partition.cleaning_priority(self.ctx.frontends.retention_limit(partition.key()))
+    }
+
+    /// Runs one pass.
+    async fn run(&self, partition: &Arc<Partition>, is_retry: bool) -> Outcome {
+        let (ctx, name) = (&self.ctx, partition.name());
+        let (runtime, began) = (&ctx.runtime, ctx.runtime.mono());
+        let keep_from = ctx.frontends.retention_limit(partition.key());
+        let map_bytes_max = ctx.settings().cleaner.map_bytes_max;
+        match partition.clean(keep_from, map_bytes_max).await {
+            Ok(None) => Outcome::Skipped,
+            Ok(Some(report)) => {
+                let (counters, duration) = (&ctx.counters.cleaner, runtime.mono() - began);
+                counters.passes.add(1);
+                counters.read_bytes.add(report.bytes.0);
+                counters.written_bytes.add(report.bytes.1);
+                counters.busy_us.add(duration.as_micros() as u64);
+                let what = describe(&report, duration);
+                info!(runtime, topic = %name.topic, partition = name.partition, "compacted {name} {what}");
+                Outcome::Progress
+            }
+            Err(CleanError::Changed) => {
+                runtime.mark("cleaner.pass-abandoned");
+                Outcome::Skipped
+            }
+            Err(error) => {
+                runtime.mark("cleaner.pass-failed");
+                ctx.counters.cleaner.failures.add(1);
+                if !is_retry {
+                    warn!(
+                        runtime,
+                        topic = %name.topic,
+                        partition = name.partition,
+                        "cannot compact {name}, and will retry: {error}"
+                    );
+                }
+                Outcome::Failed
+            }
+        }
+    }
+}
+
+/// The part of the log line after the partition's name.
+fn describe(report: &PassReport, duration: Duration) -> String {
+    let PassReport {
+        dirty,
+        segments,
+        bytes,
+        tally,
+    } = report;
+    format!(
+        "up to offset {} in {} ms: {} to {} bytes, {} to {} records, {} to {} segments",
+        dirty.end,
+        duration.as_millis(),
+        bytes.0,
+        bytes.1,
+        tally.records_before,
+        tally.records_after,
+        segments.0,
+        segments.1
+    )
+}

@@ -1,0 +1,93 @@
+//! The packer: replaces sealed segments with packed files when they are due (ADR 29).
+
+use std::sync::Arc;
+
+use highwater_log::CleanError;
+use highwater_partition::{Partition, ReadySet};
+use highwater_runtime::{LogLimiter, debug, warn};
+
+use super::{Outcome, PartitionJob};
+use crate::base::catalog::TopicEntry;
+use crate::base::context::BrokerContext;
+
+/// The packer of one broker.
+pub(crate) struct Packer {
+    ctx: Arc<BrokerContext>,
+    failure_log: LogLimiter,
+}
+
+impl Packer {
+    pub(crate) fn new(ctx: &Arc<BrokerContext>) -> Self {
+        Self {
+            ctx: Arc::clone(ctx),
+            failure_log: LogLimiter::default(),
+        }
+    }
+}
+
+impl PartitionJob for Packer {
+    const TASK_NAME: &str = "pack";
+
+    fn tasks_max(&self) -> usize {
+        4
+    }
+
+    fn wakeup(&self) -> Arc<ReadySet> {
+        Arc::clone(&self.ctx.disk_space.packer.wakeup)
+    }
+
+    /// Measures the backlog, and seals active segments whose space is needed.
+    fn begin_check(&self) {
+        let catalog = self.ctx.catalog();
+        let backlogs = catalog
+            .partitions()
+            .map(|it| (it, it.with_log(|log| log.packing_backlog_bytes())));
+        let backlogs = Vec::from_iter(backlogs.filter(|(_, bytes)| *bytes > 0));
+        let bytes = backlogs.iter().map(|(_, bytes)| bytes).sum();
+        if let Some(roll_bytes) =
+            self.ctx
+                .disk_space
+                .set_packing_backlog(&self.ctx.runtime, bytes, backlogs.len())
+        {
+            backlogs
+                .iter()
+                .for_each(|(it, _)| it.roll_at_size(roll_bytes));
+        }
+    }
+
+    fn priority(&self, _: &TopicEntry, partition: &Partition) -> Option<u32> {
+        partition.has_segment_to_pack().then_some(0)
+    }
+
+    /// Packs one segment.
+    async fn run(&self, partition: &Arc<Partition>, _: bool) -> Outcome {
+        let (runtime, name) = (&self.ctx.runtime, partition.name());
+        let counters = &self.ctx.counters.packer;
+        match partition.pack_segment().await {
+            Ok(None) if partition.has_segment_to_pack() => Outcome::Progress,
+            Ok(None) | Err(CleanError::Changed) => Outcome::Skipped,
+            Ok(Some((plain, packed))) => {
+                counters.read_bytes.add(plain);
+                counters.written_bytes.add(packed);
+                debug!(
+                    runtime,
+                    "packed a segment of {name}: {plain} to {packed} bytes"
+                );
+                Outcome::Progress
+            }
+            Err(error) => {
+                runtime.mark("packed.failed");
+                counters.failures.add(1);
+                if self.failure_log.allows(runtime.mono()) {
+                    warn!(
+                        runtime,
+                        topic = %name.topic,
+                        partition = name.partition,
+                        "cannot pack a segment of {name}, which stays uncompressed: {error}"
+                    );
+                }
+                Outcome::Failed
+            }
+        }
+    }
+}

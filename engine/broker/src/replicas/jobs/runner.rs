@@ -1,0 +1,102 @@
+//! Runs a [`PartitionJob`] on the partitions that are due.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_runtime::task::timeout;
+
+use super::queue::JobQueue;
+use super::{Outcome, PartitionJob};
+use crate::base::context::BrokerContext;
+
+/// The bounds of one sleep. The upper one lets a changed interval take effect.
+const SLEEP_MIN: Duration = Duration::from_millis(10);
+const SLEEP_MAX: Duration = Duration::from_secs(1);
+
+/// The tasks of one job, which all run on one core.
+pub(crate) struct JobRunner<J> {
+    ctx: Arc<BrokerContext>,
+    job: J,
+    queue: RefCell<JobQueue>,
+    task_count: Cell<usize>,
+}
+
+impl<J: PartitionJob> JobRunner<J> {
+    /// Runs `job` on this core until the broker stops.
+    pub(crate) fn spawn(ctx: &Arc<BrokerContext>, job: J) {
+        ctx.runtime
+            .spawn("job-runner", Self::run(Arc::clone(ctx), job));
+    }
+
+    async fn run(ctx: Arc<BrokerContext>, job: J) {
+        let this = Rc::new(Self {
+            ctx,
+            job,
+            queue: RefCell::new(JobQueue::new(J::RETRY_BACKOFF, J::RETRY_BACKOFF_MAX)),
+            task_count: Cell::new(0),
+        });
+        let runtime = &this.ctx.runtime;
+        let (mut checked_at, wakeup) = (runtime.mono(), this.job.wakeup());
+        while !this.ctx.is_stopping() {
+            let left = this
+                .job
+                .interval()
+                .saturating_sub(runtime.mono() - checked_at);
+            timeout(runtime, left.clamp(SLEEP_MIN, SLEEP_MAX), wakeup.notified()).await;
+            if wakeup.take().is_empty() && left > SLEEP_MAX {
+                continue;
+            }
+            checked_at = runtime.mono();
+            this.job.begin_check();
+            this.queue_due_partitions();
+            let waiting_count = this.queue.borrow().waiting_count();
+            for _ in
+                0..waiting_count.min(this.job.tasks_max().saturating_sub(this.task_count.get()))
+            {
+                this.task_count.update(|count| count + 1);
+                runtime.spawn(J::TASK_NAME, Rc::clone(&this).work());
+            }
+            // A check visits all partitions, so frequent wakeups share one.
+            runtime.sleep(SLEEP_MIN).await;
+        }
+    }
+
+    fn queue_due_partitions(&self) {
+        let (catalog, mut due) = (self.ctx.catalog(), Vec::new());
+        for topic in catalog.topics() {
+            let partitions = topic.online_partitions();
+            due.extend(partitions.filter_map(|it| Some((self.job.priority(topic, it)?, it.key()))));
+        }
+        let mut queue = self.queue.borrow_mut();
+        queue.retain_failed(|key| catalog.with_key(key).is_some());
+        queue.add(due, self.ctx.runtime.mono());
+    }
+
+    /// Empties the queue, and fills it again for as long as the job makes progress.
+    async fn work(self: Rc<Self>) {
+        while self.drain_queue().await {
+            self.queue_due_partitions();
+        }
+        self.task_count.update(|count| count - 1);
+    }
+
+    /// Returns whether any run made progress.
+    async fn drain_queue(&self) -> bool {
+        let mut has_progress = false;
+        let take = || self.queue.borrow_mut().take();
+        while let Some((key, is_retry)) = take() {
+            let partition = self.ctx.catalog().with_key(key).cloned();
+            let outcome = match partition.filter(|_| !self.ctx.is_stopping()) {
+                Some(partition) => self.job.run(&partition, is_retry).await,
+                None => Outcome::Skipped,
+            };
+            has_progress |= outcome == Outcome::Progress;
+            let now = self.ctx.runtime.mono();
+            self.queue.borrow_mut().finish(key, outcome, now);
+        }
+        self.job.on_drained().await;
+        has_progress
+    }
+}

@@ -1,0 +1,75 @@
+//! Limits how many partitions one follower copies from packed segments at a time (ADR 48).
+//!
+//! The follower can pack a segment only when it is complete. If all partitions advanced together, it
+//! would hold an uncompressed segment of each.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use highwater_partition::ReadySet;
+use highwater_types::{Offset, TopicIdPartition};
+
+/// As many as a follower packs at a time.
+const SLOT_COUNT: usize = 4;
+/// A partition loses its slot after this time without progress.
+const STALL_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Default)]
+pub(super) struct CopySlots {
+    /// The follower's log end offset, and since when it has had that.
+    held: BTreeMap<TopicIdPartition, (Offset, Duration)>,
+    waiting: BTreeSet<TopicIdPartition>,
+}
+
+impl CopySlots {
+    /// Returns whether `key`, whose copy ends at `end`, may be read now.
+    pub(super) fn acquire(&mut self, key: TopicIdPartition, end: Offset, now: Duration) -> bool {
+        match self.held.get(&key) {
+            None if self.held.len() == SLOT_COUNT => {
+                self.waiting.insert(key);
+                return false;
+            }
+            Some((known, _)) if *known == end => {}
+            _ => drop(self.held.insert(key, (end, now))),
+        }
+        true
+    }
+
+    pub(super) fn release(&mut self, key: TopicIdPartition) {
+        self.held.remove(&key);
+    }
+
+    /// Makes the waiting partitions `ready` if a slot is free.
+    pub(super) fn wake(&mut self, ready: &ReadySet, now: Duration) {
+        self.held
+            .retain(|_, (_, since)| now < *since + STALL_TIMEOUT);
+        while self.held.len() < SLOT_COUNT
+            && let Some(key) = self.waiting.pop_first()
+        {
+            ready.notify(key);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_types::TopicId;
+
+    use super::*;
+
+    #[test]
+    fn a_fifth_partition_waits_until_another_ends_or_stalls() {
+        let key = |index| TopicIdPartition::new(TopicId([7; 16]), index);
+        let mut slots = CopySlots::default();
+        let ready = ReadySet::new();
+        let acquired =
+            [0, 1, 2, 3, 4, 0].map(|it| slots.acquire(key(it), Offset(0), Duration::ZERO));
+        assert_eq!(acquired, [true, true, true, true, false, true]);
+        slots.wake(&ready, Duration::ZERO);
+        assert!(ready.take().is_empty());
+        slots.release(key(0));
+        assert!(slots.acquire(key(5), Offset(0), Duration::ZERO));
+        slots.wake(&ready, STALL_TIMEOUT);
+        assert_eq!(ready.take(), [key(4)].into());
+    }
+}

@@ -1,0 +1,210 @@
+//! Appends a client's batch on the partition's leader, with the checks that all protocols share.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use highwater_log::{AppendError, Log};
+use highwater_metadata::settings::{TimestampType, TopicSettings};
+use highwater_partition::{Ack, Acks, Appended, Partition, Pressure, ProduceError};
+use highwater_protocol_peer::{
+    Append, AppendOutcome, PEER_FRAME_BYTES_MAX, PeerRejection, Response,
+};
+use highwater_record::{CrcSeed, StagedBatch};
+use highwater_types::{Principal, ProducerId, ShareExceeded, TopicIdPartition};
+
+use super::routing_epoch;
+use crate::Broker;
+
+/// Maximum size of a stored batch. Followers fetch a batch whole, in one message with other
+/// records.
+const STORED_BYTES_MAX: usize = PEER_FRAME_BYTES_MAX - (8 << 20);
+
+/// Why a batch was not appended.
+#[derive(Debug, thiserror::Error)]
+pub enum AppendRejection {
+    /// Retry once the operator or retention has freed space.
+    #[error("the disk is nearly full: free space or delete records")]
+    DiskFull,
+    /// The batch cannot be replicated; a retry fails too.
+    #[error(
+        "the batch takes {0} bytes when stored, over the limit of {STORED_BYTES_MAX}: send smaller \
+         batches"
+    )]
+    TooLarge(usize),
+    /// The producer's sequence does not fit, but another broker may be the leader by now and have
+    /// the producer's earlier batches. Look up the leader and retry.
+    #[error("the leadership lease of this broker has expired")]
+    LeaseExpired,
+    /// The producer is new in the partition, and its user has too many.
+    #[error("{0}. Reuse producers, or wait for producer.id.expiration.ms")]
+    TooManyProducers(Box<ShareExceeded>),
+    /// The partition rejected the batch.
+    #[error(transparent)]
+    Partition(ProduceError),
+}
+
+/// Appends `batch` to `partition`, a local replica of a topic with `settings`. `original` and
+/// `acks` are as in [`Partition::append`]. If the client `sender` chose the batch's producer id, a
+/// new producer must fit within its share.
+///
+/// # Errors
+/// [`AppendRejection`]; nothing was appended.
+pub fn append_to_leader(
+    broker: &Broker,
+    leader: (&Arc<Partition>, &TopicSettings),
+    batch: &mut StagedBatch,
+    original: Option<Bytes>,
+    acks: Acks,
+    sender: Option<&Principal>,
+) -> Result<Appended, AppendRejection> {
+    if broker.disk_is_full() {
+        return Err(AppendRejection::DiskFull);
+    }
+    append_with_space(broker, leader, batch, original, acks, sender)
+}
+
+/// Whether a writer to `partition`, of a topic with `settings`, should wait until a segment is packed.
+#[inline]
+pub fn awaits_packer(broker: &Broker, partition: &Partition, settings: &TopicSettings) -> bool {
+    let is_short = broker.disk_space().packer.disk_pressure() == Pressure::Critical;
+    (is_short || settings.is_in_budget) && partition.awaits_packer()
+}
+
+/// Charges for the state that the producer `id` of `sender` is about to get in one partition.
+///
+/// # Errors
+/// [`ShareExceeded`], which has been reported. Reject the request.
+pub fn admit_producer(
+    broker: &Broker,
+    sender: &Principal,
+    id: ProducerId,
+) -> Result<(), ShareExceeded> {
+    let limit = usize::try_from(broker.settings().producer_entries_max).unwrap_or(usize::MAX);
+    let admitted = broker
+        .ctx
+        .producer_shares
+        .admit(sender, id.owner_tag(), limit);
+    admitted.inspect_err(|exceeded| broker.share_monitor().report(exceeded))
+}
+
+/// Like [`append_to_leader`], after the free space was checked.
+fn append_with_space(
+    broker: &Broker,
+    (partition, settings): (&Arc<Partition>, &TopicSettings),
+    batch: &mut StagedBatch,
+    original: Option<Bytes>,
+    acks: Acks,
+    sender: Option<&Principal>,
+) -> Result<Appended, AppendRejection> {
+    if batch.len() > STORED_BYTES_MAX {
+        return Err(AppendRejection::TooLarge(batch.len()));
+    }
+    broker
+        .disk_space()
+        .record_append(broker.runtime(), batch.len());
+    let now_ms = broker.runtime().wall_ms();
+    if settings.timestamp_type == TimestampType::LogAppendTime {
+        batch.stamp_append_time(now_ms);
+    }
+    let routed_in = routing_epoch::of_batch(batch.bytes());
+    let (producer, mut exceeded) = (sender.zip(batch.facts().producer), None);
+    let mut is_admitted = |log: &Log| {
+        if let Some((sender, producer)) = producer
+            && log.producer(producer.id).is_none()
+        {
+            exceeded = admit_producer(broker, sender, producer.id)
+                .err()
+                .map(Box::new);
+        }
+        exceeded.is_none() && routed_in.is_none_or(|it| it == routing_epoch::current(broker))
+    };
+    let appended = partition.append_if(batch, original, acks, now_ms, &mut is_admitted);
+    if let Some(exceeded) = exceeded {
+        return Err(AppendRejection::TooManyProducers(exceeded));
+    }
+    match appended {
+        Err(ProduceError::Log(AppendError::Producer(_))) if broker.lease_expired() => {
+            broker.runtime().mark("produce.lease-expired");
+            Err(AppendRejection::LeaseExpired)
+        }
+        appended => appended.map_err(AppendRejection::Partition),
+    }
+}
+
+/// Handles [`Append`]. The batch is appended before the first await, so the batches of one peer
+/// connection keep their order.
+pub(crate) async fn handle_append(
+    broker: &Arc<Broker>,
+    key: TopicIdPartition,
+    bytes: Bytes,
+    uses_reserve: bool,
+) -> Response<Append> {
+    let committed = match StagedBatch::from_bytes(&bytes, CrcSeed::new(key.topic, key.partition)) {
+        Ok(mut batch) => append_and_commit(broker, key, &mut batch, uses_reserve),
+        Err(corrupt) => return Err(PeerRejection::Impossible(corrupt.to_string())),
+    };
+    drop(bytes);
+    committed.await
+}
+
+/// Appends `batch` now if this broker leads the partition. The future returns the response to
+/// [`Append`].
+pub(super) fn append_and_commit(
+    broker: &Arc<Broker>,
+    key: TopicIdPartition,
+    batch: &mut StagedBatch,
+    uses_reserve: bool,
+) -> impl Future<Output = Response<Append>> + use<> {
+    let catalog = broker.catalog();
+    let replica = catalog.with_key(key).zip(catalog.with_id(key.topic));
+    let appended = replica.map(|(partition, topic)| {
+        let leader = (partition, &topic.settings);
+        let appended = if uses_reserve && broker.disk_space().has_reserve(broker.runtime()) {
+            append_with_space(broker, leader, batch, None, Acks::All, None)
+        } else if topic.settings.is_in_budget && broker.ctx.budget.is_throttled(key)
+            || awaits_packer(broker, partition, &topic.settings)
+        {
+            // The sender retries, and stops reading from its clients meanwhile.
+            broker.runtime().mark("budget.throttled");
+            Err(AppendRejection::DiskFull)
+        } else {
+            append_to_leader(broker, leader, batch, None, Acks::All, None)
+        };
+        if let (Err(_), Some(producer)) = (&appended, &batch.facts().producer) {
+            partition.record_rejection(producer);
+        }
+        appended.map(|appended| appended.ack)
+    });
+    let fenced = batch.facts().producer.filter(|_| {
+        matches!(appended, Some(Err(_)))
+            && routing_epoch::of_batch(batch.bytes())
+                .is_some_and(|it| it < routing_epoch::current(broker))
+    });
+    let broker = Arc::clone(broker);
+    async move {
+        if let Some(producer) = fenced {
+            return Box::pin(routing_epoch::reject(&broker, key, producer)).await;
+        }
+        match appended {
+            None => Err(PeerRejection::unavailable(
+                "this broker has no open replica of the partition",
+            )),
+            Some(Ok(Ack::Done)) => Ok(AppendOutcome::Committed),
+            Some(Ok(Ack::Wait(ack))) => match ack.await {
+                Ok(Ok(())) => Ok(AppendOutcome::Committed),
+                Ok(Err(error)) => Err(PeerRejection::unavailable(error)),
+                Err(_) => Err(PeerRejection::unavailable("the broker is stopping")),
+            },
+            // Only the current leader knows that the previous batch is missing.
+            Some(Err(AppendRejection::Partition(ProduceError::Log(AppendError::Producer(_)))))
+                if broker.confirm_leadership(key).await =>
+            {
+                Ok(AppendOutcome::SequenceGap)
+            }
+            Some(Err(error @ AppendRejection::TooLarge(_))) => {
+                Err(PeerRejection::Impossible(error.to_string()))
+            }
+            Some(Err(error)) => Err(PeerRejection::unavailable(error)),
+        }
+    }
+}

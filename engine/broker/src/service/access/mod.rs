@@ -1,0 +1,85 @@
+//! What front ends need from partitions and the controller, on whichever broker these are.
+//!
+//! Kafka clients find a partition's leader themselves. MQTT clients cannot be redirected, so their
+//! broker acts as a client of the leader:
+//!
+//! ```text
+//!  PartitionWriter (idempotent, retries) --+
+//!  Router::read, Router::committed_end ----+-- Router -- local replica, or peer call to the leader
+//! ```
+//! A [`Router`] and its writers belong to one core.
+
+mod append;
+mod browse;
+mod cached_read;
+mod controller;
+mod read;
+mod read_by_key;
+mod router;
+mod routing_epoch;
+mod sequence;
+mod writer;
+
+use std::sync::Arc;
+
+use highwater_partition::Partition;
+use highwater_protocol_peer::{
+    AnyResponse, Append, AppendOnce, CommittedEnd, EncodedRequest, Handlers, NextSequence, Pending,
+    Read, SeekQuery,
+};
+use highwater_types::Offset;
+
+use append::handle_append;
+pub use append::{AppendRejection, admit_producer, append_to_leader, awaits_packer};
+pub use browse::{BROWSER_CLIENT_ID, BrowseError, WRITE_TIMEOUT, await_quota};
+use browse::{handle_append_once, handle_seek};
+pub use controller::{
+    ProducerIdError, create_topics, next_producer_id, next_producer_id_of, rejected_topics,
+};
+pub use read::{ReadFailure, Records, read_local};
+use read::{handle_committed_end, handle_read};
+pub use read_by_key::read_by_key;
+pub use router::Router;
+pub use routing_epoch::{await_routing_epoch, fenced_end};
+pub use sequence::encode_batch;
+use sequence::handle_next_sequence;
+pub use writer::{Completer, DeliveryFailed, PartitionWriter, Receipt, Reroute};
+
+use crate::Broker;
+
+/// The offset from which the records of `partition` must not be deleted yet: see
+/// [`crate::Frontend::retention_limit`].
+pub fn retention_limit(broker: &Broker, partition: &Partition) -> Offset {
+    broker.ctx.frontends.retention_limit(partition.key())
+}
+
+/// Passes `request` to its handler on this broker. The caller must have checked that its sender may
+/// make that request.
+pub fn call_encoded(broker: &Broker, request: EncodedRequest) -> Pending<AnyResponse> {
+    broker
+        .ctx
+        .handlers()
+        .call_encoded(broker.ctx.local_caller(), request)
+}
+
+/// Adds the handlers of the requests with which a [`Router`] appends and reads.
+pub(crate) fn add_handlers(broker: &Arc<Broker>, handlers: &mut Handlers) {
+    handlers.add(broker, async |broker, _, it: Append| {
+        handle_append(&broker, it.partition, it.batch, it.uses_reserve).await
+    });
+    handlers.add(broker, async |broker, _, it: AppendOnce| {
+        handle_append_once(&broker, it.partition, it.batch).await
+    });
+    handlers.add(broker, async |broker, _, it: SeekQuery| {
+        handle_seek(&broker, it).await
+    });
+    handlers.add(broker, async |broker, _, it: Read| {
+        handle_read(&broker, it).await
+    });
+    handlers.add(broker, async |broker, _, CommittedEnd(partition)| {
+        handle_committed_end(&broker, partition).await
+    });
+    handlers.add(broker, async |broker, _, it: NextSequence| {
+        handle_next_sequence(&broker, it.partition, it.producer).await
+    });
+}

@@ -1,0 +1,138 @@
+//! The sizes of a log's segments for `retention.bytes` (ADR 48).
+//!
+//! A size follows from the batches and the settings, so all replicas arrive at the same one. What is
+//! not known yet counts as nothing: that can delay a deletion, but never cause one.
+
+use std::sync::Arc;
+
+use highwater_record::Packing;
+use highwater_types::Offset;
+
+use super::Log;
+use crate::cleaner::{SegmentId, SegmentReader};
+use crate::segment::Segment;
+use crate::segment_size::{SegmentSize, SizeScan, StoredSize};
+
+impl Log {
+    /// Whether [`Log::begin_measuring`] has work. `can_pack`: the packer works, and will find the packed
+    /// lengths.
+    #[must_use]
+    pub fn has_segment_to_measure(&self, can_pack: bool) -> bool {
+        self.segments_to_measure(can_pack).next().is_some()
+    }
+
+    /// Starts the scan of the newest segment whose size retention needs, and that can be opened.
+    #[must_use]
+    pub fn begin_measuring(&self, can_pack: bool) -> Option<SizeScan> {
+        let (segment, file) = self
+            .segments_to_measure(can_pack)
+            .find_map(|it| Some((it, self.healthy_file(it).ok()?)))?;
+        let unmeasured_end = segment.unmeasured_end();
+        let id = SegmentId {
+            end: unmeasured_end.unwrap_or(segment.end),
+            ..segment.id()
+        };
+        Some(SizeScan {
+            id,
+            version: Arc::clone(&segment.version),
+            reader: SegmentReader::new(file.clone(), segment.path(&self.dir), id, self.crc_seed),
+            file,
+            seed: self.crc_seed,
+            store: self
+                .index_store
+                .reader()
+                .map(|(kv, keys)| (kv, keys.size_key(id.no))),
+            found: StoredSize {
+                generation: id.generation,
+                end: id.start,
+                packed_estimate: unmeasured_end.is_none().then_some(0),
+                ..StoredSize::default()
+            },
+        })
+    }
+
+    /// Adopts what `scan` has found, also after an error, unless its segment has changed. At most one
+    /// scan per log may be in progress.
+    pub fn finish_measuring(&mut self, scan: &SizeScan) {
+        let active = self.last().no;
+        let Some(segment) = self
+            .segments
+            .iter_mut()
+            .find(|it| Arc::ptr_eq(&it.version, &scan.version))
+        else {
+            return;
+        };
+        let packed_estimate = scan.found.packed_estimate.or(segment.size.packed_estimate);
+        let mut batches = segment.size.batches;
+        if segment.unmeasured_end().is_some() {
+            batches.merge(&scan.found.batches);
+        }
+        segment.size = SegmentSize {
+            packed_estimate,
+            ..SegmentSize::complete(batches)
+        };
+        if segment.no != active {
+            segment.arrived_compressed = Some(batches.arrived_compressed());
+        }
+    }
+
+    /// See [`crate::SegmentInfo::retention_bytes`].
+    pub(super) fn retention_len(&self, segment: &Segment) -> u64 {
+        let packed_len = match segment.packed {
+            _ if segment.unmeasured_end().is_some() => 0,
+            Some(_) => segment.stored_len(),
+            None => segment.size.packed_estimate.unwrap_or(0),
+        };
+        segment
+            .size
+            .batches
+            .retention_len(self.packing_of(segment), packed_len)
+    }
+
+    /// Queues the sums of the segment `at` for the index store, if they are complete.
+    pub(super) fn store_size(&mut self, at: usize) {
+        let segment = &self.segments[at];
+        if segment.size.batches.frames() + crate::segment::FIRST_BATCH_AT == segment.len {
+            let size = StoredSize {
+                generation: segment.generation,
+                end: segment.end,
+                batches: segment.size.batches,
+                packed_estimate: None,
+            };
+            self.index_store.put_size(segment.no, &size);
+        }
+    }
+
+    fn packing_of(&self, segment: &Segment) -> Packing {
+        if segment.packed.is_some() || self.awaits_packing(segment) {
+            Packing::Packed
+        } else {
+            Packing::Plain
+        }
+    }
+
+    fn segments_to_measure(&self, can_pack: bool) -> impl Iterator<Item = &Segment> {
+        let plain_len = || self.segments.iter().map(|it| it.len).sum::<u64>();
+        let is_needed = self.failed.is_none()
+            && self
+                .config
+                .measured_above_bytes
+                .is_some_and(|it| plain_len() > it);
+        let segments = if is_needed { &self.segments[..] } else { &[] };
+        segments.iter().rev().filter(move |it| {
+            let lacks_estimate = it.no != self.last().no
+                && it.packed.is_none()
+                && it.size.packed_estimate.is_none()
+                && !(can_pack && self.awaits_packing(it))
+                && it.size.batches.needs_packed_len(self.packing_of(it));
+            it.broken.is_none() && (it.unmeasured_end().is_some() || lacks_estimate)
+        })
+    }
+}
+
+impl Segment {
+    /// The end of the batches that [`Segment::size`] lacks, if there are any.
+    pub(super) fn unmeasured_end(&self) -> Option<Offset> {
+        Some(self.size.from.unwrap_or(self.end)).filter(|it| *it > self.start)
+    }
+}

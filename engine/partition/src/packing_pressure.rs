@@ -1,0 +1,176 @@
+//! Keeps plain segments from filling a disk: they are packed early, and then their writers wait (ADR 48).
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::time::Duration;
+
+use highwater_log::CleanError;
+use highwater_types::{BrokerId, Offset, ReplicaPosition, TopicId, TopicIdPartition};
+
+use crate::partition::State;
+use crate::role::Role;
+use crate::{Partition, ReadySet};
+
+/// How often a writer repeats [`Partition::awaits_packer`].
+pub const PACKER_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// How urgently the space of the plain segments is needed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Pressure {
+    /// Segments are packed after `segment.compression.delay.ms`.
+    #[default]
+    Low,
+    /// They are packed at once.
+    High,
+    /// In addition, their writers wait for that.
+    Critical,
+}
+
+/// What all partitions of a broker share with its packer.
+#[derive(Debug, Default)]
+pub struct PackerSignal {
+    /// Wakes the packer.
+    pub wakeup: Arc<ReadySet>,
+    /// Whether there is space for packed files, even if replication has stopped for lack of it.
+    pub has_room: AtomicBool,
+    disk_pressure: AtomicU8,
+}
+
+impl PackerSignal {
+    /// The pressure that follows from the free disk space.
+    pub fn disk_pressure(&self) -> Pressure {
+        [Pressure::Low, Pressure::High, Pressure::Critical]
+            [usize::from(self.disk_pressure.load(Ordering::Relaxed))]
+    }
+
+    /// Sets [`PackerSignal::disk_pressure`].
+    pub fn set_disk_pressure(&self, pressure: Pressure) {
+        self.disk_pressure.store(pressure as u8, Ordering::Relaxed);
+        if pressure > Pressure::Low {
+            self.wakeup.notify(TopicIdPartition::new(TopicId::NONE, 0));
+        }
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct PackingState {
+    retention_pressure: Pressure,
+    /// Outside the ISR, the replica waits for the segments that are due at this wall-clock time. If later
+    /// ones delayed it, it would never catch up with producers that are faster than the packer.
+    pub(crate) copy_time_ms: Option<i64>,
+    /// The last attempt failed. Nothing waits for the next one.
+    pub(crate) has_failed: bool,
+}
+
+impl Partition {
+    /// Sets the pressure that follows from the retention budget or `retention.bytes`.
+    pub fn set_retention_pressure(&self, pressure: Pressure) {
+        let mut state = self.lock();
+        state.packing.retention_pressure = pressure;
+        if pressure > Pressure::Low {
+            self.wake_packer(&state, state.offsets.high_watermark, i64::MAX);
+        }
+    }
+
+    /// Whether the segments that await packing will be packed: the disk is not full, and works.
+    #[must_use]
+    pub fn can_pack(&self) -> bool {
+        self.lock().can_pack()
+    }
+
+    /// Whether producers or the replica fetcher should wait, because space is short or because this
+    /// replica is copying segments that the others have packed already.
+    #[must_use]
+    pub fn awaits_packer(&self) -> bool {
+        let mut state = self.lock();
+        let now_ms = match state.pressure() {
+            Pressure::Critical => i64::MAX,
+            _ if !state.is_in_sync => {
+                // The leader may have packed segments early, so a new replica packs all that exist.
+                let is_new = state.log.start() == state.log.end();
+                let ahead_ms = if is_new {
+                    state.log.config().packing.delay_ms
+                } else {
+                    0
+                };
+                let time_ms = self.runtime.wall_ms().saturating_add_unsigned(ahead_ms);
+                *state.packing.copy_time_ms.get_or_insert(time_ms)
+            }
+            _ => return false,
+        };
+        let must_wait = self.wake_packer(&state, state.offsets.high_watermark, now_ms);
+        if must_wait {
+            self.runtime.mark("packed.awaited");
+        }
+        must_wait
+    }
+
+    /// Whether `follower` is outside the ISR, and is writing a plain copy of a segment that this leader has packed.
+    #[must_use]
+    pub fn is_unpacked_by(&self, follower: BrokerId, position: &ReplicaPosition) -> bool {
+        let state = self.lock();
+        matches!(&state.role, Role::Leading(it) if it.maximal_isr().all(|id| id != follower))
+            && state
+                .log
+                .segments()
+                .find(|it| it.end > position.segment_start)
+                .is_some_and(|it| it.packed_bytes.is_some())
+    }
+
+    /// Waits until the segments below `end` that compaction or a repair has unpacked are packed again,
+    /// or cannot be.
+    pub async fn await_packed(&self, end: Offset) {
+        let must_wait = || {
+            let state = self.lock();
+            self.wake_packer(
+                &state,
+                end.min(state.offsets.high_watermark),
+                self.packing_time(&state),
+            )
+        };
+        while must_wait() {
+            self.runtime.sleep(PACKER_POLL_INTERVAL).await;
+        }
+    }
+
+    /// The wall-clock time by which `segment.compression.delay.ms` is judged.
+    pub(crate) fn packing_time(&self, state: &State) -> i64 {
+        match state.pressure() {
+            Pressure::Low => self
+                .runtime
+                .wall_ms()
+                .max(state.packing.copy_time_ms.unwrap_or(i64::MIN)),
+            Pressure::High | Pressure::Critical => i64::MAX,
+        }
+    }
+
+    /// Returns whether the packer has a backlog below `end`, and wakes it if so.
+    fn wake_packer(&self, state: &State, end: Offset, now_ms: i64) -> bool {
+        let has_backlog = state.can_pack() && state.log.has_packing_backlog(end, now_ms);
+        if has_backlog {
+            state.config.packer.wakeup.notify(self.key());
+        }
+        has_backlog
+    }
+}
+
+impl State {
+    pub(crate) fn can_pack(&self) -> bool {
+        !self.packing.has_failed && self.check_packable().is_ok()
+    }
+
+    /// Packing frees space, so it may use more of the disk's reserve than other writers.
+    pub(crate) fn check_packable(&self) -> Result<(), CleanError> {
+        if self.config.packer.has_room.load(Ordering::Relaxed) {
+            self.check_online()
+        } else {
+            self.check_writable()
+        }
+    }
+
+    fn pressure(&self) -> Pressure {
+        self.packing
+            .retention_pressure
+            .max(self.config.packer.disk_pressure())
+    }
+}

@@ -1,0 +1,192 @@
+//! Limits in bytes count what producers sent, and plain segments do not fill a disk (ADR 48).
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use highwater_metadata::NewTopic;
+use highwater_protocol_kafka::batch::{self, Codec};
+use highwater_testbed::{KafkaClient, NodeConfig, TestBroker, TestCluster, TestRuntime, batch_of};
+
+use crate::remote::pairs;
+
+const SETTLE: Duration = Duration::from_secs(10);
+const MIB: u64 = 1 << 20;
+const CHECKS: (&str, &str) = ("log.retention.check.interval.ms", "250");
+
+/// One record of 200 kB, which zstd reduces to about a twentieth.
+fn batch(seed: u64, codec: Codec) -> Bytes {
+    let line = |at: u64| {
+        format!(
+            "{:.<200x}",
+            (seed << 10 | at).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+        )
+    };
+    batch::write(
+        &batch_of(&[&String::from_iter((0..1_000).map(line))]),
+        codec,
+    )
+    .freeze()
+}
+
+async fn create(world: &TestRuntime, controller: &TestBroker, configs: &str) {
+    let topic = NewTopic {
+        replication: 1,
+        configs: pairs(configs).collect(),
+        ..NewTopic::named("t")
+    };
+    let created = controller.metadata().create_topics(&[topic], false).await;
+    created.unwrap().0.remove(0).unwrap();
+    world.sleep(SETTLE).await;
+}
+
+/// Produces `count` batches, and returns their sizes.
+async fn produce(world: &TestRuntime, leader: &TestBroker, count: u64, codec: Codec) -> Vec<u64> {
+    let mut client = KafkaClient::connect(world, &leader.kafka_address()).await;
+    let mut sizes = Vec::new();
+    for batch in (0..count).map(|seed| batch(seed, codec)) {
+        client.send_batches("t", &[&[0]], &batch, -1).await;
+        assert_eq!(client.produced().await.error_code, 0);
+        sizes.push(batch.len() as u64);
+    }
+    sizes
+}
+
+fn log_start(broker: &TestBroker) -> u64 {
+    broker.partition_by_name("t", 0).unwrap().offsets().start.0
+}
+
+fn log_size(broker: &TestBroker) -> u64 {
+    broker
+        .partition_by_name("t", 0)
+        .map_or(0, |it| it.with_log(|log| log.size()))
+}
+
+#[test]
+fn a_restart_before_packing_deletes_only_what_exceeds_the_limit_in_compressed_bytes() {
+    for (level, setting, codec) in [
+        ("2", "", Codec::Zstd),
+        ("2", "segment.compression=none", Codec::Zstd),
+        ("2", "compression.type=zstd", Codec::None),
+        ("2", "compression.type=zstd", Codec::Snappy),
+        ("1", "", Codec::Zstd),
+        ("1", "segment.compression=none", Codec::Zstd),
+    ] {
+        let world = TestRuntime::new(1);
+        world.block_on(async {
+            let config =
+                || NodeConfig::single_node(&[CHECKS, ("testing.cluster.level.max", level)]);
+            let broker = TestBroker::spawn(&world.machine(1), config())
+                .await
+                .unwrap();
+            let limit = 42 * batch(1, Codec::Zstd).len();
+            create(
+                &world,
+                &broker,
+                &format!("retention.bytes={limit} segment.bytes={MIB} {setting}"),
+            )
+            .await;
+            produce(&world, &broker, 32, codec).await;
+            broker.stop().await.unwrap();
+
+            let broker = TestBroker::spawn(&broker.machine().kill(), config())
+                .await
+                .unwrap();
+            world.sleep(SETTLE).await;
+            assert_eq!(log_start(&broker), 0, "level {level}, {setting}");
+
+            produce(&world, &broker, 48, codec).await;
+            world.sleep(SETTLE).await;
+            let kept = 80 - log_start(&broker);
+            let expected = if level == "2" && codec == Codec::Zstd {
+                42..48
+            } else {
+                42..70
+            };
+            assert!(expected.contains(&kept), "level {level}, {setting}: {kept}");
+        });
+    }
+}
+
+#[test]
+fn a_reassigned_replica_has_one_plain_segment_at_a_time_and_keeps_all_records() {
+    for limit in ["retention.bytes=3145728", "retention.budget.enable=true"] {
+        let world = TestRuntime::with_sync_time(1, Duration::from_millis(5));
+        world.block_on(async {
+            let cluster =
+                TestCluster::start(&world, 2, &[CHECKS, ("mqtt.retention.bytes", "8388608")]).await;
+            world.sleep(SETTLE).await;
+            let metadata = cluster.broker(1).metadata();
+            create(
+                &world,
+                cluster.broker(1),
+                &format!("{limit} segment.bytes={MIB}"),
+            )
+            .await;
+            let topic = metadata.state().topic("t").unwrap().clone();
+            let old = topic.partitions[0].leader.unwrap().0 as u8;
+            produce(&world, cluster.broker(old), 150, Codec::Zstd).await;
+            world.sleep(7 * SETTLE).await;
+            let original = log_size(cluster.broker(old));
+
+            let new = cluster.broker(3 - old);
+            metadata
+                .reassign(&[(topic.id, 0, Some(vec![(3 - old).into()]))])
+                .await
+                .unwrap();
+            for _ in 0..4_000 {
+                assert!(
+                    log_size(new) <= original + 2 * MIB,
+                    "{limit}: {} bytes",
+                    log_size(new)
+                );
+                world.sleep(Duration::from_millis(5)).await;
+            }
+            assert!(new.partition_by_name("t", 0).unwrap().is_leader());
+            assert_eq!(log_start(new), 0, "{limit}");
+        });
+    }
+}
+
+#[test]
+fn a_producer_whose_plain_records_exceed_the_free_space_is_not_rejected() {
+    let world = TestRuntime::new(1);
+    world.block_on(async {
+        let cluster = TestCluster::start(&world, 1, &[("journal.bytes", "0")]).await;
+        let broker = cluster.broker(1);
+        // Produce is rejected below 64 MiB.
+        broker.machine().sim_disk().set_free(100 * MIB);
+        create(&world, broker, "").await;
+        let sent: u64 = produce(&world, broker, 400, Codec::Zstd).await.iter().sum();
+        assert!(log_size(broker) < sent + 9 * MIB);
+    });
+}
+
+#[test]
+fn a_broker_without_a_retention_setting_keeps_what_the_others_keep() {
+    let world = TestRuntime::new(1);
+    world.block_on(async {
+        let configs = [
+            NodeConfig::member(1, 2, &[CHECKS, ("log.retention.ms", "-1")]),
+            NodeConfig::member(2, 2, &[CHECKS]),
+        ];
+        let cluster = TestCluster::start_nodes(&world, configs).await;
+        world.sleep(SETTLE).await;
+        create(&world, cluster.broker(1), "").await;
+        let metadata = cluster.broker(1).metadata();
+        let id = metadata.state().topic("t").unwrap().id;
+        metadata.reassign(&[(id, 0, Some(vec![2]))]).await.unwrap();
+        world.sleep(SETTLE).await;
+        let leader = cluster.broker(2);
+        produce(&world, leader, 1, Codec::Zstd).await;
+        leader.machine().step_wall_ms(30 * 24 * 3_600_000);
+        world.sleep(SETTLE).await;
+        assert_eq!(log_start(leader), 0);
+        assert!(
+            leader
+                .server()
+                .health()
+                .codes()
+                .contains(&"retention_settings_differ")
+        );
+    });
+}
