@@ -47,6 +47,7 @@ def follow(guide, machines):
     bootstrap = re.search("bootstrap.servers=(.*)", (secure / "client.properties").read_text())[1]
     ledger = Ledger(guide, "highwater", bootstrap, [(host, 8883) for host in HOSTS[:3]])
     assert "acl allow" in guide.failure("highwater topic create other --user alice --password-file secure/alice.password")
+    guide.shell("highwater consume orders -g alice-1 -e --user alice --password-file secure/alice.password")
 
     equal(guide.follow("Add a node").count(" live "), 4)
     guide.follow("Add a node")

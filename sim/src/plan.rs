@@ -278,6 +278,7 @@ impl Plan {
         plan.add_rebalancing();
         plan.add_remote();
         plan.add_upgrade();
+        plan.add_backup_options();
         plan.add_share_group();
         plan
     }

@@ -23,19 +23,20 @@ CURL = ["curl", "--silent", "--fail", "--fail-early", "--noproxy", "*", "--max-t
 class SeaweedFs:
     """A running server. `settings` make a broker use it. Keys are relative to the bucket."""
 
-    def __init__(self, launcher, *flags):
+    def __init__(self, launcher, *flags, name="seaweedfs", secret=SECRET):
         cache = run(Path(__file__).parents[1] / "clients/setup", "--only", "seaweedfs", timeout_s=900).strip()
-        directory = launcher.directory / "seaweedfs"
+        directory = launcher.directory / name
         directory.mkdir()
-        (directory / "s3.json").write_text(json.dumps({"identities": IDENTITIES}))
+        (directory / "s3.json").write_text(json.dumps({"identities": IDENTITIES}).replace(SECRET, secret))
         ports = {f"{server}.{port}": reserve_port() for server in ("master", "volume", "filer", "s3") for port in ("port", "port.grpc")}
         self.endpoint = f"http://127.0.0.1:{ports['s3.port']}"
-        self.settings = {"remote.storage.url": URL, "remote.storage.s3.endpoint": self.endpoint, **KEY_SETTINGS}
+        self.settings = {"remote.storage.url": URL, "remote.storage.s3.endpoint": self.endpoint, **KEY_SETTINGS,
+                         "remote.storage.s3.secret.access.key": secret}
         # Removes the server's sockets, whose paths are fixed, when this process exits.
         sockets = " ".join(f"/tmp/seaweedfs-*-grpc-{port}.sock" for port in ports.values())
         self.cleaner = subprocess.Popen(["sh", "-c", f"read _; rm -f {sockets}"], stdin=subprocess.PIPE, process_group=0)
         self.process = launcher.spawn(
-            "seaweedfs", f"{cache}/seaweedfs/bin/weed", f"-logdir={directory}", "server", f"-dir={directory}",
+            name, f"{cache}/seaweedfs/bin/weed", f"-logdir={directory}", "server", f"-dir={directory}",
             "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false", "-master.peers=none",
             "-volume.max=32", "-s3", f"-s3.config={directory}/s3.json", "-s3.port.iceberg=0",
             *(f"-{server}.localSocket={directory}/{server}.sock" for server in ("filer", "s3")),

@@ -4,6 +4,7 @@ import contextlib
 import signal
 import socket
 import ssl
+import subprocess
 
 import pytest
 
@@ -86,6 +87,26 @@ def test_a_revoked_client_is_disconnected_and_cannot_resume(launcher, version):
         with pytest.raises(ssl.SSLError, match="CERTIFICATE_REVOKED"):
             connect(stolen, listener, session)
         connect(other, listener)
+
+
+def test_every_broker_reports_a_rejected_list_until_it_is_corrected(launcher):
+    authority = Authority(launcher)
+    valid = (authority.path / "crl.pem").read_text()
+    for node in (1, 2):
+        (authority.path / f"crl-{node}.pem").write_text(valid)
+    settings = {"security.inter.broker.protocol": "SSL", "ssl.crl.location": authority.path / "crl-{node}.pem"}
+    cluster = launcher.cluster(2, authority.settings | settings).start()
+    run(launcher.binary, "secure", "init", launcher.directory / "foreign")
+
+    def reports():
+        commands = ([launcher.binary, "cluster", "status", "-o", "json", "-b", it.ready["listeners"]["PLAINTEXT"]] for it in cluster.brokers.values())
+        return [b"tls_reload_failed" in subprocess.run(it, capture_output=True, check=False, timeout=30).stdout for it in commands]
+
+    (launcher.directory / "foreign" / "crl.pem").replace(authority.path / "crl-1.pem")
+    reload(cluster.brokers[1], "is not a CA of ssl.truststore.location")
+    eventually(lambda: all(reports()), "the warning")
+    (authority.path / "crl-1.pem").write_text(valid)
+    eventually(lambda: not any(reports()), "the end of the warning")
 
 
 def test_a_broker_ends_and_rejects_the_connections_of_a_revoked_broker(launcher):

@@ -155,8 +155,8 @@ def check_bridge(nodes, addresses, binary, prometheus):
 
 def check_backups(nodes, addresses, launcher, prometheus):
     """A schedule alerts until it has a store. Returns the metrics' types with a backup and a tiered topic."""
-    def is_alerting():
-        return any(alert["labels"]["alertname"] == "HighwaterBackupTooOld" for alert in prometheus.firing())
+    def is_alerting(name="BackupTooOld"):
+        return any(alert["labels"]["alertname"] == f"Highwater{name}" for alert in prometheus.firing())
 
     store = launcher.directory / "store"
     store.mkdir()
@@ -165,6 +165,14 @@ def check_backups(nodes, addresses, launcher, prometheus):
     run(launcher.binary, "config", "set", f"remote.storage.url=file://{store}", "-b", nodes.bootstrap)
     run(launcher.binary, "topic", "create", "tiered", "-c", "remote.storage.enable=true", "-b", nodes.bootstrap)
     until("a backup completes", lambda: prometheus.query("highwater_backup_age_seconds") and not is_alerting())
+    run(launcher.binary, "config", "set", "backup.verify.interval.ms=1000", "-b", nodes.bootstrap)
+    until("a verification", lambda: prometheus.query("highwater_backup_verification_age_seconds"))
+    manifest = next(store.glob("*/logs/*/backup-*.manifest"))
+    intact = manifest.read_bytes()
+    manifest.write_bytes(b"damaged")
+    until("the damage alerts", lambda: is_alerting("BackupDamaged"))
+    manifest.write_bytes(intact)
+    until("the alert ends", lambda: not is_alerting("BackupDamaged"))
     assert "local start" in run(launcher.binary, "topic", "describe", "tiered", "-b", nodes.bootstrap).lower()
     return check_exposition(addresses.values())
 

@@ -1,10 +1,12 @@
-"""Three nodes under the Kafka and MQTT ledgers are backed up while one is killed, lose all disks, and are restored."""
+"""Three nodes under the Kafka and MQTT ledgers are backed up while one is killed, lose all disks, and are restored to three replicas."""
 
+import os
 import shutil
 import signal
 import time
 
 import confluent_kafka as ck
+import pytest
 
 from harness.checks import equal, eventually, same
 from harness.process import run
@@ -14,9 +16,10 @@ from ledgers.book import Book, check_commits, check_log
 from ledgers.load import PARTITIONS, RECONNECT, Load, fetch_commits, read_all
 from ledgers.mqtt_book import STORED, TOPIC, check_messages, check_retained
 from ledgers.mqtt_load import MqttLoad, read_retained
-from ledgers.test_cluster import SETTINGS
+from ledgers.test_cluster import SETTINGS, compare_files
 
 from .history import SMALL, History, cli
+from .test_settings import attempt, expect_failure
 from .test_tiering import LISTENERS
 
 RECORDS_PER_S = 70  # of each producer
@@ -71,9 +74,43 @@ def expect_session_receives(address, client_id, unread):
             client.ack("PUBREC" if packet.name == "PUBLISH" else "PUBCOMP", packet.packet_id)
 
 
-def test_no_consumer_or_stored_session_skips_a_record_after_a_restore(launcher):
-    store = SeaweedFs(launcher)
-    nodes = launcher.cluster(3, SETTINGS | store.settings, faults=True, listeners=LISTENERS).start()
+def isr_sizes(bootstrap):
+    topics = ck.Producer({"bootstrap.servers": bootstrap}).list_topics(timeout=30).topics
+    return {len(partition.isrs) for topic in topics.values() for partition in topic.partitions.values()}
+
+
+def restore_beside_the_tier(launcher, store, data):
+    endpoint = f"-cremote.storage.s3.endpoint={store.endpoint}"
+    run(launcher.binary, "backup", "verify", "--url", URL, endpoint, **KEY_VARIABLES)
+    run(launcher.binary, "restore", URL, "--data-dir", data, endpoint, **KEY_VARIABLES)
+
+
+def restore_without_the_tier(launcher, tier, settings, data):
+    """The tier's bucket is deleted, and an empty one replaces it."""
+    for key in tier.sizes():
+        tier.delete(key)
+    tier.curl("", "-XDELETE")
+    key_file = launcher.directory / "backup.key"
+    options = [f"-c{key}={value}" for key, value in settings.items() if key.startswith(("remote.", "backup.storage.s3."))]
+    restore = [launcher.binary, "restore", URL, "--data-dir", data, *options, "--key-file", key_file]
+    expect_failure(attempt(*restore[:-2]), "the backup is encrypted")
+    for key, reason in [("a" * 64, "another key"), (settings["backup.encryption.key"], "the bucket does not exist")]:
+        key_file.write_text(key + "\n")
+        expect_failure(attempt(*restore), reason)
+    assert not data.exists()
+    tier.curl("", "-XPUT")
+    run(*restore)
+
+
+@pytest.mark.parametrize("kind", ["shared", "encrypted"])
+def test_no_consumer_or_stored_session_skips_a_record_after_a_restore(launcher, kind):
+    store = tier = SeaweedFs(launcher)
+    settings = SETTINGS | tier.settings
+    if kind == "encrypted":
+        store = SeaweedFs(launcher, name="backups", secret="secret-for-backups")
+        settings |= {key.replace("remote.", "backup."): value for key, value in store.settings.items()}
+        settings["backup.encryption.key"] = os.urandom(32).hex()
+    nodes = launcher.cluster(3, settings, faults=True, listeners=LISTENERS).start()
     nodes.await_whole()
     history = History(nodes).create(SMALL, replicas=3)
     history.produce(150)
@@ -86,7 +123,7 @@ def test_no_consumer_or_stored_session_skips_a_record_after_a_restore(launcher):
     sent_before_subscription = set(devices.book.copy().sent)
     cli(nodes, "config", "set", "num.partitions=7")
     cli(nodes, "user", "set", "alice", "--new-password-file", "/dev/stdin", input="a long password")
-    eventually(lambda: devices.book.received and all(load.book.committed("members", *it) for it in PARTITIONS) and store.sizes("/tier-"),
+    eventually(lambda: devices.book.received and all(load.book.committed("members", *it) for it in PARTITIONS) and tier.sizes("/tier-"),
                "progress of the consumers and of tiering", 60)
     cli(nodes, "backup", "create")
     time.sleep(1)
@@ -103,15 +140,19 @@ def test_no_consumer_or_stored_session_skips_a_record_after_a_restore(launcher):
     for broker in nodes.brokers.values():
         shutil.rmtree(broker.data)
 
-    data, endpoint = launcher.directory / "restored", f"-cremote.storage.s3.endpoint={store.endpoint}"
-    run(launcher.binary, "backup", "verify", "--url", URL, endpoint, **KEY_VARIABLES)
+    restored = history.nodes = launcher.cluster(3, settings, listeners=LISTENERS)
     source = store.sizes()
-    run(launcher.binary, "restore", URL, "--data-dir", data, endpoint, **KEY_VARIABLES)
+    if kind == "encrypted":
+        assert store.sizes("/tier-") and not any(b"alice" in store.get(key) for key in store.sizes("0" * 32))
+        restore_without_the_tier(launcher, tier, settings, restored.brokers[1].data)
+    else:
+        restore_beside_the_tier(launcher, store, restored.brokers[1].data)
     assert source.items() <= store.sizes().items(), "the restore changed the objects of the source"
     # The new cluster must not depend on them.
     for key in source:
         store.delete(key)
-    restored = history.nodes = launcher.cluster(1, store.settings, listeners=LISTENERS, data=data).start()
+    restored.start()
+    eventually(lambda: isr_sizes(restored.bootstrap) == {3}, "three replicas of every partition", 180, 1)
     address = restored.brokers[1].addresses["mqtt"]
 
     log, committed = read_all(restored.bootstrap, PARTITIONS + devices.places), fetch_commits(restored.bootstrap)
@@ -130,3 +171,9 @@ def test_no_consumer_or_stored_session_skips_a_record_after_a_restore(launcher):
     history.consumer().read_to(history.end)
     assert "7" in cli(restored, "config", "get", "num.partitions").split()
     assert "alice" in cli(restored, "user", "list")
+    cli(restored, "backup", "create")
+    cli(restored, "backup", "verify")
+    restored.await_whole()
+    log = read_all(restored.bootstrap, PARTITIONS)
+    restored.stop()
+    compare_files(restored, log)

@@ -131,7 +131,10 @@ fn a_restored_node_has_the_state_of_the_cluster_and_grows_to_three() {
         |broker| ["quota", "acl", "map", "user"].map(|it| json(broker, &format!("{it} list")));
     let before = lists(&old);
 
-    fixture.restore("new/data", "", 0);
+    assert_has(
+        &fixture.restore("new/data", "", 0),
+        "old passwords and old ACLs",
+    );
     let new = fixture.start("new", "");
     assert_eq!(lists(&new), before);
     produce(&new, "t", "d");
@@ -141,10 +144,9 @@ fn a_restored_node_has_the_state_of_the_cluster_and_grows_to_three() {
     fs::create_dir_all(fixture.path("three/data")).expect("it can be created");
     fs::rename(fixture.path("new/data"), fixture.path("three/data/node-1")).expect("it exists");
     let three = fixture.start("three", "--nodes 3");
-    command(
-        &three,
-        "cluster reassign t --to 2,3 --replication-factor 2 --wait",
-    );
+    let status = json(&three, "cluster status --wait 60");
+    assert_eq!(status["partitions"]["replication_pending"]["count"], 0);
+    assert_eq!(status["health"]["tolerated_failures"]["writes"], 1);
     produce(&three, "t", "e");
     assert_eq!(consume(&three, "t"), "bcde");
 }
@@ -248,7 +250,7 @@ fn a_store_is_configured_in_one_command_and_changes_of_backups_are_audited() {
     let fixture = Fixture::new();
     let broker = fixture.start("old", "-caudit.topic.enable=true");
     let fails = |code, line| exits(code, &format!("backup {line} -b {}", broker.addr));
-    assert_has(&fails(1, "create"), "config set remote.storage.url=");
+    assert_has(&fails(1, "create"), "config set backup.storage.url=");
     let secret = "remote.storage.s3.secret.access.key";
     let line = format!(
         "config set remote.storage.url={} remote.storage.s3.access.key.id=id --from-file {secret}=/dev/stdin",

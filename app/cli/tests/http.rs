@@ -290,6 +290,33 @@ fn a_token_lasts_until_logout_or_a_change_of_the_password() {
 }
 
 #[test]
+fn a_request_in_progress_does_not_outlast_its_user() {
+    let (site, client) = Site::secured("-c console.mode=admin");
+    site.admin("acl allow ann all cluster topic:t");
+    site.admin("topic create t");
+    site.set_password("ann", "a long password");
+    let token = bearer(&log_in(&client, "ann", "a long password"));
+    let body = r#"{"name": "ann", "password": "a long password"}"#;
+    let begin = |line: &str, len: usize| {
+        let mut stream = client.stream().expect("it listens");
+        write!(stream, "{line} HTTP/1.1\r\nHost: localhost\r\n{token}\r\n{JSON}\r\nContent-Length: {len}\r\n\r\n").expect("it is open");
+        stream.flush().expect("it is open");
+        stream
+    };
+    let mut change = begin("POST /api/admin/users/set", body.len());
+    let poll = begin("GET /api/records?topic=t&from=end&wait_ms=10000", 0);
+    assert_eq!(user_of(&client, &[&token]), "ann");
+    site.admin("user delete ann --yes");
+    // On a slow machine, the broker has already rejected the token.
+    let _ = change.write_all(body.as_bytes());
+    for mut stream in [change, poll] {
+        let mut status = [0; 12];
+        stream.read_exact(&mut status).expect("it responds");
+        assert_eq!(&status, b"HTTP/1.1 401");
+    }
+}
+
+#[test]
 fn metrics_need_describe_on_the_cluster_and_probes_need_no_login() {
     let (site, client) = Site::secured("");
     for path in ["/", "/live", "/ready", "/health"] {

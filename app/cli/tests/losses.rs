@@ -152,6 +152,10 @@ fn losing_backups_or_tiered_records_asks() {
     node.ok("backup create");
     node.asks("config set backup.retention.count=1", "backup 1 is deleted");
     node.asks(&node.store("second"), "backups at file://");
+    let key = |letter: &str| format!("config set backup.encryption.key={}", letter.repeat(32));
+    node.ok(&key("a"));
+    node.asks(&key("b"), "only with the key");
+    node.ok("config set --delete backup.encryption.key --yes");
     node.asks(
         "config set --delete remote.storage.url",
         "backups at file://",

@@ -2,6 +2,7 @@
 
 mod admin;
 mod backup;
+mod backup_recipe;
 mod capacity;
 mod cluster;
 mod compacted;

@@ -243,6 +243,10 @@ fn the_acl_that_a_denial_suggests_is_all_that_the_command_needs() {
         ("quota list", "describe-configs cluster"),
         ("config get num.partitions", "describe-configs cluster"),
         ("config set num.partitions=2", "alter-configs cluster"),
+        (
+            "config set remote.storage.s3.region=r",
+            "alter,alter-configs cluster",
+        ),
         ("user list", "describe cluster"),
         ("acl list", "describe cluster"),
         ("acl can admin read topic:t", "describe cluster"),
@@ -258,7 +262,7 @@ fn the_acl_that_a_denial_suggests_is_all_that_the_command_needs() {
         node.fails(ANN, line, 4, &format!("`highwater acl allow ann {right}`"));
         node.ok(ADMIN, &format!("acl allow ann {right}").replace('\'', ""));
         node.ok(ANN, line);
-        node.ok(ADMIN, "acl delete ann");
+        node.ok(ADMIN, "acl delete ann --yes");
     }
     node.ok(ADMIN, "acl allow ann write topic:missing");
     node.fails(

@@ -237,3 +237,27 @@ fn a_hanging_transaction_is_found_and_aborted() {
     assert_eq!(fixture.stdout(consume), "a1\na2\nx3\nplain\n");
     assert_eq!(fixture.json("txn list --hanging"), json!([]));
 }
+
+#[test]
+fn control_characters_from_clients_are_escaped_except_in_records() {
+    const NAME: &str = "a\x1b[2J\u{9b}\nb";
+    let fixture = Fixture::start(&[]);
+    let mut producer = fixture.producer(NAME);
+    producer.send(0, NAME);
+    assert_eq!(producer.end(true), 0);
+    let consume = format!("consume t --group {NAME} --offset start -n 1");
+    assert_eq!(fixture.stdout(&consume), format!("{NAME}\n"));
+    for command in [
+        "group list",
+        &format!("group describe {NAME}"),
+        "txn list",
+        &format!("txn describe {NAME}"),
+    ] {
+        let text = fixture.stdout(command);
+        assert!(text.contains(r"a\u001b[2J\u009b\u000ab"), "{text:?}");
+        let json = fixture.stdout(&format!("{command} -o json"));
+        assert!(json.contains(r"a\u001b[2J\u009b\nb"), "{json:?}");
+    }
+    let (_, error) = failure_of(&["log", "dump", NAME]);
+    assert!(error.contains(r"a\u001b[2J\u009b"), "{error:?}");
+}

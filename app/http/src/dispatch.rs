@@ -267,17 +267,27 @@ impl Dispatcher {
             (user, permit, body)
         };
         request.extensions.insert(client.clone());
-        if let Some(user) = user {
-            request.extensions.insert(user);
+        if let Some(user) = &user {
+            request.extensions.insert(user.clone());
         }
+        let is_read = request.method.is_safe();
         let handled = self
             .router
             .call(Request::from_parts(request, Body::from(body)));
-        let call = engine.call(|_| async move {
+        let call = engine.call(move |engine| async move {
+            // The client decides how long its body and a read take, and may be revoked meanwhile.
+            let check = || {
+                user.as_ref()
+                    .map_or(Ok(()), |it| it.check_again(&engine.logins))
+            };
+            check()?;
             let Ok(response) = handled.await;
-            (into_parts(with_json_errors(response).await).await, permit)
+            if is_read {
+                check()?;
+            }
+            Ok::<_, ApiError>((into_parts(with_json_errors(response).await).await, permit))
         });
-        let ((head, body), _permit) = call.await?;
+        let ((head, body), _permit) = call.await??;
         let body = self.connections.track_unsent(connection, body);
         Ok(Response::from_parts(head, body.into()))
     }

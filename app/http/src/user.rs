@@ -16,6 +16,19 @@ const OAUTH_MECHANISM: &str = "OAUTHBEARER";
 #[derive(Clone)]
 pub(crate) struct User(pub Identity);
 
+impl User {
+    /// # Errors
+    /// 401 if the password was changed or deleted during the request.
+    pub(crate) fn check_again(&self, logins: &Logins) -> Result<(), ApiError> {
+        if logins.is_revoked(&self.0) {
+            return Err(unauthorized(
+                "The password is no longer valid. Log in again.",
+            ));
+        }
+        Ok(())
+    }
+}
+
 impl FromRequestParts<AppState> for User {
     type Rejection = ApiError;
 

@@ -10,6 +10,7 @@ use highwater_real_runtime::net::RealNet;
 use highwater_real_runtime::runtime::RealRuntime;
 use highwater_real_runtime::tls::{Reload, TlsContext};
 use highwater_runtime::{error, info, warn};
+use highwater_server::health::{TlsProbe, TlsProblem};
 
 use crate::NodeError;
 use crate::reload::{ReloadRequests, ReloadTrigger};
@@ -66,6 +67,17 @@ impl Certificates {
     pub(crate) fn contexts(&self) -> impl Iterator<Item = (&str, &Arc<TlsContext>)> {
         let listeners = self.listeners.iter().map(|(name, it)| (&**name, it));
         listeners.chain(self.inter_broker.iter().map(|it| ("inter-broker", it)))
+    }
+
+    /// Reports the problems of any context to the health checks.
+    pub(crate) fn probe(&self) -> TlsProbe {
+        let all = self.clone();
+        Box::new(move |problem| {
+            all.contexts().any(|(_, context)| match problem {
+                TlsProblem::ReloadFailed => context.has_failed_reload(),
+                TlsProblem::CrlExpired => context.has_expired_crl(SystemTime::now()),
+            })
+        })
     }
 
     /// Keeps the contexts current, in tasks on this core.

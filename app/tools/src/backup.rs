@@ -8,10 +8,10 @@ use highwater_real_runtime::disk::{META_FILE, OpenError, RealDisk};
 use highwater_real_runtime::runtime::{RealRuntime, on_core};
 use highwater_recovery::open_backups;
 pub use highwater_recovery::{RestoreError, RestoreOptions, Restored};
-use highwater_remote::ClusterStore;
+use highwater_remote::{BackupCatalog, ClusterStore};
 pub use highwater_remote::{FIRST_SALVAGE_ID, ListedBackup};
 use highwater_runtime::{ObjectError, ObjectErrorKind, ObjectsConfig};
-use highwater_types::{LevelRange, VerifyCursor, VerifyStep};
+use highwater_types::{LevelRange, Verification, VerifyCursor, VerifyStep};
 
 use crate::staging::{Layout, Staging};
 use crate::{Observer, ToolError, ToolErrorKind};
@@ -31,7 +31,7 @@ const RETRY_LIMIT: Duration = Duration::from_secs(60);
 ///
 /// # Errors
 /// All methods fail with an error whose message says what to do.
-pub struct StoredBackups(ClusterStore);
+pub struct StoredBackups(BackupCatalog);
 
 impl StoredBackups {
     /// Opens the backups of `cluster_id`, or of the only cluster that has any.
@@ -47,27 +47,42 @@ impl StoredBackups {
             cluster_id,
             FIRST_RETRY_LIMIT,
         ));
-        Ok(Self(opened.map_err(ToolError::from)??))
+        let catalog = opened.map_err(ToolError::from)??;
+        catalog.check_key().map_err(RestoreError::from)?;
+        Ok(Self(catalog))
     }
 
     /// The cluster that took the backups.
     #[must_use]
     pub fn cluster_id(&self) -> &str {
-        self.0.cluster_id()
+        self.store().cluster_id()
     }
 
-    /// See [`ClusterStore::backups`].
+    /// See [`BackupCatalog::summaries`].
     pub fn list(&self) -> Result<Vec<ListedBackup>, ToolError> {
-        self.run(async || self.0.backups().await)
+        self.run(async || self.0.summaries().await)
     }
 
     /// See [`ClusterStore::verify_step`].
     pub fn verify_step(&self, id: u64, cursor: VerifyCursor) -> Result<VerifyStep, ToolError> {
-        self.run(async || self.0.verify_step(id, cursor, LevelRange::RELEASED).await)
+        let store = self.0.store_of(id).ok_or(RestoreError::UnknownBackup(id))?;
+        self.run(async || {
+            let mut found = Verification {
+                backup: id,
+                ..Verification::default()
+            };
+            store
+                .verify_step(&mut found, cursor, LevelRange::RELEASED)
+                .await
+        })
+    }
+
+    fn store(&self) -> &ClusterStore {
+        self.0.newest().expect("`open` has found a backup").1
     }
 
     fn run<T>(&self, request: impl AsyncFn() -> Result<T, ObjectError>) -> Result<T, ToolError> {
-        Ok(on_core(self.0.retry(RETRY_LIMIT, request))?.map_err(RestoreError::from)?)
+        Ok(on_core(self.store().retry(RETRY_LIMIT, request))?.map_err(RestoreError::from)?)
     }
 }
 

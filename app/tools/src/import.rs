@@ -42,6 +42,9 @@ const PRODUCER_IDS_END: i64 = ProducerId::PLAUSIBLE_SERIALS_END.0;
 /// Without Kafka's metadata, this many ids are skipped for producers that have no record.
 const PRODUCER_IDS_MARGIN: i64 = 1_000_000;
 
+/// The number of replicas that imported partitions get as brokers join.
+const REPLICATION_FACTOR: u32 = 3;
+
 /// A broker rejects a directory that has files but no `highwater.meta`.
 const LAYOUT: Layout = Layout {
     command: "import",
@@ -168,6 +171,7 @@ fn metadata_state(topics: Vec<Topic>, defaults: &Configs, next_producer_id: i64)
         let topic = topic.into();
         apply(MetadataRecord::TopicCreated { topic });
     }
+    state.initialize_replication_targets(|_| REPLICATION_FACTOR);
     state
 }
 

@@ -3,7 +3,7 @@
 use highwater_types::{
     BackupFailure, BackupState, BackupSummary, CompactionState, Extent, LeaderEpoch, LogCopy,
     ObjectKind, ObjectName, ObjectWriter, Offset, RemoteLog, RunningBackup, StoreToken, Tier,
-    VerifyStep,
+    TopicIdPartition, Verification, VerifyStep,
 };
 
 use crate::{fields, tagged};
@@ -95,4 +95,10 @@ fields!(VerifyStep {
     next: Option<(u64, Offset)>,
     remaining_len: u64,
     damaged: Vec<(String, String)>,
+});
+
+fields!(Verification {
+    backup: u64,
+    at_ms: i64,
+    damage: Vec<(TopicIdPartition, (Offset, Offset))>,
 });

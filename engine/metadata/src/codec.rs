@@ -46,6 +46,9 @@ tagged!(MetadataRecord {
     26 BackupsChanged { backups },
     27 StoreTokenChanged { token, is_taking_over },
     28 TiersReleased { topics },
+    29 ReplicationTargetsChanged { factors, shortages },
+    30 BackupVerified { verification },
+    31 UserDeleted { user, count },
 });
 
 /// Encodes one commit, or a snapshot.

@@ -16,6 +16,8 @@ pub struct Users {
     by_name: BTreeMap<Arc<str>, Arc<BTreeMap<ScramHash, Credential>>>,
     /// The number of users with each profile; never 0.
     profiles: BTreeMap<HashProfile, usize>,
+    /// How often a user of each name was deleted; never 0.
+    pub(crate) deletion_counts: BTreeMap<Arc<str>, u32>,
 }
 
 /// Sets or deletes one credential of a user.
@@ -41,6 +43,26 @@ impl Users {
             .get(user)
             .into_iter()
             .flat_map(|it| it.values())
+    }
+
+    /// Whether `user` has a credential.
+    #[must_use]
+    pub fn contains(&self, user: &str) -> bool {
+        self.by_name.contains_key(user)
+    }
+
+    /// How often a user of this name was deleted, which distinguishes a user from earlier ones of
+    /// the same name. Deletions at cluster level 1 are not counted.
+    #[must_use]
+    pub fn deletion_count(&self, user: &str) -> u32 {
+        self.deletion_counts.get(user).copied().unwrap_or(0)
+    }
+
+    /// Whether `user` was deleted after a login with a password, at which its
+    /// [`Self::deletion_count`] was `count`.
+    #[must_use]
+    pub fn is_deleted_since(&self, user: &str, count: u32) -> bool {
+        !self.contains(user) || self.deletion_count(user) > count
     }
 
     /// The credential of `user` for `hash`.

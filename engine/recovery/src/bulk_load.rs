@@ -27,7 +27,7 @@ const UNSYNCED_BYTES_MAX: u64 = 256 << 20;
 const UNSYNCED_ROLLS_MAX: u32 = 32;
 
 /// A last segment of this size is sealed if it will be packed.
-const PLAIN_TAIL_BYTES_MAX: u64 = 256 << 10;
+pub(crate) const PLAIN_TAIL_BYTES_MAX: u64 = 256 << 10;
 
 /// Above this many producers in one partition, those of the older half of the log are forgotten.
 const PRODUCERS_MAX: usize = 100_000;

@@ -12,10 +12,12 @@ mod transfer;
 use std::time::Duration;
 
 use highwater_metadata::{MetadataState, codec};
-use highwater_remote::{CONTENTS_DIR, ClusterStore, FIRST_SALVAGE_ID, ObjectId};
+use highwater_remote::{
+    BackupCatalog, BackupContents, CONTENTS_DIR, ClusterStore, FIRST_SALVAGE_ID, ObjectId,
+};
 use highwater_runtime::task::LocalBoxFuture;
 use highwater_runtime::{ObjectsConfig, Runtime};
-use highwater_types::{BackupSummary, BrokerId, LevelRange, Offset, RemoteLog};
+use highwater_types::{BackupSummary, BrokerId, LevelRange, Offset, RemoteLog, TopicIdPartition};
 
 pub use self::error::RestoreError;
 use self::plan::RestorePlan;
@@ -30,6 +32,9 @@ const RETRY_LIMIT: Duration = Duration::from_secs(60);
 pub struct RestoreOptions {
     /// The store with the backup.
     pub store: ObjectsConfig,
+    /// The store for the new cluster's tiered records. With `None`, those of a standalone backup are
+    /// written to the disk, and those of another stay in its store.
+    pub tier_store: Option<ObjectsConfig>,
     /// The cluster that took the backup; `None` if only one has backups in the store.
     pub cluster_id: Option<String>,
     /// The id of the backup; `None` for the newest.
@@ -42,6 +47,8 @@ pub struct RestoreOptions {
     pub is_drill: bool,
     /// Whether a partition with damaged objects starts after the last of them.
     pub salvages: bool,
+    /// Whether to check first that the logs fit on the disk.
+    pub checks_space: bool,
     /// The cluster levels that the backup may have. The new cluster keeps its level.
     pub supported: LevelRange,
 }
@@ -55,6 +62,8 @@ pub struct Restored {
     pub source_cluster_id: String,
     /// The backup.
     pub backup: BackupSummary,
+    /// Whether it is a standalone backup.
+    pub is_standalone: bool,
     /// The metadata of the new cluster, without its id.
     pub metadata: MetadataState,
     /// The size of the local logs, in bytes.
@@ -65,7 +74,7 @@ pub struct Restored {
     pub salvaged: Vec<(String, Offset)>,
 }
 
-/// Opens the objects of `cluster_id`, or of the only cluster that has backups in the store.
+/// Lists the backups of `cluster_id`, or of the only cluster that has backups in the store.
 /// Requests are repeated for `retry_limit`.
 ///
 /// # Errors
@@ -75,7 +84,7 @@ pub async fn open_backups(
     config: &ObjectsConfig,
     cluster_id: Option<&str>,
     retry_limit: Duration,
-) -> Result<ClusterStore, RestoreError> {
+) -> Result<BackupCatalog, RestoreError> {
     let root = ClusterStore::open(runtime, config, "")?;
     let names = match cluster_id {
         Some(id) => vec![id.to_owned()],
@@ -90,25 +99,66 @@ pub async fn open_backups(
     };
     let mut found = Vec::new();
     for store in names.iter().map(|it| root.of_cluster(it)) {
-        let ids = store
-            .retry(retry_limit, async || store.backup_ids().await)
+        let catalog = store
+            .retry(retry_limit, async || BackupCatalog::find(&store).await)
             .await?;
-        found.extend(ids.last().map(|newest| (store, *newest)));
+        found.extend(catalog.newest().is_some().then_some(catalog));
     }
     match &found[..] {
         [] => Err(RestoreError::NoBackups(config.url.clone())),
-        [(only, _)] => Ok(only.clone()),
+        [only] => Ok(only.clone()),
         several => {
             let mut clusters = Vec::new();
-            for (store, newest) in several {
+            for (newest, store) in several.iter().filter_map(BackupCatalog::newest) {
                 clusters.push((
                     store.cluster_id().to_owned(),
-                    store.backup_summary(*newest).await.ok(),
+                    store.backup_summary(newest).await.ok(),
                 ));
             }
             Err(RestoreError::SeveralClusters(clusters))
         }
     }
+}
+
+async fn select_backup(
+    runtime: &Runtime,
+    options: &RestoreOptions,
+) -> Result<(ClusterStore, BackupSummary), RestoreError> {
+    let cluster_id = options.cluster_id.as_deref();
+    let catalog = open_backups(runtime, &options.store, cluster_id, RETRY_LIMIT).await?;
+    let newest = catalog
+        .newest()
+        .map(|it| it.0)
+        .filter(|id| *id < FIRST_SALVAGE_ID);
+    let id = options
+        .backup
+        .or(newest)
+        .ok_or_else(|| RestoreError::NoBackups(options.store.url.clone()))?;
+    let store = catalog
+        .store_of(id)
+        .ok_or(RestoreError::UnknownBackup(id))?;
+    let summary = store.retry(RETRY_LIMIT, async || store.backup_summary(id).await);
+    Ok((store.clone(), summary.await?))
+}
+
+/// With `options.salvages`, starts each damaged partition after its damage, and returns those offsets.
+async fn skip_damage(
+    source: &ClusterStore,
+    contents: &mut BackupContents,
+    options: &RestoreOptions,
+) -> Result<Vec<(TopicIdPartition, Offset)>, RestoreError> {
+    let mut salvaged = Vec::new();
+    for (key, copy) in contents.partitions.iter_mut().filter(|_| options.salvages) {
+        if let Some(start) = source.damage_end(*key, &copy.log, RETRY_LIMIT).await? {
+            copy.tiered = RemoteLog::default();
+            copy.log.advance_start(start);
+            salvaged.push((*key, start));
+        } else if let Some(start) = source.damage_end(*key, &copy.tiered, RETRY_LIMIT).await? {
+            copy.tiered.advance_start(start);
+            salvaged.push((*key, start));
+        }
+    }
+    Ok(salvaged)
 }
 
 /// Restores a backup to the empty disk of `runtime`. `progress` gets the length of the chunks that
@@ -122,48 +172,32 @@ pub fn restore<'a>(
     progress: &'a dyn Fn(u64, u64) -> bool,
 ) -> LocalBoxFuture<'a, Result<Restored, RestoreError>> {
     Box::pin(async move {
-        let source = open_backups(
-            runtime,
-            &options.store,
-            options.cluster_id.as_deref(),
-            RETRY_LIMIT,
-        )
-        .await?;
-        let ids = source
-            .retry(RETRY_LIMIT, async || source.backup_ids().await)
-            .await?;
-        let newest = ids.last().copied().filter(|id| *id < FIRST_SALVAGE_ID);
-        let id = options
-            .backup
-            .or(newest)
-            .ok_or_else(|| RestoreError::NoBackups(options.store.url.clone()))?;
-        if !ids.contains(&id) {
-            return Err(RestoreError::UnknownBackup(id));
-        }
-        let backup = source
-            .retry(RETRY_LIMIT, async || source.backup_summary(id).await)
-            .await?;
+        let (source, backup) = select_backup(runtime, options).await?;
         let mut contents = source
             .retry(RETRY_LIMIT, async || source.backup_contents(&backup).await)
             .await?;
         codec::check_level(&contents.metadata, options.supported)?;
-        let mut salvaged = Vec::new();
-        for (key, copy) in contents.partitions.iter_mut().filter(|_| options.salvages) {
-            if let Some(start) = source.damage_end(*key, &copy.log, RETRY_LIMIT).await? {
-                copy.tiered = RemoteLog::default();
-                copy.log.advance_start(start);
-                salvaged.push((*key, start));
-            } else if let Some(start) = source.damage_end(*key, &copy.tiered, RETRY_LIMIT).await? {
-                copy.tiered.advance_start(start);
-                salvaged.push((*key, start));
-            }
-        }
-        let plan = RestorePlan::new(contents, options)?
+        // The store of standalone backups must get neither unencrypted records nor a tier.
+        let same_store = (!source.is_standalone()).then_some(&options.store);
+        let tier_store = options.tier_store.as_ref().or(same_store);
+        let tiers = match &options.tier_store {
+            Some(config) => ClusterStore::open(runtime, config, source.cluster_id())?,
+            None => source.for_tiers(),
+        };
+        // Wrong settings must not show only after the downloads.
+        tiers
+            .retry(RETRY_LIMIT, async || tiers.tokens().await)
+            .await?;
+        let salvaged = skip_damage(&source, &mut contents, options).await?;
+        let plan = RestorePlan::new(contents, options, tier_store)?
             .ok_or_else(|| source.corrupt(ObjectId(CONTENTS_DIR, backup.contents)))?;
 
-        let mut loader = BulkLoader::create(runtime.clone(), options.node_id).await?;
-        let target = source.of_cluster(loader.cluster_id());
         let transfer = Transfer::new(runtime, &source, &plan, progress);
+        if options.checks_space {
+            transfer.check_space().await?;
+        }
+        let mut loader = BulkLoader::create(runtime.clone(), options.node_id).await?;
+        let target = tiers.of_cluster(loader.cluster_id());
         let local_len = transfer.write_logs(&mut loader).await?;
         let finish = async {
             transfer.copy_tiers(&target).await?;
@@ -178,6 +212,7 @@ pub fn restore<'a>(
             cluster_id: target.cluster_id().to_owned(),
             source_cluster_id: source.cluster_id().to_owned(),
             backup,
+            is_standalone: source.is_standalone(),
             local_len,
             expiring_topics: plan.expiring_topics(runtime.wall_ms()),
             salvaged: salvaged

@@ -1,6 +1,8 @@
 //! Recovers clusters of whole brokers on simulated machines.
 
 mod backups;
+mod disk_space;
+mod replication;
 mod store_owner;
 
 use std::time::Duration;

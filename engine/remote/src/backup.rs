@@ -1,14 +1,15 @@
 //! The two objects that describe a backup. A backup exists if and only if its summary does.
 
+use std::time::Duration;
+
 use bytes::Bytes;
-use futures_util::future::join_all;
 use highwater_codec::encoded;
 use highwater_runtime::{ObjectError, ObjectErrorKind, ObjectFuture};
 use highwater_types::{
     BackupSummary, LogCopy, ObjectKind, ObjectName, ObjectWriter, TopicId, TopicIdPartition,
 };
 
-use crate::{ClusterStore, ObjectId};
+use crate::{BackupCatalog, ClusterStore, ObjectId};
 
 /// The contents of backups are in the directory of this partition, which no topic has.
 pub const CONTENTS_DIR: TopicIdPartition = TopicIdPartition {
@@ -37,37 +38,46 @@ pub type ListedBackup = (u64, Result<BackupSummary, String>);
 impl ClusterStore {
     /// The complete backups, in the order of [`ClusterStore::backup_ids`].
     pub async fn backups(&self) -> Result<Vec<ListedBackup>, ObjectError> {
-        let mut all = Vec::new();
-        for ids in self.backup_ids().await?.chunks(32) {
-            let summaries = join_all(ids.iter().map(|id| self.backup_summary(*id)));
-            for (id, summary) in ids.iter().zip(summaries.await) {
-                match summary {
-                    Err(error) if error.kind == ObjectErrorKind::NotFound => {}
-                    Err(error) if matches!(error.kind, ObjectErrorKind::Unavailable(_)) => {
-                        return Err(error);
-                    }
-                    summary => all.push((*id, summary.map_err(|it| it.to_string()))),
-                }
-            }
-        }
-        Ok(all)
+        let mut catalog = BackupCatalog::default();
+        catalog.add(self).await?;
+        catalog.summaries().await
     }
 
     /// The ids of the complete backups: the salvage backups and then the others, each ascending.
     pub async fn backup_ids(&self) -> Result<Vec<u64>, ObjectError> {
         let names = self.objects().list(&self.key("backups")).await?;
         let mut ids = Vec::from_iter(names.iter().filter_map(|it| it.parse::<u64>().ok()));
-        ids.sort_unstable_by_key(|id| (*id < FIRST_SALVAGE_ID, *id));
+        ids.sort_unstable_by_key(|id| order_of(*id));
         Ok(ids)
     }
 
-    /// The id of the newest backup of the whole cluster.
-    pub async fn newest_backup_id(&self) -> Result<Option<u64>, ObjectError> {
-        Ok(self
-            .backup_ids()
-            .await?
-            .pop()
-            .filter(|id| *id < FIRST_SALVAGE_ID))
+    /// The lowest unused id after `last_id` and after all readable backups. An unreadable object does not
+    /// advance the ids, because anyone with access to the store can create one.
+    pub async fn next_backup_id(&self, last_id: u64) -> Result<u64, ObjectError> {
+        let mut later = self.backup_ids().await?;
+        later.retain(|id| last_id < *id && *id < FIRST_SALVAGE_ID);
+        let mut newest = last_id;
+        for &id in later.iter().rev() {
+            match self
+                .retry(Duration::ZERO, async || self.backup_summary(id).await)
+                .await
+            {
+                Err(error) if error.is_damage() => {}
+                summary => {
+                    newest = summary?.id;
+                    break;
+                }
+            }
+        }
+        let next = (newest.saturating_add(1)..FIRST_SALVAGE_ID).find(|id| !later.contains(id));
+        let why = "no id is left after this backup; delete it if the cluster has not taken it";
+        next.ok_or_else(|| {
+            self.error(
+                "follow",
+                &path_of(newest),
+                ObjectErrorKind::Rejected(why.to_owned()),
+            )
+        })
     }
 
     /// Reads the summary of the backup `id`.
@@ -96,7 +106,7 @@ impl ClusterStore {
         Ok(name)
     }
 
-    /// Writes a summary that the metadata quorum has committed, so a repeated write has the same bytes.
+    /// Writes a summary that the metadata quorum has committed, so a repeated write changes nothing.
     pub fn write_backup_summary(&self, summary: &BackupSummary) -> ObjectFuture<()> {
         self.write(&path_of(summary.id), summary)
     }
@@ -109,4 +119,8 @@ impl ClusterStore {
 
 pub(crate) fn path_of(id: u64) -> String {
     format!("backups/{id}")
+}
+
+pub(crate) fn order_of(id: u64) -> (bool, u64) {
+    (id < FIRST_SALVAGE_ID, id)
 }

@@ -87,6 +87,7 @@ pub struct Chunk {
     pub id: ObjectId,
     /// Each block with the argument for [`Block::unpack`].
     pub blocks: Vec<(Block, Bytes)>,
+    pub(crate) bytes: Bytes,
 }
 
 impl Section {
@@ -172,6 +173,7 @@ impl ClusterStore {
             Some(Chunk {
                 id,
                 blocks: blocks.collect::<Option<_>>()?,
+                bytes,
             })
         });
         verified.await.ok_or_else(|| self.corrupt(id))

@@ -198,8 +198,9 @@ impl<'a> LogEditor<'a> {
     ) -> Result<(), ObjectError> {
         let (store, end) = (self.store, self.log.end);
         assert_eq!(extent.base, end, "the chunk does not continue the log");
-        let key = store.key(&ObjectId(self.partition, extent.object).path());
-        store.objects().put(&key, parts).await?;
+        store
+            .write_chunk(ObjectId(self.partition, extent.object), parts)
+            .await?;
         let page_count = self.extents.partition_point(|it| !is_chunk(it));
         let page_chunks = if store.runtime.buggify("remote.small-pages") {
             2

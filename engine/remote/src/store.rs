@@ -9,6 +9,9 @@
 //! envelope: "HWOS" | version u8 | fields | crc u32
 //! ```
 //! The CRC-32C also covers the key after the cluster id, so that no object passes for another.
+//!
+//! Standalone backups have the same keys below `CLUSTER_ID/standalone` or `CLUSTER_ID/encrypted-KEY_ID`,
+//! so they share no object with a tier, even at the same URL (ADR 50).
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -24,6 +27,10 @@ use highwater_types::{
     LeaderEpoch, ObjectKind, ObjectName, ObjectWriter, TopicId, TopicIdPartition, plant,
 };
 
+use crate::cipher::Cipher;
+
+const STANDALONE_DIR: &str = "standalone";
+const ENCRYPTED_DIR_PREFIX: &str = "encrypted-";
 const MAGIC: &[u8; 4] = b"HWOS";
 const PRE_RELEASE_MAGIC: &[u8; 4] = b"HWOB";
 const VERSION: u8 = 1;
@@ -39,6 +46,9 @@ pub struct ClusterStore {
     objects: Objects,
     url: Arc<str>,
     cluster_id: Arc<str>,
+    /// The directory of standalone backups.
+    dir: Option<Arc<str>>,
+    cipher: Option<Arc<Cipher>>,
 }
 
 /// Identifies a chunk or a manifest within a cluster.
@@ -76,12 +86,93 @@ impl ClusterStore {
         config: &ObjectsConfig,
         cluster_id: &str,
     ) -> Result<Self, ObjectError> {
+        let objects = runtime.open_objects(config)?;
+        let cipher = config
+            .encryption_key
+            .as_deref()
+            .map(Cipher::new)
+            .transpose();
+        let cipher = cipher.map_err(|why| ObjectError {
+            op: "open",
+            url: config.url.clone(),
+            kind: ObjectErrorKind::Rejected(why),
+        })?;
         Ok(Self {
             runtime: runtime.clone(),
-            objects: runtime.open_objects(config)?,
+            objects,
             url: config.url.trim_end_matches('/').into(),
             cluster_id: cluster_id.into(),
+            dir: match &cipher {
+                Some(cipher) => Some(format!("{ENCRYPTED_DIR_PREFIX}{:016x}", cipher.id).into()),
+                None => config.is_backup_store.then(|| STANDALONE_DIR.into()),
+            },
+            cipher: cipher.map(Arc::new),
         })
+    }
+
+    /// Whether the backups here have their own copies of the tiered records.
+    #[must_use]
+    pub fn is_standalone(&self) -> bool {
+        self.dir.is_some()
+    }
+
+    /// Whether objects are encrypted, so that a read of a range downloads the whole object.
+    #[must_use]
+    pub fn is_encrypted(&self) -> bool {
+        self.cipher.is_some()
+    }
+
+    /// Where the cluster's tiers would be at this URL.
+    #[must_use]
+    pub fn for_tiers(&self) -> Self {
+        Self {
+            dir: None,
+            cipher: None,
+            ..self.clone()
+        }
+    }
+
+    /// All directories that may have backups of the cluster, with this store's encryption key.
+    pub(crate) async fn directories(&self) -> Result<Vec<Self>, ObjectError> {
+        let mut names = self.objects.list(&self.cluster_id).await?;
+        names.retain(|it| it == STANDALONE_DIR || key_id_of(it).is_some());
+        let dirs = names.into_iter().map(|it| Some(it.into())).chain([None]);
+        Ok(dirs
+            .map(|dir| Self {
+                dir,
+                ..self.clone()
+            })
+            .collect())
+    }
+
+    /// The URL of a directory with encrypted backups of the cluster, if the store has one.
+    pub async fn find_encrypted(&self) -> Result<Option<String>, ObjectError> {
+        for store in self.directories().await? {
+            if store.dir.as_deref().and_then(key_id_of).is_some()
+                && !store.backup_ids().await?.is_empty()
+            {
+                return Ok(Some(store.url_of("")));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Checks that the encryption key, or its absence, fits the directory.
+    pub(crate) fn check_key(&self, path: &str) -> Result<(), ObjectError> {
+        let given = self.cipher.as_ref().map(|it| it.id);
+        let why = match (self.dir.as_deref().and_then(key_id_of), given) {
+            (needed, given) if needed == given => return Ok(()),
+            (None, _) => {
+                "the backup is not encrypted, so anyone with access to the store may have written it. \
+                 `highwater backup list --url URL --key-file FILE` shows the authentic ones; choose \
+                 one with --backup"
+            }
+            (_, None) => "the backup is encrypted. Give its backup.encryption.key with --key-file",
+            _ => {
+                "the backup is encrypted with another key. Give that key, or choose another backup"
+            }
+        };
+        Err(self.error("read", path, ObjectErrorKind::Rejected(why.to_owned())))
     }
 
     /// The objects of another cluster in the same store.
@@ -99,7 +190,7 @@ impl ClusterStore {
         &self.cluster_id
     }
 
-    /// Repeats `request` for up to `limit` while the store is unavailable, and twice after corrupt
+    /// Repeats `request` for up to `limit` while the store is unavailable, and four times after corrupt
     /// bytes, which may have changed in transit.
     pub async fn retry<T>(
         &self,
@@ -110,7 +201,7 @@ impl ClusterStore {
         loop {
             let result = request().await;
             match result.as_ref().err().map(|it| &it.kind) {
-                Some(ObjectErrorKind::Corrupt) if corrupt_count < 2 => corrupt_count += 1,
+                Some(ObjectErrorKind::Corrupt) if corrupt_count < 4 => corrupt_count += 1,
                 Some(ObjectErrorKind::Unavailable(_)) if self.runtime.mono() < deadline => {
                     self.runtime.sleep(RETRY_BACKOFF).await
                 }
@@ -134,7 +225,16 @@ impl ClusterStore {
     /// The key of `path` in the whole store.
     #[must_use]
     pub fn key(&self, path: &str) -> String {
-        format!("{}/{path}", self.cluster_id)
+        match &self.dir {
+            Some(dir) => format!("{}/{dir}/{path}", self.cluster_id),
+            None => format!("{}/{path}", self.cluster_id),
+        }
+    }
+
+    /// The URL of the object at `path`.
+    #[must_use]
+    pub fn url_of(&self, path: &str) -> String {
+        format!("{}/{}", self.url, self.key(path))
     }
 
     /// An error about the object at `path`.
@@ -142,7 +242,7 @@ impl ClusterStore {
     pub fn error(&self, op: &'static str, path: &str, kind: ObjectErrorKind) -> ObjectError {
         ObjectError {
             op,
-            url: format!("{}/{}", self.url, self.key(path)),
+            url: self.url_of(path),
             kind,
         }
     }
@@ -165,13 +265,26 @@ impl ClusterStore {
         }
     }
 
-    /// Reads exactly `range` of an object, without verifying it.
+    /// Reads exactly `range` of an object, without verifying it. An encrypted one is downloaded whole.
     pub async fn read_range(&self, id: ObjectId, range: Range<u64>) -> Result<Bytes, ObjectError> {
         if range.is_empty() {
             return Err(self.corrupt(id));
         }
         let len = range.end - range.start;
-        let bytes = self.objects.get(&self.key(&id.path()), Some(range)).await?;
+        let key = self.key(&id.path());
+        let bytes = if let Some(cipher) = self.cipher.clone() {
+            let stored = self.objects.get(&key, None).await?;
+            let plain = self
+                .runtime
+                .compute(move || cipher.decrypt(&key, stored))
+                .await;
+            let plain = plain.filter(|it| it.len() as u64 >= range.end);
+            plain
+                .ok_or_else(|| self.corrupt(id))?
+                .slice(range.start as usize..range.end as usize)
+        } else {
+            self.objects.get(&key, Some(range)).await?
+        };
         if bytes.len() as u64 == len {
             Ok(bytes)
         } else {
@@ -192,18 +305,74 @@ impl ClusterStore {
 
     /// The objects of `partition`. Other files in its directory are ignored.
     pub async fn names(&self, partition: TopicIdPartition) -> Result<Vec<ObjectName>, ObjectError> {
-        let names = self.objects.list(&self.key(&dir_of(partition))).await?;
-        Ok(names.iter().filter_map(|it| parse_name(it)).collect())
+        Ok(self
+            .lengths(partition)
+            .await?
+            .into_iter()
+            .map(|it| it.0)
+            .collect())
+    }
+
+    /// Like [`ClusterStore::names`], each with its length before any encryption.
+    pub async fn lengths(
+        &self,
+        partition: TopicIdPartition,
+    ) -> Result<Vec<(ObjectName, u64)>, ObjectError> {
+        let added = self.cipher.as_ref().map_or(0, |_| Cipher::OVERHEAD as u64);
+        let entries = self.objects.entries(&self.key(&dir_of(partition))).await?;
+        let parse =
+            |(name, len): (String, u64)| Some((parse_name(&name)?, len.saturating_sub(added)));
+        Ok(entries.into_iter().filter_map(parse).collect())
     }
 
     pub(crate) fn write(&self, path: &str, value: &impl Field) -> ObjectFuture<()> {
-        self.objects.put(&self.key(path), vec![encode(path, value)])
+        let key = self.key(path);
+        let mut bytes = encode(path, value);
+        if let Some(cipher) = &self.cipher {
+            bytes = cipher.encrypt(&key, self.new_nonce(), &[bytes]);
+        }
+        self.objects.put(&key, vec![bytes])
+    }
+
+    pub(crate) async fn write_chunk(
+        &self,
+        id: ObjectId,
+        mut parts: Vec<Bytes>,
+    ) -> Result<(), ObjectError> {
+        let key = self.key(&id.path());
+        if let Some(cipher) = self.cipher.clone() {
+            let nonce = self.new_nonce();
+            let key = key.clone();
+            parts = vec![
+                self.runtime
+                    .compute(move || cipher.encrypt(&key, nonce, &parts))
+                    .await,
+            ];
+        }
+        self.objects.put(&key, parts).await
     }
 
     pub(crate) async fn read<T: Field>(&self, path: &str) -> Result<T, ObjectError> {
-        let bytes = self.objects.get(&self.key(path), None).await?;
-        decode(path, &bytes).map_err(|kind| self.error("read", path, kind))
+        self.check_key(path)?;
+        let key = self.key(path);
+        let stored = self.objects.get(&key, None).await?;
+        let plain = match &self.cipher {
+            Some(cipher) => cipher.decrypt(&key, stored).ok_or(ObjectErrorKind::Corrupt),
+            None => Ok(stored),
+        };
+        plain
+            .and_then(|it| decode(path, &it))
+            .map_err(|kind| self.error("read", path, kind))
     }
+
+    fn new_nonce(&self) -> u128 {
+        let draw = || u128::from(self.runtime.draw("remote.nonce"));
+        draw() << 64 | draw()
+    }
+}
+
+fn key_id_of(dir: &str) -> Option<u64> {
+    u64::from_str_radix(dir.strip_prefix(ENCRYPTED_DIR_PREFIX)?, 16).ok()
 }
 
 /// Puts `value` in the envelope for the object at `path`.

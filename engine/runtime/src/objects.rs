@@ -26,8 +26,14 @@ pub trait ObjectsBackend: Send + Sync + 'static {
     fn get(&self, key: &str, range: Option<Range<u64>>) -> ObjectFuture<Bytes>;
 
     /// The sorted names of the objects and directories directly in `dir`, which need not exist. The
-    /// empty string is the root.
-    fn list(&self, dir: &str) -> ObjectFuture<Vec<String>>;
+    /// empty string is the root. Each has its length in bytes, which for a directory means nothing.
+    fn entries(&self, dir: &str) -> ObjectFuture<Vec<(String, u64)>>;
+
+    /// The names of [`ObjectsBackend::entries`].
+    fn list(&self, dir: &str) -> ObjectFuture<Vec<String>> {
+        let entries = self.entries(dir);
+        Box::pin(async { Ok(entries.await?.into_iter().map(|it| it.0).collect()) })
+    }
 
     /// Durably copies an object within the store.
     fn copy(&self, from: &str, to: &str) -> ObjectFuture<()>;
@@ -49,6 +55,10 @@ pub struct ObjectsConfig {
     pub access_key_id: Option<String>,
     /// The secret access key.
     pub secret_access_key: Option<String>,
+    /// Whether these are the settings `backup.storage.*`, and not `remote.storage.*`.
+    pub is_backup_store: bool,
+    /// `backup.encryption.key`. The caller of a backend encrypts the objects.
+    pub encryption_key: Option<String>,
 }
 
 impl fmt::Debug for ObjectsConfig {
@@ -69,6 +79,17 @@ pub struct ObjectError {
     pub url: String,
     /// What happened.
     pub kind: ObjectErrorKind,
+}
+
+impl ObjectError {
+    /// Whether the store works, but the object is missing or corrupt.
+    #[must_use]
+    pub fn is_damage(&self) -> bool {
+        matches!(
+            self.kind,
+            ObjectErrorKind::NotFound | ObjectErrorKind::Corrupt
+        )
+    }
 }
 
 /// Why a request failed.

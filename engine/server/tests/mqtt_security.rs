@@ -2,6 +2,7 @@
 
 mod acls;
 pub mod client;
+mod deleted_users;
 mod login;
 mod metrics;
 mod pools;

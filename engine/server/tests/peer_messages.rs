@@ -237,6 +237,12 @@ fn console() -> Vec<Vec<Sample>> {
             [(Some(details.clone().into()), counts)],
         ),
         exchange(highwater_protocol_peer::TakeOverStore {}, [true]),
+        exchange(
+            highwater_protocol_peer::RecordVerification {
+                verification: Default::default(),
+            },
+            [()],
+        ),
     ]
     .concat();
     for sample in &mut version_2 {

@@ -3,6 +3,7 @@
 mod backups;
 mod kafka;
 mod mqtt;
+mod restorable;
 mod settings;
 mod share_admin;
 mod share_fetch;

@@ -4,6 +4,7 @@ mod audit;
 mod consumer_groups;
 mod every_api;
 mod logins;
+mod privileged_settings;
 mod retention_budget;
 mod revocation;
 mod sessions;

@@ -1,7 +1,7 @@
 //! Describes backups, for the metadata quorum, the peer protocol and the object store (ADR 43).
 //! Times are in ms since the Unix epoch.
 
-use crate::{CompactionState, LeaderEpoch, ObjectName, Offset, RemoteLog};
+use crate::{CompactionState, LeaderEpoch, ObjectName, Offset, RemoteLog, TopicIdPartition};
 
 /// What the metadata quorum knows about backups. The list of backups is in the object store.
 ///
@@ -71,7 +71,7 @@ pub struct BackupFailure {
 /// One partition in a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogCopy {
-    /// The partition's tier, whose chunks the backup shares. Unless it is empty, it ends at `log.start`.
+    /// The partition's tier, whose chunks the backup shares or has copied. Unless it is empty, it ends at `log.start`.
     pub tiered: RemoteLog,
     /// The records that the backups have copied. Transactions may be open at their end.
     pub log: RemoteLog,
@@ -94,4 +94,37 @@ pub struct VerifyStep {
     pub remaining_len: u64,
     /// The URL of each damaged object, with the damage. A later step may repeat one.
     pub damaged: Vec<(String, String)>,
+}
+
+/// The result of downloading and checking every object of a backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Verification {
+    /// The id of the backup.
+    pub backup: u64,
+    /// When the verification ended.
+    pub at_ms: i64,
+    /// For each damaged partition, ascending, a start and an end offset that enclose its damage.
+    pub damage: Vec<(TopicIdPartition, (Offset, Offset))>,
+}
+
+impl Verification {
+    /// Records damage between the offsets `start` and `end`.
+    pub fn add_damage(&mut self, partition: TopicIdPartition, start: Offset, end: Offset) {
+        match self.damage.binary_search_by_key(&partition, |it| it.0) {
+            Ok(at) => {
+                let known = &mut self.damage[at].1;
+                *known = (known.0.min(start), known.1.max(end));
+            }
+            Err(at) => self.damage.insert(at, (partition, (start, end))),
+        }
+    }
+
+    /// Whether an object between the offsets `start` and `end` may be one of the damaged ones.
+    #[must_use]
+    pub fn suspects(&self, partition: TopicIdPartition, start: Offset, end: Offset) -> bool {
+        let found = self.damage.binary_search_by_key(&partition, |it| it.0);
+        found
+            .map(|at| self.damage[at].1)
+            .is_ok_and(|it| it.0 < end && start < it.1)
+    }
 }

@@ -16,7 +16,7 @@ pub const LEVELS: &[(ClusterLevel, &str, &str)] = &[
         ClusterLevel::SHARE_GROUPS,
         "0.2.0",
         "Share groups and their `share.*` settings; UpdateFeatures version 2; the compressed \
-         size of each batch; an owner of the object store.",
+         size of each batch; an owner of the object store; replication after a restore.",
     ),
 ];
 
@@ -29,6 +29,12 @@ impl ClusterLevel {
     pub const COMPRESSED_LEN: Self = Self(2);
     /// The level from which the metadata has the object store's token (ADR 49).
     pub const STORE_TOKEN: Self = Self(2);
+    /// The level from which the metadata has the replication factors of a restore or an import.
+    pub const REPLICATION_TARGETS: Self = Self(2);
+    /// The level from which backups may be standalone, and verifications are recorded (ADR 50).
+    pub const STANDALONE_BACKUPS: Self = Self(2);
+    /// The level from which the metadata counts the deletions of each user name.
+    pub const USER_DELETIONS: Self = Self(2);
     /// The highest released level.
     pub const LATEST: Self = LEVELS[LEVELS.len() - 1].0;
 }

@@ -6,6 +6,7 @@ mod backup;
 mod cluster_level;
 mod compaction;
 mod endpoint;
+mod escape;
 mod fetch_result;
 mod ids;
 mod isr_change;
@@ -27,11 +28,13 @@ mod transaction;
 mod upgrade_status;
 
 pub use backup::{
-    BackupFailure, BackupState, BackupSummary, LogCopy, RunningBackup, VerifyCursor, VerifyStep,
+    BackupFailure, BackupState, BackupSummary, LogCopy, RunningBackup, Verification, VerifyCursor,
+    VerifyStep,
 };
 pub use cluster_level::{ClusterLevel, LEVELS, LevelRange, Release, UnsupportedLevel};
 pub use compaction::{CleanOffsets, CompactionState};
 pub use endpoint::Endpoint;
+pub use escape::escaped;
 pub use fetch_result::{EpochEnd, FetchResult, ProducerPage};
 pub use ids::{
     BrokerId, LeaderEpoch, ProducerEpoch, RoutingEpoch, SegmentNo, TopicId, TopicPartition,

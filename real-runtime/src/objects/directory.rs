@@ -48,14 +48,16 @@ impl Store for Directory {
         Ok(bytes.into())
     }
 
-    fn list(&self, dir: &str) -> Outcome<Vec<String>> {
+    fn list(&self, dir: &str) -> Outcome<Vec<(String, u64)>> {
         let (dir, mut names) = (self.path(dir)?, Vec::new());
         for entry in self.if_exists(fs::read_dir(&dir))?.into_iter().flatten() {
             let entry = entry.map_err(failure)?;
             match entry.file_name().to_str() {
                 Some(name) if name.starts_with(TEMPORARY_PREFIX) => remove_if_stale(&entry),
                 Some("lost+found") | None => {}
-                Some(name) => names.push(name.to_owned()),
+                Some(name) => {
+                    names.push((name.to_owned(), entry.metadata().map_or(0, |it| it.len())))
+                }
             }
         }
         if names.is_empty() {

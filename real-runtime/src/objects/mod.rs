@@ -25,9 +25,11 @@ use self::s3::Bucket;
 use crate::blocking::Blocking;
 
 /// The concurrent requests of one client. Others wait in a queue.
-const THREADS_MAX: usize = 32;
+const THREADS_MAX: usize = 64;
 /// Lets a chunk pass a link of 0.5 Mbit/s. A stalled connection fails much sooner.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
+/// The stores give their advice in terms of these settings.
+const TIER_SETTINGS: &str = "remote.storage.";
 
 type Outcome<T> = Result<T, ObjectErrorKind>;
 
@@ -36,7 +38,7 @@ trait Store: Send + Sync {
     fn put(&self, key: &str, parts: &[Bytes]) -> Outcome<()>;
     fn get(&self, key: &str, range: Option<Range<u64>>) -> Outcome<Bytes>;
     /// In any order.
-    fn list(&self, dir: &str) -> Outcome<Vec<String>>;
+    fn list(&self, dir: &str) -> Outcome<Vec<(String, u64)>>;
     fn copy(&self, from: &str, to: &str) -> Outcome<()>;
     fn delete(&self, key: &str) -> Outcome<()>;
 }
@@ -45,6 +47,8 @@ struct Client {
     url: String,
     store: Arc<dyn Store>,
     pool: Blocking,
+    /// The prefix of this store's settings.
+    settings: &'static str,
 }
 
 /// Creates a client without any I/O. Its requests fail if the store is inside `data_dir`.
@@ -52,10 +56,15 @@ pub(crate) fn open(
     config: &ObjectsConfig,
     data_dir: Option<PathBuf>,
 ) -> Result<Objects, ObjectError> {
-    let rejected = |why| ObjectError {
+    let settings = if config.is_backup_store {
+        "backup.storage."
+    } else {
+        TIER_SETTINGS
+    };
+    let rejected = |why: String| ObjectError {
         op: "open",
         url: shown_value("remote.storage.url", &config.url).to_owned(),
-        kind: ObjectErrorKind::Rejected(why),
+        kind: ObjectErrorKind::Rejected(why.replace(TIER_SETTINGS, settings)),
     };
     let url = Kind::StoreUrl
         .check(&config.url)
@@ -69,7 +78,12 @@ pub(crate) fn open(
         None => Arc::new(Bucket::new(url.trim_start_matches("s3://"), config).map_err(rejected)?),
     };
     let pool = Blocking::named("store", THREADS_MAX);
-    Ok(Objects::new(Client { url, store, pool }))
+    Ok(Objects::new(Client {
+        url,
+        store,
+        pool,
+        settings,
+    }))
 }
 
 impl Client {
@@ -92,8 +106,9 @@ impl Client {
             let request = queued.upgrade()?.lock().take()?;
             Some(request(&*store, &key))
         });
+        let settings = self.settings;
         Box::pin(async move {
-            let outcome = match tokio::time::timeout(REQUEST_TIMEOUT, job).await {
+            let mut outcome = match tokio::time::timeout(REQUEST_TIMEOUT, job).await {
                 Ok(Ok(outcome)) => outcome.expect("this future has kept the request"),
                 Ok(Err(lost)) => Err(ObjectErrorKind::Unavailable(lost.to_string())),
                 Err(_) => Err(ObjectErrorKind::Unavailable(format!(
@@ -101,6 +116,11 @@ impl Client {
                 ))),
             };
             drop(owned);
+            if let Err(ObjectErrorKind::Rejected(why) | ObjectErrorKind::Unavailable(why)) =
+                &mut outcome
+            {
+                *why = why.replace(TIER_SETTINGS, settings);
+            }
             outcome.map_err(|kind| ObjectError { op, url, kind })
         })
     }
@@ -115,11 +135,11 @@ impl ObjectsBackend for Client {
         self.run("read", key, |store, key| store.get(key, range))
     }
 
-    fn list(&self, dir: &str) -> ObjectFuture<Vec<String>> {
+    fn entries(&self, dir: &str) -> ObjectFuture<Vec<(String, u64)>> {
         self.run("list", dir, |store, dir| {
             let mut names = store.list(dir)?;
             names.sort_unstable();
-            names.dedup();
+            names.dedup_by(|next, one| next.0 == one.0);
             Ok(names)
         })
     }

@@ -153,7 +153,7 @@ impl Store for Bucket {
         })
     }
 
-    fn list(&self, dir: &str) -> Outcome<Vec<String>> {
+    fn list(&self, dir: &str) -> Outcome<Vec<(String, u64)>> {
         let dir = self.path(dir);
         let found = match self.send(async || self.s3.list_with_delimiter(Some(&dir)).await) {
             // The server took the bucket for a key.
@@ -165,12 +165,12 @@ impl Store for Bucket {
         let paths = found
             .objects
             .into_iter()
-            .map(|it| it.location)
-            .chain(found.common_prefixes);
+            .map(|it| (it.location, it.size))
+            .chain(found.common_prefixes.into_iter().map(|it| (it, 0)));
         // Some tools create an empty object for the directory itself.
         Ok(paths
-            .filter(|it| *it != dir)
-            .filter_map(|it| it.filename().map(str::to_owned))
+            .filter(|it| it.0 != dir)
+            .filter_map(|(path, len)| Some((path.filename()?.to_owned(), len)))
             .collect())
     }
 

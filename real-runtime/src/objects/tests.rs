@@ -89,6 +89,7 @@ fn config(endpoint: &str) -> ObjectsConfig {
         region: Some("us-east-1".to_owned()),
         access_key_id: Some("SECRET-ID".to_owned()),
         secret_access_key: Some("SECRET-KEY".to_owned()),
+        ..ObjectsConfig::default()
     }
 }
 

@@ -16,6 +16,7 @@ use x509_cert::der::Decode;
 use x509_cert::time::Validity;
 
 use super::broker_verifier::BrokerVerifier;
+use super::crl::VerifiedLists;
 use super::pem::{PemFile, TlsFileError};
 use super::revocation::{Revocations, RevokedSet};
 use super::session::{Session, Side};
@@ -38,7 +39,7 @@ pub struct TlsContext {
     settings: TlsSettings,
     loaded: Lock<Arc<Loaded>>,
     /// Present if `ssl.crl.location` is set.
-    revocations: Option<Arc<Revocations>>,
+    pub(super) revocations: Option<Arc<Revocations>>,
     /// The files that were last loaded or rejected, and those that the last reload read.
     history: Lock<[Result<Files, TlsFileError>; 2]>,
     has_failed_reload: AtomicBool,
@@ -69,6 +70,7 @@ struct Loaded {
     /// For connections to other brokers; present with a truststore.
     client: Option<Arc<ClientConfig>>,
     validity: Option<Validity>,
+    lists: VerifiedLists,
     revoked: Arc<RevokedSet>,
 }
 
@@ -79,7 +81,7 @@ impl TlsContext {
     /// [`TlsFileError`]; the broker must not start.
     pub fn load(settings: &TlsSettings) -> Result<Arc<Self>, TlsFileError> {
         let files = Files::read(settings)?;
-        let loaded = files.parse(settings.client_auth)?;
+        let loaded = files.parse(settings.client_auth, None)?;
         let revocations = settings.crl.is_some().then(Arc::<Revocations>::default);
         revocations
             .iter()
@@ -108,7 +110,8 @@ impl TlsContext {
         last.clone_from(&files);
         if is_due {
             tried.clone_from(&files);
-            let loaded = files.and_then(|it| it.parse(self.settings.client_auth));
+            let loaded =
+                files.and_then(|it| it.parse(self.settings.client_auth, Some(&self.loaded())));
             (self.has_failed_reload).store(loaded.is_err(), Ordering::Relaxed);
             *self.loaded.lock() = Arc::new(loaded?);
             self.revocations
@@ -121,6 +124,11 @@ impl TlsContext {
     /// Whether the files were rejected when [`TlsContext::reload`] last tried to apply them.
     pub fn has_failed_reload(&self) -> bool {
         self.has_failed_reload.load(Ordering::Relaxed)
+    }
+
+    /// Whether a revocation list is past its next update at `now`. Its entries still apply.
+    pub fn has_expired_crl(&self, now: SystemTime) -> bool {
+        self.loaded().lists.has_expired(now)
     }
 
     /// When the broker's certificate expires, if that is known.
@@ -206,13 +214,26 @@ impl Files {
         })
     }
 
-    fn parse(&self, client_auth: ClientAuth) -> Result<Loaded, TlsFileError> {
-        let revoked = self
-            .crl
-            .as_ref()
-            .map(RevokedSet::parse)
-            .transpose()?
-            .unwrap_or_default();
+    /// The revocation lists, which on a reload must be a valid update of the `previous` ones.
+    fn revocation_lists(&self, previous: Option<&Loaded>) -> Result<VerifiedLists, TlsFileError> {
+        let (Some(file), Some(truststore)) = (&self.crl, &self.truststore) else {
+            return Ok(VerifiedLists::default());
+        };
+        let lists = VerifiedLists::verify(file, truststore)?;
+        if let Some(previous) = previous {
+            let checked = lists.check_update(&previous.lists, SystemTime::now());
+            checked.map_err(|why| file.error(why))?;
+        }
+        Ok(lists)
+    }
+
+    fn parse(
+        &self,
+        client_auth: ClientAuth,
+        previous: Option<&Loaded>,
+    ) -> Result<Loaded, TlsFileError> {
+        let lists = self.revocation_lists(previous)?;
+        let revoked = RevokedSet::of(&lists);
         let own = self.certified_key()?;
         let validity = Certificate::from_der(&own.cert[0]).ok();
         let validity = validity.map(|parsed| parsed.tbs_certificate.validity);
@@ -255,6 +276,7 @@ impl Files {
             server: Arc::new(server),
             client,
             validity,
+            lists,
             revoked,
         })
     }

@@ -8,6 +8,7 @@ mod broker_verifier;
 mod certificate;
 mod client;
 mod context;
+mod crl;
 mod explain;
 #[cfg(debug_assertions)]
 pub mod fuzz;

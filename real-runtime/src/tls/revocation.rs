@@ -1,8 +1,8 @@
 //! The revoked certificates of one TLS context, and the open connections that they may end.
 //!
-//! One set of issuers and serial numbers decides for handshakes and for open connections. The file
-//! is trusted like the truststore, so its signatures and dates are not checked. rustls would check
-//! the signature in each handshake, and reject every certificate of the issuer if it is wrong.
+//! One set of issuers and serial numbers decides for handshakes and for open connections. The lists
+//! are verified once, in [`super::crl`]. rustls would check their signatures in each handshake, and
+//! reject every certificate of the issuer if one is wrong.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -15,11 +15,9 @@ use rustls::client::danger::HandshakeSignatureValid;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
-use x509_cert::crl::CertificateList;
-use x509_cert::der::Decode;
 use x509_cert::serial_number::SerialNumber;
 
-use super::pem::{PemFile, TlsFileError};
+use super::crl::VerifiedLists;
 
 /// A hash of the issuer and the serial number. A collision cannot admit a revoked certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,35 +57,36 @@ struct Verifier {
 }
 
 impl CertificateId {
-    fn new(issuer: &str, serial: &SerialNumber) -> Self {
+    /// Without a `serial`, the id stands for all certificates of `issuer`.
+    fn new(issuer: &str, serial: Option<&SerialNumber>) -> Self {
         let mut hasher = DefaultHasher::new();
-        (issuer, serial.as_bytes()).hash(&mut hasher);
+        (issuer, serial.map(SerialNumber::as_bytes)).hash(&mut hasher);
         Self(hasher.finish())
     }
 
-    fn of(certificate: &CertificateDer<'_>) -> Result<Self, Error> {
+    /// The ids that revoke `certificate`. A peer need not send a CA that the truststore has, so one
+    /// of them is that of the issuer.
+    fn of(certificate: &CertificateDer<'_>) -> Result<[Self; 2], Error> {
         let parsed = super::certificate::parse(certificate)
             .map_err(|_| CertificateError::BadEncoding)?
             .tbs_certificate;
-        Ok(Self::new(&parsed.issuer.to_string(), &parsed.serial_number))
+        let issuer = parsed.issuer.to_string();
+        Ok([Some(&parsed.serial_number), None].map(|serial| Self::new(&issuer, serial)))
     }
 }
 
 impl RevokedSet {
-    pub(super) fn parse(file: &PemFile) -> Result<Arc<Self>, TlsFileError> {
+    pub(super) fn of(lists: &VerifiedLists) -> Arc<Self> {
         let mut revoked = BTreeSet::new();
-        for (list, number) in file.revocation_lists()?.iter().zip(1..) {
-            let list = CertificateList::from_der(list).map_err(|error| {
-                file.error(format!(
-                    "list {number} is not a CRL of version 2 ({error}); `openssl ca -gencrl` \
-                     writes that version if its configuration has `crlnumber`"
-                ))
-            })?;
-            let issuer = list.tbs_cert_list.issuer.to_string();
-            let entries = list.tbs_cert_list.revoked_certificates.iter().flatten();
-            revoked.extend(entries.map(|it| CertificateId::new(&issuer, &it.serial_number)));
+        for list in lists.lists() {
+            let issuer = list.issuer.to_string();
+            let entries = list.revoked_certificates.iter().flatten();
+            revoked.extend(entries.map(|it| CertificateId::new(&issuer, Some(&it.serial_number))));
         }
-        Ok(Arc::new(Self(revoked)))
+        for authority in lists.revoked_authorities() {
+            revoked.insert(CertificateId::new(&authority.subject.to_string(), None));
+        }
+        Arc::new(Self(revoked))
     }
 
     /// Extends `inner` to reject these certificates.
@@ -151,9 +150,9 @@ impl Revocations {
         let certificates = chain
             .iter()
             .map(CertificateId::of)
-            .collect::<Result<_, _>>()?;
+            .collect::<Result<Vec<_>, _>>()?;
         let chain = Arc::new(PeerChain {
-            certificates,
+            certificates: certificates.concat().into(),
             is_revoked: AtomicBool::new(false),
         });
         let mut state = self.0.lock();
@@ -188,7 +187,7 @@ impl ClientCertVerifier for Verifier {
     ) -> Result<ClientCertVerified, Error> {
         let verified = self.inner.verify_client_cert(own, intermediates, now)?;
         for certificate in intermediates.iter().chain([own]) {
-            self.revoked.check(&[CertificateId::of(certificate)?])?;
+            self.revoked.check(&CertificateId::of(certificate)?)?;
         }
         Ok(verified)
     }

@@ -1,6 +1,6 @@
 //! An in-memory object store with latency, errors, outages, late writes and corrupt reads.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ops::Range;
 use std::sync::{Arc, MutexGuard};
@@ -64,7 +64,7 @@ struct State {
     pending: BTreeMap<Duration, Vec<Write>>,
     /// A hash of the first bytes that were sent to each URL.
     hashes: BTreeMap<String, u64>,
-    rewritten: Option<String>,
+    rewritten: Vec<String>,
     deleted: Vec<String>,
 }
 
@@ -81,7 +81,7 @@ impl SimObjects {
             objects: BTreeMap::new(),
             pending: BTreeMap::new(),
             hashes: BTreeMap::new(),
-            rewritten: None,
+            rewritten: Vec::new(),
             deleted: Vec::new(),
         };
         Self {
@@ -167,9 +167,9 @@ impl SimObjects {
         );
     }
 
-    /// The first URL to which clients have sent two different contents.
-    pub fn rewritten(&self) -> Option<String> {
-        self.lock().rewritten.clone()
+    /// Takes the URLs to which clients have sent different contents than before.
+    pub fn take_rewritten(&self) -> Vec<String> {
+        std::mem::take(&mut self.lock().rewritten)
     }
 
     /// Takes the URLs of the objects that clients have deleted since the last call.
@@ -273,7 +273,7 @@ impl ObjectsBackend for Client {
         );
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(&bytes);
         if *state.hashes.entry(url.clone()).or_insert(hash) != hash {
-            state.rewritten.get_or_insert_with(|| url.clone());
+            state.rewritten.push(url.clone());
         }
         drop(state);
         self.request(
@@ -307,16 +307,22 @@ impl ObjectsBackend for Client {
         })
     }
 
-    fn list(&self, dir: &str) -> ObjectFuture<Vec<String>> {
+    fn entries(&self, dir: &str) -> ObjectFuture<Vec<(String, u64)>> {
         let (prefix, state) = (
             format!("{}/", self.url_of(dir).trim_end_matches('/')),
             self.store.lock(),
         );
         let below = state.objects.range(prefix.clone()..);
-        let names = BTreeSet::from_iter(
-            below.map_while(|(url, _)| url.strip_prefix(&prefix)?.split('/').next()),
-        );
-        let names = names.into_iter().map(str::to_owned).collect();
+        let names = BTreeMap::from_iter(below.map_while(|(url, bytes)| {
+            Some((
+                url.strip_prefix(&prefix)?.split('/').next()?,
+                bytes.len() as u64,
+            ))
+        }));
+        let names = names
+            .into_iter()
+            .map(|(name, len)| (name.to_owned(), len))
+            .collect();
         drop(state);
         self.request("list", prefix, Some(names), None, |it| it.lists += 1)
     }

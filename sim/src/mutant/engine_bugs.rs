@@ -34,6 +34,8 @@ pub(super) const ENGINE_BUGS: &[(&str, Detector)] = &[
     ("backup-cuts-data-first", scenario!("remote/backup-of-sessions")),
     // The log cleaner runs during a backup, and the copy lacks the records that it relied on.
     ("backup-ignores-cleaner", scenario!("remote/backup-during-compaction")),
+    // A backup is complete without the check of its objects, and so without copies of the tiered ones.
+    ("backup-skips-references", scenario!("remote/standalone-backup-across-failovers")),
     // A lagging MQTT session reads past a routing boundary.
     ("boundary-ignored-by-catch-up", scenario!("mqtt/routing-changes")),
     // The copier of retained messages reads past a routing boundary.

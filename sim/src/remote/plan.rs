@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use highwater_metadata::settings::{BACKUP_STORE_KEYS, ENCRYPTION_KEY};
+use highwater_runtime::ObjectsConfig;
 use highwater_sim_runtime::{chance, stream};
 
 use crate::mqtt::clients::one_of;
@@ -115,6 +117,33 @@ impl Plan {
             && let Some(mqtt) = &mut self.mqtt
         {
             mqtt.topic.retention_bytes = None;
+        }
+    }
+
+    /// Adds a store for backups, encryption and scheduled verification, which need cluster level 2.
+    pub(crate) fn add_backup_options(&mut self) {
+        if self.upgrades() || self.remote.is_none_or(|it| it.backup_pause_max.is_none()) {
+            return;
+        }
+        let rng = &mut stream(self.seed, "plan.backup-options");
+        for (key, value) in [
+            (BACKUP_STORE_KEYS.url(), "s3://backups"),
+            (ENCRYPTION_KEY, "0123456789abcdef0123456789abcdef"),
+            ("backup.verify.interval.ms", "5000"),
+        ] {
+            self.settings
+                .extend(chance(rng, 400).then(|| (key, value.to_owned())));
+        }
+    }
+
+    /// The store to which the brokers write backups.
+    pub(crate) fn backup_store(&self) -> ObjectsConfig {
+        let value = |key: &str| self.settings.get(key).cloned();
+        ObjectsConfig {
+            encryption_key: value(ENCRYPTION_KEY),
+            ..BACKUP_STORE_KEYS
+                .read(value)
+                .unwrap_or_else(super::store_config)
         }
     }
 

@@ -38,13 +38,19 @@ pub(super) fn check(
     let level = workload.upgrade.borrow().level_at(crate::exec::now());
     let options = RestoreOptions {
         supported: LevelRange::up_to(level),
-        store: super::store_config(),
+        store: workload.plan.backup_store(),
+        tier_store: workload
+            .plan
+            .seed
+            .is_multiple_of(2)
+            .then(super::store_config),
         cluster_id: None,
         backup: Some(backup.id),
         topics: Vec::new(),
         node_id: BrokerId(1),
         is_drill: false,
         salvages: false,
+        checks_space: true,
     };
     let restored = machine.block_on(restore(&machine, &options, &|_, _| true));
     let mut machine = machine.power_loss(Default::default());

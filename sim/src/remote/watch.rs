@@ -35,11 +35,12 @@ pub(crate) struct Watermarks {
 /// What the simulator has seen of the store.
 #[derive(Default)]
 pub(crate) struct StoreWatch {
-    /// A client that meets no faults.
-    store: Option<ClusterStore>,
-    /// The batches of the chunks that were verified and still exist.
-    chunks: BTreeMap<ObjectId, Bytes>,
-    ids: BTreeMap<String, ObjectId>,
+    /// Clients that meet no faults: for the tiers, and for any standalone backups.
+    stores: Vec<ClusterStore>,
+    /// Runs their jobs.
+    runtime: Option<TestRuntime>,
+    /// The batches of the chunks that were verified and still exist, by URL.
+    chunks: BTreeMap<String, Bytes>,
     tiers: BTreeMap<TopicIdPartition, RemoteLog>,
     /// The ends of the tiers before a cluster recovery, and the recovery count then, until the takeover.
     before_recovery: Option<(BTreeMap<TopicIdPartition, Offset>, u32)>,
@@ -83,7 +84,7 @@ impl StoreWatch {
         }
         let mut lost = std::mem::take(ends);
         self.before_recovery = None;
-        self.read_backups(store, false).map_err(unreadable)?;
+        self.read_backups(false).map_err(unreadable)?;
         let salvaged = self
             .backups
             .range(FIRST_SALVAGE_ID..)
@@ -116,11 +117,18 @@ impl StoreWatch {
         else {
             return Ok(());
         };
-        if let Some(url) = workload.cluster.objects().rewritten() {
+        // A repeated write of a summary, a token or a copy is encrypted with a new nonce.
+        let may_repeat = |url: &String| url.contains("/encrypted-") && !url.contains("/backup-");
+        let rewritten = workload.cluster.objects().take_rewritten();
+        if let Some(url) = rewritten.into_iter().find(|it| !may_repeat(it)) {
             return Err(Failure::safety(
                 "immutable objects: no key is written twice with other bytes",
                 url,
             ));
+        }
+        if let Some(found) = truth.verification().filter(|it| !it.damage.is_empty()) {
+            let property = "backup verification: an intact backup is not reported as damaged";
+            return Err(Failure::safety(property, format!("{found:?}")));
         }
         while (self.before_backups.len() as u64) < truth.backups().last_id {
             self.before_backups.push(self.committed.clone());
@@ -134,8 +142,8 @@ impl StoreWatch {
             }
         }
         let deleted = workload.cluster.objects().take_deleted();
-        for id in deleted.iter().filter_map(|url| self.ids.remove(url)) {
-            self.chunks.remove(&id);
+        for url in &deleted {
+            self.chunks.remove(url);
         }
         let store = self.store(workload);
         if self.awaits_takeover(&store, &truth)? {
@@ -165,8 +173,7 @@ impl StoreWatch {
                     .map_err(unreadable)?;
             }
         }
-        self.read_backups(&store, !deleted.is_empty())
-            .map_err(unreadable)
+        self.read_backups(!deleted.is_empty()).map_err(unreadable)
     }
 
     /// The chunks of the tier of `key` that end after `from`. [`StoreWatch::check`] reports errors.
@@ -202,23 +209,33 @@ impl StoreWatch {
 
     /// Those of `urls` that exist, although no tier or backup refers to them or still can.
     pub fn unreferenced(&mut self, workload: &Workload, urls: &[String]) -> Vec<String> {
-        let (store, truth) = (
-            self.store(workload),
-            workload.cluster.latest_metadata().unwrap_or_default(),
+        self.store(workload);
+        let mut found = workload.cluster.objects().urls("/probe-");
+        found.extend(
+            self.stores
+                .iter()
+                .flat_map(|it| self.unreferenced_in(workload, it)),
         );
-        let listed = || self.listed.iter().map(|id| &self.backups[id]);
+        found.retain(|it| urls.binary_search(it).is_ok());
+        found.sort();
+        found
+    }
+
+    fn unreferenced_in(&self, workload: &Workload, store: &ClusterStore) -> Vec<String> {
+        let truth = workload.cluster.latest_metadata().unwrap_or_default();
+        let ids = ready(store.backup_ids()).unwrap_or_default();
+        let listed = || ids.iter().filter_map(|id| self.backups.get(id));
         let mut live = BTreeSet::from_iter(listed().map(|it| ObjectId(CONTENTS_DIR, it.contents)));
         let copies = listed()
             .flat_map(|it| &it.partitions)
             .flat_map(|(key, it)| [(*key, it.copy.tiered.root), (*key, it.copy.log.root)]);
-        for (key, root) in truth
+        let tiers = truth
             .tiers()
-            .map(|(key, it)| (key, it.log.root))
-            .chain(copies)
-        {
+            .map(|(key, it)| (&self.stores[0], (key, it.log.root)));
+        for (store, (key, root)) in tiers.chain(copies.map(|it| (store, it))) {
             let _ = ready(store.extents(key, root, |it| live.insert(ObjectId(key, it.object))));
         }
-        let mut found = workload.cluster.objects().urls("/probe-");
+        let mut found = Vec::new();
         for key in ready(store.partitions()).unwrap_or_default() {
             // Level 1 does not record the deletion of a topic, so a restart makes its objects foreign ones.
             if workload.plan.upgrades()
@@ -234,35 +251,41 @@ impl StoreWatch {
                 .map(|it| ObjectId(key, it));
             let dead =
                 all.filter(|it| !live.contains(it) && truth.is_writer_finished(key, it.1.writer));
-            found.extend(dead.map(|it| url_of(&store, it)));
+            found.extend(dead.map(|it| store.url_of(&it.path())));
         }
-        found.retain(|it| urls.binary_search(it).is_ok());
-        found.sort();
         found
     }
 
+    /// Opens the stores, and returns that of the tiers.
     fn store(&mut self, workload: &Workload) -> ClusterStore {
-        let open = || {
+        if self.stores.is_empty() {
             let runtime = TestRuntime::new(0).with_objects(&workload.cluster.objects().direct());
             let truth = workload
                 .cluster
                 .latest_metadata()
                 .expect("the brokers have started");
-            ClusterStore::open(&runtime, &super::store_config(), truth.cluster_id())
-                .expect("the URL is valid")
-        };
-        self.store.get_or_insert_with(open).clone()
+            let mut configs = vec![super::store_config(), workload.plan.backup_store()];
+            configs.dedup();
+            let open =
+                |it| ClusterStore::open(&runtime, it, truth.cluster_id()).expect("it is valid");
+            self.stores = configs.iter().map(open).collect();
+            self.runtime = Some(runtime);
+        }
+        self.stores[0].clone()
     }
 
-    /// Reads the new backups, or with `rereads` all that are listed.
-    fn read_backups(&mut self, store: &ClusterStore, rereads: bool) -> Result<(), ObjectError> {
-        let known = std::mem::replace(&mut self.listed, ready(store.backup_ids())?);
-        for id in self
-            .listed
-            .clone()
-            .into_iter()
-            .filter(|it| rereads || !known.contains(it))
-        {
+    /// Reads the new backups, or with `rereads` all that are listed, each from its own store alone.
+    fn read_backups(&mut self, rereads: bool) -> Result<(), ObjectError> {
+        let mut listed = Vec::new();
+        for store in &self.stores {
+            listed.extend(
+                ready(store.backup_ids())?
+                    .into_iter()
+                    .map(|id| (id, store.clone())),
+            );
+        }
+        let known = std::mem::replace(&mut self.listed, listed.iter().map(|it| it.0).collect());
+        for &(id, ref store) in listed.iter().filter(|it| rereads || !known.contains(&it.0)) {
             let summary = ready(store.backup_summary(id))?;
             let (contents, mut partitions) =
                 (ready(store.backup_contents(&summary))?, BTreeMap::new());
@@ -309,22 +332,16 @@ impl StoreWatch {
         chunk: Extent,
     ) -> Result<Bytes, ObjectError> {
         let id = ObjectId(key, chunk.object);
-        if let Some(known) = self.chunks.get(&id) {
+        let url = store.url_of(&id.path());
+        if let Some(known) = self.chunks.get(&url) {
             return Ok(known.clone());
         }
-        let (stored, mut plain) = (
-            ready(store.read_range(id, 0..chunk.stored_len))?,
-            Vec::new(),
-        );
-        for block in ready(store.table(key, chunk))?.blocks {
-            let unpacked = block
-                .section
-                .verified(&stored, 0)
-                .and_then(|it| block.unpack(it));
-            plain.extend(unpacked.ok_or_else(|| store.corrupt(id))?);
+        let runtime = self.runtime.as_ref().expect("the stores are open");
+        let mut plain = Vec::new();
+        for (block, stored) in runtime.block_on(store.read_chunk(key, chunk))?.blocks {
+            plain.extend(block.unpack(&stored).ok_or_else(|| store.corrupt(id))?);
         }
-        self.ids.insert(url_of(store, id), id);
-        Ok(self.chunks.entry(id).or_insert(plain.into()).clone())
+        Ok(self.chunks.entry(url).or_insert(plain.into()).clone())
     }
 }
 
@@ -399,10 +416,6 @@ fn unreadable(error: ObjectError) -> Failure {
         "object references: every object of a committed tier or a listed backup is intact",
         error.to_string(),
     )
-}
-
-fn url_of(store: &ClusterStore, id: ObjectId) -> String {
-    format!("{}/{}", super::URL, store.key(&id.path()))
 }
 
 fn ready<T>(request: impl Future<Output = T>) -> T {

@@ -110,7 +110,10 @@ pub fn concurrent_requests<W: World>(url: &str) {
             }
             assert_eq!((deleted.await, written.await), (Ok(()), Ok(())));
         }
-        assert_eq!(objects.list("a/b/c").await, Ok(vec!["100".to_owned()]));
+        assert_eq!(
+            objects.entries("a/b/c").await,
+            Ok(vec![("100".to_owned(), 100_000)])
+        );
     });
 }
 

@@ -3,7 +3,7 @@
 mod can;
 mod import;
 
-use std::io::{self, Write};
+use std::io::Write;
 
 use clap::{Args, Subcommand};
 use highwater_client::admin::acl::{
@@ -21,6 +21,7 @@ use super::confirm::confirmed;
 use super::failure::Failure;
 use super::mosquitto::ImportArgs;
 use super::output::{self, Output};
+use crate::command::terminal;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -188,7 +189,7 @@ fn create(args: &CreateArgs, permission: Permission) -> Result<(), Failure> {
     )
     .map_err(Failure::usage)?;
     for note in syntax::notes(&acls) {
-        writeln!(io::stderr(), "Note: {note}")?;
+        writeln!(terminal::stderr(), "Note: {note}")?;
     }
     let outcomes = args.bootstrap.connect()?.create_acls(&acls)?;
     report("created", &acls, outcomes)
@@ -232,7 +233,7 @@ fn delete(args: &DeleteArgs) -> Result<(), Failure> {
     }
     if acls.len() > 1 && !args.yes {
         for acl in &acls {
-            writeln!(io::stderr(), "  {}", to_text(acl))?;
+            writeln!(terminal::stderr(), "  {}", to_text(acl))?;
         }
         if !confirmed("delete", &output::count(acls.len() as u64, "ACL"))? {
             return Err(Failure::failed("cancelled: nothing was deleted"));
@@ -269,7 +270,7 @@ fn fetch(client: &mut Client, kind: Option<ResourceType>) -> Result<Vec<Acl>, Fa
         match mqtt.collect::<Result<Vec<_>, _>>() {
             // Apache Kafka closes the connection at an unknown resource type.
             Err(ClientError::Broken { addr, .. }) => writeln!(
-                io::stderr(),
+                terminal::stderr(),
                 "MQTT ACLs are omitted: {addr} closed the connection at the request for them, as \
                  brokers other than Highwater do."
             )?,
@@ -289,7 +290,7 @@ fn report(
     let mut result = Ok(());
     for (acl, outcome) in acls.iter().zip(outcomes) {
         if outcome.is_ok() {
-            writeln!(io::stdout(), "{done}: {}", to_text(acl))?;
+            writeln!(terminal::stdout(), "{done}: {}", to_text(acl))?;
         }
         result = result.and(outcome);
     }
@@ -307,7 +308,7 @@ fn cells(acl: &Acl) -> [String; 5] {
         &resource,
         &acl.host,
     ]
-    .map(|text| text.replace(char::is_control, "\u{fffd}"))
+    .map(terminal::printable)
 }
 
 /// The arguments of the `highwater acl` command that creates `acl`.

@@ -4,7 +4,7 @@ pub(super) mod restore;
 mod source;
 
 use std::collections::BTreeMap;
-use std::io::{self, Write};
+use std::io::Write;
 
 use clap::{Args, Subcommand};
 use highwater_client::kafka::Client;
@@ -20,13 +20,14 @@ use super::confirm::confirmed;
 use super::failure::{Failure, exit};
 use super::output::{self, Output, count, size};
 use super::progress::Progress;
+use super::terminal;
 use super::wait::{Polled, wait_for};
 
 const EXAMPLES: &str = "\
 Examples:
-  highwater config set remote.storage.url=file:///mnt/backups
+  highwater config set backup.storage.url=file:///mnt/backups
   highwater backup create
-  highwater config set backup.interval.ms=1h
+  highwater config set backup.interval.ms=1h backup.verify.interval.ms=1d
   highwater restore file:///mnt/backups --data-dir restored
 
 See docs/operators/backup.md.";
@@ -42,7 +43,7 @@ or the controller fails. If another backup is running, the command first waits f
 const LIST_EXAMPLES: &str = "\
 Examples:
   highwater backup list
-  highwater backup list --url s3://bucket/prefix -c remote.storage.s3.region=eu-west-1";
+  highwater backup list --url s3://bucket/prefix -c backup.storage.s3.region=eu-west-1";
 
 const VERIFY_EXAMPLES: &str = "\
 Examples:
@@ -68,7 +69,7 @@ Stop that copy first. Its additional tiered records are kept as a salvage backup
 #[derive(Subcommand)]
 #[command(after_help = EXAMPLES)]
 pub(super) enum BackupCommand {
-    /// Back up the cluster to remote.storage.url.
+    /// Back up the cluster to backup.storage.url, or else to remote.storage.url.
     #[command(after_help = CREATE_EXAMPLES)]
     Create(CreateArgs),
     /// List the complete backups.
@@ -101,7 +102,7 @@ pub(super) struct TakeOverArgs {
 pub(super) struct CreateArgs {
     #[command(flatten)]
     common: ListArgs,
-    /// Upload all records that are not tiered, instead of sharing those of the previous backup.
+    /// Upload all local records again, and verify all tiered ones.
     #[arg(long)]
     full: bool,
     /// Return once the backup has started.
@@ -298,8 +299,8 @@ fn verify(args: &VerifyArgs) -> Result<(), Failure> {
         count(lines.len() as u64, "damaged object")
     );
     if damaged.keys().any(|url| url.contains("/tier-")) {
-        message += " That does not replace the objects named tier-*, which belong to a tiered topic: \
-                    see docs/operators/backup.md.";
+        message += " It can replace an object named tier-* only if the tiered topic has an intact one: \
+                    see docs/operators/backup.md#verifying.";
     }
     Err(Failure {
         code: exit::CORRUPT,
@@ -384,7 +385,7 @@ fn find(all: Vec<ListedBackup>, id: Option<u64>) -> Result<ListedBackup, Failure
 fn print(output: Output, json: &Value, text: &str) -> Result<(), Failure> {
     match output {
         Output::Json => Ok(output::print_json(json)?),
-        Output::Table => Ok(writeln!(io::stdout(), "{text}")?),
+        Output::Table => Ok(writeln!(terminal::stdout(), "{text}")?),
     }
 }
 

@@ -1,6 +1,6 @@
 //! `highwater bridge`: adds, lists and removes bridges to other MQTT brokers.
 
-use std::io::{self, Write};
+use std::io::Write;
 
 use clap::{Args, Subcommand};
 use highwater_client::admin::loss::Change;
@@ -11,6 +11,7 @@ use serde_json::json;
 use super::confirm::LossArgs;
 use super::failure::Failure;
 use super::{Bootstrap, ListArgs, output};
+use crate::command::terminal;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -106,7 +107,7 @@ impl EditArgs {
             // Another bridge may have been added during the prompt.
             let change = edit(&mut client)?;
             client.alter_configs(ConfigResource::AllBrokers, &[change])?;
-            writeln!(io::stdout(), "{verb} bridge {:?}", self.name)?;
+            writeln!(terminal::stdout(), "{verb} bridge {:?}", self.name)?;
         }
         Ok(())
     }

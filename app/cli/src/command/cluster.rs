@@ -13,7 +13,7 @@ mod upgrade;
 mod view;
 mod which;
 
-use std::io::{self, Write};
+use std::io::Write;
 
 use clap::{Args, Subcommand};
 use highwater_client::kafka::Outcome;
@@ -22,6 +22,7 @@ use serde_json::json;
 use super::Bootstrap;
 use super::failure::Failure;
 use super::output::{self, Output};
+use crate::command::terminal;
 
 /// Maximum number of partitions listed by name in each category.
 const NAMED_MAX: usize = 5;
@@ -125,7 +126,7 @@ impl ChangeOptions {
     fn print_with(&self, moved: &[PartitionChange], end: &str) -> Result<(), Failure> {
         self.print_leaders(moved, end)?;
         if !moved.is_empty() && self.output == Output::Table {
-            writeln!(io::stdout(), "{end}")?;
+            writeln!(terminal::stdout(), "{end}")?;
         }
         Ok(())
     }
@@ -140,7 +141,7 @@ impl ChangeOptions {
         nothing: &str,
     ) -> Result<(), Failure> {
         if moved.is_empty() && self.output == Output::Table {
-            return Ok(writeln!(io::stdout(), "{nothing}")?);
+            return Ok(writeln!(terminal::stdout(), "{nothing}")?);
         }
         let after = if self.dry_run { "would be" } else { now };
         let shown = |brokers: &Vec<i32>| match brokers[..] {

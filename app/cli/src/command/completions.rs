@@ -1,11 +1,12 @@
 //! `highwater completions`: prints the completion script of a shell.
 
-use std::io::{self, Write};
+use std::io::Write;
 
 use clap::{Args, CommandFactory, ValueEnum};
 
 use super::Cli;
 use super::failure::Failure;
+use crate::command::terminal;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -44,5 +45,5 @@ pub fn run(args: &CompletionsArgs) -> Result<(), Failure> {
     // The generator panics on a write error, so it writes to memory.
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), "highwater", &mut script);
-    Ok(io::stdout().write_all(&script)?)
+    Ok(terminal::stdout().write_all(&script)?)
 }

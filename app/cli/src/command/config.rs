@@ -5,7 +5,7 @@ mod running;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::io::{self, Write};
+use std::io::Write;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
@@ -15,6 +15,7 @@ use serde_json::json;
 use super::failure::Failure;
 use super::output::{self, Output};
 use super::topic::key_value;
+use crate::command::terminal;
 use crate::settings_sources::Sources;
 use crate::units::setting::to_readable;
 
@@ -91,7 +92,7 @@ pub fn run(command: ConfigCommand) -> Result<(), Failure> {
 
 fn default(args: &DefaultArgs) -> Result<(), Failure> {
     match args.output {
-        Output::Table => io::stdout().write_all(default_file().as_bytes())?,
+        Output::Table => terminal::stdout().write_all(default_file().as_bytes())?,
         Output::Json => {
             let json = |key: &Key| {
                 json!({
@@ -154,7 +155,7 @@ fn check(args: &CheckArgs) -> Result<(), Failure> {
         Failure::usage(lines.join("\n"))
     })?;
     for line in sources.report.lines() {
-        writeln!(io::stderr(), "{line}")?;
+        writeln!(terminal::stderr(), "{line}")?;
     }
     highwater_node::check_settings(&settings)?;
     let values = settings.values().iter();
@@ -167,7 +168,7 @@ fn check(args: &CheckArgs) -> Result<(), Failure> {
         .collect();
     if rows.is_empty() && args.output == Output::Table {
         writeln!(
-            io::stdout(),
+            terminal::stdout(),
             "ok: no settings are overridden, all defaults apply"
         )?;
         return Ok(());

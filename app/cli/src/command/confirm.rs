@@ -8,6 +8,7 @@ use highwater_client::kafka::{Client, ConfigResource};
 
 use super::failure::Failure;
 use super::output;
+use crate::command::terminal;
 
 /// The options of a command that asks for confirmation only if it would lose data.
 #[derive(Args)]
@@ -25,8 +26,8 @@ impl LossArgs {
     pub(super) fn review(&self, losses: &[String]) -> Result<bool, Failure> {
         match losses {
             _ if !self.dry_run => accept_losses(losses, self.yes)?,
-            [] => writeln!(io::stdout(), "no stored data would be lost")?,
-            _ => writeln!(io::stdout(), "{}", losses.join("\n"))?,
+            [] => writeln!(terminal::stdout(), "no stored data would be lost")?,
+            _ => writeln!(terminal::stdout(), "{}", losses.join("\n"))?,
         }
         Ok(!self.dry_run)
     }
@@ -77,7 +78,7 @@ fn ask(verb: &str, plan: &str, alternative: &str) -> Result<bool, Failure> {
              --yes to {verb} without confirmation{alternative}."
         )));
     }
-    write!(io::stderr(), "{verb} {plan}? [y/N] ")?;
+    write!(terminal::stderr(), "{verb} {plan}? [y/N] ")?;
     let mut response = String::new();
     io::stdin().read_line(&mut response)?;
     Ok(matches!(response.trim(), "y" | "Y" | "yes"))

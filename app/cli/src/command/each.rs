@@ -1,11 +1,12 @@
 //! Applies one operation to several names, continuing after failures.
 
-use std::io::{self, Write};
+use std::io::Write;
 
 use serde_json::Value;
 
 use super::failure::{Failure, exit};
 use super::output::{self, Output};
+use crate::command::terminal;
 
 /// Calls `verb` for each of `names`.
 ///
@@ -45,7 +46,7 @@ pub fn describe_each(
         let (value, text) = describe(name)?;
         if output == Output::Table {
             let gap = if json.is_empty() { "" } else { "\n" };
-            io::stdout().write_all(format!("{gap}{text}").as_bytes())?;
+            terminal::stdout().write_all(format!("{gap}{text}").as_bytes())?;
         }
         json.push(value);
         Ok(())

@@ -1,6 +1,6 @@
 //! `highwater export`: writes the topics of stopped brokers as a Kafka data directory.
 
-use std::io::{self, Write};
+use std::io::Write;
 use std::path::PathBuf;
 use std::rc::Rc;
 
@@ -13,6 +13,7 @@ use super::failure::Failure;
 use super::interrupt;
 use super::output::{self, Output};
 use super::progress::Progress;
+use crate::command::terminal;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -112,7 +113,7 @@ fn print(args: &ExportArgs, exported: &Exported) -> Result<(), Failure> {
         let script = dir.join(restore_file::SCRIPT);
         let script = script.display();
         writeln!(
-            io::stdout(),
+            terminal::stdout(),
             "\nExported {} and the offsets of {} to {}. To load them into Kafka:\n  \
              1. while Kafka runs:            {script} create-topics --bootstrap-server HOST:PORT\n  \
              2. stop Kafka; on each broker:  {script} install KAFKA_LOG_DIR\n  \

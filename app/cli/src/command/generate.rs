@@ -1,11 +1,12 @@
 //! `highwater generate`: prints the files for Grafana and Prometheus.
 
-use std::io::{self, Write};
+use std::io::Write;
 
 use clap::{Args, Subcommand};
 use highwater_http::generate;
 
 use super::failure::Failure;
+use crate::command::terminal;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -80,5 +81,5 @@ pub fn run(command: &GenerateCommand) -> Result<(), Failure> {
         GenerateCommand::Alerts(Job { job }) => generate::alerts(job),
         GenerateCommand::Scrape { targets, job } => generate::scrape_config(&job.job, targets),
     };
-    Ok(io::stdout().write_all(text.as_bytes())?)
+    Ok(terminal::stdout().write_all(text.as_bytes())?)
 }

@@ -1,7 +1,6 @@
 //! The TLS and login options that all client commands share.
 
 use std::env;
-use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 
 use clap::Args;
@@ -150,7 +149,7 @@ impl LoginArgs {
 /// # Errors
 /// [`Failure::usage`], ending in `alternative`, without a terminal.
 pub(super) fn prompt(label: &str, alternative: &str) -> Result<String, Failure> {
-    let password = if io::stderr().is_terminal() {
+    let password = if super::terminal::is_stderr_terminal() {
         rpassword::prompt_password(format!("{label}: ")).map_err(|error| reason(&error))
     } else {
         Err("standard error is not a terminal".to_owned())

@@ -10,6 +10,7 @@ use clap_mangen::roff::{Roff, bold, roman};
 
 use super::failure::{Failure, exit};
 use super::{Cli, output};
+use crate::command::terminal;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -52,7 +53,7 @@ pub fn run(args: &ManArgs) -> Result<(), Failure> {
         .and_then(|()| write_pages(&root, None, &args.dir))
         .map_err(|error| Failure::failed(format!("cannot write the pages to {dir}: {error}")))?;
     let pages = output::count(count, "manual page");
-    Ok(writeln!(io::stdout(), "wrote {pages} to {dir}")?)
+    Ok(writeln!(terminal::stdout(), "wrote {pages} to {dir}")?)
 }
 
 /// Writes the pages of `command` and its subcommands, and returns their number.

@@ -1,6 +1,6 @@
 //! `highwater map`: the rules that map MQTT topic names to Kafka topics.
 
-use std::io::{self, Write};
+use std::io::Write;
 
 use clap::{Args, Subcommand};
 use highwater_client::admin::mapping;
@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::failure::Failure;
 use super::{Bootstrap, ListArgs, output};
+use crate::command::terminal;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -179,9 +180,9 @@ fn set(args: &SetArgs) -> Result<(), Failure> {
     let mut client = args.bootstrap.connect()?;
     let ((position, replaced), pending) = mapping::set(&mut client, &rule, args.position)?;
     report_pending(&pending)?;
-    writeln!(io::stdout(), "rule {position}: {rule}")?;
+    writeln!(terminal::stdout(), "rule {position}: {rule}")?;
     if let Some(old) = replaced.filter(|it| *it != rule) {
-        writeln!(io::stdout(), "replaced: {old}")?;
+        writeln!(terminal::stdout(), "replaced: {old}")?;
     }
     if !client.cluster()?.topics.contains_key(&args.topic) {
         let then = if args.expose {
@@ -189,7 +190,11 @@ fn set(args: &SetArgs) -> Result<(), Failure> {
         } else {
             "the first message creates it with the broker's defaults"
         };
-        writeln!(io::stderr(), "Topic {} does not exist; {then}.", args.topic)?;
+        writeln!(
+            terminal::stderr(),
+            "Topic {} does not exist; {then}.",
+            args.topic
+        )?;
     }
     Ok(())
 }
@@ -198,7 +203,7 @@ fn delete(args: &DeleteArgs) -> Result<(), Failure> {
     let pending = mapping::delete(&mut args.bootstrap.connect()?, &args.filters)?;
     report_pending(&pending)?;
     let deleted = output::count(args.filters.len() as u64, "rule");
-    Ok(writeln!(io::stdout(), "deleted {deleted}")?)
+    Ok(writeln!(terminal::stdout(), "deleted {deleted}")?)
 }
 
 /// Like [`mapping::await_rules`], and reports the unavailable partitions.
@@ -212,7 +217,7 @@ pub(super) fn await_rules(
 fn report_pending(pending: &[(String, u32)]) -> Result<(), Failure> {
     for (topic, partition) in pending {
         writeln!(
-            io::stderr(),
+            terminal::stderr(),
             "{topic}-{partition} is unavailable; the rules apply to it once it has a leader."
         )?;
     }

@@ -43,7 +43,7 @@ pub mod secure;
 pub mod session;
 pub mod start;
 pub mod subscribe;
-mod terminal;
+pub mod terminal;
 pub mod topic;
 pub mod txn;
 pub mod user;

@@ -12,6 +12,7 @@ use highwater_metadata::acl::Identity;
 
 use super::failure::Failure;
 use super::{Bootstrap, output};
+use crate::command::terminal;
 
 /// The number of users or ACLs in one request.
 pub(super) const BATCH_COUNT: usize = 500;
@@ -37,7 +38,11 @@ impl ImportArgs {
 
     /// Prints `text` about the line `number` to standard error.
     pub(super) fn report(&self, number: usize, text: impl Display) -> io::Result<()> {
-        writeln!(io::stderr(), "{}:{number}: {text}", self.file.display())
+        writeln!(
+            terminal::stderr(),
+            "{}:{number}: {text}",
+            self.file.display()
+        )
     }
 }
 

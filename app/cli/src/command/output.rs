@@ -7,6 +7,8 @@ use clap::ValueEnum;
 pub use highwater_real_runtime::text::{count, size};
 use serde_json::Value;
 
+use crate::command::terminal;
+
 /// The output format of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Output {
@@ -27,7 +29,7 @@ pub fn print(
     rows: &[Vec<String>],
 ) -> io::Result<()> {
     match output {
-        Output::Table => io::stdout().write_all(table(header, rows).as_bytes()),
+        Output::Table => terminal::stdout().write_all(table(header, rows).as_bytes()),
         Output::Json => print_json(json),
     }
 }
@@ -37,20 +39,21 @@ pub fn print(
 /// # Errors
 /// If writing to standard output fails.
 pub fn print_json(json: &Value) -> io::Result<()> {
-    let mut out = io::stdout().lock();
-    serde_json::to_writer_pretty(&mut out, json)?;
-    writeln!(out)
+    writeln!(terminal::stdout(), "{json:#}")
 }
 
 /// Writes a line to standard error. Write errors are ignored: there is nowhere else to report them.
 pub fn note(text: &str) {
-    let _ = writeln!(io::stderr(), "{text}");
+    let _ = writeln!(terminal::stderr(), "{text}");
 }
 
 /// Renders a table. Each column is as wide as its widest cell, with two spaces between columns.
 #[must_use]
 pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {
     let mut widths: Vec<usize> = header.iter().map(|cell| cell.chars().count()).collect();
+    // Escaped before the widths are measured, and with line feeds, so that a cell cannot forge a row.
+    let escape = |row: &Vec<String>| row.iter().map(|cell| terminal::printable(cell)).collect();
+    let rows: &Vec<Vec<String>> = &rows.iter().map(escape).collect();
     for row in rows {
         for (width, cell) in widths.iter_mut().zip(row) {
             *width = (*width).max(cell.chars().count());

@@ -20,6 +20,8 @@ use crate::units;
 use input::Input;
 use tally::{Resume, Tallies};
 
+use crate::command::terminal;
+
 const EXAMPLES: &str = r#"Examples:
   echo hello | highwater produce greetings
   echo 21.5 | highwater produce sensors -k kitchen -H unit=C
@@ -349,7 +351,7 @@ impl Session<'_> {
 fn warn_created(topic: &str, partitions: usize) {
     // Ignore write errors: there is nowhere else to report them.
     let _ = writeln!(
-        io::stderr(),
+        terminal::stderr(),
         "Topic {topic:?} did not exist and was created with {}. If this was a mistake, run \
          `highwater topic delete {topic}`.",
         output::count(partitions as u64, "partition")

@@ -11,6 +11,7 @@ use highwater_tools::Observer;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
 use super::{interrupt, output};
+use crate::command::terminal;
 
 /// How often the progress is printed if standard error is not a terminal.
 pub(super) const PRINT_INTERVAL: Duration = Duration::from_secs(10);
@@ -115,6 +116,6 @@ impl Observer for Progress {
                 writeln!(lines, "{}: {fault}", dir.display())?;
             }
         }
-        self.suspend(|| io::stdout().write_all(&lines))
+        self.suspend(|| terminal::stdout().write_all(&lines))
     }
 }

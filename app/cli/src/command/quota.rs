@@ -1,7 +1,7 @@
 //! `highwater quota`: limits on the bytes of users and client ids, and on the connections of
 //! addresses.
 
-use std::io::{self, Write};
+use std::io::Write;
 
 use clap::{Args, Subcommand};
 use highwater_client::admin::quota::{entity_texts, parse_entity, shown};
@@ -11,6 +11,7 @@ use serde_json::{Map, Value, json};
 
 use super::failure::Failure;
 use super::{Bootstrap, ListArgs, output};
+use crate::command::terminal;
 use crate::units::ByteRate;
 
 const EXAMPLES: &str = "\
@@ -145,7 +146,7 @@ fn set(args: &SetArgs) -> Result<(), Failure> {
     }
     args.bootstrap.connect()?.alter_quotas(&entity, &changes)?;
     let (texts, entity) = (texts.join(", "), shown_entity(&entity));
-    Ok(writeln!(io::stdout(), "set {texts} for {entity}")?)
+    Ok(writeln!(terminal::stdout(), "set {texts} for {entity}")?)
 }
 
 fn delete(args: &DeleteArgs) -> Result<(), Failure> {
@@ -169,7 +170,7 @@ fn delete(args: &DeleteArgs) -> Result<(), Failure> {
     client.alter_quotas(&entity, &changes)?;
     let names: Vec<_> = changes.iter().map(|(key, _)| key.name()).collect();
     let names = names.join(", ");
-    Ok(writeln!(io::stdout(), "deleted {names} of {shown}")?)
+    Ok(writeln!(terminal::stdout(), "deleted {names} of {shown}")?)
 }
 
 impl EntityArgs {

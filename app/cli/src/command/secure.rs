@@ -5,7 +5,7 @@ mod files;
 mod node;
 mod settings;
 
-use std::io::{self, Write};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
@@ -19,6 +19,8 @@ use authority::{Authority, Subject};
 use files::{Directory, NewFile};
 use node::Node;
 use settings::Settings;
+
+use crate::command::terminal;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -172,7 +174,7 @@ fn init(args: &InitArgs) -> Result<(), Failure> {
         nodes.iter().try_for_each(|node| node.link(&dir))?;
         node::instructions(&args.dir, &nodes)
     };
-    let mut out = io::stdout().lock();
+    let mut out = terminal::stdout();
     writeln!(out, "wrote {}:", args.dir.display())?;
     for file in &files {
         writeln!(out, "  {:19} {}", file.name, file.purpose)?;
@@ -207,7 +209,7 @@ fn add_node(args: &NodeArgs) -> Result<(), Failure> {
     dir.create(&node.files(&Authority::load(&dir)?, &args.hosts)?)?;
     node.link(&dir)?;
     let instructions = node::instructions(&args.dir, &[node]);
-    Ok(writeln!(io::stdout(), "{instructions}")?)
+    Ok(writeln!(terminal::stdout(), "{instructions}")?)
 }
 
 fn cert(args: &CertArgs) -> Result<(), Failure> {
@@ -242,7 +244,7 @@ fn cert(args: &CertArgs) -> Result<(), Failure> {
     };
     let expiry = rfc3339(certificate.expiry_ms);
     let text = format!("{done} {path} with the key {key} for {holder}; it expires at {expiry}");
-    Ok(writeln!(io::stdout(), "{text}")?)
+    Ok(writeln!(terminal::stdout(), "{text}")?)
 }
 
 fn word(path: &Path) -> String {

@@ -1,6 +1,6 @@
 //! `highwater session`: list, describe and delete stored MQTT sessions.
 
-use std::io::{self, Write};
+use std::io::Write;
 
 use clap::{Args, Subcommand};
 use highwater_client::admin::{loss, user_name};
@@ -15,6 +15,7 @@ use super::each::{describe_each, each};
 use super::failure::Failure;
 use super::output::{self, Output};
 use super::{Bootstrap, ListArgs};
+use crate::command::terminal;
 use crate::units::duration_text;
 
 const EXAMPLES: &str = "\
@@ -145,7 +146,7 @@ fn delete(args: &DeleteArgs) -> Result<(), Failure> {
         if !args.loss.review(loss.as_slice())? {
             Ok(())
         } else if client.delete_session(client_id, args.owner.as_deref())? {
-            Ok(writeln!(io::stdout(), "deleted session {client_id}")?)
+            Ok(writeln!(terminal::stdout(), "deleted session {client_id}")?)
         } else {
             Err(missing(client_id, args.owner.as_deref()))
         }
@@ -249,9 +250,13 @@ fn to_text(session: &SessionDescription) -> String {
         ("awaiting PUBREL", session.unreleased_count.to_string()),
         ("deleted offsets", session.deleted_offsets.to_string()),
     ];
-    let lines = rows.map(|(name, value)| format!("  {name:15}  {value}\n"));
+    let lines = rows.map(|(name, value)| format!("  {name:15}  {}\n", terminal::printable(&value)));
     let subscriptions = session.subscriptions.iter();
     let cells = subscriptions.map(|(filter, qos)| vec![filter.clone(), qos.to_string()]);
     let table = output::table(&["filter", "qos"], &cells.collect::<Vec<_>>());
-    format!("{}\n{}{table}", session.client_id, lines.concat())
+    format!(
+        "{}\n{}{table}",
+        terminal::printable(&session.client_id),
+        lines.concat()
+    )
 }

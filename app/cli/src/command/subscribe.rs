@@ -15,6 +15,7 @@ use serde_json::{Map, Value, json};
 use super::failure::{Failure, exit};
 use super::mqtt_args::{self, MqttArgs};
 use super::{jsonl, output, place};
+use crate::command::terminal;
 use crate::units;
 
 const EXAMPLES: &str = "\
@@ -103,7 +104,7 @@ pub fn run(args: &SubscribeArgs) -> Result<(), Failure> {
     let mut subscriber = Subscriber {
         args,
         connection: args.mqtt.connect()?,
-        out: BufWriter::with_capacity(1 << 16, io::stdout()),
+        out: BufWriter::with_capacity(1 << 16, terminal::raw_stdout()),
         received_count: 0,
         idle_since: None,
     };
@@ -224,14 +225,14 @@ impl Subscriber<'_> {
         }
         self.idle_since = Some(Instant::now());
         // Ignore write errors: there is nowhere else to report them.
-        let _ = writeln!(io::stderr(), "Subscribed to {}.", granted.join(", "));
+        let _ = writeln!(terminal::stderr(), "Subscribed to {}.", granted.join(", "));
         Ok(())
     }
 
     fn write(&mut self, publish: &Publish<'_>) -> io::Result<()> {
         match self.args.output {
             Style::Lines => {
-                write!(self.out, "{} ", publish.topic)?;
+                write!(self.out, "{} ", terminal::printable(publish.topic))?;
                 self.out.write_all(publish.payload)?;
             }
             Style::Payload => self.out.write_all(publish.payload)?,

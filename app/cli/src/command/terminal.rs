@@ -1,7 +1,12 @@
-//! Colour and line wrapping for standard output.
+//! Standard output and standard error: escaping, colour and line wrapping.
+
+#![allow(clippy::disallowed_methods, reason = "this module wraps the streams")]
 
 use std::env;
-use std::io::{self, IsTerminal};
+use std::fmt;
+use std::io::{self, IsTerminal, Write};
+
+use highwater_types::escaped;
 
 /// The width that output for people fits in, in columns.
 pub const WIDTH: usize = 80;
@@ -44,9 +49,52 @@ impl Colours {
     }
 }
 
-/// Replaces control characters, so that text from a peer cannot send commands to the terminal.
+/// Standard output for all text, which may come from a client.
+pub fn stdout() -> impl Write {
+    Escaping(io::stdout())
+}
+
+/// Standard error for all text, which may come from a client.
+pub fn stderr() -> impl Write {
+    Escaping(io::stderr())
+}
+
+/// Whether standard error is a terminal.
+pub fn is_stderr_terminal() -> bool {
+    io::stderr().is_terminal()
+}
+
+/// Standard output without escaping: for records, and for [`printable`] text with [`Colours`].
+pub fn raw_stdout() -> io::Stdout {
+    io::stdout()
+}
+
+/// Escapes text from a client for one line.
 pub fn printable(text: &str) -> String {
-    text.replace(char::is_control, "?")
+    escaped(text, &[])
+}
+
+/// Escapes like [`printable`], except for line feeds and tabs. A write must not split a character.
+struct Escaping<W>(W);
+
+impl<W: Write> Write for Escaping<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        for chunk in bytes.utf8_chunks() {
+            self.0
+                .write_all(escaped(chunk.valid(), &['\n', '\t']).as_bytes())?;
+            self.0.write_all(chunk.invalid())?;
+        }
+        Ok(bytes.len())
+    }
+
+    /// Writes once, so that the lines of two threads do not mix.
+    fn write_fmt(&mut self, text: fmt::Arguments<'_>) -> io::Result<()> {
+        self.write_all(text.to_string().as_bytes())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
 }
 
 /// Breaks `text` at spaces into lines of at most `width` characters. A longer word is not broken.

@@ -171,6 +171,7 @@ fn describe_one(client: &mut Client, id: &str) -> Result<(Value, String), Failur
     }
     let mut json = to_json(&one);
     json["partitions"] = partitions.into();
+    let id = super::terminal::printable(id);
     let mut text = format!(
         "{id}  {}  producer {}  epoch {}  coordinator {}  timeout {}\n",
         one.state,

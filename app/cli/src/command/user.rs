@@ -2,7 +2,7 @@
 
 mod import;
 
-use std::io::{self, Write};
+use std::io::Write;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, value_parser};
@@ -17,6 +17,7 @@ use super::failure::Failure;
 use super::login_args::prompt;
 use super::mosquitto::ImportArgs;
 use super::{Bootstrap, ListArgs, output};
+use crate::command::terminal;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -133,11 +134,7 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
         let described =
             described.map(|(name, count)| json!({"mechanism": name, "iterations": count}));
         json.push(json!({"name": name, "credentials": described.collect::<Vec<_>>()}));
-        rows.push(vec![
-            name.escape_debug().to_string(),
-            names.join(","),
-            counts.join(","),
-        ]);
+        rows.push(vec![name.clone(), names.join(","), counts.join(",")]);
     }
     let header = ["user", "mechanisms", "iterations"];
     Ok(output::print(args.output, &json.into(), &header, &rows)?)
@@ -157,7 +154,10 @@ fn set(args: &SetArgs) -> Result<(), Failure> {
         args.iterations,
         args.grace.map_or(0, i64::cast_unsigned),
     )?;
-    Ok(writeln!(io::stdout(), "set the password of user {name:?}")?)
+    Ok(writeln!(
+        terminal::stdout(),
+        "set the password of user {name:?}"
+    )?)
 }
 
 fn prompt_twice(name: &str) -> Result<String, Failure> {
@@ -181,17 +181,17 @@ fn delete(args: &DeleteArgs) -> Result<(), Failure> {
         ))
     })?;
     if args.dry_run {
-        return Ok(writeln!(io::stdout(), "would delete user {name:?}")?);
+        return Ok(writeln!(terminal::stdout(), "would delete user {name:?}")?);
     }
     let is_self = matches!(&login.sasl, Some(Sasl::Password { user, .. }) if user == name);
     if is_self && !args.yes && !confirmed("delete", &format!("your own user {name:?}"))? {
         return Err(Failure::failed("cancelled: nothing was deleted"));
     }
     client.delete_user(name)?;
-    writeln!(io::stdout(), "deleted user {name:?}")?;
+    writeln!(terminal::stdout(), "deleted user {name:?}")?;
     let command = format!("highwater acl delete {}", shell_word(name));
     Ok(writeln!(
-        io::stderr(),
+        terminal::stderr(),
         "Its ACLs, if any, remain; `{command}` deletes them."
     )?)
 }

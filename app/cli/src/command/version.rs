@@ -1,6 +1,6 @@
 //! `highwater version`: the release, the commit and the cluster levels of this binary.
 
-use std::io::{self, Write};
+use std::io::Write;
 
 use clap::Args;
 use highwater_types::{LevelRange, Release};
@@ -8,6 +8,7 @@ use serde_json::json;
 
 use super::failure::Failure;
 use super::output::{Output, print_json};
+use crate::command::terminal;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -34,7 +35,7 @@ pub fn run(args: &VersionArgs) -> Result<(), Failure> {
     let commit = Some(env!("RECORDED_COMMIT")).filter(|commit| !commit.is_empty());
     match args.output {
         Output::Table => writeln!(
-            io::stdout(),
+            terminal::stdout(),
             "highwater {version}\ncommit: {}\ncluster levels: {levels}",
             commit.unwrap_or("not recorded")
         )?,

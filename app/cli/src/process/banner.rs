@@ -1,7 +1,7 @@
 //! The startup banner: data directory, addresses and the result of recovery.
 
 use std::fmt::Write as _;
-use std::io::{self, Write};
+use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use highwater_metadata::StaticSettings;
@@ -15,6 +15,7 @@ use highwater_real_runtime::text::{self, size};
 use highwater_types::Endpoint;
 
 use super::access;
+use crate::command::terminal;
 
 /// Maximum number of partitions listed by name; more would bury the rest of the banner.
 const NAMED_MAX: usize = 20;
@@ -31,13 +32,13 @@ pub(super) struct BannerInfo<'a> {
 /// Writes a banner to standard output. Errors are ignored: the broker keeps running if its terminal
 /// is closed or its output is on a full disk.
 pub(super) fn print(text: &str) {
-    let mut out = io::stdout().lock();
+    let mut out = terminal::stdout();
     let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
 }
 
 /// Writes one line to standard output. Ignores errors, like [`print`].
 pub(super) fn line(text: &str) {
-    let _ = writeln!(io::stdout(), "{text}");
+    let _ = writeln!(terminal::stdout(), "{text}");
 }
 
 fn durability(settings: &StaticSettings) -> &'static str {

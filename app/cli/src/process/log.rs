@@ -4,7 +4,7 @@
 //! never block on it: lines that do not fit in the queue are dropped and counted. Each category of the
 //! audit log has its own part of the queue.
 
-use std::io::{self, Write};
+use std::io::Write;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -14,6 +14,8 @@ use std::time::Duration;
 use highwater_broker::audit::Category;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
+
+use crate::command::terminal;
 
 /// The queue's capacity for ordinary lines.
 const LINES_MAX: usize = 4_096;
@@ -95,7 +97,7 @@ pub fn write(line: String) {
 pub(crate) fn write_as(line: String, category: Option<Category>) {
     let Some(writer) = WRITER.get_or_init(start) else {
         // The log thread could not be started.
-        let _ = io::stderr().write_all(line.as_bytes());
+        let _ = terminal::stderr().write_all(line.as_bytes());
         return;
     };
     if QUEUED.try_add(&line, category) {
@@ -130,14 +132,14 @@ fn run(entries: &Receiver<Entry>) {
             Entry::Line(line, category) => {
                 QUEUED.remove(&line, category);
                 // Standard error may be closed; the process continues without a log.
-                let _ = io::stderr().write_all(line.as_bytes());
+                let _ = terminal::stderr().write_all(line.as_bytes());
             }
             Entry::Flush(written) => drop(written.send(())),
         }
         let left_out = DROPPED.swap(0, Ordering::Relaxed);
         if left_out > 0 {
             let format = FORMAT.get().copied().unwrap_or(LogFormat::Text);
-            let _ = io::stderr().write_all(dropped_warning(format, left_out).as_bytes());
+            let _ = terminal::stderr().write_all(dropped_warning(format, left_out).as_bytes());
         }
     }
 }

@@ -1,7 +1,6 @@
 //! The `tracing` subscriber: filters log events, formats them as text or JSON, and passes the lines
 //! to the non-blocking queue in [`super::log`].
 
-use std::fmt::Write as _;
 use std::{env, io};
 
 use highwater_broker::audit::Category;
@@ -11,6 +10,7 @@ use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::{Layer, SubscriberExt};
 
 use super::log::{self, LogFormat};
+use crate::command::terminal::printable;
 
 /// The level of targets for which the user has set none.
 const DEFAULT_LEVEL: LevelFilter = LevelFilter::INFO;
@@ -92,19 +92,9 @@ impl io::Write for QueueWriter {
     }
 }
 
-/// Escapes line breaks and control characters, so that text from a client cannot forge a log line
-/// or control the terminal. The escapes are also valid in a JSON string.
+/// Escapes line breaks too, so that text from a client cannot forge a log line.
 fn single_line(event: &str) -> String {
-    let mut line = String::with_capacity(event.len());
-    for character in event.strip_suffix('\n').unwrap_or(event).chars() {
-        if character.is_control() || matches!(character, '\u{2028}' | '\u{2029}') {
-            write!(line, "\\u{:04x}", u32::from(character)).expect("a string accepts any write");
-        } else {
-            line.push(character);
-        }
-    }
-    line.push('\n');
-    line
+    printable(event.strip_suffix('\n').unwrap_or(event)) + "\n"
 }
 
 #[cfg(test)]

@@ -88,13 +88,18 @@ impl HttpClient {
         }
         request.extend(headers.iter().map(|header| format!("{header}\r\n")));
         request += &format!("Content-Length: {}\r\n\r\n{body}", body.len());
-        let mut socket = self.connect()?;
+        exchange(&mut self.stream()?, &request)
+    }
+
+    /// Opens a connection, with TLS if the client has it.
+    pub fn stream(&self) -> io::Result<Box<dyn Stream>> {
+        let socket = self.connect()?;
         let Some(config) = &self.tls else {
-            return exchange(&mut socket, &request);
+            return Ok(Box::new(socket));
         };
         let name = "127.0.0.1".try_into().expect("an address");
         let connection = ClientConnection::new(Arc::clone(config), name).expect("a client");
-        exchange(&mut StreamOwned::new(connection, socket), &request)
+        Ok(Box::new(StreamOwned::new(connection, socket)))
     }
 
     /// Opens a TCP connection.
@@ -104,6 +109,11 @@ impl HttpClient {
         Ok(socket)
     }
 }
+
+/// A TCP or TLS connection.
+pub trait Stream: Read + Write {}
+
+impl<T: Read + Write> Stream for T {}
 
 fn exchange(stream: &mut (impl Read + Write), request: &str) -> io::Result<Response> {
     // A broker that rejects a request may close the connection before it has read the body.

@@ -82,14 +82,7 @@ fn an_imported_node_grows_into_a_cluster_that_can_lose_it() {
     let case = imported("broker-killed", "data/node-1");
     let node = case.scratch.path().join("node");
     let broker = Broker::start(&node, &["--nodes", "3"]);
-    let mut topics = topics(&case);
-    topics.extend(["__consumer_offsets", "__transaction_state"]);
-    for wait in [&[][..], &["--wait", "60"]] {
-        for topic in &topics {
-            let reassign = ["cluster", "reassign", topic, "--to", "1,2,3", "-r3"];
-            stdout_of(&[&reassign[..], &["-b", &broker.addr], wait].concat());
-        }
-    }
+    stdout_of(&["cluster", "status", "--wait", "60", "-b", &broker.addr]);
     assert_eq!(broker.stop().0, Some(0));
     fs::remove_dir_all(node.join("data/node-1")).expect("it is not in use");
     let broker = Broker::start(&node, &["--nodes", "3"]);
@@ -103,7 +96,7 @@ fn a_partition_whose_epochs_are_exhausted_gets_no_replicas() {
     let broker = Broker::start(&case.scratch.path().join("node"), &["--nodes", "3"]);
     let reassign = |topic| {
         [
-            "cluster", "reassign", topic, "--to", "2,3", "-r2", "--wait", "60", "-b",
+            "cluster", "reassign", topic, "--to", "2,3", "-r2", "--yes", "--wait", "60", "-b",
         ]
     };
     let (_, message) = failure_of(&[&reassign("v-edges")[..], &[&broker.addr]].concat());

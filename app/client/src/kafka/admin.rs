@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use highwater_metadata::settings::privileged_key;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::delete_records_request::{
@@ -313,6 +314,10 @@ impl Client {
         changes: Vec<AlterableConfig>,
         validate_only: bool,
     ) -> Result<(), ClientError> {
+        let operations = match privileged_key(changes.iter().map(|it| it.name.as_str())) {
+            Some(_) => "alter,alter-configs",
+            None => "alter-configs",
+        };
         let (kind, name) = owner.resource();
         let resource = AlterConfigsResource::default()
             .with_resource_type(kind)
@@ -325,7 +330,7 @@ impl Client {
         for result in response.responses {
             let what = format!("change the settings of {owner}");
             self.check(
-                owner.right("alter-configs"),
+                owner.right(operations),
                 what,
                 result.error_code,
                 own(result.error_message),

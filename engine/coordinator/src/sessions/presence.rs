@@ -68,7 +68,7 @@ impl DisconnectReason {
             ConnectionEnd::WithWill | ConnectionEnd::Moved { .. } => {
                 close_reason.map_or(Self::ConnectionLost, Self::Closed)
             }
-            ConnectionEnd::WithoutWill => Self::Disconnect,
+            ConnectionEnd::WithoutWill => close_reason.map_or(Self::Disconnect, Self::Closed),
             ConnectionEnd::Rejected => Self::Rejected,
         }
     }

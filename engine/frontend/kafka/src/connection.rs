@@ -108,8 +108,7 @@ pub(crate) async fn serve(
         let user = certificate_user.as_deref().unwrap_or(Identity::ANONYMOUS);
         frontend
             .security
-            .identity(user, peer.ip())
-            .via(listener.as_ref().into())
+            .log_in_without_sasl(listener.as_ref().into(), peer, user)
     };
     let caller = Caller {
         memory: ConnectionMemory::new(&frontend.broker, identity.owner(), Waker::noop()),

@@ -29,6 +29,8 @@ pub struct Identity {
     principal: Principal,
     /// What the password was checked against; `None` if the client logged in without a password.
     pub credential: Option<CredentialId>,
+    /// With a `credential`, [`crate::Users::deletion_count`] at the login.
+    pub deletion_count: u32,
     /// The client's address.
     pub host: IpAddr,
     /// Whether ACLs do not apply, because authorization is off or this is a super user.
@@ -47,6 +49,7 @@ impl Identity {
         Self {
             principal: Principal::user(user),
             credential: None,
+            deletion_count: 0,
             host,
             is_exempt: false,
             interface: None,

@@ -219,6 +219,24 @@ pub(super) fn every_record() -> Vec<MetadataRecord> {
         MetadataRecord::TiersReleased {
             topics: vec![TopicId([9; 16])],
         },
+        MetadataRecord::ReplicationTargetsChanged {
+            factors: [(TopicIdPartition::new(id, 0), 3)].into(),
+            shortages: [(BrokerId(2), 5)].into(),
+        },
+        MetadataRecord::BackupVerified {
+            verification: Arc::new(highwater_types::Verification {
+                backup: 2,
+                at_ms: 3,
+                damage: vec![(
+                    TopicIdPartition::new(TopicId([9; 16]), 1),
+                    (Offset(4), Offset(5)),
+                )],
+            }),
+        },
+        MetadataRecord::UserDeleted {
+            user: "bob".into(),
+            count: 2,
+        },
     ]
 }
 

@@ -87,11 +87,14 @@ fn a_state_round_trips_through_its_records() {
         matches!(
             it,
             MetadataRecord::RebalanceChanged { .. }
+                | MetadataRecord::ReplicationTargetsChanged { .. }
                 | MetadataRecord::DecommissionChanged { .. }
+                | MetadataRecord::BackupVerified { .. }
                 | MetadataRecord::TierChanged { .. }
                 | MetadataRecord::BackupsChanged { .. }
                 | MetadataRecord::StoreTokenChanged { .. }
                 | MetadataRecord::TiersReleased { .. }
+                | MetadataRecord::UserDeleted { .. }
         )
     });
     for record in records[..11].iter().chain(later) {

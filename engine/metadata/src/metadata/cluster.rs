@@ -380,7 +380,8 @@ impl Metadata {
         .await
     }
 
-    /// Starts reassignments, or cancels them (`None`), each independently.
+    /// Starts reassignments, or cancels them (`None`), each independently. This ends the replication
+    /// target of a partition, unless it only changes the order of the replicas.
     ///
     /// # Errors
     /// [`CommitError`].
@@ -389,7 +390,10 @@ impl Metadata {
         moves: &[(TopicId, u32, Option<Vec<i32>>)],
     ) -> Result<PerItem<ReassignError>, CommitError<Infallible>> {
         self.run_each(moves, |state, (id, partition, target), rulers| {
-            state.reassign(*id, *partition, target.as_deref(), rulers)
+            let key = TopicIdPartition::new(*id, *partition);
+            let change = state.reassign(*id, *partition, target.as_deref(), rulers)?;
+            let end = state.override_target(key, change.as_ref());
+            Ok(change.into_iter().chain(end))
         })
         .await
     }
@@ -413,18 +417,18 @@ impl Metadata {
         })
     }
 
-    async fn run_each<C, E>(
+    async fn run_each<C, R: IntoIterator<Item = MetadataRecord>, E>(
         &self,
         commands: &[C],
-        decide: impl Fn(&MetadataState, &C, &ElectionContext<'_>) -> Result<Option<MetadataRecord>, E>,
+        decide: impl Fn(&MetadataState, &C, &ElectionContext<'_>) -> Result<R, E>,
     ) -> Result<PerItem<E>, CommitError<Infallible>> {
         let command = |draft: &mut Draft<'_>| {
             let mut responses = Vec::with_capacity(commands.len());
             for one in commands {
                 let decided =
                     self.with_draft_context(draft, |state, rulers| decide(state, one, rulers));
-                responses.push(decided.map(|record| {
-                    record
+                responses.push(decided.map(|records| {
+                    records
                         .into_iter()
                         .for_each(|record| self.add_decision(draft, record));
                 }));

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use highwater_types::{BrokerId, RebalancePhase, TopicIdPartition};
 
 use super::{CommitError, Metadata};
-use crate::rebalance::{Amount, Rebalance, RebalanceError, RebalanceGoal};
+use crate::rebalance::{
+    Amount, BATCH_MAX, Move, Rebalance, RebalanceError, RebalanceGoal, Shortages,
+};
 use crate::state::BrokerStatus;
 use crate::state_machine::Draft;
 use crate::{BrokerSettings, MetadataRecord, MetadataState};
@@ -136,6 +138,61 @@ impl Metadata {
             Ok(moves.into_iter().map(|(key, _)| key).collect())
         };
         Ok(self.run(command, false).await?.0)
+    }
+
+    /// Commits the result of [`MetadataState::plan_targets`], without the moves that are outdated.
+    ///
+    /// # Errors
+    /// [`CommitError`]; some of the moves may have started.
+    pub async fn advance_replication_targets(
+        &self,
+        moves: &[Move],
+        shortages: &Shortages,
+    ) -> Result<(), CommitError<Infallible>> {
+        if self.state().replication_targets().shortages != *shortages {
+            let command = |draft: &mut Draft<'_>| {
+                draft.add(MetadataRecord::ReplicationTargetsChanged {
+                    factors: BTreeMap::new(),
+                    shortages: shortages.clone(),
+                });
+                Ok(())
+            };
+            self.run(command, false).await?;
+        }
+        for batch in moves.chunks(BATCH_MAX) {
+            let command = |draft: &mut Draft<'_>| {
+                for one in batch {
+                    let state = draft.state();
+                    let partition = state.partition_by_id(one.partition);
+                    if state
+                        .replication_targets()
+                        .factors
+                        .contains_key(&one.partition)
+                        && partition.is_some_and(|it| it.has_target(&one.from))
+                    {
+                        self.try_reassign(draft, one.partition, &one.to);
+                    }
+                }
+                Ok(())
+            };
+            self.run(command, false).await?;
+        }
+        Ok(())
+    }
+
+    /// Ends the replication targets of `partitions`.
+    ///
+    /// # Errors
+    /// [`CommitError`].
+    pub async fn end_replication_targets(
+        &self,
+        partitions: &[TopicIdPartition],
+    ) -> Result<(), CommitError<Infallible>> {
+        let command = |draft: &mut Draft<'_>| {
+            draft.add(draft.state().replication_targets().end(partitions));
+            Ok(())
+        };
+        self.run(command, false).await.map(drop)
     }
 
     /// Unregisters `broker` and prevents its registration, if it is being decommissioned and has no

@@ -3,10 +3,12 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use highwater_runtime::ObjectsConfig;
-use highwater_types::{BackupState, BrokerId, LeaderEpoch, StoreToken, Tier, TopicIdPartition};
+use highwater_types::{
+    BackupState, BrokerId, LeaderEpoch, StoreToken, Tier, TopicIdPartition, Verification,
+};
 
 use super::{CommitError, ConfigsChange, Metadata};
+use crate::settings::RemoteSettings;
 use crate::state_machine::Draft;
 use crate::{MetadataRecord, MetadataState};
 
@@ -75,14 +77,34 @@ impl Metadata {
         Ok(self.run(command, false).await?.0)
     }
 
-    /// The object store of `broker`, or of all with `None`, before and after `change`. Returns `None`
+    /// Stores the result of a verification, from cluster level 2 on.
+    ///
+    /// # Errors
+    /// [`CommitError`].
+    pub async fn record_verification(
+        &self,
+        verification: Verification,
+    ) -> Result<(), CommitError<Infallible>> {
+        let command = |draft: &mut Draft<'_>| {
+            let record = MetadataRecord::BackupVerified {
+                verification: Arc::new(verification),
+            };
+            if record.level() <= draft.state().level() {
+                draft.add(record);
+            }
+            Ok(())
+        };
+        self.run(command, false).await.map(drop)
+    }
+
+    /// The object stores of `broker`, or of all with `None`, before and after `change`. Returns `None`
     /// if the change is invalid.
     #[must_use]
     pub fn stores_around(
         &self,
         broker: Option<BrokerId>,
         change: ConfigsChange<'_>,
-    ) -> Option<[Option<ObjectsConfig>; 2]> {
+    ) -> Option<[RemoteSettings; 2]> {
         let (before, statics) = (self.state(), self.statics());
         let record = match change {
             ConfigsChange::Ops(ops) => before.alter_broker_configs(broker, ops, statics),
@@ -93,7 +115,6 @@ impl Metadata {
         Some([&*before, &after].map(|it| {
             it.layers(broker.unwrap_or(self.broker()), statics)
                 .remote_settings()
-                .store
         }))
     }
 }

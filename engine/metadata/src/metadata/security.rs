@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use highwater_sasl::CredentialId;
+use highwater_types::ClusterLevel;
 
 use super::{CommitError, Metadata};
 use crate::acl::{Acl, AclFilter, Identity};
@@ -97,6 +98,8 @@ impl Metadata {
             let users = state.users().unwrap_or(&initial);
             let periods_of = |user| state.grace_periods.after_change(users, user, times);
             let periods: Vec<_> = rotated.into_iter().flat_map(periods_of).collect();
+            let names = changes.iter().map(|it| &it.user);
+            let existing = BTreeSet::from_iter(names.filter(|it| users.contains(it)));
             let apply = |change: &CredentialChange| {
                 let users = draft.state().users().unwrap_or(&initial);
                 let exists = users.credential(&change.user, change.hash).is_some();
@@ -110,6 +113,9 @@ impl Metadata {
                 true
             };
             let applied = changes.iter().map(apply).collect();
+            for user in existing {
+                count_deletion(draft, user);
+            }
             for period in periods {
                 draft.add(MetadataRecord::GracePeriodGranted { period });
             }
@@ -122,6 +128,20 @@ impl Metadata {
     #[must_use]
     pub fn credential_status(&self, login: (&str, Option<CredentialId>)) -> CredentialStatus {
         status(&self.state(), login, self.shared.runtime.wall_ms())
+    }
+}
+
+/// Counts the deletion of `user`, who existed before this command, if it has no credential left.
+fn count_deletion(draft: &mut Draft<'_>, user: &Arc<str>) {
+    let state = draft.state();
+    if state.level() >= ClusterLevel::USER_DELETIONS
+        && let Some(users) = state.users().filter(|it| !it.contains(user))
+    {
+        let count = users.deletion_count(user).saturating_add(1);
+        draft.add(MetadataRecord::UserDeleted {
+            user: Arc::clone(user),
+            count,
+        });
     }
 }
 

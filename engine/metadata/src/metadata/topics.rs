@@ -7,7 +7,7 @@ use highwater_types::{BrokerId, Principal, TopicId};
 
 use super::{Applied, CommitError, Metadata};
 use crate::mapping::Mapping;
-use crate::settings::BrokerSettings;
+use crate::settings::{BrokerSettings, Key, privileged_key};
 use crate::state::{
     AlterConfigError, BrokerStatus, BudgetAccess, Capacity, ConfigOp, CreatePartitionsError,
     CreateTopicError, DeleteTopicError, MetadataRecord, MetadataState, NewTopic, PlacementRules,
@@ -22,6 +22,25 @@ pub enum ConfigsChange<'a> {
     Ops(&'a [ConfigOp]),
     /// Replaces all settings (AlterConfigs).
     Replace(&'a [(String, Option<String>)]),
+}
+
+impl ConfigsChange<'_> {
+    /// A privileged setting that this change of `broker`, or of all brokers, names or would delete.
+    #[must_use]
+    pub fn privileged_key(
+        self,
+        state: &MetadataState,
+        broker: Option<BrokerId>,
+    ) -> Option<&'static Key> {
+        match self {
+            Self::Ops(ops) => privileged_key(ops.iter().map(|op| op.key.as_str())),
+            Self::Replace(configs) => {
+                let named = configs.iter().map(|(key, _)| key);
+                let present = state.dynamic_configs(broker).keys();
+                privileged_key(named.chain(present).map(String::as_str))
+            }
+        }
+    }
 }
 
 impl Metadata {
@@ -229,9 +248,26 @@ impl Metadata {
         change: ConfigsChange<'_>,
         validate_only: bool,
     ) -> Result<Applied, CommitError<AlterConfigError>> {
+        self.alter_broker_configs_if(broker, change, validate_only, &|_| Ok(()))
+            .await
+    }
+
+    /// [`Self::alter_broker_configs`], if `authorize` accepts the state to which the change applies.
+    /// That state includes earlier changes that are not committed yet.
+    ///
+    /// # Errors
+    /// [`CommitError`].
+    pub async fn alter_broker_configs_if(
+        &self,
+        broker: Option<BrokerId>,
+        change: ConfigsChange<'_>,
+        validate_only: bool,
+        authorize: &dyn Fn(&MetadataState) -> Result<(), AlterConfigError>,
+    ) -> Result<Applied, CommitError<AlterConfigError>> {
         let statics = self.statics();
         let command = |draft: &mut Draft<'_>| {
             let state = draft.state();
+            authorize(state)?;
             let known = |broker| broker == self.broker() || state.broker(broker).is_some();
             if let Some(broker) = broker.filter(|broker| !known(*broker)) {
                 return Err(AlterConfigError::UnknownBroker { broker });

@@ -15,7 +15,7 @@ use crate::{BrokerSettings, MetadataState, PartitionState, Topic};
 const MESSAGE_REPLICAS: u32 = 3;
 
 /// The largest number of partitions that start to grow at once.
-const BATCH_MAX: usize = 1_000;
+pub(crate) const BATCH_MAX: usize = 1_000;
 
 impl MetadataState {
     /// Whether the replication factor of `topic` follows the size of the cluster: it is internal, or
@@ -37,12 +37,8 @@ impl MetadataState {
         for topic in self.topics().filter(|it| self.has_managed_replication(it)) {
             let wanted = self.wanted_replicas(topic, layers, settings) as usize;
             let factor = wanted.min(live.len());
-            // Between one broker and three, two replicas would both be needed for every write.
-            let size = self.brokers().count();
-            let would_need_all = size < wanted
-                && size != settings.default_replication_factor as usize
-                && size <= layers.topic_settings(topic).min_insync_replicas as usize;
-            if would_need_all || factor == 0 {
+            let min_isr = layers.topic_settings(topic).min_insync_replicas;
+            if would_need_all(self.brokers().count(), wanted, min_isr, settings) || factor == 0 {
                 continue;
             }
             partitions.extend(
@@ -60,17 +56,23 @@ impl MetadataState {
                     }),
             );
         }
+        // `plan_targets` places these.
+        partitions.retain(|it| !self.replication_targets.factors.contains_key(&it.key));
         partitions.truncate(BATCH_MAX);
-        let brokers = Vec::from_iter(self.brokers().map(|it| Broker {
-            id: it.id,
-            rack: it.rack.as_deref(),
-            is_eligible: live.contains(&it.id),
-        }));
+        let brokers = self.planner_brokers(live);
         partitions
             .iter()
             .map(|it| it.key)
             .zip(planner::grow(&brokers, &partitions))
             .collect()
+    }
+
+    pub(super) fn planner_brokers(&self, eligible: &[BrokerId]) -> Vec<Broker<'_>> {
+        Vec::from_iter(self.brokers().map(|it| Broker {
+            id: it.id,
+            rack: it.rack.as_deref(),
+            is_eligible: eligible.contains(&it.id),
+        }))
     }
 
     fn wanted_replicas(&self, topic: &Topic, layers: Layers<'_>, settings: &BrokerSettings) -> u32 {
@@ -97,7 +99,11 @@ impl MetadataState {
     }
 
     /// The replicas to keep, or `None` if the partition needs no reassignment now.
-    fn replicas_to_extend(&self, state: &PartitionState, factor: usize) -> Option<Vec<BrokerId>> {
+    pub(super) fn replicas_to_extend(
+        &self,
+        state: &PartitionState,
+        factor: usize,
+    ) -> Option<Vec<BrokerId>> {
         if state.replicas.iter().any(|id| self.broker(*id).is_none()) {
             return None;
         }
@@ -122,4 +128,17 @@ impl MetadataState {
                 .collect()
         })
     }
+}
+
+/// Whether a partition should wait for more brokers on its way to `wanted` replicas. Between one
+/// broker and three, two replicas would both be needed for every write.
+pub(super) fn would_need_all(
+    broker_count: usize,
+    wanted: usize,
+    min_isr: u32,
+    settings: &BrokerSettings,
+) -> bool {
+    broker_count < wanted
+        && broker_count != settings.default_replication_factor as usize
+        && broker_count <= min_isr as usize
 }

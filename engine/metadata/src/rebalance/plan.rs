@@ -9,11 +9,11 @@ use super::operation::Move;
 use super::planner::{self, Broker, Partition};
 use crate::MetadataState;
 
-/// The disk space that a plan must leave free on a broker that gains bytes.
-const DISK_RESERVE_BYTES: u64 = 128 << 20;
+/// The disk space that a plan or a restore must leave free on a broker that gains bytes.
+pub const DISK_RESERVE_BYTES: u64 = 128 << 20;
 
 /// Larger reported sizes are capped, so that no sum overflows.
-const PARTITION_BYTES_MAX: u64 = 1 << 44;
+pub(super) const PARTITION_BYTES_MAX: u64 = 1 << 44;
 
 /// What the brokers report about their disks.
 #[derive(Clone, Debug, Default)]

@@ -261,7 +261,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
     key("message.max.bytes", int(0), Some("1048588"), "Default of the topic setting `max.message.bytes`."),
     key("min.insync.replicas", int(1), Some("1"), "Default of the topic setting `min.insync.replicas`. Use the same value on all brokers: both the leader and the controller apply it."),
     key("mqtt.bridge.files.dir", Kind::Directory, None, "The directory with the passwords and certificates that `mqtt.bridges` may name. Whoever may change that setting can send these files to any address, so keep nothing else there.").at_start(),
-    key("mqtt.bridges", Kind::Bridges, Some(""), "Connections to other MQTT brokers. Use the same value on all brokers: one of them runs each bridge."),
+    key("mqtt.bridges", Kind::Bridges, Some(""), "Connections to other MQTT brokers. Use the same value on all brokers: one of them runs each bridge.").privileged(),
     key(
         "mqtt.client.id.header",
         bool(),
@@ -283,7 +283,8 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         Kind::MappingRules,
         Some(""),
         "The ordered rules that map MQTT topic names to Kafka topics; other names map to `mqtt.messages`. `highwater map` changes them. Use the same value on all brokers: the controller's applies.",
-    ),
+    )
+    .privileged(),
     key("mqtt.max.filter.levels", int(1_024), Some("524288"), "The levels in the topic filters of the MQTT clients of one core, at about 300 bytes each. The first 64 of each client do not count, and one client may have an eighth.").at_start(),
     key("mqtt.max.inflight.messages", Kind::Int { min: 1, max: 1_024 }, Some("128"), "How many QoS 1 and 2 messages the broker sends to one client before it waits for an acknowledgement. An MQTT 5 client can ask for fewer.").at_start(),
     key("mqtt.max.keep.alive.seconds", Kind::Int { min: 0, max: 65_535 }, Some("0"), "An MQTT 5 client that asks for a longer keep alive, or for none, is given this one as the Server Keep Alive. Earlier versions cannot be told, and keep their own. 0 is no limit."),

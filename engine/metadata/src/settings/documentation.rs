@@ -57,6 +57,9 @@ pub fn configuration_page() -> String {
             &mut page,
             key,
             match key.update {
+                Update::Dynamic if key.is_privileged => {
+                    "dynamic, [privileged](security.md#privileged-settings)"
+                }
                 Update::Dynamic => "dynamic",
                 Update::AtStart => "requires a restart",
             },

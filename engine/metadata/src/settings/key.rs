@@ -28,6 +28,9 @@ pub struct Key {
     pub synonyms: &'static [Synonym],
     /// Whether the value has an effect.
     pub support: Support,
+    /// Whether a change also needs ALTER on the cluster, because the broker acts on the value with
+    /// its own rights: the value names a destination, a file or an identity. Only for broker keys.
+    pub is_privileged: bool,
     /// The cluster level from which a valid value may be stored. A new key, value, bound or syntax
     /// needs a new level, because every node must be able to parse the stored settings.
     pub level_of: fn(&str) -> ClusterLevel,
@@ -217,6 +220,7 @@ pub(super) const fn key(
         update: Update::Dynamic,
         synonyms: &[],
         support: Support::Full,
+        is_privileged: false,
         level_of: |_| ClusterLevel::FIRST,
         doc,
     }
@@ -235,6 +239,11 @@ impl Key {
 
     pub(super) const fn without_default(mut self) -> Self {
         self.default = None;
+        self
+    }
+
+    pub(super) const fn privileged(mut self) -> Self {
+        self.is_privileged = true;
         self
     }
 

@@ -224,7 +224,7 @@ impl Kind {
             Self::StoreUrl | Self::HttpUrl if self.has_credentials(value) => {
                 Err(BadValue::Unsupported {
                     why: "it must not contain `@`, `?` or `#`; give credentials in \
-                      remote.storage.s3.access.key.id and remote.storage.s3.secret.access.key",
+                      the store's settings *.s3.access.key.id and *.s3.secret.access.key",
                 })
             }
             Self::StoreUrl => super::remote_keys::check_store_url(value),

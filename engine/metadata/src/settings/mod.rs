@@ -60,9 +60,12 @@ pub use offset_reset::ShareOffsetReset;
 pub use principal_mapping::PrincipalMapping;
 pub use quota_keys::{QuotaSettings, ThrottledReplicas};
 pub use registry::{
-    broker_key, effective_broker_keys, group_key, group_keys, shown_value, topic_key, topic_keys,
+    broker_key, broker_keys, effective_broker_keys, group_key, group_keys, privileged_key,
+    shown_value, topic_key, topic_keys,
 };
-pub use remote_keys::{RemoteSettings, STORE_CREDENTIAL_KEYS, TierSettings};
+pub use remote_keys::{
+    BACKUP_STORE_KEYS, ENCRYPTION_KEY, RemoteSettings, StoreKeys, TIER_STORE_KEYS, TierSettings,
+};
 pub use security_keys::SecuritySettings;
 pub use share_keys::{ShareGroupConfig, ShareGroupSettings};
 pub use statics::{Configs, StaticSettings};

@@ -50,15 +50,29 @@ pub fn broker_key(name: &str) -> Result<&'static Key, SettingError> {
     found
 }
 
+/// The first broker key among `names` that is [privileged](Key::is_privileged).
+pub fn privileged_key<'a>(mut names: impl Iterator<Item = &'a str>) -> Option<&'static Key> {
+    let privileged = Vec::from_iter(broker_keys().filter(|key| key.is_privileged));
+    names.find_map(|name| privileged.iter().copied().find(|key| key.has_name(name)))
+}
+
 /// `value`, or a placeholder if the broker key `name` is secret, or is unknown and may be.
 #[must_use]
 pub fn shown_value<'a>(name: &str, value: &'a str) -> &'a str {
     match broker_key(name.trim()) {
         Ok(key) => key.shown(value),
         Err(_)
-            if ["password", "secret", "sasl.", "remote.", "access.key"]
-                .iter()
-                .any(|it| name.contains(it)) =>
+            if [
+                "password",
+                "secret",
+                "sasl.",
+                "remote.",
+                "backup.",
+                "encryption",
+                "access.key",
+            ]
+            .iter()
+            .any(|it| name.contains(it)) =>
         {
             HIDDEN
         }
@@ -99,7 +113,7 @@ pub fn effective_broker_keys() -> impl Iterator<Item = &'static Key> + Clone {
 }
 
 /// All accepted broker keys; those that have an effect come first.
-pub(super) fn broker_keys() -> impl Iterator<Item = &'static Key> + Clone {
+pub fn broker_keys() -> impl Iterator<Item = &'static Key> + Clone {
     effective_broker_keys().chain(compat_keys::BROKER)
 }
 
@@ -120,4 +134,57 @@ fn find(
             },
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::settings::{Kind, Support, Update};
+
+    /// The dynamic settings with free text that names no destination, file or identity.
+    const UNPRIVILEGED_TEXTS: &[&str] = &[];
+
+    /// A new kind counts as free text until it is listed here.
+    fn is_free_text(kind: Kind) -> bool {
+        !matches!(
+            kind,
+            Kind::Bool
+                | Kind::Int { .. }
+                | Kind::Long { .. }
+                | Kind::Double { .. }
+                | Kind::GzipLevel
+                | Kind::Choice { .. }
+                | Kind::Choices { .. }
+                | Kind::OffsetReset
+                | Kind::CleanupPolicy
+                | Kind::ThrottledReplicas
+                | Kind::ConnectionCounts
+        )
+    }
+
+    #[test]
+    fn every_dynamic_setting_with_free_text_is_classified() {
+        let unmarked = (broker_keys().chain(topic_keys()).chain(group_keys()))
+            .filter(|key| key.update == Update::Dynamic && key.support == Support::Full)
+            .filter(|key| is_free_text(key.kind) && !key.is_privileged);
+        assert_eq!(
+            Vec::from_iter(unmarked.map(|key| key.name)),
+            UNPRIVILEGED_TEXTS,
+            "add `.privileged()` if the value names a destination, a file or an identity"
+        );
+    }
+
+    #[test]
+    fn no_setting_is_marked_where_the_mark_is_not_enforced() {
+        for key in topic_keys().chain(group_keys()).chain(LISTENER_KEYS) {
+            assert!(!key.is_privileged, "{}", key.name);
+        }
+    }
+
+    #[test]
+    fn the_settings_of_logins_acls_and_the_audit_log_are_static() {
+        for key in SECURITY_KEYS.iter().chain(LISTENER_KEYS).chain(HTTP_KEYS) {
+            assert_eq!(key.update, Update::AtStart, "{}", key.name);
+        }
+    }
 }

@@ -1,16 +1,89 @@
 //! The settings of the object store, of backups and of tiered storage.
 
 use highwater_runtime::ObjectsConfig;
+use highwater_types::ClusterLevel;
 
 use super::error::BadValue;
 use super::key::{bool, int, key, long, same};
 use super::{Key, Kind, Layers};
 
-/// The keys that a backup leaves out.
-pub const STORE_CREDENTIAL_KEYS: [&str; 2] = [
+/// The names of the settings of an object store: URL, endpoint, region, key id and secret key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoreKeys(pub [&'static str; 5]);
+
+/// The settings of the store for tiered records, which is also the default for backups.
+pub const TIER_STORE_KEYS: StoreKeys = StoreKeys([
+    "remote.storage.url",
+    "remote.storage.s3.endpoint",
+    "remote.storage.s3.region",
     "remote.storage.s3.access.key.id",
     "remote.storage.s3.secret.access.key",
-];
+]);
+/// The settings of the store for backups.
+pub const BACKUP_STORE_KEYS: StoreKeys = StoreKeys([
+    "backup.storage.url",
+    "backup.storage.s3.endpoint",
+    "backup.storage.s3.region",
+    "backup.storage.s3.access.key.id",
+    "backup.storage.s3.secret.access.key",
+]);
+/// The setting with the key that encrypts backups.
+pub const ENCRYPTION_KEY: &str = "backup.encryption.key";
+
+impl StoreKeys {
+    /// The name of the setting with the URL.
+    #[must_use]
+    pub const fn url(self) -> &'static str {
+        self.0[0]
+    }
+
+    /// The name of the setting with the endpoint.
+    #[must_use]
+    pub const fn endpoint(self) -> &'static str {
+        self.0[1]
+    }
+
+    /// The store whose settings `value_of` returns; `None` without a URL.
+    pub fn read(self, value_of: impl Fn(&'static str) -> Option<String>) -> Option<ObjectsConfig> {
+        let [url, endpoint, region, access_key_id, secret_access_key] = self.0.map(value_of);
+        Some(ObjectsConfig {
+            url: url?,
+            endpoint,
+            region,
+            access_key_id,
+            secret_access_key,
+            is_backup_store: self == BACKUP_STORE_KEYS,
+            encryption_key: None,
+        })
+    }
+
+    /// The settings that select `store`.
+    pub fn settings(
+        self,
+        store: &ObjectsConfig,
+    ) -> impl Iterator<Item = (&'static str, Option<&str>)> {
+        self.0.into_iter().zip([
+            Some(store.url.as_str()),
+            store.endpoint.as_deref(),
+            store.region.as_deref(),
+            store.access_key_id.as_deref(),
+            store.secret_access_key.as_deref(),
+        ])
+    }
+}
+
+/// A setting that cluster level 1 does not have.
+const fn new_key(
+    name: &'static str,
+    kind: Kind,
+    default: Option<&'static str>,
+    doc: &'static str,
+) -> Key {
+    Key {
+        level_of: |_| ClusterLevel::STANDALONE_BACKUPS,
+        ..key(name, kind, default, doc)
+    }
+}
 
 /// Sorted by name.
 #[rustfmt::skip]
@@ -25,17 +98,24 @@ pub(super) static TOPIC: &[Key] = &[
 /// Sorted by name.
 #[rustfmt::skip]
 pub(super) static BROKER: &[Key] = &[
-    key("backup.interval.ms", long(0), Some("0"), "The time between the starts of two backups to `remote.storage.url`; 0 for no schedule. Specific to Highwater."),
-    key("backup.retention.count", int(1), Some("30"), "How many scheduled backups are kept. Those from `highwater backup create` stay until they are deleted. Specific to Highwater."),
+    new_key(ENCRYPTION_KEY, Kind::Password, None, "Encrypts and authenticates backups: 32 random bytes in Base64 or hexadecimal, as from `openssl rand -base64 32`. Keep a copy outside the cluster, because a restore needs it. Specific to Highwater.").privileged(),
+    key("backup.interval.ms", long(0), Some("0"), "The time between the starts of two backups; 0 for no schedule. Specific to Highwater.").privileged(),
+    key("backup.retention.count", int(1), Some("30"), "How many scheduled backups are kept. Those from `highwater backup create` stay until they are deleted. Specific to Highwater.").privileged(),
+    new_key("backup.storage.s3.access.key.id", Kind::Password, None, "Like `remote.storage.s3.access.key.id`, for `backup.storage.url`. Specific to Highwater.").privileged(),
+    new_key("backup.storage.s3.endpoint", Kind::HttpUrl, None, "Like `remote.storage.s3.endpoint`, for `backup.storage.url`. Specific to Highwater.").privileged(),
+    new_key("backup.storage.s3.region", Kind::Text, None, "Like `remote.storage.s3.region`, for `backup.storage.url`. Specific to Highwater.").privileged(),
+    new_key("backup.storage.s3.secret.access.key", Kind::Password, None, "Like `remote.storage.s3.secret.access.key`, for `backup.storage.url`. Specific to Highwater.").privileged(),
+    new_key("backup.storage.url", Kind::StoreUrl, None, "A store of their own for backups, which then have copies of the tiered records: `s3://BUCKET/PREFIX` or `file:///DIRECTORY`. Specific to Highwater.").privileged(),
+    new_key("backup.verify.interval.ms", long(0), Some("0"), "How often the controller downloads and checks the newest backup; 0 for no schedule. Specific to Highwater.").privileged(),
     key("log.local.retention.bytes", long(-2), Some("-2"), "The default of `local.retention.bytes`."),
     key("log.local.retention.ms", long(-2), Some("-2"), "The default of `local.retention.ms`."),
     key("remote.log.manager.copier.thread.pool.size", Kind::Int { min: 1, max: 64 }, Some("2"), "How many partitions a broker uploads at once for tiering, and how many for a backup. Each takes up to 16 MiB of memory.").at_start(),
     key("remote.storage.delete.delay.ms", long(100), Some("3600000"), "An object is deleted once nothing has referred to it for at least this long, so that reads in progress can finish. Specific to Highwater."),
-    key(STORE_CREDENTIAL_KEYS[0], Kind::Password, None, "The access key id. Without it, the credentials come from the `AWS_` environment variables, or from the role of the instance or pod. Specific to Highwater."),
-    key("remote.storage.s3.endpoint", Kind::HttpUrl, None, "The `http://` or `https://` URL of an S3-compatible server. Unset for AWS. Specific to Highwater."),
-    key("remote.storage.s3.region", Kind::Text, None, "The region of the bucket. The default is `AWS_REGION`, or else `us-east-1`. Specific to Highwater."),
-    key(STORE_CREDENTIAL_KEYS[1], Kind::Password, None, "The secret of the access key. Specific to Highwater."),
-    key("remote.storage.url", Kind::StoreUrl, None, "Where backups and tiered records are stored: `s3://BUCKET/PREFIX`, or `file:///DIRECTORY` with a directory that all brokers share. Specific to Highwater."),
+    key("remote.storage.s3.access.key.id", Kind::Password, None, "The access key id. Without it, the credentials come from the `AWS_` environment variables, or from the role of the instance or pod. Specific to Highwater.").privileged(),
+    key("remote.storage.s3.endpoint", Kind::HttpUrl, None, "The `http://` or `https://` URL of an S3-compatible server. Unset for AWS. Specific to Highwater.").privileged(),
+    key("remote.storage.s3.region", Kind::Text, None, "The region of the bucket. The default is `AWS_REGION`, or else `us-east-1`. Specific to Highwater.").privileged(),
+    key("remote.storage.s3.secret.access.key", Kind::Password, None, "The secret of the access key. Specific to Highwater.").privileged(),
+    key("remote.storage.url", Kind::StoreUrl, None, "Where tiered records are stored, and backups unless `backup.storage.url` is set: `s3://BUCKET/PREFIX`, or `file:///DIRECTORY` with a directory that all brokers share. Specific to Highwater.").privileged(),
 ];
 
 /// The settings of a tiered topic.
@@ -62,6 +142,8 @@ impl TierSettings {
 pub struct RemoteSettings {
     /// `None` without `remote.storage.url`.
     pub store: Option<ObjectsConfig>,
+    /// The store of standalone backups; `None` without `backup.storage.url` and an encryption key.
+    pub standalone: Option<ObjectsConfig>,
     /// `remote.storage.delete.delay.ms`.
     pub delete_delay_ms: u64,
     /// `remote.log.manager.copier.thread.pool.size`.
@@ -70,6 +152,16 @@ pub struct RemoteSettings {
     pub backup_interval_ms: Option<i64>,
     /// `backup.retention.count`.
     pub backups_kept: usize,
+    /// `backup.verify.interval.ms`, unless it is 0.
+    pub verify_interval_ms: Option<i64>,
+}
+
+impl RemoteSettings {
+    /// The store for new backups.
+    #[must_use]
+    pub fn backup_store(&self) -> Option<&ObjectsConfig> {
+        self.standalone.as_ref().or(self.store.as_ref())
+    }
 }
 
 impl Layers<'_> {
@@ -77,14 +169,18 @@ impl Layers<'_> {
     #[must_use]
     pub fn remote_settings(&self) -> RemoteSettings {
         let text = |name| self.broker_value(name).map(|it| it.value);
+        let store = TIER_STORE_KEYS.read(text);
+        let encryption_key = text(ENCRYPTION_KEY);
+        let standalone = BACKUP_STORE_KEYS
+            .read(text)
+            .or(store.clone().filter(|_| encryption_key.is_some()));
         RemoteSettings {
-            store: text("remote.storage.url").map(|url| ObjectsConfig {
-                url,
-                endpoint: text("remote.storage.s3.endpoint"),
-                region: text("remote.storage.s3.region"),
-                access_key_id: text(STORE_CREDENTIAL_KEYS[0]),
-                secret_access_key: text(STORE_CREDENTIAL_KEYS[1]),
+            store,
+            standalone: standalone.map(|it| ObjectsConfig {
+                encryption_key,
+                ..it
             }),
+            verify_interval_ms: Some(self.number("backup.verify.interval.ms")).filter(|it| *it > 0),
             delete_delay_ms: self
                 .number("remote.storage.delete.delay.ms")
                 .cast_unsigned(),

@@ -15,6 +15,8 @@ const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.Standard
 /// Sorted by name.
 pub(super) static SECURITY_KEYS: &[Key] = &[
     key("allow.everyone.if.no.acl.found", bool(), Some("false"), "Whether everyone may use a resource that no ACL names. If false, only super users may.").at_start(),
+    key("audit.successful.logins.enable", bool(), Some("false"),
+        "Whether the audit log also records successful logins. Use the same value on all brokers.").at_start(),
     key("audit.topic.enable", bool(), Some("false"),
         "Whether this broker also writes its audit log to the internal topic `__audit_log`. Use the same value on all brokers.").at_start(),
     key("audit.topic.retention.bytes", long(-1), Some("1073741824"),
@@ -46,6 +48,8 @@ pub struct SecuritySettings {
     pub allows_unprotected: bool,
     /// `audit.topic.enable`.
     pub has_audit_topic: bool,
+    /// `audit.successful.logins.enable`.
+    pub audits_successful_logins: bool,
     /// `super.users`, each as `User:NAME`.
     pub super_users: Vec<String>,
     /// `sasl.initial.users`.
@@ -82,6 +86,7 @@ impl Layers<'_> {
                 || text("authorizer.class.name") == STANDARD_AUTHORIZER,
             allows_unprotected: text("allow.everyone.if.no.acl.found") == "true",
             has_audit_topic: text("audit.topic.enable") == "true",
+            audits_successful_logins: text("audit.successful.logins.enable") == "true",
             super_users: list("super.users", ';'),
             initial_users: Arc::new(users.expect("values are checked when they are set")),
             failure_delay_ms: count("connection.failed.authentication.delay.ms"),

@@ -163,6 +163,10 @@ impl MetadataState {
                 Arc::make_mut(self.users.get_or_insert_default()).apply(change);
                 Arc::make_mut(&mut self.grace_periods).end(&change.user);
             }
+            MetadataRecord::UserDeleted { user, count } => {
+                let users = Arc::make_mut(self.users.get_or_insert_default());
+                users.deletion_counts.insert(Arc::clone(user), *count);
+            }
             MetadataRecord::GracePeriodGranted { period } => {
                 Arc::make_mut(&mut self.grace_periods).add(period);
             }
@@ -191,6 +195,11 @@ impl MetadataState {
             MetadataRecord::RebalanceChanged { rebalance } => {
                 self.rebalance = Some(Arc::clone(rebalance))
             }
+            MetadataRecord::ReplicationTargetsChanged { factors, shortages } => {
+                let mut known = Vec::from_iter(factors.clone());
+                known.retain(|(key, _)| self.partition_by_id(*key).is_some());
+                Arc::make_mut(&mut self.replication_targets).set(&known, shortages);
+            }
             MetadataRecord::DecommissionChanged {
                 broker,
                 is_decommissioned,
@@ -209,6 +218,9 @@ impl MetadataState {
                 self.remote.set_tier(*partition, tier);
             }
             MetadataRecord::BackupsChanged { backups } => self.remote.backups = Arc::clone(backups),
+            MetadataRecord::BackupVerified { verification } => {
+                self.remote.verification = Some(Arc::clone(verification))
+            }
             MetadataRecord::StoreTokenChanged {
                 token,
                 is_taking_over,
@@ -289,6 +301,7 @@ impl MetadataState {
                 .clone()
                 .map(|rebalance| MetadataRecord::RebalanceChanged { rebalance }),
         );
+        records.extend(self.replication_targets.record());
         records.extend(self.decommissioned.iter().map(|&broker| {
             MetadataRecord::DecommissionChanged {
                 broker,
@@ -303,6 +316,9 @@ impl MetadataState {
             records.push(MetadataRecord::UsersInitialized);
             let changes = users.changes();
             records.extend(changes.map(|change| MetadataRecord::CredentialChanged { change }));
+            let deleted = users.deletion_counts.clone().into_iter();
+            records
+                .extend(deleted.map(|(user, count)| MetadataRecord::UserDeleted { user, count }));
         }
         let periods = self.grace_periods.iter().cloned();
         records.extend(periods.map(|period| MetadataRecord::GracePeriodGranted { period }));
@@ -358,6 +374,7 @@ impl MetadataState {
             }
         }
         self.partition_count -= topic.partitions.len() as u64;
+        Arc::make_mut(&mut self.replication_targets).remove_topic(id);
         self.sealed.remove_topic(id);
         self.remote.remove_topic(&topic, self.level);
         Ok(())

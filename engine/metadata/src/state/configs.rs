@@ -115,7 +115,7 @@ impl MetadataState {
         ops: &[ConfigOp],
         statics: &StaticSettings,
     ) -> Result<MetadataRecord, AlterConfigError> {
-        let present = broker.map_or(&self.cluster_configs, |broker| self.broker_configs(broker));
+        let present = self.dynamic_configs(broker);
         let changes = checked_broker_changes(present, ops, statics.limits().at_level(self.level))?;
         self.check_conflicts(broker, &changes, statics)?;
         Ok(MetadataRecord::BrokerConfigured { broker, changes })
@@ -131,7 +131,7 @@ impl MetadataState {
         configs: &[(String, Option<String>)],
         statics: &StaticSettings,
     ) -> Result<MetadataRecord, AlterConfigError> {
-        let present = broker.map_or(&self.cluster_configs, |broker| self.broker_configs(broker));
+        let present = self.dynamic_configs(broker);
         let ops: Vec<ConfigOp> = configs
             .iter()
             .map(|(key, value)| ConfigOp::set(key, value.as_deref()))
@@ -140,6 +140,11 @@ impl MetadataState {
         let changes = with_the_rest_deleted(present, changes, false);
         self.check_conflicts(broker, &changes, statics)?;
         Ok(MetadataRecord::BrokerConfigured { broker, changes })
+    }
+
+    /// The dynamic settings of one broker, or of all with `None`.
+    pub(crate) fn dynamic_configs(&self, broker: Option<BrokerId>) -> &Configs {
+        broker.map_or(&self.cluster_configs, |broker| self.broker_configs(broker))
     }
 
     /// Returns the records that remove a broker and its dynamic settings, since its id may be

@@ -248,6 +248,16 @@ pub enum CreatePartitionsError {
 /// Why settings are not changed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum AlterConfigError {
+    /// The request names or would delete a privileged setting, and its sender lacks the right.
+    #[error(
+        "Setting or deleting {key} requires ALTER on the cluster, because the broker uses it with \
+         its own rights. Ask an administrator. AlterConfigs deletes the settings that it omits; \
+         IncrementalAlterConfigs keeps them."
+    )]
+    Privileged {
+        /// The setting.
+        key: &'static str,
+    },
     /// The sender may not add partitions to the retention budget.
     #[error(transparent)]
     Budget(#[from] super::BudgetDenied),

@@ -83,9 +83,12 @@ impl MetadataRecord {
         };
         let level = match self {
             Self::LevelChanged { level } => Some(*level),
+            Self::BackupVerified { .. } => Some(ClusterLevel::STANDALONE_BACKUPS),
+            Self::UserDeleted { .. } => Some(ClusterLevel::USER_DELETIONS),
             Self::StoreTokenChanged { .. } | Self::TiersReleased { .. } => {
                 Some(ClusterLevel::STORE_TOKEN)
             }
+            Self::ReplicationTargetsChanged { .. } => Some(ClusterLevel::REPLICATION_TARGETS),
             Self::TopicCreated { topic } => topic
                 .configs
                 .iter()

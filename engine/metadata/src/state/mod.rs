@@ -38,7 +38,7 @@ use crate::acl::Acls;
 use crate::grace_periods::GracePeriods;
 use crate::mapping::Mapping;
 use crate::quotas::Quotas;
-use crate::rebalance::Rebalance;
+use crate::rebalance::{Rebalance, ReplicationTargets};
 use crate::settings::{Configs, Layers, StaticSettings};
 use sealed::Sealed;
 
@@ -93,6 +93,7 @@ pub struct MetadataState {
     sealed: Sealed,
     remote: remote::RemoteState,
     pub(crate) rebalance: Option<Arc<Rebalance>>,
+    pub(crate) replication_targets: Arc<ReplicationTargets>,
     pub(crate) decommissioned: BTreeSet<BrokerId>,
     mapping: Arc<Mapping>,
     acls: Arc<Acls>,

@@ -12,7 +12,7 @@ use highwater_types::{
 use crate::acl::Acl;
 use crate::mapping::Mapping;
 use crate::quotas::{QuotaEntity, QuotaValues};
-use crate::rebalance::Rebalance;
+use crate::rebalance::{Rebalance, Shortages};
 use crate::settings::{Configs, Durability};
 use crate::{CredentialChange, GracePeriod};
 
@@ -132,6 +132,13 @@ pub enum MetadataRecord {
         /// Its whole state, which replaces that of any earlier rebalance.
         rebalance: Arc<Rebalance>,
     },
+    /// The replication factors that a restore or an import has yet to reach changed.
+    ReplicationTargetsChanged {
+        /// The changed targets; 0 ends one. Unknown partitions are ignored.
+        factors: BTreeMap<TopicIdPartition, u32>,
+        /// All brokers that lack disk space for the targets from now on.
+        shortages: Shortages,
+    },
     /// A leader changed the tiered part of its partition.
     TierChanged {
         /// The partition.
@@ -143,6 +150,11 @@ pub enum MetadataRecord {
     BackupsChanged {
         /// The whole state.
         backups: Arc<BackupState>,
+    },
+    /// The newest backup was verified, or another one was found damaged.
+    BackupVerified {
+        /// Replaces the previous result.
+        verification: Arc<highwater_types::Verification>,
     },
     /// The cluster has renewed its token in the object store, or is to take the store over.
     StoreTokenChanged {
@@ -192,6 +204,13 @@ pub enum MetadataRecord {
         /// What changed.
         change: CredentialChange,
     },
+    /// Follows the [`Self::CredentialChanged`] that deleted the last credential of a user.
+    UserDeleted {
+        /// The user name.
+        user: Arc<str>,
+        /// How often a user of this name has been deleted.
+        count: u32,
+    },
     /// `sasl.initial.users` no longer applies. A snapshot needs it if all users were deleted.
     UsersInitialized,
     /// Follows the [`Self::CredentialChanged`] that replaced the credential, in the same commit.
@@ -226,10 +245,13 @@ impl MetadataRecord {
             | Self::ClusterRecovered { .. }
             | Self::MockKeyGenerated { .. }
             | Self::UsersInitialized
+            | Self::UserDeleted { .. }
             | Self::GracePeriodGranted { .. }
             | Self::ProducerIdsAllocated { .. }
+            | Self::ReplicationTargetsChanged { .. }
             | Self::TierChanged { .. }
             | Self::BackupsChanged { .. }
+            | Self::BackupVerified { .. }
             | Self::StoreTokenChanged { .. }
             | Self::TiersReleased { .. }
             | Self::SegmentsSealed { .. } => false,

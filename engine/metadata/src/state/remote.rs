@@ -6,11 +6,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use highwater_types::{
     BackupState, ClusterLevel, LeaderEpoch, ObjectWriter, StoreToken, Tier, TopicId,
-    TopicIdPartition,
+    TopicIdPartition, Verification,
 };
 
 use super::{AlterConfigError, MetadataRecord, MetadataState, Topic};
-use crate::settings::{Layers, STORE_CREDENTIAL_KEYS};
+use crate::settings::{Layers, broker_key};
 
 /// So many deleted topics are remembered. The objects that an older one still has are kept and reported.
 const RELEASED_TOPICS_MAX: usize = 10_000;
@@ -20,6 +20,7 @@ const RELEASED_TOPICS_MAX: usize = 10_000;
 pub(super) struct RemoteState {
     tiers: BTreeMap<TopicId, Arc<BTreeMap<u32, Arc<Tier>>>>,
     pub(super) backups: Arc<BackupState>,
+    pub(super) verification: Option<Arc<Verification>>,
     /// The fields of the last [`MetadataRecord::StoreTokenChanged`].
     pub(super) token: Option<(StoreToken, bool)>,
     released: Arc<Vec<TopicId>>,
@@ -79,6 +80,11 @@ impl RemoteState {
             .chain(backups.map(|backups| MetadataRecord::BackupsChanged { backups }))
             .chain(token)
             .chain(released.map(|topics| MetadataRecord::TiersReleased { topics }))
+            .chain(
+                self.verification
+                    .clone()
+                    .map(|verification| MetadataRecord::BackupVerified { verification }),
+            )
     }
 
     fn tiers(&self) -> impl Iterator<Item = (TopicIdPartition, &Arc<Tier>)> {
@@ -195,6 +201,12 @@ impl MetadataState {
         &self.remote.backups
     }
 
+    /// The last verification of a backup.
+    #[must_use]
+    pub fn verification(&self) -> Option<&Arc<Verification>> {
+        self.remote.verification.as_ref()
+    }
+
     /// Whether the leader of `leader_epoch` may commit a tier with the number `sequence`.
     #[must_use]
     pub fn accepts_tier(
@@ -230,7 +242,7 @@ impl MetadataState {
         }
     }
 
-    /// The snapshot for a backup: without the store's credentials, tiers, backups and sealed segments.
+    /// The snapshot for a backup: without secret settings, tiers, backups and sealed segments.
     #[must_use]
     pub fn to_backup_snapshot(&self) -> Bytes {
         let mut state = Self {
@@ -243,7 +255,7 @@ impl MetadataState {
             .values_mut()
             .chain([&mut state.cluster_configs])
         {
-            configs.retain(|key, _| !STORE_CREDENTIAL_KEYS.contains(&key.as_str()));
+            configs.retain(|key, _| !broker_key(key).is_ok_and(|it| it.kind.is_secret()));
         }
         state.to_snapshot()
     }

@@ -48,7 +48,8 @@ pub use rebalance::{
 };
 pub use remote::{
     BackupProgress, BackupStatus, CommitTier, CopyPartition, CopyStep, CreateBackup, Cut,
-    DeleteBackup, DescribeBackup, ListBackups, ReadProbe, TakeOverStore, VerifyBackup,
+    DeleteBackup, DescribeBackup, ListBackups, ReadProbe, RecordVerification, TakeOverStore,
+    VerifyBackup,
 };
 pub use replication::{
     Chunk, CompactedRecords, FetchCompactedRecords, FetchRecords, PartitionFetchResponse,

@@ -3,8 +3,8 @@
 
 use highwater_codec::{encoded, tagged};
 use highwater_types::{
-    BackupState, BackupSummary, LeaderEpoch, LogCopy, Offset, Tier, TopicIdPartition, VerifyCursor,
-    VerifyStep,
+    BackupState, BackupSummary, LeaderEpoch, LogCopy, Offset, Tier, TopicIdPartition, Verification,
+    VerifyCursor, VerifyStep,
 };
 
 use crate::message;
@@ -36,11 +36,17 @@ message! {
 
     /// Asks whether the receiver finds an object that the sender has just written.
     key 42, version 1: ReadProbe {
-        /// A `file://` URL that is about to be set; `None` for the receiver's own settings.
+        /// A `file://` URL that is about to be set; `None` for the receiver's own stores.
         pub url: Option<String>,
         /// The number in the object's name.
         pub nonce: u64,
     } -> bool;
+
+    /// Asks the controller to store the result of a verification. From cluster level 2.
+    key 43, version 1: RecordVerification {
+        /// The result.
+        pub verification: Verification,
+    } -> ();
 
     /// Starts a backup, and returns its id. Returns `None` while another one is running.
     key 440, version 1: CreateBackup {
@@ -106,7 +112,7 @@ encoded! {
     /// The response to [`DescribeBackup`].
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct BackupStatus {
-        /// The controller's `remote.storage.url`.
+        /// The URL to which the controller writes backups.
         pub url: Option<String>,
         /// The running backup, the last one and the last failure.
         pub state: BackupState,

@@ -13,8 +13,8 @@ pub enum RestoreError {
     #[error(transparent)]
     Store(#[from] ObjectError),
     #[error(
-        "no backup was found at {0}. The URL must be the value of remote.storage.url, without the \
-         cluster id. Check any --cluster-id too"
+        "no backup was found at {0}. The URL must be the value of backup.storage.url or \
+         remote.storage.url, without the cluster id. Check any --cluster-id too"
     )]
     NoBackups(String),
     /// Each cluster id, with its newest backup if that is readable.
@@ -31,6 +31,14 @@ pub enum RestoreError {
         .0.level, .0.supported
     )]
     Level(#[from] UnsupportedLevel),
+    #[error(
+        "the backup needs about {} MiB of disk space, including a reserve for the broker, but the \
+         volume of --data-dir has {} MiB free. Use a larger volume, select topics with --topic, or \
+         keep any tiered records in a store with -c remote.storage.url=URL. If the file system \
+         compresses data, add --no-space-check",
+        .needed.div_ceil(1 << 20), .free >> 20
+    )]
+    DiskSpace { needed: u64, free: u64 },
     #[error("cannot write the data directory: {0}. Check the disk and its free space")]
     Write(#[from] BulkLoadError),
     #[error(

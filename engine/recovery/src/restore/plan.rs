@@ -3,18 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use highwater_metadata::settings::STORE_CREDENTIAL_KEYS;
+use highwater_metadata::settings::{BACKUP_STORE_KEYS, ENCRYPTION_KEY, TIER_STORE_KEYS};
 use highwater_metadata::state::{ConfigChange, SKIPPED_EPOCHS};
 use highwater_metadata::{MetadataRecord, MetadataState, PartitionState, StaticSettings};
 use highwater_remote::BackupContents;
+use highwater_runtime::ObjectsConfig;
 use highwater_types::{
     CompactionState, Extent, LeaderEpoch, LogCopy, Offset, RemoteLog, Tier, TopicIdPartition,
     TopicPartition,
 };
 
 use super::{RestoreError, RestoreOptions};
-
-const URL_KEY: &str = "remote.storage.url";
 
 /// The state with which the new cluster starts.
 pub(super) struct RestorePlan {
@@ -40,10 +39,11 @@ pub(super) struct PlannedLog {
 }
 
 impl RestorePlan {
-    /// Returns `None` if `contents` are invalid.
+    /// Returns `None` if `contents` are invalid. Without a `tier_store`, all records become local ones.
     pub(super) fn new(
         contents: BackupContents,
         options: &RestoreOptions,
+        tier_store: Option<&ObjectsConfig>,
     ) -> Result<Option<Self>, RestoreError> {
         let Some(old) = MetadataState::from_snapshot(&contents.metadata) else {
             return Ok(None);
@@ -56,7 +56,7 @@ impl RestorePlan {
             return Ok(None);
         }
         let mut plan = Self {
-            metadata: new_metadata(&old, &copies, options),
+            metadata: new_metadata(&old, &copies, options, tier_store),
             logs: BTreeMap::new(),
         };
         let statics = StaticSettings::default();
@@ -78,7 +78,7 @@ impl RestorePlan {
                 .filter(|_| settings.cleanup_policy.delete && !topic.internal);
             let oldest = copy.tiered.oldest.or(copy.log.oldest);
             // If tiering was turned off during the backup, the tiered records become local ones.
-            let tiered = if topic.is_tiered() {
+            let tiered = if topic.is_tiered() && tier_store.is_some() {
                 std::mem::take(&mut copy.tiered)
             } else {
                 RemoteLog::default()
@@ -169,6 +169,7 @@ fn new_metadata(
     old: &MetadataState,
     copies: &BTreeMap<TopicIdPartition, LogCopy>,
     options: &RestoreOptions,
+    tier_store: Option<&ObjectsConfig>,
 ) -> MetadataState {
     let state_of = |key| {
         let epoch = old.partition_by_id(key).map_or(0, |it| it.leader_epoch.0);
@@ -180,7 +181,7 @@ fn new_metadata(
     let end_of = |key| copies.get(&key).map_or(Offset::ZERO, |it| it.log.end);
     let is_selected =
         |name: &str| options.topics.is_empty() || options.topics.iter().any(|it| it == name);
-    let overrides = setting_overrides(old, options);
+    let overrides = setting_overrides(old, options, tier_store);
     let mut records = old.clone().recovered(0, &[], &state_of, &end_of).records();
     records.retain_mut(|record| match record {
         MetadataRecord::Cluster { .. }
@@ -189,6 +190,7 @@ fn new_metadata(
         | MetadataRecord::BrokerRegistered { .. }
         | MetadataRecord::DecommissionChanged { .. }
         | MetadataRecord::GracePeriodGranted { .. }
+        | MetadataRecord::BackupVerified { .. }
         | MetadataRecord::TierChanged { .. }
         | MetadataRecord::StoreTokenChanged { .. }
         | MetadataRecord::TiersReleased { .. }
@@ -208,26 +210,47 @@ fn new_metadata(
     for record in &records {
         state.apply(record).expect("no record needs an omitted one");
     }
+    state.initialize_replication_targets(|key| old.intended_replication(key));
     state
 }
 
 /// The dynamic settings that replace those of the backup, on all brokers.
-fn setting_overrides(old: &MetadataState, options: &RestoreOptions) -> Vec<ConfigChange> {
+fn setting_overrides(
+    old: &MetadataState,
+    options: &RestoreOptions,
+    tier_store: Option<&ObjectsConfig>,
+) -> Vec<ConfigChange> {
     let (mut settings, store) = (vec![("broker.drained", None)], &options.store);
+    let is_dynamic = |key: &str| {
+        old.cluster_configs().contains_key(key)
+            || old.broker_configs(options.node_id).contains_key(key)
+    };
     // The backup may have been moved, and has no credentials.
-    if old.topics().any(|it| it.is_tiered())
-        || [old.cluster_configs(), old.broker_configs(options.node_id)]
-            .iter()
-            .any(|it| it.contains_key(URL_KEY))
-    {
-        settings.extend([
-            (URL_KEY, Some(&*store.url)),
-            ("remote.storage.s3.endpoint", store.endpoint.as_deref()),
-            ("remote.storage.s3.region", store.region.as_deref()),
-            (STORE_CREDENTIAL_KEYS[0], store.access_key_id.as_deref()),
-            (STORE_CREDENTIAL_KEYS[1], store.secret_access_key.as_deref()),
-        ]);
+    let needs_tier_store = options.tier_store.is_some()
+        || old.topics().any(|it| it.is_tiered())
+        || is_dynamic(TIER_STORE_KEYS.url());
+    match tier_store {
+        Some(tiers) if needs_tier_store => settings.extend(TIER_STORE_KEYS.settings(tiers)),
+        None if options.is_drill => settings.push((TIER_STORE_KEYS.url(), None)),
+        None if old.cluster_configs().get(TIER_STORE_KEYS.url()) == Some(&store.url)
+            && !is_dynamic(BACKUP_STORE_KEYS.url()) =>
+        {
+            settings.extend(TIER_STORE_KEYS.settings(store));
+        }
+        _ => {}
     }
+    if options.is_drill && is_dynamic(BACKUP_STORE_KEYS.url()) {
+        settings.push((BACKUP_STORE_KEYS.url(), None));
+    } else if is_dynamic(BACKUP_STORE_KEYS.url()) {
+        settings.extend(BACKUP_STORE_KEYS.settings(store));
+    }
+    // Otherwise the schedule would continue without encryption.
+    settings.extend(
+        store
+            .encryption_key
+            .as_deref()
+            .map(|it| (ENCRYPTION_KEY, Some(it))),
+    );
     if options.is_drill {
         settings.extend([
             ("mqtt.bridges", Some("")),

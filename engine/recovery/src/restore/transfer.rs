@@ -1,4 +1,6 @@
-//! Moves the records of a restore: downloads the local logs, and copies the tiers within the store.
+//! Moves the records of a restore: downloads the local logs, and copies the tiers.
+
+mod space;
 
 use std::cell::Cell;
 use std::pin::pin;
@@ -84,16 +86,12 @@ impl<'a> Transfer<'a> {
         let source = self.source;
         let copies =
             stream::iter(self.extents(self.plan.tier_roots()).await?).map(async |(key, extent)| {
+                let copy = async || source.copy_object(key, extent, target).await;
+                source.retry(RETRY_LIMIT, copy).await?;
                 if extent.object.kind == ObjectKind::Chunk {
-                    self.download(key, extent).await?;
+                    self.done_len.update(|it| it + extent.stored_len);
                 }
-                let path = ObjectId(key, extent.object).path();
-                let (from, to) = (source.key(&path), target.key(&path));
-                source
-                    .retry(RETRY_LIMIT, async || {
-                        source.objects().copy(&from, &to).await
-                    })
-                    .await
+                Ok(())
             });
         let mut copies = pin!(copies.buffer_unordered(CONCURRENT_REQUESTS));
         while self.next(&mut copies).await?.is_some() {}

@@ -2,8 +2,9 @@
 
 use highwater_metadata::ConfigsChange;
 use highwater_metadata::state::BudgetAccess;
+use highwater_remote::{BackupCatalog, ClusterStore};
 use highwater_runtime::ObjectsConfig;
-use highwater_types::{ClusterLevel, VerifyCursor};
+use highwater_types::{ClusterLevel, Verification, VerifyCursor};
 
 use super::*;
 
@@ -61,31 +62,44 @@ pub(super) fn options() -> RestoreOptions {
             url: URL.to_owned(),
             ..ObjectsConfig::default()
         },
+        tier_store: None,
         cluster_id: None,
         backup: None,
         topics: Vec::new(),
         node_id: BrokerId(1),
         is_drill: true,
         salvages: false,
+        checks_space: true,
         supported: LevelRange::RELEASED,
     }
 }
 
-fn wiped(machine: &TestRuntime) -> TestRuntime {
+pub(super) fn wiped(machine: &TestRuntime) -> TestRuntime {
     machine.kill().sim_disk().kill();
     machine.sim_disk().wipe();
     machine.kill()
 }
 
+fn first_backup(catalog: &BackupCatalog) -> (&ClusterStore, Verification) {
+    (
+        catalog.store_of(1).expect("it is listed"),
+        Verification {
+            backup: 1,
+            ..Verification::default()
+        },
+    )
+}
+
 /// The damaged objects, and the number of steps.
 async fn verify(world: &TestRuntime, options: &RestoreOptions) -> (Vec<String>, usize) {
-    let store = open_backups(world, &options.store, None, SETTLE)
+    let catalog = open_backups(world, &options.store, None, SETTLE)
         .await
         .expect("there is a backup");
+    let (store, mut found) = first_backup(&catalog);
     let (mut next, mut damaged, mut step_count) = (Some(VerifyCursor::default()), Vec::new(), 0);
     while let Some(cursor) = next {
         let step = store
-            .verify_step(1, cursor, options.supported)
+            .verify_step(&mut found, cursor, options.supported)
             .await
             .expect("the store is up");
         damaged.extend(step.damaged.into_iter().map(|it| it.0));
@@ -192,10 +206,13 @@ fn only_a_release_that_supports_the_level_verifies_restores_and_recovers() {
         let (old, new) = (LevelRange::up_to(ClusterLevel::FIRST), LevelRange::RELEASED);
         options.supported = old;
         let expected = old.check(new.max).expect_err("it is too new").to_string();
-        let store = open_backups(world, &options.store, None, SETTLE)
+        let catalog = open_backups(world, &options.store, None, SETTLE)
             .await
             .expect("it exists");
-        let verified = store.verify_step(1, VerifyCursor::default(), old).await;
+        let (store, mut found) = first_backup(&catalog);
+        let verified = store
+            .verify_step(&mut found, VerifyCursor::default(), old)
+            .await;
         assert!(verified.is_err_and(|it| it.to_string().contains(&expected)));
         let restored = restore(machine, &options, &|_, _| true).await;
         assert!(matches!(restored, Err(RestoreError::Level(_))));
@@ -250,7 +267,11 @@ fn a_restore_of_compressed_records_needs_about_the_space_of_the_original() {
         world.sleep(2 * SETTLE).await;
         let machine = wiped(cluster.broker(1).machine());
         machine.sim_disk().set_free(10 << 20);
-        let restored = restore(&machine, &options(), &|_, _| true)
+        let options = RestoreOptions {
+            checks_space: false,
+            ..options()
+        };
+        let restored = restore(&machine, &options, &|_, _| true)
             .await
             .expect("it fits");
         assert!((1_000..1 << 20).contains(&restored.local_len));

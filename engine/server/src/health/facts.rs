@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use highwater_broker::{Broker, ForeignNodes};
+use highwater_metadata::rebalance::Shortages;
 use highwater_metadata::{MetadataState, PartitionState, Topic};
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, TopicIdPartition};
 
 use super::remote::BackupFacts;
 use super::{Detail, ToleratedFailures};
@@ -59,6 +60,11 @@ pub(super) struct ClusterFacts {
     pub default_replica_count: usize,
     /// The topics with a partition that has fewer replicas than that.
     pub low_replication: Affected,
+    /// The partitions of a restore or an import that have yet to reach their replication factor.
+    pub below_target: Affected,
+    /// Those of them whose replication factor exceeds the number of undrained nodes.
+    pub lacking_brokers: Affected,
+    pub shortages: Shortages,
     /// Disregards full disks.
     pub tolerated_failures: ToleratedFailures,
     pub backups: BackupFacts,
@@ -179,6 +185,13 @@ impl ClusterFacts {
             default_replica_count: nodes.len().min(factors.max().unwrap_or(1) as usize),
             ..Self::default()
         };
+        // A node that is meant to run alone, as in a drill, waits for nothing.
+        if nodes.len() > 1 || !facts.unknown_nodes.is_empty() {
+            facts.add_targets(
+                state,
+                nodes.iter().filter(|id| !state.is_drained(**id)).count(),
+            );
+        }
         let mut live = Vec::new();
         for id in nodes {
             match state.broker(id).filter(|broker| !broker.fenced) {
@@ -200,17 +213,33 @@ impl ClusterFacts {
         // Internal topics come last, so that the details name the users' topics.
         let topics = |internal| state.topics().filter(move |it| it.internal == internal);
         for topic in topics(false).chain(topics(true)) {
-            facts.add_topic(
-                topic,
-                min_isr(topic) as usize,
-                &live,
-                state.recovery_id().count > 0,
-            );
+            facts.add_topic(topic, min_isr(topic) as usize, &live, state);
         }
         facts
     }
 
-    fn add_topic(&mut self, topic: &Topic, min_isr: usize, live: &[BrokerId], is_recovered: bool) {
+    fn add_targets(&mut self, state: &MetadataState, undrained_count: usize) {
+        let targets = state.replication_targets();
+        for (key, factor) in &targets.factors {
+            let topic = state.topic_by_id(key.topic).map(|it| &*it.name);
+            let name = || state.partition_name(*key);
+            self.below_target.add(topic, name);
+            if *factor as usize > undrained_count {
+                self.lacking_brokers.add(topic, name);
+            }
+        }
+        self.shortages.clone_from(&targets.shortages);
+    }
+
+    fn add_topic(
+        &mut self,
+        topic: &Topic,
+        min_isr: usize,
+        live: &[BrokerId],
+        metadata: &MetadataState,
+    ) {
+        let is_recovered = metadata.recovery_id().count > 0;
+        let targets = &metadata.replication_targets().factors;
         let (name, mut has_few_replicas) = (&*topic.name, false);
         for (index, state) in topic.partitions.iter().enumerate() {
             let partition = PartitionFacts::of(state, min_isr);
@@ -231,7 +260,8 @@ impl ClusterFacts {
             }
             self.awaited_brokers.extend(state.awaited_brokers());
             self.hosts.extend(&state.replicas);
-            has_few_replicas |= target_count < self.default_replica_count;
+            has_few_replicas |= target_count < self.default_replica_count
+                && !targets.contains_key(&TopicIdPartition::new(topic.id, index as u32));
             let live_isr = state.in_sync.iter().filter(|id| live.contains(id)).count();
             let spare = live_isr.saturating_sub(min_isr.min(partition.replica_count));
             let writes = &mut self.tolerated_failures.writes;
@@ -246,10 +276,12 @@ impl ClusterFacts {
         }
     }
 
-    /// Whether the cluster is new, possibly with imported topics on its first node. Later,
+    /// Whether the cluster is new, possibly with restored or imported topics. Later,
     /// `cluster.nodes` may include nodes that were removed.
     pub fn is_forming(&self) -> bool {
-        self.hosts.is_empty() || (self.hosts.len() == 1 && self.node_count < VOTERS_MIN)
+        self.hosts.is_empty()
+            || (self.hosts.len() == 1 && self.node_count < VOTERS_MIN)
+            || self.lacking_brokers.count > 0
     }
 }
 

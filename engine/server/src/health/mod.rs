@@ -16,6 +16,7 @@ mod rules;
 mod security;
 #[cfg(test)]
 mod tests;
+mod tls;
 
 use crate::Server;
 use facts::BrokerFacts;
@@ -24,6 +25,7 @@ pub use highwater_protocol_admin::health::{Detail, Reason, Report, Status, Toler
 pub(crate) use monitor::Monitor;
 pub use monitor::POLL_INTERVAL;
 use rules::assess_readiness;
+pub use tls::{TlsProbe, TlsProblem};
 
 /// The health checks of a running broker. They can be called from any thread.
 pub trait Health: Send + Sync {
@@ -35,6 +37,11 @@ pub trait Health: Send + Sync {
 }
 
 impl Server {
+    /// Adds the state of this broker's TLS files to its health. Only the first call has an effect.
+    pub fn set_tls_probe(&self, probe: TlsProbe) {
+        self.health.tls_probe.get_or_init(|| probe);
+    }
+
     /// Whether clients should be sent to this broker.
     pub fn readiness(&self) -> Report {
         let mut report = assess_readiness(&BrokerFacts::of(self.broker()));

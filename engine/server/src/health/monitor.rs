@@ -1,8 +1,8 @@
 //! Collects the facts for the health rules: polls the other brokers, and responds to their polls.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use highwater_broker::access::{Router, rejected_topics};
@@ -19,7 +19,7 @@ use highwater_types::{BrokerId, TopicId, plant};
 use super::facts::{BrokerFacts, ClusterFacts, Facts};
 use super::remote::BackupFacts;
 use super::rules::assess;
-use super::{Report, retention, security};
+use super::{Report, TlsProbe, retention, security, tls};
 use crate::peer::{BrokerHealth, DescribeBrokerHealth, FailingBridge};
 
 /// The pause between two polls of the other brokers.
@@ -40,6 +40,7 @@ pub(crate) struct Monitor {
     mqtt: Arc<MqttFrontend>,
     /// Security settings change only with a restart.
     security_digests: Vec<(String, u64)>,
+    pub(super) tls_probe: OnceLock<TlsProbe>,
     /// Counting locks every replica, so the polls of other brokers get the last count.
     offline_replicas: AtomicU64,
     /// The last response of each other broker, with the time at which it was requested.
@@ -60,6 +61,7 @@ impl Monitor {
             broker: Arc::clone(broker),
             mqtt: Arc::clone(mqtt),
             security_digests: security::digests(statics, settings.security.has_authorizer),
+            tls_probe: OnceLock::new(),
             offline_replicas: AtomicU64::new(0),
             responses: Lock::default(),
             public: Lock::default(),
@@ -164,6 +166,7 @@ impl Monitor {
         cluster.lacks_controller = self.broker.live_controller().is_none();
         cluster.backups = BackupFacts {
             state: Arc::clone(state.backups()),
+            verification: state.verification().cloned(),
             interval_ms: self.broker.settings().remote.backup_interval_ms,
             now_ms: self.broker.runtime().wall_ms(),
         };
@@ -211,6 +214,7 @@ impl Monitor {
         if self.broker.metadata().state().users().is_some() {
             security_digests.retain(|(name, _)| name != security::INITIAL_USERS);
         }
+        security_digests.extend(self.tls_probe.get().into_iter().flat_map(tls::entries));
         let store_problems = self.broker.tiers().store().problems();
         BrokerHealth {
             is_disk_full: self.broker.disk_is_full(),

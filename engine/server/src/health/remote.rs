@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use highwater_broker::{Activity, RemoteError};
-use highwater_types::{BackupState, BrokerId};
+use highwater_types::{BackupState, BrokerId, Verification};
 
 use super::Report;
 use super::Status::Warning;
@@ -17,6 +17,7 @@ const GRACE_MS_MIN: i64 = 600_000;
 #[derive(Default)]
 pub(super) struct BackupFacts {
     pub state: Arc<BackupState>,
+    pub verification: Option<Arc<Verification>>,
     /// `backup.interval.ms`.
     pub interval_ms: Option<i64>,
     pub now_ms: i64,
@@ -38,6 +39,17 @@ impl BackupFacts {
             );
             report.add(Warning, "backup_failed", message);
         }
+        if let Some(found) = &self.verification
+            && !found.damage.is_empty()
+            && last.is_some()
+        {
+            let message = format!(
+                "Backup {0} has missing or corrupt objects, which `highwater backup verify {0}` names. \
+                 Run `highwater backup create`: this warning ends once the newest backup is verified.",
+                found.backup
+            );
+            report.add(Warning, "backup_damaged", message);
+        }
         // A schedule starts its first backup at once. Further attempts get no time of their own.
         let first = running
             .as_ref()
@@ -51,7 +63,7 @@ impl BackupFacts {
             .is_some_and(|limit| since_ms.is_none_or(|it| self.now_ms.saturating_sub(it) > limit))
         {
             let message = "The backup that backup.interval.ms requires is overdue. Check \
-                           remote.storage.url, `highwater backup list` and the controller's log.";
+                           the object store, `highwater backup list` and the controller's log.";
             report.add(Warning, "backup_overdue", message.to_owned());
         }
     }

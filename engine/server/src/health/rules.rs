@@ -7,7 +7,7 @@ use highwater_types::BrokerId;
 
 use super::Status::{self, Degraded, Down, Warning};
 use super::facts::{Affected, BrokerFacts, ClusterFacts, Facts, VOTERS_MIN, id_list};
-use super::{Report, remote, retention, security};
+use super::{Report, remote, retention, security, tls};
 use crate::peer::BrokerHealth;
 
 /// Whether a broker serves clients. Problems of other brokers or of single partitions do not count:
@@ -88,10 +88,12 @@ pub(super) fn assess(facts: &Facts) -> Report {
         report.tolerated_failures = Some(facts.cluster.tolerated_failures);
         assess_membership(&facts.cluster, &mut report);
         assess_partitions(&facts.cluster, &mut report);
+        assess_targets(&facts.cluster, &mut report);
         facts.cluster.backups.assess(&mut report);
     }
     assess_disks(facts, &mut report);
     retention::assess(&facts.brokers, &mut report);
+    tls::assess(&facts.brokers, &mut report);
     for (id, health) in &facts.brokers {
         assess_broker(*id, health, &mut report);
         remote::assess_store(*id, health, &mut report);
@@ -188,6 +190,31 @@ fn assess_partitions(cluster: &ClusterFacts, report: &mut Report) {
              cluster reassign TOPIC --to BROKERS --replication-factor {factor}`."
         ),
     );
+}
+
+fn assess_targets(cluster: &ClusterFacts, report: &mut Report) {
+    add_affected(
+        report,
+        (Warning, "replication_pending"),
+        (&cluster.below_target, "partition"),
+        "waiting for replicas after a restore or an import. The controller adds them as brokers join.",
+    );
+    add_affected(
+        report,
+        (Warning, "replication_needs_brokers"),
+        (&cluster.lacking_brokers, "partition"),
+        "waiting for more brokers. Add or undrain brokers, or choose a lower replication factor \
+         with `highwater cluster reassign`.",
+    );
+    for (id, gib) in &cluster.shortages {
+        let message = format!(
+            "Broker {id} gets no restored or imported replicas, because they need up to {gib} GiB \
+             of free disk space there. Enlarge its disk, add a broker, or delete topics."
+        );
+        report
+            .add(Degraded, "replication_needs_space", message)
+            .set_brokers(&[*id]);
+    }
 }
 
 fn assess_disks(facts: &Facts, report: &mut Report) {

@@ -19,6 +19,7 @@ pub(super) const INITIAL_USERS: &str = "sasl.initial.users";
 /// The settings that must be equal, each with the separators if its value is an unordered list.
 const BROKER_KEYS: &[(&str, &[char])] = &[
     ("allow.everyone.if.no.acl.found", &[]),
+    ("audit.successful.logins.enable", &[]),
     ("audit.topic.enable", &[]),
     ("connections.max.reauth.ms", &[]),
     ("console.mode", &[]),

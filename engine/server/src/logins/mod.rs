@@ -51,8 +51,7 @@ impl Logins {
     /// [`Identity::ANONYMOUS`].
     pub fn identity(&self, user: &str, from: &Accepted) -> Identity {
         self.security
-            .identity(user, from.peer.ip())
-            .via(from.interface())
+            .log_in_without_sasl(from.interface(), from.peer, user)
     }
 
     /// Checks a password.
@@ -116,7 +115,15 @@ impl Logins {
             let why = format_args!("the session token is unknown or no longer valid");
             self.security.log_failure(from.interface(), from.peer, why);
         }
-        Some(self.identity(&user?, from))
+        let (user, credential) = user?;
+        let mut identity = self.security.identity(&user, from.peer.ip());
+        identity.credential = Some(credential);
+        Some(identity.via(from.interface()))
+    }
+
+    /// Whether the password of `who` was changed or deleted after it was checked.
+    pub fn is_revoked(&self, who: &Identity) -> bool {
+        self.security.is_revoked(who)
     }
 
     /// Ends the session of `token`, if there is one.

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use highwater_metadata::Users;
-use highwater_sasl::{Credential, ScramHash};
+use highwater_sasl::{Credential, CredentialId, ScramHash};
 use highwater_types::{Principal, Resource, ShareExceeded, Shares};
 
 const SESSIONS: Resource = Resource {
@@ -85,14 +85,19 @@ impl Sessions {
         exceeded
     }
 
-    /// The user of `token`, if the session has not expired and the user is unchanged in `users`.
-    pub(super) fn user_of(&mut self, token: &str, users: &Users, now: Duration) -> Option<String> {
+    /// The login of `token`, if the session has not expired and the user is unchanged in `users`.
+    pub(super) fn user_of(
+        &mut self,
+        token: &str,
+        users: &Users,
+        now: Duration,
+    ) -> Option<(String, CredentialId)> {
         let session = self.by_token.get(&key_of(token))?;
         let user = session.owner.user_name()?;
         let is_unchanged = users.credentials(user).eq(&session.credentials);
         // The list is empty if the user was created during the login.
         if now < session.expires && is_unchanged && !session.credentials.is_empty() {
-            return Some(user.to_owned());
+            return Some((user.to_owned(), CredentialId::of(&session.credentials[0])));
         }
         self.remove(token);
         None

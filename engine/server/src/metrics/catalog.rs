@@ -250,7 +250,7 @@ metrics! {
     RemoteDeleted: Counter "remote_deleted_objects_total" []
         "Unreferenced objects that this broker deleted as the controller.";
     RemoteErrors: Counter "remote_errors_total" [activity]
-        "Failed attempts of a `check` of the object store, an `upload`, a `read`, a `backup` or a `cleanup`.";
+        "Failed attempts of a `check` of the object store, an `upload`, a `read`, a `backup`, a `verification`, a `cleanup` or a `backup_cleanup`.";
     RemoteUploadLag: Gauge "remote_upload_lag_bytes" []
         "Bytes that are due for upload, in the tiered partitions that this broker leads.";
     TieredBytes: Gauge "cluster_tiered_bytes" []
@@ -259,6 +259,10 @@ metrics! {
         "The time since the newest complete backup began; absent without one. Controller only.";
     BackupSize: Gauge "backup_size_bytes" []
         "The size of that backup, including the chunks that it shares. Controller only.";
+    BackupVerificationAge: Gauge "backup_verification_age_seconds" []
+        "The time since a backup was last verified; absent before that. Controller only.";
+    BackupDamaged: Gauge "backup_damaged_partitions" []
+        "The partitions in which that verification found damaged objects. Controller only.";
 
     Groups: Gauge "groups" [state group_type]
         "Groups that this broker coordinates. The type is `classic`, `consumer` (KIP-848) or `share` (KIP-932).";

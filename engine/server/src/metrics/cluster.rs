@@ -128,4 +128,9 @@ pub(super) fn add_store_contents(scrape: &mut Scrape, state: &MetadataState, now
         scrape.add(M::BackupAge, &[], age_ms as f64 / 1e3);
         scrape.count(M::BackupSize, &[], last.stored_len);
     }
+    if let Some(found) = state.verification() {
+        let age_ms = now_ms.saturating_sub(found.at_ms).max(0);
+        scrape.add(M::BackupVerificationAge, &[], age_ms as f64 / 1e3);
+        scrape.count(M::BackupDamaged, &[], found.damage.len() as u64);
+    }
 }

@@ -80,12 +80,14 @@ fn backup(files: &Files, level: ClusterLevel) {
             url: STORE_URL.to_owned(),
             ..ObjectsConfig::default()
         },
+        tier_store: None,
         cluster_id: None,
         backup: None,
         topics: Vec::new(),
         node_id: highwater_types::BrokerId(1),
         is_drill: false,
         salvages: false,
+        checks_space: true,
         supported: highwater_types::LevelRange::RELEASED,
     };
     machine

@@ -241,3 +241,20 @@ async fn upgrade(world: &World, port: u16, headers: &str) -> String {
     client.write(request.into()).await;
     client.text().await[9..12].to_owned()
 }
+
+#[test]
+fn logins_with_a_password_or_a_certificate_are_audited() {
+    let settings = [("audit.successful.logins.enable", "true")];
+    super::with_settings(1, &settings, async |world| {
+        for port in [SASL_PORT, OPEN_PORT, CERTIFICATE_PORT] {
+            world.attempt(1, port, clean("bob", "")).await;
+        }
+        let events = world.machines[0].take_events();
+        let logins = events.iter().filter(|it| it.target == "audit::login");
+        let fields = logins.map(|it| ["principal", "details"].map(|name| it.field(name).unwrap()));
+        assert_eq!(
+            Vec::from_iter(fields),
+            [["User:bob", "PLAIN"], ["User:alice", "certificate"]]
+        );
+    });
+}

@@ -32,12 +32,14 @@ fn a_restored_group_gets_the_records_that_it_had_not_accepted_and_all_new_ones()
                 url: SETTINGS[0].1.to_owned(),
                 ..ObjectsConfig::default()
             },
+            tier_store: None,
             cluster_id: None,
             backup: None,
             topics: Vec::new(),
             node_id: highwater_types::BrokerId(1),
             is_drill: true,
             salvages: false,
+            checks_space: true,
             supported: highwater_types::LevelRange::RELEASED,
         };
         restore(&machine, &options, &|_, _| true).await.unwrap();

@@ -11,9 +11,10 @@ use highwater_runtime::LogEvent;
 use highwater_runtime::task::timeout;
 
 use super::every_api::{populate, random_request, versions};
+use super::privileged_settings::alter;
 use super::*;
 
-fn take_audited(world: &TestRuntime) -> Vec<LogEvent> {
+pub(super) fn take_audited(world: &TestRuntime) -> Vec<LogEvent> {
     let mut events = world.take_events();
     events.retain(|it| it.target.starts_with("audit::"));
     events
@@ -186,4 +187,119 @@ fn init_producer_id_is_recorded_only_if_it_aborts_a_transaction() {
         let messages = Vec::from_iter(take_audited(&world).into_iter().map(|it| it.message));
         assert_eq!(messages, ["AbortTransaction on \"txn:x\": success"]);
     });
+}
+
+/// The action and the details of each record of a super user's IncrementalAlterConfigs.
+fn records_of(
+    resource: (i8, &'static str),
+    configs: &[(&'static str, &str)],
+    validate_only: bool,
+) -> Vec<[String; 2]> {
+    let world = TestRuntime::new(1);
+    world.block_on(async {
+        let secured = Secured::start(&world, &[]).await;
+        let admin = &mut secured.log_in("admin").await;
+        admin.auto_create("t").await;
+        take_audited(&world);
+        assert_eq!(
+            alter(admin, resource, Some(0), configs, validate_only).await,
+            0
+        );
+        let fields =
+            |it: LogEvent| ["action", "details"].map(|name| it.field(name).unwrap().to_owned());
+        take_audited(&world).into_iter().map(fields).collect()
+    })
+}
+
+#[test]
+fn long_lists_of_throttled_replicas_do_not_hide_another_setting() {
+    let replicas = Vec::from_iter((10_000..14_096).map(|it| format!("{it}:1"))).join(",");
+    let configs = [
+        ("follower.replication.throttled.replicas", &*replicas),
+        ("leader.replication.throttled.replicas", &*replicas),
+        ("retention.ms", "1"),
+    ];
+    let details = records_of((2, "t"), &configs, false).concat().concat();
+    for (key, value) in configs {
+        assert!(details.contains(&format!("set {key}={value}")), "{key}");
+    }
+}
+
+#[test]
+fn failed_changes_and_a_padded_broker_id_do_not_hide_the_check_of_a_store() {
+    let world = TestRuntime::new(1);
+    world.block_on(async {
+        let secured = Secured::start(&world, &[]).await;
+        let admin = &mut secured.log_in("admin").await;
+        world.sim_objects().set_faults(|it| it.denies_access = true);
+        for _ in 0..30 {
+            alter(
+                admin,
+                (2, "missing"),
+                Some(0),
+                &[("retention.ms", "1")],
+                false,
+            )
+            .await;
+        }
+        let broker = (4, &*format!("{:0600}", 1).leak());
+        alter(
+            admin,
+            broker,
+            Some(0),
+            &[("backup.storage.url", "s3://b")],
+            false,
+        )
+        .await;
+        let last = take_audited(&world).pop().unwrap();
+        assert_eq!(
+            ["resource", "details", "outcome"].map(|it| last.field(it).unwrap()),
+            ["broker:1", "set backup.storage.url=s3://b", "failed"]
+        );
+    });
+}
+
+#[test]
+fn privileged_values_are_recorded_in_full_over_several_records() {
+    let long = "x".repeat(32_000);
+    let configs = [
+        ("remote.storage.s3.endpoint", &*format!("http://h/{long}")),
+        ("remote.storage.s3.region", &*long),
+        ("remote.storage.url", &*format!("s3://b/{long}")),
+    ];
+    let records = records_of((4, ""), &configs, false);
+    assert_eq!(records.len(), 2);
+    for (key, value) in configs {
+        let item = format!("set {key}={value}");
+        assert!(records.iter().any(|[_, it]| it.contains(&item)), "{key}");
+    }
+}
+
+#[test]
+fn a_validation_is_recorded_only_for_a_privileged_setting() {
+    assert!(records_of((4, ""), &[("num.partitions", "2")], true).is_empty());
+    assert_eq!(
+        records_of((4, ""), &[("remote.storage.url", "s3://b")], true),
+        [["ValidateConfigs", "set remote.storage.url=s3://b"]]
+    );
+}
+
+#[test]
+fn a_successful_login_is_recorded_if_that_is_enabled() {
+    for (value, count) in [("false", 0), ("true", 1)] {
+        let world = TestRuntime::new(1);
+        world.block_on(async {
+            let secured =
+                Secured::start(&world, &[("audit.successful.logins.enable", value)]).await;
+            secured.log_in("ann").await;
+            let events = take_audited(&world);
+            let fields = events
+                .iter()
+                .map(|it| ["principal", "details", "outcome"].map(|name| it.field(name).unwrap()));
+            assert_eq!(
+                Vec::from_iter(fields),
+                vec![["User:ann", "PLAIN", "success"]; count]
+            );
+        });
+    }
 }

@@ -158,13 +158,15 @@ async fn prepare_and_start(
         }
         Origin::Restore => {
             let options = RestoreOptions {
-                store: crate::remote::store_config(),
+                store: node.plan().backup_store(),
+                tier_store: None,
                 cluster_id: None,
                 backup: None,
                 topics: Vec::new(),
                 node_id: BrokerId(node.number().into()),
                 is_drill: true,
                 salvages: false,
+                checks_space: true,
                 supported: LevelRange::RELEASED,
             };
             restore(&runtime, &options, &|_, _| true).await?;

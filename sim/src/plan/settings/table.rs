@@ -150,13 +150,15 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
         Not("no simulated client is behind a proxy"),
     ),
     (
-        "backup.interval.ms backup.retention.count log.local.retention.bytes log.local.retention.ms
+        "backup.encryption.key backup.storage.url backup.verify.interval.ms
+         backup.interval.ms backup.retention.count log.local.retention.bytes log.local.retention.ms
          remote.log.manager.copier.thread.pool.size remote.storage.delete.delay.ms remote.storage.url",
         Planned,
     ),
     (
         "remote.storage.s3.access.key.id remote.storage.s3.endpoint remote.storage.s3.region
-         remote.storage.s3.secret.access.key",
+         remote.storage.s3.secret.access.key backup.storage.s3.access.key.id
+         backup.storage.s3.endpoint backup.storage.s3.region backup.storage.s3.secret.access.key",
         Not("the simulated object store has no endpoint and no credentials"),
     ),
     (
@@ -177,6 +179,7 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
     ),
     ("initial.cluster.level", Planned),
     ("audit.topic.enable", Planned),
+    ("audit.successful.logins.enable", Not("no checker reads the records of logins")),
     (
         "audit.topic.retention.bytes audit.topic.retention.ms",
         Not("no run fills a segment of the audit topic"),

@@ -1,6 +1,6 @@
 //! `highwater acl can`: asks a broker how it would decide on an operation.
 
-use std::io::{self, Write};
+use std::io::Write;
 use std::net::IpAddr;
 
 use clap::Args;
@@ -13,6 +13,7 @@ use super::syntax::{self, Resource, WILDCARD};
 use crate::command::Bootstrap;
 use crate::command::failure::{Failure, exit};
 use crate::command::output::{self, Output};
+use crate::command::terminal;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -63,7 +64,7 @@ pub(super) fn run(args: &CanArgs) -> Result<(), Failure> {
     let (is_allowed, reason) = args.bootstrap.connect()?.authorize(query)?;
     let verdict = if is_allowed { "allowed" } else { "denied" };
     match args.output {
-        Output::Table => writeln!(io::stdout(), "{verdict}: {reason}")?,
+        Output::Table => writeln!(terminal::stdout(), "{verdict}: {reason}")?,
         Output::Json => output::print_json(&json!({"allowed": is_allowed, "reason": reason}))?,
     }
     if is_allowed {

@@ -4,8 +4,9 @@ use std::path::PathBuf;
 
 use clap::Args;
 use highwater_metadata::StaticSettings;
+use highwater_metadata::settings::ENCRYPTION_KEY;
 use highwater_tools::backup::{RestoreOptions, Restored, restore};
-use highwater_types::{BrokerId, LevelRange};
+use highwater_types::{BrokerId, ClusterLevel, LevelRange};
 use serde_json::json;
 
 use super::source::StoreArgs;
@@ -17,10 +18,14 @@ use crate::command::progress::Progress;
 const EXAMPLES: &str = "\
 Examples:
   highwater restore s3://bucket/prefix --data-dir /var/lib/highwater
+  highwater restore s3://backups -d data --key-file backup.key -c remote.storage.url=s3://new-tier
   highwater restore file:///mnt/backups --data-dir drill --backup 7 --topic orders --drill
 
 Restores records, dynamic settings, users, ACLs, quotas, group offsets, MQTT sessions and retained
-messages. The result is one node of a new cluster, which others can join. The backup is only read.
+messages. The result is one node of a new cluster, which returns to the original replication
+factors as others join. Users that were deleted since the backup, old passwords and old ACLs are
+valid again. The backup is only read.
+
 An interrupted restore leaves no usable data directory: run it again. Exit code 6 if an object is
 corrupt or missing. See docs/operators/backup.md.";
 
@@ -28,7 +33,7 @@ corrupt or missing. See docs/operators/backup.md.";
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub(in crate::command) struct RestoreArgs {
-    /// The remote.storage.url of the cluster that took the backup.
+    /// The backup.storage.url, or else the remote.storage.url, of the cluster that took the backup.
     url: String,
     /// The data directory to create. It must be missing or empty.
     #[arg(short, long, value_name = "DIR")]
@@ -51,6 +56,9 @@ pub(in crate::command) struct RestoreArgs {
     /// Start a partition with damaged objects after the last of them, without its older records.
     #[arg(long)]
     salvage: bool,
+    /// Do not check first that the records fit on the volume.
+    #[arg(long)]
+    no_space_check: bool,
     /// Output format.
     #[arg(short, long, value_enum, default_value = "table")]
     output: Output,
@@ -62,12 +70,14 @@ pub(in crate::command) fn run(args: &RestoreArgs) -> Result<(), Failure> {
     let options = RestoreOptions {
         supported: LevelRange::RELEASED,
         store,
+        tier_store: args.store.tier_store(),
         cluster_id: Some(backups.cluster_id().to_owned()),
         backup: args.backup,
         topics: args.topic.clone(),
         node_id: BrokerId(args.node_id),
         is_drill: args.drill,
         salvages: args.salvage,
+        checks_space: !args.no_space_check,
     };
     let restored = restore(&options, &args.data_dir, &Progress::with_lines("restored"));
     let restored = restored.map_err(|error| Failure {
@@ -117,10 +127,17 @@ fn print_notes(args: &RestoreArgs, restored: &Restored) {
         .metadata
         .layers(BrokerId(args.node_id), &statics)
         .broker_settings();
-    if let Some(store) = &settings.remote.store {
+    if restored.is_standalone && args.store.tier_store().is_none() {
+        if !args.drill && restored.metadata.topics().any(|it| it.is_tiered()) {
+            output::note(
+                "note: the tiered records are on disk. The broker uploads them once remote.storage.url \
+                 and its credentials, which no backup has, name a working store.",
+            );
+        }
+    } else if let Some(store) = &settings.remote.store {
         output::note(&format!(
-            "note: the URL and any -c options are now dynamic settings. The new cluster writes only \
-             below {}/{}.",
+            "note: remote.storage.* are now dynamic settings, which override the settings file. The \
+             new cluster's tiered records are below {}/{}.",
             store.url.trim_end_matches('/'),
             restored.cluster_id
         ));
@@ -129,6 +146,13 @@ fn print_notes(args: &RestoreArgs, restored: &Restored) {
                 "note: the broker needs the same AWS_* variables or role as this command.",
             );
         }
+    }
+    if restored
+        .metadata
+        .cluster_configs()
+        .contains_key(ENCRYPTION_KEY)
+    {
+        output::note("note: the key is now the dynamic setting backup.encryption.key.");
     }
     if settings.remote.backup_interval_ms.is_some() {
         output::note("note: backup.interval.ms is set, so the broker begins with a full backup.");
@@ -153,11 +177,21 @@ fn print_notes(args: &RestoreArgs, restored: &Restored) {
             args.node_id
         ));
     }
+    output::note(
+        "warning: users that were deleted since the backup, old passwords and old ACLs are valid \
+         again. Repeat those changes before clients can connect.",
+    );
+    let replication = if restored.metadata.level() < ClusterLevel::REPLICATION_TARGETS {
+        "The backup has cluster level 1, so add replicas with `highwater cluster reassign`."
+    } else {
+        "The original replication factors return as brokers join: see `highwater cluster status`."
+    };
     output::note(&format!(
         "Start the broker with: highwater start --data-dir {} --node-id {}\n\
          Add --config with the original settings file: a backup does not have its listeners, \
          security and retention settings.\n\
-         Each partition has one replica. Restart all clients.",
+         Each partition has one replica. {replication}\n\
+         Restart all clients.",
         args.data_dir.display(),
         args.node_id
     ));

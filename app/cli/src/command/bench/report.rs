@@ -1,6 +1,6 @@
 //! The results of `bench`, as a table or as JSON.
 
-use std::io::{self, Write};
+use std::io::Write;
 
 use highwater_client::kafka::{Acks, Config, Topic};
 use serde_json::{Value, json};
@@ -10,6 +10,7 @@ use super::{Plan, Workload};
 use crate::command::failure::Failure;
 use crate::command::interrupt;
 use crate::command::output::{self, Output, count};
+use crate::command::terminal;
 use crate::units::Unit;
 
 const HEADER: [&str; 8] = [
@@ -129,7 +130,7 @@ impl Report {
                 let table = output::table(&HEADER, &rows);
                 let notes: String = notes.iter().flat_map(|note| ["\n", note]).collect();
                 let text = format!("{}\n{table}{notes}", self.heading);
-                writeln!(io::stdout(), "{}", text.trim_end())?;
+                writeln!(terminal::stdout(), "{}", text.trim_end())?;
             }
         }
         match self.counts {

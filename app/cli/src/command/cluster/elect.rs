@@ -1,7 +1,7 @@
 //! `highwater cluster elect`: preferred and unclean leader elections.
 
 use std::collections::BTreeSet;
-use std::io::{self, Write};
+use std::io::Write;
 
 use clap::Args;
 use highwater_client::kafka::{Client, Cluster, Election, Partition};
@@ -12,6 +12,7 @@ use super::super::output;
 use super::view::{BrokerState, View};
 use super::which::{self, PartitionSelector};
 use super::{ChangeOptions, PartitionChange, abbreviated_list, check_all};
+use crate::command::terminal;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -90,7 +91,7 @@ pub(super) fn run(args: &ElectArgs) -> Result<(), Failure> {
             return outcome;
         }
         if args.unclean {
-            writeln!(io::stderr(), "{UNDER_MIN_ISR}")?;
+            writeln!(terminal::stderr(), "{UNDER_MIN_ISR}")?;
         }
     }
     let after = if moving.dry_run {
@@ -144,7 +145,7 @@ fn skip_drained(client: &mut Client, due: &mut Vec<(String, Partition)>) -> Resu
         if due.len() < before {
             let count = output::count((before - due.len()) as u64, "partition");
             writeln!(
-                io::stderr(),
+                terminal::stderr(),
                 "Broker {id} is drained: skipped {count}. Run `highwater cluster undrain {id}` to \
                  restore its leadership."
             )?;

@@ -1,7 +1,7 @@
 //! `highwater cluster reassign`: reassigns replicas to other brokers.
 
 use std::collections::BTreeMap;
-use std::io::{self, Write};
+use std::io::Write;
 
 use clap::Args;
 use highwater_client::kafka::Client;
@@ -13,6 +13,7 @@ use super::super::wait::wait_until_done;
 use super::view::original_replica_count;
 use super::which::{self, PartitionSelector};
 use super::{ChangeOptions, PartitionChange, check_all, throttle};
+use crate::command::terminal;
 use crate::units::{self, ByteRate};
 
 pub(super) const EXAMPLES: &str = "\
@@ -211,7 +212,7 @@ impl ReassignArgs {
         let is_absent = |id: &&i32| known.get(id).is_some_and(|broker| broker.is_fenced);
         for id in self.to.iter().filter(is_absent) {
             writeln!(
-                io::stderr(),
+                terminal::stderr(),
                 "Broker {id} is down: a reassignment that adds a replica on it waits until it is \
                  back. Use --cancel to cancel the reassignment."
             )?;

@@ -2,7 +2,7 @@
 
 mod report;
 
-use std::io::{self, Write};
+use std::io::Write;
 
 use clap::Args;
 use highwater_client::kafka::{Client, ClientError};
@@ -15,6 +15,7 @@ use super::super::failure::Failure;
 use super::super::output::{self, Output};
 use super::super::wait::{Polled, wait_for};
 use super::ChangeOptions;
+use crate::command::terminal;
 use crate::units::ByteRate;
 
 pub(super) const REBALANCE_EXAMPLES: &str = "\
@@ -87,8 +88,12 @@ pub(super) fn rebalance(args: &RebalanceArgs) -> Result<(), Failure> {
         (Output::Json, status) => {
             output::print_json(&json!(status.as_ref().map(report::status_json)))?
         }
-        (Output::Table, Some(status)) => write!(io::stdout(), "{}", report::status_text(&status))?,
-        (Output::Table, None) => writeln!(io::stdout(), "the cluster has never been rebalanced")?,
+        (Output::Table, Some(status)) => {
+            write!(terminal::stdout(), "{}", report::status_text(&status))?
+        }
+        (Output::Table, None) => {
+            writeln!(terminal::stdout(), "the cluster has never been rebalanced")?
+        }
     }
     Ok(())
 }
@@ -133,7 +138,7 @@ impl StartOptions {
         let has_work = !self.change.dry_run && !report::is_empty(plan);
         let text = report::plan_text(plan, self.change.dry_run);
         match self.change.output {
-            Output::Table => write!(io::stdout(), "{text}")?,
+            Output::Table => write!(terminal::stdout(), "{text}")?,
             Output::Json if has_work && !self.yes => output::note(&text),
             Output::Json => {}
         }
@@ -154,7 +159,7 @@ impl StartOptions {
                 "status": status.map(report::status_json),
             }))?,
             Output::Table => write!(
-                io::stdout(),
+                terminal::stdout(),
                 "{}",
                 status.map(report::status_text).unwrap_or_default()
             )?,

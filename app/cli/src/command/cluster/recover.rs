@@ -14,6 +14,7 @@ use highwater_types::{BrokerId, TopicIdPartition};
 use super::super::confirm::confirmed;
 use super::super::failure::Failure;
 use super::super::output::{self, count};
+use crate::command::terminal;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -49,7 +50,7 @@ pub struct RecoverArgs {
 }
 
 pub(super) fn run(args: &RecoverArgs) -> Result<(), Failure> {
-    let (mut out, mut next_steps) = (io::stdout(), String::new());
+    let (mut out, mut next_steps) = (terminal::stdout(), String::new());
     let stopped = Vec::from_iter(args.assume_stopped.iter().copied().map(BrokerId));
     let recovered = recover(&args.directories, &args.with, &stopped, |plan| {
         let survivors = nodes(&plan.survivors());

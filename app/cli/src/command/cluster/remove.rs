@@ -1,11 +1,12 @@
 //! `highwater cluster remove`: unregisters a stopped broker that has no replicas.
 
-use std::io::{self, Write};
+use std::io::Write;
 
 use clap::Args;
 
 use super::super::Bootstrap;
 use super::super::failure::Failure;
+use crate::command::terminal;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -26,5 +27,9 @@ pub struct RemoveArgs {
 pub(super) fn run(args: &RemoveArgs) -> Result<(), Failure> {
     let mut client = args.bootstrap.connect()?;
     client.remove_broker(args.broker)?;
-    Ok(writeln!(io::stdout(), "removed broker {}", args.broker)?)
+    Ok(writeln!(
+        terminal::stdout(),
+        "removed broker {}",
+        args.broker
+    )?)
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
-use std::io::{self, Write};
+use std::io::Write;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -16,6 +16,7 @@ use super::super::failure::{Failure, exit};
 use super::super::output::{self, Output};
 use super::view::{BrokerState, View};
 use super::{NAMED_MAX, abbreviated_list};
+use crate::command::terminal;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -80,6 +81,10 @@ pub(super) fn run(args: &StatusArgs) -> Result<(), Failure> {
             || it.quorum.leader < 0
         {
             Some("the cluster is not healthy")
+        } else if args.wait.is_some()
+            && it.count("replication_pending") > it.count("replication_needs_brokers")
+        {
+            Some("restored or imported partitions are still being replicated")
         } else {
             (args.wait.is_some() && !it.moving.is_empty())
                 .then_some("a reassignment is still in progress")
@@ -98,7 +103,7 @@ pub(super) fn run(args: &StatusArgs) -> Result<(), Failure> {
         }
     };
     match args.output {
-        Output::Table => io::stdout().write_all(text(&snapshot).as_bytes())?,
+        Output::Table => terminal::stdout().write_all(text(&snapshot).as_bytes())?,
         Output::Json => output::print_json(&json(&snapshot))?,
     }
     let reasons = snapshot.health.reasons.iter().map(|it| match it.severity {
@@ -107,7 +112,7 @@ pub(super) fn run(args: &StatusArgs) -> Result<(), Failure> {
     });
     let Some(why) = problem(&snapshot) else {
         for warning in reasons {
-            writeln!(io::stderr(), "{warning}")?;
+            writeln!(terminal::stderr(), "{warning}")?;
         }
         return Ok(());
     };
@@ -280,6 +285,13 @@ fn summary(snapshot: &Snapshot) -> String {
              under min.insync.replicas.\n"
         ),
     };
+    let pending = snapshot.count("replication_pending");
+    if pending > 0 {
+        let _ = writeln!(
+            text,
+            "  {pending} still to be replicated after a restore or an import"
+        );
+    }
     if !moving.is_empty() {
         let _ = writeln!(
             text,
@@ -335,6 +347,7 @@ fn json(snapshot: &Snapshot) -> Value {
             "without_leader": affected("offline_partitions"),
             "under_replicated": affected("under_replicated"),
             "under_min_in_sync": affected("under_min_isr"),
+            "replication_pending": affected("replication_pending"),
             "moving": listed(moving.len() as u64, json!(moving[..moving.len().min(NAMED_MAX)])),
         },
     })

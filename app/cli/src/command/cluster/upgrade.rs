@@ -1,6 +1,6 @@
 //! `highwater cluster upgrade`: shows and finalizes a rolling upgrade.
 
-use std::io::{self, Write};
+use std::io::Write;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
@@ -14,6 +14,7 @@ use super::super::failure::Failure;
 use super::super::output::{self, Output};
 use super::super::wait::{Polled, wait_for};
 use super::ChangeOptions;
+use crate::command::terminal;
 
 /// How long the brokers may take to apply a committed level.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -126,7 +127,7 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
                 blockers.join("\n  ")
             )
         };
-        writeln!(io::stdout(), "\nThe cluster level is {level}. {next}")?;
+        writeln!(terminal::stdout(), "\nThe cluster level is {level}. {next}")?;
     }
     Ok(())
 }
@@ -186,7 +187,7 @@ fn finalize(args: &FinalizeArgs) -> Result<(), Failure> {
     } else {
         format!("raised the cluster level from {before} to {after}")
     };
-    Ok(writeln!(io::stdout(), "{line}")?)
+    Ok(writeln!(terminal::stdout(), "{line}")?)
 }
 
 /// Waits until every unfenced broker has applied `level`.

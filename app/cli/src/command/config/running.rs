@@ -1,6 +1,6 @@
 //! `highwater config get` and `config set`: the settings of a running broker.
 
-use std::io::{self, Write};
+use std::io::Write;
 
 use clap::Args;
 use highwater_client::kafka::{Config, ConfigResource};
@@ -13,6 +13,7 @@ use super::super::confirm::LossArgs;
 use super::super::failure::Failure;
 use super::super::output::{self, Output};
 use super::super::topic::{key_value, setting};
+use crate::command::terminal;
 use crate::units::setting::to_readable;
 
 pub(super) const GET_EXAMPLES: &str = "\
@@ -135,6 +136,6 @@ pub(super) fn set(args: &SetArgs) -> Result<(), Failure> {
     }
     client.alter_configs(ConfigResource::AllBrokers, &changes)?;
     let changed = output::count(changes.len() as u64, "setting");
-    writeln!(io::stdout(), "changed {changed} on all brokers")?;
+    writeln!(terminal::stdout(), "changed {changed} on all brokers")?;
     Ok(())
 }

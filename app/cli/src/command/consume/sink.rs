@@ -10,6 +10,7 @@ use super::super::failure::Failure;
 use super::super::format::{self, Format};
 use super::super::jsonl;
 use super::Style;
+use crate::command::terminal;
 
 static IS_UNWRITABLE: AtomicBool = AtomicBool::new(false);
 
@@ -49,7 +50,7 @@ pub(super) struct Sink {
 
 impl Sink {
     pub(super) fn new(style: Style, format: Option<Format>, topic: &str) -> Self {
-        let out = BufWriter::with_capacity(1 << 16, io::stdout());
+        let out = BufWriter::with_capacity(1 << 16, terminal::raw_stdout());
         Self {
             style,
             format,

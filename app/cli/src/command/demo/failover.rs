@@ -1,7 +1,7 @@
 //! Keeps the demo running while brokers fail: retries its steps, and finds another MQTT listener.
 
 use std::cell::Cell;
-use std::io::{self, Write};
+use std::io::Write;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -9,6 +9,7 @@ use highwater_client::kafka::Cluster;
 
 use crate::command::failure::{Failure, exit};
 use crate::command::interrupt;
+use crate::command::terminal;
 
 /// How long an outage may last, unless the demo runs until Ctrl-C.
 const OUTAGE_MAX: Duration = Duration::from_secs(20);
@@ -72,7 +73,7 @@ impl Failover {
             if since.is_none() {
                 self.failing_since.set(Some(Instant::now()));
                 let cause = failure.message.split(". ").next().unwrap_or_default();
-                writeln!(io::stderr(), "Waiting for a failover: {cause}\n")?;
+                writeln!(terminal::stderr(), "Waiting for a failover: {cause}\n")?;
             }
             self.current
                 .set((self.current.get() + 1) % self.listeners.len());

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use highwater_protocol_kafka::batch::WireRecord;
 
 use super::device::Message;
-use crate::command::terminal::{Colours, Style, WIDTH, printable, wrap};
+use crate::command::terminal::{self, Colours, Style, WIDTH, printable, wrap};
 
 /// The width of each column. The arrow between them takes the rest.
 const COLUMN: usize = (WIDTH - 4) / 2;
@@ -46,7 +46,7 @@ impl Screen {
             ""
         };
         writeln!(
-            io::stdout(),
+            terminal::raw_stdout(),
             "{title}\n\nA mapping rule stores the MQTT topics {filter} in the Kafka topic\n\
              {topic}. There is no bridge: each message is a record.{stop}\n"
         )?;
@@ -71,7 +71,7 @@ impl Screen {
     ) -> io::Result<()> {
         let filter = self.colours.apply(MQTT, filter);
         writeln!(
-            io::stdout(),
+            terminal::raw_stdout(),
             "The other direction: a heater subscribes to {filter}.\n"
         )?;
         self.heading(
@@ -136,7 +136,7 @@ impl Screen {
             .colours
             .apply(Style::Bold, &format!("{scheme}://{host}:9640"));
         writeln!(
-            io::stdout(),
+            terminal::raw_stdout(),
             "{text}\nThe console shows every record in both forms. Its default address is\n{url}; \
              `highwater start` prints the actual one."
         )
@@ -151,7 +151,7 @@ impl Screen {
 
     fn pair(&self, left: &Column, right: &Column) -> io::Result<()> {
         self.rows(left, right, " -> ")?;
-        writeln!(io::stdout())
+        writeln!(terminal::raw_stdout())
     }
 
     /// `arrow` is between the first lines of the columns.
@@ -173,7 +173,7 @@ impl Screen {
             );
             arrow = "";
         }
-        io::stdout().write_all(text.as_bytes())
+        terminal::raw_stdout().write_all(text.as_bytes())
     }
 }
 

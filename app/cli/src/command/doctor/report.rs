@@ -1,14 +1,14 @@
 //! The hops that `doctor` has checked, and their output as text or JSON.
 
 use std::fmt::{self, Write as _};
-use std::io::{self, Write};
+use std::io::Write;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use crate::command::failure::{Failure, exit};
 use crate::command::output::{self, Output};
-use crate::command::terminal::{Colours, Style, WIDTH, printable, wrap};
+use crate::command::terminal::{self, Colours, Style, WIDTH, printable, wrap};
 
 /// What a section checks.
 #[derive(Clone, Copy)]
@@ -194,7 +194,7 @@ pub fn print(sections: &[Section], format: Output) -> Result<(), Failure> {
         Output::Json => output::print_json(&to_json(sections, &findings, broken.is_none()))?,
         Output::Table => {
             let text = to_text(sections, &findings, broken.is_none());
-            io::stdout().write_all(text.as_bytes())?;
+            terminal::raw_stdout().write_all(text.as_bytes())?;
         }
     }
     match broken {

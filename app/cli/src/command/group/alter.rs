@@ -1,6 +1,6 @@
 //! `highwater group alter`: changes the settings of a group.
 
-use std::io::{self, Write};
+use std::io::Write;
 
 use clap::Args;
 use highwater_client::kafka::ConfigResource;
@@ -9,6 +9,7 @@ use highwater_metadata::settings::group_key;
 use super::super::failure::Failure;
 use super::super::topic::setting;
 use super::super::{Bootstrap, output};
+use crate::command::terminal;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -50,6 +51,6 @@ pub(super) fn run(args: &AlterArgs) -> Result<(), Failure> {
     let group = ConfigResource::Group(&args.group);
     args.bootstrap.connect()?.alter_configs(group, &changes)?;
     let changed = output::count(changes.len() as u64, "setting");
-    writeln!(io::stdout(), "changed {changed} of {group}")?;
+    writeln!(terminal::stdout(), "changed {changed} of {group}")?;
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! `highwater group reset` and `group delete`.
 
-use std::io::{self, Write};
+use std::io::Write;
 
 use clap::Args;
 use highwater_client::admin::reset::{ResetPlan, plan};
@@ -14,6 +14,7 @@ use super::super::failure::Failure;
 use super::super::output::{self, Output};
 use super::super::place::{self, StartPosition};
 use super::{existing, is_missing};
+use crate::command::terminal;
 
 pub(super) const RESET_EXAMPLES: &str = "\
 Examples:
@@ -149,7 +150,7 @@ fn warn_created(group: &str, is_dry_run: bool) {
         )
     };
     // Ignore write errors: there is nowhere else to report them.
-    let _ = writeln!(io::stderr(), "{text}");
+    let _ = writeln!(terminal::stderr(), "{text}");
 }
 
 pub(super) fn delete(args: &DeleteArgs) -> Result<(), Failure> {
@@ -166,7 +167,7 @@ pub(super) fn delete(args: &DeleteArgs) -> Result<(), Failure> {
             output::count(group.committed.len() as u64, offset)
         );
         if args.dry_run {
-            writeln!(io::stdout(), "would delete {plan}")?;
+            writeln!(terminal::stdout(), "would delete {plan}")?;
             return Ok(());
         }
         if !args.yes && !confirmed("delete", &plan)? {
@@ -175,7 +176,7 @@ pub(super) fn delete(args: &DeleteArgs) -> Result<(), Failure> {
             )));
         }
         client.delete_group(name)?;
-        writeln!(io::stdout(), "deleted {plan}")?;
+        writeln!(terminal::stdout(), "deleted {plan}")?;
         Ok(())
     })
 }

@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::super::each::describe_each;
 use super::super::failure::Failure;
+use super::super::terminal::printable;
 use super::super::{ListArgs, output};
 use super::existing;
 use crate::units::setting::to_readable;
@@ -169,7 +170,7 @@ fn to_json(group: &GroupDetail, rows: &[Row], configs: &[Config]) -> serde_json:
 }
 
 fn to_text(group: &GroupDetail, rows: &[Row], configs: &[Config]) -> String {
-    let (name, state, members) = (&group.name, &group.state, group.members.len());
+    let (name, state, members) = (printable(&group.name), &group.state, group.members.len());
     let mut text = format!(
         "{name}  {state}  members {members}  lag {}\n",
         shown(lag(rows))

@@ -20,6 +20,7 @@ use highwater_types::Offset;
 use super::super::failure::Failure;
 use super::super::output;
 use super::{mqtt, print_error, text};
+use crate::command::terminal;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -84,7 +85,7 @@ pub(super) fn run(args: &DumpArgs) -> Result<(), Failure> {
     let is_partial = start != Start::LogStart || args.limit.is_some();
     let is_json = args.output == DumpOutput::Json;
     let mut dump = Dump {
-        out: &mut BufWriter::with_capacity(64 << 10, io::stdout().lock()),
+        out: &mut BufWriter::with_capacity(64 << 10, terminal::stdout()),
         is_json,
         with_records: args.records || is_partial || is_json,
         remaining: args.limit.unwrap_or(u64::MAX),

@@ -1,7 +1,7 @@
 //! `highwater log repair`: replaces corrupt sealed segments with copies from another broker's data
 //! directory.
 
-use std::io::{self, Write};
+use std::io::Write;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -11,6 +11,7 @@ use serde_json::json;
 use super::super::failure::{Failure, exit};
 use super::super::output::{self, Output};
 use super::scrub::{corruption_text, segment_cells};
+use crate::command::terminal;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -64,7 +65,7 @@ pub(super) fn run(args: &RepairArgs) -> Result<(), Failure> {
     if rows.is_empty() && args.output == Output::Table {
         let checked = output::count(repaired.checked_count as u64, "sealed segment");
         writeln!(
-            io::stdout(),
+            terminal::stdout(),
             "{checked} checked, no corruption found. Use `highwater log verify` to also check the \
              last segment of each partition."
         )?;

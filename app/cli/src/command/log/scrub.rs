@@ -1,6 +1,6 @@
 //! `highwater log scrub`: compares sealed segments with the checksums in the directory's metadata.
 
-use std::io::{self, Write};
+use std::io::Write;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::super::failure::{Failure, exit};
 use super::super::output::{self, Output};
+use crate::command::terminal;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -37,7 +38,7 @@ pub(super) fn run(args: &ScrubArgs) -> Result<(), Failure> {
     let all = scrub(&args.directory)?;
     if all.is_empty() && args.output == Output::Table {
         writeln!(
-            io::stdout(),
+            terminal::stdout(),
             "No segment is sealed yet, so nothing was compared; `highwater log verify` checks \
              active segments."
         )?;

@@ -1,6 +1,6 @@
 //! `highwater log verify`: reads every byte of a directory and fails if records are lost.
 
-use std::io::{self, BufWriter, Write};
+use std::io::{BufWriter, Write};
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
@@ -15,6 +15,7 @@ use super::super::failure::{Failure, exit};
 use super::super::output;
 use super::dump::{write_faults, write_summary};
 use super::print_error;
+use crate::command::terminal;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -119,7 +120,7 @@ struct Report {
 
 impl Report {
     fn lines(&mut self, directory: &Directory) -> Result<(), ToolError> {
-        let out = &mut BufWriter::new(io::stdout().lock());
+        let out = &mut BufWriter::new(terminal::stdout());
         let result = directory.for_each(&print_error, &mut |log| {
             let summary = log.summary()?;
             self.add_faults(summary.faults.listed());
@@ -150,7 +151,7 @@ impl Report {
                 "faults",
                 "verdict",
             ];
-            let out = &mut io::stdout().lock();
+            let out = &mut terminal::stdout();
             out.write_all(output::table(&header, &self.rows).as_bytes())?;
             write_faults(out, None, &self.faults)?;
             return result;
@@ -222,7 +223,7 @@ impl Report {
                 "torn",
                 "verdict",
             ];
-            io::stdout().write_all(output::table(&header, &self.rows).as_bytes())?;
+            terminal::stdout().write_all(output::table(&header, &self.rows).as_bytes())?;
         } else {
             output::print_json(&json!({"segments": self.values, "damage": self.damage()}))?;
         }

@@ -7,6 +7,7 @@ use std::io::{self, Write as _};
 use serde_json::{Value, json};
 
 use super::super::output::{self, Output};
+use crate::command::terminal;
 
 /// The records written to one partition.
 #[derive(Default)]
@@ -57,7 +58,7 @@ impl Tallies {
         resume: Option<Resume>,
     ) -> io::Result<()> {
         match output {
-            Output::Table => io::stdout().write_all(self.table(topic).as_bytes()),
+            Output::Table => terminal::stdout().write_all(self.table(topic).as_bytes()),
             Output::Json => {
                 let mut json = json!({
                     "topic": topic,

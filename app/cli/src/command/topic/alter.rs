@@ -1,6 +1,6 @@
 //! `highwater topic alter`: changes topic settings and adds partitions.
 
-use std::io::{self, Write};
+use std::io::Write;
 
 use clap::Args;
 use highwater_client::kafka::ConfigResource;
@@ -10,6 +10,7 @@ use super::super::confirm::LossArgs;
 use super::super::failure::Failure;
 use super::super::{Bootstrap, output};
 use super::setting;
+use crate::command::terminal;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -63,12 +64,12 @@ pub(super) fn run(args: &AlterArgs) -> Result<(), Failure> {
     if !changes.is_empty() {
         client.alter_configs(ConfigResource::Topic(name), &changes)?;
         let changed = output::count(changes.len() as u64, "setting");
-        writeln!(io::stdout(), "changed {changed} of topic {name:?}")?;
+        writeln!(terminal::stdout(), "changed {changed} of topic {name:?}")?;
     }
     if let Some(count) = args.partitions {
         client.create_partitions(name, count)?;
         let partitions = output::count(u64::try_from(count).unwrap_or(0), "partition");
-        writeln!(io::stdout(), "topic {name:?} now has {partitions}")?;
+        writeln!(terminal::stdout(), "topic {name:?} now has {partitions}")?;
     }
     Ok(())
 }

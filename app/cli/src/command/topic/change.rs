@@ -1,6 +1,6 @@
 //! `highwater topic create` and `topic delete`.
 
-use std::io::{self, Write};
+use std::io::Write;
 
 use clap::Args;
 use highwater_client::kafka::{Client, ClientError, NewTopic, OffsetSpec};
@@ -10,6 +10,7 @@ use super::super::each::each;
 use super::super::failure::Failure;
 use super::super::{Bootstrap, output};
 use super::{may_have_policy, setting};
+use crate::command::terminal;
 
 pub(super) const CREATE_EXAMPLES: &str = "\
 Examples:
@@ -94,7 +95,7 @@ pub(super) fn create(args: &CreateArgs) -> Result<(), Failure> {
             }
             Err(error) => return Err(error.into()),
         };
-        writeln!(io::stdout(), "{said}")?;
+        writeln!(terminal::stdout(), "{said}")?;
         Ok(())
     })
 }
@@ -129,7 +130,7 @@ fn delete_one(client: &mut Client, args: &DeleteArgs, name: &str) -> Result<(), 
     let partitions = output::count(count as u64, "partition");
     let plan = format!("topic {name:?} with {partitions} and {records}");
     if args.dry_run {
-        writeln!(io::stdout(), "would delete {plan}")?;
+        writeln!(terminal::stdout(), "would delete {plan}")?;
         return Ok(());
     }
     if !args.yes && !confirmed("delete", &plan)? {
@@ -138,6 +139,6 @@ fn delete_one(client: &mut Client, args: &DeleteArgs, name: &str) -> Result<(), 
         )));
     }
     client.delete_topic(name)?;
-    writeln!(io::stdout(), "deleted {plan}")?;
+    writeln!(terminal::stdout(), "deleted {plan}")?;
     Ok(())
 }

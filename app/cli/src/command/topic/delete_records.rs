@@ -1,6 +1,6 @@
 //! `highwater topic delete-records`: advances a partition's log start offset.
 
-use std::io::{self, Write};
+use std::io::Write;
 
 use clap::Args;
 use highwater_client::kafka::OffsetSpec;
@@ -9,6 +9,7 @@ use super::super::confirm::confirmed;
 use super::super::failure::Failure;
 use super::super::{Bootstrap, output};
 use super::may_have_policy;
+use crate::command::terminal;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -84,7 +85,7 @@ pub(super) fn run(args: &DeleteRecordsArgs) -> Result<(), Failure> {
         output::count(records, "record")
     );
     if args.dry_run {
-        writeln!(io::stdout(), "would delete {plan}")?;
+        writeln!(terminal::stdout(), "would delete {plan}")?;
         return Ok(());
     }
     if !args.yes && !confirmed("delete", &plan)? {
@@ -92,7 +93,7 @@ pub(super) fn run(args: &DeleteRecordsArgs) -> Result<(), Failure> {
     }
     let start = client.delete_records(&cluster, &topic, partition, until)?;
     writeln!(
-        io::stdout(),
+        terminal::stdout(),
         "deleted {plan}; the log start offset is now {start}"
     )?;
     Ok(())

@@ -1,6 +1,6 @@
 //! `highwater topic skip-retained`: unblocks the copy of MQTT retained messages.
 
-use std::io::{self, Write};
+use std::io::Write;
 
 use clap::Args;
 use highwater_types::Offset;
@@ -8,6 +8,7 @@ use highwater_types::Offset;
 use super::super::Bootstrap;
 use super::super::confirm::confirmed;
 use super::super::failure::Failure;
+use crate::command::terminal;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -44,7 +45,7 @@ pub(super) fn run(args: &SkipRetainedArgs) -> Result<(), Failure> {
     let plan =
         format!("the retained messages of {name} that are not copied before offset {before}");
     if args.dry_run {
-        return Ok(writeln!(io::stdout(), "would skip {plan}")?);
+        return Ok(writeln!(terminal::stdout(), "would skip {plan}")?);
     }
     if !args.yes && !confirmed("skip", &plan)? {
         return Err(Failure::failed("cancelled: nothing was skipped"));
@@ -53,5 +54,5 @@ pub(super) fn run(args: &SkipRetainedArgs) -> Result<(), Failure> {
         Some(from) => format!("skipped offsets [{from}, {before}) of {name}"),
         None => format!("nothing to skip: the copy of {name} has reached offset {before}"),
     };
-    Ok(writeln!(io::stdout(), "{outcome}")?)
+    Ok(writeln!(terminal::stdout(), "{outcome}")?)
 }

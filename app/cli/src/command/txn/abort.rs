@@ -1,6 +1,6 @@
 //! `highwater txn abort`: through the coordinator by transactional id, or in one partition.
 
-use std::io::{self, Write};
+use std::io::Write;
 
 use clap::Args;
 use highwater_client::kafka::{Client, OpenTransaction, Transaction};
@@ -9,6 +9,7 @@ use super::super::confirm::confirmed;
 use super::super::failure::Failure;
 use super::super::{Bootstrap, output};
 use super::hanging;
+use crate::command::terminal;
 
 pub(super) const USAGE: &str = "\
 highwater txn abort [OPTIONS] <ID>
@@ -76,7 +77,10 @@ fn abort_by_id(client: &mut Client, args: &AbortArgs, id: &str) -> Result<(), Fa
     }
     client.fence_producer(&transaction)?;
     let producer = transaction.producer_id;
-    writeln!(io::stdout(), "aborted {plan}; fenced producer {producer}")?;
+    writeln!(
+        terminal::stdout(),
+        "aborted {plan}; fenced producer {producer}"
+    )?;
     Ok(())
 }
 
@@ -118,7 +122,7 @@ fn abort_hanging(
         open = find_hanging(client, partition, offset)?;
     }
     client.write_abort_marker(&open)?;
-    writeln!(io::stdout(), "aborted {plan}")?;
+    writeln!(terminal::stdout(), "aborted {plan}")?;
     Ok(())
 }
 
@@ -155,7 +159,7 @@ fn find_hanging(
 /// Handles `--dry-run` and the confirmation, and returns whether to abort.
 fn proceed(args: &AbortArgs, plan: &str) -> Result<bool, Failure> {
     if args.dry_run {
-        writeln!(io::stdout(), "would abort {plan}")?;
+        writeln!(terminal::stdout(), "would abort {plan}")?;
         return Ok(false);
     }
     if !args.yes && !confirmed("abort", plan)? {

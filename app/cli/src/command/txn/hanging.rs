@@ -5,7 +5,7 @@
 //! instead, so it needs no minimum age.
 
 use std::collections::BTreeSet;
-use std::io::{self, Write};
+use std::io::Write;
 
 use highwater_client::kafka::{
     Client, ClientError, OpenTransaction, Transaction, TransactionFilter,
@@ -16,6 +16,7 @@ use serde_json::json;
 use super::super::failure::Failure;
 use super::super::output::{self, Output};
 use super::ListArgs;
+use crate::command::terminal;
 
 /// A transaction that is open in a partition, and the coordinator's state of its producer.
 pub(super) struct Inspected {
@@ -124,7 +125,7 @@ pub(super) fn list(args: &ListArgs) -> Result<(), Failure> {
     {
         let ((topic, partition), offset) = (&open.partition, open.start_offset);
         writeln!(
-            io::stderr(),
+            terminal::stderr(),
             "To abort one: highwater txn abort --topic {topic} -p {partition} --start-offset \
              {offset}"
         )?;

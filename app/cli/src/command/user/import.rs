@@ -1,7 +1,7 @@
 //! `highwater user import`: creates the users of a mosquitto password file.
 
 use std::collections::BTreeMap;
-use std::io::{self, Write};
+use std::io::Write;
 
 use highwater_client::kafka::Client;
 use highwater_metadata::acl::{CLUSTER_NAME, Operation, ResourceType};
@@ -10,6 +10,7 @@ use highwater_sasl::ImportedHash;
 
 use crate::command::failure::Failure;
 use crate::command::mosquitto::{self, BATCH_COUNT, ImportArgs};
+use crate::command::terminal;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -57,7 +58,7 @@ pub(super) fn run(args: &ImportArgs) -> Result<(), Failure> {
             "created"
         };
         for (name, _) in batch {
-            writeln!(io::stdout(), "{done} user {name:?}")?;
+            writeln!(terminal::stdout(), "{done} user {name:?}")?;
         }
     }
     mosquitto::conclude(skipped_count)

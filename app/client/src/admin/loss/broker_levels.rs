@@ -1,6 +1,8 @@
 //! A broker's settings at each level, from which their values after a change follow.
 
-use highwater_metadata::settings::{Configs, Layers, SettingsLimits, Source, StaticSettings};
+use highwater_metadata::settings::{
+    Configs, ENCRYPTION_KEY, Layers, SettingsLimits, Source, StaticSettings,
+};
 
 use super::{Change, CheckError, is_checked};
 use crate::kafka::Client;
@@ -11,6 +13,8 @@ pub(super) struct BrokerLevels {
     statics: StaticSettings,
     cluster: Configs,
     broker: Configs,
+    /// A broker does not show the value.
+    pub(super) has_encryption_key: bool,
 }
 
 impl BrokerLevels {
@@ -28,6 +32,9 @@ impl BrokerLevels {
                     .or(Err(CheckError::UnknownValue))
             };
             let levels = Self {
+                has_encryption_key: configs
+                    .iter()
+                    .any(|it| it.name == ENCRYPTION_KEY && it.source != "default"),
                 statics: at(Source::Static)?,
                 cluster: at(Source::DynamicDefaultBroker)?.values().clone(),
                 broker: at(Source::DynamicBroker)?.values().clone(),

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use highwater_metadata::bridges::{BridgeDefinition, parse};
 use highwater_metadata::mapping::{MESSAGES_TOPIC, Rule};
+use highwater_metadata::settings::{BACKUP_STORE_KEYS, ENCRYPTION_KEY, StoreKeys, TIER_STORE_KEYS};
 
 use super::broker_levels::BrokerLevels;
 use super::{Change, CheckError, backlog, count, limit, retention};
@@ -12,15 +13,16 @@ use crate::kafka::{Client, ClientError};
 
 const BACKUP_COUNT: &str = "backup.retention.count";
 const OFFSETS_RETENTION: &str = "offsets.retention.minutes";
-const STORE_ENDPOINT: &str = "remote.storage.s3.endpoint";
-const STORE_URL: &str = "remote.storage.url";
 
 /// The broker keys that can lose data, besides the defaults of [`retention::KEYS`].
-pub(super) const KEYS: [&str; 6] = [
+pub(super) const KEYS: [&str; 9] = [
     BACKUP_COUNT,
     OFFSETS_RETENTION,
-    STORE_ENDPOINT,
-    STORE_URL,
+    ENCRYPTION_KEY,
+    BACKUP_STORE_KEYS.url(),
+    BACKUP_STORE_KEYS.endpoint(),
+    TIER_STORE_KEYS.url(),
+    TIER_STORE_KEYS.endpoint(),
     bridges::SETTING,
     retention::BUDGET,
 ];
@@ -29,7 +31,8 @@ pub(super) fn losses(client: &mut Client, changes: &[Change]) -> Result<Vec<Stri
     let mut losses = BTreeSet::new();
     for before in &BrokerLevels::fetch(client)? {
         let after = &before.with(changes);
-        let is_changed = |key| before.value(key) != after.value(key);
+        let is_changed =
+            |key| before.value(key).trim_end_matches('/') != after.value(key).trim_end_matches('/');
         let lowered =
             |key| Some(limit(&after.value(key))).filter(|it| *it < limit(&before.value(key)));
         losses.extend(retention::of_defaults(client, before, after)?);
@@ -45,12 +48,21 @@ pub(super) fn losses(client: &mut Client, changes: &[Change]) -> Result<Vec<Stri
         if let Some(minutes) = lowered(OFFSETS_RETENTION) {
             losses.extend(of_offsets(client, minutes)?);
         }
-        let url = before.value(STORE_URL);
-        let is_moved =
-            is_changed(STORE_URL) || url.starts_with("s3:") && is_changed(STORE_ENDPOINT);
+        let has = |keys: StoreKeys| !before.value(keys.url()).is_empty();
+        let is_standalone = has(BACKUP_STORE_KEYS) || before.has_encryption_key;
+        let keys = if has(BACKUP_STORE_KEYS) {
+            BACKUP_STORE_KEYS
+        } else {
+            TIER_STORE_KEYS
+        };
+        let url = before.value(keys.url());
+        let is_moved = is_changed(keys.url())
+            || url.starts_with("s3:") && is_changed(keys.endpoint())
+            || is_standalone && is_changed(BACKUP_STORE_KEYS.url());
+        let has_new_key = is_standalone && changes.iter().any(|it| it.0 == ENCRYPTION_KEY);
         let kept = lowered(BACKUP_COUNT);
         if url.is_empty()
-            || !is_moved && kept.is_none()
+            || !is_moved && !has_new_key && kept.is_none()
             || client.backup_status()?.state.last_id == 0
         {
             continue;
@@ -60,6 +72,13 @@ pub(super) fn losses(client: &mut Client, changes: &[Change]) -> Result<Vec<Stri
             losses.insert(format!(
                 "The cluster no longer lists or maintains its {} at {url}, unless the objects \
                  were copied to the new location.",
+                count(backups.len() as u64, "backup")
+            ));
+        }
+        if has_new_key && !backups.is_empty() {
+            losses.insert(format!(
+                "If the key changes, the cluster no longer lists or maintains its {} at {url}. A \
+                 backup can be restored only with the key that it was taken with.",
                 count(backups.len() as u64, "backup")
             ));
         }

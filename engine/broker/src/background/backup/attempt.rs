@@ -1,23 +1,28 @@
 //! One controller's attempt at a backup.
 //!
 //! ```text
-//!  topics with positions --> all other topics --> metadata snapshot --> contents
+//!  topics with positions --> all other topics --> metadata snapshot --> check --> contents
 //! ```
-//! Each phase ends before the next begins, so no position is ahead of its data.
+//! Each phase ends before the next begins, so no position is ahead of its data. If the check finds
+//! a damaged copy, all phases are repeated without it.
 
 use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use highwater_metadata::Topic;
 use highwater_metadata::state::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use highwater_metadata::{MetadataState, Topic};
 use highwater_protocol_peer::{BackupProgress, CopyPartition, CopyStep, Cut, PeerRejection};
-use highwater_remote::{BackupContents, ObjectId};
+use highwater_remote::BackupContents;
 use highwater_runtime::task::timeout;
 use highwater_runtime::{ObjectErrorKind, debug, info};
-use highwater_types::{BackupSummary, LogCopy, RemoteLog, RunningBackup, TopicIdPartition, plant};
+use highwater_types::{
+    BackupSummary, LeaderEpoch, LogCopy, RunningBackup, TopicIdPartition, plant,
+};
 
+use super::references::ReferenceCheck;
 use super::{Backups, is_copying};
 use crate::background::remote::RemoteError;
 use crate::base::context::BrokerContext;
@@ -27,6 +32,10 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a leader may take for one chunk, including the wait for its turn.
 const STEP_TIMEOUT: Duration = Duration::from_secs(300);
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
+/// A store that loses objects this often during one backup is broken.
+const ROUNDS_MAX: usize = 3;
+
+pub(super) type Copies = BTreeMap<TopicIdPartition, LogCopy>;
 
 /// Why an attempt ended early.
 pub(super) enum Stop {
@@ -36,10 +45,26 @@ pub(super) enum Stop {
     Failed(String),
 }
 
+/// The copy of one partition, while it is extended.
+struct Job {
+    partition: TopicIdPartition,
+    copy: LogCopy,
+    /// The last cut that a leader has returned, with its epoch.
+    cut: Cell<Option<(LeaderEpoch, Cut)>>,
+    is_done: bool,
+}
+
+/// What a copy does if its partition has an open transaction.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OnOpenTransaction {
+    Return,
+    Wait,
+}
+
 pub(super) struct Attempt<'a> {
-    backups: &'a Backups,
+    pub(super) backups: &'a Backups,
     ctx: &'a BrokerContext,
-    running: &'a RunningBackup,
+    pub(super) running: &'a RunningBackup,
 }
 
 impl<'a> Attempt<'a> {
@@ -56,9 +81,31 @@ impl<'a> Attempt<'a> {
         let (ctx, id) = (self.ctx, self.running.id);
         info!(ctx.runtime, "backup {id} is running");
         *self.backups.progress.lock() = BackupProgress::default();
-        let mut previous =
-            BTreeMap::from_iter(self.retry(async || self.previous().await).await?.partitions);
-        let mut partitions = Vec::new();
+        let mut copies =
+            Copies::from_iter(self.retry(async || self.previous().await).await?.partitions);
+        for _ in 0..ROUNDS_MAX {
+            copies = self.copy_all(copies).await?;
+            self.confirm_controller().await?;
+            let state = ctx.metadata.state();
+            copies.retain(|key, _| state.partition_by_id(*key).is_some());
+            let damaged = ReferenceCheck::new(self).run(&copies).await?;
+            if damaged.is_empty() {
+                return self.write_contents(state, copies).await;
+            }
+            copies.retain(|key, _| !damaged.contains(key));
+        }
+        Err(Stop::Failed(
+            "objects are missing right after their upload. Check the object store, and that all \
+             brokers have the same settings for it"
+                .to_owned(),
+        ))
+    }
+
+    /// Extends the `previous` copies, and adds those of the other partitions.
+    async fn copy_all(&self, mut previous: Copies) -> Result<Copies, Stop> {
+        let ctx = self.ctx;
+        let mut copies = Copies::new();
+        self.backups.progress.lock().partitions_done = 0;
         for has_positions in [true, false] {
             plant!("backup-cuts-data-first" => let has_positions = !has_positions);
             ctx.runtime.mark("backup.phase");
@@ -75,20 +122,32 @@ impl<'a> Attempt<'a> {
             let topics = topics
                 .into_iter()
                 .filter(|it| positions.contains(&&*it.name) == has_positions);
-            let copies = stream::iter(topics.flat_map(|it| keys_of(it)))
-                .map(|key| self.copy(key, previous.remove(&key).unwrap_or_default()));
+            let mut jobs = Vec::from_iter(topics.flat_map(|it| keys_of(it)).map(|partition| Job {
+                partition,
+                copy: previous.remove(&partition).unwrap_or_default(),
+                cut: Cell::new(None),
+                is_done: false,
+            }));
             let width = 2 * ctx.settings().remote.uploads_max * state.brokers().count().max(1);
-            partitions.extend(
-                copies
-                    .buffer_unordered(width)
-                    .try_collect::<Vec<_>>()
-                    .await?,
-            );
+            // Every partition has its pending cut before the first one waits, so all wait for the
+            // same transactions.
+            for on_open in [OnOpenTransaction::Return, OnOpenTransaction::Wait] {
+                let steps = stream::iter(&mut jobs).map(|job| self.copy(job, on_open));
+                steps.buffer_unordered(width).try_collect::<()>().await?;
+            }
+            copies.extend(jobs.into_iter().map(|it| (it.partition, it.copy)));
         }
-        self.confirm_controller().await?;
-        let state = ctx.metadata.state();
-        partitions.retain(|(key, _)| state.partition_by_id(*key).is_some());
-        partitions.sort_by_key(|(key, _)| *key);
+        Ok(copies)
+    }
+
+    async fn write_contents(
+        &self,
+        state: Arc<MetadataState>,
+        copies: Copies,
+    ) -> Result<BackupSummary, Stop> {
+        let ctx = self.ctx;
+        let id = self.running.id;
+        let partitions = Vec::from_iter(copies);
         let topic_count = state.topics().filter(|it| !it.internal).count() as u64;
         let stored_len = partitions
             .iter()
@@ -106,7 +165,7 @@ impl<'a> Attempt<'a> {
                 Ok(self
                     .backups
                     .store
-                    .open()?
+                    .open_backups()?
                     .write_backup_contents(id, &contents)
                     .await?)
             })
@@ -125,12 +184,9 @@ impl<'a> Attempt<'a> {
 
     /// The newest backup, unless this is a full one or that is damaged.
     async fn previous(&self) -> Result<BackupContents, RemoteError> {
-        let store = self.backups.store.open()?;
-        let Some(id) = store
-            .newest_backup_id()
-            .await?
-            .filter(|_| !self.running.is_full)
-        else {
+        let store = self.backups.store.open_backups()?;
+        let mut ids = store.backup_ids().await?.into_iter();
+        let Some(id) = ids.rfind(|id| *id < self.running.id && !self.running.is_full) else {
             return Ok(BackupContents::default());
         };
         match async {
@@ -147,14 +203,13 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    /// Extends `copy` to a new cut, on whichever broker leads the partition.
-    async fn copy(
-        &self,
-        partition: TopicIdPartition,
-        mut copy: LogCopy,
-    ) -> Result<(TopicIdPartition, LogCopy), Stop> {
-        let (progress, cut) = (&self.backups.progress, Cell::new(None));
-        loop {
+    /// Extends a copy to a new cut, on whichever broker leads the partition.
+    async fn copy(&self, job: &mut Job, on_open: OnOpenTransaction) -> Result<(), Stop> {
+        let partition = job.partition;
+        let Job {
+            copy, cut, is_done, ..
+        } = job;
+        while !*is_done {
             let step = async || {
                 let state = self.ctx.metadata.state();
                 let Some(leader_epoch) = state.partition_by_id(partition).map(|it| it.leader_epoch)
@@ -180,7 +235,7 @@ impl<'a> Attempt<'a> {
                     Ok(CopyStep {
                         cut: Cut::Pending(_),
                         ..
-                    }) => "a transaction is open".to_owned(),
+                    }) if on_open == OnOpenTransaction::Wait => "a transaction is open".to_owned(),
                     Ok(step) => return Ok(Some(step)),
                     Err(error) => error.to_string(),
                 };
@@ -191,55 +246,20 @@ impl<'a> Attempt<'a> {
                 .into())
             };
             // There is no step if the topic was deleted.
-            let Some(step) = self.retry(step).await? else {
+            let Some(step) = self
+                .retry(step)
+                .await?
+                .filter(|it| matches!(it.cut, Cut::At(_)))
+            else {
                 break;
             };
-            progress.lock().uploaded_len += step.uploaded_len;
-            copy = step.copy;
-            if step.is_done {
-                break;
-            }
+            let mut progress = self.backups.progress.lock();
+            progress.uploaded_len += step.uploaded_len;
+            progress.partitions_done += u64::from(step.is_done);
+            *copy = step.copy;
+            *is_done = step.is_done;
         }
-        self.check_tier(partition, &copy.tiered).await?;
-        progress.lock().partitions_done += 1;
-        Ok((partition, copy))
-    }
-
-    /// Fails if the manifest of `tier` is missing or, for a full backup, any of its objects. Otherwise
-    /// backups that cannot be restored would replace those that can.
-    async fn check_tier(&self, key: TopicIdPartition, tier: &RemoteLog) -> Result<(), Stop> {
-        let Some(root) = tier.root else { return Ok(()) };
-        let find = async || {
-            let store = self.backups.store.open()?;
-            if !self.running.is_full {
-                return match store.manifest(key, root).await {
-                    Err(error) if error.kind == ObjectErrorKind::NotFound => Ok(Some(root)),
-                    read => Ok(read.map(|_| None)?),
-                };
-            }
-            let names = BTreeSet::from_iter(store.names(key).await?);
-            let mut missing = None;
-            store
-                .extents(key, tier.root, |it| {
-                    let exists = names.contains(&it.object);
-                    if !exists && it.end > tier.start {
-                        missing = Some(*it);
-                    }
-                    exists
-                })
-                .await?;
-            Ok(missing)
-        };
-        let Some(missing) = self.retry(find).await? else {
-            return Ok(());
-        };
-        Err(Stop::Failed(format!(
-            "the tiered object {} is missing. Put back a copy, or delete the records of {} before offset {} with \
-             `highwater topic delete-records`",
-            ObjectId(key, missing.object).path(),
-            self.ctx.metadata.state().partition_name(key),
-            missing.end
-        )))
+        Ok(())
     }
 
     async fn call_leader(&self, request: CopyPartition) -> Result<CopyStep, PeerRejection> {
@@ -270,7 +290,10 @@ impl<'a> Attempt<'a> {
     }
 
     /// Repeats `step` until it succeeds, and shows its error meanwhile.
-    async fn retry<T>(&self, step: impl AsyncFn() -> Result<T, RemoteError>) -> Result<T, Stop> {
+    pub(super) async fn retry<T>(
+        &self,
+        step: impl AsyncFn() -> Result<T, RemoteError>,
+    ) -> Result<T, Stop> {
         let (runtime, progress, mut shown) = (&self.ctx.runtime, &self.backups.progress, None);
         let transaction_timeout =
             Duration::from_millis(self.ctx.settings().transactions.timeout_ms_max.into());

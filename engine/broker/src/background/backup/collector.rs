@@ -7,6 +7,9 @@
 //! backups, and failed uploads alike.
 //!
 //! Only the owner of the store deletes, and never the tier of a topic that it has not known (ADR 49).
+//!
+//! The store of standalone backups has a collector of its own. It keeps the copies of all objects of the
+//! current tiers, because the next backup uses any that it finds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -21,7 +24,7 @@ use highwater_runtime::{ObjectError, ObjectErrorKind};
 use highwater_types::{ClusterLevel, Extent, ObjectName, ObjectWriter, TopicId, TopicIdPartition};
 
 use super::salvage::is_ahead;
-use crate::background::remote::{Activity, PROBE_PREFIX, RemoteError, RemoteStore};
+use crate::background::remote::{Activity, PROBE_PREFIX, RemoteError, RemoteStore, StoreRole};
 use crate::base::context::BrokerContext;
 
 const TICK: Duration = Duration::from_millis(500);
@@ -39,6 +42,8 @@ type Roots = BTreeMap<ObjectName, Extent>;
 pub(super) struct Collector {
     ctx: Arc<BrokerContext>,
     store: Arc<RemoteStore>,
+    role: StoreRole,
+    activity: Activity,
     /// What the previous pass found unreferenced.
     candidates: BTreeMap<TopicIdPartition, BTreeSet<ObjectName>>,
     /// The backups that ran during that pass, whose references it could not read.
@@ -53,10 +58,15 @@ pub(super) struct Collector {
 }
 
 impl Collector {
-    pub(super) fn new(ctx: &Arc<BrokerContext>, store: &Arc<RemoteStore>) -> Self {
+    pub(super) fn new(ctx: &Arc<BrokerContext>, store: &Arc<RemoteStore>, role: StoreRole) -> Self {
         Self {
             ctx: Arc::clone(ctx),
             store: Arc::clone(store),
+            role,
+            activity: match role {
+                StoreRole::Tier => Activity::Cleanup,
+                StoreRole::Standalone => Activity::BackupCleanup,
+            },
             candidates: BTreeMap::new(),
             awaited_backups: 0..0,
             clean: BTreeMap::new(),
@@ -76,10 +86,10 @@ impl Collector {
             );
             self.observe_topics(&ctx.metadata.state());
             if !ctx.metadata.is_controller() {
-                self.store.end_cleanup_problem(now);
+                self.store.end_problem(self.activity, now);
                 self = Self {
                     seen_topics: self.seen_topics,
-                    ..Self::new(&ctx, &self.store)
+                    ..Self::new(&ctx, &self.store, self.role)
                 };
                 passed_at = None;
             } else if passed_at.is_none_or(|at| now - at >= delay.min(pause_max))
@@ -94,19 +104,17 @@ impl Collector {
                 match passed {
                     Ok(())
                     | Err(
-                        RemoteError::Peer(_) | RemoteError::NotConfigured | RemoteError::OtherOwner,
-                    ) => self.store.end_cleanup_problem(now),
-                    Err(RemoteError::Store(error))
-                        if matches!(
-                            error.kind,
-                            ObjectErrorKind::NotFound | ObjectErrorKind::Corrupt
-                        ) =>
-                    {
+                        RemoteError::Peer(_)
+                        | RemoteError::NotConfigured
+                        | RemoteError::NeedsUpgrade
+                        | RemoteError::OtherOwner,
+                    ) => self.store.end_problem(self.activity, now),
+                    Err(RemoteError::Store(error)) if error.is_damage() => {
                         let advice = "No object is deleted until that backup is: see `highwater backup list` and `backup delete`";
                         self.store
-                            .report(Activity::Cleanup, format!("{error}. {advice}"));
+                            .report(self.activity, format!("{error}. {advice}"));
                     }
-                    Err(error) => self.store.report(Activity::Cleanup, error),
+                    Err(error) => self.store.report(self.activity, error),
                 }
                 passed_at = Some(ctx.runtime.mono());
             }
@@ -129,7 +137,8 @@ impl Collector {
         key: TopicIdPartition,
         names: &[ObjectName],
     ) -> Result<bool, PeerRejection> {
-        let is_known = state.partition_by_id(key).is_some()
+        let is_known = store.is_standalone()
+            || state.partition_by_id(key).is_some()
             || self.seen_topics.contains(&key.topic)
             || state.released_tiers().contains(&key.topic);
         let has_future = |state: &MetadataState| {
@@ -154,7 +163,7 @@ impl Collector {
         self.ctx.runtime.mark("remote.foreign-objects");
         let dir = store.key(&format!("logs/{}-{}", key.topic, key.partition));
         self.store.report(
-            Activity::Cleanup,
+            self.activity,
             format!("keeping {dir}, which has objects {why}"),
         );
         Ok(true)
@@ -184,7 +193,7 @@ impl Collector {
     }
 
     async fn pass(&mut self) -> Result<(), RemoteError> {
-        let store = self.store.open()?;
+        let store = self.store.open(self.role)?;
         self.store.check_owner(&store).await?;
         // In this order, a partition that the state lacks is not a new one, and a backup that the state
         // shows as finished is listed.
@@ -192,6 +201,7 @@ impl Collector {
         let state = self.current_state().await?;
         let (mut roots, contents) = references(&store, &state).await?;
         if (self.awaited_backups.clone()).any(|id| !contents.contains_key(&id))
+            && self.role == self.store.backup_role()
             && !self.backups_since(&state).await?.is_empty()
         {
             self.ctx.runtime.mark("remote.deletion-postponed");
@@ -201,9 +211,8 @@ impl Collector {
         let (mut candidates, mut clean, mut count) = (BTreeMap::new(), BTreeMap::new(), 0);
         for key in partitions {
             let roots = roots.remove(&key).unwrap_or_default();
-            let digest = roots.keys().fold(state.backups().last_id, |sum, it| {
-                sum.wrapping_add(it.nonce)
-            });
+            let nonces = roots.keys().map(|it| it.nonce);
+            let digest = nonces.fold(state.backups().last_id, u64::wrapping_add);
             if self.clean.get(&key) == Some(&digest)
                 && !roots.is_empty()
                 && !self.pass_count.is_multiple_of(FULL_PASS_EVERY)
@@ -218,13 +227,8 @@ impl Collector {
             };
             let mut names = match unreferenced(&store, key, &roots, live).await {
                 // Nothing in a directory with a damaged manifest is deleted.
-                Err(error)
-                    if matches!(
-                        error.kind,
-                        ObjectErrorKind::NotFound | ObjectErrorKind::Corrupt
-                    ) =>
-                {
-                    self.store.report(Activity::Cleanup, error);
+                Err(error) if error.is_damage() => {
+                    self.store.report(self.activity, error);
                     continue;
                 }
                 names => names?,
@@ -234,6 +238,7 @@ impl Collector {
             }
             clean.extend(names.is_empty().then_some((key, digest)));
             names.retain(|it| state.is_writer_finished(key, it.writer));
+            self.keep_tier_copies(&state, key, &mut names).await;
             let earlier = self.candidates.remove(&key).unwrap_or_default();
             let (due, mut new): (Vec<_>, _) =
                 names.into_iter().partition(|it| earlier.contains(it));
@@ -246,6 +251,29 @@ impl Collector {
         self.awaited_backups = self.backups_since(&state).await?;
         (self.candidates, self.clean) = (candidates, clean);
         Ok(())
+    }
+
+    /// Removes the copies of the current tier's objects from `names`, or all copies if it is unreadable.
+    async fn keep_tier_copies(
+        &self,
+        state: &MetadataState,
+        key: TopicIdPartition,
+        names: &mut Vec<ObjectName>,
+    ) {
+        let is_copy = |name: &ObjectName| matches!(name.writer, ObjectWriter::Tier { .. });
+        let root = state.tier(key).and_then(|it| it.log.root);
+        if self.role == StoreRole::Tier || root.is_none() || !names.iter().any(is_copy) {
+            return;
+        }
+        let mut live = BTreeSet::new();
+        let is_known = match self.store.open(StoreRole::Tier) {
+            Ok(store) => store
+                .extents(key, root, |it| live.insert(it.object))
+                .await
+                .is_ok(),
+            Err(_) => false,
+        };
+        names.retain(|it| !is_copy(it) || is_known && !live.contains(it));
     }
 
     /// Deletes the objects that interrupted checks of the store have left behind.
@@ -295,7 +323,9 @@ async fn references(
             .or_default()
             .extend(root.map(|it| (it.object, it)))
     };
-    state.tiers().for_each(|(key, it)| add(key, it.log.root));
+    if !store.is_standalone() {
+        state.tiers().for_each(|(key, it)| add(key, it.log.root));
+    }
     for id in store.backup_ids().await? {
         let summary = match store.backup_summary(id).await {
             Err(error) if error.kind == ObjectErrorKind::NotFound => continue,

@@ -10,8 +10,8 @@ use highwater_partition::{CleaningPause, OffsetError, Partition};
 use highwater_protocol_peer::{CopyPartition, CopyStep, Cut, PeerRejection};
 use highwater_remote::LogEditor;
 use highwater_replication::state_after_repair;
+use highwater_runtime::Lock;
 use highwater_runtime::task::Semaphore;
-use highwater_runtime::{Lock, ObjectErrorKind};
 use highwater_types::{
     LeaderEpoch, LogCopy, ObjectWriter, Offset, RemoteLog, TopicIdPartition, plant,
 };
@@ -101,20 +101,11 @@ impl Copier {
                     .extend(&partition, backup, &mut copy, committed.high_watermark)
                     .await;
             }
-            if let Some(root) = copy.log.root {
-                self.store.open()?.manifest(key, root).await?;
-            }
             Ok(0)
         };
         match extend.await {
             // The previous backup is damaged, so the next step copies the partition again.
-            Err(RemoteError::Store(error))
-                if old_root.is_some()
-                    && matches!(
-                        error.kind,
-                        ObjectErrorKind::NotFound | ObjectErrorKind::Corrupt
-                    ) =>
-            {
+            Err(RemoteError::Store(error)) if old_root.is_some() && error.is_damage() => {
                 self.store.report(Activity::Backup, error);
                 copy = LogCopy::default();
             }
@@ -194,7 +185,7 @@ impl Copier {
             .await_synced(end)
             .await
             .map_err(PeerRejection::unavailable)?;
-        let store = self.store.writable().await?;
+        let store = self.store.writable(self.store.backup_role()).await?;
         let mut editor = LogEditor::open(
             &store,
             partition.key(),

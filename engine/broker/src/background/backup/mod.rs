@@ -3,16 +3,18 @@
 mod attempt;
 mod collector;
 mod copier;
+mod references;
 mod requests;
 mod salvage;
 mod token;
+mod verifier;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_protocol_peer::{BackupProgress, PeerRejection};
-use highwater_remote::{ClusterStore, FIRST_SALVAGE_ID, ListedBackup};
-use highwater_runtime::task::Semaphore;
+use highwater_remote::{BackupCatalog, CONTENTS_DIR, ClusterStore, FIRST_SALVAGE_ID, ListedBackup};
+use highwater_runtime::task::{oneshot, timeout};
 use highwater_runtime::{Lock, error, info};
 use highwater_types::{BackupFailure, BackupState, BackupSummary, RunningBackup};
 
@@ -20,13 +22,16 @@ use self::attempt::Attempt;
 use self::collector::Collector;
 use self::copier::Copier;
 use self::token::TokenKeeper;
-use crate::background::remote::{Activity, RemoteError, RemoteStore};
+use self::verifier::Verifier;
+use crate::background::remote::{Activity, RemoteError, RemoteStore, StoreRole};
 use crate::base::context::BrokerContext;
 use crate::control::controller::requests::commit_rejection;
 use crate::control::controller_client::ControllerClient;
 
 const TICK: Duration = Duration::from_millis(500);
 const RETRY_BACKOFF: Duration = Duration::from_secs(2);
+/// Below the timeouts of admin requests.
+const LISTING_TIMEOUT: Duration = Duration::from_secs(5);
 /// After a failure, the schedule tries again within this time.
 const SCHEDULE_RETRY_MS: i64 = 300_000;
 
@@ -39,8 +44,9 @@ pub(crate) struct Backups {
     progress: Lock<BackupProgress>,
     /// The store in which this node has last looked for the newest backup.
     listed: Lock<Option<ClusterStore>>,
-    /// One verification step at a time bounds their memory.
-    verifying: Semaphore,
+    verifier: Arc<Verifier>,
+    /// Dropping this ends the pause of the task, so that a new backup starts at once.
+    wake: Lock<Option<oneshot::Sender<()>>>,
 }
 
 impl Backups {
@@ -56,7 +62,8 @@ impl Backups {
             copier: Copier::new(ctx, store),
             progress: Lock::default(),
             listed: Lock::default(),
-            verifying: Semaphore::new(1),
+            verifier: Verifier::new(ctx, client, store),
+            wake: Lock::default(),
         })
     }
 
@@ -65,18 +72,31 @@ impl Backups {
     }
 
     async fn run(self: Arc<Self>) {
-        let (ctx, mut collector) = (&self.ctx, Some(Collector::new(&self.ctx, &self.store)));
+        let ctx = &self.ctx;
+        let mut started = Vec::new();
         while !ctx.is_stopping() {
             self.copier.release_idle();
             let mut pause = TICK;
-            if ctx.settings().remote.store.is_some() {
-                if let Some(collector) = collector.take() {
-                    ctx.runtime.spawn("object-cleanup", collector.run());
-                    ctx.runtime
-                        .spawn("store-token", TokenKeeper::new(ctx, &self.store).run());
+            let (wake, woken) = oneshot::channel();
+            *self.wake.lock() = Some(wake);
+            for role in StoreRole::ALL {
+                if role.config(&ctx.settings().remote).is_none() {
+                    continue;
+                }
+                if !started.contains(&role) {
+                    ctx.runtime.spawn(
+                        "object-cleanup",
+                        Collector::new(ctx, &self.store, role).run(),
+                    );
+                    if started.is_empty() {
+                        ctx.runtime
+                            .spawn("store-token", TokenKeeper::new(ctx, &self.store).run());
+                    }
+                    started.push(role);
                 }
                 // Every broker reports wrong static settings, before anything needs the store.
-                let done = match self.store.writable().await {
+                let done = match self.store.writable(role).await {
+                    Ok(_) if role != self.store.backup_role() => Ok(()),
                     Ok(store) => self.step(&store).await.map_err(|it| (Activity::Backup, it)),
                     Err(error) => Err((Activity::Check, error)),
                 };
@@ -89,8 +109,28 @@ impl Backups {
                     }
                 }
             }
-            ctx.runtime.sleep(pause).await;
+            timeout(&ctx.runtime, pause, woken).await;
         }
+    }
+
+    /// The backups in both stores. That of the tiers may have older ones and salvage backups, which are
+    /// left out while it fails, because standalone backups must outlast it.
+    async fn catalog(&self) -> Result<BackupCatalog, RemoteError> {
+        let store = self.store.open_backups()?;
+        let mut catalog = BackupCatalog::default();
+        catalog.add(&store).await?;
+        if store.is_standalone()
+            && let Ok(tiers) = self.store.open(StoreRole::Tier)
+            && let Some(Err(error)) = timeout(
+                &self.ctx.runtime,
+                LISTING_TIMEOUT,
+                catalog.add_older(&tiers),
+            )
+            .await
+        {
+            self.store.report(Activity::Check, error);
+        }
+        Ok(catalog)
     }
 
     /// Starts a scheduled backup if one is due, and completes the running one.
@@ -108,6 +148,7 @@ impl Backups {
         {
             self.reload_last(store).await?;
         }
+        self.verifier.start_if_due(store);
         if ctx
             .settings()
             .remote
@@ -166,14 +207,18 @@ impl Backups {
         is_full: bool,
     ) -> Result<Option<u64>, RemoteError> {
         self.store.check_owner(store).await?;
+        if !store.is_encrypted()
+            && let Some(url) = store.find_encrypted().await?
+        {
+            return Err(RemoteError::KeyMissing(url));
+        }
         // After `cluster recover`, the store may have backups that the metadata has lost.
-        let stored = store.newest_backup_id().await?.unwrap_or(0);
+        let last_id = self.ctx.metadata.state().backups().last_id;
+        let id = store.next_backup_id(last_id).await?;
         let begun = self.ctx.metadata.change_backups(|state| {
-            let id = state
-                .last_id
-                .max(stored)
-                .checked_add(1)
-                .filter(|_| state.running.is_none())?;
+            if state.running.is_some() || state.last_id != last_id {
+                return None;
+            }
             state.last_id = id;
             state.running = Some(RunningBackup {
                 id,
@@ -220,8 +265,17 @@ impl Backups {
 
     /// Stores the committed `summary`, and applies `backup.retention.count`.
     async fn publish(&self, summary: &BackupSummary) -> Result<(), RemoteError> {
-        let (ctx, store, id) = (&self.ctx, self.store.open()?, summary.id);
+        let (ctx, store, id) = (&self.ctx, self.store.open_backups()?, summary.id);
         self.store.check_owner(&store).await?;
+        // The previous controller may have had another store in its settings file.
+        if !store.names(CONTENTS_DIR).await?.contains(&summary.contents) {
+            let repeated = ctx.metadata.change_backups(|state| {
+                if let Some(running) = state.running.as_mut().filter(|it| it.id == id) {
+                    running.summary = None;
+                }
+            });
+            return Ok(repeated.await.map_err(commit_rejection)?);
+        }
         // A deposed controller would bring back a backup that was completed and deleted since.
         if !ctx.metadata.is_still_controller().await {
             return Err(PeerRejection::NotController(None).into());
@@ -240,16 +294,22 @@ impl Backups {
             summary.stored_len,
             summary.uploaded_len
         );
-        let all = store
-            .backups()
+        let catalog = self.catalog().await?;
+        let all = catalog
+            .summaries()
             .await?
             .into_iter()
             .rev()
             .filter_map(|(_, it)| it.ok());
         for old in all
-            .filter(|it| it.is_scheduled)
+            .filter(|it| it.is_scheduled && it.id <= id)
             .skip(ctx.settings().remote.backups_kept)
+            .filter(|it| *self.verifier.scheduled.lock() != Some(it.id))
         {
+            let Some(store) = catalog.store_of(old.id) else {
+                continue;
+            };
+            self.store.ensure_owner(store).await?;
             store.delete_backup(old.id).await?;
             info!(
                 ctx.runtime,
@@ -276,8 +336,12 @@ fn is_copying(state: &BackupState, id: u64) -> bool {
 }
 
 /// A time far in the future counts as past, so that a wrong clock does not suspend the schedule.
+fn has_passed(since_ms: i64, ms: i64, now_ms: i64) -> bool {
+    now_ms.abs_diff(since_ms) >= ms.cast_unsigned()
+}
+
 fn is_due(state: &BackupState, interval_ms: i64, now_ms: i64) -> bool {
-    let has_passed = |since_ms: i64, ms: i64| now_ms.abs_diff(since_ms) >= ms.cast_unsigned();
+    let has_passed = |since_ms, ms| has_passed(since_ms, ms, now_ms);
     state.running.is_none()
         && state
             .last

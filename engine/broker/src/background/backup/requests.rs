@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use highwater_protocol_peer::{
     BackupStatus, CopyPartition, CreateBackup, DeleteBackup, DescribeBackup, Handlers, ListBackups,
-    PeerRejection, TakeOverStore, VerifyBackup,
+    PeerRejection, RecordVerification, TakeOverStore, VerifyBackup,
 };
 use highwater_runtime::ObjectErrorKind;
-use highwater_types::BackupState;
+use highwater_types::{BackupState, VerifyCursor, VerifyStep};
 
 use super::Backups;
 use super::token::TokenKeeper;
@@ -21,32 +21,35 @@ impl Backups {
         });
         handlers.add(self, async |this, _, _: ListBackups| {
             Ok(this
-                .store
-                .open()?
-                .backups()
+                .catalog()
+                .await?
+                .summaries()
                 .await
                 .map_err(RemoteError::from)?)
         });
         handlers.add(self, async |this, _, VerifyBackup { id, cursor }| {
-            let _permit = this.verifying.acquire().await;
-            let step = this
-                .store
-                .open()?
-                .verify_step(id, cursor, this.ctx.metadata.supported_levels())
-                .await;
-            step.map_err(|error| match error.kind {
-                ObjectErrorKind::Unavailable(_) => PeerRejection::unavailable(error),
-                _ => PeerRejection::impossible(error),
+            this.verify(id, cursor).await.map_err(|error| match &error {
+                RemoteError::Store(it) if matches!(it.kind, ObjectErrorKind::Unavailable(_)) => {
+                    PeerRejection::unavailable(error)
+                }
+                _ => error.into(),
             })
+        });
+        handlers.add(self, async |this, _, request: RecordVerification| {
+            let recorded = this.ctx.metadata.record_verification(request.verification);
+            recorded.await.map_err(commit_rejection)
         });
         handlers.add(self, async |this, from, request: CreateBackup| {
             let create = async {
-                let store = this.store.check_again().await.inspect_err(|error| {
+                let checked = this.store.check_again(this.store.backup_role()).await;
+                let store = checked.inspect_err(|error| {
                     if matches!(error, RemoteError::Store(_) | RemoteError::NotShared(_)) {
                         this.store.report(Activity::Backup, error);
                     }
                 })?;
-                Ok(this.begin(&store, false, request.is_full).await?)
+                let id = this.begin(&store, false, request.is_full).await?;
+                this.wake.lock().take();
+                Ok(id)
             };
             this.client.on_controller(from, &request, create).await
         });
@@ -70,6 +73,14 @@ impl Backups {
         });
     }
 
+    async fn verify(&self, id: u64, cursor: VerifyCursor) -> Result<VerifyStep, RemoteError> {
+        let mut store = self.store.open_backups()?;
+        if store.is_standalone() && !store.backup_ids().await?.contains(&id) {
+            store = self.catalog().await?.store_of(id).cloned().unwrap_or(store);
+        }
+        self.verifier.step_for_client(&store, id, cursor).await
+    }
+
     fn status(&self) -> BackupStatus {
         let state = BackupState::clone(self.ctx.metadata.state().backups());
         BackupStatus {
@@ -77,8 +88,7 @@ impl Backups {
                 .ctx
                 .settings()
                 .remote
-                .store
-                .as_ref()
+                .backup_store()
                 .map(|it| it.url.clone()),
             state,
             progress: self.progress.lock().clone(),
@@ -99,13 +109,12 @@ impl Backups {
         {
             return Err(PeerRejection::unavailable("the backup is about to complete").into());
         }
-        let store = self.store.open()?;
-        self.store.check_owner(&store).await?;
-        let (found, others): (Vec<_>, _) = store
-            .backups()
-            .await?
-            .into_iter()
-            .partition(|it| it.0 == id);
+        let store = self.store.open_backups()?;
+        let catalog = self.catalog().await?;
+        let found = catalog.store_of(id);
+        self.store.check_owner(found.unwrap_or(&store)).await?;
+        let mut others = store.backups().await?;
+        others.retain(|it| it.0 != id);
         // First, so that the age of the last backup is never that of a deleted one.
         let changed = metadata.change_backups(|state| {
             if state.last.as_ref().is_some_and(|it| it.id == id) {
@@ -117,9 +126,9 @@ impl Backups {
                 .is_some()
         });
         let had_failed = changed.await.map_err(commit_rejection)?;
-        if !found.is_empty() {
+        if let Some(store) = found {
             store.delete_backup(id).await?;
         }
-        Ok(had_failed || !found.is_empty())
+        Ok(had_failed || found.is_some())
     }
 }

@@ -11,7 +11,7 @@ use highwater_metadata::state::SKIPPED_EPOCHS;
 use highwater_metadata::{MetadataRecord, MetadataState, PartitionState, Topic};
 use highwater_protocol_peer::PeerRejection;
 use highwater_remote::{BackupContents, ClusterStore, FIRST_SALVAGE_ID, LogEditor};
-use highwater_runtime::{ObjectError, ObjectErrorKind, warn};
+use highwater_runtime::{ObjectError, warn};
 use highwater_types::{
     BackupSummary, BrokerId, Extent, LeaderEpoch, LogCopy, ObjectKind, ObjectName, ObjectWriter,
     RemoteLog, Tier, TopicId, TopicIdPartition, plant,
@@ -101,11 +101,7 @@ async fn newer_root(
                 })
                 .await
             {
-                Err(error)
-                    if matches!(
-                        error.kind,
-                        ObjectErrorKind::NotFound | ObjectErrorKind::Corrupt
-                    ) => {}
+                Err(error) if error.is_damage() => {}
                 extent => found.push(extent?),
             }
         }

@@ -2,6 +2,8 @@
 //!
 //! A renewal is committed before it is stored, so the store never has a token of this cluster that
 //! its metadata lacks. A copy of a data directory falls behind with the next renewal.
+//!
+//! With two stores, a renewal needs that of the tiers. The other one gets the token if it responds.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,12 +12,15 @@ use highwater_metadata::state::StoreOwner;
 use highwater_metadata::{MetadataRecord, MetadataState};
 use highwater_protocol_peer::PeerRejection;
 use highwater_remote::ClusterStore;
-use highwater_runtime::info;
+use highwater_runtime::task::timeout;
+use highwater_runtime::{ObjectError, info};
 use highwater_types::{ClusterLevel, StoreToken};
 
 use super::salvage::salvage_tiers;
 use super::{RETRY_BACKOFF, TICK};
-use crate::background::remote::{Activity, OWNER_CHECK_INTERVAL, RemoteError, RemoteStore};
+use crate::background::remote::{
+    Activity, OWNER_CHECK_INTERVAL, RemoteError, RemoteStore, StoreRole,
+};
 use crate::base::context::BrokerContext;
 use crate::control::controller::requests::commit_rejection;
 
@@ -46,7 +51,7 @@ impl TokenKeeper {
             let Some(store) = ctx
                 .metadata
                 .is_controller()
-                .then(|| self.store.open().ok())
+                .then(|| self.first_store().ok())
                 .flatten()
             else {
                 renewed = None;
@@ -75,7 +80,14 @@ impl TokenKeeper {
     /// Returns whether the cluster owns the store. If not, it will soon.
     pub(super) async fn request_takeover(&self) -> Result<bool, RemoteError> {
         let state = self.ctx.metadata.state();
-        match self.store.check_owner(&self.store.open()?).await {
+        let check = async {
+            self.store.check_owner(&self.first_store()?).await?;
+            match self.second_store().await {
+                Some((store, _)) => self.store.check_owner(&store).await,
+                None => Ok(()),
+            }
+        };
+        match check.await {
             Ok(()) => Ok(true),
             Err(RemoteError::Peer(_)) => self.check_no_old_nodes().map(|()| false),
             Err(RemoteError::OtherOwner) if state.level() < ClusterLevel::STORE_TOKEN => Err(
@@ -98,6 +110,21 @@ impl TokenKeeper {
         }
     }
 
+    fn first_store(&self) -> Result<ClusterStore, RemoteError> {
+        match self.store.open(StoreRole::Tier) {
+            Err(RemoteError::NotConfigured) => self.store.open(StoreRole::Standalone),
+            opened => opened,
+        }
+    }
+
+    /// The second store with its tokens, if there is one and it responds.
+    async fn second_store(&self) -> Option<(ClusterStore, Vec<StoreToken>)> {
+        self.ctx.settings().remote.store.as_ref()?;
+        let store = self.store.open(StoreRole::Standalone).ok()?;
+        let tokens = timeout(&self.ctx.runtime, OWNER_CHECK_INTERVAL, store.tokens()).await?;
+        Some((store, tokens.ok()?))
+    }
+
     fn report(&self, error: &RemoteError) {
         match error {
             RemoteError::Peer(_) => {}
@@ -110,10 +137,15 @@ impl TokenKeeper {
         let runtime = &self.ctx.runtime;
         let tokens = store.tokens().await?;
         let stored = tokens.last().copied().unwrap_or_default();
+        let second = self.second_store().await;
+        let (holder, greatest) = second
+            .as_ref()
+            .and_then(|(store, tokens)| Some((store, *tokens.last().filter(|it| **it > stored)?)))
+            .unwrap_or((store, stored));
         let state = self.ctx.metadata.state();
-        match state.store_owner(stored) {
-            StoreOwner::Other => return self.store.check_owner(store).await,
-            StoreOwner::TakingOver => return self.take_over(store, &state, stored).await,
+        match state.store_owner(greatest) {
+            StoreOwner::Other => return self.store.check_owner(holder).await,
+            StoreOwner::TakingOver => return self.take_over(store, &state, greatest).await,
             StoreOwner::This if state.level() < ClusterLevel::STORE_TOKEN => return Ok(()),
             StoreOwner::This => {}
         }
@@ -128,10 +160,9 @@ impl TokenKeeper {
         };
         self.commit(&state, vec![renewal(token)]).await?;
         runtime.mark("remote.token-renewed");
-        store.write_token(token).await?;
-        // The previous token stays, because a concurrent listing could otherwise miss both.
-        for old in tokens.into_iter().filter(|it| *it < own) {
-            store.delete_token(old).await?;
+        replace_tokens(store, &tokens, token).await?;
+        if let Some((store, tokens)) = &second {
+            replace_tokens(store, tokens, token).await?;
         }
         Ok(())
     }
@@ -179,8 +210,15 @@ impl TokenKeeper {
         )
         .await?;
         store.write_token(token).await?;
+        if let Some((second, _)) = self.second_store().await {
+            second.write_token(token).await?;
+        }
         runtime.sleep(OWNER_CHECK_INTERVAL).await;
-        let topics = salvage_tiers(&self.ctx, store).await?;
+        let topics = if store.is_standalone() {
+            Vec::new()
+        } else {
+            salvage_tiers(&self.ctx, store).await?
+        };
         self.commit(
             state,
             vec![MetadataRecord::TiersReleased { topics }, renewal(token)],
@@ -221,6 +259,19 @@ impl TokenKeeper {
             .then_some(())
             .ok_or(PeerRejection::unavailable("the token has changed"))
     }
+}
+
+async fn replace_tokens(
+    store: &ClusterStore,
+    old: &[StoreToken],
+    new: StoreToken,
+) -> Result<(), ObjectError> {
+    store.write_token(new).await?;
+    // The previous token stays, because a concurrent listing could otherwise miss both.
+    for token in old.iter().rev().skip(1) {
+        store.delete_token(*token).await?;
+    }
+    Ok(())
 }
 
 fn renewal(token: StoreToken) -> MetadataRecord {

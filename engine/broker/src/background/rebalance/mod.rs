@@ -1,12 +1,13 @@
 //! The controller's work on the placement of replicas and leaders (ADR 41).
 //!
 //! One task does it all, so that the parts do not compete: it executes the stored rebalance, raises
-//! the replication factor of the broker's own topics, and elects preferred leaders.
+//! replication factors as brokers join, and elects preferred leaders.
 
 mod execution;
 mod removal;
 mod requests;
 mod sizes;
+mod targets;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -104,8 +105,8 @@ impl Rebalancer {
         }
     }
 
-    /// Adds replicas to the broker's own topics. `growing` has the partitions whose new preferred
-    /// leader is still to be elected; after a failover, the periodic election does that.
+    /// Adds replicas to the broker's own topics and to restored ones. `growing` has the partitions
+    /// whose preferred leader is still to be elected; after a failover, the periodic election does that.
     async fn grow_replication(&self, growing: &mut BTreeSet<TopicIdPartition>) {
         let (ctx, settings) = (&self.ctx, self.ctx.settings());
         let has_grown = |key: &TopicIdPartition| {
@@ -124,6 +125,7 @@ impl Rebalancer {
             ctx.runtime.mark("internal-topic.replicas-added");
             growing.extend(started);
         }
+        growing.extend(targets::step(ctx).await.unwrap_or_default());
     }
 
     /// Implements `auto.rebalance.enable`. Sizes change all the time, so only the counts decide.
@@ -191,8 +193,7 @@ async fn elect_preferred_leaders(
 ) {
     let elections = {
         let state = ctx.metadata.state();
-        let mut live = state.broker_ids();
-        live.retain(|id| ctx.metadata.broker_status(*id) == BrokerStatus::Live);
+        let live = live_brokers(ctx);
         let due = state.all_partitions().filter(|(key, it)| {
             let preferred = it.replicas[0];
             it.leader != Some(preferred)
@@ -208,4 +209,10 @@ async fn elect_preferred_leaders(
             break;
         }
     }
+}
+
+fn live_brokers(ctx: &BrokerContext) -> Vec<BrokerId> {
+    let mut live = ctx.metadata.state().broker_ids();
+    live.retain(|id| ctx.metadata.broker_status(*id) == BrokerStatus::Live);
+    live
 }

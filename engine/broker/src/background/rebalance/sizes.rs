@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use highwater_metadata::rebalance::{DiskUsage, Rebalance};
+use highwater_metadata::MetadataState;
+use highwater_metadata::rebalance::{BrokerDisk, DiskUsage, Rebalance};
 use highwater_protocol_peer::{DescribeLogSizes, LogSizes, PeerRejection};
 use highwater_runtime::task::join_all;
 use highwater_types::{BrokerId, TopicIdPartition};
@@ -51,17 +52,40 @@ pub(super) async fn disk_usage(ctx: &BrokerContext) -> Result<DiskUsage, PeerRej
     let merged = ctx.runtime.compute(move || {
         let mut usage = DiskUsage::default();
         for (id, sizes) in responses {
-            let sizes = sizes.ok_or_else(|| {
-                PeerRejection::Unavailable(format!(
-                    "broker {id} did not report the sizes of its logs"
-                ))
-            })?;
+            let sizes = sizes.ok_or_else(|| no_report(id))?;
             usage.partitions.extend(sizes.logs);
             usage.free.extend(sizes.free_bytes.map(|free| (id, free)));
         }
         Ok(usage)
     });
     merged.await
+}
+
+/// The disks of all brokers that are unfenced in `state`, for its replication targets.
+pub(super) async fn broker_disks(
+    ctx: &BrokerContext,
+    state: &MetadataState,
+) -> Result<BTreeMap<BrokerId, BrokerDisk>, PeerRejection> {
+    let keys = Vec::from_iter(state.replication_targets().factors.keys().copied());
+    let unfenced = || state.brokers().filter(|it| !it.fenced).map(|it| it.id);
+    let requests = unfenced().map(|id| (id, Some(keys.clone())));
+    let mut responses = BTreeMap::from_iter(call_unfenced(ctx, requests, PLAN_TIMEOUT).await);
+    let disks = unfenced().map(|id| {
+        let sizes = responses
+            .remove(&id)
+            .flatten()
+            .ok_or_else(|| no_report(id))?;
+        let disk = BrokerDisk {
+            replicas: sizes.logs.into_iter().collect(),
+            free: sizes.free_bytes,
+        };
+        Ok((id, disk))
+    });
+    disks.collect()
+}
+
+fn no_report(id: BrokerId) -> PeerRejection {
+    PeerRejection::Unavailable(format!("broker {id} did not report the sizes of its logs"))
 }
 
 /// The bytes that the moves in progress have copied, as far as the brokers respond, and a target

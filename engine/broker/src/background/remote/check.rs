@@ -6,13 +6,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use highwater_metadata::ConfigsChange;
+use highwater_metadata::settings::RemoteSettings;
 use highwater_protocol_peer::{Handlers, PeerRejection, ReadProbe};
 use highwater_remote::ClusterStore;
 use highwater_runtime::task::timeout;
 use highwater_runtime::{ObjectErrorKind, ObjectsConfig};
 use highwater_types::BrokerId;
 
-use super::{RemoteError, RemoteStore};
+use super::{RemoteError, RemoteStore, StoreRole};
 
 /// Below the timeouts of admin requests, so that the client gets the reason.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(8);
@@ -23,23 +24,36 @@ pub(crate) const PROBE_PREFIX: &str = "probe-";
 impl RemoteStore {
     pub(crate) fn add_handlers(self: &Arc<Self>, handlers: &mut Handlers) {
         handlers.add(self, async |this, _, ReadProbe { url, nonce }| {
-            let store = match url {
-                Some(url) => this.open_with(&ObjectsConfig {
+            // The stores have different directories, so at most one has the object.
+            let stores = match url {
+                Some(url) => vec![this.open_with(&ObjectsConfig {
                     url,
                     ..ObjectsConfig::default()
-                })?,
-                None => this.open()?,
+                })],
+                None => StoreRole::ALL.map(|it| this.open(it)).into(),
             };
-            match store
-                .objects()
-                .get(&store.key(&probe_path(nonce)), None)
-                .await
-            {
-                Err(error) if matches!(error.kind, ObjectErrorKind::Unavailable(_)) => {
-                    Err(PeerRejection::unavailable(error))
+            let read = async |store: Result<ClusterStore, RemoteError>| {
+                let store = store?;
+                Ok(store
+                    .objects()
+                    .get(&store.key(&probe_path(nonce)), None)
+                    .await?)
+            };
+            let mut response = Err(RemoteError::NotConfigured.into());
+            let mut outage = None;
+            for found in join_all(stores.into_iter().map(read)).await {
+                match found {
+                    Ok(_) => return Ok(true),
+                    Err(RemoteError::Store(error))
+                        if !matches!(error.kind, ObjectErrorKind::Unavailable(_)) =>
+                    {
+                        response = Ok(false)
+                    }
+                    Err(RemoteError::NotConfigured) => {}
+                    Err(error) => outage = Some(PeerRejection::unavailable(error)),
                 }
-                found => Ok(found.is_ok()),
             }
+            outage.map_or(response, Err)
         });
     }
 
@@ -53,36 +67,54 @@ impl RemoteStore {
         change: ConfigsChange<'_>,
     ) -> Result<(), RemoteError> {
         let metadata = &self.ctx.metadata;
-        let Some([old, new]) = metadata
-            .stores_around(broker, change)
-            .filter(|[old, new]| old != new)
-        else {
+        let Some([old, new]) = metadata.stores_around(broker, change) else {
             return Ok(());
         };
-        let state = metadata.state();
-        let [old_url, new_url] = [&old, &new].map(|it| it.as_ref().map(|it| &it.url));
-        if let Some(running) = state
-            .backups()
-            .running
-            .as_ref()
-            .filter(|_| old.is_some() && old_url != new_url)
+        let place = |settings: &RemoteSettings| {
+            let store = settings.backup_store()?.clone();
+            Some((store.url, store.is_backup_store, store.encryption_key))
+        };
+        if let Some(running) = &metadata.state().backups().running
+            && place(&old).is_some_and(|it| Some(it) != place(&new))
         {
             return Err(RemoteError::BackupRunning(running.id));
         }
+        if let Some(config) = new
+            .standalone
+            .filter(|it| Some(it) != old.standalone.as_ref())
+        {
+            self.check_new(&config).await?;
+        }
+        if old.store != new.store {
+            self.check_tier_change(old.store, new.store).await?;
+        }
+        Ok(())
+    }
+
+    /// Checks settings that no broker has yet.
+    async fn check_new(&self, config: &ObjectsConfig) -> Result<ClusterStore, RemoteError> {
+        // A bucket is the same for all brokers, whereas a directory may be a local one.
+        let mut others = self.other_brokers();
+        others.retain(|_| config.url.starts_with("file:"));
+        // The others get only the URL.
+        let store = self.open_with(config)?.for_tiers();
+        self.check(&store, Some(&config.url), &others).await?;
+        Ok(store)
+    }
+
+    async fn check_tier_change(
+        &self,
+        old: Option<ObjectsConfig>,
+        new: Option<ObjectsConfig>,
+    ) -> Result<(), RemoteError> {
+        let state = self.ctx.metadata.state();
         let Some(new) = &new else {
             return state
                 .topics()
                 .find(|it| it.is_tiered())
                 .map_or(Ok(()), |it| Err(RemoteError::InUse(Arc::clone(&it.name))));
         };
-        // A bucket is the same for all brokers, whereas a directory may be a local one.
-        let others = if new.url.starts_with("file:") {
-            self.other_brokers()
-        } else {
-            Vec::new()
-        };
-        let store = self.open_with(new)?;
-        self.check(&store, Some(&new.url), &others).await?;
+        let store = self.check_new(new).await?;
         let is_moved = old.is_none_or(|old| (&old.url, &old.endpoint) != (&new.url, &new.endpoint));
         for (key, root) in state
             .tiers()
@@ -103,32 +135,25 @@ impl RemoteStore {
     }
 
     /// The store, once the current settings have passed the check with the current brokers.
-    pub(crate) async fn writable(&self) -> Result<ClusterStore, RemoteError> {
-        let settings = self.ctx.settings();
-        let is_checked = self
-            .checked
-            .lock()
-            .as_ref()
-            .is_some_and(|(config, brokers)| {
-                Some(config) == settings.remote.store.as_ref()
-                    && self.other_brokers().iter().all(|it| brokers.contains(it))
-            });
-        if is_checked {
-            self.open()
-        } else {
-            self.check_again().await
+    pub(crate) async fn writable(&self, role: StoreRole) -> Result<ClusterStore, RemoteError> {
+        let store = self.open(role)?;
+        match self
+            .with_client(&store, |it| it.checked_with.clone())
+            .flatten()
+        {
+            Some(brokers) if self.other_brokers().iter().all(|it| brokers.contains(it)) => {
+                Ok(store)
+            }
+            _ => self.check_again(role).await,
         }
     }
 
     /// Like [`RemoteStore::writable`], but ignores earlier checks.
-    pub(crate) async fn check_again(&self) -> Result<ClusterStore, RemoteError> {
-        let (config, others) = (
-            self.ctx.settings().remote.store.clone(),
-            self.other_brokers(),
-        );
-        let store = self.open()?;
+    pub(crate) async fn check_again(&self, role: StoreRole) -> Result<ClusterStore, RemoteError> {
+        let others = self.other_brokers();
+        let store = self.open(role)?;
         self.check(&store, None, &others).await?;
-        *self.checked.lock() = config.map(|config| (config, others));
+        self.with_client(&store, |it| it.checked_with = Some(others));
         Ok(store)
     }
 

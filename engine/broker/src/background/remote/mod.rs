@@ -1,4 +1,4 @@
-//! The broker's object store, which backups and tiered storage share (ADR 43).
+//! The broker's object stores, for tiered records and backups (ADR 43, ADR 50).
 
 mod check;
 mod chunk_source;
@@ -9,13 +9,14 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
+use highwater_metadata::settings::RemoteSettings;
 use highwater_partition::OffsetError;
 use highwater_protocol_peer::PeerRejection;
 use highwater_record::Corrupt;
 use highwater_remote::ClusterStore;
 use highwater_runtime::metrics::{Counter, KeyedCounter};
 use highwater_runtime::{Lock, LogLimiter, ObjectError, ObjectsConfig, error};
-use highwater_types::{BrokerId, TopicIdPartition};
+use highwater_types::{BrokerId, ClusterLevel, TopicIdPartition};
 
 pub(crate) use self::check::PROBE_PREFIX;
 pub(crate) use self::chunk_source::ChunkSource;
@@ -31,18 +32,30 @@ pub enum RemoteError {
     /// There is no store.
     #[error("no object store is configured: set the broker setting remote.storage.url")]
     NotConfigured,
+    /// Brokers of level 1 would write the backup elsewhere, and without encryption.
+    #[error(
+        "backup.storage.url and backup.encryption.key need cluster level 2: finalize the upgrade, or \
+         remove them from the settings file"
+    )]
+    NeedsUpgrade,
+    /// A lost setting must not turn encryption off.
+    #[error(
+        "backup.encryption.key is not set, but {0} has encrypted backups. Set the key again. To turn \
+         encryption off, move that directory away, or use another URL"
+    )]
+    KeyMissing(String),
     /// A request failed, or an object is missing or corrupt.
     #[error(transparent)]
     Store(#[from] ObjectError),
     /// The brokers have different stores.
     #[error(
-        "broker {0} does not find what this broker writes to remote.storage.url: all brokers need \
-             the same bucket, or the same shared directory"
+        "broker {0} does not find what this broker writes to the object store: all brokers need \
+             the same bucket or shared directory, and the same backup.encryption.key"
     )]
     NotShared(BrokerId),
     /// Another cluster with this id has a greater token in the store.
     #[error(
-        "another cluster with this cluster's id has used remote.storage.url, so one of them runs on a \
+        "another cluster with this cluster's id has used the object store, so one of them runs on a \
          copy of a data directory. This one uploads and deletes nothing. If it is the one to keep, stop \
          the other, and run `highwater backup take-over`"
     )]
@@ -54,7 +67,7 @@ pub enum RemoteError {
     )]
     InUse(Arc<str>),
     /// The settings would take the store away from a backup.
-    #[error("backup {0} is writing to the current remote.storage.url: wait for it, or delete it")]
+    #[error("backup {0} is using the current store and key: wait for it, or delete it")]
     BackupRunning(u64),
     /// The local replica cannot be read, or no longer leads.
     #[error(transparent)]
@@ -89,18 +102,24 @@ pub enum Activity {
     Backup,
     /// Deletes unreferenced objects.
     Cleanup,
+    /// Deletes unreferenced objects of standalone backups.
+    BackupCleanup,
+    /// Verifies a backup on schedule.
+    Verification,
     /// Finds that another cluster owns the store.
     Ownership,
 }
 
 impl Activity {
     /// All variants.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 8] = [
         Self::Check,
         Self::Upload,
         Self::Read,
         Self::Backup,
         Self::Cleanup,
+        Self::BackupCleanup,
+        Self::Verification,
         Self::Ownership,
     ];
 
@@ -113,6 +132,8 @@ impl Activity {
             Self::Read => "read",
             Self::Backup => "backup",
             Self::Cleanup => "cleanup",
+            Self::BackupCleanup => "backup_cleanup",
+            Self::Verification => "verification",
             Self::Ownership => "ownership",
         }
     }
@@ -133,14 +154,41 @@ pub struct RemoteCounters {
     pub errors: KeyedCounter<Activity>,
 }
 
-/// Opens the store of the current settings on first use, and keeps track of its failures.
+/// One of a broker's two stores.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StoreRole {
+    /// Has the tiers, and the backups that refer to them.
+    Tier,
+    /// Has standalone backups.
+    Standalone,
+}
+
+impl StoreRole {
+    pub(crate) const ALL: [Self; 2] = [Self::Tier, Self::Standalone];
+
+    pub(crate) fn config(self, settings: &RemoteSettings) -> Option<&ObjectsConfig> {
+        match self {
+            Self::Tier => settings.store.as_ref(),
+            Self::Standalone => settings.standalone.as_ref(),
+        }
+    }
+}
+
+/// The client of one store, until its settings change.
+struct Client {
+    config: ObjectsConfig,
+    store: ClusterStore,
+    /// The other brokers that took part in the last successful check.
+    checked_with: Option<Vec<BrokerId>>,
+    /// When the last check of the owner began, if it succeeded.
+    owned_at: Option<Duration>,
+}
+
+/// Opens the stores of the current settings on first use, and keeps track of their failures.
 pub struct RemoteStore {
     ctx: Arc<BrokerContext>,
-    opened: Lock<Option<(ObjectsConfig, ClusterStore)>>,
-    /// The settings that last passed the check, and the brokers that took part.
-    checked: Lock<Option<(ObjectsConfig, Vec<BrokerId>)>>,
-    /// The store in which the last check of the owner succeeded, and when that began.
-    owned: Lock<Option<(ClusterStore, Duration)>>,
+    /// By [`StoreRole`].
+    clients: Lock<[Option<Client>; 2]>,
     problems: Lock<BTreeMap<Activity, Problem>>,
     /// For metrics.
     pub counters: RemoteCounters,
@@ -157,9 +205,7 @@ impl RemoteStore {
     pub(crate) fn new(ctx: &Arc<BrokerContext>) -> Arc<Self> {
         Arc::new(Self {
             ctx: Arc::clone(ctx),
-            opened: Lock::default(),
-            checked: Lock::default(),
-            owned: Lock::default(),
+            clients: Lock::default(),
             problems: Lock::default(),
             counters: RemoteCounters::default(),
         })
@@ -169,27 +215,65 @@ impl RemoteStore {
     pub fn problems(&self) -> Vec<(Activity, String)> {
         let (problems, now) = (self.problems.lock(), self.ctx.runtime.mono());
         let current = problems.iter().filter(|(activity, it)| {
-            **activity == Activity::Cleanup || now < it.at + PROBLEM_LIFETIME
+            matches!(activity, Activity::Cleanup | Activity::BackupCleanup)
+                || now < it.at + PROBLEM_LIFETIME
         });
         current
             .map(|(activity, it)| (*activity, it.message.clone()))
             .collect()
     }
 
-    /// The store, for reads. Writers use [`RemoteStore::writable`].
-    pub(crate) fn open(&self) -> Result<ClusterStore, RemoteError> {
+    /// The store for new backups.
+    pub(crate) fn backup_role(&self) -> StoreRole {
+        match self.ctx.settings().remote.standalone {
+            Some(_) => StoreRole::Standalone,
+            None => StoreRole::Tier,
+        }
+    }
+
+    /// A store, for reads. Writers use [`RemoteStore::writable`].
+    pub(crate) fn open(&self, role: StoreRole) -> Result<ClusterStore, RemoteError> {
         let settings = self.ctx.settings();
-        let config = settings
-            .remote
-            .store
-            .as_ref()
+        let config = role
+            .config(&settings.remote)
             .ok_or(RemoteError::NotConfigured)?;
-        if let Some((_, store)) = self.opened.lock().as_ref().filter(|it| it.0 == *config) {
-            return Ok(store.clone());
+        if let Some(client) = &self.clients.lock()[role as usize]
+            && client.config == *config
+        {
+            return Ok(client.store.clone());
         }
         let store = self.open_with(config)?;
-        *self.opened.lock() = Some((config.clone(), store.clone()));
+        if store.is_standalone()
+            && self.ctx.metadata.state().level() < ClusterLevel::STANDALONE_BACKUPS
+        {
+            return Err(RemoteError::NeedsUpgrade);
+        }
+        self.clients.lock()[role as usize] = Some(Client {
+            config: config.clone(),
+            store: store.clone(),
+            checked_with: None,
+            owned_at: None,
+        });
         Ok(store)
+    }
+
+    /// Opens the store for new backups.
+    pub(crate) fn open_backups(&self) -> Result<ClusterStore, RemoteError> {
+        self.open(self.backup_role())
+    }
+
+    /// Returns `None` if the settings have changed since `store` was opened.
+    fn with_client<T>(
+        &self,
+        store: &ClusterStore,
+        access: impl FnOnce(&mut Client) -> T,
+    ) -> Option<T> {
+        let mut clients = self.clients.lock();
+        clients
+            .iter_mut()
+            .flatten()
+            .find(|it| it.store.is_same_client(store))
+            .map(access)
     }
 
     fn open_with(&self, config: &ObjectsConfig) -> Result<ClusterStore, RemoteError> {
@@ -204,11 +288,11 @@ impl RemoteStore {
         )?)
     }
 
-    /// Ends the problem of [`Activity::Cleanup`], unless it was reported at or after `since`.
-    pub(crate) fn end_cleanup_problem(&self, since: Duration) {
+    /// Ends the problem of `ended`, unless it was reported at or after `since`.
+    pub(crate) fn end_problem(&self, ended: Activity, since: Duration) {
         self.problems
             .lock()
-            .retain(|activity, it| *activity != Activity::Cleanup || it.at >= since);
+            .retain(|activity, it| *activity != ended || it.at >= since);
     }
 
     /// Counts and logs a failure.

@@ -12,7 +12,7 @@ use highwater_runtime::task::{LocalBoxFuture, Semaphore, oneshot};
 use highwater_runtime::{Lock, LruCache, ObjectError, Runtime};
 use highwater_types::Principal;
 
-use crate::background::remote::{Activity, RemoteError, RemoteStore};
+use crate::background::remote::{Activity, RemoteError, RemoteStore, StoreRole};
 
 /// The capacities for manifests and tables, for downloaded sections, and for unpacked blocks.
 const TABLES_BYTES_MAX: usize = 8 << 20;
@@ -140,7 +140,7 @@ impl Loads {
             };
             let mut values = Vec::new();
             let loaded = async {
-                let store = this.store.open()?;
+                let store = this.store.open(StoreRole::Tier)?;
                 values = load(&store).await?;
                 if values.iter().all(Option::is_some) {
                     Ok(())

@@ -8,7 +8,7 @@ use highwater_partition::Partition;
 use highwater_runtime::ObjectErrorKind;
 
 use super::Tiers;
-use crate::background::remote::{Activity, RemoteError};
+use crate::background::remote::{Activity, RemoteError, StoreRole};
 use crate::base::catalog::TopicEntry;
 use crate::replicas::jobs::{Outcome, PartitionJob};
 
@@ -64,7 +64,11 @@ impl Tiers {
                     .and_then(|it| it.log.root)
                     .filter(|_| damaged_count < DAMAGED_READS_MAX)
                 {
-                    Some(root) => Ok(self.store.open()?.producers(key, root).await?),
+                    Some(root) => Ok(self
+                        .store
+                        .open(StoreRole::Tier)?
+                        .producers(key, root)
+                        .await?),
                     None => Ok(None),
                 }
             };

@@ -18,7 +18,7 @@ use highwater_types::{LeaderEpoch, ObjectWriter, Offset, Tier, plant};
 
 use super::Tiers;
 use super::plan::LocalLog;
-use crate::background::remote::{Activity, ChunkSource, RemoteError};
+use crate::background::remote::{Activity, ChunkSource, RemoteError, StoreRole};
 use crate::background::retention;
 use crate::background::retention::plan::{Expiry, plan};
 use crate::base::catalog::TopicEntry;
@@ -183,9 +183,9 @@ impl Uploader {
         });
         let expires = work.expiry.affects(&log);
         let store = if expires {
-            tiers.store.open()?
+            tiers.store.open(StoreRole::Tier)?
         } else {
-            tiers.store.writable().await?
+            tiers.store.writable(StoreRole::Tier).await?
         };
         tiers.store.ensure_owner(&store).await?;
         let writer = ObjectWriter::Tier {
@@ -212,7 +212,7 @@ impl Uploader {
         }
         let log = editor.finish().await?;
         // The objects are not in the store that the settings have selected since.
-        if !tiers.store.open()?.is_same_client(&store) {
+        if !tiers.store.open(StoreRole::Tier)?.is_same_client(&store) {
             return Ok(false);
         }
         // Another owner would delete them.

@@ -110,6 +110,7 @@ impl MetadataPublisher {
             | MetadataRecord::ClusterRecovered { .. }
             | MetadataRecord::MockKeyGenerated { .. }
             | MetadataRecord::UsersInitialized
+            | MetadataRecord::UserDeleted { .. }
             | MetadataRecord::GracePeriodGranted { .. }
             | MetadataRecord::ProducerIdsAllocated { .. }
             | MetadataRecord::BrokerRegistered { .. }
@@ -117,8 +118,10 @@ impl MetadataPublisher {
             | MetadataRecord::RebalanceChanged { .. }
             | MetadataRecord::DecommissionChanged { .. }
             | MetadataRecord::SegmentsSealed { .. }
+            | MetadataRecord::BackupVerified { .. }
             | MetadataRecord::TierChanged { .. }
             | MetadataRecord::StoreTokenChanged { .. }
+            | MetadataRecord::ReplicationTargetsChanged { .. }
             | MetadataRecord::TiersReleased { .. }
             | MetadataRecord::BackupsChanged { .. } => {}
         }

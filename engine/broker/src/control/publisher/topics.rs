@@ -64,13 +64,16 @@ impl MetadataPublisher {
                 | MetadataRecord::AclChanged { .. }
                 | MetadataRecord::CredentialChanged { .. }
                 | MetadataRecord::UsersInitialized
+                | MetadataRecord::UserDeleted { .. }
                 | MetadataRecord::GracePeriodGranted { .. }
                 | MetadataRecord::GroupConfigured { .. }
                 | MetadataRecord::QuotasChanged { .. }
                 | MetadataRecord::ProducerIdsAllocated { .. }
                 | MetadataRecord::SegmentsSealed { .. }
+                | MetadataRecord::BackupVerified { .. }
                 | MetadataRecord::TierChanged { .. }
                 | MetadataRecord::StoreTokenChanged { .. }
+                | MetadataRecord::ReplicationTargetsChanged { .. }
                 | MetadataRecord::TiersReleased { .. }
                 | MetadataRecord::BackupsChanged { .. } => {}
             }

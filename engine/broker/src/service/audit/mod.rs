@@ -1,7 +1,7 @@
 //! The audit log: who changed or was denied what. The design is in ADR 40.
 //!
 //! ```text
-//!  change, denial, failed login -> limit of its principal -> category -+-> log event
+//!  change, denial, login --------> limit of its principal -> category -+-> log event
 //!                                                                      '-> queue -> __audit_log
 //! ```
 
@@ -32,6 +32,10 @@ const WINDOW: Duration = Duration::from_secs(1);
 const DENIALS_MAX: usize = 10;
 const DENIED_PRINCIPALS_MAX: usize = 100;
 
+/// In each window, this many successful logins are recorded for each of this many users.
+const LOGINS_MAX: usize = 100;
+const LOGIN_USERS_MAX: usize = 10_000;
+
 /// A principal's changes beyond this volume in this many windows are [`Category::Bulk`].
 const CHANGE_BYTES_MAX: usize = 4 << 20;
 const CHANGE_WINDOWS: u64 = 3_600;
@@ -40,7 +44,7 @@ const CHANGING_PRINCIPALS_MAX: usize = 10_000;
 /// The typical size of a record without its resource and details.
 const RECORD_BYTES: usize = 256;
 
-/// The maximum length of the details of a change.
+/// The maximum length of the details in one record. Longer ones continue in further records.
 const DETAILS_BYTES_MAX: usize = 64 << 10;
 
 /// A change of one resource that a client requested.
@@ -63,6 +67,8 @@ pub enum Outcome {
     Success,
     /// Nothing was changed, for this reason.
     Failed(String),
+    /// The same, but the broker may have connected to a server that the request named.
+    FailedCheck(String),
     /// The change may or may not take effect, for this reason.
     Unknown(String),
 }
@@ -74,6 +80,9 @@ pub struct AuditLog {
     changes: Lock<Limiter>,
     denials: Lock<Limiter>,
     logins: Lock<Limiter>,
+    successful_logins: Lock<Limiter>,
+    /// `audit.successful.logins.enable`.
+    records_successful_logins: bool,
     sequences: [AtomicU64; Category::ALL.len()],
     /// `None` unless `audit.topic.enable` is set.
     topic: Option<Arc<TopicQueues>>,
@@ -88,6 +97,8 @@ impl AuditLog {
             changes: Lock::new(Limiter::new(CHANGE_BYTES_MAX, CHANGING_PRINCIPALS_MAX)),
             denials: Lock::new(Limiter::new(DENIALS_MAX, DENIED_PRINCIPALS_MAX)),
             logins: Lock::new(Limiter::new(DENIALS_MAX, DENIED_PRINCIPALS_MAX)),
+            successful_logins: Lock::new(Limiter::new(LOGINS_MAX, LOGIN_USERS_MAX)),
+            records_successful_logins: broker.settings().security.audits_successful_logins,
             sequences: Default::default(),
             topic: has_topic.then(|| TopicQueues::new(broker)),
         })
@@ -121,31 +132,39 @@ impl AuditLog {
         }
     }
 
-    /// Records a change that the ACLs did not deny. Only a failed one can be suppressed.
+    /// Records a change that the ACLs did not deny. Only [`Outcome::Failed`] can be suppressed.
     pub fn change(&self, who: &Identity, change: &Change<'_>) {
         let (owner, resource) = (who.owner(), resource_name(change.resource));
         let (outcome, reason) = match &change.outcome {
             Outcome::Success => ("success", ""),
-            Outcome::Failed(reason) => ("failed", &**reason),
+            Outcome::Failed(reason) | Outcome::FailedCheck(reason) => ("failed", &**reason),
             Outcome::Unknown(reason) => ("unknown", &**reason),
         };
-        let details = shortened(change.details, DETAILS_BYTES_MAX);
-        let len = RECORD_BYTES + resource.len() + details.len();
-        let (category, details) = match change.outcome {
-            Outcome::Failed(_) if !self.denials.lock().admit(owner, 1) => return,
-            Outcome::Failed(_) => (Category::Denial, shortened(details, TEXT_BYTES_MAX)),
-            _ if self.changes.lock().admit(owner, len) => (Category::Change, details),
-            _ => (Category::Bulk, details),
+        let write = |category, details| {
+            let record = Record {
+                action: change.action,
+                resource: &resource,
+                details,
+                outcome,
+                reason,
+                ..Record::of(who)
+            };
+            self.write(category, owner, record);
         };
-        let record = Record {
-            action: change.action,
-            resource: &resource,
-            details,
-            outcome,
-            reason,
-            ..Record::of(who)
-        };
-        self.write(category, owner, record);
+        if matches!(change.outcome, Outcome::Failed(_)) {
+            if self.denials.lock().admit(owner, 1) {
+                write(Category::Denial, shortened(change.details, TEXT_BYTES_MAX));
+            }
+            return;
+        }
+        for details in split_details(change.details) {
+            let len = RECORD_BYTES + resource.len() + details.len();
+            if self.changes.lock().admit(owner, len) {
+                write(Category::Change, details);
+            } else {
+                write(Category::Bulk, details);
+            }
+        }
     }
 
     /// Records or counts that `who` was denied `action` on a resource, which has a type and a name.
@@ -189,11 +208,25 @@ impl AuditLog {
         }
     }
 
-    /// Ends the window of denials and failed logins, and records how many were suppressed in it.
+    /// Records or counts that `who` has logged in with `mechanism`, if that is enabled.
+    pub(crate) fn successful_login(&self, who: &Identity, mechanism: &str) {
+        if self.records_successful_logins && self.successful_logins.lock().admit(who.owner(), 1) {
+            let record = Record {
+                action: "login",
+                details: mechanism,
+                outcome: "success",
+                ..Record::of(who)
+            };
+            self.write(Category::Login, who.owner(), record);
+        }
+    }
+
+    /// Ends the window of denials and logins, and records how many were suppressed in it.
     fn record_suppressed(&self) {
         for (category, limiter) in [
             (Category::Denial, &self.denials),
             (Category::Login, &self.logins),
+            (Category::Login, &self.successful_logins),
         ] {
             let counts = limiter.lock().end_window();
             for (principal, suppressed) in counts {
@@ -227,4 +260,17 @@ impl AuditLog {
 
 fn resource_name((kind, name): (&str, &str)) -> String {
     format!("{kind}:{}", shortened(name, TEXT_BYTES_MAX))
+}
+
+/// Splits `details` into one part for each record, between two list items if possible.
+fn split_details(mut details: &str) -> Vec<&str> {
+    let mut parts = Vec::new();
+    while details.len() > DETAILS_BYTES_MAX {
+        let head = shortened(details, DETAILS_BYTES_MAX);
+        let (part, rest) = details.split_at(head.rfind(", ").map_or(head.len(), |at| at + 2));
+        parts.push(part);
+        details = rest;
+    }
+    parts.push(details);
+    parts
 }

@@ -18,7 +18,7 @@ pub enum Category {
     Change = 0,
     /// An operation that the ACLs denied, or a change that was rejected.
     Denial = 1,
-    /// A failed login.
+    /// A login.
     Login = 2,
     /// A change by a principal that has exceeded its hourly volume of changes.
     Bulk = 3,
@@ -101,6 +101,7 @@ impl<'a> Record<'a> {
         match category {
             Category::Change => emit!(INFO, Change),
             Category::Denial => emit!(INFO, Denial),
+            Category::Login if self.outcome == "success" => emit!(INFO, Login),
             Category::Login => emit!(WARN, Login),
             Category::Bulk => emit!(INFO, Bulk),
         }
@@ -115,6 +116,9 @@ impl<'a> Record<'a> {
         } = self;
         fmt::from_fn(move |f| match (category, *outcome) {
             (_, "suppressed") => write!(f, "suppressed {} records", self.suppressed),
+            (Category::Login, "success") => {
+                write!(f, "login from {} succeeded", self.client_address)
+            }
             (Category::Login, _) => write!(f, "login from {} failed", self.client_address),
             (_, "denied") => write!(f, "denied {action} on {resource:?}"),
             _ => write!(f, "{action} on {resource:?}: {outcome}"),

@@ -63,7 +63,9 @@ impl TopicQueues {
     /// Queues `record`, or drops and reports it if `owner` has reached its share of the queue.
     pub fn push(&self, category: Category, owner: &Principal, record: &Record<'_>) {
         let queue = &self.queues[category as usize];
-        let json = serde_json::to_vec(record).expect("it has no maps");
+        let json = serde_json::to_string(record).expect("it has no maps");
+        // JSON itself allows some control characters, and operators print these records.
+        let json = highwater_types::escaped(&json, &[]).into_bytes();
         match queue
             .bytes
             .try_charge(owner, size_of::<Entry>() + json.len(), QUEUE_BYTES_MAX)

@@ -127,6 +127,21 @@ impl Security {
         })
     }
 
+    /// The identity of a client of a listener without SASL: the `user` of its verified certificate,
+    /// or [`Identity::ANONYMOUS`].
+    pub fn log_in_without_sasl(
+        &self,
+        interface: Interface,
+        peer: SocketAddr,
+        user: &str,
+    ) -> Identity {
+        let identity = self.identity(user, peer.ip()).via(interface);
+        if user != Identity::ANONYMOUS {
+            self.audit.successful_login(&identity, "certificate");
+        }
+        identity
+    }
+
     /// Logs and counts that the login of `peer` failed for a reason that only the front end sees.
     pub fn log_failure(
         &self,
@@ -160,6 +175,8 @@ impl Security {
                     .identity(&user, login.peer.ip())
                     .via(login.interface.clone());
                 identity.credential = login.credential;
+                identity.deletion_count = self.users().deletion_count(&user);
+                self.audit.successful_login(&identity, mechanism.name());
                 let client = Authenticated {
                     identity,
                     lifetime: limits.min().map(Duration::from_millis),

@@ -1,5 +1,7 @@
 //! The audit rules of the command line's own requests.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use highwater_broker::audit::{Change, Outcome};
 use highwater_metadata::acl::Identity;
@@ -77,7 +79,8 @@ pub(crate) fn record(
             &disconnect_details(filter, counts.unwrap_or_default()),
         );
     } else if let Some((it, _)) = decode::<admin::StartRebalance>(request, response) {
-        let ids = Vec::from_iter(it.decommission.iter().take(1_000).map(|id| id.0));
+        let ids = BTreeSet::from_iter(it.decommission.iter().map(|id| id.0));
+        let ids = Vec::from_iter(ids);
         let throttle = it
             .throttle
             .map(|rate| format!(", throttle={rate}"))

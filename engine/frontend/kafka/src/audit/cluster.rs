@@ -1,30 +1,45 @@
 //! The audit rules of the requests that change settings, ACLs, users, quotas, brokers and features.
 
-use highwater_metadata::settings::{SettingsLimits, broker_key, group_key, topic_key};
+use std::collections::BTreeMap;
+
+use highwater_metadata::settings::{
+    Key, Kind, SettingsLimits, broker_keys, group_keys, privileged_key, topic_keys,
+};
 use highwater_protocol_kafka::message::messages as m;
 use highwater_protocol_kafka::message::messages::create_acls_request::AclCreation;
 use highwater_sasl::{Mechanism, ScramHash};
 
 use super::recorder::{CLUSTER, Code, Codes, Recorder, list};
-use crate::handlers::configs::{GROUP, TOPIC};
+use crate::handlers::configs::{BROKER, GROUP, TOPIC};
 use crate::handlers::{acls, users};
+
+/// The action of a request with `validate_only` that can make the broker connect to a server.
+const VALIDATION: &str = "ValidateConfigs";
+
+/// How much of a name is shown. Both names of a quota entity fit into the name of a resource.
+const NAME_BYTES_MAX: usize = 200;
 
 pub(super) fn alter_configs(
     out: &mut Recorder<'_>,
     request: &m::AlterConfigsRequest,
     response: &m::AlterConfigsResponse,
 ) {
-    if request.validate_only {
-        return;
-    }
-
     let mut codes = response.responses.iter().map(|it| it.error_code);
     for resource in &request.resources {
         let (kind, code) = (resource.resource_type, codes.next());
+        let names = resource.configs.iter().map(|it| it.name.as_str());
+        out.may_connect = kind == BROKER && privileged_key(names).is_some();
+        if request.validate_only {
+            // Omitting a privileged setting can select another object store too.
+            if kind != BROKER {
+                continue;
+            }
+            out.action = VALIDATION;
+        }
         let configs = resource.configs.iter();
-        let configs = configs.filter_map(|it| setting(kind, code, &it.name, it.value.as_deref()));
+        let configs = configs.map(|it| ("", it.name.as_str(), it.value.as_deref()));
         out.add(config_resource(kind, &resource.resource_name), code, || {
-            list(configs)
+            list(settings(kind, code, configs))
         });
     }
 }
@@ -34,24 +49,28 @@ pub(super) fn alter_configs_incrementally(
     request: &m::IncrementalAlterConfigsRequest,
     response: &m::IncrementalAlterConfigsResponse,
 ) {
-    if request.validate_only {
-        return;
-    }
-
     let mut codes = response.responses.iter().map(|it| it.error_code);
     for resource in &request.resources {
         let (kind, code) = (resource.resource_type, codes.next());
-        let configs = resource.configs.iter().filter_map(|it| {
+        let names = resource.configs.iter().map(|it| it.name.as_str());
+        out.may_connect = kind == BROKER && privileged_key(names).is_some();
+        if request.validate_only {
+            if !out.may_connect {
+                continue;
+            }
+            out.action = VALIDATION;
+        }
+        let configs = resource.configs.iter().map(|it| {
             let (verb, value) = match it.config_operation {
-                1 => ("delete", None),
-                2 => ("append", it.value.as_deref()),
-                3 => ("subtract", it.value.as_deref()),
-                _ => ("set", it.value.as_deref()),
+                1 => ("delete ", None),
+                2 => ("append ", it.value.as_deref()),
+                3 => ("subtract ", it.value.as_deref()),
+                _ => ("set ", it.value.as_deref()),
             };
-            Some(format!("{verb} {}", setting(kind, code, &it.name, value)?))
+            (verb, it.name.as_str(), value)
         });
         out.add(config_resource(kind, &resource.resource_name), code, || {
-            list(configs)
+            list(settings(kind, code, configs))
         });
     }
 }
@@ -61,31 +80,55 @@ fn config_resource(kind: i8, name: &str) -> (&'static str, &str) {
         TOPIC => ("topic", name),
         GROUP => ("group", name),
         _ if name.is_empty() => CLUSTER,
-        _ => ("broker", name),
+        // Leading zeros would push the id beyond the length of a name.
+        _ => match name.trim_start_matches(['+', '0']) {
+            "" => ("broker", "0"),
+            id => ("broker", id),
+        },
     }
 }
 
-/// Describes one setting of a resource of type `kind`.
+/// Describes the settings of a resource of type `kind`, each given as a verb, a key and a value.
 ///
 /// A value that was not accepted is left out: it may be a password under a misspelled key, or in the
-/// URL of a bridge. Of an accepted change, only known keys and canonical values are shown, so that
-/// padding cannot push a setting out of the record.
-pub(super) fn setting(kind: i8, code: Code, name: &str, value: Option<&str>) -> Option<String> {
-    if code != Some(0) {
-        return Some(format!("{name:.100}"));
+/// URL of a bridge. The valid URL of a store has none. Each known key appears once, and of the unknown
+/// keys only the first, after an error.
+pub(super) fn settings<'a>(
+    kind: i8,
+    code: Code,
+    configs: impl Iterator<Item = (&'a str, &'a str, Option<&'a str>)>,
+) -> impl Iterator<Item = String> {
+    let is_accepted = code == Some(0);
+    let mut known = BTreeMap::new();
+    let mut unknown = None;
+    for (verb, name, value) in configs {
+        let is_named = |key: &&Key| key.has_name(name);
+        let key = match kind {
+            TOPIC => topic_keys().find(is_named),
+            GROUP => group_keys().find(is_named),
+            _ => broker_keys().find(is_named),
+        };
+        let Some(key) = key else {
+            unknown.get_or_insert_with(|| format!("{verb}{name:.100}"));
+            continue;
+        };
+        let value =
+            value.filter(|_| is_accepted || matches!(key.kind, Kind::StoreUrl | Kind::HttpUrl));
+        let value = match value.and_then(|it| key.check(it, SettingsLimits::TINY).ok()) {
+            Some(value) => format!("={}", key.shown(&value)),
+            None => String::new(),
+        };
+        known.insert(key.name, format!("{verb}{}{value}", key.name));
     }
-    let key = match kind {
-        TOPIC => topic_key(name),
-        GROUP => group_key(name),
-        _ => broker_key(name),
-    };
-    let key = key.ok()?;
-    Some(
-        match value.and_then(|it| key.check(it, SettingsLimits::TINY).ok()) {
-            Some(value) => format!("{}={}", key.name, key.shown(&value)),
-            None => key.name.to_owned(),
-        },
-    )
+    known.into_values().chain(unknown.filter(|_| !is_accepted))
+}
+
+/// Truncates a long `text`, and appends its length.
+fn abbreviated(text: &str) -> String {
+    match text.floor_char_boundary(NAME_BYTES_MAX) {
+        end if end == text.len() => text.to_owned(),
+        end => format!("{}... ({} bytes)", &text[..end], text.len()),
+    }
 }
 
 pub(super) fn create_acls(
@@ -187,7 +230,7 @@ pub(super) fn alter_quotas(
             format!(
                 "{}={}",
                 it.entity_type,
-                it.entity_name.as_deref().unwrap_or("<default>")
+                abbreviated(it.entity_name.as_deref().unwrap_or("<default>"))
             )
         }));
         let ops = entry.ops.iter().map(|it| {

@@ -10,8 +10,8 @@ use crate::error_code::ResponseError;
 
 pub(super) const CLUSTER: (&str, &str) = ("cluster", CLUSTER_NAME);
 
-/// How many unsuccessful entries of a request are described; one more record counts the rest.
-/// Successful entries are bounded by the resources that exist.
+/// How many failed entries of a request are described, and how many with an unknown outcome; one
+/// more record counts the rest. Successful entries are bounded by the resources that exist.
 const UNSUCCESSFUL_MAX: usize = 10_000;
 
 /// The error code of an entry; `None` if the response has none for it.
@@ -21,13 +21,14 @@ pub(super) type Code = Option<i16>;
 pub(super) struct Recorder<'a> {
     audit: &'a AuditLog,
     who: &'a Identity,
-    action: &'static str,
+    pub action: &'static str,
+    /// Whether the next entry can make the broker connect to a server.
+    pub may_connect: bool,
     has_response: bool,
-    /// The successful entries, so that repeating one adds no records.
-    seen: BTreeSet<(&'static str, String, String)>,
-    unsuccessful_count: usize,
-    /// Whether an entry beyond [`UNSUCCESSFUL_MAX`] may take effect.
-    has_omitted_unknown: bool,
+    /// The details of the successful entries by resource, so that repeating one adds no records.
+    seen: BTreeMap<(&'static str, String), BTreeSet<String>>,
+    failed_count: usize,
+    unknown_count: usize,
 }
 
 impl<'a> Recorder<'a> {
@@ -41,10 +42,11 @@ impl<'a> Recorder<'a> {
             audit,
             who,
             action,
+            may_connect: false,
             has_response,
-            seen: BTreeSet::new(),
-            unsuccessful_count: 0,
-            has_omitted_unknown: false,
+            seen: BTreeMap::new(),
+            failed_count: 0,
+            unknown_count: 0,
         }
     }
 
@@ -75,35 +77,37 @@ impl<'a> Recorder<'a> {
                 | NotCoordinator
                 | CoordinatorNotAvailable),
             )) => Outcome::Unknown(format!("{error:?}")),
+            Some(Some(error @ InvalidConfig)) if self.may_connect => {
+                Outcome::FailedCheck(format!("{error:?}"))
+            }
             Some(Some(error)) => Outcome::Failed(format!("{error:?}")),
             None => Outcome::Unknown("no response".into()),
         };
-        if outcome != Outcome::Success {
-            self.unsuccessful_count += 1;
-            if self.unsuccessful_count > UNSUCCESSFUL_MAX {
-                self.has_omitted_unknown |= matches!(outcome, Outcome::Unknown(_));
+        let count = match outcome {
+            Outcome::Failed(_) => &mut self.failed_count,
+            Outcome::FailedCheck(_) | Outcome::Unknown(_) => &mut self.unknown_count,
+            Outcome::Success => {
+                let details = details();
+                let seen = self.seen.entry((resource.0, resource.1.to_owned()));
+                if seen.or_default().insert(details.clone()) {
+                    self.write(resource, &details, outcome);
+                }
                 return;
             }
-        }
-        let details = details();
-        if outcome != Outcome::Success
-            || self
-                .seen
-                .insert((resource.0, format!("{:.512}", resource.1), details.clone()))
-        {
-            self.write(resource, &details, outcome);
+        };
+        *count += 1;
+        if *count <= UNSUCCESSFUL_MAX {
+            self.write(resource, &details(), outcome);
         }
     }
 
     pub fn finish(self) {
-        if let count @ 1.. = self.unsuccessful_count.saturating_sub(UNSUCCESSFUL_MAX) {
-            let reason = format!("{count} more entries did not succeed");
-            let outcome = if self.has_omitted_unknown {
-                Outcome::Unknown(reason)
-            } else {
-                Outcome::Failed(reason)
-            };
-            self.write(CLUSTER, "", outcome);
+        let reason = |count| format!("{count} more entries did not succeed");
+        if let count @ 1.. = self.failed_count.saturating_sub(UNSUCCESSFUL_MAX) {
+            self.write(CLUSTER, "", Outcome::Failed(reason(count)));
+        }
+        if let count @ 1.. = self.unknown_count.saturating_sub(UNSUCCESSFUL_MAX) {
+            self.write(CLUSTER, "", Outcome::Unknown(reason(count)));
         }
     }
 

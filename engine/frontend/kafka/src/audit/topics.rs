@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use highwater_protocol_kafka::message::messages as m;
 use highwater_types::TopicId;
 
-use super::cluster::setting;
+use super::cluster::settings;
 use super::recorder::{CLUSTER, Codes, Recorder, list, top_level};
 use crate::handlers::configs::TOPIC;
 
@@ -29,11 +29,9 @@ pub(super) fn create(
                 _ => (topic.num_partitions, topic.replication_factor),
             };
             let shape = format!("partitions={partitions}, replicas={replicas}");
-            let configs = BTreeMap::from_iter(topic.configs.iter().map(|it| (&it.name, &it.value)));
-            let configs = configs
-                .into_iter()
-                .filter_map(|(key, value)| setting(TOPIC, code, key, value.as_deref()));
-            list([shape].into_iter().chain(configs))
+            let configs = topic.configs.iter();
+            let configs = configs.map(|it| ("", it.name.as_str(), it.value.as_deref()));
+            list([shape].into_iter().chain(settings(TOPIC, code, configs)))
         });
     }
 }

@@ -166,7 +166,9 @@ pub(crate) fn quota_filter(error: &QuotaError) -> ResponseError {
 pub(crate) fn topic_config(error: &AlterConfigError) -> ResponseError {
     match error {
         AlterConfigError::UnknownTopic(error) => error.wire(),
-        AlterConfigError::Budget(_) => ResponseError::ClusterAuthorizationFailed,
+        AlterConfigError::Budget(_) | AlterConfigError::Privileged { .. } => {
+            ResponseError::ClusterAuthorizationFailed
+        }
         AlterConfigError::Setting(_)
         | AlterConfigError::Internal { .. }
         | AlterConfigError::Tiering { .. }

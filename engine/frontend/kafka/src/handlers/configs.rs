@@ -11,7 +11,7 @@ use highwater_metadata::settings::SettingDescription;
 use highwater_metadata::state::{
     AlterConfigError, ConfigOp, ConfigOpKind, UnknownTopic, check_topic_name,
 };
-use highwater_metadata::{CommitError, ConfigsChange};
+use highwater_metadata::{Applied, CommitError, ConfigsChange, MetadataState};
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::describe_configs_request::DescribeConfigsResource;
 use highwater_protocol_kafka::message::messages::describe_configs_response::{
@@ -364,16 +364,10 @@ async fn alter_one(
                 .await,
             topic_config,
         ),
-        Resource::Broker(id) => {
-            let checked = Box::pin(broker.tiers().store().check_change(id, change)).await;
-            checked.map_err(|error| (ResponseError::InvalidConfig, error.to_string()))?;
-            (
-                metadata
-                    .alter_broker_configs(id, change, validate_only)
-                    .await,
-                broker_config,
-            )
-        }
+        Resource::Broker(id) => (
+            alter_broker(broker, context.access, id, change, validate_only).await?,
+            broker_config,
+        ),
     };
     if let Err(CommitError::Rejected(error)) = &done
         && is_unsupported_setting(error)
@@ -397,6 +391,39 @@ async fn alter_one(
             (ResponseError::KafkaStorageError, error.to_string())
         }
     })
+}
+
+/// Changes the settings of the broker `id`, or of all. The inner result is that of the command.
+async fn alter_broker(
+    broker: &Broker,
+    access: Access<'_>,
+    id: Option<BrokerId>,
+    change: ConfigsChange<'_>,
+    validate_only: bool,
+) -> Result<Result<Applied, CommitError<AlterConfigError>>, ApiError> {
+    let metadata = broker.metadata();
+    let has_alter = access.allows_on_cluster(Operation::Alter);
+    let authorize = |state: &MetadataState| match change.privileged_key(state, id) {
+        Some(key) if !has_alter => Err(AlterConfigError::Privileged { key: key.name }),
+        _ => Ok(()),
+    };
+    // The check of the store already connects to it with the broker's credentials.
+    let authorized = authorize(&metadata.state());
+    let done = match authorized {
+        Ok(()) => {
+            let checked = Box::pin(broker.tiers().store().check_change(id, change)).await;
+            checked.map_err(|error| (ResponseError::InvalidConfig, error.to_string()))?;
+            metadata
+                .alter_broker_configs_if(id, change, validate_only, &authorize)
+                .await
+        }
+        Err(error) => Err(CommitError::Rejected(error)),
+    };
+    if let Err(CommitError::Rejected(AlterConfigError::Privileged { .. })) = done {
+        // Counts and audits the denial.
+        let _ = access.cluster(Operation::Alter);
+    }
+    Ok(done)
 }
 
 fn op_kind(number: i8) -> Result<ConfigOpKind, ApiError> {

@@ -40,6 +40,8 @@ pub(super) enum BridgeFailure {
     Session(ReasonCode),
     #[error("a local subscription was rejected: {0}; check the ACLs of local.user")]
     Subscription(ReasonCode),
+    #[error("its local.user was deleted; create that user again, or choose another")]
+    UserDeleted,
     #[error("the connection was lost")]
     Lost,
     #[error("the connection was closed: {0}")]

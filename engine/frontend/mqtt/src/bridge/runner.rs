@@ -106,8 +106,18 @@ impl BridgeRunner {
         hub.ctx.bridges.lock().remove(name);
     }
 
+    /// `local.user` may be a name that only ACLs use, so a missing user need not be a deleted one.
+    fn is_user_deleted(&self) -> bool {
+        let users = self.hub.ctx.security.users();
+        let user = self.definition.local_user.as_deref();
+        user.is_some_and(|it| !users.contains(it) && users.deletion_count(it) > 0)
+    }
+
     /// Holds the local session for one connection to the remote broker.
     async fn run_session(&self) -> Result<(), BridgeFailure> {
+        if self.is_user_deleted() {
+            return Err(BridgeFailure::UserDeleted);
+        }
         let hub = &self.hub;
         let (user, host) = (
             self.definition.local_user.as_deref(),
@@ -131,7 +141,7 @@ impl BridgeRunner {
             .map_err(BridgeFailure::Session)?;
         let connected = select_biased(
             Box::pin(self.connect(&driver.connection)),
-            self.while_running(|| !driver.is_displaced()),
+            self.while_running(|| !driver.is_displaced() && !self.is_user_deleted()),
         )
         .await;
         let (result, mut writer) = match connected {
@@ -227,7 +237,7 @@ impl BridgeRunner {
         };
         let ended = select_biased(
             poll_fn(|context| driver.poll(context, input, writer)),
-            self.while_running(|| report(true)),
+            self.while_running(|| report(true) && !self.is_user_deleted()),
         )
         .await;
         report(false);

@@ -64,8 +64,12 @@ pub(super) async fn log_in(
             return Err(Some(ReasonCode::BAD_AUTHENTICATION_METHOD));
         }
         let user = client.certificate_user.as_deref();
-        let identity = security.identity(user.unwrap_or(Identity::ANONYMOUS), peer.ip());
-        return Ok(without_exchange(identity.via(client.interface())));
+        let identity = security.log_in_without_sasl(
+            client.interface(),
+            *peer,
+            user.unwrap_or(Identity::ANONYMOUS),
+        );
+        return Ok(without_exchange(identity));
     }
     if method.is_none()
         && is_enabled(Mechanism::OAuthBearer.name())

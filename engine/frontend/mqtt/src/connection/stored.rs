@@ -268,7 +268,12 @@ impl Connection {
 
     async fn release_session(&self, handle: &SessionHandle, end: End) {
         let hub = &self.hub;
-        let has_will = end != End::Disconnected;
+        // The coordinator checks this too, but its metadata may not have the deletion yet.
+        let who = &self.subscriber.identity;
+        let is_user_deleted = matches!(end, End::Closed(_))
+            && who.credential.is_some()
+            && (hub.ctx.security.users()).is_deleted_since(who.user(), who.deletion_count);
+        let has_will = end != End::Disconnected && !is_user_deleted;
         plant!("will-after-disconnect" => let has_will = true);
         let is_moved = end == End::Closed(ReasonCode::USE_ANOTHER_SERVER)
             || end == End::Closed(ReasonCode::SERVER_SHUTTING_DOWN)

@@ -61,7 +61,14 @@ pub(super) struct StoredWill {
     pub(super) message: OwnedPublish,
     pub(super) user: String,
     pub(super) host: IpAddr,
+    /// [`Identity::deletion_count`], if the client logged in with a password.
+    pub(super) deletion_count: Option<u32>,
 }
+
+/// A flag of a will that every level may store, because earlier releases ignore it.
+const HAS_PASSWORD: u8 = 1 << 3;
+/// A flag of a will that only occurs from level 2 on, because level 1 counts no deletions.
+const HAS_DELETION_COUNT: u8 = 1 << 4;
 
 /// Encodes the value of one filter, without the start offsets that `positions` have reached.
 pub(crate) fn encode_subscription(subscription: &Subscription, positions: &StartOffsets) -> Bytes {
@@ -221,7 +228,12 @@ fn in_flight(input: &mut Input) -> Result<(Reference, bool), RecordError> {
 
 pub(crate) fn encode_will(will: &highwater_protocol_mqtt::Will<'_>, who: &Identity) -> Bytes {
     let mut out = BytesMut::new();
-    out.put_u8(will.qos.level() | u8::from(will.retain) << 2);
+    let login = match (who.credential, who.deletion_count) {
+        (None, _) => 0,
+        (Some(_), 0) => HAS_PASSWORD,
+        (Some(_), _) => HAS_PASSWORD | HAS_DELETION_COUNT,
+    };
+    out.put_u8(will.qos.level() | u8::from(will.retain) << 2 | login);
     for part in [
         will.topic.as_bytes(),
         will.properties.as_bytes(),
@@ -231,6 +243,9 @@ pub(crate) fn encode_will(will: &highwater_protocol_mqtt::Will<'_>, who: &Identi
         put_bytes(&mut out, part);
     }
     put_host(&mut out, who.host);
+    if login & HAS_DELETION_COUNT != 0 {
+        out.put_u32(who.deletion_count);
+    }
     out.freeze()
 }
 
@@ -248,6 +263,10 @@ pub(super) fn decode_will(bytes: &Bytes) -> Result<StoredWill, RecordError> {
         message,
         user: text(&mut input)?,
         host: host(&mut input)?,
+        deletion_count: match flags & HAS_DELETION_COUNT {
+            0 => (flags & HAS_PASSWORD != 0).then_some(0),
+            _ => Some(input.u32()?),
+        },
     };
     input.end().map(|()| will)
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use highwater_broker::access::{self, Router};
 use highwater_broker::{Broker, Security};
 use highwater_coordinator::sessions::{PreparedWills, Will};
+use highwater_metadata::acl::{Operation, ResourceType};
 use highwater_record::{BatchBuilder, Flags, HeadersBuilder};
 use highwater_runtime::{LogLimiter, debug, error, warn};
 use highwater_types::{SessionKey, TopicId, TopicIdPartition};
@@ -99,15 +100,10 @@ impl WillPublisher {
         let (runtime, mut routes) = (broker.runtime(), Routes::new(broker));
         let (mut groups, mut missing) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
         for (key, will) in wills {
-            let is_allowed = |will: &StoredWill| {
-                let who = security.identity(&will.user, will.host);
-                who.is_exempt || {
-                    let acls = (security, &security.authorizer());
-                    authorization::may_publish(acls, (&who, key.client_id()), &will.message.topic)
-                }
-            };
             let (target, (user, will)) = match decode_will(&will.message) {
-                Ok(will) if !is_allowed(&will) => (Some(NO_PARTITION), Default::default()),
+                Ok(will) if !is_allowed(security, key, &will) => {
+                    (Some(NO_PARTITION), Default::default())
+                }
                 Ok(StoredWill {
                     message: will,
                     user,
@@ -148,6 +144,25 @@ impl WillPublisher {
             groups.entry(target).or_default().push((key, user, will));
         }
         groups
+    }
+}
+
+/// Whether the user of `will` still exists, and may publish it. Audits a denial.
+fn is_allowed(security: &Security, key: &SessionKey, will: &StoredWill) -> bool {
+    let who = security.identity(&will.user, will.host);
+    let topic = &*will.message.topic;
+    let is_deleted = |count| security.users().is_deleted_since(&will.user, count);
+    if will.deletion_count.is_some_and(is_deleted) {
+        let resource = (ResourceType::MqttTopic.name(), topic);
+        let reason = || "the user of this will was deleted".to_owned();
+        security
+            .audit()
+            .denial(&who, Operation::Write.name(), resource, reason);
+        return false;
+    }
+    who.is_exempt || {
+        let acls = (security, &security.authorizer());
+        authorization::may_publish(acls, (&who, key.client_id()), topic)
     }
 }
 

@@ -117,7 +117,17 @@ fn a_will_has_its_golden_bytes() {
         message,
         user,
         host,
+        deletion_count,
     } = decode_will(&bytes).unwrap();
+    assert_eq!(deletion_count, None);
+    for (count, flags, suffix) in [(0, 0x0d, &[][..]), (2, 0x1d, &[0, 0, 0, 2])] {
+        let mut who = who.clone();
+        who.credential = highwater_sasl::CredentialId::from_bits(7);
+        who.deletion_count = count;
+        let encoded = encode_will(&will, &who);
+        assert_eq!(encoded, [&[flags], &bytes[1..], suffix].concat());
+        assert_eq!(decode_will(&encoded).unwrap().deletion_count, Some(count));
+    }
     let it = message.as_publish();
     assert_eq!((&*user, host), ("u", who.host));
     assert_eq!(
