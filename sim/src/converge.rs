@@ -73,6 +73,9 @@ pub async fn await_health(workload: &Workload) -> Result<(), Failure> {
         world.brokers().find_map(|(node, _)| {
             let report = node.health()?;
             let codes = report.codes();
+            if workload.plan.upgrades() && codes.contains(&"object_store_failing") {
+                workload.remote.borrow_mut().delete_unknown_tiers(workload);
+            }
             let is_right = if is_whole {
                 // A clock that has stepped ahead stays there.
                 let is_by_clock = |code| code == "backup_overdue" && workload.plan.steps_clocks();

@@ -32,6 +32,13 @@ pub(crate) struct Watermarks {
     pub ends: BTreeMap<TopicIdPartition, Offset>,
 }
 
+/// Who deletes an unreferenced object.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cleanup {
+    ByCluster,
+    ByOperator,
+}
+
 /// What the simulator has seen of the store.
 #[derive(Default)]
 pub(crate) struct StoreWatch {
@@ -214,14 +221,35 @@ impl StoreWatch {
         found.extend(
             self.stores
                 .iter()
-                .flat_map(|it| self.unreferenced_in(workload, it)),
+                .flat_map(|it| self.unreferenced_in(workload, it, Cleanup::ByCluster)),
         );
         found.retain(|it| urls.binary_search(it).is_ok());
         found.sort();
         found
     }
 
-    fn unreferenced_in(&self, workload: &Workload, store: &ClusterStore) -> Vec<String> {
+    /// Follows the advice of a broker that keeps and reports the tier of a topic that was deleted at
+    /// level 1 (ADR 49).
+    pub fn delete_unknown_tiers(&mut self, workload: &Workload) {
+        let store = self.store(workload);
+        let is_idle = workload
+            .cluster
+            .latest_metadata()
+            .is_some_and(|it| it.backups().running.is_none());
+        if is_idle && self.read_backups(false).is_ok() {
+            for url in self.unreferenced_in(workload, &store, Cleanup::ByOperator) {
+                workload.marks.add("workload.unknown-tier-deleted");
+                workload.cluster.objects().remove(&url);
+            }
+        }
+    }
+
+    fn unreferenced_in(
+        &self,
+        workload: &Workload,
+        store: &ClusterStore,
+        cleanup: Cleanup,
+    ) -> Vec<String> {
         let truth = workload.cluster.latest_metadata().unwrap_or_default();
         let ids = ready(store.backup_ids()).unwrap_or_default();
         let listed = || ids.iter().filter_map(|id| self.backups.get(id));
@@ -238,11 +266,11 @@ impl StoreWatch {
         let mut found = Vec::new();
         for key in ready(store.partitions()).unwrap_or_default() {
             // Level 1 does not record the deletion of a topic, so a restart makes its objects foreign ones.
-            if workload.plan.upgrades()
+            let is_unknown = workload.plan.upgrades()
                 && key != CONTENTS_DIR
                 && truth.topic_by_id(key.topic).is_none()
-                && !truth.released_tiers().contains(&key.topic)
-            {
+                && !truth.released_tiers().contains(&key.topic);
+            if is_unknown != (cleanup == Cleanup::ByOperator) {
                 continue;
             }
             let all = ready(store.names(key))
