@@ -17,7 +17,7 @@ use axum::http::{HeaderValue, Method, Request, StatusCode, header, response};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
 use highwater_metadata::settings::ConsoleMode;
-use highwater_runtime::SharedPool;
+use highwater_runtime::Table;
 use highwater_runtime::task::Semaphore;
 use highwater_server::health::Report;
 use highwater_server::logins::Accepted;
@@ -68,7 +68,7 @@ pub(crate) struct Dispatcher {
     scrapes: Semaphore,
     /// API requests of authenticated users. This also bounds their bodies, their long polls and
     /// the queue of the API thread.
-    calls: SharedPool,
+    calls: Table,
 }
 
 impl Dispatcher {
@@ -89,7 +89,7 @@ impl Dispatcher {
             logins,
             checks,
             scrapes,
-            calls: SharedPool::new(CALLS),
+            calls: Table::unmonitored(CALLS),
         }
     }
 

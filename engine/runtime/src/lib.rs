@@ -24,8 +24,8 @@ mod observation;
 mod once_signal;
 mod runtime;
 mod share_monitor;
-mod shared_pool;
 mod socket;
+mod table;
 pub mod task;
 
 pub use disk::{
@@ -44,6 +44,6 @@ pub use objects::{
 pub use observation::{AlterIsrStep, MqttStep, Observation, ShareMember, ShareState};
 pub use once_signal::OnceSignal;
 pub use runtime::{Pool, Runtime, RuntimeBackend};
-pub use share_monitor::ShareMonitor;
-pub use shared_pool::{Charge, SharedPool};
+pub use share_monitor::{Gauge, ShareMonitor};
 pub use socket::{Reader, ReaderBackend, Writer, WriterBackend};
+pub use table::{Charge, Table};

@@ -1,8 +1,10 @@
-//! Logs and counts which principals were limited to their share of a resource.
+//! Collects how much of each limit is in use, and which principals it has rejected or delayed.
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use highwater_types::{Principal, ShareExceeded};
 
@@ -16,6 +18,30 @@ const PRINCIPALS_MAX: usize = 8;
 pub struct ShareMonitor {
     runtime: Runtime,
     resources: Arc<Lock<BTreeMap<&'static str, Reports>>>,
+    gauges: Arc<Lock<Gauges>>,
+}
+
+/// By the name of the setting.
+type Gauges = BTreeMap<&'static str, Vec<Weak<AtomicUsize>>>;
+
+/// How much one pool, cache or table holds, in the unit of its setting. It counts until its last
+/// clone is dropped. The default counts nowhere.
+#[derive(Clone, Debug, Default)]
+pub struct Gauge(Arc<AtomicUsize>);
+
+impl Gauge {
+    /// Replaces the amount. It takes no lock.
+    #[inline]
+    pub fn set(&self, amount: usize) {
+        self.0.store(amount, Ordering::Relaxed);
+    }
+
+    /// The last amount.
+    #[inline]
+    #[must_use]
+    pub fn get(&self) -> usize {
+        self.0.load(Ordering::Relaxed)
+    }
 }
 
 /// The reports about one resource.
@@ -24,6 +50,8 @@ struct Reports {
     /// The most recently limited principal is last.
     counts: Vec<(Principal, u64)>,
     log: LogLimiter,
+    /// The last report, with its monotonic time.
+    last: Option<(Duration, ShareExceeded)>,
 }
 
 impl ShareMonitor {
@@ -33,15 +61,51 @@ impl ShareMonitor {
         Self {
             runtime: runtime.clone(),
             resources: Arc::default(),
+            gauges: Arc::default(),
         }
     }
 
-    /// Reports one rejection, delay or reclaim. Logs at most once a minute for each resource.
+    /// A new gauge that adds to the usage of `setting`.
+    #[must_use]
+    pub fn gauge(&self, setting: &'static str) -> Gauge {
+        let (gauge, mut all) = (Gauge::default(), self.gauges.lock());
+        let gauges = all.entry(setting).or_default();
+        if gauges.len() == gauges.capacity() {
+            gauges.retain(|it| it.strong_count() > 0);
+        }
+        gauges.push(Arc::downgrade(&gauge.0));
+        gauge
+    }
+
+    /// The sum of the gauges of `setting`.
+    #[must_use]
+    pub fn used(&self, setting: &str) -> usize {
+        let all = self.gauges.lock();
+        let gauges = all.get(setting).into_iter().flatten();
+        gauges
+            .filter_map(Weak::upgrade)
+            .map(|it| Gauge(it).get())
+            .sum()
+    }
+
+    /// The last report about each resource, unless it is older than `age`.
+    #[must_use]
+    pub fn recent(&self, age: Duration) -> Vec<ShareExceeded> {
+        let (now, resources) = (self.runtime.mono(), self.resources.lock());
+        let last = resources.values().filter_map(|it| it.last.as_ref());
+        last.filter(|(at, _)| now < *at + age)
+            .map(|(_, it)| it.clone())
+            .collect()
+    }
+
+    /// Reports one rejection, delay or reclaim. Logs at most once a minute for each resource. Health
+    /// shows it as a warning, so do not report what costs a client nothing.
     pub fn report(&self, exceeded: &ShareExceeded) {
         let (resource, principal) = (exceeded.resource.name, &exceeded.principal);
         let mut resources = self.resources.lock();
         let reports = resources.entry(resource).or_default();
         reports.count(principal);
+        reports.last = Some((self.runtime.mono(), exceeded.clone()));
         let suppressed = reports
             .log
             .try_log(self.runtime.mono(), LogLimiter::INTERVAL);

@@ -11,7 +11,7 @@ fn unit_of(key: &str) -> Option<Unit> {
         [.., "minutes"] => Unit::Minutes,
         [.., "hours"] => Unit::Hours,
         [.., "throttled", "rate"] | [.., "bytes", "per", "second"] => Unit::BytesPerSecond,
-        [.., "buffer" | "receive", "size"] => Unit::Bytes,
+        [.., "buffer" | "receive", "size"] | ["memory", "limit"] => Unit::Bytes,
         _ if words.contains(&"bytes") => Unit::Bytes,
         _ => return None,
     })

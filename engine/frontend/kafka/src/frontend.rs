@@ -80,15 +80,14 @@ impl KafkaFrontend {
         Arc::new(Self {
             groups: Coordinators::new(Arc::clone(&broker), Groups),
             transactions: Coordinators::new(Arc::clone(&broker), Transactions::default()),
-            broker,
             security,
             quotas,
-            share: ShareManager::new(),
+            share: ShareManager::new(broker.share_monitor()),
             scratch: ScratchPool::default(),
             buffers: Buffers::default(),
             compressed: Arc::new(CompressedBatches::new()),
             sequence_gaps: SequenceGaps::default(),
-            forwarding: Forwarding::new(),
+            forwarding: Forwarding::new(broker.share_monitor()),
             large_requests: Semaphore::new(1),
             controller_requests: Semaphore::new(CONTROLLER_REQUESTS_MAX),
             compute_jobs: Semaphore::new(COMPUTE_JOBS_MAX),
@@ -96,6 +95,7 @@ impl KafkaFrontend {
             invalid_request_log: LogLimiter::default(),
             unsupported: UnsupportedLog::default(),
             counters: KafkaCounters::default(),
+            broker,
         })
     }
 

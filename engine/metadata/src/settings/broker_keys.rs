@@ -117,8 +117,8 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         Some("false"),
         "Whether a broker that does not lead a partition forwards Produce requests to the leader instead of returning NOT_LEADER_OR_FOLLOWER. Use it when clients reach all brokers through one address. Specific to Highwater.",
     ),
-    key("group.coordinator.max.bytes", long(1024), Some("67108864"), "The memory for the members and assignments of all groups in one partition of `__consumer_offsets`. Beyond it, the joins and larger subscriptions of the user who holds the most get GROUP_MAX_SIZE_REACHED. Specific to Highwater."),
-    key("group.coordinator.offsets.max.bytes", long(1024), Some("134217728"), "The memory for the groups and committed offsets in one partition of `__consumer_offsets`. Beyond it, the new offsets of the user who holds the most get INVALID_COMMIT_OFFSET_SIZE, and its new groups GROUP_MAX_SIZE_REACHED. Specific to Highwater."),
+    key("group.coordinator.max.bytes", long(1024), None, "The memory for the members and assignments of all groups in one partition of `__consumer_offsets`. Beyond it, the joins and larger subscriptions of the user who holds the most get GROUP_MAX_SIZE_REACHED. Specific to Highwater."),
+    key("group.coordinator.offsets.max.bytes", long(1024), None, "The memory for the groups and committed offsets in one partition of `__consumer_offsets`. Beyond it, the new offsets of the user who holds the most get INVALID_COMMIT_OFFSET_SIZE, and its new groups GROUP_MAX_SIZE_REACHED. Specific to Highwater."),
     key(
         "group.initial.rebalance.delay.ms",
         int(0),
@@ -285,7 +285,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "The ordered rules that map MQTT topic names to Kafka topics; other names map to `mqtt.messages`. `highwater map` changes them. Use the same value on all brokers: the controller's applies.",
     )
     .privileged(),
-    key("mqtt.max.filter.levels", int(1_024), Some("524288"), "The levels in the topic filters of the MQTT clients of one core, at about 300 bytes each. The first 64 of each client do not count, and one client may have an eighth.").at_start(),
+    key("mqtt.max.filter.levels", int(1_024), None, "The levels in the topic filters of the MQTT clients of one core, at about 300 bytes each. The first 64 of each client do not count, and one client may have an eighth.").at_start(),
     key("mqtt.max.inflight.messages", Kind::Int { min: 1, max: 1_024 }, Some("128"), "How many QoS 1 and 2 messages the broker sends to one client before it waits for an acknowledgement. An MQTT 5 client can ask for fewer.").at_start(),
     key("mqtt.max.keep.alive.seconds", Kind::Int { min: 0, max: 65_535 }, Some("0"), "An MQTT 5 client that asks for a longer keep alive, or for none, is given this one as the Server Keep Alive. Earlier versions cannot be told, and keep their own. 0 is no limit."),
     key(
@@ -295,11 +295,11 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "The maximum size of a packet from an MQTT client. `max.message.bytes` does not apply to MQTT.",
     )
     .at_start(),
-    key("mqtt.max.queued.bytes", int(1 << 20), Some("67108864"), "The memory of one core for messages that wait for MQTT subscribers. Raise it if many clients receive different large messages over slow links.").at_start(),
+    key("mqtt.max.queued.bytes", int(1 << 20), None, "The memory of one core for messages that wait for MQTT subscribers. Raise it if many clients receive different large messages over slow links.").at_start(),
     key("mqtt.max.retained.bytes", long(0), Some("1073741824"), "The size of the retained messages of the cluster, each of which counts as at least 1 KiB. Beyond it, the user who holds most can only replace and clear retained messages."),
-    key("mqtt.max.session.bytes", Kind::Int { min: 0, max: i64::MAX }, Some("1073741824"), "The memory for the MQTT sessions and wills that this broker coordinates. From three quarters of it on, the user who holds the most cannot add sessions or subscriptions. Other users have a headroom of a quarter beyond it.").at_start(),
+    key("mqtt.max.session.bytes", Kind::Int { min: 0, max: i64::MAX }, None, "The memory for the MQTT sessions and wills that this broker coordinates. From three quarters of it on, the user who holds the most cannot add sessions or subscriptions. Other users have a headroom of a quarter beyond it.").at_start(),
     key("mqtt.max.sessions", int(0), Some("1000000"), "The number of stored MQTT sessions that this broker coordinates. Beyond it, the user who has the most cannot create one. Other users have a headroom of a quarter.").at_start(),
-    key("mqtt.max.shared.groups", int(0), Some("16384"), "The maximum number of active shared subscription groups that this broker coordinates.").at_start(),
+    key("mqtt.max.shared.groups", int(0), None, "The maximum number of active shared subscription groups that this broker coordinates.").at_start(),
     key("mqtt.max.subscriptions", int(0), Some("10000"), "The maximum number of subscriptions of one MQTT session.").at_start(),
     key(
         "mqtt.max.topic.bytes",
@@ -378,9 +378,9 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         Some("86400000"),
         "How long the broker keeps the state of an idempotent producer that has stopped writing.",
     ),
-    key("producer.state.max.entries", long(1), Some("1000000"), "The number of idempotent producers whose state a broker keeps, counted once for each partition. Beyond it, the new producers of the user who holds the most get POLICY_VIOLATION. Specific to Highwater."),
-    key("queued.max.request.bytes", long(-1), Some("134217728"), "The memory for Kafka requests and MQTT packets, at which the broker stops reading from the user who holds most of it. It applies separately to incomplete requests of up to 2 MiB, to larger ones, and to complete requests that wait. -1 and 0, which mean no limit in Kafka, select the default.").at_start(),
-    key("queued.max.response.bytes", long(1024), Some("268435456"), "The memory for Fetch responses that clients have not read yet, and again for all other Kafka responses. As it runs out, the user who holds most of it gets smaller or later responses, and then loses connections. Specific to Highwater.").at_start(),
+    key("producer.state.max.entries", long(1), None, "The number of idempotent producers whose state a broker keeps, counted once for each partition. Beyond it, the new producers of the user who holds the most get POLICY_VIOLATION. Specific to Highwater."),
+    key("queued.max.request.bytes", long(-1), None, "The memory for Kafka requests and MQTT packets, at which the broker stops reading from the user who holds most of it. It applies separately to incomplete requests of up to 2 MiB, to larger ones, and to complete requests that wait. -1 and 0, which mean no limit in Kafka, select the default.").at_start(),
+    key("queued.max.response.bytes", long(1024), None, "The memory for Fetch responses that clients have not read yet, and again for all other Kafka responses. As it runs out, the user who holds most of it gets smaller or later responses, and then loses connections. Specific to Highwater.").at_start(),
     key(
         "replica.lag.time.max.ms",
         int(10),
@@ -393,7 +393,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         Some("104857600"),
         "The maximum request size. The broker closes a connection that announces a larger request.",
     ),
-    key("transaction.coordinator.max.bytes", long(1024), Some("67108864"), "The memory for the transactional ids in one partition of `__transaction_state`, and again for the partitions of their open transactions. Beyond it, the new ids of the user who holds the most get POLICY_VIOLATION. Specific to Highwater."),
+    key("transaction.coordinator.max.bytes", long(1024), None, "The memory for the transactional ids in one partition of `__transaction_state`, and again for the partitions of their open transactions. Beyond it, the new ids of the user who holds the most get POLICY_VIOLATION. Specific to Highwater."),
     key("transaction.max.timeout.ms", int(1), Some("900000"), "The largest `transaction.timeout.ms` that a producer may request. An open transaction holds back `read_committed` consumers and MQTT subscribers until it ends or times out."),
     key("transaction.state.log.min.isr", int(1), Some("2"), "The `min.insync.replicas` with which `__transaction_state` is created.").at_start(),
     key("transaction.state.log.num.partitions", int(1), Some("4"), "The number of partitions with which `__transaction_state` is created; later changes have no effect. Kafka's default is 50.").at_start(),

@@ -110,6 +110,8 @@ fn row(page: &mut String, key: &Key, fourth: &str) {
     let default = key
         .default
         .map_or("none".to_owned(), |value| format!("`{value}`"));
+    let formula = key.default_formula().filter(|_| key.synonyms.is_empty());
+    let default = formula.unwrap_or(default);
     let (names, bounds, doc) = (names.join(", also "), key.kind.bounds_text(), key.doc);
     writeln!(
         page,

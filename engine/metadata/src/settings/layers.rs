@@ -140,10 +140,9 @@ impl<'a> Layers<'a> {
             .into_iter()
             .filter_map(|(configs, source)| configs.get(key.name).map(|value| at(value, source)))
             .collect();
-        chain.extend(
-            key.default
-                .map(|value| at(&value.to_owned(), Source::Default)),
-        );
+        let derived = self.derived_default(key).map(|it| it.to_string());
+        let default = derived.or_else(|| key.default.map(str::to_owned));
+        chain.extend(default.map(|value| at(&value, Source::Default)));
         chain
     }
 

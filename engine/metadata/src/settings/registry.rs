@@ -105,6 +105,7 @@ pub fn effective_broker_keys() -> impl Iterator<Item = &'static Key> + Clone {
         SECURITY_KEYS,
         quota_keys::BROKER,
         METRICS_KEYS,
+        super::memory_keys::BROKER,
         super::remote_keys::BROKER,
         level_keys::BROKER,
     ]

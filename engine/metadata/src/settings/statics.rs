@@ -6,6 +6,7 @@ use super::error::SettingError;
 use super::key::{Key, SettingsLimits};
 use super::layers::Layers;
 use super::listener_keys::split_override;
+use super::memory_budget::Machine;
 use super::registry::broker_key;
 
 /// Validated settings, by canonical name.
@@ -16,6 +17,7 @@ pub type Configs = BTreeMap<String, String>;
 pub struct StaticSettings {
     values: Configs,
     limits: SettingsLimits,
+    machine: Machine,
 }
 
 impl StaticSettings {
@@ -28,8 +30,8 @@ impl StaticSettings {
         limits: SettingsLimits,
     ) -> Result<Self, Vec<SettingError>> {
         Self {
-            values: Configs::new(),
             limits,
+            ..Self::default()
         }
         .overridden_by(pairs)
     }
@@ -98,6 +100,18 @@ impl StaticSettings {
         let missing: Vec<(&str, &str)> = missing.copied().collect();
         self.overridden_by(missing)
             .expect("both defaults are valid with any other setting")
+    }
+
+    /// These settings with the defaults that follow from `machine`.
+    #[must_use]
+    pub fn on_machine(self, machine: Machine) -> Self {
+        Self { machine, ..self }
+    }
+
+    /// What the defaults of `memory.limit` and `num.threads` follow from.
+    #[must_use]
+    pub fn machine(&self) -> Machine {
+        self.machine
     }
 
     /// The value of `key`, when the operator set one.

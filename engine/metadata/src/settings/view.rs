@@ -25,9 +25,6 @@ const MQTT_DELETE_RETENTION_MS: u64 = 10_000;
 /// hundreds of megabytes for one large batch.
 const ZSTD_LEVEL_MAX: i64 = 9;
 
-/// Replaces the values of `queued.max.request.bytes` that mean no limit in Kafka.
-const QUEUED_REQUEST_BYTES: usize = 128 << 20;
-
 /// The codec in which consumers receive a topic's batches, or in which brokers store or send them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compression {
@@ -265,6 +262,8 @@ pub struct BrokerSettings {
     pub producer_entries_max: u64,
     /// `socket.request.max.bytes`.
     pub request_bytes_max: u64,
+    /// `memory.limit`, and the sizes of pools and caches.
+    pub memory: super::MemorySettings,
     /// `queued.max.request.bytes`.
     pub queued_request_bytes_max: usize,
     /// `queued.max.response.bytes`.
@@ -550,10 +549,8 @@ impl Layers<'_> {
             producer_id_expiration_ms: count("producer.id.expiration.ms"),
             producer_entries_max: count("producer.state.max.entries"),
             request_bytes_max: count("socket.request.max.bytes"),
-            queued_request_bytes_max: match self.number("queued.max.request.bytes") {
-                ..=0 => QUEUED_REQUEST_BYTES,
-                bytes => bytes as usize,
-            },
+            queued_request_bytes_max: self.size("queued.max.request.bytes") as usize,
+            memory: self.memory_settings(),
             queued_response_bytes_max: count("queued.max.response.bytes") as usize,
             security: self.security_settings(),
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use highwater_metadata::state::{AUDIT_TOPIC, NewTopic};
 use highwater_record::{Flags, NewRecord};
-use highwater_runtime::{Charge, Lock, Runtime, ShareMonitor, SharedPool, warn};
+use highwater_runtime::{Charge, Lock, Runtime, Table, warn};
 use highwater_types::{Principal, Resource, TopicId, TopicIdPartition};
 
 use super::record::{Category, Record};
@@ -16,11 +16,8 @@ use crate::service::access::{self, PartitionWriter, Receipt, Router};
 
 const QUEUE_BYTES: Resource = Resource {
     name: "audit_queue_bytes",
-    limit: "fixed",
+    limit: "memory.audit.bytes",
 };
-
-/// The limit of the uncommitted records of each category.
-const QUEUE_BYTES_MAX: usize = 8 << 20;
 
 /// The pause between two writes to a partition, and the size at which a write takes no more records.
 const WRITE_INTERVAL: Duration = Duration::from_millis(100);
@@ -35,12 +32,13 @@ const CREATE_PAUSE: Duration = Duration::from_secs(5);
 /// The records that are not committed yet, by category.
 pub(super) struct TopicQueues {
     queues: [Queue; Category::ALL.len()],
-    monitor: ShareMonitor,
+    /// The size of each queue.
+    bytes_max: usize,
 }
 
 struct Queue {
     entries: Lock<VecDeque<Entry>>,
-    bytes: SharedPool,
+    bytes: Table,
 }
 
 struct Entry {
@@ -54,9 +52,9 @@ impl TopicQueues {
         Arc::new(Self {
             queues: Category::ALL.map(|_| Queue {
                 entries: Lock::default(),
-                bytes: SharedPool::new(QUEUE_BYTES),
+                bytes: Table::new(QUEUE_BYTES, broker.share_monitor()),
             }),
-            monitor: broker.share_monitor().clone(),
+            bytes_max: broker.settings().memory.audit_bytes / Category::ALL.len(),
         })
     }
 
@@ -66,16 +64,13 @@ impl TopicQueues {
         let json = serde_json::to_string(record).expect("it has no maps");
         // JSON itself allows some control characters, and operators print these records.
         let json = highwater_types::escaped(&json, &[]).into_bytes();
-        match queue
-            .bytes
-            .try_charge(owner, size_of::<Entry>() + json.len(), QUEUE_BYTES_MAX)
-        {
-            Ok(charge) => queue.entries.lock().push_back(Entry {
+        let len = size_of::<Entry>() + json.len();
+        if let Ok(charge) = queue.bytes.try_charge(owner, len, self.bytes_max) {
+            queue.entries.lock().push_back(Entry {
                 time: record.time,
                 json: json.into(),
                 _charge: charge,
-            }),
-            Err(exceeded) => self.monitor.report(&exceeded),
+            });
         }
     }
 

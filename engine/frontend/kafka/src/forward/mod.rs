@@ -14,7 +14,7 @@ mod single;
 
 use std::sync::Arc;
 
-use highwater_runtime::{Lock, SharedPool};
+use highwater_runtime::{Lock, ShareMonitor, Table};
 use highwater_types::Resource;
 
 use order::ForwardOrder;
@@ -24,7 +24,7 @@ pub use single::SingleRecord;
 /// The state of forwarded Produce requests, in both directions.
 pub(crate) struct Forwarding {
     /// Bytes of in-flight forwarded Produce requests.
-    forwarded: SharedPool,
+    forwarded: Table,
     /// Keeps forwarded batches in order.
     lines: Arc<Lock<ForwardOrder>>,
     /// Produce requests forwarded by other nodes that are being appended here.
@@ -32,12 +32,15 @@ pub(crate) struct Forwarding {
 }
 
 impl Forwarding {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(monitor: &ShareMonitor) -> Self {
         Self {
-            forwarded: SharedPool::new(Resource {
-                name: "forwarded_bytes",
-                limit: "fixed",
-            }),
+            forwarded: Table::new(
+                Resource {
+                    name: "forwarded_bytes",
+                    limit: "memory.forwarded.bytes",
+                },
+                monitor,
+            ),
             lines: Arc::default(),
             queue: Queue::default(),
         }

@@ -297,8 +297,7 @@ impl KafkaFrontend {
             self.forwarding
                 .forwarded
                 .try_charge(context.principal(), bytes, FORWARDED_BYTES_MAX);
-        let held = held.map_err(|exceeded| self.report([exceeded])).ok();
-        let Some(held) = held.filter(|_| order.try_send(&places, way)) else {
+        let Some(held) = held.ok().filter(|_| order.try_send(&places, way)) else {
             // The producer gets an error and has to send the batch to the leader itself.
             self.broker.runtime().mark("produce.not-forwarded");
             order.reject(&places);

@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use highwater_broker::Broker;
 use highwater_metadata::settings::ShareGroupConfig;
 use highwater_runtime::task::Semaphore;
-use highwater_runtime::{Lock, LogLimiter, SharedPool};
+use highwater_runtime::{Lock, LogLimiter, ShareMonitor, Table};
 use highwater_types::{LeaderEpoch, Principal, Resource, TopicId, TopicIdPartition};
 
 use super::cached_partition::CachedPartition;
@@ -36,24 +36,27 @@ pub(crate) struct ShareManager {
     totals: Arc<Lock<ShareTotals>>,
     clock: AtomicU64,
     is_closed: AtomicBool,
-    pub(super) memory: SharedPool,
+    pub(super) memory: Table,
     pub(super) calls: Semaphore,
     pub(super) delivery_limit_log: LogLimiter,
     pub(super) failure_log: LogLimiter,
 }
 
 impl ShareManager {
-    pub(crate) fn new() -> Arc<Self> {
+    pub(crate) fn new(monitor: &ShareMonitor) -> Arc<Self> {
         Arc::new(Self {
             sessions: Lock::new(ShareSessions::new()),
             partitions: Lock::default(),
             totals: Arc::default(),
             clock: AtomicU64::new(0),
             is_closed: AtomicBool::new(false),
-            memory: SharedPool::new(Resource {
-                name: "share_partition_bytes",
-                limit: "fixed",
-            }),
+            memory: Table::new(
+                Resource {
+                    name: "share_partition_bytes",
+                    limit: "memory.share.groups.bytes",
+                },
+                monitor,
+            ),
             calls: Semaphore::new(CALLS_MAX),
             delivery_limit_log: LogLimiter::default(),
             failure_log: LogLimiter::default(),

@@ -286,10 +286,9 @@ impl Persister {
     /// Charges the memory of a state machine with `len` bytes. A small one always fits once loaded.
     fn charge(&mut self, len: usize) -> Result<(), Failure> {
         let len = (1 + len / BASE_BYTES) * BASE_BYTES + self.cached.group.len();
-        self.charge.try_resize(len, BYTES_MAX).map_err(|exceeded| {
-            self.frontend.report([exceeded]);
-            Failure::Limited
-        })
+        self.charge
+            .try_resize(len, BYTES_MAX)
+            .map_err(|_| Failure::Limited)
     }
 
     /// Logs `failure` unless it is routine, and returns the error for waiting acknowledgements.

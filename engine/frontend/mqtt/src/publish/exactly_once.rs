@@ -90,10 +90,7 @@ impl Round {
             let amount = len
                 .next_multiple_of(SMALL_ROUND_BYTES)
                 .min(ROUND_MEMORY_BYTES / 8);
-            if amount > charge.amount()
-                && let Err(exceeded) = charge.try_resize(amount, ROUND_MEMORY_BYTES)
-            {
-                ctx.broker.share_monitor().report(&exceeded);
+            if amount > charge.amount() && charge.try_resize(amount, ROUND_MEMORY_BYTES).is_err() {
                 return Err(Blocked::NoMemory);
             }
         }

@@ -12,7 +12,7 @@ use highwater_metadata::acl::Identity;
 use highwater_metadata::settings::MqttSettings;
 use highwater_protocol_mqtt::Publish;
 use highwater_record::{BatchBuilder, Flags, HeadersBuilder, MqttFields, NewRecord, StagedBatch};
-use highwater_runtime::SharedPool;
+use highwater_runtime::Table;
 use highwater_runtime::task::{Semaphore, timeout};
 use highwater_types::{RoutingEpoch, TopicIdPartition, plant};
 
@@ -31,7 +31,7 @@ pub(crate) struct Publisher {
     router: Rc<Router>,
     state: RefCell<State>,
     topic_creation: Semaphore,
-    pub(super) round_memory: SharedPool,
+    pub(super) round_memory: Table,
 }
 
 #[derive(Default)]
@@ -68,7 +68,7 @@ impl Publisher {
             router: Rc::clone(router),
             state: RefCell::default(),
             topic_creation: Semaphore::new(1),
-            round_memory: SharedPool::new(ROUND_MEMORY),
+            round_memory: Table::new(ROUND_MEMORY, ctx.broker.share_monitor()),
         })
     }
 

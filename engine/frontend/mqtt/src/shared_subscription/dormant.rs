@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use highwater_runtime::{Charge, Lock, SharedPool};
+use highwater_runtime::{Charge, Lock, ShareMonitor, Table};
 use highwater_types::{Principal, Resource, ShareExceeded};
 
 use super::Coordinator;
@@ -22,7 +22,7 @@ const GROUP_BYTES: usize = 512;
 
 /// The groups that were left stored when their dispatchers on this broker ended.
 pub(super) struct DormantGroups {
-    pool: SharedPool,
+    pool: Table,
     bytes_max: usize,
     /// By filter, each with the monotonic time of its expiry.
     groups: Lock<BTreeMap<String, (Coordinator, Duration, Charge)>>,
@@ -38,9 +38,9 @@ pub(super) struct DormantGroup {
 }
 
 impl DormantGroups {
-    pub(super) fn new(groups_max: usize) -> Self {
+    pub(super) fn new(groups_max: usize, monitor: &ShareMonitor) -> Self {
         Self {
-            pool: SharedPool::new(DORMANT_BYTES),
+            pool: Table::new(DORMANT_BYTES, monitor),
             bytes_max: groups_max * LIMIT_BYTES_PER_GROUP,
             groups: Lock::default(),
         }

@@ -30,7 +30,7 @@ use highwater_broker::access::Router;
 use highwater_partition::ReadySet;
 use highwater_protocol_peer::{PeerRejection, Response};
 use highwater_runtime::task::timeout;
-use highwater_runtime::{Lock, SharedPool};
+use highwater_runtime::{Lock, Table};
 use highwater_types::{
     LeaderEpoch, Principal, Resource, SessionKey, Shares, TopicId, TopicIdPartition,
 };
@@ -85,7 +85,7 @@ struct Services {
     ctx: Arc<MqttContext>,
     store: Arc<SessionStore>,
     notifications: Notifications,
-    backlogs: SharedPool,
+    backlogs: Table,
     dormant: DormantGroups,
 }
 
@@ -104,8 +104,8 @@ impl SharedSubscriptionDispatchers {
             ctx: Arc::clone(ctx),
             store: Arc::clone(store),
             notifications: Notifications::default(),
-            backlogs: SharedPool::new(BACKLOG_BYTES),
-            dormant: DormantGroups::new(ctx.settings.shared_groups_max),
+            backlogs: Table::new(BACKLOG_BYTES, ctx.broker.share_monitor()),
+            dormant: DormantGroups::new(ctx.settings.shared_groups_max, ctx.broker.share_monitor()),
         });
         Arc::new(Self {
             services,
