@@ -9,6 +9,7 @@ pub mod heap;
 #[cfg(feature = "rocksdb")]
 pub mod kv;
 mod lookup;
+pub mod memory;
 pub mod net;
 mod objects;
 mod poll;

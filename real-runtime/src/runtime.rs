@@ -67,12 +67,12 @@ impl RealRuntime {
     /// # Errors
     /// If the OS random source cannot be read; the broker cannot start.
     pub fn new(disk: RealDisk) -> io::Result<Self> {
-        Self::for_node(disk, RealNet::default(), None, 1)
+        Self::for_node(disk, RealNet::default(), None, 1, core_count())
     }
 
     /// Like [`RealRuntime::new`], with `net` between brokers and `node` as a field of every log
     /// event. The broker gets an equal share of the connections with the others of the
-    /// `broker_count` in this process.
+    /// `broker_count` in this process. Each of its compute pools has half as many threads as `threads`.
     ///
     /// # Errors
     /// As [`RealRuntime::new`].
@@ -81,6 +81,7 @@ impl RealRuntime {
         net: RealNet,
         node: Option<BrokerId>,
         broker_count: u8,
+        threads: usize,
     ) -> io::Result<Self> {
         let incarnation = u64::from_ne_bytes(os_random()?);
         let streams = Streams {
@@ -91,10 +92,10 @@ impl RealRuntime {
             node,
             broker_count: u64::from(broker_count.max(1)),
             disk: disk.clone(),
-            compute: Blocking::named("compute", core_count().div_ceil(2)),
-            replication: Blocking::named("repl", core_count().div_ceil(2)),
-            login: Blocking::named("login", core_count().div_ceil(2)),
-            packing: Blocking::named("packing", core_count().div_ceil(2)),
+            compute: Blocking::named("compute", threads.div_ceil(2)),
+            replication: Blocking::named("repl", threads.div_ceil(2)),
+            login: Blocking::named("login", threads.div_ceil(2)),
+            packing: Blocking::named("packing", threads.div_ceil(2)),
             clock: Clock::start(),
             incarnation,
             streams: Mutex::new(streams),

@@ -292,7 +292,7 @@ fn a_flood_of_connections_does_not_disturb_connected_clients() {
     drop((flood, input));
     assert!(producer.wait().expect("it ends").success());
     assert!(consumer.wait().expect("it ends").success());
-    assert!(it.log().contains("the file descriptor limit allows"));
+    assert!(it.log().contains("which is the file descriptor limit"));
     it.check_restarts();
 }
 

@@ -20,11 +20,11 @@ use crate::EngineHandle;
 
 const CONNECTIONS: Resource = Resource {
     name: "http_connections",
-    limit: "fixed",
+    limit: "http.max.connections, or the file descriptor limit",
 };
 const UNSENT_BYTES: Resource = Resource {
     name: "http_unsent_bytes",
-    limit: "fixed",
+    limit: "memory.http.bytes",
 };
 
 /// How long a new connection may take for its TLS handshake and the headers of its first request.
@@ -34,13 +34,12 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// send the headers of its next request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The maximum size of all response bodies that are not completely sent. One body may be larger.
-const UNSENT_BYTES_MAX: usize = 64 << 20;
-
 /// The open connections of all HTTP listeners of a broker.
 pub(crate) struct Connections {
     open: RefCell<Vec<Weak<Connection>>>,
     max: usize,
+    /// The maximum size of all response bodies that are not completely sent. One body may be larger.
+    unsent_bytes_max: usize,
     engine: EngineHandle,
 }
 
@@ -58,9 +57,14 @@ pub(crate) struct Connection {
 }
 
 impl Connections {
-    pub(crate) fn new(max: usize, engine: EngineHandle) -> Self {
+    pub(crate) fn new(max: usize, unsent_bytes_max: usize, engine: EngineHandle) -> Self {
         let open = RefCell::default();
-        Self { open, max, engine }
+        Self {
+            open,
+            max,
+            unsent_bytes_max,
+            engine,
+        }
     }
 
     /// Registers a new connection. Returns `None` if the bound is reached and all are busy.
@@ -95,8 +99,8 @@ impl Connections {
         let mut total: usize = all.map(|it| it.unsent_bytes()).sum();
         let has_unsent = |it: &Connection| it.unsent_bytes() > 0;
         // The new response is not spared, because its principal could then displace all others.
-        let pool = (UNSENT_BYTES, UNSENT_BYTES_MAX);
-        while total > UNSENT_BYTES_MAX
+        let pool = (UNSENT_BYTES, self.unsent_bytes_max);
+        while total > self.unsent_bytes_max
             && total > connection.unsent_bytes()
             && let Some(closed) =
                 self.displace(&mut open, pool, Connection::unsent_bytes, &has_unsent)
@@ -200,7 +204,7 @@ mod tests {
 
     #[test]
     fn the_principal_with_the_most_connections_loses_its_oldest() {
-        let connections = Connections::new(3, EngineHandle::default());
+        let connections = Connections::new(3, 64 << 20, EngineHandle::default());
         let all =
             ["ann", "eve", "eve", "eve"].map(|it| connections.admit(Principal::user(it)).unwrap());
         assert_eq!(
@@ -211,7 +215,7 @@ mod tests {
 
     #[test]
     fn the_principal_with_the_most_unsent_bytes_loses_its_responses() {
-        let connections = Connections::new(16, EngineHandle::default());
+        let connections = Connections::new(16, 64 << 20, EngineHandle::default());
         let all = [("ann", 1), ("eve", 40), ("eve", 64)].map(|(user, mib)| {
             let connection = connections.admit(Principal::user(user)).unwrap();
             let body = connections.track_unsent(&connection, vec![0; mib << 20].into());

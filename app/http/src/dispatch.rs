@@ -37,7 +37,7 @@ use crate::{
 
 const CALLS: Resource = Resource {
     name: "http_requests",
-    limit: "fixed",
+    limit: "http.max.connections",
 };
 
 const METRICS_PATH: &str = "/metrics";
@@ -75,7 +75,11 @@ impl Dispatcher {
     pub(crate) fn new(config: HttpConfig, lifecycle: Lifecycle, engines: Engines) -> Self {
         let permits = |divisor| Semaphore::new(config.connections_max / divisor);
         let [logins, checks, scrapes] = [4, 8, 8].map(permits);
-        let connections = Connections::new(config.connections_max, engines.api.clone());
+        let connections = Connections::new(
+            config.connections_max,
+            config.unsent_bytes_max,
+            engines.api.clone(),
+        );
         let state = AppState {
             engine: engines.api,
             scraper: engines.scrapes,

@@ -27,10 +27,9 @@ use crate::listeners::{Bound, ListenerPlan, Socket};
 use crate::metrics::ProcessMetrics;
 use crate::{NodeError, host, start_error};
 
-/// Bounds of the number of HTTP connections. Between them it is an eighth of the client
+/// From this number up to `http.max.connections`, the HTTP connections are an eighth of the client
 /// connections, which fits into the reserve of file descriptors.
 const CONNECTIONS_MIN: u64 = 16;
-const CONNECTIONS_MAX: u64 = 256;
 
 /// The pause after a failed `accept`.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -177,7 +176,10 @@ fn config(
         broker: BrokerId(broker.node_id),
         settings,
         has_logins: plan.has_logins(),
-        connections_max: (clients_max / 8).clamp(CONNECTIONS_MIN, CONNECTIONS_MAX) as usize,
+        connections_max: (clients_max / 8)
+            .clamp(CONNECTIONS_MIN, broker.memory.http_connections as u64)
+            as usize,
+        unsent_bytes_max: broker.memory.http_bytes,
     };
     let handshake_limit = Duration::from_millis(broker.authentication_timeout_ms);
     (config, handshake_limit)

@@ -40,10 +40,6 @@ pub(crate) struct InstancePlan {
     pub listeners: ListenerPlan,
     /// `None` for a single-node broker.
     pub cluster: Option<(Members, ClusterConfig)>,
-    /// The number of cores that serve clients.
-    pub cores: usize,
-    /// Size of the tail cache, in bytes.
-    pub tail_bytes: usize,
     /// The number of brokers in this process.
     pub broker_count: u8,
     pub reload: ReloadTrigger,
@@ -55,9 +51,16 @@ impl InstancePlan {
         let disk = RealDisk::open_with_levels(dir, self.settings.supported_levels())
             .map_err(|error| start_error::directory_failed(&error))?;
         let net = self.listeners.certificates.inter_broker_net();
-        let id = BrokerId(Layers::of_statics(&self.settings).broker_settings().node_id);
-        RealRuntime::for_node(disk, net, Some(id), self.broker_count)
-            .map_err(|error| start_error::random_failed(&error))
+        let settings = Layers::of_statics(&self.settings).broker_settings();
+        let id = BrokerId(settings.node_id);
+        RealRuntime::for_node(
+            disk,
+            net,
+            Some(id),
+            self.broker_count,
+            settings.memory.threads,
+        )
+        .map_err(|error| start_error::random_failed(&error))
     }
 }
 
@@ -91,11 +94,12 @@ impl Instance {
         }
         // A node that waits for the others may be waiting for a corrected certificate.
         plan.listeners.certificates.watch(runtime, &plan.reload);
+        let memory = Layers::of_statics(&plan.settings).memory_settings();
         let config = BrokerConfig {
             settings: plan.settings.clone(),
             endpoints: bound.endpoints(),
             cluster: plan.cluster.as_ref().map(|(_, config)| config.clone()),
-            tail_bytes: plan.tail_bytes,
+            tail_bytes: memory.tail_cache_bytes,
         };
         let on_registered = || lifecycle.enter(Phase::Recovering);
         let starting = Server::start_with_progress(runtime.handle(), config, &on_registered);
@@ -126,7 +130,7 @@ impl Instance {
             &server,
             runtime,
             listeners,
-            (plan.cores, plan.cluster.is_none()),
+            (memory.threads, plan.cluster.is_none()),
             &lifecycle,
         )?;
         lifecycle.watch_event_loop("main".to_owned());

@@ -48,6 +48,3 @@ pub use local_cluster::{LocalCluster, LocalClusterEvent};
 pub use node::Node;
 pub use reload::ReloadTrigger;
 pub use startup::{Startup, check_settings, on_event_loop};
-
-/// Size of the tail cache, which keeps recently produced batches in memory, in bytes.
-const TAIL_BYTES: usize = 64 * 1024 * 1024;

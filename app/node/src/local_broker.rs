@@ -12,9 +12,7 @@ use crate::data_dir::Directory;
 use crate::instance::{Instance, InstancePlan};
 use crate::listeners::ListenerPlan;
 use crate::members::Members;
-use crate::{
-    NodeError, NodeInfo, ReloadTrigger, TAIL_BYTES, listeners, on_event_loop, start_error,
-};
+use crate::{NodeError, NodeInfo, ReloadTrigger, host, listeners, on_event_loop, start_error};
 
 /// A command for a broker's thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,12 +84,10 @@ impl LocalBroker {
             directory: dir,
             plan: InstancePlan {
                 listeners: ListenerPlan::new(&settings, defaults, true)?,
-                settings,
+                settings: settings.on_machine(host::machine(count)),
                 cluster: members.zip(cluster),
                 reload: reload.clone(),
-                cores: 1,
                 broker_count: count,
-                tail_bytes: TAIL_BYTES / usize::from(count),
             },
             commands: watch::channel(BrokerCommand::Serve).0,
             thread: None,

@@ -7,8 +7,8 @@ use std::thread::{self, JoinHandle};
 use highwater_http::Lifecycle;
 use highwater_real_runtime::runtime::{EventLoop, RealRuntime};
 use highwater_runtime::Listener;
-use highwater_server::Server;
-use tokio::sync::watch;
+use highwater_server::{RequestTask, Server};
+use tokio::sync::{mpsc, watch};
 
 use crate::listeners::Socket;
 use crate::{NodeError, start_error};
@@ -65,6 +65,9 @@ impl Cores {
             phase,
             threads: Vec::new(),
         };
+        cores
+            .threads
+            .push(serve_large_requests(server, runtime, seen.clone())?);
         for (index, (share, event_loop)) in shares.zip(loops).enumerate() {
             let (server, runtime, mut seen) = (server.clone(), runtime.clone(), seen.clone());
             let lifecycle = lifecycle.clone();
@@ -106,6 +109,31 @@ impl Drop for Cores {
             let _ = thread.join();
         }
     }
+}
+
+/// Starts the thread that handles large Kafka requests.
+fn serve_large_requests(
+    server: &Server,
+    runtime: &RealRuntime,
+    mut seen: watch::Receiver<Phase>,
+) -> Result<JoinHandle<()>, NodeError> {
+    let event_loop = EventLoop::new().map_err(|error| start_error::event_loop_failed(&error))?;
+    // The front end passes on one request at a time.
+    let (sender, mut tasks) = mpsc::unbounded_channel::<RequestTask>();
+    server.set_request_spawner(Box::new(move |task| drop(sender.send(task))));
+    let runtime = runtime.clone();
+    let main = async move {
+        loop {
+            tokio::select! {
+                Some(task) = tasks.recv() => runtime.spawn("large request", task()),
+                _ = seen.wait_for(|phase| *phase == Phase::Ended) => return,
+            }
+        }
+    };
+    let builder = thread::Builder::new().name("highwater-large".to_owned());
+    builder
+        .spawn(move || event_loop.run(main))
+        .map_err(|error| start_error::spawn_failed(&error))
 }
 
 /// Spawns the accept loops of this core for `listeners`.

@@ -9,7 +9,7 @@ use highwater_runtime::task::LocalBoxFuture;
 use crate::instance::InstancePlan;
 use crate::listeners::{self, ListenerPlan};
 use crate::members::{self, Members};
-use crate::{Directory, Instance, NodeConfig, NodeError, NodeInfo, TAIL_BYTES, ports, start_error};
+use crate::{Directory, Instance, NodeConfig, NodeError, NodeInfo, host, ports, start_error};
 
 /// A broker whose settings are valid and whose data directory is locked. It must outlive the event
 /// loop of its [`Instance`], because dropping it removes a temporary directory.
@@ -38,10 +38,8 @@ impl Startup {
         let cluster = members.as_ref().map(Members::config).transpose()?;
         let plan = InstancePlan {
             listeners,
-            settings: settings.with_replicas(count),
+            settings: settings.with_replicas(count).on_machine(host::machine(1)),
             cluster: members.zip(cluster),
-            cores: runtime::core_count(),
-            tail_bytes: TAIL_BYTES,
             broker_count: 1,
             reload,
         };

@@ -11,8 +11,6 @@ use crate::Journal;
 const FILE_BYTES_MAX: usize = 256 << 10;
 /// The same for one append. A producer of larger batches amortizes the fsync by itself (ADR 33).
 const APPEND_BYTES_MAX: usize = 32 << 10;
-/// The limit of all buffers together, which matters while the device stalls.
-const TOTAL_BYTES_MAX: usize = 32 << 20;
 
 /// The bytes of the next entry of one file. An empty buffer holds no memory.
 pub struct AppendBuffer {
@@ -46,7 +44,7 @@ impl AppendBuffer {
             && self.journal.is_enabled()
             && bytes.len() <= APPEND_BYTES_MAX
             && self.bytes.len() + bytes.len() <= FILE_BYTES_MAX
-            && total.load(Ordering::Relaxed) < TOTAL_BYTES_MAX
+            && self.journal.has_buffer_room()
         {
             total.fetch_add(bytes.len(), Ordering::Relaxed);
             self.bytes.extend_from_slice(bytes);

@@ -28,6 +28,7 @@ struct Shared {
     is_enabled: AtomicBool,
     /// The bytes in all append buffers.
     buffered: AtomicUsize,
+    buffered_max: AtomicUsize,
     /// Allows one replay at a time.
     replays: Semaphore,
     inner: Lock<Inner>,
@@ -62,6 +63,7 @@ impl Journal {
             runtime: runtime.clone(),
             is_enabled: AtomicBool::new(false),
             buffered: AtomicUsize::new(0),
+            buffered_max: AtomicUsize::new(usize::MAX),
             replays: Semaphore::new(1),
             inner: Lock::new(Inner {
                 state,
@@ -238,6 +240,21 @@ impl Journal {
 
     pub(crate) fn replays(&self) -> &Semaphore {
         &self.0.replays
+    }
+
+    /// Limits all append buffers together to `bytes`, which matters while the device stalls.
+    pub fn set_buffer_limit(&self, bytes: usize) {
+        self.0.buffered_max.store(bytes, Ordering::Relaxed);
+    }
+
+    /// The bytes in all append buffers.
+    #[must_use]
+    pub fn buffered_bytes(&self) -> usize {
+        self.0.buffered.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn has_buffer_room(&self) -> bool {
+        self.buffered_bytes() < self.0.buffered_max.load(Ordering::Relaxed)
     }
 
     pub(crate) fn buffered(&self) -> &AtomicUsize {

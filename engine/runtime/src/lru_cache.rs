@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use crate::Lock;
+use crate::{Gauge, Lock};
 
 /// A bounded cache that all cores share.
 #[derive(Debug)]
@@ -15,6 +15,8 @@ pub struct LruCache<K, V> {
 #[derive(Debug)]
 struct State<K, V> {
     bytes: usize,
+    /// A copy of `bytes`.
+    gauge: Gauge,
     entries: BTreeMap<K, Entry<V>>,
     by_use: BTreeMap<u64, K>,
     /// Counts uses and ids.
@@ -37,12 +39,20 @@ impl<K: Copy + Ord, V: Clone> LruCache<K, V> {
     pub fn new(bytes_max: usize) -> Self {
         let state = Lock::new(State {
             bytes: 0,
+            gauge: Gauge::default(),
             entries: BTreeMap::new(),
             by_use: BTreeMap::new(),
             clock: 0,
             released_at: 0,
         });
         Self { bytes_max, state }
+    }
+
+    /// This cache, which shows its size in `gauge`.
+    #[must_use]
+    pub fn with_gauge(self, gauge: Gauge) -> Self {
+        self.state.lock().gauge = gauge;
+        self
     }
 
     /// Returns the value of `key`, which counts as a use.
@@ -122,6 +132,7 @@ impl<K: Copy + Ord, V> State<K, V> {
         {
             self.remove(key);
         }
+        self.gauge.set(self.bytes);
     }
 }
 

@@ -77,6 +77,12 @@ impl ShareMonitor {
         gauge
     }
 
+    /// Whether a gauge was ever created for `setting`.
+    #[must_use]
+    pub fn has_gauge(&self, setting: &str) -> bool {
+        self.gauges.lock().contains_key(setting)
+    }
+
     /// The sum of the gauges of `setting`.
     #[must_use]
     pub fn used(&self, setting: &str) -> usize {

@@ -9,21 +9,21 @@ use bytes::{Bytes, BytesMut};
 use crate::{NetError, NetFuture};
 
 /// The receiving half of a connection. Dropping both halves closes it.
-pub struct Reader(Box<dyn ReaderBackend>);
+pub struct Reader(Box<dyn ReaderBackend>, Option<ReadMeter>);
+
+/// Is called with the length of each read, until it returns false.
+type ReadMeter = Box<dyn FnMut(usize) -> bool>;
 
 /// The sending half of a connection. Dropping both halves closes it.
 pub struct Writer(Box<dyn WriterBackend>);
 
 /// The operations of a [`Reader`], which are also available through `Deref`.
 pub trait ReaderBackend: 'static {
-    /// Completes the TLS handshake of an accepted connection, and returns the subject of the
-    /// client's verified certificate as in RFC 2253, if it presented one. Without TLS it returns
-    /// `None` at once. Call it once, under a timeout, before either half is used.
-    ///
-    /// # Errors
-    /// [`NetError::Closed`] if the client disconnected without sending anything; otherwise
-    /// [`NetError::Failed`], which says what to correct. Drop the connection.
-    fn handshake(&mut self) -> NetFuture<'_, Option<String>> {
+    /// Implements [`Reader::handshake`], and passes the length of each read to `on_read`.
+    fn handshake<'a>(
+        &'a mut self,
+        _on_read: &'a mut dyn FnMut(usize),
+    ) -> NetFuture<'a, Option<String>> {
         Box::pin(std::future::ready(Ok(None)))
     }
 
@@ -67,7 +67,39 @@ pub trait WriterBackend: 'static {
 impl Reader {
     /// Wraps `backend`.
     pub fn new(backend: impl ReaderBackend) -> Self {
-        Self(Box::new(backend))
+        Self(Box::new(backend), None)
+    }
+
+    /// Passes the length of each read, also in the TLS handshake, to `meter` until it returns false.
+    pub fn set_meter(&mut self, meter: impl FnMut(usize) -> bool + 'static) {
+        self.1 = Some(Box::new(meter));
+    }
+
+    /// Completes the TLS handshake of an accepted connection, and returns the subject of the
+    /// client's verified certificate as in RFC 2253, if it presented one. Without TLS it returns
+    /// `None` at once. Call it once, under a timeout, before either half is used.
+    ///
+    /// # Errors
+    /// [`NetError::Closed`] if the client disconnected without sending anything; otherwise
+    /// [`NetError::Failed`], which says what to correct. Drop the connection.
+    pub async fn handshake(&mut self) -> Result<Option<String>, NetError> {
+        self.0
+            .handshake(&mut |len| drop(self.1.take_if(|meter| !meter(len))))
+            .await
+    }
+
+    /// Polls [`Reader::read`].
+    #[inline]
+    pub fn poll_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        into: &mut BytesMut,
+    ) -> Poll<Result<usize, NetError>> {
+        let read = self.0.poll_read(cx, into);
+        if let Poll::Ready(Ok(len)) = read {
+            self.1.take_if(|meter| !meter(len));
+        }
+        read
     }
 
     /// Completes when [`Reader::read`] would not block. Needs no buffer, so an idle connection

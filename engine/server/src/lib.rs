@@ -13,6 +13,7 @@ pub mod logins;
 pub mod metrics;
 pub mod peer;
 
+pub use highwater_frontend_kafka::{RequestSpawner, RequestTask};
 pub use highwater_frontend_mqtt::{BridgeDialer, Dialed};
 
 use std::future::poll_fn;
@@ -137,6 +138,11 @@ impl Server {
     /// Sets how MQTT bridges connect. Call it before [`Server::serve`].
     pub fn set_bridge_dialer(&self, dialer: Arc<dyn BridgeDialer>) {
         self.mqtt.set_bridge_dialer(dialer);
+    }
+
+    /// Moves large Kafka requests to another thread. Call it before [`Server::serve`].
+    pub fn set_request_spawner(&self, spawner: RequestSpawner) {
+        self.kafka.set_request_spawner(spawner);
     }
 
     /// Serves the clients of `listeners` on the calling core until the broker stops.

@@ -275,6 +275,33 @@ message! {
 
     /// Requests the MQTT bridges that the receiver runs.
     key 306, version 1: DescribeBridges {} -> Vec<BridgeReport>;
+
+    /// Requests what uses the receiver's memory. From cluster level 2.
+    key 307, version 1: DescribeMemory {} -> MemoryReport;
+}
+
+encoded! {
+    /// A broker's memory limit and its parts.
+    #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+    pub struct MemoryReport {
+        /// `memory.limit`.
+        pub limit_bytes: u64,
+        /// The pools, caches and tables.
+        pub parts: Vec<MemoryPartReport>,
+    }
+}
+
+encoded! {
+    /// One pool, cache or table.
+    #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+    pub struct MemoryPartReport {
+        /// The setting that overrides its size.
+        pub setting: String,
+        /// Its size.
+        pub limit_bytes: u64,
+        /// What is in use or reserved, if that is measured.
+        pub used_bytes: Option<u64>,
+    }
 }
 
 encoded! {

@@ -178,7 +178,10 @@ impl ListenerBackend for WithCertificate<Listener> {
 }
 
 impl ReaderBackend for WithCertificate<Reader> {
-    fn handshake(&mut self) -> NetFuture<'_, Option<String>> {
+    fn handshake<'a>(
+        &'a mut self,
+        _on_read: &'a mut dyn FnMut(usize),
+    ) -> NetFuture<'a, Option<String>> {
         Box::pin(async { Ok(Some("alice".to_owned())) })
     }
 

@@ -236,6 +236,17 @@ fn console() -> Vec<Vec<Sample>> {
             DescribeGroupV2("g".into()),
             [(Some(details.clone().into()), counts)],
         ),
+        exchange(
+            DescribeMemory {},
+            [MemoryReport {
+                limit_bytes: 9,
+                parts: vec![MemoryPartReport {
+                    setting: "s".into(),
+                    limit_bytes: 2,
+                    used_bytes: Some(1),
+                }],
+            }],
+        ),
         exchange(highwater_protocol_peer::TakeOverStore {}, [true]),
         exchange(
             highwater_protocol_peer::RecordVerification {

@@ -224,6 +224,20 @@ impl Shares {
     }
 }
 
+impl ShareExceeded {
+    /// The report about a limit that applies to `principal` alone, which needs `amount`.
+    #[must_use]
+    pub fn alone(resource: Resource, principal: &Principal, amount: usize, limit: usize) -> Self {
+        Self {
+            resource,
+            principal: principal.clone(),
+            held: amount,
+            used: amount,
+            limit,
+        }
+    }
+}
+
 /// Names no other principal, so a client may see it.
 impl fmt::Display for ShareExceeded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -61,10 +61,13 @@ fn halves(half: Half<OwnedReadHalf>, writer: Half<OwnedWriteHalf>) -> (Reader, W
 }
 
 impl ReaderBackend for RealReader {
-    fn handshake(&mut self) -> NetFuture<'_, Option<String>> {
+    fn handshake<'a>(
+        &'a mut self,
+        on_read: &'a mut dyn FnMut(usize),
+    ) -> NetFuture<'a, Option<String>> {
         match &self.half {
             Half::Plain { .. } => Box::pin(std::future::ready(Ok(None))),
-            Half::Tls(stream) => Box::pin(stream.handshake()),
+            Half::Tls(stream) => Box::pin(stream.handshake(on_read)),
         }
     }
 

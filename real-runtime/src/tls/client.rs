@@ -69,5 +69,5 @@ pub(super) async fn handshake(
     let side = UnbufferedClientConnection::new(config, name.map_err(failed)?);
     let session = Session::new(Side::Client(side.map_err(failed)?))?;
     let stream = TlsStream::new(socket, session, None);
-    stream.handshake().await.map(|_| stream)
+    stream.handshake(&mut drop).await.map(|_| stream)
 }

@@ -89,9 +89,16 @@ impl TlsStream {
         read.map_err(|error| net_error(&error))
     }
 
-    pub(crate) async fn handshake(&self) -> Result<Option<String>, NetError> {
+    pub(crate) async fn handshake(
+        &self,
+        on_read: &mut dyn FnMut(usize),
+    ) -> Result<Option<String>, NetError> {
         let mut has_received = false;
-        match self.exchange_handshake(&mut has_received).await {
+        let on_read = |len| {
+            has_received = true;
+            on_read(len);
+        };
+        match self.exchange_handshake(on_read).await {
             Ok(()) => {
                 self.watch_revocation()?;
                 self.session.borrow().peer_subject()
@@ -183,7 +190,7 @@ impl TlsStream {
 
     /// A step costs a key exchange and a signature, and needs no credentials. So steps take turns,
     /// and established connections are served between any two of them.
-    async fn exchange_handshake(&self, has_received: &mut bool) -> Result<(), NetError> {
+    async fn exchange_handshake(&self, mut on_read: impl FnMut(usize)) -> Result<(), NetError> {
         let turn = HANDSHAKE_TURN.with(Rc::clone);
         let peer = self
             .socket
@@ -204,7 +211,7 @@ impl TlsStream {
             let step = poll_fn(|cx| Poll::Ready(self.poll_receive(cx, &mut BytesMut::new())));
             match step.await? {
                 Poll::Ready(0) => return Err(NetError::Closed),
-                Poll::Ready(_) => *has_received = true,
+                Poll::Ready(len) => on_read(len),
                 Poll::Pending => {}
             }
         }

@@ -83,7 +83,7 @@ impl RealTls {
         let net = RealNet::new(Some(tls.expect("the file is valid")));
         let disk = RealDisk::open(dir.path()).expect("the directory is not in use");
         let runtime =
-            RealRuntime::for_node(disk, net, None, 1).expect("the system gives random bytes");
+            RealRuntime::for_node(disk, net, None, 1, 2).expect("the system gives random bytes");
         Self(Real { dir, runtime })
     }
 }

@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use highwater_metadata::StaticSettings;
 use highwater_metadata::settings::{
-    ConsoleMode, Durability, Layers, Listener, Protocol, SecurityProtocol,
+    ConsoleMode, Durability, Layers, Listener, MemoryUse, Protocol, SecurityProtocol,
 };
 use highwater_node::{
     Bound, BoundListener, ClusterInfo, Directory, MQTT_PORT, NodeInfo, StartReport,
@@ -78,6 +78,7 @@ pub(super) fn of_one(facts: &BannerInfo<'_>) -> String {
     if let Some(info) = &node.cluster {
         cluster(&mut text, info, &node.bound);
     }
+    memory(&mut text, node, "");
     budget(&mut text, node);
     upgrade(&mut text, node, facts.settings);
     text += &access::describe(node);
@@ -176,6 +177,20 @@ fn mqtt(text: &mut String, label: &str, bound: &Bound) {
             "  {label}  off: {why}. Serve MQTT with --mqtt HOST:PORT."
         );
     }
+}
+
+/// Appends the memory limit, what it is for, and the thread count.
+fn memory(text: &mut String, node: &NodeInfo, scope: &str) {
+    let [buffers, state, caches] =
+        [MemoryUse::Buffers, MemoryUse::State, MemoryUse::Caches].map(|kind| {
+            let parts = node.memory_parts.iter().filter(|it| it.kind == kind);
+            size(parts.map(|it| it.bytes).fold(0, u64::saturating_add))
+        });
+    let (limit, threads) = (size(node.memory.limit as u64), node.memory.threads);
+    let _ = writeln!(
+        text,
+        "  Memory   up to {limit}{scope} (memory.limit): buffers {buffers}, client state {state}, caches {caches}   threads: {threads}"
+    );
 }
 
 /// Appends the retention budget of a broker that serves MQTT.
@@ -323,6 +338,7 @@ pub(super) fn of_several(
         mqtt(&mut text, "    MQTT", &one.bound);
         http(&mut text, " Console", &one.bound, settings);
     }
+    memory(&mut text, &brokers[0], " for each broker");
     budget(&mut text, &brokers[0]);
     upgrade(&mut text, &brokers[0], settings);
     text += &access::describe(&brokers[0]);

@@ -69,7 +69,7 @@ fn every_process_describes_the_cluster_also_while_another_is_paused() {
     );
     assert_eq!(
         keys(&cluster["brokers"][0]["status"]),
-        "disk_free_bytes disk_total_bytes fsync_count fsync_seconds is_disk_full kafka log_bytes \
+        "disk_free_bytes disk_total_bytes fsync_count fsync_seconds is_disk_full kafka log_bytes memory \
          mqtt started_ms time_ms version"
     );
 

@@ -119,6 +119,7 @@ impl Scheduler {
         ctx.disk_space.set_replica_count(replica_count);
         ctx.disk_space.check(&ctx.runtime);
         self.logs.maintain_journal();
+        self.logs.update_gauges();
         self.connections.end_grace_periods().await;
         if ctx.metadata.has_waiting_changes() {
             self.publisher.publish().await;

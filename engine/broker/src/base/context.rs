@@ -76,8 +76,13 @@ impl BrokerContext {
             own.map_or(&cluster.internal, |(_, address)| address)
                 .clone()
         });
+        let settings = metadata.broker_settings();
+        let read_cache = ReadCache::new(
+            settings.memory.read_cache_bytes,
+            shares.gauge("memory.read.cache.bytes"),
+        );
         Arc::new(Self {
-            settings: Lock::new(Arc::new(metadata.broker_settings())),
+            settings: Lock::new(Arc::new(settings)),
             producer_shares: ProducerShares::new(),
             group_writes: Lock::new(GroupWrites::new()),
             ownerless_retained: OwnerlessRetained::default(),
@@ -93,7 +98,7 @@ impl BrokerContext {
             peers,
             address,
             endpoints: config.endpoints.clone(),
-            read_cache: ReadCache::default(),
+            read_cache,
             counters: BrokerCounters::default(),
             disk_space: DiskSpace::default(),
             rejected_topics: RejectedTopics::default(),

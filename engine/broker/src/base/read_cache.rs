@@ -11,11 +11,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use highwater_runtime::task::oneshot;
-use highwater_runtime::{Lock, LruCache};
+use highwater_runtime::{Gauge, Lock, LruCache};
 use highwater_types::{LeaderEpoch, Offset, TopicIdPartition, plant};
-
-/// Above this size, the oldest responses are dropped.
-const BYTES_MAX: usize = 32 << 20;
 
 /// What a response costs in addition to its bytes.
 const OVERHEAD_BYTES: usize = 256;
@@ -36,15 +33,6 @@ pub(crate) struct ReadCache {
 /// The first offset and the id of a request.
 type RequestKey = (Source, Offset, u64);
 
-impl Default for ReadCache {
-    fn default() -> Self {
-        Self {
-            responses: LruCache::new(BYTES_MAX),
-            requests: Lock::default(),
-        }
-    }
-}
-
 /// The result of [`ReadCache::look_up`].
 pub(crate) enum Lookup<'a> {
     /// Consecutive responses, the first of which covers the offset.
@@ -62,6 +50,14 @@ pub(crate) struct PendingRead<'a> {
 }
 
 impl ReadCache {
+    /// Above `bytes_max`, the oldest responses are dropped.
+    pub(crate) fn new(bytes_max: usize, gauge: Gauge) -> Self {
+        Self {
+            responses: LruCache::new(bytes_max).with_gauge(gauge),
+            requests: Lock::default(),
+        }
+    }
+
     /// Looks for about `bytes_max` bytes at `from`, and then for a request in flight that starts
     /// between `awaits_from` and `from`.
     pub(crate) fn look_up(

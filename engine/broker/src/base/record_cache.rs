@@ -4,7 +4,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use highwater_runtime::LruCache;
+use highwater_runtime::{Gauge, LruCache};
 use highwater_types::Offset;
 
 /// Recently read parts of the logs that `K` identifies, by their end offsets.
@@ -23,6 +23,12 @@ impl<K: Copy + Ord> RecordCache<K> {
     #[must_use]
     pub fn new(bytes_max: usize) -> Self {
         Self(LruCache::new(bytes_max))
+    }
+
+    /// This cache, which shows its size in `gauge`.
+    #[must_use]
+    pub fn with_gauge(self, gauge: Gauge) -> Self {
+        Self(self.0.with_gauge(gauge))
     }
 
     /// The block of `log` that covers `offset`.

@@ -7,7 +7,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use highwater_runtime::Lock;
+use highwater_runtime::{Gauge, Lock};
 
 /// Smaller buffers are not pooled: the allocator reuses their memory anyway.
 const POOLED_BYTES_MIN: usize = 64 << 10;
@@ -15,11 +15,8 @@ const POOLED_BYTES_MIN: usize = 64 << 10;
 /// Larger buffers are not pooled: responses rarely need them.
 const POOLED_BYTES_MAX: usize = 4 << 20;
 
-/// Maximum total capacity of the free buffers, in bytes.
-const FREE_BYTES_MAX: usize = 16 << 20;
-
 /// A broker's pool of response buffers. Clones share the pool.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(crate) struct Buffers {
     free_list: Arc<Lock<FreeList>>,
 }
@@ -29,8 +26,9 @@ pub(crate) struct Buffers {
 #[derive(Debug, Default)]
 struct FreeList {
     free: Vec<BytesMut>,
-    /// Total capacity of `free`; at most [`FREE_BYTES_MAX`].
-    bytes: usize,
+    /// Total capacity of `free`.
+    bytes: Gauge,
+    bytes_max: usize,
     /// The minimum length of `free` since the last [`Buffers::release_idle`]: the number of buffers
     /// that stayed idle.
     unneeded: usize,
@@ -44,6 +42,16 @@ pub(crate) struct Buffer {
 }
 
 impl Buffers {
+    /// A pool that keeps up to `bytes_max`, and shows them in `bytes`.
+    pub(crate) fn new(bytes_max: usize, bytes: Gauge) -> Self {
+        let free_list = Arc::new(Lock::new(FreeList {
+            bytes,
+            bytes_max,
+            ..FreeList::default()
+        }));
+        Self { free_list }
+    }
+
     /// Returns an empty buffer with a capacity of at least `bytes`.
     pub(crate) fn take(&self, bytes: usize) -> Buffer {
         let kept = match bytes {
@@ -66,7 +74,8 @@ impl Buffers {
         let mut kept = self.free_list.lock();
         let unneeded = kept.unneeded;
         let dropped: Vec<_> = kept.free.drain(..unneeded).collect();
-        kept.bytes -= dropped.iter().map(BytesMut::capacity).sum::<usize>();
+        kept.bytes
+            .set(kept.bytes.get() - dropped.iter().map(BytesMut::capacity).sum::<usize>());
         kept.unneeded = kept.free.len();
     }
 }
@@ -76,14 +85,14 @@ impl FreeList {
         // Only the length of an unread response is counted, so it must not pin a much larger buffer.
         let fits = |buffer: &BytesMut| (bytes..=4 * bytes).contains(&buffer.capacity());
         let buffer = self.free.remove(self.free.iter().rposition(fits)?);
-        self.bytes -= buffer.capacity();
+        self.bytes.set(self.bytes.get() - buffer.capacity());
         self.unneeded = self.unneeded.min(self.free.len());
         Some(buffer)
     }
 
     fn put(&mut self, buffer: BytesMut) {
-        if self.bytes + buffer.capacity() <= FREE_BYTES_MAX {
-            self.bytes += buffer.capacity();
+        if self.bytes.get() + buffer.capacity() <= self.bytes_max {
+            self.bytes.set(self.bytes.get() + buffer.capacity());
             self.free.push(buffer);
         }
     }
@@ -136,7 +145,7 @@ mod tests {
 
     #[test]
     fn a_buffer_returns_to_the_pool_when_its_last_reference_is_dropped() {
-        let buffers = Buffers::default();
+        let buffers = Buffers::new(16 << 20, Gauge::default());
         let mut buffer = buffers.take(100_000);
         buffer.extend_from_slice(b"records");
         let place = buffer.as_ptr();
@@ -153,7 +162,7 @@ mod tests {
 
     #[test]
     fn a_buffer_that_is_too_small_stays_in_the_pool() {
-        let buffers = Buffers::default();
+        let buffers = Buffers::new(16 << 20, Gauge::default());
         drop(buffers.take(POOLED_BYTES_MIN));
         let large = buffers.take(1 << 20);
         assert!(large.capacity() >= 1 << 20);
@@ -164,13 +173,13 @@ mod tests {
 
     #[test]
     fn the_pool_is_bounded_and_releases_idle_buffers() {
-        let buffers = Buffers::default();
+        let buffers = Buffers::new(16 << 20, Gauge::default());
         let all: Vec<_> = (0..40).map(|_| buffers.take(1 << 20)).collect();
         drop(all);
         drop(buffers.take(POOLED_BYTES_MAX + 1));
         drop(buffers.take(10));
         assert_eq!(
-            (kept(&buffers), buffers.free_list.lock().bytes),
+            (kept(&buffers), buffers.free_list.lock().bytes.get()),
             (16, 16 << 20)
         );
         buffers.release_idle();
@@ -178,10 +187,13 @@ mod tests {
         drop([buffers.take(1 << 20), buffers.take(1 << 20)]);
         buffers.release_idle();
         assert_eq!(
-            (kept(&buffers), buffers.free_list.lock().bytes),
+            (kept(&buffers), buffers.free_list.lock().bytes.get()),
             (2, 2 << 20)
         );
         buffers.release_idle();
-        assert_eq!((kept(&buffers), buffers.free_list.lock().bytes), (0, 0));
+        assert_eq!(
+            (kept(&buffers), buffers.free_list.lock().bytes.get()),
+            (0, 0)
+        );
     }
 }

@@ -57,7 +57,7 @@ impl<'a> Client<'a> {
 }
 
 /// The client library of a connection, as reported in ApiVersions v3 and later. Source: KIP-511.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct ClientSoftware(Option<Box<str>>);
 
 impl ClientSoftware {

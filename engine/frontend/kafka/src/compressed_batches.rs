@@ -4,11 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_protocol_kafka::batch::{BatchError, Codec, Compressor, HEADER_BYTES};
-use highwater_runtime::LruCache;
+use highwater_runtime::{Gauge, LruCache};
 use highwater_types::TopicIdPartition;
-
-/// The capacity of a broker's cache.
-const CACHE_BYTES: usize = 32 << 20;
 
 /// An estimate of the memory of an entry besides its batch.
 const ENTRY_BYTES: usize = 512;
@@ -24,8 +21,8 @@ type Key = (TopicIdPartition, [u8; HEADER_BYTES], CodecAndLevel);
 pub(crate) struct CompressedBatches(LruCache<Key, Bytes>);
 
 impl CompressedBatches {
-    pub(crate) fn new() -> Self {
-        Self(LruCache::new(CACHE_BYTES))
+    pub(crate) fn new(bytes_max: usize, gauge: Gauge) -> Self {
+        Self(LruCache::new(bytes_max).with_gauge(gauge))
     }
 
     /// Drops the batches that were not used since the last call.
@@ -89,7 +86,7 @@ mod tests {
 
     #[test]
     fn only_the_same_batch_of_the_same_partition_in_the_same_codec_comes_from_the_cache() {
-        let cache = CompressedBatches::new();
+        let cache = CompressedBatches::new(1 << 20, Gauge::default());
         for (partition, value, codec, hit_count) in [
             (0, "a", Codec::Zstd, 0),
             (0, "b", Codec::Zstd, 0),

@@ -12,6 +12,7 @@
 //! The broker closes a connection whose client sends a frame too slowly or does not read its
 //! responses, or whose memory is reclaimed. That cancels the request that is being handled.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
@@ -37,6 +38,7 @@ use crate::connection_memory::ConnectionMemory;
 use crate::deadline::TIMEOUT_MAX;
 use crate::dispatch::{Origin, Reply, dispatch};
 use crate::input::{Closed, Input, next_frame};
+use crate::large_requests;
 use crate::metrics::{CoreCounters, api_key};
 use crate::response_stream::{ResponseStream, write_parts, write_stream};
 use crate::sasl::{Exchange, has_key};
@@ -45,9 +47,11 @@ use crate::throttles::{await_repayment, quota_wait_max};
 /// Maximum number of pending Produce responses. At this limit the connection stops reading.
 const PENDING_RESPONSES_MAX: usize = 64;
 
-/// Timeout for sending a response while memory is scarce. Otherwise `connections.max.idle.ms`
-/// applies: the link may be slow, and many consumers read nothing while they process records.
-const SEND_TIMEOUT: Duration = Duration::from_secs(60);
+/// The minimum idle time of a connection whose client waits for a response.
+const WAITING_IDLE_MIN: Duration = Duration::from_secs(60);
+
+/// How often a blocked write tells its memory pool that the client is still reading.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The connection yields to other tasks on the core after this many consecutive requests and
 /// responses.
@@ -72,9 +76,6 @@ const URGENT_APIS: [ApiKey; 10] = [
     ApiKey::EndTxn,
     ApiKey::ApiVersions,
 ];
-
-/// A request of this size, other than Produce, can occupy its core for many milliseconds.
-const LARGE_REQUEST_BYTES: usize = 64 << 10;
 
 type Pending = Pin<Box<dyn Future<Output = Reply>>>;
 
@@ -278,7 +279,7 @@ impl Connection {
             return self.complete_front(reply);
         }
         // The client is waiting for a response, so the connection does not count as idle.
-        let idle = idle.max(SEND_TIMEOUT);
+        let idle = idle.max(WAITING_IDLE_MIN);
         let frame = next_frame(
             &self.frontend.broker,
             &self.caller.memory,
@@ -377,23 +378,19 @@ impl Connection {
             self.await_response_memory(began + RESPONSE_MEMORY_WAIT)
                 .await;
         }
-        if frame.len() >= LARGE_REQUEST_BYTES && key != ApiKey::Produce as i16 {
-            // The other connections of the core run between any two large requests.
-            let _permit = self
-                .frontend
-                .large_requests
-                .acquire_for(self.caller.identity.owner())
-                .await;
-            self.frontend.broker.runtime().yield_to_io().await;
-        }
         let queued = self.caller.memory.queued();
-        let is_fetch = has_key(&frame, ApiKey::Fetch);
         // These can close their own connection, and the client must still get the response.
         let may_close =
             has_key(&frame, ApiKey::AlterUserScramCredentials) || frame.starts_with(&ADMIN_API_KEY);
         self.entry.set_cancellable(!may_close);
-        let reply = dispatch(&self.frontend, &mut self.caller, Origin::Client, frame);
-        let reply = if is_fetch {
+        let (frontend, caller) = (&self.frontend, &mut self.caller);
+        let reply = async {
+            if frame.len() >= large_requests::BYTES_MIN && key != ApiKey::Produce as i16 {
+                return Box::pin(large_requests::handle(frontend, caller, frame)).await;
+            }
+            dispatch(frontend, caller, Origin::Client, frame).await
+        };
+        let reply = if key == ApiKey::Fetch as i16 {
             // A fetch may wait for the client's full `max_wait_ms`. Cancel it if the client
             // disconnects.
             match select_biased(reply, self.input.wait_for_disconnect(&mut self.reader)).await {
@@ -550,35 +547,41 @@ impl Connection {
                 QueuedResponse::Waiting(_) => unreachable!("the front was just checked"),
             }
         }
-        let streamed_len = stream.as_ref().map_or(0, |stream| stream.frame_len());
+        let streamed_len = stream.as_ref().map_or(0, |stream| stream.memory_len());
         let len = parts.iter().map(Bytes::len).sum::<usize>() + streamed_len;
         if len == 0 {
             return Ok(());
         }
 
-        let writer = &mut self.writer;
+        let (writer, has_progressed) = (&mut self.writer, &Cell::new(false));
         let sent = async move {
             if !parts.is_empty() {
-                write_parts(runtime, writer, parts).await?;
+                write_parts(runtime, writer, parts, has_progressed).await?;
             }
             match stream {
-                Some(stream) => Box::pin(write_stream(runtime, writer, stream, counters)).await,
+                Some(stream) => {
+                    Box::pin(write_stream(
+                        runtime,
+                        writer,
+                        stream,
+                        counters,
+                        has_progressed,
+                    ))
+                    .await
+                }
                 None => Ok(()),
             }
         };
         let expired = async {
             // This runs only if the write blocks, so other responses do not take the lock of the pool.
-            let _held = pool.reserve(&memory.holder, len);
-            let began = runtime.mono();
-            loop {
-                runtime.sleep(SEND_TIMEOUT).await;
-                let idle = Duration::from_millis(broker.settings().connections_max_idle_ms);
-                if runtime.mono() - began >= idle
-                    || broker
-                        .response_memory()
-                        .is_scarce(memory.holder.principal())
-                {
-                    break;
+            let held = pool.reserve(&memory.holder, len);
+            let idle = Duration::from_millis(broker.settings().connections_max_idle_ms);
+            let mut since = runtime.mono();
+            while runtime.mono() - since < idle.max(WAITING_IDLE_MIN) {
+                runtime.sleep(PROGRESS_INTERVAL).await;
+                if has_progressed.take() {
+                    held.mark_progress();
+                    since = runtime.mono();
                 }
             }
         };

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use highwater_broker::{Broker, MemoryHolder, MemoryPool, Reservation};
 use highwater_protocol_kafka::message::messages::ProduceRequest;
 use highwater_protocol_kafka::message::{Request, RequestHeader, StrBytes, guard};
-use highwater_types::Principal;
+use highwater_types::{Principal, Resource, ShareExceeded};
 
 /// An estimate of the memory for one array element of a request, such as a partition: its decoded
 /// form, its state while the request waits, and its entry in the response.
@@ -35,8 +35,13 @@ pub(crate) struct ConnectionMemory {
 impl ConnectionMemory {
     /// `waker` wakes the connection's task when its memory is reclaimed.
     pub(crate) fn new(broker: &Broker, principal: &Principal, waker: &Waker) -> Self {
+        Self::of(broker, MemoryHolder::new(principal, waker))
+    }
+
+    /// A further reservation of the connection `holder`.
+    pub(crate) fn of(broker: &Broker, holder: Arc<MemoryHolder>) -> Self {
         Self {
-            holder: MemoryHolder::new(principal, waker),
+            holder,
             pool: Arc::clone(&broker.request_memory().pending),
             reservation: RefCell::default(),
             input: Cell::new(0),
@@ -93,13 +98,23 @@ impl ConnectionMemory {
                 frame.len(),
                 &mut self.copies.borrow_mut(),
             )),
-            _ => {
-                let (_, start) = RequestHeader::decode(frame).expect("it was decoded before");
-                let count = guard::element_count(header.key, header.version, &frame.slice(start..));
-                self.add(count.unwrap_or(0) * ELEMENT_BYTES);
-            }
+            _ => self.add(element_count(frame) * ELEMENT_BYTES),
         }
     }
+
+    /// Reports that one request of this connection needs `amount`, which is more than `limit`.
+    #[cold]
+    pub(crate) fn report(&self, broker: &Broker, resource: Resource, amount: usize, limit: usize) {
+        let exceeded = ShareExceeded::alone(resource, self.holder.principal(), amount, limit);
+        broker.share_monitor().report(&exceeded);
+    }
+}
+
+/// The number of array elements in a request; 0 if it is invalid, which its decoder reports.
+pub(crate) fn element_count(frame: &Bytes) -> usize {
+    RequestHeader::decode(frame).map_or(0, |(header, start)| {
+        guard::element_count(header.key, header.version, &frame.slice(start..)).unwrap_or(0)
+    })
 }
 
 /// Copies what outlives the append out of the frame: a delayed produce keeps the names, and the tail

@@ -24,10 +24,11 @@ use crate::context::Context;
 use crate::fetch_session::SessionCache;
 use crate::forward::Forwarding;
 use crate::groups::{Groups, access_share_state};
+use crate::large_requests::{LargeRequests, RequestSpawner};
 use crate::metrics::KafkaCounters;
 use crate::peer::{AccessShareState, Forward};
 use crate::scratch::ScratchPool;
-use crate::sequence_gaps::SequenceGaps;
+use crate::sequence_gaps::{RETRIES_SETTING, SequenceGaps};
 use crate::share::{ShareManager, ShareTotals};
 use crate::transactions::{self, Transactions};
 use crate::unsupported::{Feature, UnsupportedLog, is_mqtt_connect, is_tls_handshake};
@@ -52,12 +53,14 @@ pub struct KafkaFrontend {
     pub(crate) share: Arc<ShareManager>,
     pub(crate) scratch: ScratchPool,
     pub(crate) buffers: Buffers,
+    /// A Fetch response ends once this many of its bytes had to be loaded from disk or unpacked. The
+    /// blocks of a larger one would leave the block cache before they are sent.
+    pub(crate) loaded_bytes_max: usize,
     pub(crate) compressed: Arc<CompressedBatches>,
     /// Idempotent batches that were rejected with a retriable error.
     pub(crate) sequence_gaps: SequenceGaps,
     pub(crate) forwarding: Forwarding,
-    /// Orders the starts of large requests.
-    pub(crate) large_requests: Semaphore,
+    pub(crate) large_requests: LargeRequests,
     pub(crate) controller_requests: Semaphore,
     compute_jobs: Semaphore,
     sessions: Lock<SessionCache>,
@@ -77,6 +80,13 @@ impl KafkaFrontend {
         let stale_after =
             std::time::Duration::from_millis(broker.settings().fetch_session_eviction_ms);
         let slots = usize::try_from(broker.settings().fetch_session_slots).unwrap_or(usize::MAX);
+        let (memory, monitor) = (broker.settings().memory, broker.share_monitor());
+        let sessions =
+            SessionCache::new(slots, stale_after).within(memory.fetch_session_bytes, monitor);
+        let compressed = CompressedBatches::new(
+            memory.compressed_cache_bytes / 2,
+            monitor.gauge("memory.compressed.cache.bytes"),
+        );
         Arc::new(Self {
             groups: Coordinators::new(Arc::clone(&broker), Groups),
             transactions: Coordinators::new(Arc::clone(&broker), Transactions::default()),
@@ -84,19 +94,31 @@ impl KafkaFrontend {
             quotas,
             share: ShareManager::new(broker.share_monitor()),
             scratch: ScratchPool::default(),
-            buffers: Buffers::default(),
-            compressed: Arc::new(CompressedBatches::new()),
-            sequence_gaps: SequenceGaps::default(),
+            buffers: Buffers::new(
+                memory.buffer_cache_bytes,
+                monitor.gauge("memory.buffer.cache.bytes"),
+            ),
+            loaded_bytes_max: memory.block_cache_bytes / 4,
+            compressed: Arc::new(compressed),
+            sequence_gaps: SequenceGaps::new(
+                memory.retry_entries / 2,
+                monitor.gauge(RETRIES_SETTING),
+            ),
             forwarding: Forwarding::new(broker.share_monitor()),
-            large_requests: Semaphore::new(1),
+            large_requests: LargeRequests::new(),
             controller_requests: Semaphore::new(CONTROLLER_REQUESTS_MAX),
             compute_jobs: Semaphore::new(COMPUTE_JOBS_MAX),
-            sessions: Lock::new(SessionCache::new(slots, stale_after)),
+            sessions: Lock::new(sessions),
             invalid_request_log: LogLimiter::default(),
             unsupported: UnsupportedLog::default(),
             counters: KafkaCounters::default(),
             broker,
         })
+    }
+
+    /// Moves large requests to another thread. Only the first call has an effect.
+    pub fn set_request_spawner(&self, spawner: RequestSpawner) {
+        self.large_requests.spawner.get_or_init(|| spawner);
     }
 
     /// The counters for metrics.

@@ -5,11 +5,22 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use highwater_broker::{Broker, Next, PartialRequest};
+use highwater_metadata::settings::Protocol;
 use highwater_protocol_kafka::message::{FRAME_LEN_BYTES, frame_len};
 use highwater_runtime::task::timeout;
 use highwater_runtime::{NetError, Reader};
+use highwater_types::Resource;
 
-use crate::connection_memory::ConnectionMemory;
+use crate::connection_memory::{ConnectionMemory, element_count};
+
+const SIZE: Resource = Resource {
+    name: "request_size",
+    limit: "socket.request.max.bytes",
+};
+const ELEMENTS: Resource = Resource {
+    name: "request_elements",
+    limit: "socket.request.max.elements",
+};
 
 /// Minimum buffer space for one read: enough for many small requests, or the start of a large one.
 const READ_BYTES_MIN: usize = 16 << 10;
@@ -45,15 +56,30 @@ pub(crate) async fn next_frame(
     idle: Duration,
 ) -> Result<Bytes, Closed> {
     let (all, mut needed) = (broker.request_memory(), FRAME_LEN_BYTES);
-    let mut has_waited = false;
     loop {
         if let Some(prefix) = input.bytes.first_chunk::<FRAME_LEN_BYTES>() {
-            let max = usize::try_from(broker.settings().request_bytes_max).unwrap_or(usize::MAX);
-            let len = frame_len(*prefix, max).map_err(|_| Closed)?;
+            let len = frame_len(*prefix, usize::MAX).map_err(|_| Closed)?;
+            let settings = broker.settings();
+            if len as u64 > settings.request_bytes_max {
+                // The first bytes of a connection may be those of another protocol.
+                if input.last_frame_len > 0 {
+                    memory.report(broker, SIZE, len, settings.request_bytes_max as usize);
+                }
+                return Err(Closed);
+            }
             needed = FRAME_LEN_BYTES + len;
             if input.bytes.len() >= needed {
                 memory.set_input(input.bytes.len());
-                return Ok(input.take_frame(needed));
+                let (frame, max) = (input.take_frame(needed), settings.memory.request_elements);
+                // An element has at least one byte.
+                if len > max
+                    && let count = element_count(&frame)
+                    && count > max
+                {
+                    memory.report(broker, ELEMENTS, count, max);
+                    return Err(Closed);
+                }
+                return Ok(frame);
             }
         }
         let arrived = input.bytes.len();
@@ -65,7 +91,7 @@ pub(crate) async fn next_frame(
             let now = broker.runtime().mono();
             let arrival = input
                 .arrival
-                .get_or_insert_with(|| PartialRequest::begin(now));
+                .get_or_insert_with(|| PartialRequest::begin(Protocol::Kafka, now));
             match arrival.next(all, &memory.holder, now, arrived, needed) {
                 Next::Read(limit) => limit,
                 Next::Pause(pause) => {
@@ -77,13 +103,14 @@ pub(crate) async fn next_frame(
         };
         let read = async {
             reader.readable().await?;
-            let is_full = all.is_full();
-            // The memory may have run out during the wait, so ask once more.
-            has_waited = is_full && !has_waited;
-            if has_waited && arrived > 0 {
-                return Ok(true);
-            }
-            input.reserve(needed, if is_full { 0 } else { input.last_frame_len });
+            input.reserve(
+                needed,
+                if all.is_full() {
+                    0
+                } else {
+                    input.last_frame_len
+                },
+            );
             reader.read(&mut input.bytes).await.map(|count| count > 0)
         };
         match timeout(broker.runtime(), limit, read).await {

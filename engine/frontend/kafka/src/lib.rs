@@ -28,6 +28,7 @@ mod frontend;
 mod groups;
 mod handlers;
 mod input;
+mod large_requests;
 mod leader_hints;
 mod metrics;
 pub mod peer;
@@ -43,5 +44,6 @@ mod unsupported;
 
 pub use forward::SingleRecord;
 pub use frontend::KafkaFrontend;
+pub use large_requests::{RequestSpawner, RequestTask};
 pub use metrics::{ApiTotals, KafkaCounters, RecordTotals, TransactionTotals};
 pub use share::ShareTotals;

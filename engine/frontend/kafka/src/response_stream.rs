@@ -1,5 +1,6 @@
 //! Writes responses to a connection without monopolizing its core (ADR 30).
 
+use std::cell::Cell;
 use std::future::Future;
 use std::pin::Pin;
 
@@ -17,6 +18,9 @@ pub(crate) trait ResponseStream {
     /// The length of the whole frame, in bytes.
     fn frame_len(&self) -> usize;
 
+    /// The memory that the stream holds at most while its client does not read, in bytes.
+    fn memory_len(&self) -> usize;
+
     /// Returns the next parts of the frame, or `None` after the last.
     fn next<'a>(
         &'a mut self,
@@ -30,11 +34,13 @@ pub(crate) async fn write_stream(
     writer: &mut Writer,
     mut stream: Box<dyn ResponseStream>,
     counters: &CoreCounters,
+    has_progressed: &Cell<bool>,
 ) -> Result<(), NetError> {
     let mut sent = 0;
     while let Some(parts) = stream.next(counters).await {
         sent += parts.iter().map(Bytes::len).sum::<usize>();
-        write_parts(runtime, writer, parts).await?;
+        write_parts(runtime, writer, parts, has_progressed).await?;
+        has_progressed.set(true);
         if sent < stream.frame_len() {
             runtime.yield_to_io().await;
         }
@@ -48,11 +54,12 @@ pub(crate) async fn write_stream(
 }
 
 /// Sends `parts`. A write to a client that reads quickly never blocks, so this yields after every
-/// few windows.
+/// few windows, and sets `has_progressed`.
 pub(crate) async fn write_parts(
     runtime: &Runtime,
     writer: &mut Writer,
     mut parts: Vec<Bytes>,
+    has_progressed: &Cell<bool>,
 ) -> Result<(), NetError> {
     const WRITE_BYTES_MAX: usize = 2 * WINDOW_BYTES;
     if parts.iter().map(Bytes::len).sum::<usize>() <= WRITE_BYTES_MAX {
@@ -64,6 +71,7 @@ pub(crate) async fn write_parts(
             group.extend((room > 0).then(|| part.split_to(room)));
             writer.write_all(&mut std::mem::take(&mut group)).await?;
             room = WRITE_BYTES_MAX;
+            has_progressed.set(true);
             runtime.yield_to_io().await;
         }
         room -= part.len();

@@ -10,19 +10,17 @@ use std::collections::BTreeMap;
 
 use highwater_log::RejectedBatch;
 use highwater_record::Producer;
-use highwater_runtime::Lock;
+use highwater_runtime::{Gauge, Lock};
 use highwater_types::{Principal, ProducerId, Resource, ShareExceeded, TopicId};
 
 use crate::error_code::{OUTCOME_UNKNOWN, ResponseError};
 use crate::eviction::largest_holders;
 
-/// At this size the largest holders lose their entries: most are stale, and a hostile client can
-/// invent producer ids.
-const ENTRIES_MAX: usize = 20_000;
+pub(crate) const RETRIES_SETTING: &str = "producer.retry.max.entries";
 
 const ENTRIES: Resource = Resource {
     name: "sequence_gaps",
-    limit: "fixed",
+    limit: RETRIES_SETTING,
 };
 
 /// A topic id and partition index, as given in a request.
@@ -33,10 +31,24 @@ type Entries = BTreeMap<(TopicPartition, ProducerId, Principal), (RejectedBatch,
 /// The last batch rejected with a retriable error, per producer and partition. Only rejections
 /// access the table. An entry remains after its batch is appended, since no later gap can include
 /// it.
-#[derive(Default)]
-pub(crate) struct SequenceGaps(Lock<Entries>);
+pub(crate) struct SequenceGaps {
+    entries: Lock<Entries>,
+    /// At this size the largest holders lose their entries: most are stale, and a hostile client can
+    /// invent producer ids.
+    max: usize,
+    /// The size at the last rejection.
+    count: Gauge,
+}
 
 impl SequenceGaps {
+    pub(crate) fn new(max: usize, count: Gauge) -> Self {
+        Self {
+            entries: Lock::default(),
+            max,
+            count,
+        }
+    }
+
     /// Records the batch identified by `place`, if `error` makes the producer retry it. Returns the
     /// principals whose entries were evicted.
     pub(crate) fn record_rejection(
@@ -55,9 +67,10 @@ impl SequenceGaps {
                 | OUTCOME_UNKNOWN
         );
         if is_for_now {
-            let mut entries = self.0.lock();
-            if entries.len() >= ENTRIES_MAX {
-                evicted = largest_holders(ENTRIES, ENTRIES_MAX, entries.keys().map(|key| &key.2));
+            let mut entries = self.entries.lock();
+            self.count.set(entries.len());
+            if entries.len() >= self.max {
+                evicted = largest_holders(ENTRIES, self.max, entries.keys().map(|key| &key.2));
                 entries.retain(|key, _| !evicted.contains_key(&key.2));
             }
             entries.insert(
@@ -78,10 +91,11 @@ impl SequenceGaps {
         expected: i32,
         place: &Producer,
     ) -> Option<ResponseError> {
-        let (postponed, error) = *self
-            .0
-            .lock()
-            .get(&(partition, place.id, principal.clone()))?;
+        let (postponed, error) =
+            *self
+                .entries
+                .lock()
+                .get(&(partition, place.id, principal.clone()))?;
         let next = Producer {
             base_sequence: expected,
             ..*place
@@ -113,12 +127,15 @@ mod tests {
 
     #[test]
     fn a_full_table_evicts_only_the_largest_holder() {
-        let (gaps, greedy) = (SequenceGaps::default(), Principal::user("greedy"));
+        let (gaps, greedy) = (
+            SequenceGaps::new(100, Gauge::default()),
+            Principal::user("greedy"),
+        );
         gaps.record_rejection(&ann(), PARTITION, &at(10), RETRIABLE);
-        for index in 0..=ENTRIES_MAX as i32 {
+        for index in 0..=gaps.max as i32 {
             gaps.record_rejection(&greedy, (PARTITION.0, index), &at(0), RETRIABLE);
         }
-        assert!(gaps.0.lock().len() < ENTRIES_MAX);
+        assert!(gaps.entries.lock().len() < gaps.max);
         assert_eq!(
             gaps.error_in_gap(&ann(), PARTITION, 10, &at(12)),
             Some(RETRIABLE)
@@ -127,7 +144,7 @@ mod tests {
 
     #[test]
     fn only_a_gap_containing_a_rejected_batch_gets_its_retriable_error() {
-        let postponed = SequenceGaps::default();
+        let postponed = SequenceGaps::new(100, Gauge::default());
         postponed.record_rejection(&ann(), PARTITION, &at(10), RETRIABLE);
         let gaps = [(10, 12), (8, 12), (12, 14), (8, 10), (12, 3)];
         let errors = gaps
@@ -141,7 +158,7 @@ mod tests {
 
     #[test]
     fn a_batch_rejected_with_a_fatal_error_is_not_recorded() {
-        let postponed = SequenceGaps::default();
+        let postponed = SequenceGaps::new(100, Gauge::default());
         postponed.record_rejection(&ann(), PARTITION, &at(10), ResponseError::MessageTooLarge);
         assert_eq!(postponed.error_in_gap(&ann(), PARTITION, 10, &at(12)), None);
     }

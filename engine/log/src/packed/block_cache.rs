@@ -3,10 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_runtime::LruCache;
-
-/// The capacity of a broker's cache. It holds the blocks of several full fetch responses.
-const BROKER_BYTES: usize = 64 << 20;
+use highwater_runtime::{Gauge, LruCache};
 
 /// A file's id in this cache, and the index of one of its blocks.
 pub(super) type BlockKey = (u64, usize);
@@ -22,10 +19,10 @@ impl BlockCache {
         Self(Arc::new(LruCache::new(bytes_max)))
     }
 
-    /// Creates a cache of 64 MiB.
+    /// Like [`BlockCache::new`], and shows its size in `gauge`.
     #[must_use]
-    pub fn for_broker() -> Self {
-        Self::new(BROKER_BYTES)
+    pub fn with_gauge(bytes_max: usize, gauge: Gauge) -> Self {
+        Self(Arc::new(LruCache::new(bytes_max).with_gauge(gauge)))
     }
 
     /// Drops the blocks that were not used since the last call.

@@ -379,8 +379,8 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "How long the broker keeps the state of an idempotent producer that has stopped writing.",
     ),
     key("producer.state.max.entries", long(1), None, "The number of idempotent producers whose state a broker keeps, counted once for each partition. Beyond it, the new producers of the user who holds the most get POLICY_VIOLATION. Specific to Highwater."),
-    key("queued.max.request.bytes", long(-1), None, "The memory for Kafka requests and MQTT packets, at which the broker stops reading from the user who holds most of it. It applies separately to incomplete requests of up to 2 MiB, to larger ones, and to complete requests that wait. -1 and 0, which mean no limit in Kafka, select the default.").at_start(),
-    key("queued.max.response.bytes", long(1024), None, "The memory for Fetch responses that clients have not read yet, and again for all other Kafka responses. As it runs out, the user who holds most of it gets smaller or later responses, and then loses connections. Specific to Highwater.").at_start(),
+    key("queued.max.request.bytes", long(-1), None, "The memory for Kafka requests and MQTT packets, at which the broker stops reading from the user who holds most of it. A request reserves its whole length before it is read. -1 and 0, which mean no limit in Kafka, select the default.").at_start(),
+    key("queued.max.response.bytes", long(1024), None, "The memory for Fetch responses that clients have not read yet, and half as much for all other Kafka responses. As it runs out, the user who holds most of it gets smaller or later responses, and then loses connections. Specific to Highwater.").at_start(),
     key(
         "replica.lag.time.max.ms",
         int(10),

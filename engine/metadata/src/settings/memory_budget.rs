@@ -23,8 +23,9 @@ static PARTS: &[Part] = &[
     part("queued.max.response.bytes", 80),
     part("memory.forwarded.bytes", 10),
     part("memory.http.bytes", 5),
+    part("memory.logins.bytes", 3),
     part("memory.audit.bytes", 5),
-    part("memory.journal.bytes", 10),
+    part("memory.journal.bytes", 5),
     part("log.cleaner.dedupe.buffer.size", 10),
     // The state of Kafka clients.
     part("group.coordinator.max.bytes", 20).per("offsets.topic.num.partitions"),
@@ -42,8 +43,10 @@ static PARTS: &[Part] = &[
     part("memory.mqtt.publish.bytes", 15).per(THREADS),
     part("memory.mqtt.cache.bytes", 5).per(THREADS),
     // Caches, where a miss costs only a read or an allocation.
-    part("memory.tail.cache.bytes", 20),
+    part("memory.tail.cache.bytes", 15),
     part("memory.fetch.sessions.bytes", 5),
+    part("memory.block.cache.bytes", 10),
+    part("producer.retry.max.entries", 2).entries_of(400),
     part("memory.buffer.cache.bytes", 5),
     part("memory.compressed.cache.bytes", 5),
     part("memory.key.index.cache.bytes", 5),
@@ -54,6 +57,7 @@ static PARTS: &[Part] = &[
 /// The largest single items. They pass even if their pool is smaller, so they must fit into the rest.
 static ITEMS: &[Part] = &[
     part("socket.request.max.bytes", 150),
+    part("socket.request.max.elements", 300).entries_of(512),
     part("mqtt.max.packet.bytes", 70),
     part("inflated.batch.bytes.max", 130).per(THREADS),
 ];
@@ -115,11 +119,24 @@ impl Default for Machine {
     }
 }
 
+/// What a part of `memory.limit` holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MemoryUse {
+    /// Work in progress. When it is full, clients wait.
+    Buffers,
+    /// What clients have created. When it is full, new entries are rejected.
+    State,
+    /// What can be read or allocated again.
+    Caches,
+}
+
 /// The effective size of one part of `memory.limit`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryPart {
     /// The setting that overrides it.
     pub setting: &'static str,
+    /// What it holds.
+    pub kind: MemoryUse,
     /// The bytes of all its instances in one broker.
     pub bytes: u64,
     /// The bytes of one unit of the setting.
@@ -132,6 +149,7 @@ impl Layers<'_> {
     pub fn memory_parts(&self) -> Vec<MemoryPart> {
         let effective = |part: &Part| MemoryPart {
             setting: part.setting,
+            kind: MemoryUse::Buffers,
             bytes: self.size(part.setting).saturating_mul(self.divisor(part)),
             unit: part.unit,
         };
@@ -218,13 +236,13 @@ mod tests {
     }
 
     #[test]
-    fn the_parts_leave_two_fifths_of_any_limit() {
+    fn the_parts_leave_a_third_of_any_limit() {
         for limit in [LIMIT_MIN, 256 << 20, 12 << 30, 1 << 40] {
             let settings = on(None, &[(LIMIT, &limit.to_string())]);
             let parts = Layers::of_statics(&settings).memory_parts();
             let total: u64 = parts.iter().map(|it| it.bytes).sum();
             assert!(
-                (limit / 5 * 2..=limit / 5 * 3).contains(&total),
+                (limit / 5 * 2..=limit / 3 * 2).contains(&total),
                 "{total} of {limit}"
             );
         }

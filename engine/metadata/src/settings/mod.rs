@@ -54,7 +54,7 @@ pub use layers::{Layers, Source, SourcedValue};
 pub use listener::{ClientAuth, Interface, Listener, Protocol, SecurityProtocol, TlsSettings};
 pub use listener_keys::LISTENER_KEYS;
 pub use listener_settings::{ListenerError, ListenerSettings};
-pub use memory_budget::{Machine, MemoryPart};
+pub use memory_budget::{Machine, MemoryPart, MemoryUse};
 pub use memory_keys::MemorySettings;
 pub use metrics_keys::{MetricsDetail, MetricsSettings};
 pub use nearest::{is_misspelling, nearest};

@@ -264,6 +264,8 @@ pub struct BrokerSettings {
     pub request_bytes_max: u64,
     /// `memory.limit`, and the sizes of pools and caches.
     pub memory: super::MemorySettings,
+    /// How `memory.limit` is divided.
+    pub memory_parts: Vec<super::MemoryPart>,
     /// `queued.max.request.bytes`.
     pub queued_request_bytes_max: usize,
     /// `queued.max.response.bytes`.
@@ -551,6 +553,7 @@ impl Layers<'_> {
             request_bytes_max: count("socket.request.max.bytes"),
             queued_request_bytes_max: self.size("queued.max.request.bytes") as usize,
             memory: self.memory_settings(),
+            memory_parts: self.memory_parts(),
             queued_response_bytes_max: count("queued.max.response.bytes") as usize,
             security: self.security_settings(),
         }

@@ -11,7 +11,7 @@ use super::request::{Groups, Request};
 use super::rights::Rights;
 use crate::health::{PartitionFacts, Report};
 use crate::metrics::ProtocolTraffic;
-use crate::peer::{StatusReport, TrafficReport};
+use crate::peer::{MemoryReport, StatusReport, TrafficReport};
 
 /// The brokers, and counts of what they hold.
 #[derive(Serialize)]
@@ -105,6 +105,8 @@ pub struct BrokerStatus {
     pub fsync_count: u64,
     /// Their total duration.
     pub fsync_seconds: f64,
+    /// `memory.limit` and what uses it.
+    pub memory: Option<MemoryReport>,
     /// The traffic of Kafka clients.
     pub kafka: ProtocolTraffic,
     /// The traffic of MQTT clients.
@@ -115,6 +117,7 @@ pub(super) fn cluster(
     request: &Request<'_>,
     rights: &Rights<'_>,
     mut statuses: BTreeMap<BrokerId, Box<StatusReport>>,
+    mut memories: BTreeMap<BrokerId, Option<MemoryReport>>,
     groups: &Groups,
 ) -> Cluster {
     let topics = rights.visible_topics(&request.state);
@@ -147,7 +150,9 @@ pub(super) fn cluster(
             listeners: broker.endpoints.iter().map(listener).collect(),
             leaders,
             replicas,
-            status: report.filter(|_| shows_status).map(|it| status(*it)),
+            status: report
+                .filter(|_| shows_status)
+                .map(|it| status(*it, memories.remove(&broker.id).flatten())),
         }
     });
     let if_current = |count| (!request.is_stale).then_some(count);
@@ -204,7 +209,7 @@ fn listener(endpoint: &Endpoint) -> ListenerInfo {
     }
 }
 
-fn status(report: StatusReport) -> BrokerStatus {
+fn status(report: StatusReport, memory: Option<MemoryReport>) -> BrokerStatus {
     let traffic = |it: TrafficReport| ProtocolTraffic {
         connections: it.connections,
         records_in: it.records_in,
@@ -221,6 +226,7 @@ fn status(report: StatusReport) -> BrokerStatus {
         is_disk_full: report.is_disk_full,
         fsync_count: report.fsync_count,
         fsync_seconds: report.fsync_us as f64 / 1e6,
+        memory,
         kafka: traffic(report.kafka),
         mqtt: traffic(report.mqtt),
     }

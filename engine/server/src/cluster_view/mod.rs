@@ -66,8 +66,9 @@ impl ClusterView {
         Box::pin(async move {
             let (request, rights) = self.begin(who);
             let groups = request.groups(OffsetSelection::None, None);
-            let (statuses, groups) = join(request.statuses(), groups).await;
-            brokers::cluster(&request, &rights, statuses, &groups)
+            let reports = join(request.statuses(), request.memories());
+            let ((statuses, memories), groups) = join(reports, groups).await;
+            brokers::cluster(&request, &rights, statuses, memories, &groups)
         })
     }
 

@@ -22,8 +22,8 @@ use super::timestamp_cache::{LogVersion, Search, TimestampCache};
 use crate::metrics::{ProtocolTraffic, Traffic};
 use crate::peer::{
     BridgeReport, CompleteCounts, DescribeBridges, DescribeGroup, DescribeGroupV2, DescribeHistory,
-    DescribeReplicas, DescribeStatus, GroupsPage, GroupsQuery, GroupsQueryV2, ReplicaQuery,
-    ReplicaReport, StatusReport, TrafficReport,
+    DescribeMemory, DescribeReplicas, DescribeStatus, GroupsPage, GroupsQuery, GroupsQueryV2,
+    ReplicaQuery, ReplicaReport, StatusReport, TrafficReport,
 };
 
 /// How many partitions a call visits before it yields to the other tasks of its thread.
@@ -262,6 +262,9 @@ impl Frontend for Reporter {
                 .history
                 .lock()
                 .intervals(this.broker.runtime().mono(), &traffic))
+        });
+        handlers.add(&self, async |this, _, _: DescribeMemory| {
+            Ok(crate::metrics::memory_report(&this.broker))
         });
         handlers.add(&self, async |this, _, _: DescribeBridges| {
             yield_now().await;

@@ -15,9 +15,9 @@ use highwater_types::{BrokerId, Offset, TopicIdPartition};
 use super::ViewError;
 use super::local::LocalBroker;
 use crate::peer::{
-    CompleteCounts, DescribeGroup, DescribeGroupV2, DescribeReplicas, DescribeStatus, GroupDetails,
-    GroupReport, GroupsQuery, GroupsQueryV2, OffsetSelection, ReplicaQuery, ReplicaReport,
-    StatusReport,
+    CompleteCounts, DescribeGroup, DescribeGroupV2, DescribeMemory, DescribeReplicas,
+    DescribeStatus, GroupDetails, GroupReport, GroupsQuery, GroupsQueryV2, MemoryReport,
+    OffsetSelection, ReplicaQuery, ReplicaReport, StatusReport,
 };
 
 /// A call for replicas ends once it has this many partitions and committed offsets.
@@ -106,6 +106,17 @@ impl<'a> Request<'a> {
         let replies = self.call_all(calls.collect()).await.into_iter();
         let statuses = replies.filter_map(|(broker, reply)| Some((broker, reply?)));
         statuses.collect()
+    }
+
+    /// The memory of each broker that responds. At cluster level 1 only this broker is asked.
+    pub async fn memories(&self) -> BTreeMap<BrokerId, Option<MemoryReport>> {
+        let asks_all = self.state.level() > highwater_types::ClusterLevel::FIRST;
+        let brokers = self
+            .state
+            .brokers()
+            .filter(|it| asks_all || it.id == self.local.id());
+        let calls = brokers.map(|it| (it.id, DescribeMemory {}));
+        self.call_all(calls.collect()).await.into_iter().collect()
     }
 
     pub async fn replicas(&self, queries: Queries) -> Replicas {

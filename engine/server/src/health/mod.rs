@@ -9,6 +9,7 @@
 //! ```
 
 mod facts;
+mod limits;
 mod monitor;
 mod remote;
 mod retention;

@@ -63,6 +63,12 @@ metrics! {
         "Resident memory, including mapped pages of log segments.";
     ProcessAnonymousMemory: Gauge "process_anonymous_memory_bytes" []
         "Resident memory that the kernel cannot reclaim: without mapped files.";
+    MemoryLimit: Gauge "memory_limit_bytes" []
+        "`memory.limit`.";
+    MemoryPartLimit: Gauge "memory_part_limit_bytes" [setting]
+        "The size of each pool, cache and table, by the setting that overrides it.";
+    MemoryPartUsed: Gauge "memory_part_used_bytes" [setting]
+        "How much of that size is in use or reserved.";
     ProcessFds: Gauge "process_open_fds" []
         "Open file descriptors.";
     ProcessFdsMax: Gauge "process_max_fds" []

@@ -59,6 +59,7 @@ impl Collector {
         for (name, bridge) in mqtt.bridges() {
             clients::add_bridge(scrape, &name, &bridge);
         }
+        super::memory::add(scrape, &super::memory_report(broker));
         for (resource, principal, count) in broker.share_monitor().counts() {
             scrape.count(M::ShareExceeded, &[&resource, &principal], count);
         }

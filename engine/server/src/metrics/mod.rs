@@ -9,6 +9,7 @@ mod clients;
 mod cluster;
 mod collector;
 mod coordinators;
+mod memory;
 mod scrape;
 mod topics;
 mod traffic;
@@ -17,6 +18,7 @@ use std::pin::Pin;
 
 pub use catalog::{FAMILIES, Family, Kind, Metric};
 pub use highwater_runtime::metrics::{BUCKET_BOUNDS_US, Distribution};
+pub(crate) use memory::{memory_report, used_bytes};
 pub use scrape::{Scrape, Series, Value};
 pub(crate) use topics::TopicAppends;
 pub use traffic::{ProtocolTraffic, Traffic};

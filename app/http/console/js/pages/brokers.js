@@ -21,6 +21,7 @@ const STATES = {
   unreachable: ["Unreachable", "bad"],
 };
 const DISK_WARNING_FRACTION = 0.9;
+const MEMORY_PARTS_SHOWN = 5;
 
 export function brokersPage() {
   const cluster = clusterQuery();
@@ -75,6 +76,7 @@ function brokerCard(broker, cluster) {
     ),
     h("div.part", traffic(report, throughput.brokers.get(broker.id))),
     h("div.part", disk(report, throughput.brokers.get(broker.id))),
+    report?.memory && h("div.part", memory(report.memory)),
     h(
       "div.part",
       h("header", h("h3", "Advertised listeners")),
@@ -111,6 +113,21 @@ function traffic(report, rates) {
       row("Bytes out", (protocol) => byteRate(rates?.[protocol].bytes_out)),
     ),
   );
+}
+
+function memory({ limit_bytes: limit, parts }) {
+  const largest = parts.filter((it) => it.used_bytes).sort((a, b) => b.used_bytes - a.used_bytes);
+  const used = largest.reduce((sum, it) => sum + it.used_bytes, 0);
+  const row = (it) => [it.setting, figure(`${bytes(it.used_bytes)} of ${bytes(it.limit_bytes)}`)];
+  return [
+    h(
+      "header",
+      h("h3", "Memory"),
+      h("span.actions.muted", `${bytes(used)} of ${bytes(limit)} held for clients`),
+    ),
+    meter(used / limit),
+    properties(largest.slice(0, MEMORY_PARTS_SHOWN).map(row)),
+  ];
 }
 
 function disk(report, rates) {

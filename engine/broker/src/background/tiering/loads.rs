@@ -13,11 +13,8 @@ use highwater_runtime::{Lock, LruCache, ObjectError, Runtime};
 use highwater_types::Principal;
 
 use crate::background::remote::{Activity, RemoteError, RemoteStore, StoreRole};
+use crate::base::context::BrokerContext;
 
-/// The capacities for manifests and tables, for downloaded sections, and for unpacked blocks.
-const TABLES_BYTES_MAX: usize = 8 << 20;
-pub(super) const STORED_BYTES_MAX: usize = 24 << 20;
-const PLAIN_BYTES_MAX: usize = 12 << 20;
 /// A larger unpacked block is kept only until the next one, so that it does not evict the others.
 pub(super) const LARGE_BLOCK_BYTES: usize = 2 << 20;
 /// The memory of an entry, without its value.
@@ -66,6 +63,8 @@ pub(super) struct Loads {
     store: Arc<RemoteStore>,
     /// One for each kind of [`Part`]. An error is the time at which the load failed.
     caches: [LruCache<Key, Result<Value, Duration>>; 3],
+    /// The capacity for downloaded sections.
+    pub(super) stored_bytes_max: usize,
     large_block: LruCache<Key, Result<Value, Duration>>,
     downloads: Semaphore,
     unpacks: Semaphore,
@@ -80,12 +79,17 @@ struct Running {
 }
 
 impl Loads {
-    pub(super) fn new(runtime: &Runtime, store: &Arc<RemoteStore>) -> Arc<Self> {
+    pub(super) fn new(ctx: &BrokerContext, store: &Arc<RemoteStore>) -> Arc<Self> {
+        // For manifests and tables, for downloaded sections, and for unpacked blocks.
+        let sizes = [2, 6, 3].map(|it| ctx.settings().memory.tiered_cache_bytes / 11 * it);
+        let cache =
+            |bytes| LruCache::new(bytes).with_gauge(ctx.shares.gauge("memory.tiered.cache.bytes"));
         Arc::new(Self {
-            runtime: runtime.clone(),
+            runtime: ctx.runtime.clone(),
             store: Arc::clone(store),
-            caches: [TABLES_BYTES_MAX, STORED_BYTES_MAX, PLAIN_BYTES_MAX].map(LruCache::new),
-            large_block: LruCache::new(0),
+            caches: sizes.map(cache),
+            stored_bytes_max: sizes[1],
+            large_block: cache(0),
             downloads: Semaphore::new(DOWNLOADS_MAX),
             unpacks: Semaphore::new(UNPACKS_MAX),
             running: Lock::default(),

@@ -59,7 +59,7 @@ impl Tiers {
             ctx: Arc::clone(ctx),
             client: Arc::clone(client),
             store: Arc::clone(store),
-            loads: Loads::new(&ctx.runtime, store),
+            loads: Loads::new(ctx, store),
             streams: Streams::default(),
         })
     }

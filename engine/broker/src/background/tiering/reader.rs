@@ -16,7 +16,7 @@ use highwater_runtime::task::timeout;
 use highwater_types::{Extent, ObjectKind, Offset, Position, Principal, TopicIdPartition, plant};
 
 use super::Tiers;
-use super::loads::{LARGE_BLOCK_BYTES, Miss, Part, STORED_BYTES_MAX, Value};
+use super::loads::{LARGE_BLOCK_BYTES, Miss, Part, Value};
 
 /// A read returns at most this many bytes, or one batch.
 const READ_BYTES_MAX: usize = LARGE_BLOCK_BYTES;
@@ -140,7 +140,7 @@ impl TierRead<'_> {
             return;
         }
         let mut stream = known.unwrap_or_default();
-        let window = (2 * stream.read_len).min(STORED_BYTES_MAX / 2 / count);
+        let window = (2 * stream.read_len).min(self.tiers.loads.stored_bytes_max / 2 / count);
         let range_len = (window / 2).clamp(1, RANGE_BYTES_MAX);
         stream.read_len += passed_len;
         stream.ahead = stream.ahead.max(end);

@@ -1,31 +1,89 @@
-//! Accounts for the memory that connections hold, by principal, and reclaims it by closing
-//! connections of the largest holder.
+//! A limit that delays, and then reclaims: the memory that connections hold (ADR 39).
 //!
-//! Bytes are counted after they were allocated, so the largest holder can overshoot the limit. The
-//! headroom stays available to the others all the same. A connection of the largest holder is closed
-//! - if anyone waits for memory that it has held for [`STALLED_AFTER`];
-//! - if another principal waits for memory that it has held for [`GRACE`];
-//! - at once while the pool holds more than twice its limit.
-//!
-//! The last two spare the oldest reservation, so that a request or response of any size can pass.
+//! A connection is admitted while the pool is not full, so the largest holder can overshoot the
+//! limit. The headroom stays available to the others all the same. A connection is closed
+//! - if it has stalled while anyone waits for memory. If one principal holds more than half of the
+//!   pool, only its connections are, and for another principal already after [`GRACE`];
+//! - at once, if it belongs to the largest holder and the pool holds twice its limit and one item.
 
 #[cfg(test)]
 pub(super) mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Waker;
 use std::time::Duration;
 
-use highwater_runtime::{Lock, Runtime, ShareMonitor};
+use highwater_runtime::{Gauge, Lock, Runtime, ShareMonitor};
 use highwater_types::{Principal, Resource, Shares, plant};
 
 /// Ordinary clients release their memory within this time.
 const GRACE: Duration = Duration::from_secs(1);
 
-/// Longer than the request timeout of most clients.
-const STALLED_AFTER: Duration = Duration::from_secs(60);
+/// Of a limit that several pools share, each may use this fraction whatever the others hold.
+const OWN_FRACTION: usize = 16;
+
+/// What the pools under one setting have in common.
+#[derive(Clone, Debug)]
+pub(super) struct PoolConfig {
+    pub(super) runtime: Runtime,
+    pub(super) monitor: ShareMonitor,
+    pub(super) setting: &'static str,
+    pub(super) limit: usize,
+    /// The part of each reservation that is not counted: every connection may hold that much.
+    pub(super) uncounted: usize,
+    /// A connection has stalled if it has made no progress for this long.
+    pub(super) stalled_after: Duration,
+    /// The totals of the pools that share `limit`. If it is empty, a pool has the limit to itself.
+    pub(super) shared_with: Vec<Gauge>,
+}
+
+impl PoolConfig {
+    pub(super) fn new(
+        runtime: &Runtime,
+        monitor: &ShareMonitor,
+        setting: &'static str,
+        limit: usize,
+    ) -> Self {
+        Self {
+            runtime: runtime.clone(),
+            monitor: monitor.clone(),
+            setting,
+            limit,
+            uncounted: (limit / 1_024)
+                .clamp(8 << 10, 64 << 10)
+                .min(limit / 64)
+                .max(1 << 10),
+            // Longer than the request timeout of most clients.
+            stalled_after: Duration::from_secs(60),
+            shared_with: Vec::new(),
+        }
+    }
+
+    /// A pool whose total is `used`.
+    pub(super) fn pool_with(&self, name: &'static str, used: Gauge) -> Arc<MemoryPool> {
+        let state = Lock::new(State {
+            shares: Shares::new(Resource {
+                name,
+                limit: self.setting,
+            }),
+            entries: BTreeMap::new(),
+            closing: BTreeSet::new(),
+            next: 0,
+            searched_at: [None; 2],
+        });
+        Arc::new(MemoryPool {
+            config: self.clone(),
+            used,
+            state,
+        })
+    }
+
+    pub(super) fn pool(&self, name: &'static str) -> Arc<MemoryPool> {
+        self.pool_with(name, self.monitor.gauge(self.setting))
+    }
+}
 
 /// A connection as a holder of memory.
 #[derive(Debug)]
@@ -60,13 +118,9 @@ impl MemoryHolder {
 /// One kind of memory of a broker. Small amounts take no lock, nor do decisions below the limit.
 #[derive(Debug)]
 pub struct MemoryPool {
-    runtime: Runtime,
-    monitor: ShareMonitor,
-    pub(super) limit: usize,
-    /// The part of each reservation that is not counted: every connection may hold that much.
-    pub(super) uncounted: usize,
+    pub(super) config: PoolConfig,
     /// A copy of the total in `state`.
-    used: AtomicUsize,
+    pub(super) used: Gauge,
     state: Lock<State>,
 }
 
@@ -80,12 +134,15 @@ struct State {
     /// The numbers of the reservations that are reclaimed, but not dropped yet.
     closing: BTreeSet<u64>,
     next: u64,
+    /// When a search for stalled connections last found none, for each of its two time limits.
+    searched_at: [Option<Duration>; 2],
 }
 
 #[derive(Debug)]
 struct Entry {
     holder: Arc<MemoryHolder>,
     bytes: usize,
+    /// The time of the last progress.
     since: Duration,
 }
 
@@ -97,36 +154,39 @@ impl MemoryPool {
     /// How often a connection that was not admitted asks again.
     pub const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-    pub(super) fn new(
-        runtime: &Runtime,
-        monitor: &ShareMonitor,
-        resource: Resource,
-        limit: usize,
-    ) -> Arc<Self> {
-        Arc::new(Self {
-            runtime: runtime.clone(),
-            monitor: monitor.clone(),
-            limit,
-            uncounted: (limit / 64).clamp(1 << 10, 64 << 10),
-            used: AtomicUsize::new(0),
-            state: Lock::new(State {
-                shares: Shares::new(resource),
-                entries: BTreeMap::new(),
-                closing: BTreeSet::new(),
-                next: 0,
-            }),
-        })
-    }
-
     /// The bytes that are counted.
     #[inline]
     pub fn used(&self) -> usize {
-        self.used.load(Ordering::Relaxed)
+        self.used.get()
     }
 
     #[inline]
     pub(super) fn is_full(&self) -> bool {
-        self.used() >= self.limit
+        self.used() >= self.config.limit / OWN_FRACTION && self.used() >= self.available()
+    }
+
+    /// The limit, less what the other pools use of it.
+    fn available(&self) -> usize {
+        let total: usize = self.config.shared_with.iter().map(Gauge::get).sum();
+        let left = self
+            .config
+            .limit
+            .saturating_sub(total.saturating_sub(self.used()));
+        left.max(self.config.limit / OWN_FRACTION)
+    }
+
+    /// Sets `bytes` aside for `holder` if its principal is admitted. They are reclaimed only if the
+    /// connection stalls.
+    pub(super) fn try_reserve(
+        self: &Arc<Self>,
+        holder: &Arc<MemoryHolder>,
+        bytes: usize,
+    ) -> Option<Reservation> {
+        let (mut reservation, state) = (Reservation::default(), &mut *self.state.lock());
+        self.admit_or_reclaim(state, &holder.principal).then(|| {
+            self.set(state, &mut reservation, holder, bytes);
+            reservation
+        })
     }
 
     /// Counts `bytes` that `holder` has allocated.
@@ -145,8 +205,8 @@ impl MemoryPool {
         holder: &Arc<MemoryHolder>,
         bytes: usize,
     ) {
-        if bytes > self.uncounted {
-            self.count(reservation, holder, bytes - self.uncounted);
+        if bytes > self.config.uncounted {
+            self.count(reservation, holder, bytes - self.config.uncounted);
         } else if reservation.0.is_some() {
             *reservation = Reservation::default();
         }
@@ -158,10 +218,28 @@ impl MemoryPool {
         holder: &Arc<MemoryHolder>,
         bytes: usize,
     ) {
-        let (now, state) = (self.runtime.mono(), &mut *self.state.lock());
+        let state = &mut *self.state.lock();
         if holder.is_reclaimed() {
             return;
         }
+        let own = self.set(state, reservation, holder, bytes);
+        // Another connection frees its memory only when its task runs, and any number of tasks can
+        // allocate before that. The calling connection frees it at once.
+        let is_behind = !state.closing.is_empty();
+        while let Some(old) = state.next_above(self.config.limit.saturating_mul(2)) {
+            let takes_own = is_behind && old.0 == own.0 && old.1 < own.1 && !holder.is_reclaimed();
+            self.reclaim(state, if takes_own { own } else { &old });
+        }
+    }
+
+    fn set<'a>(
+        self: &Arc<Self>,
+        state: &mut State,
+        reservation: &'a mut Reservation,
+        holder: &Arc<MemoryHolder>,
+        bytes: usize,
+    ) -> &'a Key {
+        let now = self.config.runtime.mono();
         let (_, key) = reservation.0.get_or_insert_with(|| {
             state.next += 1;
             (Arc::clone(self), (holder.principal.clone(), state.next))
@@ -177,29 +255,23 @@ impl MemoryPool {
             entry.since = now;
         }
         state.shares.replace(&key.0, before, bytes);
-        self.used.store(state.shares.used(), Ordering::Relaxed);
-        // Another connection frees its memory only when its task runs, and any number of tasks can
-        // allocate before that. The calling connection frees it at once.
-        let (own, is_behind): (&Key, bool) = (&*key, !state.closing.is_empty());
-        while let Some(old) = state.next_above(self.limit.saturating_mul(2)) {
-            let takes_own = is_behind && old.0 == own.0 && old.1 < own.1 && !holder.is_reclaimed();
-            self.reclaim(state, if takes_own { own } else { &old });
-        }
+        self.used.set(state.shares.used());
+        key
     }
 
     /// Whether `principal` may allocate more. If not, reports that, and the caller waits.
     #[inline]
     pub fn admit(&self, principal: &Principal) -> bool {
-        !self.is_full() || self.admit_or_reclaim(principal)
+        !self.is_full() || self.admit_or_reclaim(&mut self.state.lock(), principal)
     }
 
-    fn admit_or_reclaim(&self, principal: &Principal) -> bool {
-        let (now, state) = (self.runtime.mono(), &mut *self.state.lock());
-        while state.headroom_left(principal, self.limit) == 0
-            && let Err(exceeded) = state.shares.admit(principal, 1, self.limit)
+    fn admit_or_reclaim(&self, state: &mut State, principal: &Principal) -> bool {
+        while self.is_full()
+            && state.headroom_left(principal, self.config.limit) == 0
+            && let Err(exceeded) = state.shares.admit(principal, 1, self.available())
         {
-            let Some(key) = state.next_for(principal, self.limit, now) else {
-                self.monitor.report(&exceeded);
+            let Some(key) = state.next_stalled(Some(principal), &self.config) else {
+                self.config.monitor.report(&exceeded);
                 return false;
             };
             self.reclaim(state, &key);
@@ -207,29 +279,37 @@ impl MemoryPool {
         true
     }
 
+    /// Closes stalled connections until the pool holds at most `bytes`.
+    pub(super) fn reclaim_stalled(&self, bytes: usize) {
+        let state = &mut *self.state.lock();
+        while self.used() > bytes
+            && let Some(key) = state.next_stalled(None, &self.config)
+        {
+            self.reclaim(state, &key);
+        }
+    }
+
     /// The bytes that are left for `principal` however much the largest holder has.
     pub(super) fn headroom_left(&self, principal: &Principal) -> usize {
-        self.state.lock().headroom_left(principal, self.limit)
+        self.state
+            .lock()
+            .headroom_left(principal, self.config.limit)
     }
 
     /// Reports that `principal` gets less than it has asked for.
     pub(super) fn report(&self, principal: &Principal) {
-        let exceeded = self.state.lock().shares.exceeded(principal, self.limit);
-        self.monitor.report(&exceeded);
-    }
-
-    /// If the pool is full and `reservation` is the largest holder's oldest, returns the number of
-    /// other reservations.
-    pub(super) fn count_behind(&self, reservation: &Reservation) -> Option<usize> {
-        let (_, key) = reservation.0.as_ref().filter(|_| self.is_full())?;
-        let state = self.state.lock();
-        let (oldest, _) = state.of_largest().next()?;
-        (oldest == key).then(|| state.entries.len() - 1)
+        let exceeded = self
+            .state
+            .lock()
+            .shares
+            .exceeded(principal, self.config.limit);
+        self.config.monitor.report(&exceeded);
     }
 
     fn reclaim(&self, state: &mut State, key: &Key) {
-        self.monitor
-            .report(&state.shares.exceeded(&key.0, self.limit));
+        self.config
+            .monitor
+            .report(&state.shares.exceeded(&key.0, self.config.limit));
         let entry = self.remove(state, key).expect("it was just found");
         state.closing.insert(key.1);
         entry.holder.is_reclaimed.store(true, Ordering::Release);
@@ -239,7 +319,7 @@ impl MemoryPool {
     fn remove(&self, state: &mut State, key: &Key) -> Option<Entry> {
         let entry = state.entries.remove(key)?;
         state.shares.sub(&key.0, entry.bytes);
-        self.used.store(state.shares.used(), Ordering::Relaxed);
+        self.used.set(state.shares.used());
         Some(entry)
     }
 }
@@ -259,23 +339,53 @@ impl State {
         })
     }
 
-    /// The reservation to reclaim if all but the spared one exceed `bytes`.
+    /// The reservation to reclaim if all but the largest one exceed `bytes`. The largest holder's
+    /// oldest is spared, so that a request or response of any size can pass.
     fn next_above(&self, bytes: usize) -> Option<Key> {
         let excess = self.shares.used().checked_sub(bytes)?;
-        let mut entries = self.of_largest();
-        let ((_, spared), (key, _)) = (entries.next()?, entries.next()?);
-        (excess > spared.bytes).then(|| key.clone())
+        let (key, _) = self.of_largest().nth(1)?;
+        self.of_largest()
+            .all(|(_, it)| excess > it.bytes)
+            .then(|| key.clone())
     }
 
-    /// The reservation to reclaim because `waiter` has no room.
-    fn next_for(&self, waiter: &Principal, limit: usize, now: Duration) -> Option<Key> {
+    /// A stalled reservation to reclaim because `waiter` has no room.
+    fn next_stalled(&mut self, waiter: Option<&Principal>, config: &PoolConfig) -> Option<Key> {
         plant!("headroom-missing" => return None);
-        let (largest, held) = self.shares.largest()?;
-        // Among many similar holders, closing the largest would discard the most advanced work.
-        let is_unfair = largest != waiter && held > limit / 2;
-        let ages = [STALLED_AFTER, if is_unfair { GRACE } else { STALLED_AFTER }];
-        let mut oldest = self.of_largest().zip(ages);
-        oldest.find_map(|((key, entry), age)| (now >= entry.since + age).then(|| key.clone()))
+        let (now, (largest, held)) = (config.runtime.mono(), self.shares.largest()?);
+        let is_dominant = held > self.shares.used() / 2;
+        let is_unfair = is_dominant && waiter.is_some_and(|it| it != largest);
+        // Thousands of connections may be waiting.
+        if self.searched_at[usize::from(is_unfair)]
+            .is_some_and(|at| now < at + MemoryPool::RETRY_INTERVAL)
+        {
+            return None;
+        }
+        let candidates = self
+            .entries
+            .iter()
+            .filter(|(key, _)| !is_dominant || key.0 == *largest);
+        let found = candidates.enumerate().find_map(|(index, (key, entry))| {
+            let age = if is_unfair && index > 0 {
+                GRACE
+            } else {
+                config.stalled_after
+            };
+            (now >= entry.since + age).then(|| key.clone())
+        });
+        self.searched_at[usize::from(is_unfair)] = found.is_none().then_some(now);
+        found
+    }
+}
+
+impl Reservation {
+    /// Records that the connection has not stalled.
+    pub fn mark_progress(&self) {
+        if let Some((pool, key)) = &self.0
+            && let Some(entry) = pool.state.lock().entries.get_mut(key)
+        {
+            entry.since = pool.config.runtime.mono();
+        }
     }
 }
 

@@ -1,17 +1,24 @@
 //! Bounds the memory of requests, and the time to receive them.
 //!
-//! No request is rejected for lack of memory. While a principal holds too much, its connections
-//! stop reading, and TCP backpressure slows its clients. The oldest partial request of the largest
-//! holder always continues, which prevents deadlock; its client must then sustain a minimum rate,
-//! because others are waiting for it.
+//! No request is rejected for lack of memory. After its first bytes, a request waits until its whole
+//! length is reserved, and TCP backpressure slows its client meanwhile. From then on it is read
+//! without a pause, so half-received requests cannot block each other.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use highwater_metadata::settings::Protocol;
 use highwater_runtime::{Runtime, ShareMonitor};
-use highwater_types::Resource;
 
-use super::memory_pool::{MemoryHolder, MemoryPool, Reservation};
+use super::memory_pool::{MemoryHolder, MemoryPool, PoolConfig, Reservation};
+
+const SETTING: &str = "queued.max.request.bytes";
+
+/// A request that fits into one read needs no reservation.
+const SMALL_BYTES_MAX: usize = 16 << 10;
+
+/// A declared length alone reserves nothing: this many bytes must have arrived.
+const FIRST_BYTES: usize = 4 << 10;
 
 /// Larger requests have their own pool, so that ordinary ones never wait for them. Kafka producers
 /// send up to 1 MiB by default.
@@ -23,21 +30,18 @@ const TIME_MIN: Duration = Duration::from_secs(60);
 
 /// The minimum average rate of a client, in bytes per second. Slower links can only deliver small
 /// requests, within [`TIME_MIN`].
-const SPEED_MIN: usize = 1 << 10;
+const SPEED_MIN: usize = 1 << 8;
 
-/// A client whose request blocks others must send [`BLOCKING_BYTES_MIN`] in each window of this
-/// length.
-const BLOCKING_WINDOW: Duration = Duration::from_secs(3);
+/// While others wait for memory, a client must send this fraction of its request in each
+/// [`STALLED_AFTER`].
+const PROGRESS_FRACTION: usize = 128;
+const STALLED_AFTER: Duration = Duration::from_secs(10);
 
-/// See [`BLOCKING_WINDOW`]: 1 MiB a second.
-const BLOCKING_BYTES_MIN: usize = 3 << 20;
-
-/// How often a connection that reads a counted request checks whether it blocks others.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Memory accounting for the requests of a broker.
+/// Memory accounting for the requests of a broker. The pools share one limit.
 pub struct RequestMemory {
-    ordinary: Arc<MemoryPool>,
+    kafka: Arc<MemoryPool>,
+    /// Separate, so that devices on slow links do not hold up Kafka producers.
+    mqtt: Arc<MemoryPool>,
     large: Arc<MemoryPool>,
     /// Complete requests, and what the broker keeps for them until it responds.
     pub pending: Arc<MemoryPool>,
@@ -57,21 +61,23 @@ pub enum Next {
 
 /// A partially received request. It is counted until dropped.
 pub struct PartialRequest {
+    protocol: Protocol,
     /// The deadline, before the allowance for the request's length. Time during which the broker
     /// does not read is excluded.
     due: Duration,
-    /// While this request blocks others: a deadline, and the bytes that must have arrived by then.
-    progress_deadline: Option<(Duration, usize)>,
-    reservation: Reservation,
+    /// The bytes that had arrived at the last progress.
+    progress: usize,
+    reservation: Option<Reservation>,
 }
 
 impl PartialRequest {
     /// Starts tracking a request whose first bytes arrived at `now`.
-    pub fn begin(now: Duration) -> Self {
+    pub fn begin(protocol: Protocol, now: Duration) -> Self {
         Self {
+            protocol,
             due: now + TIME_MIN,
-            progress_deadline: None,
-            reservation: Reservation::default(),
+            progress: 0,
+            reservation: None,
         }
     }
 
@@ -88,60 +94,60 @@ impl PartialRequest {
         if now >= due {
             return Next::Close;
         }
-        let pool = if len <= ORDINARY_BYTES_MAX {
-            &all.ordinary
-        } else {
-            &all.large
-        };
-        if arrived < pool.uncounted {
-            return Next::Read(due - now);
-        }
-        pool.resize(&mut self.reservation, holder, arrived);
-        let (behind, principal) = (pool.count_behind(&self.reservation), holder.principal());
-        if !(all.pending.admit(principal) && (behind.is_some() || pool.admit(principal))) {
-            self.due += MemoryPool::RETRY_INTERVAL;
-            self.progress_deadline = None;
-            return Next::Pause(MemoryPool::RETRY_INTERVAL);
-        }
-        if matches!(behind, None | Some(0)) {
-            self.progress_deadline = None;
-        } else {
-            match self.progress_deadline {
-                Some((by, bytes)) if arrived < bytes => {
-                    if now >= by {
-                        return Next::Close;
-                    }
+        match &self.reservation {
+            None if len <= SMALL_BYTES_MAX || arrived < FIRST_BYTES => {}
+            None => {
+                let pool = match self.protocol {
+                    _ if len > ORDINARY_BYTES_MAX => &all.large,
+                    Protocol::Kafka => &all.kafka,
+                    _ => &all.mqtt,
+                };
+                if all.pending.admit(holder.principal()) {
+                    self.reservation = pool.try_reserve(holder, len);
                 }
-                _ => {
-                    self.progress_deadline =
-                        Some((now + BLOCKING_WINDOW, arrived + BLOCKING_BYTES_MIN))
+                if self.reservation.is_none() {
+                    self.due += MemoryPool::RETRY_INTERVAL;
+                    return Next::Pause(MemoryPool::RETRY_INTERVAL);
                 }
+                self.progress = arrived;
             }
+            Some(reservation) if arrived >= self.progress + len / PROGRESS_FRACTION => {
+                self.progress = arrived;
+                reservation.mark_progress();
+            }
+            Some(_) => {}
         }
-        Next::Read(CHECK_INTERVAL.min(due - now))
+        Next::Read(due - now)
     }
 
     /// Counts the request as pending from now on, because all of its `len` bytes have arrived.
     pub fn complete(&mut self, all: &RequestMemory, holder: &Arc<MemoryHolder>, len: usize) {
-        self.reservation = all.pending.reserve(holder, len);
+        self.reservation = Some(all.pending.reserve(holder, len));
     }
 }
 
 impl RequestMemory {
     pub(crate) fn new(runtime: &Runtime, monitor: &ShareMonitor, bytes_max: usize) -> Self {
-        let limit = "queued.max.request.bytes";
-        let pool = |name| MemoryPool::new(runtime, monitor, Resource { name, limit }, bytes_max);
+        let mut config = PoolConfig::new(runtime, monitor, SETTING, bytes_max);
+        // It takes over the bytes of admitted requests, so it may use the whole limit.
+        let pending = config.pool("pending_request_bytes");
+        let [kafka, mqtt, large] = std::array::from_fn(|_| monitor.gauge(SETTING));
+        config.shared_with = [&kafka, &mqtt, &large, &pending.used]
+            .map(Clone::clone)
+            .into();
+        config.stalled_after = STALLED_AFTER;
         Self {
-            ordinary: pool("request_bytes"),
-            large: pool("large_request_bytes"),
-            pending: pool("pending_request_bytes"),
+            kafka: config.pool_with("request_bytes", kafka),
+            mqtt: config.pool_with("mqtt_packet_bytes", mqtt),
+            large: config.pool_with("large_request_bytes", large),
+            pending,
         }
     }
 
-    /// Whether any connection may have to pause. Connections then avoid large reads ahead.
+    /// Whether a Kafka connection may have to pause. It then avoids a large first read.
     #[inline]
     pub fn is_full(&self) -> bool {
-        self.ordinary.is_full() || self.large.is_full() || self.pending.is_full()
+        self.kafka.is_full() || self.large.is_full() || self.pending.is_full()
     }
 }
 
@@ -152,125 +158,100 @@ mod tests {
     use super::*;
     use crate::base::limits::memory_pool::tests::holder;
 
-    const START: Duration = Duration::from_secs(1_000);
-    const LARGE: usize = 100 << 20;
-    const BYTES_MAX: usize = 128 << 20;
+    const MIB: usize = 1 << 20;
 
-    fn memory() -> RequestMemory {
-        let world = TestRuntime::new(1);
-        RequestMemory::new(&world, &ShareMonitor::new(&world), BYTES_MAX)
+    struct Sender {
+        holder: Arc<MemoryHolder>,
+        request: PartialRequest,
+        len: usize,
     }
 
-    /// Adds requests of `len` bytes, each missing its last byte, until reading pauses.
-    fn fill(all: &RequestMemory, len: usize) -> Vec<PartialRequest> {
-        let mut arrivals = Vec::new();
-        loop {
-            let mut arrival = PartialRequest::begin(START);
-            let next = arrival.next(all, &holder("a"), START, len - 1, len);
-            arrivals.push(arrival);
-            if next == Next::Pause(MemoryPool::RETRY_INTERVAL) {
-                return arrivals;
+    impl Sender {
+        fn new(user: &str, protocol: Protocol, len: usize) -> Self {
+            Self {
+                holder: holder(user),
+                request: PartialRequest::begin(protocol, Duration::ZERO),
+                len,
             }
         }
+
+        fn is_read(&mut self, all: &RequestMemory, arrived: usize) -> bool {
+            let now = all.pending.config.runtime.mono();
+            matches!(
+                self.request.next(all, &self.holder, now, arrived, self.len),
+                Next::Read(_)
+            )
+        }
+    }
+
+    fn memory() -> (TestRuntime, RequestMemory) {
+        let world = TestRuntime::new(1);
+        let all = RequestMemory::new(&world, &ShareMonitor::new(&world), 32 * MIB);
+        (world, all)
+    }
+
+    /// Starts requests of `len` bytes until one has to wait, and returns the others.
+    fn fill(all: &RequestMemory, protocol: Protocol, len: usize) -> Vec<Sender> {
+        let senders = (0..1_000).map(|_| Sender::new("a", protocol, len));
+        senders
+            .map_while(|mut it| it.is_read(all, FIRST_BYTES).then_some(it))
+            .collect()
     }
 
     #[test]
     fn the_deadline_depends_on_the_length_however_often_bytes_arrive() {
-        let all = memory();
-        for (len, limit) in [(1_000, 60), (1 << 20, 60 + 1_024), (LARGE, 60 + 102_400)] {
-            let mut arrival = PartialRequest::begin(START);
-            for second in 0..limit {
-                let now = START + Duration::from_secs(second);
-                let next = arrival.next(&all, &holder("a"), now, 5 + second as usize, len);
-                assert!(
-                    matches!(next, Next::Read(_)),
-                    "{len} bytes, second {second}"
-                );
-            }
-            let end = START + Duration::from_secs(limit);
-            assert_eq!(
-                arrival.next(&all, &holder("a"), end, 999, len),
-                Next::Close,
-                "{len} bytes"
+        let (_, all) = memory();
+        for (len, limit) in [(100, 60), (MIB, 60 + 4_096)] {
+            let mut request = PartialRequest::begin(Protocol::Kafka, Duration::ZERO);
+            let closed_at = (0..10_000).find(|second| {
+                let now = Duration::from_secs(*second);
+                request.next(&all, &holder("a"), now, 5 + *second as usize, len) == Next::Close
+            });
+            assert_eq!(closed_at, Some(limit));
+        }
+    }
+
+    #[test]
+    fn admitted_requests_finish_and_leave_room_for_other_kinds_and_users() {
+        let (_, all) = memory();
+        let mut devices = fill(&all, Protocol::Mqtt, MIB);
+        let producers = fill(&all, Protocol::Kafka, MIB);
+        let large = fill(&all, Protocol::Kafka, 100 * MIB);
+        assert_eq!([devices.len(), producers.len(), large.len()], [32, 2, 1]);
+        assert!(devices.iter_mut().all(|it| it.is_read(&all, MIB - 1)));
+        assert!(Sender::new("b", Protocol::Mqtt, MIB).is_read(&all, FIRST_BYTES));
+        drop((devices, producers, large));
+        assert_eq!(all.pending.config.monitor.used(SETTING), 0);
+    }
+
+    #[test]
+    fn pending_requests_pause_only_their_own_principal() {
+        let (_, all) = memory();
+        let mut senders = fill(&all, Protocol::Mqtt, MIB);
+        for it in &mut senders {
+            it.request.complete(&all, &it.holder, MIB + MIB / 8);
+        }
+        let reads = |user| Sender::new(user, Protocol::Mqtt, MIB).is_read(&all, FIRST_BYTES);
+        assert_eq!(["a", "b"].map(reads), [false, true]);
+    }
+
+    #[test]
+    fn only_a_request_that_has_stalled_makes_room_for_one_that_waits() {
+        let (world, all) = memory();
+        let mut senders = fill(&all, Protocol::Mqtt, MIB);
+        world.block_on(world.sleep(STALLED_AFTER));
+        for (index, it) in senders.iter_mut().enumerate() {
+            it.is_read(
+                &all,
+                if index == 7 {
+                    FIRST_BYTES + 1
+                } else {
+                    MIB / 50
+                },
             );
         }
-    }
-
-    #[test]
-    fn partial_requests_stay_within_the_limit_and_release_their_memory() {
-        for len in [1 << 20, LARGE] {
-            let all = memory();
-            let arrivals = fill(&all, len);
-            let bytes = all.ordinary.used() + all.large.used();
-            assert!(bytes <= BYTES_MAX + len, "{bytes} bytes");
-            drop(arrivals);
-            assert_eq!(all.ordinary.used() + all.large.used(), 0);
-        }
-    }
-
-    #[test]
-    fn partial_and_pending_requests_pause_only_their_own_principal() {
-        let all = memory();
-        let reads = |user| {
-            let next =
-                PartialRequest::begin(START).next(&all, &holder(user), START, 1 << 19, 1 << 20);
-            matches!(next, Next::Read(_))
-        };
-        let mut requests = fill(&all, 1 << 20);
-        assert_eq!(["a", "b"].map(reads), [false, true]);
-        for request in &mut requests {
-            request.complete(&all, &holder("a"), 1 << 20);
-        }
-        assert_eq!(all.ordinary.used(), 0);
-        assert_eq!(["a", "b"].map(reads), [false, true]);
-    }
-
-    #[test]
-    fn ordinary_requests_do_not_wait_for_large_ones() {
-        let all = memory();
-        let _large = fill(&all, LARGE);
-        let next = PartialRequest::begin(START).next(&all, &holder("a"), START, 1 << 19, 1 << 20);
-        assert_eq!(next, Next::Read(CHECK_INTERVAL));
-    }
-
-    #[test]
-    fn a_stalled_oldest_request_is_closed_and_paused_requests_lose_no_time() {
-        let all = memory();
-        let mut arrivals = fill(&all, LARGE);
-        let mut last = arrivals.pop().expect("it waits");
-        let mut now = START;
-        let mut closed = 0;
-        // Its client sends as soon as it may; the others never send their last byte.
-        while last.next(&all, &holder("a"), now, LARGE / 2, LARGE)
-            == Next::Pause(MemoryPool::RETRY_INTERVAL)
-        {
-            now += MemoryPool::RETRY_INTERVAL;
-            let before = arrivals.len();
-            arrivals.retain_mut(|one| {
-                one.next(&all, &holder("a"), now, LARGE - 1, LARGE) != Next::Close
-            });
-            closed += before - arrivals.len();
-        }
-        assert_eq!(closed, 1, "one was enough");
-        assert!(
-            now <= START + BLOCKING_WINDOW + CHECK_INTERVAL,
-            "after {now:?}"
-        );
-        assert!(last.due >= now + TIME_MIN, "it has until {:?}", last.due);
-    }
-    #[test]
-    fn the_oldest_request_continues_while_it_sustains_the_minimum_rate() {
-        let all = memory();
-        let mut first = PartialRequest::begin(START);
-        assert!(matches!(
-            first.next(&all, &holder("a"), START, 1 << 20, LARGE),
-            Next::Read(_)
-        ));
-        let _others = fill(&all, LARGE);
-        for second in 1..100 {
-            let now = START + Duration::from_secs(second);
-            let next = first.next(&all, &holder("a"), now, (second as usize + 1) << 20, LARGE);
-            assert_eq!(next, Next::Read(CHECK_INTERVAL), "second {second}");
-        }
+        assert_eq!(fill(&all, Protocol::Mqtt, MIB).len(), 1);
+        let closed = (0..senders.len()).filter(|at| senders[*at].holder.is_reclaimed());
+        assert_eq!(Vec::from_iter(closed), [7]);
     }
 }

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use highwater_runtime::{Runtime, ShareMonitor};
-use highwater_types::{Principal, Resource};
+use highwater_types::Principal;
 
-use super::memory_pool::MemoryPool;
+use super::memory_pool::{MemoryPool, PoolConfig};
 
 /// Memory accounting for a broker's unsent responses.
 #[derive(Debug)]
@@ -22,19 +22,10 @@ pub struct ResponseMemory {
 
 impl ResponseMemory {
     pub(crate) fn new(runtime: &Runtime, monitor: &ShareMonitor, bytes_max: usize) -> Self {
-        let pool =
-            |name, limit, bytes| MemoryPool::new(runtime, monitor, Resource { name, limit }, bytes);
+        let config = |bytes| PoolConfig::new(runtime, monitor, "queued.max.response.bytes", bytes);
         Self {
-            fetch: pool(
-                "fetch_response_bytes",
-                "queued.max.response.bytes",
-                bytes_max,
-            ),
-            other: pool(
-                "response_bytes",
-                "half of queued.max.response.bytes",
-                bytes_max / 2,
-            ),
+            fetch: config(bytes_max).pool("fetch_response_bytes"),
+            other: config(bytes_max / 2).pool("response_bytes"),
         }
     }
 
@@ -42,28 +33,32 @@ impl ResponseMemory {
     /// so that several connections get a part.
     #[inline]
     pub fn room(&self, principal: &Principal) -> usize {
-        let pool = &self.fetch;
-        let mut left = pool.limit.saturating_sub(pool.used());
-        if left < pool.limit / 4 {
-            left = left.max(pool.headroom_left(principal));
-            if left < pool.limit / 16 {
-                pool.report(principal);
-            }
+        let config = &self.fetch.config;
+        let room = match config.limit.saturating_sub(self.fetch.used()) {
+            left if left >= config.limit / 4 => left / 4,
+            _ => self.scarce_room(principal),
+        };
+        room.max(config.uncounted)
+    }
+
+    fn scarce_room(&self, principal: &Principal) -> usize {
+        let (pool, limit) = (&self.fetch, self.fetch.config.limit);
+        pool.reclaim_stalled(limit - limit / 4);
+        let left = limit
+            .saturating_sub(pool.used())
+            .max(pool.headroom_left(principal));
+        if left < limit / 16 {
+            pool.report(principal);
         }
-        (left / 4).max(pool.uncounted)
+        // Quarters run out after a dozen consumers that stop reading; these parts last for hundreds.
+        (left / 4).max((limit + limit / 2).saturating_sub(pool.used()) / 64)
     }
 
     /// Whether a response may exceed [`ResponseMemory::room`] by its first batch (KIP-74), which
     /// can have tens of megabytes.
     #[inline]
     pub fn allows_oversize(&self, principal: &Principal) -> bool {
-        self.fetch.used() / 3 < self.fetch.limit / 2 || self.fetch.admit(principal)
-    }
-
-    /// Whether less than half of the memory for fetches is left, and not just because of another
-    /// principal.
-    pub fn is_scarce(&self, principal: &Principal) -> bool {
-        self.fetch.used() > self.fetch.limit / 2 && self.fetch.headroom_left(principal) == 0
+        self.fetch.used() / 3 < self.fetch.config.limit / 2 || self.fetch.admit(principal)
     }
 }
 
@@ -80,17 +75,24 @@ mod tests {
         let memory = ResponseMemory::new(&world, &ShareMonitor::new(&world), 256 << 20);
         let limits = |user| {
             let user = Principal::user(user);
-            (
-                memory.room(&user),
-                memory.allows_oversize(&user),
-                memory.is_scarce(&user),
-            )
+            (memory.room(&user), memory.allows_oversize(&user))
         };
         let unread = |_| memory.fetch.reserve(&holder("greedy"), 50 << 20);
         let held: Vec<_> = (0..8).map(unread).collect();
-        assert_eq!(limits("greedy"), (64 << 10, false, true));
-        assert_eq!(limits("other"), (16 << 20, true, false));
+        assert_eq!(limits("greedy"), (64 << 10, false));
+        assert_eq!(limits("other"), (16 << 20, true));
         drop(held);
-        assert_eq!(limits("greedy"), (64 << 20, true, false));
+        assert_eq!(limits("greedy"), (64 << 20, true));
+    }
+
+    #[test]
+    fn consumers_that_stop_reading_leave_room_for_others_with_their_login_and_are_closed_later() {
+        let (world, user) = (TestRuntime::new(1), Principal::user("app"));
+        let memory = ResponseMemory::new(&world, &ShareMonitor::new(&world), 512 << 20);
+        let unread = |_| memory.fetch.reserve(&holder("app"), memory.room(&user));
+        let _held: Vec<_> = (0..64).map(unread).collect();
+        assert!((1 << 20..4 << 20).contains(&memory.room(&user)));
+        world.block_on(world.sleep(memory.fetch.config.stalled_after));
+        assert!(memory.room(&user) >= 32 << 20);
     }
 }

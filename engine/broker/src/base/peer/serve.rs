@@ -39,7 +39,7 @@ const FILES_PER_HANDSHAKE: u64 = 16;
 const HANDSHAKES_MIN: u64 = 16;
 const HANDSHAKES: Resource = Resource {
     name: "peer_handshakes",
-    limit: "fixed",
+    limit: "fixed; only brokers should reach internal.listener",
 };
 
 /// Limit on the bytes of one connection's in-flight calls; further calls are rejected.

@@ -4,6 +4,8 @@ use highwater_types::TopicId;
 
 use super::*;
 
+const BYTES_MAX: usize = 1 << 20;
+
 const SOURCE: Source = (TopicIdPartition::new(TopicId([1; 16]), 0), LeaderEpoch(1));
 
 fn miss(cache: &ReadCache, from: u64) -> PendingRead<'_> {
@@ -20,7 +22,7 @@ fn cached(cache: &ReadCache, source: Source) -> Vec<u64> {
 
 #[test]
 fn a_response_serves_only_its_offsets_in_its_leader_epoch() {
-    let cache = ReadCache::default();
+    let cache = ReadCache::new(BYTES_MAX, Gauge::default());
     miss(&cache, 3).complete(Offset(2)..Offset(5), b"x");
     assert_eq!(cached(&cache, SOURCE), [2, 3, 4]);
     assert!(cached(&cache, (SOURCE.0, LeaderEpoch(2))).is_empty());
@@ -28,7 +30,7 @@ fn a_response_serves_only_its_offsets_in_its_leader_epoch() {
 
 #[test]
 fn a_cancelled_request_passes_to_a_reader_that_waits() {
-    let cache = ReadCache::default();
+    let cache = ReadCache::new(BYTES_MAX, Gauge::default());
     let first = miss(&cache, 3);
     let Lookup::Wait(mut ended) = cache.look_up(SOURCE, Offset(3), 1, Some(Offset(3))) else {
         panic!("the request is in flight")
@@ -41,7 +43,7 @@ fn a_cancelled_request_passes_to_a_reader_that_waits() {
 
 #[test]
 fn clear_discards_the_response_to_an_earlier_request() {
-    let cache = ReadCache::default();
+    let cache = ReadCache::new(BYTES_MAX, Gauge::default());
     let earlier = miss(&cache, 0);
     cache.clear();
     let _later = miss(&cache, 0);
@@ -51,7 +53,7 @@ fn clear_discards_the_response_to_an_earlier_request() {
 
 #[test]
 fn the_oldest_responses_are_dropped_by_size_and_then_by_age() {
-    let cache = ReadCache::default();
+    let cache = ReadCache::new(BYTES_MAX, Gauge::default());
     for at in 0..3 {
         miss(&cache, at).complete(Offset(at)..Offset(at + 1), &vec![0; BYTES_MAX / 3]);
     }
@@ -63,7 +65,7 @@ fn the_oldest_responses_are_dropped_by_size_and_then_by_age() {
 
 #[test]
 fn a_hit_continues_up_to_its_size_or_a_gap() {
-    let cache = ReadCache::default();
+    let cache = ReadCache::new(BYTES_MAX, Gauge::default());
     for at in [0, 1, 2, 4] {
         miss(&cache, at).complete(Offset(at)..Offset(at + 1), b"x");
     }

@@ -11,7 +11,9 @@ use std::time::Duration;
 use highwater_metadata::acl::Identity;
 use highwater_metadata::settings;
 use highwater_runtime::{Listener, LogLimiter, NetError, Reader, Runtime, Writer, warn};
+use highwater_types::{Principal, ShareExceeded};
 
+use super::registry::LOGGED_IN;
 use super::{ClientConnection, Connections};
 use crate::base::counters::ListenerCounters;
 use crate::clients::accepted::{Accepted, LOG_PAUSE};
@@ -20,6 +22,9 @@ use crate::clients::quotas::Admission;
 
 /// Backoff after `accept` ran out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// An ordinary login sends less, with its TLS handshake, and is never closed for its memory.
+const LOGIN_FREE_BYTES: usize = 8 << 10;
 
 /// Counts a connection until it is dropped.
 struct OpenConnection {
@@ -116,7 +121,7 @@ impl Connections {
         peer: SocketAddr,
         listener: &settings::Listener,
     ) -> Option<(Arc<ClientConnection>, bool)> {
-        let (max, reserve) = (self.logged_in_max(), self.login_reserve());
+        let ((max, limit), reserve) = (self.logged_in_max(), self.login_reserve());
         let mut registry = self.registry.lock();
         let is_full = registry.open_count() >= max + reserve;
         let reclaimed = (is_full && reserve > 0)
@@ -124,13 +129,19 @@ impl Connections {
             .flatten();
         if is_full && reclaimed.is_none() {
             drop(registry);
-            self.log_max_connections(max);
+            self.log_max_connections(max, limit);
+            self.report(ShareExceeded::alone(
+                LOGGED_IN,
+                &Principal::anonymous(),
+                max,
+                max,
+            ));
             return None;
         }
         let connection = registry.open(peer, listener.protocol, self.ctx.runtime.wall_ms());
         drop(registry);
-        if let Some(exceeded) = &reclaimed {
-            self.ctx.shares.report(exceeded);
+        if let Some(exceeded) = reclaimed {
+            self.report(exceeded);
         }
         Some((connection, is_full))
     }
@@ -147,7 +158,7 @@ impl Connections {
     /// Completes the TLS handshake. A connection without an `admission` is from a trusted proxy,
     /// whose header is read first. Returns `None` if the connection must be closed.
     async fn establish(
-        &self,
+        self: &Arc<Self>,
         (connection, reader): (&Arc<ClientConnection>, &mut Reader),
         (peer, listener): (SocketAddr, Arc<settings::Listener>),
         admission: Option<Admission>,
@@ -180,6 +191,7 @@ impl Connections {
                 }
             },
         };
+        reader.set_meter(self.login_meter(connection));
         admission.wait(runtime).await;
         let from = (client, Arc::clone(&listener));
         let accepted = Accepted::establish(runtime, limit, reader, from, log).await;
@@ -198,14 +210,32 @@ impl Connections {
         Some((accepted, admission))
     }
 
+    /// Charges what `connection` receives to its address, in any protocol, until it has logged in.
+    fn login_meter(
+        self: &Arc<Self>,
+        connection: &Arc<ClientConnection>,
+    ) -> impl FnMut(usize) -> bool + use<> {
+        let (own, connection, mut total) = (Arc::clone(self), Arc::clone(connection), 0);
+        move |len| {
+            total += len;
+            let is_pending = connection.key().0.user_name().is_none();
+            if is_pending && total > LOGIN_FREE_BYTES {
+                let limit = own.ctx.settings().memory.login_bytes;
+                let reclaimed =
+                    own.registry
+                        .lock()
+                        .charge_login(&connection, total - LOGIN_FREE_BYTES, limit);
+                if let Some(exceeded) = &reclaimed {
+                    own.ctx.shares.report(exceeded);
+                }
+            }
+            is_pending
+        }
+    }
+
     /// Logs that a connection was rejected because `max` are open.
-    fn log_max_connections(&self, max: usize) {
+    fn log_max_connections(&self, max: usize, limit: &str) {
         if self.rejection_log.allows(self.ctx.runtime.mono()) {
-            let limit = if max < self.ctx.settings().connections_max as usize {
-                "all that the file descriptor limit allows (`ulimit -n`, LimitNOFILE)"
-            } else {
-                "max.connections"
-            };
             warn!(
                 self.ctx.runtime,
                 "rejected a connection: {max} are open, which is {limit}; further \

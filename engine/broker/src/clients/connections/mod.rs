@@ -12,7 +12,7 @@ use highwater_metadata::CredentialStatus;
 use highwater_metadata::acl::Identity;
 use highwater_metadata::settings::{Listener, Protocol};
 use highwater_runtime::{Lock, LogLimiter, info};
-use highwater_types::{Principal, plant};
+use highwater_types::{Principal, ShareExceeded, plant};
 
 use self::registry::Registry;
 use crate::base::context::BrokerContext;
@@ -26,6 +26,8 @@ const PAGE_COUNT: usize = 1_000;
 /// While the limit is reached, this many more connections may be logging in, or a sixteenth of the
 /// descriptors for connections if that is less.
 const LOGIN_RESERVE_MAX: usize = 1_024;
+/// Unless `max.connections` is set, there is one connection for this much of `memory.limit`.
+const CONNECTION_BYTES: usize = 16 << 10;
 
 /// The client connections of one broker, over all listeners and cores.
 pub struct Connections {
@@ -48,9 +50,11 @@ impl Connections {
             .runtime
             .limits()
             .map_or(u64::MAX, |it| it.connections_max);
+        let mut registry = Registry::new();
+        registry.login_gauge = ctx.shares.gauge(registry::LOGIN_BYTES.limit);
         Arc::new(Self {
             ctx: Arc::clone(ctx),
-            registry: Lock::new(Registry::new()),
+            registry: Lock::new(registry),
             grace_ends: Lock::default(),
             descriptors: usize::try_from(descriptors).unwrap_or(usize::MAX),
             has_logins: AtomicBool::new(false),
@@ -69,10 +73,10 @@ impl Connections {
         who: &Identity,
     ) -> bool {
         self.ctx.runtime.set_task_owner(who.owner());
-        let max = self.logged_in_max();
+        let (max, _) = self.logged_in_max();
         let admitted = self.registry.lock().log_in(connection, who.owner(), max);
         if let Ok(Some(exceeded)) | Err(exceeded) = &admitted {
-            self.ctx.shares.report(exceeded);
+            self.report(exceeded.clone());
         }
         match admitted {
             Ok(_) => self.reauthenticate(connection, who),
@@ -194,8 +198,27 @@ impl Connections {
         status == CredentialStatus::Revoked
     }
 
-    fn logged_in_max(&self) -> usize {
-        (self.descriptors - self.login_reserve()).min(self.ctx.settings().connections_max as usize)
+    /// The number of clients that may be logged in, and the limit that it follows from.
+    fn logged_in_max(&self) -> (usize, &'static str) {
+        let settings = self.ctx.settings();
+        let own = match settings.connections_max {
+            max if max < i32::MAX as u32 => (max as usize, "max.connections"),
+            _ => (
+                settings.memory.limit / CONNECTION_BYTES,
+                "memory.limit, unless max.connections is set",
+            ),
+        };
+        let descriptors = self.descriptors - self.login_reserve();
+        own.min((
+            descriptors,
+            "the file descriptor limit: `ulimit -n`, LimitNOFILE",
+        ))
+    }
+
+    /// Reports a lack of connections under the limit that causes it.
+    fn report(&self, mut exceeded: ShareExceeded) {
+        (_, exceeded.resource.limit) = self.logged_in_max();
+        self.ctx.shares.report(&exceeded);
     }
 
     fn login_reserve(&self) -> usize {

@@ -15,17 +15,22 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use highwater_metadata::settings::Protocol;
+use highwater_runtime::Gauge;
 use highwater_types::{Principal, Resource, ShareExceeded, Shares};
 
 use super::client::{ClientConnection, CloseReason};
 
-const LOGGED_IN: Resource = Resource {
+pub(super) const LOGGED_IN: Resource = Resource {
     name: "connections",
-    limit: "max.connections, or the file descriptor limit",
+    limit: "max.connections",
 };
 const PENDING: Resource = Resource {
     name: "pending_logins",
-    limit: "the connections that logged-in clients leave free",
+    limit: "max.connections",
+};
+pub(super) const LOGIN_BYTES: Resource = Resource {
+    name: "login_bytes",
+    limit: "memory.logins.bytes",
 };
 
 /// A position in the connections, which are ordered by principal and then by age.
@@ -37,6 +42,10 @@ pub(super) struct Registry {
     entries: BTreeMap<Cursor, Arc<ClientConnection>>,
     pending: Shares,
     logged_in: Shares,
+    /// The pending connections that are charged for what they have sent.
+    received: BTreeMap<Cursor, usize>,
+    login_bytes: Shares,
+    pub(super) login_gauge: Gauge,
     /// With those that are closing, because they still have a descriptor.
     open_count: usize,
     last_id: u64,
@@ -48,6 +57,9 @@ impl Registry {
             entries: BTreeMap::new(),
             pending: Shares::new(PENDING),
             logged_in: Shares::new(LOGGED_IN),
+            received: BTreeMap::new(),
+            login_bytes: Shares::new(LOGIN_BYTES),
+            login_gauge: Gauge::default(),
             open_count: 0,
             last_id: 0,
         }
@@ -80,6 +92,28 @@ impl Registry {
         let oldest = Arc::clone(self.of(address).next().expect("a holder has connections"));
         self.close(&oldest, CloseReason::Reclaimed);
         Some(exceeded)
+    }
+
+    /// Charges `bytes` in total to a pending connection. Beyond `limit`, closes charged connections of
+    /// the address that holds the most, the oldest first.
+    pub(super) fn charge_login(
+        &mut self,
+        connection: &ClientConnection,
+        bytes: usize,
+        limit: usize,
+    ) -> Option<ShareExceeded> {
+        let key = Some(connection.key()).filter(|it| self.entries.contains_key(it))?;
+        let before = self.received.insert(key.clone(), bytes).unwrap_or(0);
+        self.login_bytes.replace(&key.0, before, bytes);
+        self.login_gauge.set(self.login_bytes.used());
+        let mut reclaimed = None;
+        while let Some(exceeded) = self.login_bytes.reclaim_from(limit) {
+            let mut charged = self.received.range((exceeded.principal.clone(), 0)..);
+            let oldest = Arc::clone(&self.entries[charged.next().expect("it holds bytes").0]);
+            self.close(&oldest, CloseReason::Reclaimed);
+            reclaimed = Some(exceeded);
+        }
+        reclaimed
     }
 
     /// Charges a pending connection of a proxy to its `client`.
@@ -176,6 +210,10 @@ impl Registry {
         let key = connection.key();
         let was_present = self.entries.remove(&key).is_some();
         self.shares_of(&key.0).sub(&key.0, was_present.into());
+        if let Some(bytes) = self.received.remove(&key) {
+            self.login_bytes.sub(&key.0, bytes);
+            self.login_gauge.set(self.login_bytes.used());
+        }
         was_present
     }
 

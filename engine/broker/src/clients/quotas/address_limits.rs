@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_runtime::{Lock, LogLimiter, Runtime, warn};
+use highwater_types::{Principal, Resource, ShareExceeded};
 use thiserror::Error;
 
 use super::Rate;
@@ -70,6 +71,15 @@ impl AddressLimits {
                 Some(Admission { limits, ip, delay })
             }
             Err(rejection) => {
+                if let Rejection::TooMany(max) = rejection {
+                    let resource = Resource {
+                        name: "address_connections",
+                        limit: "max.connections.per.ip",
+                    };
+                    let (address, max) = (Principal::address(ip), max as usize);
+                    ctx.shares
+                        .report(&ShareExceeded::alone(resource, &address, max, max));
+                }
                 if let Some(suppressed) = self.rejection_log.try_log(now, LogLimiter::INTERVAL) {
                     warn!(
                         ctx.runtime,

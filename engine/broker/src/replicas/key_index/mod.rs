@@ -44,10 +44,6 @@ use crate::base::context::BrokerContext;
 use crate::base::record_cache::RecordCache;
 use crate::replicas::jobs::runner::JobRunner;
 
-/// The capacities of the caches.
-const MATCHES_BYTES_MAX: usize = 16 << 20;
-const RECORDS_BYTES_MAX: usize = 32 << 20;
-
 /// The key indexes of one broker. Shared by all cores.
 pub(crate) struct KeyIndex {
     ctx: Arc<BrokerContext>,
@@ -62,11 +58,13 @@ pub(crate) struct KeyIndex {
 
 impl KeyIndex {
     pub(crate) fn new(ctx: &Arc<BrokerContext>) -> Arc<Self> {
+        let third = ctx.settings().memory.key_index_cache_bytes / 3;
+        let gauge = || ctx.shares.gauge("memory.key.index.cache.bytes");
         Arc::new(Self {
             ctx: Arc::clone(ctx),
             partitions: Lock::default(),
-            matches: LruCache::new(MATCHES_BYTES_MAX),
-            records: RecordCache::new(RECORDS_BYTES_MAX),
+            matches: LruCache::new(third).with_gauge(gauge()),
+            records: RecordCache::new(2 * third).with_gauge(gauge()),
             failure_log: LogLimiter::default(),
         })
     }

@@ -15,6 +15,7 @@ use highwater_metadata::settings::{Durability, TopicSettings};
 use highwater_partition::{
     GroupCommit, PartitionConfig, ReadySet, TailBudget, segment_compression,
 };
+use highwater_runtime::Gauge;
 use highwater_runtime::task::{Semaphore, oneshot};
 use highwater_runtime::{DiskError, warn};
 use highwater_types::{TopicId, TopicPartition};
@@ -30,6 +31,8 @@ pub(crate) struct LogManager {
     ctx: Arc<BrokerContext>,
     tails: Arc<TailBudget>,
     blocks: BlockCache,
+    tail_gauge: Gauge,
+    journal_gauge: Gauge,
     page_cache: Arc<PageCacheTrust>,
     group_commit: Arc<GroupCommit>,
     /// Notified by partitions with a sealed segment that may be corrupt.
@@ -43,10 +46,19 @@ impl LogManager {
         tail_bytes: usize,
         corruption: &Arc<ReadySet>,
     ) -> Arc<Self> {
+        let memory = ctx.settings().memory;
+        ctx.data_dir
+            .journal()
+            .set_buffer_limit(memory.journal_bytes);
         Arc::new(Self {
             ctx: Arc::clone(ctx),
             tails: TailBudget::new(tail_bytes),
-            blocks: BlockCache::for_broker(),
+            blocks: BlockCache::with_gauge(
+                memory.block_cache_bytes,
+                ctx.shares.gauge("memory.block.cache.bytes"),
+            ),
+            tail_gauge: ctx.shares.gauge("memory.tail.cache.bytes"),
+            journal_gauge: ctx.shares.gauge("memory.journal.bytes"),
             page_cache: Arc::default(),
             group_commit: GroupCommit::new(&ctx.runtime, ctx.data_dir.journal()),
             corruption: Arc::clone(corruption),
@@ -63,6 +75,13 @@ impl LogManager {
             partition.release_tail();
         }
         self.blocks.release_idle();
+    }
+
+    /// Publishes the sizes that change with every append.
+    pub(crate) fn update_gauges(&self) {
+        self.tail_gauge.set(self.tails.bytes_used());
+        self.journal_gauge
+            .set(self.ctx.data_dir.journal().buffered_bytes());
     }
 
     /// Applies `journal.bytes`, and starts the fsyncs that reclaim old entries.

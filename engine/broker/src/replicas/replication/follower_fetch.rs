@@ -86,7 +86,10 @@ impl FollowerSessions {
             isr_changes: Arc::clone(isr_changes),
             by_connection: Lock::default(),
             throttle: ReplicationThrottle::default(),
-            blocks: Arc::new(SharedBlocks::new()),
+            blocks: Arc::new(SharedBlocks::new(
+                ctx.settings().memory.compressed_cache_bytes / 2,
+                ctx.shares.gauge("memory.compressed.cache.bytes"),
+            )),
         })
     }
 

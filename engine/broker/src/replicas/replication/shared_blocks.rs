@@ -5,14 +5,11 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use highwater_log::{BlockCodec, compress_batches};
 use highwater_record::{CrcSeed, StoredBatch, crc};
-use highwater_runtime::LruCache;
+use highwater_runtime::{Gauge, LruCache};
 use highwater_types::{LeaderEpoch, Offset, Position, TopicIdPartition};
 
 /// A block ends once it has this many plain bytes, so that its buffers stay in the CPU's cache.
 const BLOCK_BYTES: usize = 256 << 10;
-
-/// The plain size of the blocks that a broker keeps. It holds only their compressed bytes.
-const CACHE_BYTES: usize = 32 << 20;
 
 /// An estimate of the memory of a cache entry besides its block.
 const ENTRY_BYTES: usize = 256;
@@ -65,10 +62,11 @@ impl Part {
 }
 
 impl SharedBlocks {
-    pub(super) fn new() -> Self {
+    /// `bytes_max` is the plain size of the blocks. Only their compressed bytes are kept.
+    pub(super) fn new(bytes_max: usize, gauge: Gauge) -> Self {
         Self {
-            blocks: LruCache::new(CACHE_BYTES),
-            choices: LruCache::new(CACHE_BYTES),
+            blocks: LruCache::new(bytes_max).with_gauge(gauge),
+            choices: LruCache::new(bytes_max),
         }
     }
 

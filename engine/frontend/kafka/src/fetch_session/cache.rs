@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use highwater_metadata::state::TOPIC_NAME_BYTES_MAX;
+use highwater_runtime::{Gauge, ShareMonitor};
 use highwater_types::{Principal, Resource, ShareExceeded, Shares};
 
 use super::state::{FetchParams, Key, Session};
 
-/// Maximum number of partitions across all sessions; each takes about 300 bytes. A request that
-/// would exceed it gets no session.
-const PARTITIONS_MAX: usize = 1 << 20;
+/// The memory of one partition in a session.
+const PARTITION_BYTES: usize = 300;
 
 const SLOTS: Resource = Resource {
     name: "fetch_sessions",
@@ -20,7 +20,7 @@ const SLOTS: Resource = Resource {
 
 const PARTITIONS: Resource = Resource {
     name: "fetch_session_partitions",
-    limit: "fixed",
+    limit: "memory.fetch.sessions.bytes",
 };
 
 /// A fetch session error. The client responds by starting a new session.
@@ -79,6 +79,7 @@ pub(crate) struct SessionCache {
     sessions: BTreeMap<i32, CachedSession>,
     sessions_max: usize,
     partitions_max: usize,
+    bytes: Gauge,
     /// A session that has been idle this long may be evicted for a new one.
     stale_after: Duration,
     slots: Shares,
@@ -94,12 +95,22 @@ impl SessionCache {
         Self {
             sessions: BTreeMap::new(),
             sessions_max: slots_max,
-            partitions_max: PARTITIONS_MAX,
+            partitions_max: usize::MAX,
+            bytes: Gauge::default(),
             stale_after,
             slots: Shares::new(SLOTS),
             partitions: Shares::new(PARTITIONS),
             limited: None,
             by_use: BTreeMap::new(),
+        }
+    }
+
+    /// Limits the partitions of all sessions to `bytes_max`. A request beyond that gets no session.
+    pub(crate) fn within(self, bytes_max: usize, monitor: &ShareMonitor) -> Self {
+        Self {
+            partitions_max: bytes_max / PARTITION_BYTES,
+            bytes: monitor.gauge(PARTITIONS.limit),
+            ..self
         }
     }
 
@@ -127,12 +138,14 @@ impl SessionCache {
         if is_own && (is_full || !fits) {
             self.close(id);
         }
-        match epoch {
+        let begun = match epoch {
             0 if fits => Ok(self.create(user, asked, now, draw)),
             0 | -1 => Ok(FetchContext::Sessionless),
             _ if is_own => self.resume(id, epoch, asked, forgotten, now),
             _ => Err(SessionError::NotFound),
-        }
+        };
+        self.bytes.set(self.partitions.used() * PARTITION_BYTES);
+        begun
     }
 
     fn resume(

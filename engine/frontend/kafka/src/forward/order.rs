@@ -12,12 +12,9 @@ use highwater_types::{BrokerId, Principal, ProducerId, Resource, ShareExceeded};
 
 use crate::eviction::largest_holders;
 
-/// Approximate limit on the number of tracked (producer, partition) pairs.
-const STREAMS_MAX: usize = 10_000;
-
 const STREAMS: Resource = Resource {
     name: "forwarded_producers",
-    limit: "fixed",
+    limit: crate::sequence_gaps::RETRIES_SETTING,
 };
 
 /// Identifies one producer's batches for one partition: topic name, topic id, partition, producer
@@ -94,12 +91,12 @@ impl ForwardOrder {
 
     /// If the table is full, evicts the largest holders' streams without in-flight batches: their
     /// producers have not retried. Returns those principals.
-    pub(super) fn evict(&mut self) -> Vec<ShareExceeded> {
-        if self.streams.len() < STREAMS_MAX.max(2 * self.kept) {
+    pub(super) fn evict(&mut self, limit: usize) -> Vec<ShareExceeded> {
+        if self.streams.len() < limit.max(2 * self.kept) {
             return Vec::new();
         }
         let idle = self.streams.iter().filter(|(_, it)| it.in_flight == 0);
-        let evicted = largest_holders(STREAMS, STREAMS_MAX, idle.map(|(key, _)| &key.4));
+        let evicted = largest_holders(STREAMS, limit, idle.map(|(key, _)| &key.4));
         self.streams
             .retain(|key, it| it.in_flight > 0 || !evicted.contains_key(&key.4));
         self.kept = self.streams.len();
@@ -174,11 +171,11 @@ mod tests {
         let (mut lines, mut flood) = (ForwardOrder::default(), place(0));
         lines.reject(&place(5));
         flood[0].0.4 = Principal::user("greedy");
-        for partition in 0..STREAMS_MAX as i32 {
+        for partition in 0..100 {
             flood[0].0.2 = partition;
             lines.reject(&flood);
         }
-        assert_eq!((lines.evict().len(), lines.streams.len()), (1, 1));
+        assert_eq!((lines.evict(100).len(), lines.streams.len()), (1, 1));
         assert!(!lines.try_send(&place(6), (BrokerId(1), 1)));
     }
 

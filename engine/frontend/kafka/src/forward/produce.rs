@@ -38,10 +38,6 @@ const GRACE: Duration = Duration::from_secs(1);
 /// How long a forwarded request without a timeout may take.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
 
-/// Limit on the bytes of in-flight forwarded requests: heartbeats share their connections and queue
-/// behind them. A larger request is forwarded only while no other is in flight.
-const FORWARDED_BYTES_MAX: usize = 8 << 20;
-
 /// The minimum size charged for each forwarded request, which bounds their number.
 const FORWARDED_BYTES_MIN: usize = 8 << 10;
 
@@ -126,7 +122,11 @@ impl KafkaFrontend {
         context: &Context<'_>,
         request: ProduceRequest,
     ) -> Reply {
-        let evicted = self.forwarding.lines.lock().evict();
+        let evicted = self
+            .forwarding
+            .lines
+            .lock()
+            .evict(self.broker.settings().memory.retry_entries / 2);
         self.report(evicted);
         if request.acks == 0 {
             return self.write_acks_zero(context, request).await;
@@ -257,13 +257,14 @@ impl KafkaFrontend {
     async fn await_forward_capacity(&self, principal: &Principal, part: &ProduceRequest) {
         let partitions = part.topic_data.iter().flat_map(|it| &it.partition_data);
         let len: usize = partitions.flat_map(|it| &it.records).map(Bytes::len).sum();
+        let bytes_max = self.broker.settings().memory.forwarded_bytes;
         // The margin covers the rest of the frame, and other cores that forward at the same time.
-        let bytes = (2 * len + 16 * FORWARDED_BYTES_MIN).min(FORWARDED_BYTES_MAX);
+        let bytes = (2 * len + 16 * FORWARDED_BYTES_MIN).min(bytes_max);
         let until = self.broker.runtime().mono() + GRACE;
         let is_free = || {
             self.forwarding
                 .forwarded
-                .with(|it| it.admit(principal, bytes, FORWARDED_BYTES_MAX).is_ok())
+                .with(|it| it.admit(principal, bytes, bytes_max).is_ok())
         };
         while !is_free() && self.broker.runtime().mono() < until {
             self.broker.runtime().sleep(ROOM_PAUSE).await;
@@ -292,11 +293,13 @@ impl KafkaFrontend {
         self.broker.runtime().mark("produce.forwarded");
         let way = (leader, peers.connection_id(leader));
         let mut order = lines.lock();
-        let bytes = frame.len().clamp(FORWARDED_BYTES_MIN, FORWARDED_BYTES_MAX);
-        let held =
-            self.forwarding
-                .forwarded
-                .try_charge(context.principal(), bytes, FORWARDED_BYTES_MAX);
+        // A larger request is forwarded only while no other is in flight.
+        let bytes_max = self.broker.settings().memory.forwarded_bytes;
+        let bytes = frame.len().clamp(FORWARDED_BYTES_MIN, bytes_max);
+        let held = self
+            .forwarding
+            .forwarded
+            .try_charge(context.principal(), bytes, bytes_max);
         let Some(held) = held.ok().filter(|_| order.try_send(&places, way)) else {
             // The producer gets an error and has to send the batch to the leader itself.
             self.broker.runtime().mark("produce.not-forwarded");

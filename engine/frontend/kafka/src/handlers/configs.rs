@@ -37,9 +37,13 @@ pub(crate) const TOPIC: i8 = 2;
 pub(crate) const BROKER: i8 = 4;
 pub(crate) const GROUP: i8 = 32;
 
-/// Limit on the memory for the settings in one DescribeConfigs response: enough for 10,000 topics.
-/// Any name is a valid group, so the resources that exist do not bound the response.
-const DESCRIBED_BYTES_MAX: usize = 96 << 20;
+/// The memory for the settings of one topic, with synonyms and documentation.
+const TOPIC_BYTES: usize = 32 << 10;
+
+const DESCRIBED: highwater_types::Resource = highwater_types::Resource {
+    name: "described_config_bytes",
+    limit: "queued.max.response.bytes",
+};
 
 const TOO_MANY: &str = "The response is too large; describe fewer resources.";
 
@@ -108,12 +112,16 @@ pub(crate) async fn describe(
     let requested = request.resources.iter();
     let requested =
         requested.filter(|one| seen.insert((one.resource_type, one.resource_name.as_str())));
+    // Any name is a valid group, so the resources that exist do not bound the response.
+    let pool = broker.settings().queued_response_bytes_max;
+    let bytes_max =
+        pool.min(pool / 16 + broker.metadata().state().partition_count() as usize * TOPIC_BYTES);
     let mut bytes = 0;
     let results = requested.map(|resource| {
         let result = DescribeConfigsResult::default()
             .with_resource_type(resource.resource_type)
             .with_resource_name(resource.resource_name.clone());
-        if bytes > DESCRIBED_BYTES_MAX {
+        if bytes > bytes_max {
             return result
                 .with_error_code(ResponseError::PolicyViolation.code())
                 .with_error_message(Some(StrBytes::from_static_str(TOO_MANY)));
@@ -133,7 +141,11 @@ pub(crate) async fn describe(
                 .with_error_message(Some(StrBytes::from_string(message))),
         }
     });
-    DescribeConfigsResponse::default().with_results(results.collect())
+    let results = results.collect();
+    if bytes > bytes_max {
+        context.memory.report(broker, DESCRIBED, bytes, bytes_max);
+    }
+    DescribeConfigsResponse::default().with_results(results)
 }
 
 fn describe_resource(

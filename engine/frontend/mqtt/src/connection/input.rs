@@ -7,6 +7,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BytesMut};
 use highwater_broker::{MemoryHolder, Next, PartialRequest};
+use highwater_metadata::settings::Protocol;
 use highwater_protocol_mqtt::{DecodeError, FixedHeader};
 use highwater_runtime::Reader;
 use highwater_runtime::task::LocalBoxFuture;
@@ -148,7 +149,7 @@ impl Input {
         let mut partial = self.partial.take().unwrap_or_else(|| {
             Box::new(Partial {
                 holder: MemoryHolder::new(principal, context.waker()),
-                request: PartialRequest::begin(runtime.mono()),
+                request: PartialRequest::begin(Protocol::Mqtt, runtime.mono()),
                 timer: None,
             })
         });

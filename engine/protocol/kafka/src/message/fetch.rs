@@ -23,7 +23,7 @@ pub(super) const COPY_BYTES_MAX: usize = 256;
 /// `response`; the records in `response` itself are ignored. No part is empty.
 ///
 /// # Panics
-/// When `records` and the partitions differ in number.
+/// If `records` has more entries than there are partitions. A missing entry is empty.
 ///
 /// # Errors
 /// [`MessageError::Unencodable`] if the frame would exceed 2 GiB, or a topic name its length limit.
@@ -115,7 +115,7 @@ impl<'a> FrameBuilder<'a> {
         }
         self.count(topic.partitions.len());
         for partition in &topic.partitions {
-            let records = records.next().expect("as many record lists as partitions");
+            let records = records.next().map_or(&[][..], Vec::as_slice);
             self.partition(partition, records);
         }
         self.no_tags();

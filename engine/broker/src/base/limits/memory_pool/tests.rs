@@ -14,11 +14,7 @@ pub(in crate::base::limits) fn holder(user: &str) -> Arc<MemoryHolder> {
 
 fn with_pool(test: impl AsyncFnOnce(&Arc<MemoryPool>)) {
     let world = TestRuntime::new(1);
-    let resource = Resource {
-        name: "test",
-        limit: "fixed",
-    };
-    let pool = MemoryPool::new(&world, &ShareMonitor::new(&world), resource, 16 * MIB);
+    let pool = PoolConfig::new(&world, &ShareMonitor::new(&world), "test", 16 * MIB).pool("test");
     world.block_on(test(&pool));
     assert_eq!(pool.used(), 0);
 }
@@ -27,7 +23,12 @@ fn with_pool(test: impl AsyncFnOnce(&Arc<MemoryPool>)) {
 fn hold(pool: &Arc<MemoryPool>, user: &str, count: usize) -> Held {
     let holders = (0..count).map(|_| holder(user));
     holders
-        .map(|it| (Arc::clone(&it), pool.reserve(&it, MIB + pool.uncounted)))
+        .map(|it| {
+            (
+                Arc::clone(&it),
+                pool.reserve(&it, MIB + pool.config.uncounted),
+            )
+        })
         .collect()
 }
 
@@ -70,7 +71,7 @@ fn a_principal_that_needs_more_than_the_headroom_reclaims_after_the_grace_period
     with_pool(async |pool| {
         let (greedy, _other) = (hold(pool, "greedy", 16), hold(pool, "other", 4));
         assert!(!pool.admit(&Principal::user("other")));
-        pool.runtime.sleep(GRACE).await;
+        pool.config.runtime.sleep(GRACE).await;
         assert!(pool.admit(&Principal::user("other")));
         assert_eq!(reclaimed(&greedy), [1, 2, 3]);
     });
@@ -81,7 +82,10 @@ fn a_principal_reclaims_only_stalled_connections_from_itself() {
     with_pool(async |pool| {
         let fleet = hold(pool, "fleet", 16);
         for is_admitted in [false, true] {
-            pool.runtime.sleep(STALLED_AFTER / 2).await;
+            pool.config
+                .runtime
+                .sleep(pool.config.stalled_after / 2)
+                .await;
             assert_eq!(pool.admit(&Principal::user("fleet")), is_admitted);
         }
         assert_eq!(reclaimed(&fleet), [0]);

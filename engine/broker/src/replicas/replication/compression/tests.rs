@@ -79,7 +79,7 @@ fn only_large_batches_of_compressing_producers_are_compressed_and_in_the_cheapes
         (LZ4_ID, &skewed(), &[LZ4_ID]),
     ];
     for (codec, value, ids) in cases {
-        let blocks = Arc::new(SharedBlocks::new());
+        let blocks = Arc::new(SharedBlocks::new(32 << 20, Default::default()));
         assert_eq!(
             send(&blocks, Compression::Producer, &[batch(0, codec, value)]),
             ids
@@ -89,7 +89,10 @@ fn only_large_batches_of_compressing_producers_are_compressed_and_in_the_cheapes
 
 #[test]
 fn the_codec_is_chosen_again_when_the_records_change() {
-    let (blocks, skewed) = (Arc::new(SharedBlocks::new()), skewed());
+    let (blocks, skewed) = (
+        Arc::new(SharedBlocks::new(32 << 20, Default::default())),
+        skewed(),
+    );
     let ids = (0..130).flat_map(|offset| {
         let value = if offset == 0 {
             &[7; 5_000]
@@ -109,7 +112,7 @@ fn the_codec_is_chosen_again_when_the_records_change() {
 #[test]
 fn a_follower_gets_the_blocks_of_another_that_lie_within_its_range_and_are_unchanged() {
     let (blocks, zstd) = (
-        Arc::new(SharedBlocks::new()),
+        Arc::new(SharedBlocks::new(32 << 20, Default::default())),
         Compression::Zstd { level: 1 },
     );
     let mut log: Vec<_> = (0..6).map(|offset| batch(offset, 0, &[7; 5_000])).collect();
@@ -129,13 +132,23 @@ fn corrupt_batches_are_sent_as_they_are() {
     for at in [0, 1_000] {
         let mut log = [0, 1].map(|offset| batch(offset, 0, &[7; 5_000]));
         log[1][at] ^= 1;
-        assert!(send(&Arc::new(SharedBlocks::new()), Compression::Lz4, &log).is_empty());
+        assert!(
+            send(
+                &Arc::new(SharedBlocks::new(32 << 20, Default::default())),
+                Compression::Lz4,
+                &log
+            )
+            .is_empty()
+        );
     }
 }
 
 #[test]
 fn modified_or_cut_blocks_are_never_appended_as_other_records() {
-    let (rt, blocks) = (TestRuntime::new(1), Arc::new(SharedBlocks::new()));
+    let (rt, blocks) = (
+        TestRuntime::new(1),
+        Arc::new(SharedBlocks::new(32 << 20, Default::default())),
+    );
     let log = [0, 1].map(|offset| batch(offset, 0, &[7; 5_000]));
     send(&blocks, Compression::Lz4, &log[..1]);
     let sent = response(&log);

@@ -4,10 +4,22 @@ use std::sync::Arc;
 
 use highwater_broker::{Broker, Catalog};
 use highwater_metadata::acl::Operation;
+use highwater_protocol_kafka::message::messages::FetchRequest;
 
 use crate::authorization::Access;
 use crate::error_code::ResponseError;
 use crate::fetch_session::{FetchParams, Key};
+
+/// Whether the client claims to be a replica.
+pub(super) fn is_follower(request: &FetchRequest) -> bool {
+    request.replica_id.0 >= 0 || request.replica_state.replica_id.0 >= 0
+}
+
+/// Whether the partitions of `request` need [`ReadAccess::check`].
+pub(super) fn is_checked(access: Access<'_>, request: &FetchRequest) -> bool {
+    !(access.is_exempt()
+        || is_follower(request) && access.allows_on_cluster(Operation::ClusterAction))
+}
 
 /// Whether the client may read at least one of the `asked` partitions.
 pub(super) fn may_read_any(

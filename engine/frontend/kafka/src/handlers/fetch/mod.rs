@@ -10,6 +10,7 @@ mod response;
 mod stored;
 mod stream;
 mod tiered;
+mod unknown;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -17,7 +18,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_broker::{Broker, Catalog, MemoryHolder, PartitionLookupError};
-use highwater_metadata::acl::Operation;
 use highwater_metadata::settings::Compression;
 use highwater_partition::{Isolation, Partition};
 use highwater_protocol_kafka::message::messages::{FetchRequest, FetchResponse, TopicName};
@@ -36,18 +36,29 @@ pub(crate) use compress::compress_all;
 pub(crate) use partition_reader::PartitionReader;
 pub(crate) use read_result::{ReadResult, Records};
 pub(crate) use tiered::any as any_loaded;
+use unknown::UnknownPartitions;
 
 /// Handles Fetch. Responds once `min_bytes` are available, an error occurs, or `max_wait_ms`
 /// elapses.
 pub(crate) async fn handle(
     frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
-    request: FetchRequest,
+    mut request: FetchRequest,
 ) -> Reply {
     let broker = &frontend.broker;
     let runtime = broker.runtime();
     let version = context.version();
-    let asked = requested_partitions(&request, version);
+    let mut asked = requested_partitions(&request, version);
+    let mut unknown = UnknownPartitions::default();
+    if asked.len() > UnknownPartitions::SESSION_MAX {
+        unknown = Box::pin(UnknownPartitions::take(
+            broker,
+            context,
+            &mut request,
+            &mut asked,
+        ))
+        .await;
+    }
     let forgotten = forgotten_partitions(&request, version);
     plant!("session-forgets-by-name" => let forgotten = forgotten_partitions(&request, version.min(12)));
     let (quotas, throttles) = (&*frontend.quotas, context.throttles);
@@ -102,10 +113,9 @@ pub(crate) async fn handle(
     }
     let answer_bytes_max = usize::try_from(broker.settings().fetch_bytes_max);
     let mut answer_bytes_max = answer_bytes_max.unwrap_or(usize::MAX).min(allowance);
-    let is_follower = request.replica_id.0 >= 0 || request.replica_state.replica_id.0 >= 0;
+    let is_follower = access::is_follower(&request);
     // The partitions of a session are checked in every request, so a revocation applies at once.
-    let is_checked = !(context.access.is_exempt()
-        || is_follower && context.access.allows_on_cluster(Operation::ClusterAction));
+    let is_checked = access::is_checked(context.access, &request);
     let mut plan = resolve_all(&broker.catalog(), plan);
     if is_checked {
         let mut reader = ReadAccess::new(broker, context.access);
@@ -167,6 +177,7 @@ pub(crate) async fn handle(
     fetch.observe(context, &found);
     match fetch.build_response(begin, found).await {
         Ok((mut response, records)) => {
+            unknown.add_to(&mut response);
             let len = records.iter().map(Records::len).sum();
             let time = throttles.record_fetch(quotas, len);
             response.throttle_time_ms = throttle_time_ms(time.max(throttles.time.record(frontend)));

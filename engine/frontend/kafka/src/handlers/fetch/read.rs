@@ -33,10 +33,6 @@ const ANY_REPLICA_SINCE: i16 = 11;
 /// other requests.
 const LOADS_MAX: usize = 16;
 
-/// A response ends once this many of its bytes had to be loaded from disk or unpacked. The blocks
-/// of a larger one would leave the block cache before they are sent.
-const LOADED_BYTES_MAX: usize = 16 << 20;
-
 /// A response also ends once this many of its bytes have to be compressed, which bounds its delay.
 const COMPRESSED_BYTES_MAX: usize = 16 << 20;
 
@@ -154,7 +150,7 @@ impl Fetch<'_> {
         let mut left = self.bytes_max.min(memory.room(principal));
         let mut results = Vec::with_capacity(self.plan.len());
         let (mut loads, mut prefetched_end) = (BTreeMap::new(), 0);
-        let (mut loadable, mut to_compress) = (LOADED_BYTES_MAX, 0);
+        let (mut loadable, mut to_compress) = (self.frontend.loaded_bytes_max, 0);
         let (mut none_yet, mut work) = (true, 0);
         let mut tiered_len = 0;
         // Updated before each await, so that concurrent fetches do not claim the same room.
@@ -204,7 +200,7 @@ impl Fetch<'_> {
                 left.saturating_sub(spent)
             };
             none_yet &= found.len == 0;
-            len += found.len;
+            len += found.len.saturating_sub(found.records.remainder_len());
             tiered_len += found.tiered_len;
             // Parsing the batch headers of a remainder costs a fraction of encoding it.
             work += found.records.encoded_len() + found.records.remainder_len() / 8;

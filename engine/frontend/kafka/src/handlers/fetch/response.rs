@@ -76,7 +76,7 @@ impl Fetch<'_> {
         }
     }
 
-    /// Encodes `response` with `records`, which has one entry for each of its partitions.
+    /// Encodes `response` with `records`, which belong to its first partitions.
     pub(super) fn reply(
         &self,
         correlation_id: i32,
@@ -142,11 +142,7 @@ impl Fetch<'_> {
     }
 
     fn partition_data(&self, planned: &FetchTarget, found: &ReadResult) -> PartitionData {
-        let mut data = PartitionData::default()
-            .with_partition_index(planned.key.partition)
-            .with_high_watermark(-1)
-            .with_last_stable_offset(-1)
-            .with_log_start_offset(-1);
+        let mut data = without_offsets(&planned.key);
         data.aborted_transactions = match self.isolation {
             Isolation::ReadCommitted if found.error.is_none() => {
                 Some(found.aborted.iter().map(aborted_transaction).collect())
@@ -172,6 +168,14 @@ impl Fetch<'_> {
     }
 }
 
+pub(super) fn without_offsets(key: &Key) -> PartitionData {
+    PartitionData::default()
+        .with_partition_index(key.partition)
+        .with_high_watermark(-1)
+        .with_last_stable_offset(-1)
+        .with_log_start_offset(-1)
+}
+
 /// Describes an aborted transaction, whose batches the consumer skips (KIP-98).
 fn aborted_transaction(aborted: &highwater_log::AbortedTransaction) -> AbortedTransaction {
     AbortedTransaction::default()
@@ -180,7 +184,7 @@ fn aborted_transaction(aborted: &highwater_log::AbortedTransaction) -> AbortedTr
 }
 
 /// Adds a partition to the response, reusing the last topic entry if it is for the same topic.
-fn push(response: &mut FetchResponse, key: &Key, data: PartitionData) {
+pub(super) fn push(response: &mut FetchResponse, key: &Key, data: PartitionData) {
     let same = |topic: &FetchableTopicResponse| {
         *topic.topic.0 == *key.wire_name() && topic.topic_id == key.id.uuid()
     };

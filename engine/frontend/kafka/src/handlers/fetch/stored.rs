@@ -181,6 +181,15 @@ impl Remainder {
         self.len
     }
 
+    /// The stored length of the largest window.
+    pub(super) fn window_len_max(&self) -> usize {
+        self.windows
+            .iter()
+            .map(|it| it.stored_len)
+            .max()
+            .unwrap_or(0)
+    }
+
     /// The offset after the last batch.
     pub(super) fn end_offset(&self) -> Offset {
         self.windows.back().map_or(self.next, |window| window.end)

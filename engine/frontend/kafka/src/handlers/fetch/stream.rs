@@ -65,6 +65,12 @@ impl ResponseStream for FetchStream {
         self.frame_len
     }
 
+    fn memory_len(&self) -> usize {
+        let window_len = self.remainders.iter().map(Remainder::window_len_max).max();
+        let deferred_len: usize = self.remainders.iter().map(Remainder::len).sum();
+        self.frame_len - deferred_len + window_len.unwrap_or(0)
+    }
+
     fn next<'a>(
         &'a mut self,
         counters: &'a CoreCounters,
