@@ -33,6 +33,8 @@ class Launcher:
 
     def __init__(self, binary, keeps=False):
         self.binary, self.keeps, self.clusters = binary, keeps, []
+        # Functions that are called after a case has passed.
+        self.final_checks = []
         self.directory = Path(tempfile.mkdtemp(prefix="highwater-test-"))
         # Leads the group, and kills it when its input closes, which also happens if this process is killed.
         self.watchdog = subprocess.Popen(["sh", "-c", "trap '' HUP; read _; kill -KILL 0"], stdin=subprocess.PIPE,

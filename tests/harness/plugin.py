@@ -163,6 +163,8 @@ def run_case(item, pipe):
         item.funcargs["launcher"].join_group()
         with item.funcargs["launcher"].checking_brokers():
             function(**{name: item.funcargs[name] for name in inspect.signature(function).parameters})
+            for check in item.funcargs["launcher"].final_checks:
+                check()
     except pytest.skip.Exception as skip:
         result = "skipped", skip.msg
     except BaseException as error:  # noqa: B902 - every way to fail is a failure

@@ -2,7 +2,9 @@
 
 import collections
 import contextlib
+import resource
 import signal
+import struct
 import threading
 
 import pytest
@@ -10,6 +12,7 @@ import pytest
 from clients.cases.security.session import Session
 from harness.checks import equal, eventually
 from harness.kafka.connection import Closed, Connection
+from harness.mqtt import wire
 from harness.ports import reserve_port
 
 from .world import OTHER, World
@@ -56,6 +59,20 @@ def test_a_user_takes_all_descriptors(launcher):
         clients = take_all_connections(world)
     clients[0].ping()
     world.expect_named("connections")
+    assert "ulimit -n" in world.http("/health")
+
+
+@pytest.mark.parametrize("listener", ["KAFKA", "MQTT"])
+def test_unfinished_first_requests_hold_bounded_memory(launcher, listener):
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    world, flood = World(launcher, {"memory.limit": 4 << 30}), []
+    head = struct.pack(">i", 65_000) if listener == "KAFKA" else b"\x10" + wire.varint(65_000)
+    with world.others_succeed(memory_mib=64):
+        for _ in range(4_000):
+            flood.append(Connection(world.address(listener)))
+            with contextlib.suppress(Closed):
+                flood[-1].send_bytes(head + bytes(64_000))
+    assert "login_bytes, limited by memory.logins.bytes" in world.http("/health")
 
 
 def test_connections_from_the_same_address_never_log_in(launcher):

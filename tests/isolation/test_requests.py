@@ -12,16 +12,20 @@ from harness.kafka import protocol
 from harness.kafka.connection import RequestFailed
 from harness.kafka.record_batch import batch, compress, record, varint
 
-from .world import GREEDY, World, produce
+from .world import GREEDY, LIMIT_MIB, OTHER, World, produce
 
 MIB = 1 << 20
 MESSAGE_TOO_LARGE, POLICY_VIOLATION = 10, 44
 ZSTD, TOPIC, GROUP = 4, 2, 32
+# Pools that a test can fill, on a machine of any size.
+POOLS = {} if LIMIT_MIB else {"memory.limit": 4 << 30, "queued.max.request.bytes": 128 * MIB, "queued.max.response.bytes": 256 * MIB}
+# A large batch within inflated.batch.bytes.max.
+BATCH_MIB = LIMIT_MIB // 16 or 40
 
 
 def start(launcher):
     """Returns a world, and a function that opens a connection of the greedy user and keeps it open."""
-    world, sessions = World(launcher), contextlib.ExitStack()
+    world, sessions = World(launcher, POOLS | {"num.threads": 2}), contextlib.ExitStack()
     return world, lambda: sessions.enter_context(world.kafka())
 
 
@@ -50,7 +54,7 @@ def test_a_byte_quota_bounds_the_stored_bytes_but_not_ordinary_compression(launc
     world, connect = start(launcher)
     world.acls.allow(GREEDY, "WRITE", f"topic:{GREEDY}")
     assert world.create_topic(GREEDY, partitions=8) == 0
-    rate = 100 << 10
+    rate, mib = 100 << 10, min(31, BATCH_MIB)
     quota = {"Entity": [{"EntityType": "user", "EntityName": GREEDY}], "Ops": [{"Key": "producer_byte_rate", "Value": rate}]}
     with world.kafka(ADMIN) as admin, world.others_succeed(memory_mib=3 * 64):
         assert admin.call("AlterClientQuotas", 0, Entries=[quota])["Entries"][0]["ErrorCode"] == 0
@@ -62,12 +66,12 @@ def test_a_byte_quota_bounds_the_stored_bytes_but_not_ordinary_compression(launc
         # Many batches in each request, pipelining, and new connections.
         for session in (connect() for _ in range(4)):
             for _ in range(2):
-                session.send("Produce", 8, produce_request(zeros(31), 8))
+                session.send("Produce", 8, produce_request(zeros(mib), 8))
         time.sleep(3)
         topics = admin.call("DescribeLogDirs", 1, Topics=[{"Topic": GREEDY, "Partitions": list(range(8))}])["Results"][0]["Topics"]
         stored = sum(it["PartitionSize"] for it in topics[0]["Partitions"])
         # The burst and the debt have 10 s each. Connections on different cores can start a batch at the same time.
-        assert 31 * MIB < stored < 32 * rate * (20 + time.monotonic() - began) + 4 * 31 * MIB
+        assert mib * MIB < stored < 32 * rate * (20 + time.monotonic() - began) + 4 * mib * MIB
 
 
 def test_unfinished_requests_delay_only_their_user(launcher):
@@ -94,14 +98,15 @@ def test_unread_responses_are_reclaimed_from_their_user(launcher):
         for session in sessions:
             assert select.select([session.socket], [], [], 60)[0]
         world.expect_named("response_bytes")
-    assert 4 <= [session.outcome(60) for session in sessions].count("responded") <= 8
+    # Only one such response fits into a small pool.
+    assert (1 if LIMIT_MIB else 4) <= [session.outcome(60) for session in sessions].count("responded") <= 8
 
 
 def test_unread_fetches_do_not_starve_other_consumers(launcher):
     world, connect = start(launcher)
     world.acls.allow(GREEDY, "ALL", f"topic:{GREEDY}")
     assert world.create_topic(GREEDY, configs={"compression.type": "uncompressed"}) == 0
-    assert produce(connect(), GREEDY, zeros(40))["ErrorCode"] == 0
+    assert produce(connect(), GREEDY, zeros(BATCH_MIB))["ErrorCode"] == 0
     with world.others_succeed(memory_mib=2 * 256 + 40):
         for session in [connect() for _ in range(20)]:
             session.send("Fetch", 4, {"Topics": [{"Topic": GREEDY, "Partitions": [{"Partition": 0, "PartitionMaxBytes": 1}]}]})
@@ -126,7 +131,7 @@ def test_many_large_responses_at_the_same_time_are_bounded(launcher):
     session, groups = connect(), [f"{GREEDY}{index}" for index in range(8)]
     for group in groups:
         joined = session.call("JoinGroup", 3, GroupId=group, SessionTimeoutMs=600_000, RebalanceTimeoutMs=600_000,
-                              ProtocolType="test", Protocols=[{"Name": "range", "Metadata": bytes(4_000_000)}])
+                              ProtocolType="test", Protocols=[{"Name": "range", "Metadata": bytes(min(4_000_000, world.size_of("group.coordinator.max.bytes") // 16))}])
         session.call("SyncGroup", 2, GroupId=group, MemberId=joined["MemberId"], GenerationId=joined["GenerationId"])
     sessions = [connect() for _ in range(60)]
     # 256 MiB and two responses, and those that the cores are building.
@@ -146,3 +151,34 @@ def test_more_connections_get_no_more_cpu_time(launcher):
     for session in [connect() for _ in range(300)]:
         session.send_bytes(requests)
     world.other_succeeds()
+
+
+def test_a_core_serves_others_while_one_of_its_connections_has_a_large_request(launcher):
+    world = World(launcher, {"num.threads": 1})
+    world.acls.allow(GREEDY, "ALL", f"group:{GREEDY}*")
+    resources = [{"ResourceType": GROUP, "ResourceName": f"{GREEDY}{index:050}", "ConfigurationKeys": ["a"]} for index in range(75_000)]
+    frame = protocol.request("DescribeConfigs", 1, 1, GREEDY, {"Resources": resources})
+    with world.kafka() as greedy, world.kafka(OTHER) as other:
+        greedy.send_frame(frame)
+        times = [time.monotonic()]
+        while not select.select([greedy.socket], [], [], 0)[0]:
+            other.call("Metadata", 1, Topics=[])
+            times.append(time.monotonic())
+    assert max(later - earlier for earlier, later in zip(times, times[1:])) < (times[-1] - times[0]) / 2
+
+
+def test_unknown_partitions_in_a_fetch_take_little_memory(launcher):
+    world, connect = start(launcher)
+    world.acls.allow(GREEDY, "READ", f"topic:{GREEDY}")
+    topics = [{"Topic": GREEDY, "Partitions": [{"Partition": index} for index in range(100_000)]}]
+    with world.others_succeed(memory_mib=60):
+        response = connect().call("Fetch", 11, SessionEpoch=0, Topics=topics)
+    assert len(response["Responses"][0]["Partitions"]) == 100_000
+
+
+def test_a_request_with_more_elements_than_the_memory_allows_is_rejected(launcher):
+    world = World(launcher, {"memory.limit": 256 * MIB})
+    with world.others_succeed(memory_mib=32), world.kafka() as session:
+        session.send("DescribeGroups", 0, {"Groups": [GREEDY] * 400_000})
+        assert session.outcome(20) == "closed"
+    world.expect_named("request_elements")

@@ -3,6 +3,8 @@
 import base64
 import contextlib
 import itertools
+import os
+import re
 import threading
 import time
 import urllib.request
@@ -22,6 +24,8 @@ GREEDY, OTHER = "greedy", "other"
 # Generous for a busy machine, and well below the 60 s after which the broker closes a stalled connection.
 ROUND_S_MAX = 20
 PAYLOAD = b"x" * 500_000
+# If it is set, every broker has this memory.limit.
+LIMIT_MIB = int(os.environ.get("MEMORY_LIMIT_MIB", 0))
 
 
 class World:
@@ -32,10 +36,33 @@ class World:
                "sasl.initial.users": scram.initial_users((ADMIN, GREEDY, OTHER)),
                "listeners": "KAFKA://127.0.0.1:0", "mqtt.listeners": "MQTT://127.0.0.1:0", "http.listeners": "HTTP://127.0.0.1:0",
                "listener.security.protocol.map": "KAFKA:SASL_PLAINTEXT,MQTT:SASL_PLAINTEXT,HTTP:SASL_PLAINTEXT"}
-        self.cluster = launcher.cluster(1, own | (settings or {}), listeners=(), faults=faults).start()
+        own |= (settings or {}) | ({"memory.limit": LIMIT_MIB << 20} if LIMIT_MIB else {})
+        self.cluster = launcher.cluster(1, own, listeners=(), faults=faults).start()
         self.broker, self.rounds = self.cluster.brokers[1], itertools.count()
+        self.limit, self.peak = own.get("memory.limit") or self.metric("highwater_memory_limit_bytes"), 0
+        threading.Thread(target=self.sample_memory, daemon=True).start()
+        launcher.final_checks.append(self.check_memory)
         self.acls.allow(OTHER, "ALL", f"topic:{OTHER}*", f"group:{OTHER}*", f"mqtt:{OTHER}/#")
         equal(self.create_topic(OTHER), 0, "error code of CreateTopics")
+
+    def sample_memory(self):
+        """The kernel keeps no peak of the anonymous memory."""
+        while True:
+            # The broker may be restarting.
+            with contextlib.suppress(OSError, TypeError, AttributeError), open(f"/proc/{self.broker.pid}/status") as status:
+                self.peak = max(self.peak, int(re.search(r"RssAnon:\s*(\d+)", status.read())[1]) << 10)
+            time.sleep(0.005)
+
+    def check_memory(self):
+        print(f"peak anonymous memory: {self.peak >> 20} MiB")
+        assert 0 < self.peak <= self.limit, f"the broker had {self.peak >> 20} MiB, with a memory.limit of {self.limit >> 20} MiB"
+
+    def metric(self, series):
+        return int(float(re.search(rf"^{re.escape(series)} (.*)", self.http("/metrics"), re.MULTILINE)[1]))
+
+    def size_of(self, setting):
+        """The bytes of a part of the memory limit."""
+        return self.metric(f'highwater_memory_part_limit_bytes{{setting="{setting}"}}')
 
     def address(self, listener):
         """The address of KAFKA, MQTT or HTTP, which changes at a restart."""
@@ -67,11 +94,12 @@ class World:
             return response.read().decode()
 
     def expect_named(self, resource, user=GREEDY):
-        """Checks that the metric and the log name `user` as limited in `resource`."""
+        """Checks that the metric and the log name `user` as limited in `resource`, and health the resource."""
         parts = ("highwater_share_exceeded_total", f'resource="{resource}"', f'principal="User:{user}"')
         eventually(lambda: any(all(part in line for part in parts) for line in self.http("/metrics").splitlines()), parts)
         line = f"User:{user} has reached its share of {resource}"
         eventually(lambda: line in self.broker.log.read_text(), line)
+        eventually(lambda: f" {resource}, limited by" in self.http("/health"), "the limit in /health")
 
     @contextlib.contextmanager
     def others_succeed(self, memory_mib):

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_protocol_kafka::message::messages::fetch_request::{FetchPartition, FetchTopic};
-use highwater_protocol_kafka::message::messages::{ApiKey, FetchRequest, ProduceResponse};
+use highwater_protocol_kafka::message::messages::{
+    ApiKey, FetchRequest, FetchResponse, ProduceResponse,
+};
 use highwater_runtime::task::{timeout, yield_now};
 use highwater_sim_runtime::TestRuntime;
 use highwater_testbed::{Connector, KafkaConnection};
@@ -91,7 +93,10 @@ fn other_tasks_run_between_batches_that_decompress_to_a_large_size() {
 fn incomplete_requests_use_bounded_memory_and_delay_others_only_briefly() {
     let world = TestRuntime::new(3);
     world.block_on(async {
-        let settings = [("message.max.bytes", "33554432")];
+        let settings = [
+            ("message.max.bytes", "33554432"),
+            ("queued.max.request.bytes", "100000000"),
+        ];
         let (_broker, _, address) = start_with(&world, &settings).await;
         let mut honest = KafkaClient::connect(&world, &address).await;
         honest.auto_create("t").await;
@@ -116,7 +121,7 @@ fn incomplete_requests_use_bounded_memory_and_delay_others_only_briefly() {
         }
         world.sleep(Duration::from_secs(1)).await;
         assert_eq!(sent.get(), 1, "the broker reads the first only");
-        for (len, limit) in [(1_000_000, 1), (16 << 20, 15)] {
+        for (len, limit) in [(1_000_000, 1), (16 << 20, 31)] {
             let batch = batch_of(&[&"x".repeat(len)]);
             let produced = honest.produce("t", &batch);
             let response = timeout(&world, Duration::from_secs(limit), produced).await;
@@ -152,7 +157,7 @@ fn a_consumer_may_leave_a_response_unread_until_its_connection_counts_as_idle() 
         client.auto_create("t").await;
         let batch = batch_of(&[&"x".repeat(4 << 20)]);
         assert_eq!(client.produce("t", &batch).await.error_code, 0);
-        for (pause_s, is_served) in [(300, true), (601, false)] {
+        for (pause_s, is_served) in [(300, true), (602, false)] {
             client.send_fetch("t", 0, 0).await;
             world.sleep(Duration::from_secs(pause_s)).await;
             assert_eq!(client.frame().await.is_some(), is_served, "{pause_s} s");
@@ -189,5 +194,36 @@ fn delayed_fetches_beyond_twice_the_request_memory_lose_their_connections() {
         drop(clients);
         world.sleep(Duration::from_secs(1)).await;
         assert_eq!(broker.request_memory().pending.used(), 0);
+    });
+}
+
+#[test]
+fn a_fetch_of_many_unknown_partitions_gets_its_errors_and_records_but_no_session() {
+    const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
+    let world = TestRuntime::new(7);
+    world.block_on(async {
+        let (_broker, _, address) = start(&world).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
+        assert_eq!(client.produce("t", &batch_of(&["a"])).await.error_code, 0);
+        let partitions = (0..12_000)
+            .rev()
+            .map(|it| FetchPartition::default().with_partition(it));
+        let topic = FetchTopic::default()
+            .with_topic(support::name("t"))
+            .with_partitions(partitions.collect());
+        let request = FetchRequest::default()
+            .with_session_epoch(0)
+            .with_topics(vec![topic]);
+        client.send(ApiKey::Fetch, 12, &request).await;
+        let response: FetchResponse = client.receive(ApiKey::Fetch, 12).await;
+        let (known, unknown) = response.responses[0].partitions.split_at(1);
+        assert_eq!((response.session_id, unknown.len()), (0, 11_999));
+        assert!(known[0].records.as_ref().is_some_and(|it| !it.is_empty()));
+        assert!(
+            unknown
+                .iter()
+                .all(|it| it.error_code == UNKNOWN_TOPIC_OR_PARTITION)
+        );
     });
 }

@@ -119,7 +119,8 @@ fn a_zstd_topic_is_served_as_compactly_as_a_producer_compresses() {
 fn a_large_batch_waits_while_unread_responses_hold_twice_their_budget() {
     let world = TestRuntime::new(1);
     world.block_on(async {
-        let (broker, _, address) = start(&world).await;
+        let (broker, _, address) =
+            crate::support::start_with(&world, &[("queued.max.response.bytes", "268435456")]).await;
         let mut client = KafkaClient::connect(&world, &address).await;
         client.auto_create("t").await;
         let large = "v".repeat(100 << 10);
@@ -127,7 +128,7 @@ fn a_large_batch_waits_while_unread_responses_hold_twice_their_budget() {
             client.produce("t", &batch_of(&[&large])).await.error_code,
             0
         );
-        for (unread_len, expected) in [(512 << 20, 0), (256 << 20, 1)] {
+        for (unread_len, expected) in [(512 << 20, 0), (383 << 20, 1)] {
             let holder = MemoryHolder::new(&Principal::anonymous(), Waker::noop());
             let _unread = broker.response_memory().fetch.reserve(&holder, unread_len);
             client.send_fetch("t", 0, 0).await;

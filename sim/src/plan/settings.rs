@@ -52,6 +52,11 @@ impl Plan {
         if let Some(bytes) = table::JOURNAL_BYTES.get(pick(rng, 0, 4) as usize) {
             self.settings.insert("journal.bytes", (*bytes).to_owned());
         }
+        // A third of the seeds have small pools, caches and tables.
+        if let Some(mib) = [64, 256].get(pick(rng, 0, 5) as usize) {
+            self.settings
+                .insert("memory.limit", (mib << 20).to_string());
+        }
     }
 }
 

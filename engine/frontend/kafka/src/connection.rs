@@ -384,28 +384,21 @@ impl Connection {
             has_key(&frame, ApiKey::AlterUserScramCredentials) || frame.starts_with(&ADMIN_API_KEY);
         self.entry.set_cancellable(!may_close);
         let (frontend, caller) = (&self.frontend, &mut self.caller);
-        let reply = async {
-            if frame.len() >= large_requests::BYTES_MIN && key != ApiKey::Produce as i16 {
-                return Box::pin(large_requests::handle(frontend, caller, frame)).await;
-            }
-            dispatch(frontend, caller, Origin::Client, frame).await
-        };
         let reply = if key == ApiKey::Fetch as i16 {
             // A fetch may wait for the client's full `max_wait_ms`. Cancel it if the client
             // disconnects.
+            let reply = pin!(dispatch(frontend, caller, Origin::Client, frame));
             match select_biased(reply, self.input.wait_for_disconnect(&mut self.reader)).await {
                 Either::First(reply) => reply,
                 Either::Second(()) => return Err(Closed),
             }
         } else if key == ApiKey::ShareFetch as i16 {
-            Box::pin(share_fetch_while_connected(
-                reply,
-                &mut self.input,
-                &mut self.reader,
-            ))
-            .await?
+            let reply = Box::pin(dispatch(frontend, caller, Origin::Client, frame));
+            share_fetch_while_connected(reply, &mut self.input, &mut self.reader).await?
+        } else if large_requests::is_large(&frame) {
+            Box::pin(large_requests::handle(frontend, caller, frame)).await
         } else {
-            reply.await
+            dispatch(frontend, caller, Origin::Client, frame).await
         };
         self.caller.throttles.time.record(&self.frontend);
         let bytes = match &reply {
@@ -585,7 +578,7 @@ impl Connection {
                 }
             }
         };
-        match select_biased(sent, expired).await {
+        match select_biased(pin!(sent), pin!(expired)).await {
             Either::First(Ok(())) => Ok(()),
             Either::First(Err(_)) | Either::Second(()) => Err(Closed),
         }

@@ -1,14 +1,15 @@
 //! Reads request frames from a socket. Memory grows with the bytes received, never with a frame's
 //! declared length, and `RequestMemory` bounds it across all connections.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use highwater_broker::{Broker, Next, PartialRequest};
 use highwater_metadata::settings::Protocol;
 use highwater_protocol_kafka::message::{FRAME_LEN_BYTES, frame_len};
-use highwater_runtime::task::timeout;
-use highwater_runtime::{NetError, Reader};
+use highwater_runtime::task::{Either, LocalBoxFuture, select_biased};
+use highwater_runtime::{NetError, Reader, Runtime};
 use highwater_types::Resource;
 
 use crate::connection_memory::{ConnectionMemory, element_count};
@@ -41,6 +42,27 @@ pub(crate) struct Input {
     buffer_len: usize,
     /// Tracks a partially received frame, once the connection has had to wait for the rest of it.
     arrival: Option<PartialRequest>,
+    timer: Timer,
+}
+
+/// One timer for all reads, with the time at which it fires. Most reads end long before their
+/// deadline, so it is set again only if it has fired or is too late.
+#[derive(Default)]
+struct Timer(Option<(Duration, LocalBoxFuture<'static, ()>)>);
+
+impl Timer {
+    async fn sleep(&mut self, runtime: &Runtime, duration: Duration) {
+        let mut now = runtime.mono();
+        let deadline = now + duration;
+        self.0.take_if(|(at, _)| *at > deadline);
+        while now < deadline {
+            let (_, fired) = self
+                .0
+                .get_or_insert_with(|| (deadline, runtime.sleep(deadline - now)));
+            fired.await;
+            (self.0, now) = (None, runtime.mono());
+        }
+    }
 }
 
 /// The connection must be closed, without an error response.
@@ -101,22 +123,27 @@ pub(crate) async fn next_frame(
                 Next::Close => return Err(Closed),
             }
         };
-        let read = async {
+        let Input {
+            bytes,
+            last_frame_len,
+            buffer_len,
+            timer,
+            ..
+        } = input;
+        let read = pin!(async {
             reader.readable().await?;
-            input.reserve(
+            reserve(
+                bytes,
+                buffer_len,
                 needed,
-                if all.is_full() {
-                    0
-                } else {
-                    input.last_frame_len
-                },
+                if all.is_full() { 0 } else { *last_frame_len },
             );
-            reader.read(&mut input.bytes).await.map(|count| count > 0)
-        };
-        match timeout(broker.runtime(), limit, read).await {
-            Some(Ok(true)) => {}
-            None if arrived > 0 => {}
-            Some(_) | None => return Err(Closed),
+            reader.read(bytes).await
+        });
+        match select_biased(read, timer.sleep(broker.runtime(), limit)).await {
+            Either::First(Ok(1..)) => {}
+            Either::Second(()) if arrived > 0 => {}
+            Either::First(_) | Either::Second(()) => return Err(Closed),
         }
     }
 }
@@ -156,20 +183,20 @@ impl Input {
     /// Reads once, into a small buffer.
     pub(crate) async fn read_ahead(&mut self, reader: &mut Reader) -> Result<usize, NetError> {
         reader.readable().await?;
-        self.reserve(0, 0);
+        reserve(&mut self.bytes, &mut self.buffer_len, 0, 0);
         reader.read(&mut self.bytes).await
     }
+}
 
-    /// Reserves space for the missing bytes, but never more than the bytes received so far or `hint`,
-    /// so that a declared length alone allocates nothing.
-    fn reserve(&mut self, needed: usize, hint: usize) {
-        let missing = needed.saturating_sub(self.bytes.len());
-        let room = missing
-            .min(self.bytes.len())
-            .max(hint.clamp(READ_BYTES_MIN, READ_BYTES_MAX));
-        if self.bytes.capacity() - self.bytes.len() < room.min(missing.max(1)) {
-            self.bytes.reserve(room);
-            self.buffer_len = self.bytes.capacity();
-        }
+/// Reserves space for the missing bytes, but never more than the bytes received so far or `hint`,
+/// so that a declared length alone allocates nothing.
+fn reserve(bytes: &mut BytesMut, buffer_len: &mut usize, needed: usize, hint: usize) {
+    let missing = needed.saturating_sub(bytes.len());
+    let room = missing
+        .min(bytes.len())
+        .max(hint.clamp(READ_BYTES_MIN, READ_BYTES_MAX));
+    if bytes.capacity() - bytes.len() < room.min(missing.max(1)) {
+        bytes.reserve(room);
+        *buffer_len = bytes.capacity();
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A handler's work grows with the elements of its request, up to a second, and it does not yield.
 //! So one thread runs all large requests, and principals take turns. The APIs that carry records
-//! stay with their connection, and yield as they go.
+//! stay with their connection.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -21,10 +21,15 @@ use crate::dispatch::{Origin, Reply, dispatch};
 use crate::sasl::has_key;
 
 /// A request of this size can take many milliseconds.
-pub(crate) const BYTES_MIN: usize = 16 << 10;
+const BYTES_MIN: usize = 16 << 10;
 
 /// These use the sessions and byte quotas of their connection.
-const CONNECTION_APIS: [ApiKey; 3] = [ApiKey::Fetch, ApiKey::ShareFetch, ApiKey::ShareAcknowledge];
+const CONNECTION_APIS: [ApiKey; 4] = [
+    ApiKey::Produce,
+    ApiKey::Fetch,
+    ApiKey::ShareFetch,
+    ApiKey::ShareAcknowledge,
+];
 
 /// Creates the task for one request, on the thread that will run it.
 pub type RequestTask = Box<dyn FnOnce() -> LocalBoxFuture<'static, ()> + Send>;
@@ -48,17 +53,19 @@ impl LargeRequests {
     }
 }
 
-/// Like [`dispatch`], for any API but Produce. Dropping the future cancels the request.
+/// Whether the request `frame` is one for [`handle`].
+#[inline]
+pub(crate) fn is_large(frame: &[u8]) -> bool {
+    frame.len() >= BYTES_MIN && !CONNECTION_APIS.iter().any(|it| has_key(frame, *it))
+}
+
+/// Like [`dispatch`]. Dropping the future cancels the request.
 pub(crate) async fn handle(
     frontend: &Arc<KafkaFrontend>,
     caller: &mut Caller,
     frame: Bytes,
 ) -> Reply {
     let (queue, runtime) = (&frontend.large_requests, frontend.broker.runtime());
-    if CONNECTION_APIS.iter().any(|it| has_key(&frame, *it)) {
-        runtime.yield_to_io().await;
-        return dispatch(frontend, caller, Origin::Client, frame).await;
-    }
     let turn = queue.turn.acquire_for(caller.identity.owner()).await;
     let (mut sender, response) = oneshot::channel();
     let (own, copy) = (Arc::clone(frontend), copy_of(caller));

@@ -128,7 +128,7 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
     ),
     (
         "console.mode http.allowed.hosts http.listeners http.metrics.anonymous metrics.detail
-         metrics.max.series mqtt.sys.interval.ms mqtt.websocket.allowed.origins
+         http.max.connections metrics.max.series mqtt.sys.interval.ms mqtt.websocket.allowed.origins
          mqtt.websocket.listeners",
         Not("no simulated client uses HTTP, WebSocket or $SYS"),
     ),
@@ -144,6 +144,16 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
         "allow.everyone.if.no.acl.found auto.create.topics.enable mqtt.client.id.header
          quota.state.min.bytes.per.second quota.window.size.seconds",
         Not("the checkers' models of ACLs, topics, headers and quotas assume one value"),
+    ),
+    ("memory.limit", Planned),
+    (
+        "memory.audit.bytes memory.block.cache.bytes memory.buffer.cache.bytes
+         memory.compressed.cache.bytes memory.fetch.sessions.bytes memory.forwarded.bytes
+         memory.http.bytes memory.journal.bytes memory.key.index.cache.bytes memory.logins.bytes
+         memory.mqtt.cache.bytes memory.mqtt.publish.bytes memory.read.cache.bytes
+         memory.share.groups.bytes memory.tail.cache.bytes memory.tiered.cache.bytes num.threads
+         producer.retry.max.entries socket.request.max.elements",
+        Not("it follows from memory.limit, which is drawn"),
     ),
     (
         "proxy.protocol.trusted.addresses",

@@ -344,7 +344,7 @@ impl Fetch<'_> {
                 offsets,
                 aborted,
             } => {
-                records.encoded = batches.iter().flat_map(original_parts).collect();
+                records.encoded = original_parts(&batches);
                 (
                     records.len(),
                     batches.last().map(|it| it.end_offset),
@@ -446,10 +446,15 @@ fn diverging(
     Ok(parts.then_some((end.epoch, end.end_offset)))
 }
 
-/// Returns a batch from the tail cache in two parts: a copy of its header, patched with the base
+/// Returns each batch from the tail cache in two parts: a copy of its header, patched with the base
 /// offset and leader epoch from the log, and the producer's unchanged records.
-fn original_parts(kept: &TailBatch) -> [Bytes; 2] {
-    let mut header = BytesMut::from(&kept.wire[..HEADER_BYTES]);
-    batch::original::patch(&mut header, kept.base_offset, kept.epoch);
-    [header.freeze(), kept.wire.slice(HEADER_BYTES..)]
+fn original_parts(batches: &[TailBatch]) -> Vec<Bytes> {
+    let mut headers = BytesMut::with_capacity(batches.len() * HEADER_BYTES);
+    let mut parts = Vec::with_capacity(2 * batches.len());
+    for kept in batches {
+        headers.extend_from_slice(&kept.wire[..HEADER_BYTES]);
+        batch::original::patch(&mut headers, kept.base_offset, kept.epoch);
+        parts.extend([headers.split().freeze(), kept.wire.slice(HEADER_BYTES..)]);
+    }
+    parts
 }
