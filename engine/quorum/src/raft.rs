@@ -38,6 +38,9 @@ const ELECTION_TICKS: usize = 10;
 /// late. Nodes that did not receive the candidate's request do not wait for it.
 const VOTE_TICKS: usize = 4 * ELECTION_TICKS;
 
+/// The wait doubles with each vote that arrives too late, up to this many ticks.
+const VOTE_TICKS_MAX: usize = 8 * VOTE_TICKS;
+
 /// A snapshot is considered lost if the follower responds to heartbeats but still needs it this
 /// many ticks after it was sent.
 const SNAPSHOT_TICKS: u64 = 10;
@@ -75,6 +78,8 @@ pub(crate) struct Raft {
     draw: Draw,
     /// The current election timeout, in ticks.
     timeout: usize,
+    /// The additional wait as a candidate. It is reset to [`VOTE_TICKS`] once there is a leader.
+    vote_ticks: usize,
     /// The number of the last work that changed the term or vote, until that work is durable.
     unwritten_vote: Option<u64>,
     ticks: u64,
@@ -93,7 +98,7 @@ impl Raft {
         let config = Config {
             id: raft_id(me),
             election_tick: ELECTION_TICKS,
-            max_election_tick: 2 * ELECTION_TICKS + VOTE_TICKS,
+            max_election_tick: 2 * ELECTION_TICKS + VOTE_TICKS_MAX,
             heartbeat_tick: HEARTBEAT_TICKS,
             applied: start.applied.index,
             max_size_per_msg: MESSAGE_BYTES_MAX,
@@ -116,6 +121,7 @@ impl Raft {
             me,
             draw,
             timeout: ELECTION_TICKS,
+            vote_ticks: VOTE_TICKS,
             unwritten_vote: None,
             ticks: 0,
             snapshots: BTreeMap::new(),
@@ -139,6 +145,9 @@ impl Raft {
     /// reads it only in `tick`. This runs after every step that may draw, so raft-rs's value is
     /// never used.
     fn override_election_timeout(&mut self) {
+        if self.node.raft.leader_id != INVALID_ID {
+            self.vote_ticks = VOTE_TICKS;
+        }
         if self.node.raft.election_elapsed == 0 {
             let voters = &self.members().voters;
             let rank = voters.iter().position(|voter| *voter == self.me);
@@ -146,7 +155,7 @@ impl Raft {
             let (first, count) = (range.start, range.len());
             self.timeout = first + (self.draw)() as usize % count;
             if self.node.raft.state == StateRole::Candidate {
-                self.timeout += VOTE_TICKS;
+                self.timeout += self.vote_ticks;
             }
         }
         let timeout = self.timeout;
@@ -185,6 +194,21 @@ impl Raft {
                 .is_none_or(|matched| matched <= hint.index),
             Content::Append { .. } | Content::HeartbeatResponse { .. } => true,
         }
+    }
+
+    /// Whether `message` is a vote for this node in an election that is over.
+    fn is_late_vote(&self, message: &Message) -> bool {
+        let raft = &self.node.raft;
+        let is_counted = raft.state == StateRole::Candidate && raft.term == message.term;
+        !is_counted
+            && matches!(
+                message.content,
+                Content::VoteResponse {
+                    is_pre_vote: false,
+                    granted: true,
+                    ..
+                }
+            )
     }
 
     /// Handles a heartbeat response. If `from` has waited too long for a snapshot, reports the
@@ -286,6 +310,9 @@ impl Consensus for Raft {
         }
         if from == self.me || !self.admits(from, &message) {
             return false;
+        }
+        if self.is_late_vote(&message) {
+            self.vote_ticks = (2 * self.vote_ticks).min(VOTE_TICKS_MAX);
         }
         match message.content {
             Content::HeartbeatResponse { .. } => self.on_heartbeat_response(from),
