@@ -146,7 +146,7 @@ impl Partition {
         // The end of the sync notifies the fetcher.
         if state.log.lacks_space_for_start() {
             state.log.publish_start();
-            self.notify_after(REFETCH_BACKOFF);
+            self.notify_after(state, REFETCH_BACKOFF);
         } else {
             self.start_sync(state);
         }

@@ -152,7 +152,7 @@ impl Partition {
             self.truncate_fully_and_start_at(state, start);
         } else {
             // The leader does not know this log's latest epoch, or did not when it responded.
-            self.notify_after(REFETCH_BACKOFF);
+            self.notify_after(state, REFETCH_BACKOFF);
         }
     }
 
@@ -167,7 +167,7 @@ impl Partition {
             // The remaining space is reserved for metadata, since only metadata changes can free
             // more.
             self.runtime.mark("replica.low-space");
-            return self.notify_after(DISK_FULL_BACKOFF);
+            return self.notify_after(state, DISK_FULL_BACKOFF);
         }
         let now_ms = self.runtime.wall_ms();
         let epoch = state.epoch;
@@ -184,7 +184,7 @@ impl Partition {
             }
             Err(ReplicaError::Full(_)) => {
                 self.runtime.mark("replica.full");
-                self.notify_after(REFETCH_BACKOFF);
+                self.notify_after(state, REFETCH_BACKOFF);
             }
             // The log accepts records again after a sync, whose completion notifies the fetcher.
             Err(ReplicaError::Unsynced) => self.start_sync(state),
@@ -201,20 +201,33 @@ impl Partition {
                         "{}: fetched batch rejected: {error}",
                         self.name()
                     );
-                    self.notify_after(REFETCH_BACKOFF);
+                    self.notify_after(state, REFETCH_BACKOFF);
                 }
             },
         }
     }
 
-    /// Notifies subscribers after `pause`, so that the fetcher refetches the records that the log
-    /// could not append.
-    pub(crate) fn notify_after(self: &Arc<Self>, pause: Duration) {
+    /// Notifies subscribers after at most `pause`, so that the fetcher sends the position again.
+    pub fn refetch_after(self: &Arc<Self>, pause: Duration) {
+        self.notify_after(&mut self.lock(), pause);
+    }
+
+    /// See [`Self::refetch_after`]. Calls share one timer: a position may be sent twice, so a timer
+    /// for each failed fetch would multiply the fetches.
+    pub(crate) fn notify_after(self: &Arc<Self>, state: &mut State, pause: Duration) {
+        let at = self.runtime.mono() + pause;
+        if state.refetch_at.is_some_and(|pending| pending <= at) {
+            return;
+        }
+        state.refetch_at = Some(at);
         let partition = Arc::clone(self);
         self.runtime.spawn("replica-again", async move {
             partition.runtime.sleep(pause).await;
-            let key = partition.key();
-            partition.lock().subscribers.notify(key);
+            let mut state = partition.lock();
+            if state.refetch_at == Some(at) {
+                state.refetch_at = None;
+                state.subscribers.notify(partition.key());
+            }
         });
     }
 
@@ -244,7 +257,7 @@ impl Partition {
                         "{}: cannot advance log start: {error}",
                         self.name()
                     );
-                    self.notify_after(REFETCH_BACKOFF);
+                    self.notify_after(state, REFETCH_BACKOFF);
                 }
             }
         }
@@ -252,7 +265,7 @@ impl Partition {
             follows = false;
             if state.log.lacks_space_for_start() {
                 state.log.publish_start();
-                self.notify_after(REFETCH_BACKOFF);
+                self.notify_after(state, REFETCH_BACKOFF);
             } else {
                 self.start_sync(state);
             }
@@ -358,7 +371,7 @@ impl Partition {
                     self.name()
                 );
                 self.start_sync(state);
-                self.notify_after(REFETCH_BACKOFF);
+                self.notify_after(state, REFETCH_BACKOFF);
             }
         }
     }

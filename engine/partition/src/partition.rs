@@ -91,6 +91,8 @@ pub(crate) struct State {
     pub(crate) role: Role,
     /// Whether the metadata lists this replica in the ISR.
     pub(crate) is_in_sync: bool,
+    /// When the pending timer of [`Partition::refetch_after`] fires.
+    pub(crate) refetch_at: Option<Duration>,
     pub(crate) offsets: Offsets,
     pub(crate) delayed_produces: DelayedProduces,
     pub(crate) delayed_fetches: DelayedFetches,
@@ -141,6 +143,7 @@ impl Partition {
             unclean: LeaderEpoch(0),
             role: Role::Idle,
             is_in_sync: false,
+            refetch_at: None,
             offsets,
             delayed_produces: DelayedProduces::default(),
             delayed_fetches: DelayedFetches::default(),

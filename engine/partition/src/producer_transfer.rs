@@ -51,7 +51,7 @@ impl Partition {
             return state.subscribers.notify(self.key());
         });
         if !state.log.install_producers(page) {
-            return self.notify_after(REFETCH_BACKOFF);
+            return self.notify_after(state, REFETCH_BACKOFF);
         }
         self.runtime.mark("replica.producers-copied");
         self.update_last_stable(state);

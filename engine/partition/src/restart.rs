@@ -43,7 +43,7 @@ impl Partition {
                 "the log may have values that were lost in an unclean leader election",
             )
         } else {
-            return self.notify_after(REFETCH_BACKOFF);
+            return self.notify_after(state, REFETCH_BACKOFF);
         };
         if self.discard_log(state, start, why) {
             self.runtime.mark(mark);

@@ -172,7 +172,7 @@ impl ReplicaFetchers {
             };
             *bytes_max = bytes_max.saturating_mul(2).min(FETCH_BYTES);
             self.record_throttled(&update);
-            self.apply_fetch_response(decompress(&ctx.runtime, update).await, ready_set);
+            self.apply_fetch_response(decompress(&ctx.runtime, update).await);
         }
     }
 
@@ -218,8 +218,8 @@ impl ReplicaFetchers {
                 continue;
             }
             followed.insert(key);
-            if partition.is_some_and(|it| it.awaits_packer()) {
-                self.retry_after(PACKER_POLL_INTERVAL, key, ready_set);
+            if let Some(partition) = partition.filter(|it| it.awaits_packer()) {
+                partition.refetch_after(PACKER_POLL_INTERVAL);
                 continue;
             }
             // A partition has no position while it recovers from a disk error or fsyncs a truncation or
@@ -243,7 +243,7 @@ impl ReplicaFetchers {
         }
     }
 
-    fn apply_fetch_response(&self, update: Vec<PartitionFetchResponse>, ready_set: &Arc<ReadySet>) {
+    fn apply_fetch_response(&self, update: Vec<PartitionFetchResponse>) {
         let catalog = self.ctx.catalog();
         for one in update {
             let key = TopicIdPartition::new(one.topic, one.partition);
@@ -251,7 +251,7 @@ impl ReplicaFetchers {
                 continue;
             };
             if one.result == FetchResult::Unavailable {
-                self.retry_after(4 * BACKOFF, key, ready_set);
+                partition.refetch_after(4 * BACKOFF);
                 continue;
             }
             if let FetchResult::Records { bytes, .. } = &one.result {
@@ -261,16 +261,6 @@ impl ReplicaFetchers {
             }
             partition.apply_fetch_result(one.leader_epoch, one.result);
         }
-    }
-
-    /// Reports the position of `key` after `pause`.
-    fn retry_after(&self, pause: Duration, key: TopicIdPartition, ready_set: &Arc<ReadySet>) {
-        let runtime = self.ctx.runtime.clone();
-        let ready_set = Arc::clone(ready_set);
-        self.ctx.runtime.spawn("fetcher-retry", async move {
-            runtime.sleep(pause).await;
-            ready_set.notify(key);
-        });
     }
 }
 
