@@ -19,6 +19,7 @@
 //! | 17 | `service::access` | appends and reads for front ends, on whichever broker leads the partition |
 //! | 16 | `service::broker` | creates the services, and offers them to front ends |
 //! | 15 | `background::isr_updater` | ISR changes and resignations |
+//! | 14 | `background::disk_monitor` | detects and reports a slow or full disk |
 //! | 14 | `background::data_loss` | data loss reports, unclean recovery |
 //! | 13 | `background::rebalance` | rebalancing, decommissioning, preferred leaders, growth of replication factors |
 //! | 13 | `background::tiering` | uploads, expires and reads the tiered records |

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use highwater_types::{
     AcquireSession, BrokerId, CleanOffsets, CompactionState, ConnectionEnd, ConnectionId,
-    EndTransaction, Endpoint, EpochEnd, FetchResult, IsrChange, LeaderEpoch, LogEndReport, Offset,
-    Principal, ProducerEpoch, ProducerId, ProducerIdAndEpoch, ProducerPage, RebalancePhase,
-    ReplicaPosition, SaveSession, SealedReport, SealedSegment, SegmentBoundary, SegmentNo,
-    SessionInfo, SessionKey, SessionRequest, SessionResponse, SessionWill, TopicId,
+    DiskProblem, EndTransaction, Endpoint, EpochEnd, FetchResult, IsrChange, LeaderEpoch,
+    LogEndReport, Offset, Principal, ProducerEpoch, ProducerId, ProducerIdAndEpoch, ProducerPage,
+    RebalancePhase, ReplicaPosition, SaveSession, SealedReport, SealedSegment, SegmentBoundary,
+    SegmentNo, SessionInfo, SessionKey, SessionRequest, SessionResponse, SessionWill, TopicId,
     TopicIdPartition, TransactionSequence,
 };
 
@@ -201,6 +201,10 @@ tagged!(ConnectionEnd {
     4 Moved { grace_s },
 });
 
+tagged!(DiskProblem {
+    1 Slow,
+    2 Full,
+});
 tagged!(RebalancePhase {
     0 MovingReplicas,
     1 RemovingBrokers,

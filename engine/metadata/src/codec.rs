@@ -49,6 +49,7 @@ tagged!(MetadataRecord {
     29 ReplicationTargetsChanged { factors, shortages },
     30 BackupVerified { verification },
     31 UserDeleted { user, count },
+    32 DiskChanged { broker, problem },
 });
 
 /// Encodes one commit, or a snapshot.

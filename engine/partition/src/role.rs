@@ -346,8 +346,12 @@ impl Partition {
 
     /// Returns the ISR change or resignation to send to the controller now; `None` if there is none
     /// or a request is in flight. `may_join` returns whether the controller would let a replica
-    /// join the ISR.
-    pub fn next_isr_change(&self, may_join: impl Fn(BrokerId) -> bool) -> Option<IsrChange> {
+    /// join the ISR, and `degraded` are the replicas on slow or full disks.
+    pub fn next_isr_change(
+        &self,
+        degraded: &[BrokerId],
+        may_join: impl Fn(BrokerId) -> bool,
+    ) -> Option<IsrChange> {
         let mut state = self.lock();
         let (now, by_sync) = (self.runtime.mono(), state.config.fsync);
         match state.disk_health(now) {
@@ -368,8 +372,11 @@ impl Partition {
         }
         let (high_watermark, lag_max) = (state.offsets.high_watermark, state.config.lag_max);
         let leader_epoch = state.epoch;
+        let min_in_sync = state.config.min_in_sync;
         let (partition_epoch, in_sync) = match &mut state.role {
             Role::Leading(leader_state) => {
+                plant!("slow-disk-stays-in-isr" => let degraded = &degraded[..0]);
+                leader_state.set_degraded(degraded.to_vec(), min_in_sync, lag_max, now);
                 let lag = (lag_max, now);
                 plant!("lag-time-in-seconds" => let lag = (1_000 * lag_max, now));
                 let wanted =

@@ -77,6 +77,11 @@ impl Partition {
         }
     }
 
+    /// How long the sync in progress, or the last one since the previous call, has taken at `now`.
+    pub fn take_sync_latency(&self, now: Duration) -> Duration {
+        self.lock().sync.take_latency(now)
+    }
+
     /// Waits until everything appended so far is durable, or the disk failed.
     pub async fn sync_now(self: &Arc<Self>) {
         self.flush();

@@ -24,6 +24,8 @@ pub(crate) struct SyncState {
     is_requested: bool,
     /// When the job in progress began.
     job_began: Option<Duration>,
+    /// How long the last job took, until [`SyncState::take_latency`].
+    last_job: Duration,
     /// When the flush in progress began.
     flush_began: Option<Duration>,
     /// Whether a sync job waits for that flush.
@@ -94,7 +96,15 @@ impl SyncState {
     /// Returns the duration of the job.
     pub(crate) fn end_job(&mut self, now: Duration) -> Duration {
         let began = self.job_began.take();
-        now.saturating_sub(began.expect("a job has begun"))
+        self.last_job = now.saturating_sub(began.expect("a job has begun"));
+        self.last_job
+    }
+
+    /// The duration of the job in progress or of the last one since the previous call, whichever
+    /// is longer.
+    pub(crate) fn take_latency(&mut self, now: Duration) -> Duration {
+        let running = now.saturating_sub(self.job_began.unwrap_or(now));
+        running.max(std::mem::take(&mut self.last_job))
     }
 
     /// Records that no further sync is due.

@@ -437,7 +437,7 @@ fn a_leader_that_lost_synced_records_resigns() {
     assert!(!partition.is_leader());
     assert_eq!(
         partition
-            .next_isr_change(|_| true)
+            .next_isr_change(&[], |_| true)
             .map(|change| change.in_sync),
         Some(Vec::new())
     );
@@ -508,7 +508,7 @@ fn a_log_newer_than_the_metadata_resigns_until_the_leader_epoch_catches_up() {
     let (partition, _) = reopened(&rt, ONE, checkpoint);
     let mut epoch = 2;
     partition.apply_partition_state(&led_by(ONE, epoch, &[ONE]), None);
-    while partition.next_isr_change(|_| true).is_some() {
+    while partition.next_isr_change(&[], |_| true).is_some() {
         epoch += 1;
         partition.apply_partition_state(&led_by(ONE, epoch, &[ONE]), None);
     }
@@ -528,7 +528,7 @@ fn the_last_isr_member_with_a_failed_disk_does_not_keep_bumping_the_epoch() {
     let mut pass = |seconds: u64| {
         for _ in 0..4 * seconds {
             rt.advance(Duration::from_millis(250));
-            if partition.next_isr_change(|_| true).is_some() {
+            if partition.next_isr_change(&[], |_| true).is_some() {
                 // The controller finds no other replica that can lead.
                 state.leader_epoch.0 += 1;
                 state.partition_epoch += 1;
@@ -658,7 +658,7 @@ fn a_joining_follower_that_stops_fetching_holds_back_commits_only_briefly() {
     rt.advance(SYNC);
     assert_eq!(leader.offsets().high_watermark, Offset(0), "it keeps up");
     rt.advance(Duration::from_secs(1));
-    assert_eq!(leader.next_isr_change(|_| false), None);
+    assert_eq!(leader.next_isr_change(&[], |_| false), None);
     assert_eq!(leader.offsets().high_watermark, Offset(1));
 }
 

@@ -14,6 +14,8 @@ use std::time::Duration;
 
 use highwater_types::{BrokerId, Offset};
 
+use crate::degraded_replicas::DegradedReplicas;
+
 /// The backoff after an AlterIsr request was rejected or got no response.
 const ALTER_ISR_BACKOFF: Duration = Duration::from_millis(200);
 
@@ -99,6 +101,7 @@ pub struct LeaderState {
     epoch_start_offset: Offset,
     leader_since: Duration,
     followers: BTreeMap<BrokerId, Follower>,
+    degraded: DegradedReplicas,
     /// Whether only fsynced records count. If so, a follower with a hung disk lags regardless of
     /// what is in its page cache.
     by_sync: bool,
@@ -126,6 +129,7 @@ impl LeaderState {
             epoch_start_offset: log_end,
             leader_since: now,
             followers: BTreeMap::new(),
+            degraded: DegradedReplicas::default(),
             by_sync: false,
             pending_isr: None,
             retry_at: None,
@@ -257,14 +261,45 @@ impl LeaderState {
         for broker in self.maximal_isr().filter(|broker| *broker != self.me) {
             committed = committed.min(self.followers.get(&broker)?.offsets.counted(by_sync));
         }
-        let keeps_up = |follower: &&Follower| {
-            follower.is_caught_up(lag_max.min(JOINING_LAG_MAX), now)
-                && now.saturating_sub(follower.last_fetch_at) <= JOINING_SILENCE_MAX
-        };
-        for follower in self.followers.values().filter(keeps_up) {
-            committed = committed.min(follower.offsets.counted(by_sync));
+        for (broker, follower) in &self.followers {
+            let reached = follower.offsets.counted(by_sync);
+            if reached < committed && self.is_joining(*broker, follower, lag_max, now) {
+                committed = reached;
+            }
         }
         Some(committed)
+    }
+
+    /// Whether the high watermark waits for a follower outside the ISR.
+    fn is_joining(
+        &self,
+        broker: BrokerId,
+        follower: &Follower,
+        lag_max: Duration,
+        now: Duration,
+    ) -> bool {
+        if self.degraded.is_needed(broker) {
+            // One fsync may take longer than the limits below.
+            return follower.is_caught_up(lag_max, now);
+        }
+        !self.degraded.is_excluded(broker)
+            && follower.is_caught_up(lag_max.min(JOINING_LAG_MAX), now)
+            && now.saturating_sub(follower.last_fetch_at) <= JOINING_SILENCE_MAX
+    }
+
+    /// Sets the replicas whose disk is slow or full. Call it before each [`Self::propose_isr`], which
+    /// keeps them out of the ISR while two other members, and `min_in_sync`, remain.
+    pub fn set_degraded(
+        &mut self,
+        brokers: Vec<BrokerId>,
+        min_in_sync: usize,
+        lag_max: Duration,
+        now: Duration,
+    ) {
+        let mut degraded = std::mem::take(&mut self.degraded);
+        let is_lagging = |broker| broker != self.me && self.should_shrink_isr(broker, lag_max, now);
+        degraded.update(brokers, &self.isr_state, min_in_sync, is_lagging);
+        self.degraded = degraded;
     }
 
     /// Returns the ISR to propose to the controller, each member with the incarnation in which it
@@ -318,6 +353,9 @@ impl LeaderState {
         let stays = |broker: BrokerId| {
             if broker == self.me {
                 return true;
+            }
+            if self.degraded.is_excluded(broker) {
+                return false;
             }
             let is_lagging = self.should_shrink_isr(broker, lag_max, now);
             let can_join =

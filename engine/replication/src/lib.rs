@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 mod compaction;
+mod degraded_replicas;
 mod leader_state;
 mod truncation;
 

@@ -23,6 +23,7 @@ mod scrub;
 mod secret_rotation;
 mod sequence_gaps;
 mod share_fetch;
+mod slow_disk;
 mod throttles;
 mod unknown_outcome;
 mod unreadable;

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use highwater_frontend_kafka::peer::*;
 use highwater_protocol_admin::*;
+use highwater_protocol_peer::{ProbeDisk, ReportDisk};
 use highwater_server::peer::*;
 use highwater_types::*;
 
@@ -34,6 +35,7 @@ fn every_message_has_its_golden_bytes() {
         command_line(),
         clients(),
         remote::all(),
+        disks(),
     ]
     .concat()
     .concat();
@@ -301,6 +303,17 @@ fn health_checks() -> Vec<Vec<Sample>> {
         exchange(DescribeBrokerHealth {}, [broker]),
         exchange(health::DescribeHealth {}, [report]),
     ]
+}
+
+fn disks() -> Vec<Vec<Sample>> {
+    let mut samples = vec![
+        exchange(ReportDisk(Some(DiskProblem::Full)), [()]),
+        exchange(ProbeDisk {}, [Some(7)]),
+    ];
+    for sample in samples.iter_mut().flatten() {
+        sample.level = ClusterLevel::DISK_PROBLEMS;
+    }
+    samples
 }
 
 fn group() -> GroupReport {

@@ -16,7 +16,8 @@ pub const LEVELS: &[(ClusterLevel, &str, &str)] = &[
         ClusterLevel::SHARE_GROUPS,
         "0.2.0",
         "Share groups and their `share.*` settings; UpdateFeatures version 2; the compressed \
-         size of each batch; an owner of the object store; replication after a restore.",
+         size of each batch; an owner of the object store; replication after a restore; \
+         the detection of slow disks.",
     ),
 ];
 
@@ -35,6 +36,8 @@ impl ClusterLevel {
     pub const STANDALONE_BACKUPS: Self = Self(2);
     /// The level from which the metadata counts the deletions of each user name.
     pub const USER_DELETIONS: Self = Self(2);
+    /// The level from which the metadata has the brokers with a slow or full disk (ADR 51).
+    pub const DISK_PROBLEMS: Self = Self(2);
     /// The highest released level.
     pub const LATEST: Self = LEVELS[LEVELS.len() - 1].0;
 }

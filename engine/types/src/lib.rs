@@ -5,6 +5,7 @@
 mod backup;
 mod cluster_level;
 mod compaction;
+mod disk_problem;
 mod endpoint;
 mod escape;
 mod fetch_result;
@@ -33,6 +34,7 @@ pub use backup::{
 };
 pub use cluster_level::{ClusterLevel, LEVELS, LevelRange, Release, UnsupportedLevel};
 pub use compaction::{CleanOffsets, CompactionState};
+pub use disk_problem::DiskProblem;
 pub use endpoint::Endpoint;
 pub use escape::escaped;
 pub use fetch_result::{EpochEnd, FetchResult, ProducerPage};

@@ -11,6 +11,7 @@ use highwater_runtime::{AlterIsrStep, Observation};
 use highwater_types::{BrokerId, IsrChange, TopicIdPartition, plant};
 
 use crate::background::data_loss::report_loss::LossReporter;
+use crate::background::disk_monitor::DiskMonitor;
 use crate::base::catalog::{HostedPartition, TopicEntry};
 use crate::base::context::BrokerContext;
 use crate::control::controller_client::ControllerClient;
@@ -35,6 +36,7 @@ pub(crate) struct IsrUpdater {
     client: Arc<ControllerClient>,
     leadership: Arc<Leadership>,
     loss_reporter: Arc<LossReporter>,
+    pub(crate) disk_monitor: Arc<DiskMonitor>,
     /// Partitions whose ISR may have to change now.
     isr_changes: Arc<ReadySet>,
 }
@@ -52,6 +54,7 @@ impl IsrUpdater {
             client: Arc::clone(client),
             leadership: Arc::clone(leadership),
             loss_reporter: Arc::clone(loss_reporter),
+            disk_monitor: DiskMonitor::new(ctx, client),
             isr_changes: Arc::clone(isr_changes),
         })
     }
@@ -75,7 +78,8 @@ impl IsrUpdater {
                 broker.is_some_and(|broker| !broker.leaving && !broker.fenced)
             };
             let proposal_of = |partition: &Arc<Partition>| {
-                let change = partition.next_isr_change(stays)?;
+                let degraded = state.degraded_replicas(partition.key());
+                let change = partition.next_isr_change(&degraded, stays)?;
                 Some((Arc::clone(partition), change))
             };
             let is_sweep = ctx.runtime.mono() >= swept + INTERVAL;
@@ -93,6 +97,7 @@ impl IsrUpdater {
             }
             drop(catalog);
             if is_sweep {
+                self.disk_monitor.check();
                 // Other brokers may be full too and hand the leaderships back. The pause keeps them
                 // from bouncing between brokers.
                 let is_due = full_at.is_none_or(|at| swept >= at + FULL_PAUSE);
@@ -128,7 +133,10 @@ impl IsrUpdater {
             let behind = catalog.partitions();
             let behind: Vec<_> = behind
                 .filter_map(|partition| {
-                    Some((Arc::clone(partition), partition.next_isr_change(|_| true)?))
+                    Some((
+                        Arc::clone(partition),
+                        partition.next_isr_change(&[], |_| true)?,
+                    ))
                 })
                 .collect();
             let changes: Vec<_> = behind

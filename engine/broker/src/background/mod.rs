@@ -2,6 +2,7 @@
 
 pub(crate) mod backup;
 pub(crate) mod data_loss;
+pub(crate) mod disk_monitor;
 pub(crate) mod isr_updater;
 pub(crate) mod rebalance;
 pub(crate) mod remote;

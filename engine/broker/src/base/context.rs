@@ -130,6 +130,11 @@ impl BrokerContext {
         *self.throttled_rebalance.lock() = running.filter(|it| it.goal.throttle.is_some());
     }
 
+    /// See [`crate::Broker::level`].
+    pub(crate) fn level(&self) -> ClusterLevel {
+        self.data_dir.level().min(self.metadata.state().level())
+    }
+
     /// The value of `broker.session.timeout.ms`.
     pub(crate) fn session_timeout(&self) -> Duration {
         Duration::from_millis(self.settings().session_timeout_ms)

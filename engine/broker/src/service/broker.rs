@@ -158,10 +158,7 @@ impl Broker {
     /// durable in the data directory. Readers and handlers must accept every supported level,
     /// because other brokers may be ahead.
     pub fn level(&self) -> ClusterLevel {
-        self.ctx
-            .data_dir
-            .level()
-            .min(self.ctx.metadata.state().level())
+        self.ctx.level()
     }
 
     /// Whether this is a single-node broker. That can only change with a restart.

@@ -123,6 +123,7 @@ pub(crate) fn set_handlers(broker: &Arc<Broker>, frontends: &[Arc<dyn Frontend>]
         broker.client.on_controller(from, &request, status).await
     });
     broker.controller.add_handlers(&mut handlers);
+    broker.isr_updater.disk_monitor.add_handlers(&mut handlers);
     broker.rebalancer.add_handlers(&mut handlers);
     broker.tiers.add_handlers(&mut handlers);
     broker.backups.add_handlers(&mut handlers);

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use highwater_sasl::{Credential, ScramHash};
 use highwater_types::{
-    BackupState, BrokerId, Endpoint, LeaderEpoch, Offset, Principal, RebalancePhase, Release,
-    SealedSegment, SegmentNo, Tier, TopicId, TopicIdPartition,
+    BackupState, BrokerId, DiskProblem, Endpoint, LeaderEpoch, Offset, Principal, RebalancePhase,
+    Release, SealedSegment, SegmentNo, Tier, TopicId, TopicIdPartition,
 };
 
 use super::*;
@@ -236,6 +236,10 @@ pub(super) fn every_record() -> Vec<MetadataRecord> {
         MetadataRecord::UserDeleted {
             user: "bob".into(),
             count: 2,
+        },
+        MetadataRecord::DiskChanged {
+            broker: BrokerId(2),
+            problem: Some(DiskProblem::Slow),
         },
     ]
 }

@@ -89,6 +89,7 @@ fn a_state_round_trips_through_its_records() {
             MetadataRecord::RebalanceChanged { .. }
                 | MetadataRecord::ReplicationTargetsChanged { .. }
                 | MetadataRecord::DecommissionChanged { .. }
+                | MetadataRecord::DiskChanged { .. }
                 | MetadataRecord::BackupVerified { .. }
                 | MetadataRecord::TierChanged { .. }
                 | MetadataRecord::BackupsChanged { .. }

@@ -6,8 +6,8 @@ use std::convert::Infallible;
 
 use highwater_runtime::{AlterIsrStep, Observation, error, warn};
 use highwater_types::{
-    BrokerId, IsrChange, LogEndReport, SealedReport, TopicId, TopicIdPartition, UnsupportedLevel,
-    plant,
+    BrokerId, ClusterLevel, DiskProblem, IsrChange, LogEndReport, SealedReport, TopicId,
+    TopicIdPartition, UnsupportedLevel, plant,
 };
 
 use super::{CommitError, Metadata};
@@ -290,6 +290,29 @@ impl Metadata {
                 draft.add(record);
             }
             self.reconcile(draft, None);
+            Ok(())
+        };
+        self.run(command, false).await.map(drop)
+    }
+
+    /// Records the `problem` of a broker's disk or its end, and updates leaders accordingly.
+    ///
+    /// # Errors
+    /// [`CommitError`].
+    pub async fn change_disk(
+        &self,
+        broker: BrokerId,
+        problem: Option<DiskProblem>,
+    ) -> Result<(), CommitError<Infallible>> {
+        let command = |draft: &mut Draft<'_>| {
+            let state = draft.state();
+            if state.level() >= ClusterLevel::DISK_PROBLEMS
+                && state.broker(broker).is_some()
+                && state.disk_problem(broker) != problem
+            {
+                draft.add(MetadataRecord::DiskChanged { broker, problem });
+                self.reconcile(draft, None);
+            }
             Ok(())
         };
         self.run(command, false).await.map(drop)

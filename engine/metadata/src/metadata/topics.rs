@@ -339,7 +339,9 @@ impl Metadata {
         };
         PlacementBrokers {
             live: are(BrokerStatus::Live),
-            drained: are(BrokerStatus::Drained),
+            drained: [BrokerStatus::Degraded, BrokerStatus::Drained]
+                .map(are)
+                .concat(),
             brokers,
         }
     }

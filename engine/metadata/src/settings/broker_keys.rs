@@ -1,6 +1,8 @@
 //! The table of broker settings, which come from the config file, the command line or dynamic
 //! configuration.
 
+use highwater_types::ClusterLevel;
+
 use super::key::{Key, bool, int, key, long};
 use super::kind::Kind;
 use super::topic_keys::{
@@ -56,6 +58,14 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         Some("1500"),
         "The controller fences a broker that sends no heartbeat for this long, and elects new leaders for its partitions. Kafka's default is 9000.",
     ),
+    Key {
+        level_of: |_| ClusterLevel::DISK_PROBLEMS,
+        ..key("broker.slow.disk.latency.ms", int(1), Some("100"), "A broker's disk is slow while an fsync takes at least this long, and five times as long as on most other brokers. Specific to Highwater.")
+    },
+    Key {
+        level_of: |_| ClusterLevel::DISK_PROBLEMS,
+        ..key("broker.slow.disk.timeout.ms", int(0), Some("6000"), "A broker whose disk has been slow for this long gives up its leaderships, and leaves each ISR that has a replica to spare. It returns once the disk has been fast for four times as long. 0 turns the detection off. Specific to Highwater.")
+    },
     key(
         "cluster.nodes",
         Kind::Nodes,

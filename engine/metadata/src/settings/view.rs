@@ -254,6 +254,10 @@ pub struct BrokerSettings {
     pub peer_compression: Compression,
     /// `replica.lag.time.max.ms`.
     pub replica_lag_ms_max: u64,
+    /// `broker.slow.disk.latency.ms`.
+    pub slow_disk_latency_ms: u64,
+    /// `broker.slow.disk.timeout.ms`.
+    pub slow_disk_timeout_ms: u64,
     /// The object store and backups.
     pub remote: super::RemoteSettings,
     /// `producer.id.expiration.ms`.
@@ -548,6 +552,8 @@ impl Layers<'_> {
             remote: self.remote_settings(),
             peer_compression: block_compression(&text("peer.compression")),
             replica_lag_ms_max: count("replica.lag.time.max.ms"),
+            slow_disk_latency_ms: count("broker.slow.disk.latency.ms"),
+            slow_disk_timeout_ms: count("broker.slow.disk.timeout.ms"),
             producer_id_expiration_ms: count("producer.id.expiration.ms"),
             producer_entries_max: count("producer.state.max.entries"),
             request_bytes_max: count("socket.request.max.bytes"),

@@ -192,6 +192,12 @@ impl MetadataState {
                 let broker = Arc::make_mut(self.brokers.get_mut(id).ok_or(unknown)?);
                 (broker.fenced, broker.leaving) = (*fenced, *leaving);
             }
+            MetadataRecord::DiskChanged { broker, problem } => {
+                match problem {
+                    Some(problem) => self.disk_problems.insert(*broker, *problem),
+                    None => self.disk_problems.remove(broker),
+                };
+            }
             MetadataRecord::RebalanceChanged { rebalance } => {
                 self.rebalance = Some(Arc::clone(rebalance))
             }
@@ -229,6 +235,7 @@ impl MetadataState {
             MetadataRecord::BrokerRemoved { broker } => {
                 let unknown = Inconsistent::UnknownBroker { broker: *broker };
                 self.brokers.remove(broker).ok_or(unknown)?;
+                self.disk_problems.remove(broker);
             }
             MetadataRecord::SegmentsSealed {
                 id,
@@ -275,6 +282,10 @@ impl MetadataState {
         records.extend(self.brokers.values().map(|broker| {
             let broker = Arc::clone(broker);
             MetadataRecord::BrokerRegistered { broker }
+        }));
+        records.extend(self.disk_problems.iter().map(|(&broker, &problem)| {
+            let problem = Some(problem);
+            MetadataRecord::DiskChanged { broker, problem }
         }));
         let scopes = std::iter::once((None, &self.cluster_configs)).chain(
             self.broker_configs

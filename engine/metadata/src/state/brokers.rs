@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use highwater_types::{BrokerId, TopicId, plant};
+use highwater_types::{BrokerId, DiskProblem, TopicId, TopicIdPartition, plant};
 
 use super::MetadataState;
 use super::elect::{BrokerStatus, ElectionContext};
@@ -97,6 +97,7 @@ impl MetadataState {
             Some(_) if !received.contains(&broker) => BrokerStatus::Silent,
             Some(state) if state.leaving => BrokerStatus::Leaving,
             Some(_) if self.is_drained(broker) => BrokerStatus::Drained,
+            Some(_) if self.disk_problem(broker).is_some() => BrokerStatus::Degraded,
             Some(_) => BrokerStatus::Live,
         }
     }
@@ -108,6 +109,30 @@ impl MetadataState {
         drained.is_some_and(|value| value == "true")
             || self.decommissioning().contains(&broker)
             || self.is_decommissioned(broker)
+    }
+
+    /// The problem that `broker` has reported about its disk.
+    #[must_use]
+    pub fn disk_problem(&self, broker: BrokerId) -> Option<DiskProblem> {
+        self.disk_problems.get(&broker).copied()
+    }
+
+    /// The replicas with a disk problem, which the leader keeps out of the ISR if it can. There are
+    /// none while a reassignment waits only for such replicas to join the ISR.
+    #[must_use]
+    pub fn degraded_replicas(&self, key: TopicIdPartition) -> Vec<BrokerId> {
+        if self.disk_problems.is_empty() {
+            return Vec::new();
+        }
+        let is_degraded = |id: &BrokerId| self.disk_problems.contains_key(id);
+        let awaits_degraded = |state: &PartitionState| {
+            let mut target = state.target_replicas();
+            state.is_reassigning()
+                && target.all(|id| is_degraded(&id) || state.in_sync.contains(&id))
+        };
+        let state = self.partition_by_id(key).filter(|it| !awaits_degraded(it));
+        let replicas = state.iter().flat_map(|it| &it.replicas);
+        replicas.copied().filter(is_degraded).collect()
     }
 
     /// The brokers that new partitions can be placed on: all that are registered.

@@ -42,7 +42,7 @@ pub struct PlacementRules<'a> {
     /// The members of `brokers` that are alive and may lead. The others join the ISR when they
     /// return.
     pub live: &'a [BrokerId],
-    /// The members of `brokers` that are alive but drained.
+    /// The members of `brokers` that are alive, but drained or degraded.
     pub drained: &'a [BrokerId],
     /// The default partition count.
     pub partitions_default: u32,

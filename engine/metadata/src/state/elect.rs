@@ -26,6 +26,8 @@ use super::{MetadataState, UnknownTopic};
 pub enum BrokerStatus {
     /// Alive and caught up.
     Live,
+    /// Alive, but its disk is slow or full. It leads only where no live broker can.
+    Degraded,
     /// Alive, but drained by an operator so that other brokers lead. Its replicas stay in the ISR.
     Drained,
     /// In controlled shutdown, or its disk hangs. Other brokers should lead.
@@ -39,7 +41,7 @@ pub enum BrokerStatus {
 impl BrokerStatus {
     /// Whether the broker is alive and not shutting down, so that it may be in an ISR.
     pub(super) fn is_active(self) -> bool {
-        matches!(self, Self::Live | Self::Drained)
+        matches!(self, Self::Live | Self::Degraded | Self::Drained)
     }
 }
 
@@ -75,8 +77,10 @@ pub enum ElectError {
     /// The requested replica is already the leader.
     #[error("the requested replica is already the leader")]
     NotNeeded,
-    /// The requested replica is down, not in the ISR, or drained.
-    #[error("the requested replica is down, not in sync, or on a drained broker")]
+    /// The requested replica is down, not in the ISR, drained or degraded.
+    #[error(
+        "the requested replica is down, not in sync, on a slow or full disk, or on a drained broker"
+    )]
     PreferredNotAvailable,
     /// No live replica may lead.
     #[error("no replica is available to become leader")]
@@ -228,7 +232,12 @@ impl PartitionState {
     /// election waits while an ELR member may still be alive.
     fn elect_outside_isr(&mut self, status: &dyn Fn(BrokerId) -> BrokerStatus, unclean: bool) {
         let first = |may: &dyn Fn(&BrokerId) -> bool| {
-            let mut wanted = [BrokerStatus::Live, BrokerStatus::Drained].into_iter();
+            let mut wanted = [
+                BrokerStatus::Live,
+                BrokerStatus::Degraded,
+                BrokerStatus::Drained,
+            ]
+            .into_iter();
             wanted.find_map(|wanted| {
                 let is = |broker: &&BrokerId| status(**broker) == wanted && may(broker);
                 self.replicas.iter().find(is).copied()
@@ -248,7 +257,7 @@ impl PartitionState {
     }
 
     /// Chooses the leader from the ISR. The current leader stays while it is live or silent.
-    /// Otherwise the order of preference is live, drained, leaving.
+    /// Otherwise the order of preference is live, degraded, drained, leaving.
     fn choose_leader(
         &self,
         status: &dyn Fn(BrokerId) -> BrokerStatus,
@@ -267,6 +276,8 @@ impl PartitionState {
         current(BrokerStatus::Live)
             .or_else(|| current(BrokerStatus::Silent))
             .or_else(|| in_sync(BrokerStatus::Live))
+            .or_else(|| current(BrokerStatus::Degraded))
+            .or_else(|| in_sync(BrokerStatus::Degraded))
             .or_else(|| current(BrokerStatus::Drained))
             .or_else(|| in_sync(BrokerStatus::Drained))
             .or_else(|| current(BrokerStatus::Leaving))

@@ -84,6 +84,7 @@ impl MetadataRecord {
         let level = match self {
             Self::LevelChanged { level } => Some(*level),
             Self::BackupVerified { .. } => Some(ClusterLevel::STANDALONE_BACKUPS),
+            Self::DiskChanged { .. } => Some(ClusterLevel::DISK_PROBLEMS),
             Self::UserDeleted { .. } => Some(ClusterLevel::USER_DELETIONS),
             Self::StoreTokenChanged { .. } | Self::TiersReleased { .. } => {
                 Some(ClusterLevel::STORE_TOKEN)

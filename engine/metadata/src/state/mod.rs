@@ -30,7 +30,7 @@ use std::sync::Arc;
 
 use highwater_sasl::MockKey;
 use highwater_types::{
-    BrokerId, ClusterLevel, ProducerId, TopicId, TopicIdPartition, TopicPartition,
+    BrokerId, ClusterLevel, DiskProblem, ProducerId, TopicId, TopicIdPartition, TopicPartition,
 };
 
 use crate::Users;
@@ -89,6 +89,7 @@ pub struct MetadataState {
     quotas: Arc<Quotas>,
     next_producer_id: i64,
     brokers: BTreeMap<BrokerId, Arc<BrokerState>>,
+    disk_problems: BTreeMap<BrokerId, DiskProblem>,
     /// Stored separately from the partitions, which are copied on every change to their topic.
     sealed: Sealed,
     remote: remote::RemoteState,

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use highwater_sasl::MockKey;
 use highwater_types::{
-    BackupState, BrokerId, ClusterLevel, Endpoint, LeaderEpoch, LevelRange, Offset, Principal,
-    Release, SealedSegment, StoreToken, Tier, TopicId, TopicIdPartition,
+    BackupState, BrokerId, ClusterLevel, DiskProblem, Endpoint, LeaderEpoch, LevelRange, Offset,
+    Principal, Release, SealedSegment, StoreToken, Tier, TopicId, TopicIdPartition,
 };
 
 use crate::acl::Acl;
@@ -211,6 +211,13 @@ pub enum MetadataRecord {
         /// How often a user of this name has been deleted.
         count: u32,
     },
+    /// A broker's disk has become slow or full, or has recovered. A restart does not reset this.
+    DiskChanged {
+        /// The broker.
+        broker: BrokerId,
+        /// `None` if the disk has recovered.
+        problem: Option<DiskProblem>,
+    },
     /// `sasl.initial.users` no longer applies. A snapshot needs it if all users were deleted.
     UsersInitialized,
     /// Follows the [`Self::CredentialChanged`] that replaced the credential, in the same commit.
@@ -246,6 +253,7 @@ impl MetadataRecord {
             | Self::MockKeyGenerated { .. }
             | Self::UsersInitialized
             | Self::UserDeleted { .. }
+            | Self::DiskChanged { .. }
             | Self::GracePeriodGranted { .. }
             | Self::ProducerIdsAllocated { .. }
             | Self::ReplicationTargetsChanged { .. }

@@ -34,9 +34,9 @@ fn a_replica_that_lost_the_head_of_its_log_joins_the_isr_once_it_is_refetched() 
     let position = follower.position().expect("it follows");
     assert!(position.end >= leader.offsets().high_watermark);
     assert!(!leader.update_follower(TWO, 22, &position));
-    assert_eq!(leader.next_isr_change(|_| true), None);
+    assert_eq!(leader.next_isr_change(&[], |_| true), None);
     replicate(&rt, &leader, &follower);
-    assert!(leader.next_isr_change(|_| true).is_some());
+    assert!(leader.next_isr_change(&[], |_| true).is_some());
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn hanging(looks: &[Duration]) -> (TestPartition, Vec<Option<InSync>>) {
     let proposals = looks.iter().map(|pause| {
         rt.advance(*pause);
         partition
-            .next_isr_change(|_| true)
+            .next_isr_change(&[], |_| true)
             .map(|change| change.in_sync)
     });
     let proposals = proposals.collect();

@@ -2,7 +2,7 @@
 
 use highwater_codec::{encoded, tagged};
 use highwater_types::{
-    BrokerId, Endpoint, IsrChange, LevelRange, LogEndReport, Release, SealedReport,
+    BrokerId, DiskProblem, Endpoint, IsrChange, LevelRange, LogEndReport, Release, SealedReport,
     TopicIdPartition,
 };
 
@@ -93,6 +93,13 @@ message! {
     /// Asks the controller to create topics that a broker needs. Errors of single topics are not
     /// reported: the sender looks for the topics in its metadata.
     key 11, version 1: CreateTopics(pub Vec<NewTopic>) -> ();
+
+    /// Reports to the controller that the sender's disk has a problem, or no longer has one. Level 2.
+    key 12, version 1: ReportDisk(pub Option<DiskProblem>) -> ();
+
+    /// Makes any broker measure an fsync. The response does not wait for that: it is the latency
+    /// known so far in microseconds, if any. Level 2.
+    key 13, version 1: ProbeDisk {} -> Option<u64>;
 }
 
 encoded! {

@@ -189,6 +189,7 @@ fn new_metadata(
         | MetadataRecord::MockKeyGenerated { .. }
         | MetadataRecord::BrokerRegistered { .. }
         | MetadataRecord::DecommissionChanged { .. }
+        | MetadataRecord::DiskChanged { .. }
         | MetadataRecord::GracePeriodGranted { .. }
         | MetadataRecord::BackupVerified { .. }
         | MetadataRecord::TierChanged { .. }

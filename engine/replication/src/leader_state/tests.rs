@@ -313,3 +313,70 @@ fn acknowledgements_do_not_wait_for_a_replica_that_is_seconds_behind() {
     leadership.update_follower(TWO, 22, offsets(50, 50), Offset(90), at(8));
     assert_eq!(committed(&leadership, offsets(90, 90), 2, 8), Some(90));
 }
+
+/// The ISR that is proposed at 20 s if the followers `caught_up` have the whole log.
+fn proposed(
+    leadership: &mut LeaderState,
+    caught_up: &[BrokerId],
+    degraded: &[BrokerId],
+    min: usize,
+) -> Option<Vec<u32>> {
+    let own = offsets(9, 9);
+    for follower in caught_up {
+        leadership.update_follower(*follower, 1, own, own.end, at(20));
+    }
+    leadership.set_degraded(degraded.to_vec(), min, LAG, at(20));
+    let wanted = leadership.propose_isr(own, own.end, true, (LAG, at(20)), |_| true)?;
+    Some(wanted.iter().map(|(id, _)| id.0).collect())
+}
+
+#[test]
+fn a_degraded_replica_leaves_only_if_two_healthy_members_and_min_isr_remain() {
+    let of = |caught_up: &[_], degraded: &[_], min| {
+        proposed(
+            &mut leading(&[ONE, TWO, THREE], 0),
+            caught_up,
+            degraded,
+            min,
+        )
+    };
+    assert_eq!(of(&[TWO, THREE], &[THREE], 2), Some(vec![1, 2]));
+    assert_eq!(of(&[TWO, THREE], &[THREE], 3), None);
+    assert_eq!(of(&[TWO, THREE], &[TWO, THREE], 1), None);
+    assert_eq!(of(&[TWO, THREE], &[ONE, THREE], 1), None);
+    assert_eq!(of(&[THREE], &[THREE], 1), Some(vec![1, 3]), "2 lags");
+}
+
+#[test]
+fn a_degraded_replica_counts_until_its_removal_is_committed() {
+    let mut leadership = leading(&[ONE, TWO, THREE], 0);
+    proposed(&mut leadership, &[TWO, THREE], &[THREE], 2);
+    let own = offsets(12, 12);
+    leadership.update_follower(TWO, 1, own, own.end, at(20));
+    assert_eq!(committed(&leadership, own, 2, 20), Some(9));
+    leadership.update_isr_state(isr_state(1, &[ONE, TWO]));
+    assert_eq!(committed(&leadership, own, 2, 20), Some(12));
+}
+
+#[test]
+fn the_high_watermark_waits_for_a_degraded_replica_that_is_needed() {
+    let mut leadership = leading(&[ONE], 0);
+    leadership.update_follower(THREE, 1, offsets(9, 9), Offset(9), at(20));
+    leadership.set_degraded(vec![THREE], 1, LAG, at(20));
+    assert_eq!(committed(&leadership, offsets(12, 12), 1, 23), Some(9));
+    assert_eq!(committed(&leadership, offsets(12, 12), 1, 31), Some(12));
+}
+
+#[test]
+fn a_degraded_replica_returns_for_good_if_the_controller_has_a_higher_min_isr() {
+    let mut leadership = leading(&[ONE, TWO], 0);
+    let next = |leadership: &mut _| proposed(leadership, &[TWO, THREE], &[THREE], 2);
+    assert_eq!(next(&mut leadership), None);
+    leadership.update_isr_state(IsrState {
+        eligible: vec![THREE],
+        ..isr_state(1, &[ONE, TWO])
+    });
+    assert_eq!(next(&mut leadership), Some(vec![1, 2, 3]));
+    leadership.update_isr_state(isr_state(2, &[ONE, TWO, THREE]));
+    assert_eq!(next(&mut leadership), None);
+}

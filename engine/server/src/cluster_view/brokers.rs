@@ -190,7 +190,7 @@ pub(super) fn cluster(
 fn state_name(request: &Request<'_>, broker: &BrokerState, has_responded: bool) -> &'static str {
     let responsive = has_responded.then_some(broker.id).into_iter().collect();
     match request.state.broker_status(broker.id, &responsive) {
-        state::BrokerStatus::Live => "up",
+        state::BrokerStatus::Live | state::BrokerStatus::Degraded => "up",
         state::BrokerStatus::Leaving | state::BrokerStatus::Drained => "draining",
         state::BrokerStatus::Gone => "fenced",
         state::BrokerStatus::Silent => "unreachable",

@@ -9,6 +9,7 @@ use highwater_metadata::{MetadataState, PartitionState, Topic};
 use highwater_types::{BrokerId, TopicIdPartition};
 
 use super::remote::BackupFacts;
+use super::slow_disks::SlowDisks;
 use super::{Detail, ToleratedFailures};
 use crate::peer::BrokerHealth;
 
@@ -68,6 +69,7 @@ pub(super) struct ClusterFacts {
     /// Disregards full disks.
     pub tolerated_failures: ToleratedFailures,
     pub backups: BackupFacts,
+    pub slow_disks: SlowDisks,
 }
 
 /// The partitions, topics or settings that have one problem.
@@ -183,6 +185,7 @@ impl ClusterFacts {
             voter_count: voters().count(),
             unknown_nodes: listed.filter(|id| !nodes.contains(id)).copied().collect(),
             default_replica_count: nodes.len().min(factors.max().unwrap_or(1) as usize),
+            slow_disks: SlowDisks::of(state),
             ..Self::default()
         };
         // A node that is meant to run alone, as in a drill, waits for nothing.

@@ -15,6 +15,7 @@ mod remote;
 mod retention;
 mod rules;
 mod security;
+mod slow_disks;
 #[cfg(test)]
 mod tests;
 mod tls;

@@ -87,6 +87,7 @@ pub(super) fn assess(facts: &Facts) -> Report {
     if !facts.cluster.lacks_controller && !facts.own.is_lease_expired {
         report.tolerated_failures = Some(facts.cluster.tolerated_failures);
         assess_membership(&facts.cluster, &mut report);
+        facts.cluster.slow_disks.assess(&mut report);
         assess_partitions(&facts.cluster, &mut report);
         assess_targets(&facts.cluster, &mut report);
         facts.cluster.backups.assess(&mut report);

@@ -13,7 +13,7 @@ const SETTINGS: &[(&str, &str)] = &[
 ];
 
 /// Connects with a clean start and a will for the topic `will/ID`, and expects `connack`.
-async fn connect(world: &TestRuntime, node: u8, id: &str, connack: &str) -> MqttClient {
+pub(super) async fn connect(world: &TestRuntime, node: u8, id: &str, connack: &str) -> MqttClient {
     let mut client = MqttClient::open(world, &format!("10.0.0.{node}:1883")).await;
     let topic = format!("will/{id}");
     let will = Will {

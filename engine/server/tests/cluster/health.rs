@@ -130,7 +130,14 @@ fn every_broker_reports_every_full_disk_until_space_is_free() {
     let world = TestRuntime::new(43);
     world.block_on(async {
         let nodes = three_with_topic(&world).await;
-        for (full, status) in [(vec![2], Status::Degraded), (vec![1, 2, 3], Status::Down)] {
+        for (full, status, codes) in [
+            (
+                vec![2],
+                Status::Degraded,
+                &["under_replicated", "disk_full"][..],
+            ),
+            (vec![1, 2, 3], Status::Down, &["disk_full"]),
+        ] {
             for id in &full {
                 nodes[*id as usize - 1]
                     .runtime
@@ -140,8 +147,8 @@ fn every_broker_reports_every_full_disk_until_space_is_free() {
             world.sleep(Duration::from_secs(2)).await;
             for node in &nodes {
                 let health = node.broker.server().health();
-                assert_eq!((health.status, health.codes()), (status, vec!["disk_full"]));
-                assert_eq!(health.reasons[0].brokers, full);
+                assert_eq!((health.status, health.codes()), (status, codes.to_vec()));
+                assert_eq!(health.reasons[codes.len() - 1].brokers, full);
                 assert_eq!(tolerated(node), Some((1, 0)));
                 assert!(node.broker.server().readiness().is_ok(), "it serves reads");
             }

@@ -16,6 +16,7 @@ const HARMLESS: &str = "
     backup.storage.s3.access.key.id backup.storage.s3.region backup.storage.s3.secret.access.key
     backup.verify.interval.ms
     broker.session.timeout.ms compression.gzip.level compression.type compression.zstd.level
+    broker.slow.disk.latency.ms broker.slow.disk.timeout.ms
     connections.max.idle.ms consumer.heartbeat.interval.ms consumer.session.timeout.ms
     default.replication.factor delete.topic.enable durability fetch.max.bytes
     file.delete.delay.ms flush.messages flush.ms follower.replication.throttled.rate

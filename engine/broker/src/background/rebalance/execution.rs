@@ -136,13 +136,16 @@ impl Execution {
         Ok(())
     }
 
-    /// Succeeds once every preferred leader that is not drained leads.
+    /// Succeeds once every preferred leader that is neither drained nor degraded leads.
     async fn elect_leaders(&self) -> Result<(), PeerRejection> {
         elect_preferred_leaders(&self.ctx, |_| true).await;
         let state = self.ctx.metadata.state();
         for (key, partition) in state.all_partitions() {
             let preferred = partition.replicas[0];
-            if partition.leader != Some(preferred) && !state.is_drained(preferred) {
+            if partition.leader != Some(preferred)
+                && !state.is_drained(preferred)
+                && state.disk_problem(preferred).is_none()
+            {
                 return Err(PeerRejection::Unavailable(format!(
                     "broker {preferred}, the preferred leader of {}, is not in sync yet",
                     state.partition_name(key)

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use highwater_runtime::task::{oneshot, timeout};
 use highwater_runtime::{Lock, LogLimiter, error, info, warn};
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, DiskProblem};
 
 use crate::base::context::BrokerContext;
 use crate::base::peer::Probe;
@@ -135,7 +135,7 @@ impl Controller {
         }
     }
 
-    /// Transfers quorum leadership if this node is the leader and cannot write to its disk.
+    /// Transfers quorum leadership if this node is the leader, and its disk is slow or not writable.
     ///
     /// If the first entry of its term is among the unapplied ones, it is not the controller yet,
     /// but it prevents the election of another one.
@@ -144,7 +144,8 @@ impl Controller {
         let status = ctx.metadata.quorum().status();
         let leads = status.leader == Some(ctx.metadata.broker());
         let indexes = (status.applied, status.commit);
-        let is_stalled = progress.observe(leads, indexes, ctx.session_timeout(), now);
+        let is_stalled = progress.observe(leads, indexes, ctx.session_timeout(), now)
+            || leads && self.has_slow_disk(ctx.metadata.broker());
         let can_commit = !is_stalled && ctx.metadata.has_space();
         if leads && !can_commit && progress.try_transfer(now) {
             // Another voter may be able to commit.
@@ -179,10 +180,15 @@ impl Controller {
         let me = self.ctx.metadata.broker();
         let others = status.members.iter();
         let others = others.filter(|one| one.is_voter && one.id != me);
-        let successor = others.max_by_key(|one| (one.matched, one.last_contact));
+        let successor =
+            others.max_by_key(|one| (one.matched, !self.has_slow_disk(one.id), one.last_contact));
         successor
             .map(|successor| self.ctx.metadata.quorum().transfer(successor.id))
             .is_some()
+    }
+
+    fn has_slow_disk(&self, broker: BrokerId) -> bool {
+        self.ctx.metadata.state().disk_problem(broker) == Some(DiskProblem::Slow)
     }
 
     async fn fence_expired_brokers(&self) {

@@ -7,8 +7,8 @@ use highwater_metadata::state::{AlterIsrError, CapacityError, CreateTopicError, 
 use highwater_metadata::{CommitError, NewTopic, Topic};
 use highwater_protocol_peer::{
     AllocateProducerIds, AlterIsr, AlterIsrErrorCode, CreateTopics, Handlers, Heartbeat, Join,
-    PeerRejection, Registration, ReportLogEnds, ReportLost, ReportSealed, ReportUnreadable,
-    Response,
+    PeerRejection, Registration, ReportDisk, ReportLogEnds, ReportLost, ReportSealed,
+    ReportUnreadable, Response,
 };
 use highwater_runtime::warn;
 use highwater_types::{BrokerId, Principal, TopicIdPartition, UnsupportedLevel};
@@ -57,6 +57,12 @@ impl Controller {
             let sender = (from.node, from.incarnation);
             let recorded = this.ctx.metadata.record_log_ends(sender, &reports).await;
             recorded.map_err(commit_rejection)
+        });
+        handlers.add(self, async |this, from, ReportDisk(problem)| {
+            this.check_registered(&from)?;
+            this.mark_unresponsive_brokers();
+            let changed = this.ctx.metadata.change_disk(from.node, problem).await;
+            changed.map_err(commit_rejection)
         });
         handlers.add(self, async |this, _, _: AllocateProducerIds| {
             this.check_active()?;

@@ -117,6 +117,7 @@ impl MetadataPublisher {
             | MetadataRecord::BrokerChanged { .. }
             | MetadataRecord::RebalanceChanged { .. }
             | MetadataRecord::DecommissionChanged { .. }
+            | MetadataRecord::DiskChanged { .. }
             | MetadataRecord::SegmentsSealed { .. }
             | MetadataRecord::BackupVerified { .. }
             | MetadataRecord::TierChanged { .. }

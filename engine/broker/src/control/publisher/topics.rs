@@ -61,6 +61,7 @@ impl MetadataPublisher {
                 | MetadataRecord::MappingChanged { .. }
                 | MetadataRecord::RebalanceChanged { .. }
                 | MetadataRecord::DecommissionChanged { .. }
+                | MetadataRecord::DiskChanged { .. }
                 | MetadataRecord::AclChanged { .. }
                 | MetadataRecord::CredentialChanged { .. }
                 | MetadataRecord::UsersInitialized
