@@ -10,6 +10,12 @@ use rand_chacha::rand_core::RngCore;
 
 use crate::exec;
 
+/// With this mean, few fsyncs are faster than the default `broker.slow.disk.latency.ms`.
+pub const VERY_SLOW_MS: u64 = 600;
+
+/// For how long one such disk may delay the acknowledgements of a partition with a replica to spare.
+pub const SLOW_DISK_LIMIT: Duration = Duration::from_secs(15);
+
 /// The current latency of one device. Clones share the same state.
 #[derive(Clone)]
 pub struct Device(Arc<Lock<State>>);
@@ -24,6 +30,8 @@ struct State {
     healthy_mean: Duration,
     /// When the last operation that began during a slow-disk fault completes.
     slow_until: Duration,
+    /// When the mean was last set.
+    mean_since: Duration,
 }
 
 impl Device {
@@ -36,12 +44,22 @@ impl Device {
             stalled_until: Duration::ZERO,
             healthy_mean: mean,
             slow_until: Duration::ZERO,
+            mean_since: Duration::ZERO,
         })))
     }
 
     /// Sets the mean fsync latency.
     pub fn set_mean(&self, mean: Duration) {
-        self.0.lock().mean = mean;
+        let mut state = self.0.lock();
+        state.mean = mean;
+        state.mean_since = exec::now();
+    }
+
+    /// Since when the device is so slow that its broker must detect it.
+    pub fn very_slow_since(&self) -> Option<Duration> {
+        let state = self.0.lock();
+        let limit = Duration::from_millis(VERY_SLOW_MS).max(25 * state.healthy_mean);
+        (state.mean >= limit).then_some(state.mean_since)
     }
 
     /// Whether an operation that a fault has slowed down is still in progress.

@@ -327,6 +327,8 @@ pub(super) const ENGINE_BUGS: &[(&str, Detector)] = &[
     ("share-returns-sent", scenario!("mqtt/sessions-move-between-brokers")),
     // A new dispatcher reuses the serials of assignments that were not saved.
     ("share-reuses-serials", scenario!("mqtt/shared-dispatcher-moves")),
+    // A leader keeps a replica on a slow disk in the ISR.
+    ("slow-disk-stays-in-isr", scenario!("disk-faults/slow-disk")),
     // A metadata snapshot is written at the binary's highest level instead of the cluster's.
     ("snapshot-at-binary-level", scenario!("upgrade/rollback-blocks")),
     // A snapshot of the metadata lacks the ACLs.

@@ -118,6 +118,11 @@ impl FaultActivity {
         self.0.borrow().last_fenced.get(&node) > Some(&time)
     }
 
+    /// The number of faults that have been injected so far.
+    pub fn injected_count(&self) -> u64 {
+        self.0.borrow().injected_count
+    }
+
     /// Counts an injected fault.
     pub(super) fn count_injected(&self) {
         self.0.borrow_mut().injected_count += 1;

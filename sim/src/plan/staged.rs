@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use highwater_sim_runtime::{SimRng, chance, stream};
 
+use super::cluster::draw_target;
 use super::fault::draw_tear;
 use super::{
     Action, Direction, Durability, Fault, MessageFault, MessageKind, MessageRule, Peers, Plan,
     Step, Target, kind, pick, pick_ms,
 };
 use crate::history::TopicPartition;
+use crate::latency::{SLOW_DISK_LIMIT, VERY_SLOW_MS};
 use crate::watch::lag_limit;
 
 /// The partition at which the faults are aimed.
@@ -22,11 +24,12 @@ const FIRST: TopicPartition = TopicPartition {
 type Add = fn(&mut Plan, &mut SimRng);
 
 /// Each kind of staged fault: its random stream, and the share of cluster seeds in permille.
-const STAGED: [(&str, u32, Add); 4] = [
+const STAGED: [(&str, u32, Add); 5] = [
     ("staged.unclean", 120, Plan::add_unclean_election),
     ("staged.outage", 150, Plan::add_outages),
     ("staged.lossy-leader", 80, Plan::add_lossy_leader),
     ("staged.slow-follower", 150, Plan::add_slow_follower),
+    ("staged.slow-disk", 50, Plan::add_slow_disk),
 ];
 
 impl Plan {
@@ -115,6 +118,25 @@ impl Plan {
         };
         self.steps.iter_mut().for_each(|step| step.at += at + lasts);
         self.safety += at + lasts;
+        self.steps.push(Step { at, action });
+    }
+
+    /// Begins the run with one disk that is slow for long enough to judge the latency. The other
+    /// faults follow, some of them while it is still slow.
+    fn add_slow_disk(&mut self, rng: &mut SimRng) {
+        let at = pick_ms(rng, 300, 800);
+        let alone = SLOW_DISK_LIMIT + Duration::from_secs(2);
+        let fault = Fault::Slow {
+            mean: pick_ms(rng, VERY_SLOW_MS, 1_500),
+            lasts: alone + pick_ms(rng, 100, 4_000),
+        };
+        let target = draw_target(self, rng);
+        let timeout_ms = pick(rng, 500, 3_000);
+        self.settings
+            .insert("broker.slow.disk.timeout.ms", timeout_ms.to_string());
+        self.steps.iter_mut().for_each(|step| step.at += at + alone);
+        self.safety += at + alone;
+        let action = Action::Machine { target, fault };
         self.steps.push(Step { at, action });
     }
 

@@ -3,6 +3,7 @@
 //!
 //! A measurement is judged if the partition has a full ISR that does not change, and the previous
 //! write succeeded after the last fault, which shows that the partition has recovered from it.
+//! Produce is also judged while the only fault is one disk that has been slow for some time.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -10,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_sim_runtime::stream;
 use highwater_testbed::ClientError;
+use highwater_types::ClusterLevel;
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use rand_chacha::rand_core::RngCore;
 
@@ -17,6 +19,8 @@ use super::consumer::{FetchPosition, fetch_request};
 use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::{Failure, TopicPartition};
+use crate::latency::SLOW_DISK_LIMIT;
+use crate::nemesis::Scope;
 use crate::workload::route::Router;
 use crate::workload::single::{Acks, SingleProducer};
 use crate::workload::{Phase, Workload};
@@ -90,7 +94,15 @@ impl LatencyProbe {
         let (workload, place) = (Rc::clone(&self.workload), self.place);
         let state = || (workload.cluster).partition(&place.topic_name(), place.partition);
         let (before, previous_success) = (state(), self.last_success);
+        let slow_disk = self.tolerated_slow_disk();
         let measured = self.measure().await;
+        if let (Some(node), Some(measured)) = (slow_disk, &measured)
+            && workload.faults.injected_count() == 1
+            && before == state()
+            && before.as_ref().and_then(|it| it.leader) == Some(id_of(measured.broker))
+        {
+            self.judge_with_slow_disk(node, measured)?;
+        }
         let last_fault = workload.faults.last_active(&workload.cluster, |_| true);
         if let Some(last_fault) = last_fault
             && self.last_success < Some(last_fault)
@@ -144,6 +156,52 @@ impl LatencyProbe {
                 .about(place)
                 .since(measured.sent))
         })
+    }
+
+    /// The broker whose slow disk may no longer delay the partition, if nothing else disturbs it.
+    fn tolerated_slow_disk(&self) -> Option<u8> {
+        let Workload {
+            cluster,
+            faults,
+            plan,
+            ..
+        } = &*self.workload;
+        let is_due = |since| exec::now() >= since + SLOW_DISK_LIMIT;
+        let mut nodes = cluster.nodes().iter();
+        let node = nodes
+            .find(|it| it.device().very_slow_since().is_some_and(is_due))?
+            .number();
+        let state = cluster.partition(&self.place.topic_name(), self.place.partition)?;
+        let others = state.replicas.iter().filter(|id| **id != id_of(node));
+        let has_spare = others.count() >= usize::from(plan.topic(self.place).min_in_sync.max(2));
+        let other_fault = faults.last_active(cluster, |scope| scope != Scope::Machine(node));
+        let is_tolerated = has_spare
+            && !state.is_reassigning()
+            && !plan.alters_min_isr
+            && !plan.upgrades()
+            && cluster.latest_metadata()?.level() >= ClusterLevel::DISK_PROBLEMS
+            && cluster.voters().len() > 2
+            && other_fault.is_none_or(|at| exec::now() >= at + SETTLE_TIME);
+        is_tolerated.then_some(node)
+    }
+
+    fn judge_with_slow_disk(&self, node: u8, measured: &Measurement) -> Result<(), Failure> {
+        self.workload.marks.add("workload.slow-disk-judged");
+        let limit = self.workload.plan.commit_time_max();
+        if measured.produce <= limit {
+            return Ok(());
+        }
+        let what = format!(
+            "{}: a Produce request took {} ms although the disk of broker {node} has been slow for \
+             {SLOW_DISK_LIMIT:?}; limit {} ms",
+            self.place,
+            measured.produce.as_millis(),
+            limit.as_millis()
+        );
+        let property = "slow disk: a partition with a replica to spare acknowledges promptly again";
+        Err(Failure::liveness(property, what)
+            .about(self.place)
+            .since(measured.sent))
     }
 
     /// Parks a Fetch on the leader and writes one record. Returns `None` if the leader is unknown.

@@ -20,6 +20,8 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
         "leader.imbalance.check.interval.seconds",
         OneOf(&["2", "7"]),
     ),
+    ("broker.slow.disk.timeout.ms", Planned),
+    ("broker.slow.disk.latency.ms", Not("the latency of the disks is drawn instead")),
     ("compression.gzip.level", GZIP_LEVEL),
     ("compression.zstd.level", ZSTD_LEVEL),
     ("connection.authentication.timeout.ms", OneOf(&["5000"])),
