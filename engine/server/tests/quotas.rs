@@ -1,6 +1,7 @@
 //! Client quotas on virtual time, with a burst of one second.
 
 mod debt;
+mod last_input;
 mod mqtt;
 mod state;
 

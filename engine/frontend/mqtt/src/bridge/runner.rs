@@ -152,9 +152,9 @@ impl BridgeRunner {
             Either::First(Err(failure)) => (Err(failure), None),
             Either::Second(()) => (Ok(()), None),
         };
-        driver
-            .close(End::Closed(ReasonCode::SUCCESS), writer.as_mut())
-            .await;
+        let end = End::Closed(ReasonCode::SUCCESS);
+        driver.close(end, writer.as_mut()).await;
+        driver.release(end).await;
         result
     }
 

@@ -182,7 +182,7 @@ async fn acquire(
 /// Gives back the session of a rejected CONNECT. The client's next connection waits for that, or it
 /// would cause the will of this one to be published.
 async fn release(hub: Rc<Hub>, handle: SessionHandle, mut registration: Registration) {
-    registration.stop.close();
+    registration.set_closed();
     timeout(
         hub.runtime(),
         RELEASE_TIMEOUT,

@@ -60,6 +60,13 @@ impl Driver {
             let why = format_args!("{reason}: the subscriber cannot be served any more");
             return Poll::Ready(Err(Rejection::new(reason, why)));
         }
+        if self.connection.session().liveness.is_stopping() {
+            // A client that does not read its responses delays its input itself.
+            if !(self.outbound.is_writing() && self.connection.session().is_full()) {
+                self.inbound
+                    .finish(context, &self.connection, input, &self.jobs);
+            }
+        }
         self.jobs.poll(context)?;
         if let Poll::Ready(end) =
             self.inbound
@@ -176,12 +183,14 @@ impl Driver {
         total.set(total.get() + count - std::mem::replace(&mut self.in_flight_count, count));
     }
 
-    /// Sends the remaining responses to `writer`, and meanwhile saves the session, commits the will and
-    /// releases the client id. A client that does not read delays none of these.
+    /// Sends the remaining responses to `writer`. Call [`Driver::release`] afterwards. That work
+    /// starts meanwhile, so a client that does not read cannot delay it.
     pub(crate) async fn close(&mut self, end: End, writer: Option<&mut Writer>) {
         let connection = Rc::clone(&self.connection);
         let runtime = connection.hub.runtime();
-        self.registration.iter_mut().for_each(|it| it.stop.close());
+        self.registration
+            .iter_mut()
+            .for_each(Registration::set_closed);
         self.jobs
             .cancel(&[Job::Input, Job::Refill, Job::Sys, Job::PeriodicSave]);
         self.count_in_flight(0);
@@ -206,6 +215,10 @@ impl Driver {
             }
         }
         self.outbound = Outbound::default();
+    }
+
+    /// Saves the session, commits the will and releases the client id. It may run in another task.
+    pub(crate) async fn release(mut self: Box<Self>, end: End) {
         poll_fn(|context| self.poll_release(context, end)).await;
     }
 

@@ -27,6 +27,10 @@ use crate::session::{End, Received, Rejection, Request, Route, Session, Verdict}
 /// The connection yields to the other tasks of the core after this many bytes.
 const TURN_BYTES: usize = 32 << 10;
 
+/// More than the socket buffers of both sides hold. A client that sends this much after a request to
+/// stop is still publishing.
+const LAST_INPUT_BYTES_MAX: u32 = 16 << 20;
+
 /// The inbound direction of a connection.
 #[derive(Default)]
 pub(super) struct Inbound {
@@ -122,6 +126,26 @@ impl Inbound {
             connection.session().save_later();
             Ok(())
         })
+    }
+
+    /// Keeps a stopping connection open while the broker delays input that the client has sent.
+    #[cold]
+    pub(super) fn finish(
+        &mut self,
+        context: &mut Context<'_>,
+        connection: &Connection,
+        input: &mut Input,
+        jobs: &Jobs,
+    ) {
+        let hub = &connection.hub;
+        // The wills of an isolated broker are about to be published, and a shutdown cannot wait.
+        if self.throttle.finish() > LAST_INPUT_BYTES_MAX || hub.ctx.is_unavailable() {
+            return;
+        }
+        if input.is_waiting() || jobs.is_running(Job::Input) && input.has_more(context, hub) {
+            let now = hub.runtime().mono();
+            connection.session().liveness.input_delayed(now);
+        }
     }
 
     /// Handles packets until one must wait.

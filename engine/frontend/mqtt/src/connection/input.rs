@@ -118,6 +118,17 @@ impl Input {
         packet
     }
 
+    /// Whether a packet waits for the broker: to be handled, or for memory.
+    pub(super) fn is_waiting(&self) -> bool {
+        let timer = self.partial.as_ref().and_then(|it| it.timer.as_ref());
+        matches!(timer, Some((_, true))) || matches!(self.next_packet_len(usize::MAX), Ok(Some(_)))
+    }
+
+    /// Whether any bytes are buffered or can be read at once.
+    pub(super) fn has_more(&mut self, context: &mut Context<'_>, hub: &Hub) -> bool {
+        !self.bytes.is_empty() || matches!(self.poll_read(context, hub, 0), Poll::Ready(Ok(())))
+    }
+
     /// Whether the client has closed the connection after the first `len` bytes. Does not wait.
     pub(super) async fn ends_after(&mut self, len: usize, hub: &Hub) -> bool {
         self.bytes.len() == len

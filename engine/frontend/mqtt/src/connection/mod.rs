@@ -31,6 +31,7 @@ use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -104,6 +105,14 @@ pub(crate) async fn serve(
         .await;
         let end = driver.connection.log_end(ended);
         Box::pin(driver.close(end, Some(&mut writer))).await;
+        // A fleet that reconnects needs the descriptors before its sessions and wills are committed.
+        // Beyond one such fleet, the connection limit bounds the sessions that wait.
+        let fleet = hub.ctx.sys.clients_max.load(Ordering::Relaxed);
+        if hub.frontend.registry.len() as u64 <= 2 * fleet {
+            hub.runtime().spawn("mqtt release", driver.release(end));
+        } else {
+            driver.release(end).await;
+        }
     }
     Box::pin(timeout(hub.runtime(), LINGER, async {
         // Fails if the connection is lost, or was shut down after its last packet.

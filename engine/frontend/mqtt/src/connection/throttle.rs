@@ -17,6 +17,8 @@ pub(super) struct ConnectionThrottle {
     throttle: Throttle,
     /// The current pause, with its start.
     timer: Option<(Duration, LocalBoxFuture<'static, ()>)>,
+    /// The bytes since [`ConnectionThrottle::finish`].
+    last_len: Option<u32>,
 }
 
 impl ConnectionThrottle {
@@ -52,6 +54,12 @@ impl ConnectionThrottle {
             if let bytes @ 1.. = self.throttle.allowance(quotas) {
                 return bytes;
             }
+            if let Some(len) = self.last_len.map(|it| it as usize)
+                && len < hub.ctx.settings.packet_bytes_max
+                && self.throttle.excess_debt(quotas, len).is_zero()
+            {
+                return 1;
+            }
             let pause = self
                 .throttle
                 .pause(quotas)
@@ -59,6 +67,15 @@ impl ConnectionThrottle {
             self.timer = Some((hub.runtime().mono(), hub.runtime().sleep(pause)));
         }
         0
+    }
+
+    /// Treats all further packets like one large packet: they pass together, and later connections
+    /// repay the debt. Returns their size so far.
+    pub(super) fn finish(&mut self) -> u32 {
+        *self.last_len.get_or_insert_with(|| {
+            self.timer = None;
+            0
+        })
     }
 
     #[inline]
@@ -78,5 +95,8 @@ impl ConnectionThrottle {
     #[inline]
     pub(super) fn record(&mut self, connection: &Connection, bytes: usize) {
         self.throttle.record(&connection.hub.ctx.quotas, bytes);
+        if let Some(len) = &mut self.last_len {
+            *len = len.saturating_add(bytes as u32);
+        }
     }
 }

@@ -10,6 +10,8 @@ use highwater_types::plant;
 /// client that reconnects at once may have sent publishes and a DISCONNECT before.
 const LAST_INPUT_PAUSE: Duration = Duration::from_millis(1);
 const LAST_INPUT_TIMEOUT: Duration = Duration::from_millis(500);
+/// For how long the broker's own delays can extend that timeout. Publishes are retried as long.
+const LAST_INPUT_DELAY_MAX: Duration = Duration::from_secs(30);
 
 /// Decides when the peer has been silent for one and a half times the keep alive. Time during which
 /// the broker does not read for its own reasons does not count. Source: MQTT 5, 3.1.2.10.
@@ -33,6 +35,7 @@ pub(crate) struct Liveness {
 #[derive(Debug)]
 struct Stop {
     reason: ReasonCode,
+    began: Duration,
     deadline: Duration,
     check_at: Duration,
     has_input: bool,
@@ -79,12 +82,23 @@ impl Liveness {
     pub(crate) fn stop(&mut self, reason: ReasonCode, now: Duration) {
         self.stop = Some(Box::new(Stop {
             reason,
+            began: now,
             deadline: now + LAST_INPUT_TIMEOUT,
             check_at: now + LAST_INPUT_PAUSE,
             has_input: false,
         }));
     }
 
+    /// The broker has delayed input until `now`. A stopping connection waits for the whole timeout
+    /// again, because TCP may have held back more input meanwhile.
+    pub(crate) fn input_delayed(&mut self, now: Duration) {
+        if let Some(stop) = &mut self.stop {
+            stop.deadline = now.min(stop.began + LAST_INPUT_DELAY_MAX) + LAST_INPUT_TIMEOUT;
+            stop.check_at = stop.deadline;
+        }
+    }
+
+    #[inline]
     pub(crate) fn is_stopping(&self) -> bool {
         self.stop.is_some()
     }

@@ -30,7 +30,7 @@ struct State {
 
 struct Entry {
     timestamp: u64,
-    /// Whether all brokers have granted the claim.
+    /// From when all brokers have granted the claim until the connection has handled its last input.
     is_connected: bool,
     /// Closes the connection. `None` or cancelled once it is closing.
     stop: Option<oneshot::Sender<ReasonCode>>,
@@ -138,6 +138,13 @@ impl ClientRegistry {
         }
     }
 
+    /// Whether the connection of `key` was asked to close, and still handles its last input.
+    pub(crate) fn is_finishing(&self, key: &SessionKey) -> bool {
+        let state = self.state.lock();
+        let entry = state.clients.get(key);
+        entry.is_some_and(|it| it.is_connected && it.is_closing())
+    }
+
     /// The claims of the open connections from `timestamp` on.
     pub(crate) fn claims_since(&self, timestamp: u64) -> Vec<ClientIdClaim> {
         let state = self.state.lock();
@@ -215,6 +222,15 @@ impl Registration {
         let entry = state.clients.get_mut(&self.key);
         let entry = entry.filter(|entry| self.owns(entry) && !entry.is_closing());
         entry.map(|entry| entry.is_connected = true).is_some()
+    }
+
+    /// Records that the connection handles no more input.
+    pub(crate) fn set_closed(&mut self) {
+        self.stop.close();
+        let mut state = self.registry.state.lock();
+        if let Some(entry) = state.clients.get_mut(&self.key).filter(|it| self.owns(it)) {
+            entry.is_connected = false;
+        }
     }
 }
 

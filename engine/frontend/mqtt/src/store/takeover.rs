@@ -102,9 +102,21 @@ pub(crate) async fn handle(
 ) -> Vec<ClaimOutcome> {
     let decided = claims.iter().map(|claim| registry.handle_claim(claim));
     let (outcomes, ends): (Vec<_>, Vec<_>) = decided.unzip();
-    for ended in ends.into_iter().flatten() {
+    for mut ended in ends.into_iter().flatten() {
         runtime.mark("mqtt.takeover-by-peer");
         // The sender is never used: dropping it is the signal.
+        if timeout(runtime, RESPONSE_TIMEOUT / 2, &mut ended)
+            .await
+            .is_some()
+        {
+            continue;
+        }
+        // After a timeout the sender would take the session. This outcome makes it ask again.
+        if let [claim] = claims
+            && registry.is_finishing(&claim.key)
+        {
+            return vec![ClaimOutcome::Connected(claim.timestamp)];
+        }
         let _ = ended.await;
     }
     outcomes
