@@ -9,7 +9,7 @@ use highwater_kafka_log::json::JsonLines;
 use highwater_kafka_log::metadata::ClusterMetadata;
 use highwater_kafka_log::offsets::GroupOffsets;
 use highwater_kafka_log::prepared::PreparedCommits;
-use highwater_kafka_log::{BATCH_BYTES_MAX, DataDir, Start};
+use highwater_kafka_log::{DataDir, Start, UNVERIFIED_BYTES_MAX};
 use highwater_types::Offset;
 
 use crate::log::{DIR, crc_seed};
@@ -17,7 +17,7 @@ use crate::{Decoder, checksums, files, records};
 
 /// The decoders of this target.
 pub const DECODERS: &[Decoder] = &[
-    Decoder::new("import-directory", directory).with_mib(3 * (BATCH_BYTES_MAX >> 20)),
+    Decoder::new("import-directory", directory).with_mib(3 * (UNVERIFIED_BYTES_MAX >> 20)),
     Decoder::new("import-metadata", |input| {
         let mut metadata = ClusterMetadata::default();
         records(input)

@@ -51,7 +51,7 @@ def test_health_reports_a_topic_that_mqtt_cannot_create(launcher):
 
 
 def test_large_properties_are_not_copied_for_every_stalled_subscriber(launcher):
-    world = World(launcher)
+    world = World(launcher, {"mqtt.max.queued.bytes": 4 << 20})
     world.acls.allow(GREEDY, "ALL", f"mqtt:{GREEDY}/#")
     publisher, *stalled = [world.mqtt(f"{GREEDY}-{number}")[0] for number in range(80)]
     for client in stalled:
@@ -80,7 +80,8 @@ def test_kafka_records_cannot_exceed_the_limit_on_retained_messages(launcher):
 @pytest.mark.parametrize("kind, subscriber_count", [*itertools.product(["plain", "shared"], [5, 100, 900]), ("retained", 1)])
 def test_clients_that_publish_to_each_other_do_not_delay_the_deliveries_of_another_user(launcher, kind, subscriber_count):
     prefix = "$share/{}/" if kind == "shared" else ""
-    world = World(launcher)
+    # The groups and the 50,000 retained messages must also fit under a small memory.limit.
+    world = World(launcher, {"mqtt.max.shared.groups": 1_000, "memory.mqtt.retained.bytes": 32 << 20})
     world.acls.allow(GREEDY, "ALL", f"mqtt:{GREEDY}/#", f"group:{GREEDY}*")
     clients = [world.mqtt(f"{GREEDY}-{number}")[0] for number in range(subscriber_count)]
     for number, client in enumerate(clients):

@@ -24,7 +24,6 @@ def store(world, client_id, filters=()):
 
 
 def test_sessions_up_to_the_limit(launcher):
-    """A million CONNECTs would take too long, so the limit is lower than the default."""
     world = World(launcher, {"mqtt.max.sessions": 200})
     equal([store(world, f"c{number}") for number in range(200)], [0] * 200, "CONNACKs up to the limit")
     with world.others_succeed(64):
@@ -35,9 +34,10 @@ def test_sessions_up_to_the_limit(launcher):
 
 @pytest.mark.parametrize("limit_mib", [16, pytest.param(None, marks=pytest.mark.slow)])
 def test_large_sessions(launcher, limit_mib):
-    world = World(launcher, limit_mib and {"mqtt.max.session.bytes": limit_mib << 20})
+    # The filters of a few closing connections must also fit under a small memory.limit.
+    world = World(launcher, {"mqtt.max.filter.levels": 100_000} | ({"mqtt.max.session.bytes": limit_mib << 20} if limit_mib else {}))
     world.acls.allow(GREEDY, "READ", f"mqtt:{GREEDY}/#")
-    filters, limit_mib = [f"{GREEDY}/{number}".ljust(65_000, "x") for number in range(16)], limit_mib or 1024
+    filters, limit_mib = [f"{GREEDY}/{number}".ljust(65_000, "x") for number in range(16)], limit_mib or world.limit // 10 >> 20
     with world.others_succeed(limit_mib * 5 // 4 + 96):
         # A session has 1 MiB of filters, and a second copy of those whose retained messages it has not read.
         codes = [store(world, f"c{number}", filters) for number in range(limit_mib * 3 // 4 + 16)]

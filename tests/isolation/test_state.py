@@ -33,13 +33,13 @@ def end_offset(session, topic):
     return session.call("ListOffsets", 1, ReplicaId=-1, Topics=topics)["Topics"][0]["Partitions"][0]["Offset"]
 
 
-def test_members_of_a_deleted_user_fill_every_group_coordinator(launcher):
-    world = World(launcher)
+def test_members_of_a_deleted_user_fill_the_group_coordinators(launcher):
+    world = World(launcher, {"group.coordinator.max.bytes": 32 << 20})
     world.acls.allow(GREEDY, "READ", f"group:{GREEDY}*")
-    with world.others_succeed(4 * 80), world.kafka() as session, world.kafka(ADMIN) as admin:
+    with world.others_succeed(80), world.kafka() as session, world.kafka(ADMIN) as admin:
         for size in (4_000_000, 250_000, 15_000, 0):
             # The last digit makes the groups rotate over the four coordinators.
-            codes = [join(session, f"{GREEDY}-{size}-{turn}-{digit}", size) for turn in range(18) for digit in range(4)]
+            codes = [join(session, f"{GREEDY}-{size}-{turn}-{digit}", size) for turn in range(6) for digit in range(4)]
             equal(codes[-4:], [GROUP_MAX_SIZE_REACHED] * 4, f"error codes of the last joins with {size} bytes")
         deleted = admin.call("AlterUserScramCredentials", 0, Deletions=[{"Name": GREEDY, "Mechanism": 1}])
         equal(deleted["Results"][0]["ErrorCode"], 0, "error code of the deletion")
@@ -47,7 +47,7 @@ def test_members_of_a_deleted_user_fill_every_group_coordinator(launcher):
 
 
 def test_offsets_and_transactional_ids(launcher):
-    world = World(launcher, {"group.coordinator.offsets.max.bytes": 200_000, "transaction.coordinator.max.bytes": 20_000})
+    world = World(launcher, {"group.coordinator.offsets.max.bytes": 400_000, "transaction.coordinator.max.bytes": 80_000})
     world.acls.allow(GREEDY, "ALL", f"group:{GREEDY}*", f"topic:{OTHER}", f"transaction:{GREEDY}*")
     offsets = [{"Name": OTHER, "Partitions": [{"PartitionIndex": 0, "CommittedOffset": 1}]}]
 

@@ -217,7 +217,9 @@ fn dump_shows_the_mqtt_fields_of_published_records_only() {
 
 #[test]
 fn rejections_are_explained() {
-    let cluster = Cluster::start("-c mqtt.max.packet.bytes=4096 -c mqtt.max.subscriptions=1");
+    let cluster = Cluster::start(
+        "-c mqtt.max.packet.bytes=4096 -c mqtt.max.subscriptions=1 -c mqtt.max.topic.bytes=1024",
+    );
     let long = format!("{} x", "t".repeat(1025));
     let too_many = vec!["sub", "--mqtt", &cluster.mqtt[0], "a", "b"];
     let kafka_port = vec!["pub", "--mqtt", &cluster.broker.addr, "a", "x"];

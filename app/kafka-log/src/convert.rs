@@ -18,6 +18,8 @@ use crate::{Batch, EpochStart, TimestampType};
 const CHUNK_BYTES: usize = 256 << 10;
 /// A batch is split when it reaches this size in stored form, which is not compressed.
 const BATCH_BYTES: usize = 8 << 20;
+/// With the records before it in its batch, a larger record may not fit into a replica fetch.
+const RECORD_BYTES_MAX: usize = 110 << 20;
 /// The most offsets in a chunk before its last batch, and in a placeholder. A segment has at most
 /// 2^31 before its last batch.
 const SPAN_MAX: u64 = 1 << 30;
@@ -44,6 +46,12 @@ pub enum ConvertError {
     /// The offsets jump too far. The partition cannot be converted.
     #[error("its offsets jump from {0} to {1}, which is too far for the gaps left by compaction")]
     Gap(Offset, Offset),
+    /// The record at this offset has this many bytes. The partition cannot be converted.
+    #[error(
+        "the record at offset {0} is intact, but has {1} bytes, and at most {RECORD_BYTES_MAX} can \
+         be stored; delete the records up to it in Kafka, and import again"
+    )]
+    RecordTooLarge(Offset, usize),
     /// The sink failed.
     #[error(transparent)]
     Sink(Box<dyn Error>),
@@ -125,6 +133,15 @@ impl Converter {
         self.observe(batch, &header, own_epoch);
         let mut builder = SparseBuilder::new(self.seed, &header, &self.out);
         for record in batch.all_records() {
+            let fields = [record.key, record.value, Some(record.headers.encoded())];
+            let len = fields.into_iter().flatten().map(<[u8]>::len).sum();
+            if len > RECORD_BYTES_MAX {
+                if record.offset < self.log_start {
+                    self.converted.gaps_end = batch.last_offset().plus(1);
+                    continue;
+                }
+                return Err(ConvertError::RecordTooLarge(record.offset, len));
+            }
             if self.out.len() >= CHUNK_BYTES + BATCH_BYTES {
                 self.finish_batch(builder, record.offset, sink)?;
                 if let Some(producer) = header.producer.as_mut().filter(|it| it.base_sequence >= 0)

@@ -1,7 +1,7 @@
 //! Decompresses and validates the records of a batch whose checksum matches.
 
 use highwater_protocol_kafka::batch::{
-    BatchError, BatchHeader, Codec, HEADER_BYTES, Scratch, attribute,
+    BatchError, BatchHeader, Codec, HEADER_BYTES, Scratch, attribute, varint,
 };
 use highwater_types::{Offset, Position};
 
@@ -9,9 +9,12 @@ use crate::Batch;
 use crate::legacy::{self, Message};
 use crate::record::Fields;
 
-/// The most memory that a batch and its decompressed records may take together: 64 MiB. A larger
-/// batch is reported as [`crate::FaultKind::Records`].
-pub const BATCH_BYTES_MAX: usize = 64 << 20;
+/// The memory for bytes that may be garbage: 64 MiB. A larger batch is loaded only if its checksum
+/// matches, and decompressed further only while its records are valid.
+pub const UNVERIFIED_BYTES_MAX: usize = 64 << 20;
+
+/// Kafka's clients count the decompressed size of a batch in an `i32`.
+const INFLATED_BYTES_MAX: usize = 1 << 31;
 
 /// Why the records of a batch do not decode.
 #[derive(Debug, thiserror::Error)]
@@ -63,12 +66,12 @@ pub(crate) struct Decoder {
 impl Decoder {
     /// Before a large batch is loaded, frees what decompressing an earlier one has allocated.
     pub(crate) fn make_room(&mut self, batch_len: usize) {
-        if batch_len > BATCH_BYTES_MAX / 16 {
+        if batch_len > UNVERIFIED_BYTES_MAX / 16 {
             self.scratch = Scratch::new();
         }
     }
 
-    /// Decodes `raw`, which is one whole batch of format `magic` and at most [`BATCH_BYTES_MAX`].
+    /// Decodes `raw`, which is one whole batch of format `magic`.
     pub(crate) fn decode(&mut self, raw: &[u8], magic: u8) -> Result<Decoded, DecodeError> {
         let decoded = match magic {
             2 => self.decode_v2(raw)?,
@@ -105,6 +108,19 @@ impl Decoder {
         }
     }
 
+    fn inflate(&mut self, codec: Codec, compressed: &[u8], magic: u8) -> Result<(), DecodeError> {
+        let mut max = UNVERIFIED_BYTES_MAX;
+        loop {
+            match self.scratch.inflate_all(codec, compressed, max) {
+                Err(BatchError::InflatedTooLarge { .. }) if max < INFLATED_BYTES_MAX => {
+                    check_complete_records(self.scratch.inflated(), magic)?;
+                    max *= 2;
+                }
+                result => return Ok(result?),
+            }
+        }
+    }
+
     fn decode_v2(&mut self, raw: &[u8]) -> Result<Decoded, DecodeError> {
         let header = BatchHeader::parse(raw)?;
         let codec = header.codec()?;
@@ -116,8 +132,7 @@ impl Decoder {
             } else {
                 codec
             };
-            let max = BATCH_BYTES_MAX - raw.len();
-            self.scratch.inflate_all(source, compressed, max)?;
+            self.inflate(source, compressed, 2)?;
         }
         let mut rest = self.payload(raw, 2, codec);
         let (mut found, mut previous) = (0, -1);
@@ -196,12 +211,11 @@ impl Decoder {
 
     fn decode_wrapper(&mut self, outer: &Message<'_>, codec: Codec) -> Result<Inner, DecodeError> {
         let value = outer.fields.value.unwrap_or_default();
-        let max = BATCH_BYTES_MAX - value.len();
         if (outer.magic, codec) == (0, Codec::Lz4) {
             let frame = legacy::with_lz4_header_checksum(value);
-            self.scratch.inflate_all(codec, &frame, max)?;
+            self.inflate(codec, &frame, outer.magic)?;
         } else {
-            self.scratch.inflate_all(codec, value, max)?;
+            self.inflate(codec, value, outer.magic)?;
         }
         let mut rest = self.scratch.inflated();
         let mut inner = Inner {
@@ -228,6 +242,34 @@ impl Decoder {
         }
         Ok(inner)
     }
+}
+
+/// Checks the records in `rest`, which may end inside one.
+fn check_complete_records(mut rest: &[u8], magic: u8) -> Result<(), DecodeError> {
+    let mut count = 0;
+    // In every format, the length of a record is within its first 12 bytes.
+    while let Some((&[.., a, b, c, d], mut body)) = rest.split_first_chunk::<12>() {
+        let (len, is_valid) = if magic == 2 {
+            body = rest;
+            (
+                varint::take_i32(&mut body).unwrap_or(0),
+                Fields::take(&mut rest).is_some(),
+            )
+        } else {
+            (
+                i32::from_be_bytes([a, b, c, d]),
+                Message::take(&mut rest).is_some(),
+            )
+        };
+        if usize::try_from(len).is_ok_and(|len| len > body.len()) {
+            break;
+        }
+        if !is_valid {
+            return Err(DecodeError::Record(count));
+        }
+        count += 1;
+    }
+    Ok(())
 }
 
 /// The messages of a v0 or v1 batch. `first` and `last` are their offset fields.

@@ -7,8 +7,7 @@
 //!
 //! Reading never modifies a file. Invalid content is a [`Fault`] with a position, after which
 //! reading continues; a [`ReadError`] is a problem of the environment. Memory does not depend on
-//! the size of a log: a reader holds one batch of at most [`BATCH_BYTES_MAX`], and every list has
-//! a limit.
+//! the size of a log: a reader holds one batch, and every list has a limit.
 
 #![forbid(unsafe_code)]
 
@@ -41,7 +40,7 @@ pub mod write;
 pub use batch::{Batch, Marker, TimestampType};
 pub use continuity::Compaction;
 pub use data_dir::{DataDir, PartitionDir};
-pub use decoder::BATCH_BYTES_MAX;
+pub use decoder::UNVERIFIED_BYTES_MAX;
 pub use error::ReadError;
 pub use fault::{Fault, FaultClass, FaultKind, Faults};
 pub use fields::Malformed;

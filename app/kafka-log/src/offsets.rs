@@ -16,9 +16,6 @@ use crate::fields::{Fields, Malformed};
 
 const TAG_TOPIC_ID: u32 = 0;
 
-/// The memory of one offset besides its strings, in bytes.
-const ENTRY_BYTES: usize = 256;
-
 /// A group, a topic and a partition.
 pub type OffsetKey = (Box<str>, Box<str>, u32);
 
@@ -58,17 +55,9 @@ pub struct GroupOffsets {
     pub committed: BTreeMap<OffsetKey, GroupOffset>,
     /// The offsets in each producer's open transaction.
     pending: BTreeMap<ProducerId, BTreeMap<OffsetKey, GroupOffset>>,
-    /// The memory of all offsets, in bytes.
-    size: usize,
 }
 
 impl GroupOffsets {
-    /// An estimate of the memory that the offsets take, in bytes.
-    #[must_use]
-    pub fn size(&self) -> usize {
-        self.size
-    }
-
     /// Applies the record at `at`. `transaction` is its producer, if its batch is transactional.
     ///
     /// # Errors
@@ -87,21 +76,16 @@ impl GroupOffsets {
         let key = (key.string()?.into(), key.string()?.into(), key.partition()?);
         let Some(value) = value else {
             for offsets in self.pending.values_mut().chain([&mut self.committed]) {
-                self.size -= offsets
-                    .remove(&key)
-                    .map_or(0, |old| key_size(&key) + old.metadata.len());
+                offsets.remove(&key);
             }
             return Ok(());
         };
-        let (new, key_size) = (decode(at, value)?, key_size(&key));
+        let new = decode(at, value)?;
         let offsets = match transaction {
             Some(producer) => self.pending.entry(producer).or_default(),
             None => &mut self.committed,
         };
-        self.size += key_size + new.metadata.len();
-        self.size -= offsets
-            .insert(key, new)
-            .map_or(0, |old| key_size + old.metadata.len());
+        offsets.insert(key, new);
         Ok(())
     }
 
@@ -109,13 +93,10 @@ impl GroupOffsets {
     /// wherever the markers are.
     pub fn end_transaction(&mut self, producer: ProducerId, commit: bool) {
         for (key, new) in self.pending.remove(&producer).into_iter().flatten() {
-            let (old, key_size) = (self.committed.get(&key), key_size(&key));
-            let dropped = if commit && old.is_none_or(|old| old.written_at < new.written_at) {
-                self.committed.insert(key, new)
-            } else {
-                Some(new)
-            };
-            self.size -= dropped.map_or(0, |it| key_size + it.metadata.len());
+            let old = self.committed.get(&key);
+            if commit && old.is_none_or(|old| old.written_at < new.written_at) {
+                self.committed.insert(key, new);
+            }
         }
     }
 
@@ -124,10 +105,6 @@ impl GroupOffsets {
     pub fn open_transactions(&self) -> Vec<ProducerId> {
         self.pending.keys().copied().collect()
     }
-}
-
-fn key_size((group, topic, _): &OffsetKey) -> usize {
-    ENTRY_BYTES + group.len() + topic.len()
 }
 
 fn decode(written_at: Offset, value: &[u8]) -> Result<GroupOffset, Malformed> {
@@ -184,7 +161,6 @@ mod tests {
             assert_eq!(applied, Ok(()));
         }
         offsets.end_transaction(PRODUCER, commit);
-        assert_eq!(offsets.size(), offsets.committed.len() * (ENTRY_BYTES + 3));
         offsets.committed.values().next().map(|it| it.offset)
     }
 

@@ -8,9 +8,9 @@ use std::path::Path;
 use highwater_record::crc;
 use highwater_types::Position;
 
-use crate::decoder::{Decoded, Decoder};
+use crate::decoder::{DecodeError, Decoded, Decoder};
 use crate::window::{Window, take};
-use crate::{BATCH_BYTES_MAX, Batch, FaultKind, ReadError};
+use crate::{Batch, FaultKind, ReadError, UNVERIFIED_BYTES_MAX};
 
 const READ_AHEAD_BYTES: usize = 128 << 10;
 
@@ -76,8 +76,8 @@ impl SegmentReader {
             return invalid(FaultKind::Magic, detail);
         }
         let size = frame.size() as usize;
-        if size <= BATCH_BYTES_MAX {
-            self.decoder.make_room(size);
+        self.decoder.make_room(size);
+        if size <= UNVERIFIED_BYTES_MAX {
             // One read serves both the checksum and the decoder.
             self.window.read(start, size)?;
         }
@@ -85,13 +85,13 @@ impl SegmentReader {
             let detail = format!("the checksum of a batch of {size} bytes does not match");
             return invalid(FaultKind::Crc, detail);
         }
-        if size > BATCH_BYTES_MAX {
-            let detail = format!("the batch has {size} bytes; the limit is {BATCH_BYTES_MAX}");
-            return invalid(FaultKind::Records, detail);
-        }
-        let raw = self.window.buffered(start, size);
+        let raw = self.window.read(start, size)?;
         match self.decoder.decode(raw, frame.magic) {
             Ok(decoded) => Ok(Entry::Batch(decoded)),
+            Err(DecodeError::TooLarge(max)) => {
+                let what = "decompressed bytes in one batch";
+                Err(ReadError::too_many(&self.window.path, what, max))
+            }
             Err(error) => invalid(FaultKind::Records, error.to_string()),
         }
     }

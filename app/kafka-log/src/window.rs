@@ -12,7 +12,7 @@ const KEPT_BYTES_MAX: usize = 4 << 20;
 
 /// A read-only file with a buffer. Bytes appended after the file was opened are not seen.
 pub(crate) struct Window {
-    path: PathBuf,
+    pub(crate) path: PathBuf,
     file: File,
     len: u64,
     read_ahead: usize,

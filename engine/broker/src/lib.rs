@@ -70,6 +70,7 @@ pub use base::config::{BrokerConfig, ClusterConfig};
 pub use base::counters::{BrokerCounters, CleanerCounters, ListenerCounters};
 pub use base::frontend::Frontend;
 pub use base::limits::disk_space::DiskSpace;
+pub use base::limits::evictor::{Evictor, IdleEntry};
 pub use base::limits::memory_pool::{MemoryHolder, MemoryPool, Reservation};
 pub use base::limits::ownerless_retained::OwnerlessRetained;
 pub use base::limits::request_memory::{Next, PartialRequest, RequestMemory};

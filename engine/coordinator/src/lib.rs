@@ -10,5 +10,6 @@ mod clock;
 pub mod coding;
 pub mod groups;
 pub mod machine;
+pub mod pattern;
 pub mod sessions;
 pub mod transactions;

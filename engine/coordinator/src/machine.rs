@@ -26,8 +26,8 @@ pub trait Machine: Send + Sized + 'static {
     /// Rebuilds the machine from its partition.
     type Loader: Loader<Self>;
 
-    /// Handles `event` and appends the resulting effects. Never awaits, reads a clock or takes a
-    /// lock.
+    /// Handles `event` and appends the resulting effects. Never awaits or reads a clock. It shares
+    /// only the tables of its memory with the other machines of the broker.
     fn handle(
         &mut self,
         now: Now,

@@ -12,6 +12,7 @@ mod tests;
 mod transactions;
 
 use std::collections::BTreeMap;
+use std::ops::RangeBounds;
 
 use highwater_record::{BatchFacts, BatchHead, BatchKind, Producer};
 use highwater_types::{Offset, ProducerEpoch, ProducerId};
@@ -474,15 +475,42 @@ impl ProducerState {
         }
     }
 
-    /// Removes producers that were idle for longer than `expiry_ms` at the monotonic time `mono_ms`
-    /// (KIP-854). Returns their number.
-    pub(crate) fn expire(&mut self, mono_ms: u64, expiry_ms: u64) -> usize {
+    /// Counts the idle times up to the monotonic time `mono_ms`.
+    pub(crate) fn age(&mut self, mono_ms: u64) {
         for entry in self.entries.values_mut() {
             let since_ms = entry.counted_at_ms.replace(mono_ms).unwrap_or(mono_ms);
             entry.idle_ms = entry
                 .idle_ms
                 .saturating_add(mono_ms.saturating_sub(since_ms));
         }
+    }
+
+    pub(crate) fn evictable(
+        &self,
+        ids: impl RangeBounds<ProducerId>,
+        idle_ms_min: u64,
+    ) -> impl Iterator<Item = (ProducerId, u64)> {
+        let all = self.entries.range(ids).map(|(id, it)| (*id, it.idle_ms));
+        all.filter(move |(id, idle_ms)| {
+            *idle_ms >= idle_ms_min
+                && !id.is_reserved()
+                && self.transactions.first_offset(*id).is_none()
+        })
+    }
+
+    pub(crate) fn evict(&mut self, id: ProducerId, idle_ms_min: u64) -> bool {
+        let is_evictable = self.evictable(id..=id, idle_ms_min).next().is_some();
+        if is_evictable {
+            self.entries.remove(&id);
+            self.forget_up_to(id.serial());
+        }
+        is_evictable
+    }
+
+    /// Removes producers that were idle for longer than `expiry_ms` at the monotonic time `mono_ms`
+    /// (KIP-854). Returns their number.
+    pub(crate) fn expire(&mut self, mono_ms: u64, expiry_ms: u64) -> usize {
+        self.age(mono_ms);
         self.rejected.retain(|_, (_, since_ms)| {
             mono_ms.saturating_sub(*since_ms.get_or_insert(mono_ms))
                 <= expiry_ms.max(REJECTED_EXPIRY_MS_MIN)

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use highwater_types::{LeaderEpoch, Offset, plant};
+use highwater_types::{LeaderEpoch, Offset, ProducerId, plant};
 
 use crate::Partition;
 use crate::partition::State;
@@ -94,6 +94,20 @@ impl Partition {
             None if must_roll || is_due => self.start_sync(&mut state),
             None => {}
         }
+    }
+
+    /// Brings the idle times of the producers up to date.
+    pub fn age_producers(&self) {
+        let mut state = self.lock();
+        state
+            .log
+            .age_producers(self.runtime.mono().as_millis() as u64);
+    }
+
+    /// See [`highwater_log::Log::evict_producer`].
+    pub fn evict_producer(&self, id: ProducerId, idle_ms_min: u64) -> bool {
+        let mut state = self.lock();
+        state.lifecycle.is_writable() && state.log.evict_producer(id, idle_ms_min)
     }
 
     /// Rolls the leader's active segment if it has reached `segment_bytes`.

@@ -24,6 +24,7 @@ use crate::{AckError, Partition};
 
 /// This broker's role for a partition.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "every append reads the state")]
 pub(crate) enum Role {
     /// No partition state has been applied yet.
     Idle,

@@ -74,6 +74,13 @@ impl Table {
         Ok(charge)
     }
 
+    /// What all principals hold. Only this method takes no lock.
+    #[inline]
+    #[must_use]
+    pub fn used(&self) -> usize {
+        self.0.used.get()
+    }
+
     /// Reads the accounting. `read` must not drop or resize a [`Charge`] of this table.
     pub fn with<T>(&self, read: impl FnOnce(&Shares) -> T) -> T {
         read(&self.0.shares.lock())

@@ -63,6 +63,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("listener.security.protocol.map", "B:PLAINTEXT"),
     ("mqtt.mapping.rules", "site/# -> site, out <- exposed"),
     ("mqtt.max.packet.bytes", "100000"),
+    ("mqtt.max.topic.bytes", "1024"),
     ("log.key.index.interval.bytes", "256"),
 ];
 

@@ -9,6 +9,7 @@ mod cold;
 mod failing_disk;
 mod golden;
 mod groups;
+mod kafka_state;
 mod metrics;
 mod mqtt_security;
 mod mqtt_topics;

@@ -3,6 +3,7 @@
 mod acls;
 pub mod client;
 mod deleted_users;
+mod large;
 mod login;
 mod metrics;
 mod pools;

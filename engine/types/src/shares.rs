@@ -78,6 +78,7 @@ impl Shares {
     }
 
     /// Decides whether `principal` may hold `amount` more. Changes nothing: call [`Self::add`].
+    /// If a charge after use has put one holder above `limit`, the headroom starts at its amount.
     ///
     /// # Errors
     /// [`ShareExceeded`]; never for an `amount` of 0.
@@ -87,7 +88,9 @@ impl Shares {
         amount: usize,
         limit: usize,
     ) -> Result<(), ShareExceeded> {
-        self.admit_with_headroom(principal, amount, limit, Self::headroom(limit))
+        let start = self.largest().map_or(limit, |(_, held)| held.max(limit));
+        self.admit_with_headroom(principal, amount, start, Self::headroom(limit))
+            .map_err(|it| ShareExceeded { limit, ..it })
     }
 
     /// Like [`Self::admit`], for a resource that physically ends at `limit + headroom`.
@@ -115,27 +118,6 @@ impl Shares {
             return Ok(());
         }
         Err(self.exceeded(principal, limit))
-    }
-
-    /// Like [`Self::admit`], for a resource that is charged after its use, so that the largest holder
-    /// can be beyond the headroom. A smaller holder can then still get an eighth of `limit`, for as
-    /// long as all but the largest are within `limit` together.
-    ///
-    /// # Errors
-    /// [`ShareExceeded`]; never for an `amount` of 0.
-    pub fn admit_after_overshoot(
-        &self,
-        principal: &Principal,
-        amount: usize,
-        limit: usize,
-    ) -> Result<(), ShareExceeded> {
-        self.admit(principal, amount, limit).or_else(|exceeded| {
-            let wanted = exceeded.held + amount;
-            let largest = self.largest().map_or(0, |(_, held)| held);
-            let fits =
-                wanted < largest && wanted <= limit / 8 && self.used - largest + amount <= limit;
-            fits.then_some(()).ok_or(exceeded)
-        })
     }
 
     /// Whose cache entries or unacknowledged work to drop: the largest holder's, if the total is

@@ -78,8 +78,8 @@ impl Attack {
         match self {
             Self::Requests => ("queued.max.request.bytes", 512 << 10),
             Self::Responses => ("queued.max.response.bytes", 256 << 10),
-            Self::Members => ("group.coordinator.max.bytes", 2 << 20),
-            Self::Offsets => ("group.coordinator.offsets.max.bytes", 512 << 10),
+            Self::Members => ("group.coordinator.max.bytes", 4 << 20),
+            Self::Offsets => ("group.coordinator.offsets.max.bytes", 1 << 20),
             Self::Sessions => ("mqtt.max.sessions", 256),
         }
     }

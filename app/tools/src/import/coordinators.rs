@@ -21,9 +21,6 @@ use super::replicas::{Outcome, Stop, Target};
 use super::topics::{Importer, TopicReplicas};
 use crate::ToolError;
 
-/// The most memory for the offsets in one partition of `__consumer_offsets`: about 400,000 offsets.
-const OFFSETS_BYTES_MAX: usize = 128 << 20;
-
 /// A committed offset with a larger leader epoch was not written by an ordinary consumer.
 const COMMITTED_EPOCH_MAX: LeaderEpoch = LeaderEpoch(1 << 30);
 
@@ -226,10 +223,6 @@ impl Target for Replay {
                 Ok(()) => {}
                 Err(Malformed) if self.salvage => self.has_skipped = true,
                 Err(error) => return Err(Stop::Unusable(format!("at offset {at}: {error}"))),
-            }
-            if self.offsets.size() > OFFSETS_BYTES_MAX {
-                let why = format!("its offsets take more than {} MiB", OFFSETS_BYTES_MAX >> 20);
-                return Err(Stop::Unusable(why));
             }
         }
         Ok(())

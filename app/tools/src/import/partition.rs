@@ -91,7 +91,9 @@ fn append(
 impl From<ConvertError> for Stop {
     fn from(error: ConvertError) -> Self {
         match error {
-            ConvertError::Gap(..) => Self::Unusable(error.to_string()),
+            ConvertError::Gap(..) | ConvertError::RecordTooLarge(..) => {
+                Self::Unusable(error.to_string())
+            }
             ConvertError::Sink(error) => Self::Failed(write_failure(&error)),
         }
     }

@@ -179,6 +179,7 @@ impl Scheduler {
         ctx.producer_shares
             .count(&ctx.runtime, catalog.partitions())
             .await;
+        ctx.evict_producers();
     }
 
     /// Flushes the topics with a `flush.ms` of which a multiple lies between `previous` and `now`.

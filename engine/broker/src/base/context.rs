@@ -59,6 +59,15 @@ pub(crate) struct BrokerContext {
 }
 
 impl BrokerContext {
+    /// Evicts idle producer state if its table is full. Takes the lock of every partition.
+    pub(crate) fn evict_producers(&self) {
+        self.producer_shares.make_room(
+            &self.runtime,
+            &self.settings(),
+            self.catalog().partitions(),
+        );
+    }
+
     pub(crate) fn new(
         runtime: Runtime,
         config: &BrokerConfig,
@@ -83,7 +92,7 @@ impl BrokerContext {
         );
         Arc::new(Self {
             settings: Lock::new(Arc::new(settings)),
-            producer_shares: ProducerShares::new(),
+            producer_shares: ProducerShares::new(&shares),
             group_writes: Lock::new(GroupWrites::new()),
             ownerless_retained: OwnerlessRetained::default(),
             shares,

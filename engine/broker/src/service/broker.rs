@@ -181,6 +181,11 @@ impl Broker {
         &self.response_memory
     }
 
+    /// How many producer state entries this broker has evicted since it started.
+    pub fn evicted_producer_count(&self) -> u64 {
+        self.ctx.producer_shares.evicted_count()
+    }
+
     /// Where to report that a principal was limited to its share of a resource.
     pub fn share_monitor(&self) -> &ShareMonitor {
         &self.ctx.shares

@@ -7,13 +7,23 @@ use highwater_types::Principal;
 
 use crate::groups::join::new_member_id;
 use crate::groups::pending::Change;
-use crate::groups::usage::{
-    OffsetGrowth, Size, Usage, assignment_bytes, group_bytes, member_bytes,
-};
-use crate::groups::{Commit, Coordinator, Effect, GroupState, Join, Sync};
+use crate::groups::usage::{OffsetGrowth, Size, assignment_bytes, group_bytes, member_bytes};
+use crate::groups::{Commit, Config, Coordinator, Effect, GroupState, Join, Sync};
 use crate::machine::Now;
 
 impl Coordinator {
+    /// Releases the charges for memory that was freed. Call it every few seconds: it counts each time
+    /// only once a table is half full, because other coordinators may then need that memory.
+    pub fn update_usage(&mut self, config: &Config, now: Now) {
+        let half = Size {
+            members: config.all_members_bytes_max / 2,
+            offsets: config.all_offsets_bytes_max / 2,
+        };
+        if self.usage.needs_count(half, config, now) || self.usage.is_outdated(now) {
+            self.usage.count(&self.groups, &self.log, now);
+        }
+    }
+
     /// Charges `owner` for the `growth` of the group `id`, and for the group if it is new. Returns
     /// false if the request must be rejected.
     pub(crate) fn admit(
@@ -32,7 +42,7 @@ impl Coordinator {
         if self.usage.needs_count(growth, &self.config, now) {
             self.groups
                 .retain(|other, group| **other == *id || !group.is_unused());
-            self.usage = Usage::count(&self.groups, &self.log, now);
+            self.usage.count(&self.groups, &self.log, now);
         }
         let charged = self.usage.charge(owner, growth, &self.config);
         charged

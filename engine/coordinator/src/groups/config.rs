@@ -18,7 +18,7 @@ pub struct Config {
     pub protocols_max: usize,
     /// The maximum size in bytes of one member's metadata, summed over its protocols.
     pub member_bytes_max: usize,
-    /// The memory in bytes for the members, pending members and assignments of all groups, without
+    /// The memory in bytes for the members, pending members and assignments on this broker, without
     /// the headroom (`group.coordinator.max.bytes`).
     pub all_members_bytes_max: usize,
     /// The same for the groups themselves and their offsets (`group.coordinator.offsets.max.bytes`).

@@ -137,6 +137,7 @@ impl Coordinator {
         config: Config,
         groups: BTreeMap<Arc<str>, Group>,
         transactions: BTreeMap<ProducerId, BTreeSet<Arc<str>>>,
+        usage: Usage,
         now: Now,
     ) -> Self {
         let mut coordinator = Self {
@@ -147,7 +148,7 @@ impl Coordinator {
             log: PendingLog::default(),
             failed_deletes: Vec::new(),
             transactions,
-            usage: Usage::default(),
+            usage,
         };
         let mut effects = Vec::new();
         let (groups, mut step) = coordinator.split(now, &mut effects);
@@ -163,7 +164,9 @@ impl Coordinator {
             group.check();
         }
         assert!(effects.is_empty(), "loading only arms timers");
-        coordinator.usage = Usage::count(&coordinator.groups, &coordinator.log, now);
+        coordinator
+            .usage
+            .count(&coordinator.groups, &coordinator.log, now);
         coordinator.arm_expiry(now);
         coordinator
     }

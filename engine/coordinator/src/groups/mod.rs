@@ -53,5 +53,6 @@ pub use share::{
     AlterShareOffsets, SHARE_RANGES_MAX, SHARE_RANGES_RESERVED, ShareAccess, SharePartitionValue,
     ShareStart,
 };
+pub use usage::Tables;
 
 use crate::machine::{Append, AppendFailure, AppendId, Now, Record, RecordError, Signal, Token};

@@ -11,6 +11,7 @@ use crate::groups::join::arm_session_timer;
 use crate::groups::member::Member;
 use crate::groups::record::Key;
 use crate::groups::step::Step;
+use crate::groups::usage::{Tables, Usage};
 use crate::groups::{
     Committed, Config, Coordinator, GroupValue, Now, Record, RecordError, SharePartitionValue,
 };
@@ -25,6 +26,7 @@ pub struct Replay {
     consumers: BTreeMap<Arc<str>, ReplayedGroup>,
     /// The groups in which each producer's open transaction has committed offsets.
     transactions: BTreeMap<ProducerId, BTreeSet<Arc<str>>>,
+    usage: Usage,
 }
 
 impl Loader<Coordinator> for Replay {
@@ -83,11 +85,20 @@ impl Loader<Coordinator> for Replay {
             replayed.restore(self.group(id));
         }
         self.groups.retain(|_, group| !group.is_unwritten());
-        Coordinator::new(config, self.groups, self.transactions, now)
+        Coordinator::new(config, self.groups, self.transactions, self.usage, now)
     }
 }
 
 impl Replay {
+    /// For a coordinator that charges its memory to `tables`.
+    #[must_use]
+    pub fn new(tables: Tables) -> Self {
+        Self {
+            usage: Usage::new(tables),
+            ..Self::default()
+        }
+    }
+
     fn consumer(&mut self, id: Arc<str>) -> &mut ReplayedGroup {
         self.consumers.entry(id).or_default()
     }

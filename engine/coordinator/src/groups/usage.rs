@@ -1,11 +1,12 @@
-//! The memory that each principal holds in one group coordinator.
+//! The memory that each principal holds in the group coordinators of a broker.
 //!
-//! The amounts are upper bounds: the last count, plus all growth that was admitted since. Only when
-//! they reach a limit is everything counted again, so nothing that frees memory has to report it.
+//! The amounts are upper bounds: the last count, plus all growth that was admitted since. A coordinator
+//! counts again periodically and before it rejects, so nothing that frees memory has to report it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use highwater_runtime::{Charge, ShareMonitor, Table};
 use highwater_types::{Principal, Resource, ShareExceeded, Shares};
 
 use crate::groups::group::Group;
@@ -35,6 +36,8 @@ const OFFSET_METADATA_BYTES_MIN: usize = 64;
 /// After a count, the next one waits a millisecond for this many entries. That limits the time
 /// that a flood of rejected requests can take.
 const ENTRIES_PER_MS: u64 = 500;
+/// The interval of the counts that only update the metrics.
+const COUNT_INTERVAL_MS: u64 = 60_000;
 
 /// An amount of memory in each of the two pools, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -53,27 +56,54 @@ impl Size {
     }
 }
 
-/// Upper bounds on the memory of each principal.
-#[derive(Debug)]
-pub(crate) struct Usage {
-    members: Shares,
-    offsets: Shares,
-    next_count_ms: u64,
+/// What all group coordinators of a broker hold.
+#[derive(Clone, Debug)]
+pub struct Tables {
+    members: Table,
+    offsets: Table,
 }
 
-impl Default for Usage {
-    fn default() -> Self {
+impl Tables {
+    /// Empty tables, whose totals `monitor` shows.
+    #[must_use]
+    pub fn new(monitor: &ShareMonitor) -> Self {
         Self {
-            members: Shares::new(MEMBERS),
-            offsets: Shares::new(OFFSETS),
-            next_count_ms: 0,
+            members: Table::new(MEMBERS, monitor),
+            offsets: Table::new(OFFSETS, monitor),
         }
     }
 }
 
+/// For a coordinator outside a broker.
+impl Default for Tables {
+    fn default() -> Self {
+        Self {
+            members: Table::unmonitored(MEMBERS),
+            offsets: Table::unmonitored(OFFSETS),
+        }
+    }
+}
+
+/// The charges of one coordinator.
+#[derive(Debug, Default)]
+pub(crate) struct Usage {
+    tables: Tables,
+    /// For members and for offsets.
+    charges: BTreeMap<Principal, [Charge; 2]>,
+    next_count_ms: u64,
+}
+
 impl Usage {
+    pub(crate) fn new(tables: Tables) -> Self {
+        Self {
+            tables,
+            charges: BTreeMap::new(),
+            next_count_ms: 0,
+        }
+    }
+
     /// Counts `groups`, and what the appends in `log` will add to them.
-    pub(crate) fn count(groups: &BTreeMap<Arc<str>, Group>, log: &PendingLog, now: Now) -> Self {
+    pub(crate) fn count(&mut self, groups: &BTreeMap<Arc<str>, Group>, log: &PendingLog, now: Now) {
         let mut count = Count::default();
         groups.values().for_each(|group| count.add_group(group));
         for pending in log.iter() {
@@ -96,21 +126,25 @@ impl Usage {
                 _ => {}
             }
         }
-        let mut usage = Self {
-            next_count_ms: now.mono_ms + count.entry_count / ENTRIES_PER_MS,
-            ..Self::default()
-        };
+        self.next_count_ms = now.mono_ms + count.entry_count / ENTRIES_PER_MS;
+        self.charges.retain(|it, _| count.sizes.contains_key(it));
         for (owner, size) in count.sizes {
-            usage.add(owner, size);
+            let [members, offsets] = self.charges_of(owner);
+            members.resize(size.members);
+            offsets.resize(size.offsets);
         }
-        usage
+    }
+
+    pub(crate) fn is_outdated(&self, now: Now) -> bool {
+        now.mono_ms >= self.next_count_ms + COUNT_INTERVAL_MS
     }
 
     /// Whether to count again before deciding on `growth`.
     pub(crate) fn needs_count(&self, growth: Size, config: &Config, now: Now) -> bool {
         let mut pools = self.pools(growth, config).into_iter();
         now.mono_ms >= self.next_count_ms
-            && pools.any(|(pool, bytes, limit)| bytes > 0 && pool.used() + bytes > limit)
+            && pools
+                .any(|(pool, bytes, limit)| bytes > 0 && pool.with(Shares::used) + bytes > limit)
     }
 
     /// Charges `growth` to `owner` if both of its shares allow that.
@@ -121,22 +155,25 @@ impl Usage {
         config: &Config,
     ) -> Result<(), ShareExceeded> {
         for (pool, bytes, limit) in self.pools(growth, config) {
-            pool.admit(owner, bytes, limit)?;
+            pool.with(|it| it.admit(owner, bytes, limit))?;
         }
-        self.add(owner, growth);
+        let [members, offsets] = self.charges_of(owner);
+        members.resize(members.amount() + growth.members);
+        offsets.resize(offsets.amount() + growth.offsets);
         Ok(())
     }
 
-    fn pools(&self, growth: Size, config: &Config) -> [(&Shares, usize, usize); 2] {
+    fn pools(&self, growth: Size, config: &Config) -> [(&Table, usize, usize); 2] {
+        let Tables { members, offsets } = &self.tables;
         [
-            (&self.members, growth.members, config.all_members_bytes_max),
-            (&self.offsets, growth.offsets, config.all_offsets_bytes_max),
+            (members, growth.members, config.all_members_bytes_max),
+            (offsets, growth.offsets, config.all_offsets_bytes_max),
         ]
     }
 
-    fn add(&mut self, owner: &Principal, size: Size) {
-        self.members.add(owner, size.members);
-        self.offsets.add(owner, size.offsets);
+    fn charges_of(&mut self, owner: &Principal) -> &mut [Charge; 2] {
+        let new = || [&self.tables.members, &self.tables.offsets].map(|it| it.charge(owner, 0));
+        self.charges.entry(owner.clone()).or_insert_with(new)
     }
 }
 

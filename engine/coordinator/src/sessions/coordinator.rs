@@ -36,7 +36,8 @@ pub struct SessionCoordinator {
 }
 
 impl Machine for SessionCoordinator {
-    type Config = ();
+    /// The memory for unpublished presence events, in bytes.
+    type Config = usize;
     type Event = Event;
     type Response = SessionResponse;
     type Call = Call;
@@ -112,7 +113,9 @@ impl Machine for SessionCoordinator {
             .min()
     }
 
-    fn configure(&mut self, (): ()) {}
+    fn configure(&mut self, presence_bytes_max: usize) {
+        self.presence.bytes_max = presence_bytes_max;
+    }
 }
 
 impl SessionCoordinator {

@@ -19,13 +19,9 @@ use super::writer::{Effects, SessionWriter};
 use crate::machine::{Effect, Now};
 
 const QUEUED: Resource = Resource {
-    name: "mqtt_presence_events",
-    limit: "fixed",
+    name: "mqtt_presence_bytes",
+    limit: "mqtt.max.session.bytes",
 };
-
-/// While this many events wait, the new connections of the user with the most get no records. A
-/// disconnect is never dropped.
-pub(super) const QUEUED_MAX: usize = 100_000;
 
 /// The events in one round.
 const ROUND_EVENTS_MAX: usize = 1_000;
@@ -79,6 +75,9 @@ impl DisconnectReason {
 pub(super) struct PresenceQueue {
     /// The [`weight`] of `events`.
     shares: Shares,
+    /// Above it, the new connections of the user with the most get no records. A disconnect is never
+    /// dropped.
+    pub(super) bytes_max: usize,
     /// The numbers start again whenever this is empty, so that compaction leaves few tombstones.
     pub(super) events: BTreeMap<u64, PresenceEvent>,
     /// How many of the first events are being prepared.
@@ -93,6 +92,7 @@ impl Default for PresenceQueue {
     fn default() -> Self {
         Self {
             shares: Shares::new(QUEUED),
+            bytes_max: usize::MAX,
             events: BTreeMap::new(),
             preparing_count: 0,
             round: None,
@@ -114,7 +114,7 @@ impl PresenceQueue {
     pub(super) fn admit(&mut self, key: &SessionKey, writer: &mut SessionWriter) -> bool {
         let admitted = self
             .shares
-            .admit(&Principal::user(key.user()), weight(key), QUEUED_MAX);
+            .admit(&Principal::user(key.user()), weight(key), self.bytes_max);
         self.skipped_count += u64::from(admitted.is_err());
         admitted.map_err(|exceeded| writer.report(exceeded)).is_ok()
     }
@@ -183,7 +183,7 @@ impl PresenceQueue {
     }
 }
 
-/// An event with a long key counts as several, which bounds the memory of the queue.
+/// The memory of an event in bytes.
 fn weight(key: &SessionKey) -> usize {
-    1 + key.as_str().len() / 128
+    160 + key.as_str().len()
 }

@@ -341,7 +341,8 @@ impl Loader<SessionCoordinator> for SessionLoader {
         input.end()
     }
 
-    fn finish(mut self, (): (), now: Now) -> SessionCoordinator {
+    fn finish(mut self, presence_bytes_max: usize, now: Now) -> SessionCoordinator {
+        self.presence.bytes_max = presence_bytes_max;
         for (key, session) in &mut self.sessions {
             session.subscriptions = self.subscriptions.remove(key).unwrap_or_default();
         }

@@ -228,7 +228,7 @@ impl Harness {
             .iter()
             .for_each(|it| loader.record(it, None).expect("it was written"));
         self.started_ms = self.now_ms;
-        self.machine = loader.finish((), self.now());
+        self.machine = loader.finish(usize::MAX, self.now());
         self.handle(Signal::Tick.into());
     }
 }

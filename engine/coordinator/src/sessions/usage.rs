@@ -29,17 +29,14 @@ const GROUP_BYTES: usize = 4 << 10;
 pub struct SessionShares {
     sessions: Pool,
     bytes: Pool,
+    /// The lowest total of `bytes` since a partition was loaded.
+    loaded_bytes: usize,
 }
 
 #[derive(Debug)]
 struct Pool {
     shares: Shares,
     limit: usize,
-    /// The lowest total since a partition was loaded. A failover can put it above the limit, and
-    /// the reserve and the headroom then start here.
-    loaded: usize,
-    /// The part of the limit that the largest holder cannot use for new state.
-    reserve: usize,
 }
 
 /// Which kinds of growth a request may cause. Only the coordinator knows which it would.
@@ -74,15 +71,14 @@ impl SessionShares {
     /// Takes `mqtt.max.sessions` and `mqtt.max.session.bytes`.
     #[must_use]
     pub fn new(sessions_max: usize, bytes_max: usize) -> Self {
-        let pool = |resource, limit, reserve| Pool {
+        let pool = |resource, limit| Pool {
             shares: Shares::new(resource),
             limit,
-            loaded: 0,
-            reserve,
         };
         Self {
-            sessions: pool(SESSIONS, sessions_max, 0),
-            bytes: pool(BYTES, bytes_max, bytes_max / 4),
+            sessions: pool(SESSIONS, sessions_max),
+            bytes: pool(BYTES, bytes_max),
+            loaded_bytes: 0,
         }
     }
 
@@ -104,18 +100,19 @@ impl SessionShares {
             SessionRequest::Describe | SessionRequest::Find => (0, 0),
         };
         let user = Principal::user(key.user());
-        let existing_bytes = self.bytes.admit(&user, bytes);
-        // With an unlimited headroom, only the largest holder is rejected.
-        let unreserved = self.bytes.shares.admit_with_headroom(
-            &user,
-            bytes,
-            self.bytes.limit - self.bytes.reserve,
-            usize::MAX,
-        );
+        let limit = self.bytes.limit;
+        // Sessions that were loaded above the limit have their quarter too. Each restart would add
+        // another, so that ends at three times the limit.
+        let existing_limit = (self.loaded_bytes + limit / 4).clamp(limit, limit.saturating_mul(3));
+        let wanted = self.bytes.shares.held(&user) + bytes;
+        let new_limit = match self.bytes.shares.largest() {
+            Some((_, largest)) if largest > wanted => existing_limit,
+            _ => limit - limit / 4,
+        };
         Room {
-            session: self.sessions.admit(&user, sessions),
-            new_bytes: existing_bytes.clone().and(unreserved),
-            existing_bytes,
+            session: self.sessions.admit(&user, sessions, self.sessions.limit),
+            new_bytes: self.bytes.admit(&user, bytes, new_limit),
+            existing_bytes: self.bytes.admit(&user, bytes, existing_limit),
             has_disk_space: true,
         }
     }
@@ -132,41 +129,29 @@ impl SessionShares {
             .bytes
             .shares
             .intern(&Principal::user(change.key.user()));
-        self.sessions.apply(&user, change.sessions, change.is_load);
-        self.bytes.apply(&user, change.bytes, change.is_load);
+        self.sessions.apply(&user, change.sessions);
+        self.bytes.apply(&user, change.bytes);
+        if change.is_load || self.bytes.shares.used() < self.loaded_bytes {
+            self.loaded_bytes = self.bytes.shares.used();
+        }
     }
 
-    #[cfg(test)]
-    pub(super) fn used(&self) -> (usize, usize) {
+    /// The number of stored sessions, and their bytes.
+    #[must_use]
+    pub fn used(&self) -> (usize, usize) {
         (self.sessions.shares.used(), self.bytes.shares.used())
     }
 }
 
 impl Pool {
-    fn admit(&self, user: &Principal, amount: usize) -> Result<(), ShareExceeded> {
-        // Every restart raises `loaded`, so a user could otherwise grow without bound.
-        if amount > 0
-            && self.shares.held(user) >= self.limit.saturating_mul(3).max(Shares::headroom(0))
-        {
-            return Err(self.shares.exceeded(user, self.limit));
-        }
-        let (start, headroom) = (
-            self.limit.max(self.loaded + self.reserve),
-            Shares::headroom(self.limit),
-        );
-        let admitted = self
-            .shares
-            .admit_with_headroom(user, amount, start, headroom);
-        admitted.map_err(|_| self.shares.exceeded(user, self.limit))
+    fn admit(&self, user: &Principal, amount: usize, limit: usize) -> Result<(), ShareExceeded> {
+        self.shares.admit(user, amount, limit)
     }
 
-    fn apply(&mut self, user: &Principal, amount: isize, is_load: bool) {
+    fn apply(&mut self, user: &Principal, amount: isize) {
         match amount {
             ..0 => self.shares.sub(user, amount.unsigned_abs()),
             _ => self.shares.add(user, amount.unsigned_abs()),
-        }
-        if is_load || self.shares.used() < self.loaded {
-            self.loaded = self.shares.used();
         }
     }
 }

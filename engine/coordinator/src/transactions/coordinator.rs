@@ -7,10 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use highwater_types::{ProducerId, ProducerIdAndEpoch, TopicIdPartition};
+use highwater_types::{Principal, ProducerId, ProducerIdAndEpoch, TopicIdPartition};
 
 use super::decision::{Decision, decide};
-use super::usage::{Charge, Usage};
+use super::usage::{Charges, Tables};
 use super::{Granted, Request, TransactionError, TransactionMetadata, TransactionState, metadata};
 use crate::clock::CoordinatorClock;
 use crate::machine::{Append, AppendId, Loader, Machine, Now, Record, RecordError, Signal, Token};
@@ -29,9 +29,19 @@ pub struct Config {
     pub timeout_ms_max: u32,
     /// How long an idle transactional id is kept (`transactional.id.expiration.ms`).
     pub id_expiration_ms: u64,
-    /// The memory in bytes for ids, and again for the partitions of their transactions, without the
-    /// headroom (`transaction.coordinator.max.bytes`).
+    /// How long an idle one is kept even if memory is short (`producer.eviction.min.idle.ms`).
+    pub idle_ms_min: u64,
+    /// The memory in bytes of all coordinators of the broker, without the headroom
+    /// (`transaction.coordinator.max.bytes`).
     pub bytes_max: usize,
+}
+
+impl Config {
+    /// The part of `bytes_max` for ids. The rest is for the partitions of open transactions.
+    #[must_use]
+    pub fn id_bytes_max(&self) -> usize {
+        self.bytes_max / 4 * 3
+    }
 }
 
 /// An input to the transaction coordinator.
@@ -41,6 +51,8 @@ pub enum Event {
     Request(Token, Arc<str>, Request),
     /// The marker is durable, or is no longer needed.
     MarkerWritten(WriteMarker),
+    /// Expire this id now, if it is still among [`TransactionCoordinator::evictable`].
+    Evict(Arc<str>),
     /// An event that every coordinator receives.
     Signal(Signal),
 }
@@ -80,7 +92,7 @@ pub struct TransactionCoordinator {
     /// The changes in flight, in log order.
     writes: BTreeMap<AppendId, Write>,
     next_append: u64,
-    usage: Usage,
+    usage: Tables,
     outcomes: Outcomes,
 }
 
@@ -93,6 +105,8 @@ pub struct Outcomes {
     pub aborted: u64,
     /// Aborted by the coordinator after the transaction timeout.
     pub timed_out: u64,
+    /// Not transactions, but the ids that were evicted.
+    pub evicted_ids: u64,
 }
 
 /// One transactional id.
@@ -103,7 +117,7 @@ struct Entry {
     state: Option<TransactionMetadata>,
     is_writing: bool,
     /// For the change in flight if there is one, and otherwise for `state`.
-    charge: Option<Charge>,
+    charge: Charges,
     /// The undecided requests in arrival order, each with its deadline.
     waiting: VecDeque<(Token, Request, u64)>,
     /// When the state needs action: a timeout, an expiry, or sending the markers.
@@ -140,6 +154,7 @@ impl Machine for TransactionCoordinator {
                 waiting.push_back((token, request, now.mono_ms + WAIT_MS_MAX));
                 self.advance(now, &id, effects);
             }
+            Event::Evict(id) => self.evict(now, &id, effects),
             Event::MarkerWritten(marker) => self.marker_written(now, &marker, effects),
             Event::Signal(Signal::Durable(up_to)) => {
                 while let Some(write) = self.writes.first_entry().filter(|it| *it.key() <= up_to) {
@@ -185,12 +200,42 @@ impl TransactionCoordinator {
         sum.committed += outcomes.committed;
         sum.aborted += outcomes.aborted;
         sum.timed_out += outcomes.timed_out;
+        sum.evicted_ids += outcomes.evicted_ids;
     }
 
     /// Whether a transaction was decided since the last [`Self::move_outcomes_to`].
     #[must_use]
     pub fn has_outcomes(&self) -> bool {
         self.outcomes != Outcomes::default()
+    }
+
+    /// The ids that may be evicted, each with its owner and its idle time in milliseconds.
+    pub fn evictable(&self, now: Now) -> impl Iterator<Item = (&Arc<str>, &Principal, u64)> {
+        self.entries.iter().filter_map(move |(id, entry)| {
+            Some((id, &entry.state.as_ref()?.owner, self.idle_ms(now, entry)?))
+        })
+    }
+
+    /// How long `entry` has had no transaction and no change; `None` if that is below the minimum.
+    fn idle_ms(&self, now: Now, entry: &Entry) -> Option<u64> {
+        let state = entry.state.as_ref()?;
+        let is_busy = entry.is_writing
+            || state.state == TransactionState::Ongoing
+            || state.state.is_prepared();
+        let idle_ms = self.clock.timestamp(now).saturating_sub(state.updated_ms);
+        u64::try_from(idle_ms)
+            .ok()
+            .filter(|it| !is_busy && *it >= self.config.idle_ms_min)
+    }
+
+    fn evict(&mut self, now: Now, id: &Arc<str>, effects: &mut Vec<Effect>) {
+        let idle_ms = self.entries.get(id).and_then(|it| self.idle_ms(now, it));
+        if idle_ms.is_some()
+            && let Some(mut entry) = self.entries.remove(id)
+        {
+            self.write(now, id, &mut entry, (None, None), effects);
+            self.entries.insert(Arc::clone(id), entry);
+        }
     }
 
     /// Does whatever `id` can do now: acts on its deadline, decides its waiting requests in order,
@@ -220,9 +265,9 @@ impl TransactionCoordinator {
                     break;
                 }
                 Ok(Decision::Write(next)) => {
-                    let limit = self.config.bytes_max;
                     if let Err(exceeded) =
-                        self.usage.admit(entry.charge.as_ref(), (id, &next), limit)
+                        self.usage
+                            .admit(entry.charge.as_ref(), id, &next, &self.config)
                     {
                         effects.push(Effect::Limited(exceeded));
                         effects.push(Effect::Respond(token, Err(TransactionError::ShareExceeded)));
@@ -344,6 +389,7 @@ impl TransactionCoordinator {
                 None => {}
             }
         }
+        self.outcomes.evicted_ids += u64::from(next.is_none() && !is_timeout);
         // More partitions do not extend the timeout.
         if !(is_open(&entry.state) && is_open(&next)) {
             entry.due_ms = next.as_ref().map(|next| due_ms(next, &self.config, now, 0));
@@ -418,13 +464,27 @@ fn due_ms(state: &TransactionMetadata, config: &Config, now: Now, elapsed_ms: u6
 
 /// The state built from the records replayed so far.
 #[derive(Debug, Default)]
-pub struct Replay(BTreeMap<Arc<str>, TransactionMetadata>);
+pub struct Replay {
+    states: BTreeMap<Arc<str>, TransactionMetadata>,
+    usage: Tables,
+}
+
+impl Replay {
+    /// For a coordinator that charges its memory to `usage`.
+    #[must_use]
+    pub fn new(usage: Tables) -> Self {
+        Self {
+            states: BTreeMap::new(),
+            usage,
+        }
+    }
+}
 
 impl Loader<TransactionCoordinator> for Replay {
     fn record(&mut self, record: &Record, _: Option<ProducerId>) -> Result<(), RecordError> {
         match metadata::decode(record)? {
-            (id, Some(state)) => self.0.insert(id, state),
-            (id, None) => self.0.remove(&id),
+            (id, Some(state)) => self.states.insert(id, state),
+            (id, None) => self.states.remove(&id),
         };
         Ok(())
     }
@@ -432,9 +492,10 @@ impl Loader<TransactionCoordinator> for Replay {
     /// The first tick sends the markers of prepared transactions.
     fn finish(self, config: Config, now: Now) -> TransactionCoordinator {
         let (mut entries, mut timers) = (BTreeMap::new(), BTreeSet::new());
-        let clock = CoordinatorClock::resume_after(self.0.values().map(|it| it.updated_ms), now);
-        let mut usage = Usage::new();
-        for (id, state) in self.0 {
+        let clock =
+            CoordinatorClock::resume_after(self.states.values().map(|it| it.updated_ms), now);
+        let usage = self.usage;
+        for (id, state) in self.states {
             let elapsed_ms = match state.state {
                 // An early abort is safe, whereas a late one blocks `read_committed` consumers.
                 TransactionState::Ongoing => now.wall_ms.saturating_sub(state.started_ms),

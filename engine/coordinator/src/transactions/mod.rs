@@ -19,3 +19,4 @@ pub use coordinator::{
 };
 pub use metadata::{TransactionMetadata, TransactionState, decode as decode_record};
 pub use request::{Granted, Request, TransactionError};
+pub use usage::{Tables, id_bytes};

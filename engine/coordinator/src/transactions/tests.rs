@@ -16,7 +16,8 @@ use crate::machine::{
 const CONFIG: Config = Config {
     timeout_ms_max: 60_000,
     id_expiration_ms: 100_000,
-    bytes_max: 20_000,
+    idle_ms_min: 1_000,
+    bytes_max: 26_668,
 };
 const A: TopicIdPartition = TopicIdPartition::new(TopicId([1; 16]), 0);
 const B: TopicIdPartition = TopicIdPartition::new(TopicId([1; 16]), 1);
@@ -394,4 +395,25 @@ fn another_user_takes_over_a_transactional_id_with_a_new_producer_id() {
     let mut world = World::ongoing();
     assert_eq!(init_as(&mut world, "other", "t"), Ok(ProducerId(8)));
     assert_eq!(world.call(init(Some(epoch(0)))), Err(Fenced));
+}
+
+#[test]
+fn only_an_id_without_a_transaction_is_evicted_and_only_after_the_minimum_time() {
+    let mut world = World::ongoing();
+    let survives = |world: &mut World, idle_ms| {
+        world.pass(idle_ms);
+        world.handle(Event::Evict("t".into()));
+        world.coordinator.get("t").is_some()
+    };
+    assert!(survives(&mut world, 2_000), "open");
+    world.call(end(epoch(0), true, false)).unwrap();
+    assert!(survives(&mut world, 2_000), "without its markers");
+    world.write_markers();
+    assert!(survives(&mut world, 999), "too young");
+    assert!(!survives(&mut world, 1));
+    world.restart();
+    assert_eq!(
+        world.call(end(epoch(0), true, false)),
+        Err(TransactionError::UnknownProducer)
+    );
 }

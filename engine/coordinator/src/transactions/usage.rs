@@ -1,11 +1,12 @@
-//! The memory that each principal holds in one transaction coordinator.
+//! The memory that each principal holds in the transaction coordinators of a broker.
 //!
-//! Ids and the partitions of their transactions are separate pools, so that a principal that cannot
+//! Ids and the partitions of their transactions are separate tables, so that a principal that cannot
 //! have more ids can still use those that it has.
 
-use highwater_types::{Principal, Resource, ShareExceeded, Shares};
+use highwater_runtime::{Charge, ShareMonitor, Table};
+use highwater_types::{Resource, ShareExceeded};
 
-use super::TransactionMetadata;
+use super::{Config, TransactionMetadata};
 
 const LIMIT: &str = "transaction.coordinator.max.bytes";
 const IDS: Resource = Resource {
@@ -21,71 +22,79 @@ const PARTITIONS: Resource = Resource {
 const ID_BYTES: usize = 1_024;
 const PARTITION_BYTES: usize = 64;
 
-/// What one transactional id is charged.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Charge {
-    owner: Principal,
-    /// In the order of the pools of [`Usage`].
-    bytes: [usize; 2],
+/// What one transactional id is charged for itself and for its partitions.
+pub(super) type Charges = Option<[Charge; 2]>;
+
+/// What all transaction coordinators of a broker hold.
+#[derive(Clone, Debug)]
+pub struct Tables {
+    /// The transactional ids, in bytes.
+    pub ids: Table,
+    partitions: Table,
 }
 
-impl Charge {
-    fn of(id: &str, state: &TransactionMetadata) -> Self {
+impl Tables {
+    /// Empty tables, whose totals `monitor` shows.
+    #[must_use]
+    pub fn new(monitor: &ShareMonitor) -> Self {
         Self {
-            owner: state.owner.clone(),
-            bytes: [
-                ID_BYTES + id.len(),
-                state.partitions.len() * PARTITION_BYTES,
-            ],
+            ids: Table::new(IDS, monitor),
+            partitions: Table::new(PARTITIONS, monitor),
         }
     }
-}
 
-/// The sum of all charges.
-#[derive(Debug)]
-pub(super) struct Usage([Shares; 2]);
-
-impl Usage {
-    pub(super) fn new() -> Self {
-        Self([IDS, PARTITIONS].map(Shares::new))
-    }
-
-    /// Decides whether `id`, which has the `current` charge, may change to the state `next`.
+    /// Decides whether `id`, which has the `current` charges, may change to the state `next`.
     pub(super) fn admit(
         &self,
-        current: Option<&Charge>,
-        (id, next): (&str, &TransactionMetadata),
-        limit: usize,
+        current: Option<&[Charge; 2]>,
+        id: &str,
+        next: &TransactionMetadata,
+        config: &Config,
     ) -> Result<(), ShareExceeded> {
-        let next = Charge::of(id, next);
-        self.0.iter().enumerate().try_for_each(|(at, pool)| {
-            let before = current.map_or(0, |it| it.bytes[at]);
-            pool.admit(&next.owner, next.bytes[at].saturating_sub(before), limit)
-        })
+        let limits = [config.id_bytes_max(), config.bytes_max / 4];
+        for (at, (table, bytes)) in self.sizes(id, next).into_iter().enumerate() {
+            let growth = bytes.saturating_sub(current.map_or(0, |it| it[at].amount()));
+            table.with(|it| it.admit(&next.owner, growth, limits[at]))?;
+        }
+        Ok(())
     }
 
-    /// Replaces the `current` charge of `id` by that for `state`.
+    /// Replaces the `current` charges of `id` by those for `state`.
     pub(super) fn update(
-        &mut self,
-        current: &mut Option<Charge>,
+        &self,
+        current: &mut Charges,
         id: &str,
         state: Option<&TransactionMetadata>,
     ) {
-        let before = std::mem::replace(current, state.map(|state| Charge::of(id, state)));
-        for (at, pool) in self.0.iter_mut().enumerate() {
-            match (&before, &*current) {
-                (Some(old), Some(new)) if old.owner == new.owner => {
-                    pool.replace(&new.owner, old.bytes[at], new.bytes[at])
-                }
-                (old, new) => {
-                    if let Some(old) = old {
-                        pool.sub(&old.owner, old.bytes[at]);
-                    }
-                    if let Some(new) = new {
-                        pool.add(&new.owner, new.bytes[at]);
-                    }
-                }
-            }
+        current.take_if(|[it, _]| state.is_none_or(|state| state.owner != *it.principal()));
+        let Some(state) = state else { return };
+        let sizes = self.sizes(id, state);
+        let new = || sizes.map(|(table, _)| table.charge(&state.owner, 0));
+        for (charge, (_, bytes)) in current.get_or_insert_with(new).iter_mut().zip(sizes) {
+            charge.resize(bytes);
         }
     }
+
+    fn sizes(&self, id: &str, state: &TransactionMetadata) -> [(&Table, usize); 2] {
+        [
+            (&self.ids, id_bytes(id)),
+            (&self.partitions, state.partitions.len() * PARTITION_BYTES),
+        ]
+    }
+}
+
+/// For a coordinator outside a broker.
+impl Default for Tables {
+    fn default() -> Self {
+        Self {
+            ids: Table::unmonitored(IDS),
+            partitions: Table::unmonitored(PARTITIONS),
+        }
+    }
+}
+
+/// What the transactional id `id` is charged in [`Tables::ids`].
+#[must_use]
+pub fn id_bytes(id: &str) -> usize {
+    ID_BYTES + id.len()
 }

@@ -88,11 +88,11 @@ impl KafkaFrontend {
             monitor.gauge("memory.compressed.cache.bytes"),
         );
         Arc::new(Self {
-            groups: Coordinators::new(Arc::clone(&broker), Groups),
-            transactions: Coordinators::new(Arc::clone(&broker), Transactions::default()),
+            groups: Coordinators::new(Arc::clone(&broker), Groups::new(&broker)),
+            transactions: Coordinators::new(Arc::clone(&broker), Transactions::new(&broker)),
             security,
             quotas,
-            share: ShareManager::new(broker.share_monitor()),
+            share: ShareManager::new(&broker),
             scratch: ScratchPool::default(),
             buffers: Buffers::new(
                 memory.buffer_cache_bytes,
@@ -295,6 +295,7 @@ impl Frontend for KafkaFrontend {
     fn release_idle(&self) {
         self.buffers.release_idle();
         self.compressed.release_idle();
+        crate::groups::update_usage(self);
     }
 
     fn close(&self) {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use highwater_broker::Broker;
 use highwater_broker::coordinator::{CoordinatorError, Service};
 use highwater_coordinator::groups::{
-    Assignor, Config, ConsumerConfig, Coordinator, Event, MigrationPolicy,
+    Assignor, Config, ConsumerConfig, Coordinator, Event, MigrationPolicy, Replay, Tables,
 };
 use highwater_metadata::settings::{
     BrokerSettings, Configs, ConsumerGroupSettings, InternalTopicSettings,
@@ -18,12 +18,27 @@ use highwater_metadata::state::OFFSETS_TOPIC;
 use highwater_types::LeaderEpoch;
 use highwater_types::Principal;
 
+use crate::KafkaFrontend;
 use crate::error_code::{ResponseError, WireCode};
 pub(crate) use share_state::access_share_state;
 pub(crate) use snapshot::metadata_handle;
 
 /// The coordinator service for consumer groups.
-pub(crate) struct Groups;
+pub(crate) struct Groups(Tables);
+
+impl Groups {
+    pub(crate) fn new(broker: &Broker) -> Self {
+        Self(Tables::new(broker.share_monitor()))
+    }
+}
+
+/// Releases the charges for the memory that the group coordinators have freed.
+pub(crate) fn update_usage(frontend: &KafkaFrontend) {
+    let config = Groups::config(&frontend.broker);
+    for shard in frontend.groups.open_shards() {
+        shard.update(|it, now| it.update_usage(&config, now));
+    }
+}
 
 impl Service for Groups {
     type Machine = Coordinator;
@@ -71,6 +86,10 @@ impl Service for Groups {
             share_group_size_max: settings.share_groups.size_max as usize,
             ..Config::default()
         }
+    }
+
+    fn loader(&self) -> Replay {
+        Replay::new(self.0.clone())
     }
 
     fn error(error: CoordinatorError) -> ResponseError {

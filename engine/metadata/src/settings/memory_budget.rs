@@ -17,8 +17,13 @@ pub(super) const LIMIT_MIN: u64 = 64 << 20;
 const THREAD_BYTES: u64 = 32 << 20;
 
 /// The parts of the limit. If the key of a setting has a default, the derived one is at most that.
-static PARTS: &[Part] = &[
-    // Pools, which delay clients.
+static PARTS: [(MemoryUse, &[Part]); 3] = [
+    (MemoryUse::Buffers, BUFFERS),
+    (MemoryUse::State, STATE),
+    (MemoryUse::Caches, CACHES),
+];
+
+static BUFFERS: &[Part] = &[
     part("queued.max.request.bytes", 80),
     part("queued.max.response.bytes", 80),
     part("memory.forwarded.bytes", 10),
@@ -27,22 +32,24 @@ static PARTS: &[Part] = &[
     part("memory.audit.bytes", 5),
     part("memory.journal.bytes", 5),
     part("log.cleaner.dedupe.buffer.size", 10),
-    // The state of Kafka clients.
-    part("group.coordinator.max.bytes", 20).per("offsets.topic.num.partitions"),
-    part("group.coordinator.offsets.max.bytes", 45).per("offsets.topic.num.partitions"),
-    part("transaction.coordinator.max.bytes", 25).per("transaction.state.log.num.partitions"),
+    part("mqtt.max.queued.bytes", 25).per(THREADS),
+    part("memory.mqtt.publish.bytes", 10).per(THREADS),
+];
+
+static STATE: &[Part] = &[
+    part("group.coordinator.max.bytes", 20),
+    part("group.coordinator.offsets.max.bytes", 45),
+    part("transaction.coordinator.max.bytes", 25),
     part("producer.state.max.entries", 45).entries_of(700),
     part("memory.share.groups.bytes", 15),
-    // MQTT.
-    part("mqtt.max.session.bytes", 90),
-    part("mqtt.max.filter.levels", 30)
-        .entries_of(300)
-        .per(THREADS),
-    part("mqtt.max.queued.bytes", 40).per(THREADS),
+    part("mqtt.max.session.bytes", 100),
+    part("mqtt.max.filter.levels", 18).entries_of(300),
     part("mqtt.max.shared.groups", 15).entries_of(8 << 10),
-    part("memory.mqtt.publish.bytes", 15).per(THREADS),
-    part("memory.mqtt.cache.bytes", 5).per(THREADS),
-    // Caches, where a miss costs only a read or an allocation.
+    part("memory.mqtt.retained.bytes", 25),
+];
+
+static CACHES: &[Part] = &[
+    part("memory.mqtt.cache.bytes", 2).per(THREADS),
     part("memory.tail.cache.bytes", 15),
     part("memory.fetch.sessions.bytes", 5),
     part("memory.block.cache.bytes", 10),
@@ -93,7 +100,11 @@ impl Part {
     }
 
     fn of(key: &Key) -> Option<&'static Self> {
-        PARTS.iter().chain(ITEMS).find(|it| it.setting == key.name)
+        PARTS
+            .iter()
+            .flat_map(|it| it.1)
+            .chain(ITEMS)
+            .find(|it| it.setting == key.name)
     }
 }
 
@@ -147,13 +158,16 @@ impl Layers<'_> {
     /// The parts of `memory.limit`, with their overrides.
     #[must_use]
     pub fn memory_parts(&self) -> Vec<MemoryPart> {
-        let effective = |part: &Part| MemoryPart {
+        let effective = |kind, part: &Part| MemoryPart {
             setting: part.setting,
-            kind: MemoryUse::Buffers,
+            kind,
             bytes: self.size(part.setting).saturating_mul(self.divisor(part)),
             unit: part.unit,
         };
-        PARTS.iter().map(effective).collect()
+        PARTS
+            .iter()
+            .flat_map(|(kind, parts)| parts.iter().map(move |it| effective(*kind, it)))
+            .collect()
     }
 
     /// The value of a setting in the table. Where Kafka takes -1 or 0 for no limit, the default applies.

@@ -28,6 +28,7 @@ pub(super) static BROKER: &[Key] = &[
     size("memory.key.index.cache.bytes", Some("50331648"), "The memory for the results of key index searches."),
     size("memory.mqtt.cache.bytes", Some("16777216"), "The memory for the records that one thread has read for MQTT sessions that are catching up."),
     size("memory.mqtt.publish.bytes", None, "The memory for the uncommitted MQTT publishes of one thread."),
+    size("memory.mqtt.retained.bytes", None, "The memory for the topic names of all retained MQTT messages, on the leader of `__mqtt_retained`. Each takes 160 bytes and twice its length."),
     size("memory.read.cache.bytes", Some("33554432"), "The memory for records that were read from other leaders."),
     size("memory.share.groups.bytes", None, "The memory for share sessions and loaded share partitions."),
     size("memory.tail.cache.bytes", Some("67108864"), "The memory for the newest batches as their producers sent them, which consumers get without conversion."),
@@ -73,6 +74,8 @@ pub struct MemorySettings {
     pub mqtt_cache_bytes: usize,
     /// `memory.mqtt.publish.bytes`.
     pub mqtt_publish_bytes: usize,
+    /// `memory.mqtt.retained.bytes`.
+    pub mqtt_retained_bytes: usize,
     /// `memory.read.cache.bytes`.
     pub read_cache_bytes: usize,
     /// `memory.share.groups.bytes`.
@@ -106,6 +109,7 @@ impl Layers<'_> {
             key_index_cache_bytes: size("memory.key.index.cache.bytes"),
             mqtt_cache_bytes: size("memory.mqtt.cache.bytes"),
             mqtt_publish_bytes: size("memory.mqtt.publish.bytes"),
+            mqtt_retained_bytes: size("memory.mqtt.retained.bytes"),
             read_cache_bytes: size("memory.read.cache.bytes"),
             share_group_bytes: size("memory.share.groups.bytes"),
             tail_cache_bytes: size("memory.tail.cache.bytes"),

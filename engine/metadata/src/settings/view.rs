@@ -230,8 +230,8 @@ pub struct BrokerSettings {
     pub mqtt_drain_rate: u64,
     /// `mqtt.drain.will.grace.seconds`.
     pub mqtt_will_grace_s: u16,
-    /// `mqtt.max.retained.bytes`.
-    pub mqtt_retained_bytes_max: usize,
+    /// `mqtt.max.retained.bytes`, if it is set.
+    pub mqtt_retained_bytes_max: Option<u64>,
     /// `node.id`.
     pub node_id: u32,
     /// `mqtt.num.partitions`.
@@ -262,6 +262,8 @@ pub struct BrokerSettings {
     pub remote: super::RemoteSettings,
     /// `producer.id.expiration.ms`.
     pub producer_id_expiration_ms: u64,
+    /// `producer.eviction.min.idle.ms`.
+    pub producer_eviction_idle_ms_min: u64,
     /// `producer.state.max.entries`.
     pub producer_entries_max: u64,
     /// `socket.request.max.bytes`.
@@ -507,7 +509,7 @@ impl Layers<'_> {
                 .map(|it| it.value.parse().unwrap_or(u64::MAX)),
             mqtt_delete_retention_ms,
             mqtt_sys_interval_ms: count("mqtt.sys.interval.ms"),
-            mqtt_retained_bytes_max: count("mqtt.max.retained.bytes") as usize,
+            mqtt_retained_bytes_max: optional("mqtt.max.retained.bytes"),
             mqtt_keep_alive_s_max: count("mqtt.max.keep.alive.seconds") as u16,
             mqtt_drain_rate: count("mqtt.drain.clients.per.second"),
             mqtt_will_grace_s: count("mqtt.drain.will.grace.seconds") as u16,
@@ -555,6 +557,7 @@ impl Layers<'_> {
             slow_disk_latency_ms: count("broker.slow.disk.latency.ms"),
             slow_disk_timeout_ms: count("broker.slow.disk.timeout.ms"),
             producer_id_expiration_ms: count("producer.id.expiration.ms"),
+            producer_eviction_idle_ms_min: count("producer.eviction.min.idle.ms"),
             producer_entries_max: count("producer.state.max.entries"),
             request_bytes_max: count("socket.request.max.bytes"),
             queued_request_bytes_max: self.size("queued.max.request.bytes") as usize,

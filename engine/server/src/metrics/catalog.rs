@@ -96,6 +96,8 @@ metrics! {
         "Operations that the ACLs denied.";
     ShareExceeded: Counter "share_exceeded_total" [resource principal]
         "Rejections, delays and reclaims of a principal that holds too much of a shared resource; for the last 8 principals of each resource.";
+    Evicted: Counter "evicted_total" [resource]
+        "Idle transactional ids and producer state entries that were evicted to make room for new ones.";
     Throttled: Counter "quota_throttled_seconds_total" [quota]
         "The time for which connections were paused by `producer_byte_rate`, `consumer_byte_rate` or `request_percentage`.";
     RecordsIn: Counter "received_records_total" [protocol]

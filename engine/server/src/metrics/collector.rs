@@ -70,6 +70,8 @@ impl Collector {
         coordinators::add_share_groups(scrape, &kafka.share_totals());
         let now_ms = broker.runtime().wall_ms();
         coordinators::add_transactions(scrape, &kafka.transaction_totals(), now_ms);
+        let evicted = broker.evicted_producer_count();
+        scrape.count(M::Evicted, &[&"producer_state_entries"], evicted);
         let catalog = broker.catalog();
         let samples: Vec<_> = catalog
             .topics()

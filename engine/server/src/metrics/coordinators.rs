@@ -120,4 +120,9 @@ pub(super) fn add_transactions(scrape: &mut Scrape, totals: &TransactionTotals, 
     scrape.count(M::Transactions, &[&"committed"], totals.outcomes.committed);
     scrape.count(M::Transactions, &[&"aborted"], totals.outcomes.aborted);
     scrape.count(M::Transactions, &[&"timed_out"], totals.outcomes.timed_out);
+    scrape.count(
+        M::Evicted,
+        &[&"transactional_ids"],
+        totals.outcomes.evicted_ids,
+    );
 }

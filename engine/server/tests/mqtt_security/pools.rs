@@ -2,9 +2,9 @@
 
 use bytes::BytesMut;
 use highwater_metadata::acl::Operation;
-use highwater_protocol_mqtt::{Packet, Publish, Version};
+use highwater_protocol_mqtt::{Packet, Properties, Property, Publish, Version};
 
-use super::client::{MqttClient, clean, message, stored, with_will};
+use super::client::{MqttClient, clean, encoded, message, stored, with_will};
 use super::{SASL_PORT, World, on, with_settings};
 
 const ACCEPTED: &str = "PUBACK 1 00";
@@ -110,7 +110,7 @@ fn active_groups_are_shared() {
 fn groups_that_outlive_their_sessions_are_charged_until_the_sweep_deletes_them() {
     with_settings(1, &[("mqtt.max.shared.groups", "2")], async |world| {
         let (mut alice, mut bob) = world.both_users().await;
-        for group in 0..3 {
+        for group in 0..2 {
             let mut member = world.connect(1, stored("bob", "member")).await;
             let filter = format!("$share/{group}/{}", "t".repeat(3_000));
             assert_eq!(member.subscribe(&[&filter], 1).await, "SUBACK [01]");
@@ -120,7 +120,7 @@ fn groups_that_outlive_their_sessions_are_charged_until_the_sweep_deletes_them()
         }
         assert_eq!(bob.subscribe(&["$share/b/t"], 1).await, "SUBACK [97]");
         assert_eq!(alice.subscribe(&["$share/a/t"], 1).await, "SUBACK [01]");
-        world.assert_limits_bob("mqtt_dormant_group_bytes");
+        world.assert_limits_bob("mqtt_shared_groups");
         world.pass(360).await;
         assert_eq!(bob.subscribe(&["$share/b/t"], 1).await, "SUBACK [01]");
     });
@@ -170,5 +170,45 @@ fn a_user_with_expensive_filters_lags_and_loses_nothing() {
             (900, 900)
         );
         world.assert_limits_bob("mqtt_matching_steps");
+    });
+}
+
+#[test]
+fn the_names_of_retained_messages_are_limited_by_memory() {
+    let setting = "memory.mqtt.retained.bytes";
+    with_settings(1, &[(setting, "65536")], async |world| {
+        let (alice, bob) = &mut world.both_users().await;
+        let name = |number: usize| format!("{number:04000}");
+        for number in 0..8 {
+            assert_eq!(retain(bob, &name(number), 1).await, ACCEPTED);
+        }
+        world.pass(2).await;
+        assert_eq!(
+            world.servers[0].broker().share_monitor().used(setting),
+            8 * 8_160
+        );
+        assert_eq!(retain(bob, &name(8), 1).await, REJECTED);
+        assert_eq!(retain(alice, "alice", 1).await, ACCEPTED);
+        assert_eq!(retain(bob, &name(0), 1 << 20).await, ACCEPTED);
+        world.assert_limits_bob("mqtt_retained_name_bytes");
+    });
+}
+
+#[test]
+fn the_long_names_of_topic_aliases_count_as_filter_levels() {
+    with_settings(1, &[("mqtt.max.filter.levels", "1024")], async |world| {
+        let (_, mut bob) = world.both_users().await;
+        let name = "t".repeat(60_000);
+        for alias in 1..=6 {
+            let alias = encoded(&[Property::TopicAlias(alias)]);
+            let properties = Properties::from_encoded(&alias);
+            bob.send(Packet::Publish(Publish {
+                properties,
+                ..message(&name, 1, 1)
+            }))
+            .await;
+            assert_eq!(bob.next().await, ACCEPTED);
+        }
+        assert_eq!(bob.next().await, "DISCONNECT 97");
     });
 }

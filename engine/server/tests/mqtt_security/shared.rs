@@ -106,12 +106,12 @@ fn a_member_that_loses_the_group_or_the_filter_leaves() {
 }
 
 #[test]
-fn a_core_with_many_shared_subscriptions_allows_a_session_only_a_few() {
+fn a_broker_with_many_shared_subscriptions_allows_a_session_only_a_few() {
     super::with_settings(1, &[("mqtt.max.filter.levels", "1024")], async |world| {
         let filters: Vec<_> = (0..32).map(|it| format!("$share/g/{it}")).collect();
         let filters: Vec<_> = filters.iter().map(String::as_str).collect();
         let mut clients = Vec::new();
-        for (number, count) in [32, 32, 32, 25, 16].into_iter().enumerate() {
+        for (number, count) in [32, 28, 4, 3].into_iter().enumerate() {
             let id = &number.to_string();
             let mut client = world.connect(1, clean("admin", id)).await;
             let response = client.subscribe(&filters, 1).await;

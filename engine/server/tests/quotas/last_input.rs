@@ -7,6 +7,8 @@ use highwater_testbed::{MqttClient, TestCluster, message};
 use super::*;
 use crate::mqtt_security::client::{clean, with_will};
 
+const COUNT: usize = 24;
+
 /// Runs `test` on three brokers with the quota `key` for the client `device`, and with a subscriber.
 fn with_quota(
     key: &'static str,
@@ -47,10 +49,12 @@ async fn connect(cluster: &TestCluster, node: u8, id: &str) -> MqttClient {
     }
 }
 
-fn publishes(count: usize, len: usize) -> BytesMut {
+/// [`COUNT`] publishes of 1 KB, each after `ping_count` PINGREQs.
+fn publishes(ping_count: usize) -> BytesMut {
     let mut out = BytesMut::new();
-    let payload = &vec![0; len];
-    for _ in 0..count {
+    let payload = &[0; 1_000];
+    for _ in 0..COUNT {
+        (0..ping_count).for_each(|_| Packet::PingReq.encode(Version::V5, &mut out));
         Packet::Publish(Publish {
             payload,
             ..message("m", 0, 0)
@@ -63,14 +67,11 @@ fn publishes(count: usize, len: usize) -> BytesMut {
 #[test]
 fn a_device_that_leaves_while_it_is_paused_loses_no_message() {
     // In virtual time a packet costs 1 µs, so the second quota delays the last one by 13 seconds.
-    for (key, value, count, len) in [
-        (PRODUCE, 2_000.0, 24, 1_000),
-        (REQUEST_TIME, 0.1, 14_000, 1),
-    ] {
+    for (key, value, ping_count) in [(PRODUCE, 2_000.0, 0), (REQUEST_TIME, 0.1, 580)] {
         for returns_to in [None, Some(1), Some(2)] {
             for disconnects in [true, false] {
                 with_quota(key, value, async |world, cluster, mut subscriber| {
-                    let mut packets = publishes(count, len);
+                    let mut packets = publishes(ping_count);
                     if disconnects {
                         Packet::Disconnect(Reason::new(ReasonCode::SUCCESS))
                             .encode(Version::V5, &mut packets);
@@ -88,8 +89,8 @@ fn a_device_that_leaves_while_it_is_paused_loses_no_message() {
                     assert_eq!(
                         (got.len(), got.iter().position(|it| it == "will")),
                         (
-                            count + usize::from(!disconnects),
-                            (!disconnects).then_some(count)
+                            COUNT + usize::from(!disconnects),
+                            (!disconnects).then_some(COUNT)
                         ),
                         "{key}, {returns_to:?}"
                     );
@@ -105,12 +106,12 @@ fn the_first_takeover_does_not_wait_for_the_quota_and_later_ones_repay_the_debt(
         let mut device = connect(cluster, 1, "device").await;
         let began = world.mono();
         for seconds in [0..1, 1..3, 12..15, 24..28] {
-            device.write(publishes(24, 1_000).freeze()).await;
+            device.write(publishes(0).freeze()).await;
             world.sleep(SECOND / 10).await;
             device = connect(cluster, 1, "device").await;
             let elapsed = (world.mono() - began).as_secs();
             assert!(seconds.contains(&elapsed), "{elapsed} s");
         }
-        assert_eq!(subscriber.rest().await.len(), 4 * 25);
+        assert_eq!(subscriber.rest().await.len(), 4 * (COUNT + 1));
     });
 }

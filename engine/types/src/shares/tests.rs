@@ -91,6 +91,6 @@ fn an_overshoot_of_the_largest_holder_leaves_room_for_others() {
     let (mut shares, [greedy, other]) = (empty(), ["greedy", "other"].map(Principal::user));
     shares.add(&greedy, 5 * LIMIT);
     let admitted = [(&greedy, 1), (&other, 150), (&other, 151)]
-        .map(|(who, amount)| shares.admit_after_overshoot(who, amount, LIMIT).is_ok());
+        .map(|(who, amount)| shares.admit(who, amount, LIMIT).is_ok());
     assert_eq!(admitted, [false, true, false]);
 }

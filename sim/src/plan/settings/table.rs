@@ -111,7 +111,7 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
          group.consumer.migration.policy group.consumer.min.heartbeat.interval.ms
          group.consumer.min.session.timeout.ms group.coordinator.max.bytes
          group.coordinator.offsets.max.bytes producer.state.max.entries
-         transaction.coordinator.max.bytes
+         transaction.coordinator.max.bytes producer.eviction.min.idle.ms
          group.coordinator.rebalance.protocols group.max.session.timeout.ms group.max.size
          group.min.session.timeout.ms inflated.batch.bytes.max log.message.timestamp.before.max.ms
          max.connections max.connections.per.ip max.connections.per.ip.overrides message.max.bytes
@@ -154,7 +154,7 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
          memory.http.bytes memory.journal.bytes memory.key.index.cache.bytes memory.logins.bytes
          memory.mqtt.cache.bytes memory.mqtt.publish.bytes memory.read.cache.bytes
          memory.share.groups.bytes memory.tail.cache.bytes memory.tiered.cache.bytes num.threads
-         producer.retry.max.entries socket.request.max.elements",
+         memory.mqtt.retained.bytes producer.retry.max.entries socket.request.max.elements",
         Not("it follows from memory.limit, which is drawn"),
     ),
     (

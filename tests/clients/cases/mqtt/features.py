@@ -209,7 +209,7 @@ def the_connack_announces_the_limits_and_accepts_the_session_expiry(world):
     # What an absent property means.
     implied = {"session_expiry": 3600, "shared_available": 1}
     equal((client.code, implied | client.connack),
-          (0, implied | {"receive_maximum": 1024, "topic_alias_maximum": 64, "maximum_packet_size": 16 << 20}),
+          (0, implied | {"receive_maximum": 1024, "topic_alias_maximum": 64, "maximum_packet_size": 48 << 20}),
           "CONNACK")
 
 
@@ -223,7 +223,7 @@ def a_shared_subscription_is_granted_in_every_version(world):
 
 @claim
 def a_rejected_publish_gets_its_reason_code_and_is_not_stored(world):
-    client, longest = Paho(world), "t" * 1024
-    sent = [Message("$SYS/x"), Message("$share/g/t"), Message(longest + "t"), Message(longest)]
+    client, longest = Paho(world), "t" * 65_535
+    sent = [Message("$SYS/x"), Message("$share/g/t"), Message("/" * 201), Message(longest)]
     equal(client.try_publish(*sent), [0x87, 0x87, 0x90, 0], "reason codes of PUBACK")
     equal([one.key for one in world.kafka().records()], [longest.encode()], "stored keys")

@@ -139,7 +139,7 @@ def half_packets_of_a_legal_size_reserve_no_memory(world):
         reader.expect([large])
 
 
-@case("hostile", nodes=(1,))
+@case("hostile", nodes=(1,), settings=(f"queued.max.request.bytes={128 * MIB}",))
 def nearly_whole_packets_are_bounded_in_total(world):
     with unharmed(world, 320):
         clients = [world.connect() for _ in range(48)]
@@ -238,20 +238,20 @@ def with_full_window(world):
     return client
 
 
-@claim
+@case("hostile", settings=("mqtt.max.filter.levels=100000",))
 def filters_and_wills_cannot_take_unbounded_memory(world):
     with unharmed(world, 700):
-        repeating = with_full_window(world)
-        assert any(repeating.subscribe(*["f" * 65_000] * 100)[-1] == 0x97 for _ in range(5)), "repeats are free"
         deep = [world.connect(node=1).subscribe(f"{number}" + "/" * 60_000)[0] for number in range(40)]
         assert deep[0] == 1 and deep[-1] == 0x97, f"reason codes for deep filters: {deep}"
+        repeating = with_full_window(world)
+        assert any(repeating.subscribe(*["f" * 65_000] * 100)[-1] == 0x97 for _ in range(5)), "repeats are free"
         for _ in range(4):
             world.subscriber("small/+/#", node=1)
         will = Message("will", b"", 0, properties={"user": [("k", "v" * 60_000)] * 5})
         equal(world.socket().connect("large-will", will=will), 0x97, "CONNACK for a large will")
 
 
-@case("hostile", settings=("mqtt.max.subscriptions=100000",))
+@claim
 def unsubscribing_does_not_visit_the_pending_retained_reads(world):
     client = with_full_window(world)
     # The broker does not yield within a packet, and one with all filters could outlast its lease on a busy machine.

@@ -70,7 +70,7 @@ def a_publish_beyond_the_receive_maximum_gets_0x93(world):
 
 @case("limits", nodes=(1,), settings=("mqtt.max.filter.levels=1024", "mqtt.max.shared.groups=2"))
 def filter_levels_and_shared_groups_beyond_their_limits_get_0x97(world):
-    equal(world.connect().subscribe("/" * 127, "a"), [1, 0x97], "SUBACK")
+    equal(world.connect().subscribe("/" * 1079, "a"), [1, 0x97], "SUBACK")
     codes = [world.connect().subscribe(f"$share/{number}/t")[0] for number in range(3)]
     equal(codes, [1] * 2 + [0x97], "SUBACK for each group")
 
@@ -82,14 +82,15 @@ def a_connection_without_a_connect_is_closed_after_the_timeout(world):
     assert 0.5 <= time.monotonic() - begun < 9, "not closed after connection.authentication.timeout.ms"
 
 
-@case("limits", nodes=(1,), settings=(f"mqtt.max.queued.bytes={20 << 20}",))
-def the_oldest_slow_reader_of_a_large_message_outlasts_a_lack_of_memory(world):
+@case("limits", nodes=(1,), settings=(f"mqtt.max.queued.bytes={4 << 20}",))
+def a_subscriber_that_stops_reading_a_large_message_is_closed_when_memory_is_short(world):
     firmware = Message("firmware", bytes(8 << 20), retain=True)
     world.connect().publish(firmware)
     watcher = world.subscriber("closed")
-    slow = [world.subscriber("firmware", will=Message("closed")) for _ in range(12)]
-    watcher.take(4)
-    assert slow[0].next() == firmware, "the oldest reader got another message"
+    stalled = world.subscriber("firmware", will=Message("closed"))
+    watcher.take(1)
+    assert world.subscriber("firmware").next() == firmware, "the next reader got another message"
+    stalled.drop()
 
 
 @case("limits", nodes=(1,), settings=("mqtt.max.keep.alive.seconds=2",))

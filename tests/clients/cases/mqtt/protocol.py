@@ -193,7 +193,7 @@ def a_malformed_filter_gets_0x8f_in_version_5_and_closes_in_3_1_1(world):
 def a_connect_that_cannot_be_served_gets_its_reason_code(world):
     world.connect("x" * 1024)
     for version, client_id, options, reason in (
-        (5, "x" * 1025, {}, 0x85), (5, "a", {"authentication_method": "SCRAM-SHA-256"}, 0x8C),
+        (5, "x" * 8193, {}, 0x85), (5, "a", {"authentication_method": "SCRAM-SHA-256"}, 0x8C),
         (4, "", {"clean": False}, 2),
     ):
         client = world.socket(version)

@@ -79,7 +79,7 @@ claim('a_takeover_is_reported_and_publishes_the_will', async () => {
 })
 
 claim('rejections_carry_their_reason_codes', async () => {
-  await assert.rejects(connect({ protocolVersion: 4, clientId: 'x'.repeat(1025) }), { code: 2 })
+  await assert.rejects(connect({ protocolVersion: 4, clientId: 'x'.repeat(8193) }), { code: 2 })
   const client = await connect()
   for (const qos of [1, 2]) await assert.rejects(client.publishAsync('$SYS/x', 'x', { qos }), { code: 0x87 })
   await client.publishAsync('allowed', 'x', { qos: 2 })

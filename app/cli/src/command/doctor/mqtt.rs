@@ -15,7 +15,7 @@ use super::report::{Cause, Role, Section};
 use super::route::{Route, Symptom, explain_login, identity, sentence, within};
 
 /// One byte more than Highwater allows in a client id.
-const OVERLONG_ID_BYTES: usize = 1_025;
+const OVERLONG_ID_BYTES: usize = highwater_types::SessionKey::BYTES_MAX + 1;
 
 /// Checks the listener at `addr`.
 pub fn check(addr: &str, entry: Option<&Entry>, options: &Options) -> Section {

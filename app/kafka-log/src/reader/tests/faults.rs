@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::FaultClass::{Corrupt, Tail};
-use crate::{BATCH_BYTES_MAX, Faults};
+use crate::{Faults, UNVERIFIED_BYTES_MAX};
 
 fn three_batches() -> [Vec<u8>; 3] {
     [v2(0, &[1]), v2(1, &[1]), v2(2, &[1])]
@@ -120,18 +120,17 @@ fn contents_that_contradict_a_matching_checksum_are_skipped() {
 }
 
 #[test]
-fn a_decompression_bomb_is_stopped_at_the_limit() {
-    // 1000 MiB, as gzip members of 10 MiB.
-    let bomb = gzip(&vec![0; 10 << 20]).repeat(100);
+fn a_decompression_bomb_is_stopped_at_its_first_invalid_record() {
+    // 3000 MiB, as gzip members of 10 MiB.
+    let bomb = gzip(&vec![0; 10 << 20]).repeat(300);
     let faults = Fixture::of(&message(1, 1, 0, &bomb)).summary().faults;
-    let limit = (BATCH_BYTES_MAX - bomb.len()).to_string();
-    assert!(faults.listed()[0].detail.contains(&limit), "{faults:?}");
+    assert!(faults.listed()[0].detail.contains("record 0"), "{faults:?}");
 }
 
 #[test]
 fn a_huge_length_inside_the_file_is_checked_without_loading_it() {
     let mut header = v2(0, &[1]);
-    let size = BATCH_BYTES_MAX as u32 + 1;
+    let size = UNVERIFIED_BYTES_MAX as u32 + 1;
     header[8..12].copy_from_slice(&(size - 12).to_be_bytes());
     let fixture = Fixture::of(&header);
     fixture.shut_down_cleanly();

@@ -45,7 +45,7 @@ impl GroupWrites {
             }
             (self.shares, self.released_at_s) = (rest, now.as_secs());
         }
-        self.shares.admit_after_overshoot(owner, 1, BURST_BYTES)
+        self.shares.admit(owner, 1, BURST_BYTES)
     }
 
     /// Records that an admitted request has appended `len` bytes.

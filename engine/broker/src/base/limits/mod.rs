@@ -1,6 +1,7 @@
 //! Limits on what clients can consume: disk space and memory.
 
 pub(crate) mod disk_space;
+pub(crate) mod evictor;
 pub(crate) mod group_writes;
 pub(crate) mod memory_pool;
 pub(crate) mod ownerless_retained;

@@ -2,14 +2,18 @@
 //!
 //! Replication, truncation and expiry also change that state, so it is counted periodically, and
 //! the entries that were admitted since are added. Only a producer's first batch in a partition
-//! takes the lock.
+//! takes the lock. Each broker evicts from its own replicas, whether it leads or follows them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
+use highwater_metadata::settings::BrokerSettings;
 use highwater_partition::Partition;
-use highwater_runtime::{Lock, Runtime};
+use highwater_runtime::{Gauge, Lock, Runtime, ShareMonitor};
 use highwater_types::{OwnerTag, Principal, Resource, ShareExceeded, Shares};
+
+use super::evictor::{Evictor, IdleEntry};
 
 const ENTRIES: Resource = Resource {
     name: "producer_state_entries",
@@ -19,20 +23,23 @@ const ENTRIES: Resource = Resource {
 const YIELD_AFTER_ENTRIES: usize = 20_000;
 
 /// The number of producer state entries of each [`OwnerTag`].
-pub(crate) struct ProducerShares(Lock<State>);
-
-struct State {
-    shares: Shares,
-    /// The entries that were admitted since the last count began, which it may have missed.
-    admitted: BTreeMap<OwnerTag, usize>,
+pub(crate) struct ProducerShares {
+    shares: Lock<Shares>,
+    used: Gauge,
+    evictor: Evictor,
+    evicted: AtomicU64,
 }
 
+type Counts = BTreeMap<OwnerTag, usize>;
+
 impl ProducerShares {
-    pub(crate) fn new() -> Self {
-        Self(Lock::new(State {
-            shares: Shares::new(ENTRIES),
-            admitted: BTreeMap::new(),
-        }))
+    pub(crate) fn new(monitor: &ShareMonitor) -> Self {
+        Self {
+            shares: Lock::new(Shares::new(ENTRIES)),
+            used: monitor.gauge(ENTRIES.limit),
+            evictor: Evictor::default(),
+            evicted: AtomicU64::new(0),
+        }
     }
 
     /// Charges one entry to `tag` for a request of `sender`. May be called under a partition lock.
@@ -40,31 +47,16 @@ impl ProducerShares {
         &self,
         sender: &Principal,
         tag: OwnerTag,
-        limit: usize,
+        settings: &BrokerSettings,
     ) -> Result<(), ShareExceeded> {
-        let (holder, mut state) = (holder(tag), self.0.lock());
-        let shares = &state.shares;
-        let is_admitted = if tag == OwnerTag::of(sender) {
-            // Followers cannot reject entries, so the largest holder can exceed the limit through
-            // other leaders. That must not use up the headroom.
-            let largest = shares.largest().filter(|(largest, _)| **largest != holder);
-            let excess = largest.map_or(0, |(_, held)| held.saturating_sub(limit / 2));
-            let limit_with_excess = limit + excess.min(shares.used().saturating_sub(limit));
-            shares
-                .admit_with_headroom(&holder, 1, limit_with_excess, Shares::headroom(limit))
-                .is_ok()
-        } else {
-            // For example an imported id. It must not make another user the largest holder.
-            shares.used() < limit && shares.held(&holder) < limit / 4
-        };
-        if !is_admitted {
-            return Err(ShareExceeded {
-                principal: sender.clone(),
-                ..shares.exceeded(&holder, limit)
-            });
-        }
-        state.shares.add(&holder, 1);
-        *state.admitted.entry(tag).or_default() += 1;
+        let holder = holder(tag);
+        let mut shares = self.shares.lock();
+        let admitted = shares.admit(&holder, 1, limit(settings));
+        admitted.map_err(|it| ShareExceeded {
+            principal: sender.clone(),
+            ..it
+        })?;
+        shares.add(&holder, 1);
         Ok(())
     }
 
@@ -74,61 +66,96 @@ impl ProducerShares {
         runtime: &Runtime,
         partitions: impl Iterator<Item = &Arc<Partition>>,
     ) {
-        self.0.lock().admitted.clear();
-        let (mut counts, mut work) = (BTreeMap::<OwnerTag, usize>::new(), 0);
+        let mut counts = Counts::new();
+        let mut work = 0;
         for partition in partitions {
-            partition.with_log(|log| {
-                for id in log.producer_ids() {
-                    *counts.entry(id.owner_tag()).or_default() += 1;
-                    work += 1;
-                }
-            });
+            work += count(partition, &mut counts);
             if work >= YIELD_AFTER_ENTRIES {
                 work = 0;
                 runtime.yield_to_io().await;
             }
         }
-        let mut shares = Shares::new(ENTRIES);
-        for (tag, count) in counts {
-            shares.add(&holder(tag), count);
-        }
-        let mut state = self.0.lock();
-        for (tag, count) in &state.admitted {
-            shares.add(&holder(*tag), *count);
-        }
-        state.shares = shares;
+        self.replace(to_shares(counts));
     }
+
+    /// If the table is full, counts `partitions` again and evicts idle entries from them.
+    pub(crate) fn make_room<'a>(
+        &self,
+        runtime: &Runtime,
+        settings: &BrokerSettings,
+        partitions: impl Iterator<Item = &'a Arc<Partition>>,
+    ) {
+        let idle_ms_min = settings.producer_eviction_idle_ms_min;
+        self.evictor.run(runtime, || {
+            if self.shares.lock().used() < limit(settings) {
+                return (0, 0);
+            }
+            let mut counts = Counts::new();
+            let mut idle = BTreeMap::<_, Vec<_>>::new();
+            let mut visited = 0;
+            for partition in partitions {
+                visited += 1 + count(partition, &mut counts);
+                partition.with_log(|log| {
+                    for (id, idle_ms) in log.evictable_producers(idle_ms_min) {
+                        idle.entry(id.owner_tag()).or_default().push(IdleEntry {
+                            idle_ms,
+                            amount: 1,
+                            key: (partition, id),
+                        });
+                    }
+                });
+            }
+            let mut shares = to_shares(counts);
+            let idle = idle.into_iter().map(|(tag, it)| (holder(tag), it));
+            for (partition, id) in Evictor::select(&shares, limit(settings), idle.collect()) {
+                if partition.evict_producer(id, idle_ms_min) {
+                    shares.sub(&holder(id.owner_tag()), 1);
+                    self.evicted.fetch_add(1, Ordering::Relaxed);
+                }
+            }
+            // The count also frees the entries that were charged twice, or never created.
+            let freed = self.shares.lock().used().saturating_sub(shares.used());
+            self.replace(shares);
+            (visited, freed)
+        });
+    }
+
+    pub(crate) fn evicted_count(&self) -> u64 {
+        self.evicted.load(Ordering::Relaxed)
+    }
+
+    fn replace(&self, shares: Shares) {
+        self.used.set(shares.used());
+        *self.shares.lock() = shares;
+    }
+}
+
+/// Adds the entries of `partition` to `counts`, updates their idle times, and returns their number.
+fn count(partition: &Partition, counts: &mut Counts) -> usize {
+    partition.age_producers();
+    let mut total = 0;
+    partition.with_log(|log| {
+        for id in log.producer_ids() {
+            *counts.entry(id.owner_tag()).or_default() += 1;
+            total += 1;
+        }
+    });
+    total
+}
+
+fn to_shares(counts: Counts) -> Shares {
+    let mut shares = Shares::new(ENTRIES);
+    for (tag, count) in counts {
+        shares.add(&holder(tag), count);
+    }
+    shares
+}
+
+fn limit(settings: &BrokerSettings) -> usize {
+    usize::try_from(settings.producer_entries_max).unwrap_or(usize::MAX)
 }
 
 /// The key of `tag` in [`Shares`]. A log does not have the name of the user.
 fn holder(tag: OwnerTag) -> Principal {
     Principal::user(&tag.0.to_string())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Returns how many entries `sender` can add with `tag`, under a limit of 100.
-    fn fill(shares: &ProducerShares, sender: &Principal, tag: OwnerTag) -> usize {
-        (0..1_000)
-            .take_while(|_| shares.admit(sender, tag, 100).is_ok())
-            .count()
-    }
-
-    #[test]
-    fn replicated_entries_above_the_limit_do_not_block_others() {
-        let (shares, [ann, bob]) = (ProducerShares::new(), ["ann", "bob"].map(Principal::user));
-        shares.0.lock().shares.add(&holder(OwnerTag::of(&ann)), 300);
-        assert_eq!(fill(&shares, &ann, OwnerTag::of(&ann)), 0);
-        assert_eq!(fill(&shares, &bob, OwnerTag::of(&bob)), 62);
-    }
-
-    #[test]
-    fn ids_without_an_owner_do_not_let_a_user_block_anonymous_clients() {
-        let (shares, ann) = (ProducerShares::new(), Principal::user("ann"));
-        assert_eq!(fill(&shares, &ann, OwnerTag::NONE), 25);
-        assert_eq!(fill(&shares, &ann, OwnerTag::of(&ann)), 75);
-        assert!(fill(&shares, &Principal::anonymous(), OwnerTag::NONE) > 10);
-    }
 }

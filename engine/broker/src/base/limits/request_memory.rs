@@ -138,7 +138,7 @@ impl RequestMemory {
         config.stalled_after = STALLED_AFTER;
         Self {
             kafka: config.pool_with("request_bytes", kafka),
-            mqtt: config.pool_with("mqtt_packet_bytes", mqtt),
+            mqtt: config.pool_with("mqtt_request_bytes", mqtt),
             large: config.pool_with("large_request_bytes", large),
             pending,
         }

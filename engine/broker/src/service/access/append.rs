@@ -36,7 +36,7 @@ pub enum AppendRejection {
     #[error("the leadership lease of this broker has expired")]
     LeaseExpired,
     /// The producer is new in the partition, and its user has too many.
-    #[error("{0}. Reuse producers, or wait for producer.id.expiration.ms")]
+    #[error("{0}. Reuse producers, raise that limit, or wait for producer.eviction.min.idle.ms")]
     TooManyProducers(Box<ShareExceeded>),
     /// The partition rejected the batch.
     #[error(transparent)]
@@ -71,6 +71,7 @@ pub fn awaits_packer(broker: &Broker, partition: &Partition, settings: &TopicSet
 }
 
 /// Charges for the state that the producer `id` of `sender` is about to get in one partition.
+/// Evicts idle state if necessary, so the caller must hold no partition lock.
 ///
 /// # Errors
 /// [`ShareExceeded`], which has been reported. Reject the request.
@@ -79,12 +80,20 @@ pub fn admit_producer(
     sender: &Principal,
     id: ProducerId,
 ) -> Result<(), ShareExceeded> {
-    let limit = usize::try_from(broker.settings().producer_entries_max).unwrap_or(usize::MAX);
-    let admitted = broker
-        .ctx
-        .producer_shares
-        .admit(sender, id.owner_tag(), limit);
+    let admitted = charge_producer(broker, sender, id).or_else(|_| {
+        broker.ctx.evict_producers();
+        charge_producer(broker, sender, id)
+    });
     admitted.inspect_err(|exceeded| broker.share_monitor().report(exceeded))
+}
+
+fn charge_producer(
+    broker: &Broker,
+    sender: &Principal,
+    id: ProducerId,
+) -> Result<(), ShareExceeded> {
+    let shares = &broker.ctx.producer_shares;
+    shares.admit(sender, id.owner_tag(), &broker.settings())
 }
 
 /// Like [`append_to_leader`], after the free space was checked.
@@ -107,20 +116,20 @@ fn append_with_space(
         batch.stamp_append_time(now_ms);
     }
     let routed_in = routing_epoch::of_batch(batch.bytes());
-    let (producer, mut exceeded) = (sender.zip(batch.facts().producer), None);
+    let is_routed = || routed_in.is_none_or(|it| it == routing_epoch::current(broker));
+    let producer = sender.zip(batch.facts().producer);
+    let mut uncharged = None;
     let mut is_admitted = |log: &Log| {
-        if let Some((sender, producer)) = producer
-            && log.producer(producer.id).is_none()
-        {
-            exceeded = admit_producer(broker, sender, producer.id)
-                .err()
-                .map(Box::new);
-        }
-        exceeded.is_none() && routed_in.is_none_or(|it| it == routing_epoch::current(broker))
+        uncharged = producer.filter(|(sender, it)| {
+            log.producer(it.id).is_none() && charge_producer(broker, sender, it.id).is_err()
+        });
+        uncharged.is_none() && is_routed()
     };
-    let appended = partition.append_if(batch, original, acks, now_ms, &mut is_admitted);
-    if let Some(exceeded) = exceeded {
-        return Err(AppendRejection::TooManyProducers(exceeded));
+    let mut appended = partition.append_if(batch, original, acks, now_ms, &mut is_admitted);
+    if let Some((sender, producer)) = uncharged {
+        admit_producer(broker, sender, producer.id)
+            .map_err(|it| AppendRejection::TooManyProducers(Box::new(it)))?;
+        appended = partition.append_if(batch, None, acks, now_ms, &mut |_| is_routed());
     }
     match appended {
         Err(ProduceError::Log(AppendError::Producer(_))) if broker.lease_expired() => {

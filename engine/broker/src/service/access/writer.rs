@@ -19,7 +19,7 @@ use std::time::Duration;
 use highwater_protocol_peer::{Append, AppendOutcome, PeerRejection, Response};
 use highwater_record::{BatchBuilder, Flags, Producer, StagedBatch};
 use highwater_runtime::task::timeout;
-use highwater_runtime::warn;
+use highwater_runtime::{Gauge, warn};
 use highwater_types::{BrokerId, LeaderEpoch, ProducerEpoch, ProducerId, TopicIdPartition, plant};
 
 use super::append::append_and_commit;
@@ -34,9 +34,6 @@ const IN_FLIGHT_MAX: usize = 5;
 
 /// A batch takes no more records once it has this many bytes.
 const BATCH_BYTES: usize = 256 << 10;
-
-/// Above this many uncommitted bytes, [`PartitionWriter::backpressure`] stops the callers.
-const QUEUED_BYTES_MAX: usize = 2 << 20;
 
 /// How long a batch is retried. Kafka's producer: `delivery.timeout.ms`.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -69,6 +66,8 @@ struct Queue {
     outcomes: VecDeque<Rc<Outcome>>,
     /// The size of all uncommitted batches.
     bytes: usize,
+    /// `bytes` when a batch was last opened or completed.
+    gauge: Gauge,
     task: Option<Waker>,
     is_dropped: bool,
 }
@@ -105,15 +104,17 @@ impl PartitionWriter {
         Self { queue, flags }
     }
 
-    /// If too many bytes are uncommitted, returns a receipt to await before asking again. Callers
-    /// stop reading from their clients meanwhile.
+    /// This writer, which shows [`PartitionWriter::queued_len`] in `gauge`.
     #[must_use]
-    pub fn backpressure(&self) -> Option<Receipt> {
-        let queue = self.queue.borrow();
-        let oldest = queue.outcomes.front();
-        oldest
-            .filter(|_| queue.bytes >= QUEUED_BYTES_MAX)
-            .map(Receipt::new)
+    pub fn with_gauge(self, gauge: Gauge) -> Self {
+        self.queue.borrow_mut().gauge = gauge;
+        self
+    }
+
+    /// The receipt of the oldest batch, unless all are committed or have failed.
+    #[must_use]
+    pub fn oldest(&self) -> Option<Receipt> {
+        self.queue.borrow().outcomes.front().map(Receipt::new)
     }
 
     /// The size of all uncommitted batches in bytes.
@@ -139,6 +140,7 @@ impl PartitionWriter {
             .is_none_or(|batch| batch.len() >= BATCH_BYTES)
         {
             let batch = BatchBuilder::new(self.flags, 0, Some(UNASSIGNED), 1 << 10);
+            queue.gauge.set(queue.bytes);
             queue.outcomes.push_back(Rc::default());
             queue.unsent.push_back(batch);
             queue.task.take().into_iter().for_each(Waker::wake);
@@ -338,6 +340,7 @@ impl WriterTask {
         self.producer = self.producer.map(|producer| after(producer, &batch));
         let mut queue = self.queue.borrow_mut();
         queue.bytes -= batch.len();
+        queue.gauge.set(queue.bytes);
         let outcome = queue.outcomes.pop_front().expect("one for each batch");
         outcome.complete(Ok(()));
     }
@@ -386,6 +389,7 @@ impl WriterTask {
         let mut queue = self.queue.borrow_mut();
         queue.unsent.clear();
         queue.bytes = 0;
+        queue.gauge.set(0);
         for outcome in queue.outcomes.drain(..) {
             outcome.complete(Err(DeliveryFailed));
         }

@@ -225,7 +225,8 @@ impl<S: Service> Coordinators<S> {
         Ok(shards)
     }
 
-    fn open_shards(&self) -> Vec<Arc<Shard<S>>> {
+    /// The shards that are open now.
+    pub fn open_shards(&self) -> Vec<Arc<Shard<S>>> {
         self.shards.lock().slots.iter().flatten().cloned().collect()
     }
 

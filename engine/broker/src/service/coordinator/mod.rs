@@ -53,6 +53,11 @@ pub trait Service: Send + Sync + 'static {
     /// The configuration of the machine.
     fn config(broker: &Broker) -> <Self::Machine as Machine>::Config;
 
+    /// An empty loader, with whatever the machines of this broker share.
+    fn loader(&self) -> <Self::Machine as Machine>::Loader {
+        <Self::Machine as Machine>::Loader::default()
+    }
+
     /// Converts `error` for the front end.
     fn error(error: CoordinatorError) -> Self::Error;
 

@@ -117,7 +117,7 @@ impl<S: Service> Shard<S> {
         let offsets = partition.offsets();
         if offsets.start == offsets.end {
             // Nothing to load, so the first client of a new cluster does not have to retry.
-            shard.activate(LoaderOf::<S>::default());
+            shard.activate(service.loader());
         } else {
             shard.load();
         }
@@ -210,6 +210,13 @@ impl<S: Service> Shard<S> {
     /// As [`Shard::submit`].
     pub fn read<T>(&self, look: impl FnOnce(&S::Machine) -> T) -> Result<T, S::Error> {
         Ok(look(self.state.lock().machine().map_err(S::error)?))
+    }
+
+    /// Runs `update`, which has no effects, if the machine is loaded.
+    pub fn update(&self, update: impl FnOnce(&mut S::Machine, Now)) {
+        if let Ok(machine) = self.state.lock().machine() {
+            update(machine, self.now());
+        }
     }
 
     /// Closes the shard, because this broker no longer serves the partition.

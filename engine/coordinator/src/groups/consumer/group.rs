@@ -16,6 +16,9 @@ use crate::groups::{Config, ConsumerConfig, GroupError, GroupState, GroupType, R
 /// downgraded. Otherwise members that come and go while appends fail would add one each, forever.
 const UNWRITTEN_TOMBSTONES_MAX: usize = 64;
 
+/// The size of a record in the log, without the ids in its key and without its value.
+const RECORD_BYTES: usize = 64;
+
 /// The content of a consumer group's own record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Header {
@@ -133,9 +136,9 @@ impl ConsumerGroup {
         config: &Config,
         admission: Option<&Admission>,
         metadata: &dyn Metadata,
-    ) -> usize {
+    ) -> Result<usize, GroupError> {
         if self.topics.is_current(metadata) && !admission.is_some_and(|it| self.subscribes(it)) {
-            return self.header.topics_bytes;
+            return Ok(self.header.topics_bytes);
         }
         let replaced = admission.and_then(|it| it.existing.as_ref());
         let others = self.members.iter().filter(|(id, _)| Some(*id) != replaced);
@@ -145,7 +148,8 @@ impl ConsumerGroup {
         let bytes_max = config
             .all_members_bytes_max
             .saturating_add(self.topics_bytes());
-        self.topics.bytes(metadata, profiles, bytes_max)
+        let bytes = self.topics.bytes(metadata, profiles, bytes_max);
+        bytes.map_err(|_| GroupError::InvalidRegex)
     }
 
     pub(super) fn set_topics_bytes(&mut self, bytes: usize) {
@@ -208,12 +212,33 @@ impl ConsumerGroup {
         if bytes > config.member_bytes_max {
             return Err(GroupError::MemberTooLarge);
         }
-        let growth = bytes.saturating_sub(before);
-        // A conversion writes all members in one batch; the rest of it is left for partitions.
-        if growth > 0 && self.bytes() + growth > config.group_bytes_max / 3 {
+        // One batch can have the keys of all members and, in a conversion, all classic members. That
+        // gets a third of it; the others are for the changed members and for the partitions.
+        let in_batch = |id: &str, profile: &Profile| {
+            if profile.is_classic() {
+                profile.bytes(&self.id, id)
+            } else {
+                2 * (RECORD_BYTES + self.id.len() + id.len())
+            }
+        };
+        let replaced = admission.existing.as_ref();
+        let replaced = replaced.map_or(0, |id| in_batch(id, &self.members[id].profile));
+        let added = in_batch(&admission.id, &admission.profile).saturating_sub(replaced);
+        let members = self
+            .members
+            .iter()
+            .map(|(id, it)| in_batch(id, &it.profile));
+        if added > 0 && members.sum::<usize>() + added > config.group_bytes_max / 3 {
             return Err(GroupError::GroupFull);
         }
-        Ok(growth)
+        Ok(bytes.saturating_sub(before))
+    }
+
+    /// Whether failed appends have left so many changed members that no more fit into the next batch.
+    pub(super) fn is_batch_full(&self, config: &Config) -> bool {
+        let dirty = self.dirty.members.iter();
+        let sizes = dirty.filter_map(|id| Some(self.members.get(id)?.profile.bytes(&self.id, id)));
+        sizes.sum::<usize>() > config.group_bytes_max / 3
     }
 
     /// Adds `member`. It does not get those of its partitions that already have an owner.

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use super::group::{Admission, ConsumerGroup};
 use super::member::{Consumer, Profile};
 use super::message::contains;
-use super::pattern::Pattern;
 use super::{Assignor, ConsumerHeartbeat, ConsumerHeartbeatResponse};
 use crate::groups::step::Step;
 use crate::groups::{ConsumerConfig, GroupError, GroupType, RebalanceReason};
+use crate::pattern::Pattern;
 
 impl ConsumerHeartbeat {
     /// Checks everything that does not depend on the group.

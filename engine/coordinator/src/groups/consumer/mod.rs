@@ -20,7 +20,6 @@ mod member;
 mod message;
 mod metadata;
 mod offsets;
-mod pattern;
 mod reconcile;
 mod record;
 mod replay;

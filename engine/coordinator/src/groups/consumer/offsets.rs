@@ -7,9 +7,9 @@ use highwater_types::plant;
 
 use super::group::ConsumerGroup;
 use super::member::Consumer;
-use super::pattern::Pattern;
 use super::topics::patterns;
 use crate::groups::{Commit, CommitOffset, GroupError};
+use crate::pattern::{Budget, Pattern};
 
 impl ConsumerGroup {
     /// Validates the member of an OffsetCommit or TxnOffsetCommit request.
@@ -75,12 +75,15 @@ impl ConsumerGroup {
             members.any(|member| member.profile.topics.contains(*topic))
         };
         let (mut subscribed, mut others): (Vec<_>, Vec<_>) = topics.into_iter().partition(is_named);
+        let mut budget = Budget::for_names(others.iter().map(|it| it.len()).sum());
         for text in patterns(&self.members) {
             // After a failover, nothing is cached until the first heartbeat.
             let cached = self.topics.pattern(text);
             let compiled = cached.is_none().then(|| Pattern::compile(text)).flatten();
             if let Some(pattern) = cached.or(compiled.as_ref()) {
-                subscribed.extend(others.extract_if(.., |topic| pattern.is_match(topic)));
+                let mut matcher = pattern.matcher(&mut budget);
+                // If the budget is used up, the offsets are kept.
+                subscribed.extend(others.extract_if(.., |it| matcher.is_match(it) != Ok(false)));
             }
         }
         subscribed.into_iter().cloned().collect()

@@ -40,6 +40,10 @@ impl Coordinator {
         let time_ms = self.clock.timestamp(now);
         let new_group = || Group::new(Arc::clone(&request.group), request.owner.clone(), time_ms);
         let group = self.groups.get(&request.group);
+        let existing = group.and_then(|it| it.consumer.as_deref());
+        if existing.is_some_and(|it| it.is_batch_full(&self.config)) {
+            return Err(GroupError::NotWritten);
+        }
         let upgraded = match group {
             Some(group) => group.converted_for(&config, request, time_ms)?,
             None if request.member_epoch == ConsumerHeartbeat::JOIN => {
@@ -54,12 +58,12 @@ impl Coordinator {
             group.maybe_downgrade(&mut step);
             return Ok(response);
         }
-        let consumer = (upgraded.as_ref()).or(group.and_then(|it| it.consumer.as_deref()));
+        let consumer = upgraded.as_ref().or(existing);
         let consumer = consumer.expect("a classic group was upgraded");
         let admission = consumer.admission(&config, request)?;
         let growth = consumer.growth(&self.config, &admission)?;
         let topics_bytes =
-            consumer.next_topics_bytes(&self.config, Some(&admission), &*request.metadata);
+            consumer.next_topics_bytes(&self.config, Some(&admission), &*request.metadata)?;
         let mut members = growth + topics_bytes.saturating_sub(consumer.topics_bytes());
         if let Some((upgraded, classic)) = upgraded.as_ref().zip(group) {
             let before = classic
@@ -110,7 +114,10 @@ impl Coordinator {
             return true;
         };
         let owner = consumer.members[&id].profile.owner.clone();
-        let topics_bytes = consumer.next_topics_bytes(&self.config, None, &*heartbeat.metadata);
+        let Ok(topics_bytes) = consumer.next_topics_bytes(&self.config, None, &*heartbeat.metadata)
+        else {
+            return false;
+        };
         let growth = Size {
             members: topics_bytes.saturating_sub(consumer.topics_bytes()),
             offsets: 0,
@@ -182,7 +189,7 @@ impl Coordinator {
             return Ok(JoinResponse::rejected(error, admission.id));
         }
         let topics_bytes =
-            consumer.next_topics_bytes(&self.config, Some(&admission), &*join.metadata);
+            consumer.next_topics_bytes(&self.config, Some(&admission), &*join.metadata)?;
         let growth = Size {
             members: growth + topics_bytes.saturating_sub(consumer.topics_bytes()),
             offsets: 0,

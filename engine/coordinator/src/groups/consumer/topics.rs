@@ -7,7 +7,7 @@ use highwater_types::TopicId;
 
 use super::Metadata;
 use super::member::{Consumer, Profile};
-use super::pattern::Pattern;
+use crate::pattern::{Budget, Pattern, TooComplex};
 
 /// The memory that a group needs for each subscribed partition (its owner and its place in the
 /// target assignment), and for each subscribed topic and each match besides the name.
@@ -73,12 +73,7 @@ impl Topics {
         metadata: &dyn Metadata,
         profiles: impl Iterator<Item = &'a Profile>,
         bytes_max: usize,
-    ) -> usize {
-        let (mut names, mut texts) = (BTreeSet::new(), BTreeSet::new());
-        for profile in profiles {
-            names.extend(profile.topics.iter());
-            texts.extend(&profile.regex);
-        }
+    ) -> Result<usize, TooComplex> {
         let mut counted = BTreeSet::new();
         let mut topic_bytes = |name: &str| {
             let topic = metadata.topic(name).filter(|(id, _)| counted.insert(*id));
@@ -86,8 +81,20 @@ impl Topics {
                 TOPIC_BYTES + name.len() + count as usize * PARTITION_BYTES
             })
         };
-        let mut bytes: usize = names.into_iter().map(|name| topic_bytes(name)).sum();
-        let has_same_names = !texts.is_empty() && self.all_names_hash == names_hash(metadata);
+        let mut bytes = 0;
+        let mut texts = BTreeSet::new();
+        for profile in profiles {
+            bytes += profile
+                .topics
+                .iter()
+                .map(|it| topic_bytes(it))
+                .sum::<usize>();
+            texts.extend(&profile.regex);
+        }
+        if texts.is_empty() {
+            return Ok(bytes);
+        }
+        let (hash, mut budget) = hash_and_budget(metadata);
         for text in texts {
             if bytes > bytes_max {
                 break;
@@ -99,16 +106,12 @@ impl Topics {
             };
             bytes += pattern.bytes();
             let mut add = |name: &str| bytes += MATCH_BYTES + name.len() + topic_bytes(name);
-            match known.filter(|_| has_same_names) {
+            match known.filter(|_| hash == self.all_names_hash) {
                 Some(matches) => matches.names.iter().for_each(|name| add(name)),
-                None => metadata.for_each_topic(&mut |name| {
-                    if pattern.is_match(name) {
-                        add(name);
-                    }
-                }),
+                None => for_each_match(pattern, metadata, &mut budget, &mut add)?,
             }
         }
-        bytes
+        Ok(bytes)
     }
 
     /// Resolves the subscriptions of `members`, and adds the result to `hash`.
@@ -123,7 +126,8 @@ impl Topics {
         self.match_regexes(metadata, members);
         let mut subscribed = BTreeSet::new();
         for member in members.values() {
-            subscribed.extend(member.profile.topics.iter());
+            let names = member.profile.topics.iter();
+            subscribed.extend(names.filter(|it| metadata.topic(it).is_some()));
         }
         for matches in self.regexes.values() {
             subscribed.extend(matches.names.iter());
@@ -149,7 +153,7 @@ impl Topics {
         if patterns.is_empty() {
             return;
         }
-        let hash = names_hash(metadata);
+        let (hash, mut budget) = hash_and_budget(metadata);
         let names_changed = std::mem::replace(&mut self.all_names_hash, hash) != hash;
         for text in patterns {
             let is_stale = names_changed || !known.contains_key(text);
@@ -159,12 +163,15 @@ impl Topics {
                 denied: Arc::default(),
             });
             if is_stale && let Some(pattern) = &matches.pattern {
-                matches.names.clear();
-                metadata.for_each_topic(&mut |name| {
-                    if pattern.is_match(name) {
-                        matches.names.push(Arc::from(name));
-                    }
-                });
+                let mut names = Vec::new();
+                let add = &mut |name: &str| names.push(Arc::from(name));
+                if for_each_match(pattern, metadata, &mut budget, add).is_ok() {
+                    matches.names = names;
+                } else {
+                    // The next heartbeat matches again, and gets the error.
+                    self.version = None;
+                    self.all_names_hash = 0;
+                }
             }
             self.regexes.insert(Arc::clone(text), matches);
         }
@@ -212,8 +219,31 @@ pub(super) fn patterns(members: &BTreeMap<Arc<str>, Consumer>) -> BTreeSet<&Arc<
     members.filter_map(|it| it.profile.regex.as_ref()).collect()
 }
 
-fn names_hash(metadata: &dyn Metadata) -> u64 {
+/// The hash of all topic names, and the budget for matching all expressions of a group against them.
+fn hash_and_budget(metadata: &dyn Metadata) -> (u64, Budget) {
     let mut hash = Fnv::new();
-    metadata.for_each_topic(&mut |name| hash.add(name.as_bytes()));
-    hash.0
+    let mut len = 0;
+    metadata.for_each_topic(&mut |name| {
+        hash.add(name.as_bytes());
+        len += name.len();
+    });
+    (hash.0, Budget::for_names(len))
+}
+
+fn for_each_match(
+    pattern: &Pattern,
+    metadata: &dyn Metadata,
+    budget: &mut Budget,
+    visit: &mut dyn FnMut(&str),
+) -> Result<(), TooComplex> {
+    let mut matcher = pattern.matcher(budget);
+    let mut result = Ok(());
+    metadata.for_each_topic(
+        &mut |name| match result.and_then(|()| matcher.is_match(name)) {
+            Ok(true) => visit(name),
+            Ok(false) => {}
+            Err(error) => result = Err(error),
+        },
+    );
+    result
 }

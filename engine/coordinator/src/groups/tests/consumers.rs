@@ -71,7 +71,7 @@ fn malformed_heartbeats_are_rejected_and_create_no_group() {
     }
     let unknown = with(first("a"), |it| it.assignor = Some(text("nope")));
     assert_eq!(world.beat(unknown), Err(GroupError::UnsupportedAssignor));
-    for pattern in ["(((", "a)|(b", "(a{100}){1000}", &"a".repeat(5_000)] {
+    for pattern in ["(((", "a)|(b", "(a{100}){1000}", &"a".repeat(40_000)] {
         let got = world.beat(by_regex("a", pattern));
         assert_eq!(got, Err(GroupError::InvalidRegex));
     }
@@ -223,7 +223,7 @@ fn the_limits_reject_new_members_but_not_existing_ones() {
     let limits: [fn(&mut Config); 3] = [
         |it| it.consumer.group_size_max = 2,
         |it| it.all_members_bytes_max = 3_500,
-        |it| it.group_bytes_max = 9_000,
+        |it| it.group_bytes_max = 900,
     ];
     for limit in limits {
         let mut world = Harness::with_topic(1);
@@ -350,4 +350,24 @@ fn offsets_of_subscribed_topics_are_kept_until_the_group_has_been_empty_for_the_
     world.pass(600_000);
     assert_eq!(world.state(), GroupState::Dead);
     assert!(world.is_log_empty());
+}
+
+#[test]
+fn a_group_can_be_larger_than_one_batch_but_its_unwritten_members_cannot() {
+    let mut world = Harness::with_topic(1);
+    world.coordinator.config.group_bytes_max = 30_000;
+    let large = |id: usize| ConsumerHeartbeat {
+        rack_id: Some(text(&"r".repeat(5_000))),
+        ..first(&id.to_string())
+    };
+    for id in 0..12 {
+        world.assigned(large(id));
+    }
+    world.fails_appends = true;
+    for id in 12..24 {
+        assert_eq!(world.beat(large(id)), Err(GroupError::NotWritten));
+    }
+    assert_eq!(world.coordinator.groups["g"].member_count(), 14);
+    world.fails_appends = false;
+    assert!((0..2).any(|_| world.beat(large(24)).is_ok()));
 }

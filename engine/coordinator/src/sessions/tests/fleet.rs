@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::sessions::presence::QUEUED_MAX;
 
 fn with_blocked_presence() -> Harness {
     Harness {
@@ -36,7 +35,10 @@ fn presence_events_keep_their_order_across_restarts() {
 
 #[test]
 fn a_full_queue_skips_whole_connections_of_the_user_who_filled_it() {
+    const QUEUED_MAX: usize = 100;
+    let bytes_max = QUEUED_MAX * 161;
     let mut harness = with_blocked_presence();
+    harness.machine.configure(bytes_max);
     for number in 0..QUEUED_MAX as u64 / 2 + 10 {
         assert_eq!(harness.connect(number, true, 0, None), Some(false));
     }
@@ -44,6 +46,7 @@ fn a_full_queue_skips_whole_connections_of_the_user_who_filled_it() {
     assert_eq!(harness.machine.queued_presence_count(), QUEUED_MAX + 1);
     assert_eq!(harness.machine.take_skipped_presence_count(), 9);
     harness.restart();
+    harness.machine.configure(bytes_max);
     for (key, skipped) in [("c", 1), ("c\0ann", 0)] {
         harness.key = key;
         harness.connect(0, true, 0, None);

@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use highwater_broker::Broker;
 use highwater_metadata::settings::ShareGroupConfig;
 use highwater_runtime::task::Semaphore;
-use highwater_runtime::{Lock, LogLimiter, ShareMonitor, Table};
+use highwater_runtime::{Lock, LogLimiter, Table};
 use highwater_types::{LeaderEpoch, Principal, Resource, TopicId, TopicIdPartition};
 
 use super::cached_partition::CachedPartition;
@@ -36,27 +36,30 @@ pub(crate) struct ShareManager {
     totals: Arc<Lock<ShareTotals>>,
     clock: AtomicU64,
     is_closed: AtomicBool,
+    /// Of sessions and share partitions.
     pub(super) memory: Table,
+    pub(super) bytes_max: usize,
     pub(super) calls: Semaphore,
     pub(super) delivery_limit_log: LogLimiter,
     pub(super) failure_log: LogLimiter,
 }
 
 impl ShareManager {
-    pub(crate) fn new(monitor: &ShareMonitor) -> Arc<Self> {
+    pub(crate) fn new(broker: &Broker) -> Arc<Self> {
+        let resource = Resource {
+            name: "share_group_bytes",
+            limit: "memory.share.groups.bytes",
+        };
+        let memory = Table::new(resource, broker.share_monitor());
+        let bytes_max = broker.settings().memory.share_group_bytes;
         Arc::new(Self {
-            sessions: Lock::new(ShareSessions::new()),
+            sessions: Lock::new(ShareSessions::new(memory.clone(), bytes_max)),
             partitions: Lock::default(),
             totals: Arc::default(),
             clock: AtomicU64::new(0),
             is_closed: AtomicBool::new(false),
-            memory: Table::new(
-                Resource {
-                    name: "share_partition_bytes",
-                    limit: "memory.share.groups.bytes",
-                },
-                monitor,
-            ),
+            memory,
+            bytes_max,
             calls: Semaphore::new(CALLS_MAX),
             delivery_limit_log: LogLimiter::default(),
             failure_log: LogLimiter::default(),

@@ -34,8 +34,6 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 const DELIVERY_LIMIT_LOG_INTERVAL: Duration = Duration::from_secs(1);
 const LOGGED_GROUP_BYTES_MAX: usize = 256;
 
-/// The memory of all share partitions of a broker.
-const BYTES_MAX: usize = 256 << 20;
 /// The memory of a share partition and its task, with a few spans.
 const BASE_BYTES: usize = 4 << 10;
 
@@ -287,7 +285,7 @@ impl Persister {
     fn charge(&mut self, len: usize) -> Result<(), Failure> {
         let len = (1 + len / BASE_BYTES) * BASE_BYTES + self.cached.group.len();
         self.charge
-            .try_resize(len, BYTES_MAX)
+            .try_resize(len, self.frontend.share.bytes_max)
             .map_err(|_| Failure::Limited)
     }
 

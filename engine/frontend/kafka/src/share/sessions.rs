@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use highwater_runtime::Lock;
+use highwater_runtime::{Charge, Lock, Table};
 use highwater_types::{Principal, Resource, ShareExceeded, Shares, TopicIdPartition};
 
 use super::spans::Owner;
@@ -14,7 +14,6 @@ pub(crate) const INITIAL_EPOCH: i32 = 0;
 /// The epoch of the request that closes a session.
 pub(crate) const FINAL_EPOCH: i32 = -1;
 
-const BYTES_MAX: usize = 64 << 20;
 const SESSION_BYTES: usize = 1_024;
 const PARTITION_BYTES: usize = 64;
 
@@ -77,6 +76,7 @@ struct Session {
     member: Arc<Member>,
     connection: u64,
     next_epoch: i32,
+    charge: Charge,
     partitions: BTreeMap<TopicIdPartition, SessionPartition>,
 }
 
@@ -85,17 +85,21 @@ pub(super) struct ShareSessions {
     sessions: BTreeMap<SessionId, Session>,
     by_connection: BTreeMap<u64, BTreeSet<SessionId>>,
     counts: Shares,
-    bytes: Shares,
+    bytes: Table,
+    bytes_max: usize,
 }
 
 impl ShareSessions {
-    pub(super) fn new() -> Self {
-        let shares = |name, limit| Shares::new(Resource { name, limit });
+    pub(super) fn new(bytes: Table, bytes_max: usize) -> Self {
         Self {
             sessions: BTreeMap::new(),
             by_connection: BTreeMap::new(),
-            counts: shares("share_sessions", "group.share.max.share.sessions"),
-            bytes: shares("share_session_bytes", "fixed"),
+            counts: Shares::new(Resource {
+                name: "share_sessions",
+                limit: "group.share.max.share.sessions",
+            }),
+            bytes,
+            bytes_max,
         }
     }
 
@@ -116,11 +120,11 @@ impl ShareSessions {
         let partitions = BTreeMap::from_iter(added.iter().map(|it| (*it, added_at(now))));
         let len = memory_len(&id, partitions.len());
         let (own, principal) = (self.sessions.get(&id), &id.principal);
-        let freed = own.map_or(0, |it| memory_len(&id, it.partitions.len()));
+        let freed = own.map_or(0, |it| it.charge.amount());
         self.counts
             .admit(principal, usize::from(own.is_none()), sessions_max)?;
         self.bytes
-            .admit(principal, len.saturating_sub(freed), BYTES_MAX)?;
+            .with(|it| it.admit(principal, len.saturating_sub(freed), self.bytes_max))?;
         let member = Arc::new(Member {
             owner: self.remove(&id).map_or(Owner(now), |it| it.owner),
             id: id.clone(),
@@ -128,7 +132,6 @@ impl ShareSessions {
             last_served: Lock::default(),
         });
         self.counts.add(principal, 1);
-        self.bytes.add(principal, len);
         self.by_connection
             .entry(connection)
             .or_default()
@@ -137,6 +140,7 @@ impl ShareSessions {
             member: Arc::clone(&member),
             connection,
             next_epoch: 1,
+            charge: self.bytes.charge(principal, len),
             partitions,
         };
         self.sessions.insert(id, session);
@@ -162,7 +166,6 @@ impl ShareSessions {
             return Err(ShareSessionError::WrongEpoch);
         }
         let partitions = &mut session.partitions;
-        let before = memory_len(id, partitions.len());
         let new = change
             .added
             .iter()
@@ -180,7 +183,7 @@ impl ShareSessions {
         }
         let admitted = self
             .bytes
-            .admit(&id.principal, new * PARTITION_BYTES, BYTES_MAX);
+            .with(|it| it.admit(&id.principal, new * PARTITION_BYTES, self.bytes_max));
         admitted.map_err(ShareSessionError::Limited)?;
         for key in change.added {
             partitions.entry(*key).or_insert(added_at(now));
@@ -188,8 +191,7 @@ impl ShareSessions {
         for key in change.forgotten {
             partitions.remove(key);
         }
-        self.bytes
-            .replace(&id.principal, before, memory_len(id, partitions.len()));
+        session.charge.resize(memory_len(id, partitions.len()));
         session.next_epoch = change.epoch.checked_add(1).unwrap_or(1);
         Ok(Arc::clone(&session.member))
     }
@@ -215,8 +217,6 @@ impl ShareSessions {
             ids.remove(id);
         }
         self.counts.sub(&id.principal, 1);
-        self.bytes
-            .sub(&id.principal, memory_len(id, session.partitions.len()));
         session.member.is_closed.store(true, Ordering::Release);
         Some(session.member)
     }
@@ -237,6 +237,16 @@ fn memory_len(id: &SessionId, partition_count: usize) -> usize {
 mod tests {
     use super::*;
 
+    fn empty() -> ShareSessions {
+        ShareSessions::new(
+            Table::unmonitored(Resource {
+                name: "",
+                limit: "",
+            }),
+            1 << 20,
+        )
+    }
+
     fn open(
         sessions: &mut ShareSessions,
         user: &str,
@@ -253,7 +263,7 @@ mod tests {
 
     #[test]
     fn a_user_at_the_limit_can_replace_its_sessions_and_leaves_room_for_others() {
-        let mut sessions = ShareSessions::new();
+        let mut sessions = empty();
         let requests = [
             ("ann", "a"),
             ("ann", "b"),
@@ -264,12 +274,15 @@ mod tests {
         let opened = requests.map(|(user, member)| open(&mut sessions, user, member, 1).is_some());
         assert_eq!(opened, [true, true, false, true, true]);
         assert_eq!(sessions.disconnect(1).len(), 3);
-        assert_eq!((sessions.counts.used(), sessions.bytes.used()), (0, 0));
+        assert_eq!(
+            (sessions.counts.used(), sessions.bytes.with(Shares::used)),
+            (0, 0)
+        );
     }
 
     #[test]
     fn another_user_with_the_same_member_id_has_its_own_session_and_locks() {
-        let mut sessions = ShareSessions::new();
+        let mut sessions = empty();
         let ann = open(&mut sessions, "ann", "a", 1).unwrap();
         let bob = open(&mut sessions, "bob", "a", 2).unwrap();
         sessions.disconnect(2);
@@ -278,7 +291,7 @@ mod tests {
 
     #[test]
     fn a_new_session_keeps_the_locks_and_outlives_the_old_connection() {
-        let mut sessions = ShareSessions::new();
+        let mut sessions = empty();
         let [old, new] = [1, 2].map(|it| open(&mut sessions, "ann", "a", it).unwrap());
         assert!(sessions.disconnect(1).is_empty());
         assert_eq!(

@@ -10,14 +10,15 @@ mod markers;
 mod quota;
 mod verification;
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
-use highwater_broker::Broker;
 use highwater_broker::access::Router;
 use highwater_broker::coordinator::{CoordinatorError, Service};
+use highwater_broker::{Broker, Evictor, IdleEntry};
 use highwater_coordinator::transactions::{
-    Config, Event, Outcomes, TransactionCoordinator, WriteMarker,
+    Config, Event, Outcomes, Replay, Tables, TransactionCoordinator, WriteMarker, id_bytes,
 };
 use highwater_metadata::settings::{BrokerSettings, InternalTopicSettings};
 use highwater_metadata::state::TRANSACTIONS_TOPIC;
@@ -25,7 +26,7 @@ use highwater_protocol_peer::{Handlers, PeerRejection, Request, Response};
 use highwater_runtime::Lock;
 use highwater_runtime::task::Semaphore;
 use highwater_types::{
-    EndTransaction, LeaderEpoch, Principal, TopicIdPartition, TransactionSequence, plant,
+    EndTransaction, LeaderEpoch, Principal, Shares, TopicIdPartition, TransactionSequence, plant,
 };
 
 use crate::peer::{VerifyTransaction, WriteTxnMarker};
@@ -48,18 +49,20 @@ const CALLS_MAX: usize = 2_048;
 pub(crate) struct Transactions {
     calls: Semaphore,
     outcomes: Lock<Outcomes>,
-}
-
-impl Default for Transactions {
-    fn default() -> Self {
-        Self {
-            calls: Semaphore::new(CALLS_MAX),
-            outcomes: Lock::default(),
-        }
-    }
+    tables: Tables,
+    evictor: Evictor,
 }
 
 impl Transactions {
+    pub(crate) fn new(broker: &Broker) -> Self {
+        Self {
+            calls: Semaphore::new(CALLS_MAX),
+            outcomes: Lock::default(),
+            tables: Tables::new(broker.share_monitor()),
+            evictor: Evictor::default(),
+        }
+    }
+
     /// The transactions that this broker has decided since its start.
     pub(crate) fn outcomes(&self) -> MutexGuard<'_, Outcomes> {
         self.outcomes.lock()
@@ -84,7 +87,12 @@ impl Service for Transactions {
             timeout_ms_max: settings.transactions.timeout_ms_max,
             bytes_max: usize::try_from(settings.transactions.bytes_max).unwrap_or(usize::MAX),
             id_expiration_ms,
+            idle_ms_min: settings.producer_eviction_idle_ms_min,
         }
+    }
+
+    fn loader(&self) -> Replay {
+        Replay::new(self.tables.clone())
     }
 
     fn error(error: CoordinatorError) -> ResponseError {
@@ -147,6 +155,42 @@ impl Transactions {
         let router = Router::shared(Arc::clone(broker));
         Box::pin(router.call_leader(partition, call, CALL_TIMEOUT)).await
     }
+}
+
+/// Evicts idle transactional ids from all coordinators of this broker, unless there is room for `id`.
+pub(crate) fn make_room(frontend: &KafkaFrontend, id: &str) {
+    let Transactions {
+        tables, evictor, ..
+    } = frontend.transactions.service();
+    // The requests on other threads must fit too.
+    let wanted = id_bytes(id) * frontend.broker.settings().memory.threads;
+    let limit = Transactions::config(&frontend.broker)
+        .id_bytes_max()
+        .saturating_sub(wanted);
+    if tables.ids.with(Shares::used) <= limit {
+        return;
+    }
+    evictor.run(frontend.broker.runtime(), || {
+        let shards = frontend.transactions.open_shards();
+        let mut idle = BTreeMap::<_, Vec<_>>::new();
+        for shard in &shards {
+            shard.update(|coordinator, now| {
+                for (id, owner, idle_ms) in coordinator.evictable(now) {
+                    idle.entry(owner.clone()).or_default().push(IdleEntry {
+                        idle_ms,
+                        amount: id_bytes(id),
+                        key: (shard, Arc::clone(id)),
+                    });
+                }
+            });
+        }
+        let shares = tables.ids.with(Shares::clone);
+        for (shard, id) in Evictor::select(&shares, limit, idle) {
+            shard.event(Event::Evict(id));
+        }
+        let freed = shares.used().saturating_sub(tables.ids.with(Shares::used));
+        (shares.used() / id_bytes(""), freed / id_bytes(""))
+    });
 }
 
 /// Adds the handlers of the requests between coordinators and partition leaders.

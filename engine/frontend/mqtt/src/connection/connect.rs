@@ -15,7 +15,7 @@ use highwater_protocol_mqtt::{
 };
 use highwater_runtime::task::timeout;
 use highwater_runtime::{MqttStep, Writer, debug};
-use highwater_types::{Principal, plant};
+use highwater_types::{Principal, SessionKey, plant};
 
 use super::input::{Input, InputError};
 use super::login::{self, LoggedIn};
@@ -27,8 +27,8 @@ use crate::retained::admission::NO_ROOM;
 use crate::session::{ClientOptions, TOPIC_ALIAS_MAXIMUM};
 use crate::store::SESSION_RECORD_BYTES;
 
-/// A client id is stored in every record that its client publishes.
-const CLIENT_ID_BYTES_MAX: usize = 1_024;
+/// A client id is part of a key of `__mqtt_sessions`.
+const CLIENT_ID_BYTES_MAX: usize = SessionKey::BYTES_MAX;
 
 /// A will stays in its coordinator's memory. MQTT limits its payload, but not this.
 const WILL_PROPERTIES_BYTES_MAX: usize = 256 << 10;

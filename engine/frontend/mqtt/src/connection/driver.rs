@@ -74,6 +74,9 @@ impl Driver {
         {
             return Poll::Ready(Ok(end));
         }
+        if std::mem::take(&mut self.connection.session().aliases.has_grown) {
+            self.connection.charge_aliases()?;
+        }
         self.inbound
             .start_round(context, &self.connection, &mut self.jobs)?;
         let is_done = self
@@ -196,6 +199,14 @@ impl Driver {
         self.count_in_flight(0);
         connection.update_positions();
         connection.session().close(end);
+        let Connection {
+            hub, subscriber, ..
+        } = &*connection;
+        hub.delivery
+            .visit_filters(subscriber, |trie, filter, it| {
+                subscriber.remove_from(trie, filter, it)
+            })
+            .await;
         connection.stop_deliveries();
         // A blocked write of a stalled subscriber holds the memory that it is closed for. And the
         // hub cannot reclaim memory from a subscriber that it has removed.
@@ -239,6 +250,8 @@ impl Driver {
             let connection = Rc::clone(connection);
             let _ = jobs.start(context, Job::Release, async move {
                 connection.release(end).await;
+                // The next connection of the session charges its filters again.
+                connection.subscriber.charged_levels.take();
                 drop(registration);
                 Ok(())
             });

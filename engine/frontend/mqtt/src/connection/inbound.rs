@@ -10,7 +10,7 @@ use highwater_broker::access::{DeliveryFailed, Receipt};
 use highwater_metadata::quotas::QuotaKey;
 use highwater_protocol_mqtt::{PacketType, Publish, ReasonCode};
 use highwater_runtime::MqttStep;
-use highwater_types::plant;
+use highwater_types::{Resource, plant};
 
 use super::input::{Input, InputError, TakenPacket};
 use super::jobs::{Job, Jobs};
@@ -23,6 +23,11 @@ use crate::publish::exactly_once::Round;
 use crate::publish::{Blocked, quota_len};
 use crate::retained::admission::{DECISION_TIMEOUT, NO_ROOM, UNAVAILABLE};
 use crate::session::{End, Received, Rejection, Request, Route, Session, Verdict};
+
+const PACKET_BYTES: Resource = Resource {
+    name: "mqtt_packet_bytes",
+    limit: "mqtt.max.packet.bytes",
+};
 
 /// The connection yields to the other tasks of the core after this many bytes.
 const TURN_BYTES: usize = 32 << 10;
@@ -158,7 +163,7 @@ impl Inbound {
     ) -> Poll<Result<End, Rejection>> {
         let (hub, mut name, mut turn_bytes) = (&*connection.hub, String::new(), 0);
         if let Err(error) = input.check_reclaimed() {
-            return Poll::Ready(input_failed(error));
+            return Poll::Ready(input_failed(connection, error));
         }
         let has_quotas = !hub.ctx.quotas.is_empty()
             || self.throttle.is_paused()
@@ -171,12 +176,12 @@ impl Inbound {
                     session.liveness.awaits_input(|| hub.runtime().mono());
                     let principal = connection.subscriber.identity.owner();
                     if let Err(error) = ready!(input.poll_fill(context, hub, principal)) {
-                        return Poll::Ready(input_failed(error));
+                        return Poll::Ready(input_failed(connection, error));
                     }
                     session.liveness.input_arrived(hub.runtime().mono());
                     continue;
                 }
-                Err(error) => return Poll::Ready(input_failed(error)),
+                Err(error) => return Poll::Ready(input_failed(connection, error)),
             };
             if turn_bytes >= TURN_BYTES {
                 context.waker().wake_by_ref();
@@ -399,7 +404,14 @@ async fn unblock(hub: Rc<Hub>, blocked: Blocked) -> Result<(), Rejection> {
         .ok_or(ReasonCode::SERVER_BUSY.into())
 }
 
-fn input_failed(error: InputError) -> Result<End, Rejection> {
+fn input_failed(connection: &Connection, error: InputError) -> Result<End, Rejection> {
+    if let InputError::TooLarge(len) = error {
+        connection.report_limit(
+            PACKET_BYTES,
+            len,
+            connection.hub.ctx.settings.packet_bytes_max,
+        );
+    }
     Err(match error {
         InputError::Closed => return Ok(End::Lost),
         InputError::TooSlow => Rejection::new(

@@ -12,9 +12,7 @@ use crate::peer::SharedSubscriptionMember;
 use crate::session::{Rejection, Subscription};
 use crate::shared_subscription::{JoinError, Membership};
 
-/// Limits on the shared subscriptions of a session, each of which has a task, and on their filters,
-/// which are keys of `__mqtt_sessions`.
-const MEMBERSHIPS_MAX: usize = 1_024;
+/// The filter of a shared subscription is a key of `__mqtt_sessions`.
 const SHARED_FILTER_BYTES_MAX: usize = 4_096;
 
 /// How long joining or leaving a shared subscription may take.
@@ -23,11 +21,7 @@ const SHARE_TIMEOUT: Duration = Duration::from_secs(30);
 impl Connection {
     /// The shared subscription with the member id `member`.
     pub(super) fn membership(&self, member: u64) -> Option<Rc<Membership>> {
-        self.memberships
-            .borrow()
-            .iter()
-            .find(|it| it.id == member)
-            .cloned()
+        self.memberships.borrow().get(&member).cloned()
     }
 
     pub(super) fn find_membership(&self, filter: &str) -> Option<Rc<Membership>> {
@@ -64,7 +58,9 @@ impl Connection {
             properties,
             &hub.watchers,
         );
-        self.memberships.borrow_mut().push(Rc::clone(&membership));
+        self.memberships
+            .borrow_mut()
+            .insert(id, Rc::clone(&membership));
         membership
     }
 
@@ -83,8 +79,7 @@ impl Connection {
         })
         .await;
         let (runtime, old) = (hub.runtime(), self.find_membership(filter));
-        let fits = self.memberships.borrow().len() < MEMBERSHIPS_MAX
-            && filter.len() <= SHARED_FILTER_BYTES_MAX;
+        let fits = filter.len() <= SHARED_FILTER_BYTES_MAX;
         let membership = match &old {
             Some(old) => Rc::clone(old),
             None if fits && self.has_room(filter, 0) => {
@@ -116,7 +111,7 @@ impl Connection {
     /// Ends the shared subscriptions that the ACLs no longer allow. MQTT cannot tell the client.
     pub(super) async fn leave_revoked(&self) -> Result<(), Rejection> {
         let memberships = self.memberships.borrow().clone();
-        for membership in memberships.iter().filter(|it| it.is_revoked.get()) {
+        for membership in memberships.values().filter(|it| it.is_revoked.get()) {
             self.leave(membership).await?;
             // A SUBSCRIBE to the same filter may be waiting.
             self.subscriber.wake();
@@ -149,8 +144,7 @@ impl Connection {
     fn remove_membership(&self, membership: &Membership) {
         let memberships = &mut *self.memberships.borrow_mut();
         // An UNSUBSCRIBE and a revocation may end it at the same time.
-        if let Some(at) = memberships.iter().position(|it| it.id == membership.id) {
-            memberships.remove(at);
+        if memberships.remove(&membership.id).is_some() {
             self.session().unsubscribe(&membership.filter);
             self.hub.delivery.levels.update(&self.subscriber);
         }

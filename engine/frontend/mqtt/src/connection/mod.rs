@@ -27,6 +27,7 @@ mod throttle;
 pub(crate) mod websocket;
 
 use std::cell::{Cell, OnceCell, RefCell, RefMut};
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -40,6 +41,7 @@ use highwater_metadata::acl::Identity;
 use highwater_protocol_mqtt::ReasonCode;
 use highwater_runtime::task::timeout;
 use highwater_runtime::{MqttStep, Observation, Reader, Writer, debug};
+use highwater_types::{Resource, ShareExceeded};
 
 use self::input::Input;
 use self::resume::Resumed;
@@ -67,7 +69,7 @@ pub(crate) struct Connection {
     connected_at: Duration,
     /// Present if the coordinator has a session or a will for this connection.
     handle: Option<Box<SessionHandle>>,
-    memberships: RefCell<Vec<Rc<Membership>>>,
+    memberships: RefCell<BTreeMap<u64, Rc<Membership>>>,
     sys: SysRequests,
     /// The entry in the registry of connections. A bridge has none.
     entry: OnceCell<Arc<ClientConnection>>,
@@ -165,6 +167,7 @@ impl Connection {
         if let Some(resumed) = resumed {
             connection.resume(resumed);
             hub.delivery.levels.update(&connection.subscriber);
+            hub.delivery.restore_filters(&connection.subscriber).await;
         }
         Rc::new(connection)
     }
@@ -231,6 +234,24 @@ impl Connection {
         }
     }
 
+    #[cold]
+    fn charge_aliases(&self) -> Result<(), Rejection> {
+        if self.hub.delivery.levels.try_grow(&self.subscriber, |_| ()) {
+            return Ok(());
+        }
+        let why =
+            "the long names of its topic aliases exceed its user's share of mqtt.max.filter.levels";
+        Err(Rejection::new(ReasonCode::QUOTA_EXCEEDED, why))
+    }
+
+    /// Reports that the client needs `amount` of a resource that is limited for each connection.
+    #[cold]
+    fn report_limit(&self, resource: Resource, amount: usize, limit: usize) {
+        let exceeded =
+            ShareExceeded::alone(resource, self.subscriber.identity.owner(), amount, limit);
+        self.hub.ctx.broker.share_monitor().report(&exceeded);
+    }
+
     /// Logs that a request is rejected, while the connection stays open.
     fn log_unsupported(&self, why: &'static str) {
         self.hub
@@ -255,7 +276,7 @@ impl Connection {
     /// Stops the messages to this connection. Idempotent.
     fn stop_deliveries(&self) {
         self.hub.delivery.remove(&self.subscriber);
-        self.memberships.borrow().iter().for_each(|it| it.stop());
+        self.memberships.borrow().values().for_each(|it| it.stop());
     }
 }
 

@@ -5,11 +5,11 @@ use std::task::{Context, Poll, ready};
 use bytes::{Bytes, BytesMut};
 use highwater_metadata::quotas::QuotaKey;
 use highwater_protocol_mqtt::{Property, QoS};
-use highwater_runtime::{MqttStep, Writer};
+use highwater_runtime::{Charge, MqttStep, Writer};
 
 use super::throttle::ConnectionThrottle;
 use super::{Connection, denied};
-use crate::delivery::memory::{PinnedWrite, SHARED_PAYLOAD_BYTES_MIN, Unsent};
+use crate::delivery::memory::{PinnedWrite, SHARED_PAYLOAD_BYTES_MIN};
 use crate::delivery::queue::{Delivery, QueuedSet};
 use crate::session::{Outgoing, Reference, Session, SnapshotId};
 
@@ -26,7 +26,9 @@ pub(super) struct Outbound {
     /// The bytes that the socket has not taken.
     parts: Vec<Bytes>,
     /// Present while the write is blocked.
-    unsent: Option<Box<Unsent>>,
+    unsent: Option<Box<Charge>>,
+    /// The size of `parts` when the write last blocked.
+    left_len: u32,
     /// Whether `parts` end with the connection's last packet.
     is_last: bool,
     /// After a failed write the input is still handled: it may hold publishes and a DISCONNECT.
@@ -153,12 +155,14 @@ impl Outbound {
             let len = self.parts.first().map_or(0, Bytes::len);
             let Poll::Ready(result) = writer.poll_write_all(context, &mut self.parts) else {
                 let (memory, principal) = (&hub.delivery.memory, subscriber.identity.owner());
-                self.unsent.get_or_insert_with(|| {
-                    if let Err(exceeded) = memory.admit_write(principal) {
-                        hub.ctx.broker.share_monitor().report(&exceeded);
-                    }
-                    Box::new(memory.charge_unsent(principal, len))
-                });
+                self.unsent
+                    .get_or_insert_with(|| Box::new(memory.charge_unsent(principal, len)));
+                let left_len = self.parts.iter().map(Bytes::len).sum::<usize>() as u32;
+                if std::mem::replace(&mut self.left_len, left_len) != left_len {
+                    subscriber
+                        .pinned_write
+                        .update(|it| Some(PinnedWrite { checks: 0, ..it? }));
+                }
                 return Poll::Pending;
             };
             self.is_broken = result.is_err();
@@ -207,12 +211,8 @@ impl Outbound {
             self.throttle
                 .poll_allowance(context, connection, QuotaKey::ConsumerByteRate, drop),
         );
-        let admitted = connection
-            .hub
-            .delivery
-            .memory
-            .admit_write(connection.subscriber.identity.owner());
-        let allowance = if admitted.is_ok() {
+        let memory = &connection.hub.delivery.memory;
+        let allowance = if memory.may_batch(connection.subscriber.identity.owner()) {
             allowance
         } else {
             allowance.min(1)

@@ -115,6 +115,10 @@ async fn read_retained(
         if let Some(page) = Box::pin(retained::read_page(hub, subscriber, scan)).await {
             return Ok(page);
         }
+        if hub.memory.is_exhausted_for(subscriber.identity.owner()) {
+            deadline = Duration::MAX;
+            continue;
+        }
         runtime.sleep(RETRY_BACKOFF).await;
     }
     let why = "its retained messages cannot be read, because __mqtt_retained or a partition of a \
@@ -140,7 +144,12 @@ async fn load_references(connection: &Connection, may_read_tier: bool) -> Result
     }
     let mut queue = subscriber.queue.borrow_mut();
     let queued = queue.references();
-    if !queued.starts_with(&references) {
+    // Concurrent reads may have taken the memory.
+    let is_exhausted = hub
+        .delivery
+        .memory
+        .is_exhausted_for(subscriber.identity.owner());
+    if is_exhausted || !queued.starts_with(&references) {
         return Ok(());
     }
     let (mut set, mut deliveries) = (MessageSetBuilder::default(), Deliveries::default());

@@ -1,5 +1,6 @@
 //! Rebuilds a stored session on the core of its new connection. Source: MQTT 5, 4.1 and 4.4.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -92,7 +93,7 @@ impl Resumed {
         };
         let _turn = hub.delivery.levels.turn(principal, usage.levels).await;
         // After the last await, so that concurrent CONNECTs see each other's filters.
-        if !hub.delivery.levels.admits(principal, 0, usage) {
+        if !hub.delivery.levels.admits(principal, usage) {
             return Err((
                 ReasonCode::QUOTA_EXCEEDED,
                 "the filters of its session exceed its user's share of mqtt.max.filter.levels",
@@ -153,7 +154,8 @@ fn filters_of(subscriptions: &[StoredSubscription]) -> Vec<&str> {
 }
 
 impl Connection {
-    /// Continues `resumed`, before the connection handles any packet.
+    /// Continues `resumed`, before the connection handles any packet. The caller restores its filters
+    /// in the hub before it awaits anything else.
     pub(super) fn resume(
         &self,
         Resumed {
@@ -218,6 +220,7 @@ impl Connection {
     ) {
         let (hub, subscriber) = (&self.hub.delivery, &self.subscriber);
         let tails = hub.start_tailing(ends, &filters_of(&subscriptions));
+        let sent_below: BTreeMap<_, _> = progress.members.iter().copied().collect();
         // The offsets of the previous subscription for each QoS. Most subscriptions share them.
         let mut previous: Option<[Rc<StartOffsets>; 2]> = None;
         for StoredSubscription {
@@ -235,7 +238,7 @@ impl Connection {
                         Subscription::of_member((options, id), member),
                     );
                     let membership = self.add_membership(
-                        (member, progress.sent_below(member)),
+                        (member, sent_below.get(&member).copied().unwrap_or(0)),
                         &filter,
                         (options, id),
                     );
@@ -260,8 +263,7 @@ impl Connection {
                 stored_offset_count: own.iter().count(),
                 ..Subscription::of_log((options, id), starts)
             };
-            let subscription = self.session().restore_subscription(&filter, subscription);
-            subscriber.add_to(&mut hub.trie.borrow_mut(), &filter, &subscription);
+            self.session().restore_subscription(&filter, subscription);
             self.sys.resumed(&filter);
         }
     }

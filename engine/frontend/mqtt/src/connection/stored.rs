@@ -224,7 +224,7 @@ impl Connection {
             members: self
                 .memberships
                 .borrow()
-                .iter()
+                .values()
                 .map(|it| (it.id, it.sent_below.get()))
                 .collect(),
             ledger: stored.ledger.clone(),
@@ -324,7 +324,7 @@ impl Connection {
             return;
         }
         let leave = async {
-            for membership in memberships {
+            for membership in memberships.values() {
                 membership.disconnect(&self.hub.delivery, expiry_s).await;
             }
         };

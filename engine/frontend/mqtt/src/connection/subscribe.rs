@@ -9,10 +9,11 @@ use highwater_protocol_mqtt::{
     Version, topic,
 };
 use highwater_runtime::task::{timeout, yield_now};
-use highwater_types::plant;
+use highwater_types::{Resource, plant};
 
 use super::Connection;
 use crate::context::stats;
+use crate::delivery::filter_levels::TURN_LEVELS;
 use crate::delivery::queue::RetainedScan;
 use crate::delivery::replay;
 use crate::filter::{filter_cost, is_replay, topic_filter};
@@ -20,8 +21,13 @@ use crate::mapping::offsets::StartOffsets;
 use crate::retained;
 use crate::session::{Rejection, Subscription, SubscriptionLimits};
 
-/// Limit on the text of the pending scans of a stored session.
-const SCAN_BYTES_MAX: usize = 1 << 20;
+const SUBSCRIPTIONS: Resource = Resource {
+    name: "mqtt_subscriptions",
+    limit: "mqtt.max.subscriptions",
+};
+/// Limit on the text of the pending scans of a stored session: what a snapshot holds besides the
+/// subscriptions.
+const SCAN_BYTES_MAX: usize = 2 << 20;
 /// Limit on the new replays in one packet, each of which asks all leaders.
 const PACKET_REPLAYS_MAX: usize = 32;
 /// How long a replay waits for the partitions' leaders.
@@ -29,7 +35,7 @@ const SEEK_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a repeated SUBSCRIBE looks for retained messages, to avoid a snapshot.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// Limit on the filters in one packet, which is handled without yielding.
+/// Limit on the filters in one packet, which is decoded and checked without yielding.
 const PACKET_FILTERS_MAX: usize = 1 << 16;
 
 /// One filter of a SUBSCRIBE.
@@ -57,11 +63,28 @@ pub(super) async fn subscribe(connection: &Connection, packet: &[u8]) -> Result<
             Property::SubscriptionIdentifier(id) => Some(id),
             _ => None,
         });
-    let reasons = connection.subscribe(request.filters, id).await?;
-    respond(connection, Packet::SubAck, request.packet_id, &reasons)?;
-    // Saved here, so that admission also limits the number of these snapshots.
-    if connection.session().required_snapshot().is_some() {
-        Box::pin(connection.save()).await?;
+    let mut filters = request.filters.peekable();
+    let mut reasons = Vec::new();
+    while filters.peek().is_some() {
+        let mut levels = 0;
+        let turn = std::iter::from_fn(|| {
+            let next = filters.next_if(|_| levels < TURN_LEVELS)?;
+            levels += filter_cost(next.0);
+            Some(next)
+        });
+        reasons.extend(connection.subscribe(turn, id).await?);
+        connection
+            .hub
+            .delivery
+            .levels
+            .update(&connection.subscriber);
+        if filters.peek().is_none() {
+            respond(connection, Packet::SubAck, request.packet_id, &reasons)?;
+        }
+        // Saved here, so that admission also limits the number of these snapshots.
+        if connection.session().required_snapshot().is_some() {
+            Box::pin(connection.save()).await?;
+        }
     }
     Ok(())
 }
@@ -232,7 +255,7 @@ impl Connection {
             .hub
             .delivery
             .levels
-            .may_grow(&self.subscriber, |usage| {
+            .try_grow(&self.subscriber, |usage| {
                 usage.levels += filter_cost(filter);
                 usage.member_count += usize::from(topic::is_shared(filter));
             });
@@ -241,6 +264,10 @@ impl Connection {
             count_max: self.hub.ctx.settings.subscriptions_max,
             stored_id_len: session.stored.as_ref().map(|_| self.key_len()),
         };
+        let count = session.subscriptions().len();
+        if count >= limits.count_max {
+            self.report_limit(SUBSCRIPTIONS, count, limits.count_max);
+        }
         let fits = has_levels
             && session
                 .subscriptions()
@@ -319,7 +346,7 @@ impl Connection {
         self.hub
             .delivery
             .levels
-            .may_grow(&self.subscriber, |it| it.scan_levels += filter_cost(filter))
+            .try_grow(&self.subscriber, |it| it.scan_levels += filter_cost(filter))
             && (self.session().stored.is_none()
                 || queue.scan_text_len() + filter.len() <= SCAN_BYTES_MAX)
     }
@@ -382,7 +409,13 @@ pub(super) async fn unsubscribe(connection: &Connection, packet: &[u8]) -> Resul
     };
     check_filters(connection, request.filters)?;
     let mut reasons = Vec::new();
+    let mut levels = 0;
     for filter in request.filters {
+        if levels >= TURN_LEVELS {
+            levels = 0;
+            yield_now().await;
+        }
+        levels += filter_cost(filter);
         reasons.push(connection.unsubscribe(filter).await?.0);
     }
     respond(connection, Packet::UnsubAck, request.packet_id, &reasons)

@@ -15,7 +15,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use highwater_broker::{Broker, ClientQuotas, Security};
 use highwater_metadata::settings::MqttSettings;
-use highwater_runtime::{Lock, LogLimiter};
+use highwater_runtime::{Lock, LogLimiter, Table};
+use highwater_types::Resource;
 
 use self::availability::Availability;
 use self::bridges::BridgeStatus;
@@ -25,12 +26,18 @@ use self::dialer::BridgeDialer;
 use self::metadata_watch::MetadataWatch;
 use self::stats::MqttStats;
 
+const FILTER_LEVELS: Resource = Resource {
+    name: "mqtt_filter_levels",
+    limit: "mqtt.max.filter.levels",
+};
+
 /// Shared by all cores.
 pub(crate) struct MqttContext {
     pub(crate) broker: Arc<Broker>,
     pub(crate) security: Arc<Security>,
     pub(crate) quotas: Arc<ClientQuotas>,
     pub(crate) settings: MqttSettings,
+    pub(crate) filter_levels: Table,
     pub(crate) stats: MqttStats,
     /// By name. A bridge has an entry for as long as its task runs.
     pub(crate) bridges: Lock<BTreeMap<String, BridgeStatus>>,
@@ -53,6 +60,7 @@ impl MqttContext {
     ) -> Arc<Self> {
         Arc::new(Self {
             settings: broker.settings().mqtt,
+            filter_levels: Table::new(FILTER_LEVELS, broker.share_monitor()),
             dialer: Lock::new(Arc::new(broker.runtime().net().clone())),
             sys: SysCounters::new(broker.runtime().mono()),
             client_log: ClientLog::new(broker.runtime().clone()),

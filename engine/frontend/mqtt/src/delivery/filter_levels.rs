@@ -1,25 +1,20 @@
-//! Shares `mqtt.max.filter.levels` among the principals on one core.
+//! Charges the filters of connected sessions to `mqtt.max.filter.levels`.
 
-use std::cell::RefCell;
-
-use highwater_runtime::ShareMonitor;
 use highwater_runtime::task::{Permit, Semaphore, yield_now};
-use highwater_types::{Principal, Resource, Shares};
+use highwater_runtime::{Charge, Table};
+use highwater_types::Principal;
 
 use super::Subscriber;
 use crate::context::MqttContext;
 
-const LEVELS: Resource = Resource {
-    name: "mqtt_filter_levels",
-    limit: "mqtt.max.filter.levels",
-};
 /// These count as part of a connection, so that the limit does not cap a fleet of ordinary devices.
 const FREE_LEVELS: usize = 64;
-const FREE_MEMBERSHIPS: usize = 16;
 /// The task and the state of a shared subscription take about as much memory as this many levels.
 const MEMBERSHIP_LEVELS: usize = 16;
 /// Requests that work on more levels take turns.
 const LARGE_REQUEST_LEVELS: usize = 1_024;
+/// A task yields after it has added or removed this many levels.
+pub(crate) const TURN_LEVELS: usize = 1 << 15;
 
 /// What a session holds. Levels are sums of [`crate::filter::filter_cost`].
 #[derive(Clone, Copy, Debug, Default)]
@@ -31,81 +26,70 @@ pub(crate) struct Usage {
     pub(crate) member_count: usize,
 }
 
-/// The filter levels of the sessions of one core.
+/// One core's handle to the table of the broker.
 pub(crate) struct FilterLevels {
-    shares: RefCell<Shares>,
+    table: Table,
     levels_max: usize,
-    monitor: ShareMonitor,
     large_requests: Semaphore,
 }
 
 impl Usage {
-    pub(crate) fn of(subscriber: &Subscriber) -> Self {
-        let subscriptions = subscriber.subscriptions();
+    fn of(subscriber: &Subscriber) -> Self {
+        let session = subscriber.session.borrow();
         Self {
-            levels: subscriptions.cost(),
+            levels: session.subscriptions().cost() + session.aliases.cost(),
             scan_levels: subscriber.queue.borrow().scan_cost(),
-            member_count: subscriptions.member_count(),
+            member_count: session.subscriptions().member_count(),
         }
     }
 
-    fn filter_levels(self) -> usize {
-        self.levels.max(self.scan_levels.div_ceil(2))
-    }
-
     fn charged_levels(self) -> usize {
-        self.filter_levels().saturating_sub(FREE_LEVELS)
-            + MEMBERSHIP_LEVELS * self.member_count.saturating_sub(FREE_MEMBERSHIPS)
+        let levels = self.levels.max(self.scan_levels.div_ceil(2));
+        (levels + MEMBERSHIP_LEVELS * self.member_count).saturating_sub(FREE_LEVELS)
     }
 }
 
 impl FilterLevels {
     pub(super) fn new(ctx: &MqttContext) -> Self {
         Self {
-            shares: RefCell::new(Shares::new(LEVELS)),
+            table: ctx.filter_levels.clone(),
             levels_max: ctx.settings.filter_levels_max,
-            monitor: ctx.broker.share_monitor().clone(),
             large_requests: Semaphore::new(1),
         }
     }
 
-    /// Whether a session of `principal` that has `charged` levels may grow to `wanted`.
-    pub(crate) fn admits(&self, principal: &Principal, charged: usize, wanted: Usage) -> bool {
-        // The filters of a session are restored and removed without yielding.
-        if wanted.filter_levels() > self.levels_max / 8 {
-            return false;
-        }
-        let growth = wanted.charged_levels().saturating_sub(charged);
-        let admitted = self
-            .shares
-            .borrow()
-            .admit(principal, growth, self.levels_max);
-        admitted.inspect_err(|it| self.monitor.report(it)).is_ok()
+    /// Whether `principal` may resume a session with this `usage`.
+    pub(crate) fn admits(&self, principal: &Principal, usage: Usage) -> bool {
+        let levels = usage.charged_levels();
+        levels == 0
+            || self
+                .table
+                .try_charge(principal, levels, self.levels_max)
+                .is_ok()
     }
 
-    /// Whether the usage of `subscriber` may `grow`. Call [`FilterLevels::update`] when it has.
-    pub(crate) fn may_grow(&self, subscriber: &Subscriber, grow: impl FnOnce(&mut Usage)) -> bool {
+    /// Charges the usage of `subscriber` after `grow`, if that fits. Call [`FilterLevels::update`]
+    /// when the change is made or abandoned.
+    pub(crate) fn try_grow(&self, subscriber: &Subscriber, grow: impl FnOnce(&mut Usage)) -> bool {
         let mut wanted = Usage::of(subscriber);
         grow(&mut wanted);
-        self.admits(
-            subscriber.identity.owner(),
-            subscriber.charged_levels.get(),
-            wanted,
-        )
+        self.resize(subscriber, wanted, self.levels_max)
     }
 
-    /// Charges what `subscriber` holds now. A closed session has released its levels for good.
+    /// Charges what `subscriber` holds now.
     pub(crate) fn update(&self, subscriber: &Subscriber) {
-        if !subscriber.session.borrow().is_closed() {
-            self.set(subscriber, Usage::of(subscriber).charged_levels());
-        }
+        self.resize(subscriber, Usage::of(subscriber), usize::MAX);
     }
 
-    pub(super) fn set(&self, subscriber: &Subscriber, levels: usize) {
-        let before = subscriber.charged_levels.replace(levels);
-        self.shares
-            .borrow_mut()
-            .replace(subscriber.identity.owner(), before, levels);
+    fn resize(&self, subscriber: &Subscriber, usage: Usage, limit: usize) -> bool {
+        let charge = &mut *subscriber.charged_levels.borrow_mut();
+        let levels = usage.charged_levels();
+        let empty = || Box::new(self.table.charge(subscriber.identity.owner(), 0));
+        levels == charge.as_deref().map_or(0, Charge::amount)
+            || charge
+                .get_or_insert_with(empty)
+                .try_resize(levels, limit)
+                .is_ok()
     }
 
     /// Waits before a request works on this many `levels` without yielding, so that the other tasks of

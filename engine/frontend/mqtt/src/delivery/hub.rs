@@ -17,7 +17,7 @@ use highwater_runtime::task::{Permit, Semaphore};
 use highwater_types::{Offset, Principal, TopicIdPartition};
 
 use super::catch_up::BlockCache;
-use super::filter_levels::FilterLevels;
+use super::filter_levels::{FilterLevels, TURN_LEVELS};
 use super::idle_positions::IdlePositions;
 use super::mailbox::Mailbox;
 use super::memory::DeliveryMemory;
@@ -26,11 +26,11 @@ use super::{Subscriber, SubscriberTrie, reclaim};
 use crate::context::MqttContext;
 use crate::context::authorization::AclCache;
 use crate::context::counters::CoreCounters;
-use crate::filter::topic_filter;
+use crate::filter::{filter_cost, topic_filter};
 use crate::mapping::offsets::StartOffsets;
 use crate::mapping::rules;
 use crate::mapping::topics::{self, MESSAGES_TOPIC, RETRY_BACKOFF};
-use crate::session::Session;
+use crate::session::{Session, Subscription};
 
 /// How often a hub with sessions looks for new partitions and at its memory.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -85,8 +85,8 @@ impl DeliveryHub {
             trie: RefCell::default(),
             acls: AclCache::new(ctx),
             tailer: Tailer::default(),
-            blocks: BlockCache::default(),
-            memory: DeliveryMemory::new(ctx.settings.queued_bytes_max),
+            blocks: BlockCache::new(&ctx.broker),
+            memory: DeliveryMemory::new(ctx.settings.queued_bytes_max, ctx.broker.share_monitor()),
             counters: ctx.sys.cores.add_core(),
             catch_up_reads: Semaphore::new(CONCURRENT_READS_MAX),
             tiered_reads: Semaphore::new(CONCURRENT_READS_MAX),
@@ -131,6 +131,45 @@ impl DeliveryHub {
         subscriber
     }
 
+    /// Adds the filters of a resumed session to the trie.
+    pub(crate) async fn restore_filters(&self, subscriber: &Rc<Subscriber>) {
+        let positions = subscriber.positions(&self.tailer);
+        self.visit_filters(subscriber, |trie, filter, it| {
+            subscriber.add_to(trie, filter, it)
+        })
+        .await;
+        // The tailer may have matched records against only some of the filters.
+        subscriber.queue.borrow_mut().release();
+        if subscriber.subscriptions().reads_log() {
+            subscriber.read_from(&positions, &self.tailer);
+        }
+    }
+
+    /// Calls `visit` for each subscription that is not shared, and yields after every [`TURN_LEVELS`].
+    pub(crate) async fn visit_filters(
+        &self,
+        subscriber: &Subscriber,
+        visit: impl Fn(&mut SubscriberTrie, &str, &Rc<Subscription>),
+    ) {
+        let turn = |first: &str| {
+            let all = subscriber.subscriptions();
+            let mut levels = 0;
+            for (filter, it) in all.starting_at(first).filter(|it| it.1.member.is_none()) {
+                if levels >= TURN_LEVELS {
+                    return Some(filter.to_owned());
+                }
+                levels += filter_cost(filter);
+                visit(&mut self.trie.borrow_mut(), filter, it);
+            }
+            None
+        };
+        let mut next = turn("");
+        while let Some(first) = next {
+            self.runtime().yield_to_io().await;
+            next = turn(&first);
+        }
+    }
+
     /// Stops the messages to `subscriber` and drops those that are queued. The session keeps its
     /// subscriptions for its last snapshot. Idempotent.
     pub(crate) fn remove(&self, subscriber: &Subscriber) {
@@ -143,7 +182,6 @@ impl DeliveryHub {
             return;
         }
         self.ctx.sys.client_disconnected();
-        self.levels.set(subscriber, 0);
         for (filter, subscription) in subscriber.subscriptions().of_log() {
             subscriber.remove_from(&mut self.trie.borrow_mut(), filter, subscription);
         }
@@ -264,6 +302,7 @@ impl DeliveryHub {
                 self.follow_if_needed(partition, history);
             }
             reclaim::check(&self);
+            self.memory.update_gauge();
             self.count_subscriptions();
             self.acls.release();
             let has_no_caches = self.blocks.release_idle();

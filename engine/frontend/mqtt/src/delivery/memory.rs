@@ -3,20 +3,23 @@
 //! Subscribers share their message sets, so only the total is kept up to date. While it exceeds the
 //! limit, [`super::reclaim`] finds the largest holder, whose bytes do not count against the others.
 //! A fixed headroom would not do, because one message can be larger.
+//!
+//! Backlogs stop growing at half of `mqtt.max.queued.bytes`, and live messages at all of it. The
+//! buffers of blocked writes take another quarter.
 
 use std::cell::{Cell, RefCell};
-use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use highwater_types::{Principal, Resource, ShareExceeded, Shares};
+use highwater_runtime::{Charge, Gauge, ShareMonitor, Table};
+use highwater_types::{Principal, Resource};
 
 /// A payload of this size is written from its message set, without a copy.
 pub(crate) const SHARED_PAYLOAD_BYTES_MIN: usize = 16 << 10;
 
-const UNSENT_BYTES: Resource = Resource {
-    name: "mqtt_unsent_bytes",
+pub(super) const QUEUED_BYTES: Resource = Resource {
+    name: "mqtt_queued_bytes",
     limit: "mqtt.max.queued.bytes",
 };
 
@@ -28,8 +31,9 @@ pub(crate) struct DeliveryMemory {
     pub(super) bytes_max: usize,
     /// The largest holder and its bytes, if memory was exhausted at the last check.
     pub(super) largest: RefCell<Option<(Principal, usize)>>,
-    /// The encoded packets of blocked writes. They have a limit of their own, of the same size.
-    unsent: Rc<RefCell<Shares>>,
+    /// The encoded packets of blocked writes.
+    unsent: Table,
+    gauge: Gauge,
     last_set_id: Cell<u32>,
 }
 
@@ -40,15 +44,8 @@ pub(crate) struct PinnedWrite {
     pub(crate) set: (u32, u32),
     /// The size of its own buffer, if that is large.
     pub(crate) copied_len: u32,
-    /// How often the hub has found memory exhausted during the write.
+    /// How often the hub has found memory exhausted since the socket last took bytes.
     pub(crate) checks: u32,
-}
-
-/// The packets of a blocked write, which are charged until this is dropped.
-pub(crate) struct Unsent {
-    shares: Rc<RefCell<Shares>>,
-    principal: Principal,
-    len: usize,
 }
 
 /// Bytes that are counted until this is dropped.
@@ -64,12 +61,13 @@ struct CountedBuffer {
 }
 
 impl DeliveryMemory {
-    pub(crate) fn new(bytes_max: usize) -> Self {
+    pub(crate) fn new(limit: usize, monitor: &ShareMonitor) -> Self {
         Self {
             used: Arc::default(),
-            bytes_max,
+            bytes_max: limit / 2,
             largest: RefCell::default(),
-            unsent: Rc::new(RefCell::new(Shares::new(UNSENT_BYTES))),
+            unsent: Table::new(QUEUED_BYTES, monitor),
+            gauge: monitor.gauge(QUEUED_BYTES.limit),
             last_set_id: Cell::new(0),
         }
     }
@@ -108,23 +106,19 @@ impl DeliveryMemory {
         self.used() > 2 * self.bytes_max + own_len && self.is_exhausted_for(principal)
     }
 
-    /// Decides whether a write of `principal` may have more than one message.
+    /// Whether a write of `principal` may have more than one message.
     #[inline]
-    pub(crate) fn admit_write(&self, principal: &Principal) -> Result<(), ShareExceeded> {
-        let unsent = self.unsent.borrow();
-        if unsent.used() < self.bytes_max {
-            return Ok(());
-        }
-        unsent.admit_after_overshoot(principal, 1, self.bytes_max)
+    pub(crate) fn may_batch(&self, principal: &Principal) -> bool {
+        let limit = self.bytes_max / 2;
+        self.unsent.used() < limit || self.unsent.with(|it| it.admit(principal, 1, limit).is_ok())
     }
 
-    pub(crate) fn charge_unsent(&self, principal: &Principal, len: usize) -> Unsent {
-        self.unsent.borrow_mut().add(principal, len);
-        Unsent {
-            shares: Rc::clone(&self.unsent),
-            principal: principal.clone(),
-            len,
-        }
+    pub(crate) fn charge_unsent(&self, principal: &Principal, len: usize) -> Charge {
+        self.unsent.charge(principal, len)
+    }
+
+    pub(super) fn update_gauge(&self) {
+        self.gauge.set(self.used());
     }
 
     pub(super) fn next_set_id(&self) -> u32 {
@@ -158,11 +152,5 @@ impl AsRef<[u8]> for CountedBuffer {
 impl Drop for Reservation {
     fn drop(&mut self) {
         self.used.fetch_sub(self.len, Ordering::Relaxed);
-    }
-}
-
-impl Drop for Unsent {
-    fn drop(&mut self) {
-        self.shares.borrow_mut().sub(&self.principal, self.len);
     }
 }

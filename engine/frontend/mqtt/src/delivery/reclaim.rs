@@ -3,22 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_protocol_mqtt::ReasonCode;
-use highwater_types::{Resource, ShareExceeded, Shares};
+use highwater_types::{ShareExceeded, Shares};
 
-use super::memory::PinnedWrite;
+use super::memory::QUEUED_BYTES;
 use super::{DeliveryHub, Subscriber};
 
-const QUEUED_BYTES: Resource = Resource {
-    name: "mqtt_queued_bytes",
-    limit: "mqtt.max.queued.bytes",
-};
-/// Clients are disconnected once a write has kept a message set in memory for this many checks at
-/// which memory is exhausted.
-const BLOCKED_CHECKS_MAX: u32 = 8;
+/// A client has stopped reading if its socket takes no bytes during this many checks: 10 seconds.
+const STALLED_CHECKS: u32 = 40;
 
 /// Drops the queued messages of the principals for which memory is exhausted, so that their sessions
 /// take turns in reading them again. A half-written packet cannot be dropped, so their clients that
-/// are slow to read one are closed.
+/// have stopped reading one are closed.
 pub(super) fn check(hub: &DeliveryHub) {
     let is_forced = hub.runtime().buggify("mqtt.release-queues");
     match update_largest(hub) {
@@ -38,7 +33,7 @@ pub(super) fn check(hub: &DeliveryHub) {
         }
     }
     if update_largest(hub).is_some() {
-        close_slow(all().filter(is_limited));
+        all().filter(is_limited).for_each(close_if_stalled);
     }
 }
 
@@ -72,25 +67,12 @@ fn update_largest(hub: &DeliveryHub) -> Option<ShareExceeded> {
     Some(shares.exceeded(principal, memory.bytes_max))
 }
 
-fn close_slow<'a>(subscribers: impl Iterator<Item = &'a Subscriber>) {
-    let set_checks = |it: &Subscriber, checks| {
-        it.pinned_write
-            .update(|write| Some(PinnedWrite { checks, ..write? }))
-    };
-    let (mut slow, mut is_due) = (Vec::new(), false);
-    for subscriber in subscribers {
-        if let Some(PinnedWrite { checks, .. }) = subscriber.pinned_write.get() {
-            set_checks(subscriber, checks + 1);
-            slow.extend((checks >= BLOCKED_CHECKS_MAX / 2).then_some(subscriber));
-            is_due |= checks >= BLOCKED_CHECKS_MAX;
+fn close_if_stalled(subscriber: &Subscriber) {
+    if let Some(mut write) = subscriber.pinned_write.get() {
+        write.checks += 1;
+        subscriber.pinned_write.set(Some(write));
+        if write.checks >= STALLED_CHECKS {
+            subscriber.close(ReasonCode::QUOTA_EXCEEDED);
         }
-    }
-    if is_due {
-        // If all were closed, they would reconnect together and none would get its message.
-        let (older, newer) = slow.split_at(slow.len() / 2);
-        older.iter().for_each(|it| set_checks(it, 0));
-        newer
-            .iter()
-            .for_each(|it| it.close(ReasonCode::QUOTA_EXCEEDED));
     }
 }

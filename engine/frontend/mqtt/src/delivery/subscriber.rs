@@ -16,6 +16,7 @@ use std::task::Waker;
 
 use highwater_metadata::acl::Identity;
 use highwater_protocol_mqtt::{QoS, ReasonCode};
+use highwater_runtime::Charge;
 use highwater_types::{SessionKey, TopicId};
 
 use super::memory::PinnedWrite;
@@ -50,7 +51,7 @@ pub(crate) struct Subscriber {
     pub(crate) close_reason: Cell<Option<ReasonCode>>,
     pub(crate) pinned_write: Cell<Option<PinnedWrite>>,
     /// Its part of the hub's [`super::filter_levels::FilterLevels`].
-    pub(super) charged_levels: Cell<usize>,
+    pub(crate) charged_levels: RefCell<Option<Box<Charge>>>,
     pub(super) owner: Owner,
     waker: Waker,
 }
@@ -75,7 +76,7 @@ impl Subscriber {
             deleted_offsets: Cell::new(0),
             close_reason: Cell::new(None),
             pinned_write: Cell::new(None),
-            charged_levels: Cell::new(0),
+            charged_levels: RefCell::default(),
             waker,
         })
     }

@@ -11,7 +11,7 @@ use highwater_protocol_peer::{AppendOutcome, PeerRejection};
 use highwater_record::{BatchBuilder, Flags, HeadersBuilder, Producer};
 use highwater_runtime::Charge;
 use highwater_runtime::task::timeout;
-use highwater_types::{Principal, Resource, RoutingEpoch, TopicIdPartition};
+use highwater_types::{Principal, RoutingEpoch, TopicIdPartition};
 
 use super::{Blocked, Publisher, RecordEncoder};
 use crate::context::MqttContext;
@@ -23,13 +23,8 @@ use crate::session::ledger::{Ledger, State};
 
 /// Once the next round has this many bytes, the connection stops reading.
 const ROUND_BYTES: usize = 256 << 10;
-/// Limit on the rounds of one core. Small rounds count as part of their connections.
-const ROUND_MEMORY_BYTES: usize = 64 << 20;
+/// Small rounds count as part of their connections.
 const SMALL_ROUND_BYTES: usize = 16 << 10;
-pub(super) const ROUND_MEMORY: Resource = Resource {
-    name: "mqtt_qos2_bytes",
-    limit: "fixed",
-};
 
 /// How long a round is retried.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(30);
@@ -86,12 +81,11 @@ impl Round {
             let charge = self
                 .charge
                 .get_or_insert_with(|| owner.publisher().round_memory.charge(principal, 0));
-            // Capped, so that a packet of any size fits into the headroom.
-            let amount = len
-                .next_multiple_of(SMALL_ROUND_BYTES)
-                .min(ROUND_MEMORY_BYTES / 8);
-            if amount > charge.amount() && charge.try_resize(amount, ROUND_MEMORY_BYTES).is_err() {
-                return Err(Blocked::NoMemory);
+            if len > charge.amount() {
+                // The packet is in memory already, and may be larger than the limit.
+                let admitted = charge.try_resize(charge.amount() + 1, owner.publisher().bytes_max);
+                admitted.map_err(|_| Blocked::NoMemory)?;
+                charge.resize(len.next_multiple_of(SMALL_ROUND_BYTES));
             }
         }
         let (runtime, packet_id) = (ctx.broker.runtime(), publish.packet_id);

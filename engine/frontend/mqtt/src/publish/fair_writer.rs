@@ -7,17 +7,18 @@ use highwater_record::BatchBuilder;
 use highwater_runtime::ShareMonitor;
 use highwater_types::{Principal, Resource, Shares};
 
-const WRITER_BYTES: Resource = Resource {
-    name: "mqtt_writer_bytes",
-    limit: "fixed",
+/// The writers of a core divide one half of the setting. The rounds of QoS 2 have the other.
+pub(super) const PUBLISH_BYTES: Resource = Resource {
+    name: "mqtt_publish_bytes",
+    limit: "memory.mqtt.publish.bytes",
 };
-/// Only the records beyond this many uncommitted bytes are charged, so a writer that keeps up does no
-/// accounting. It is half of what causes [`PartitionWriter::backpressure`].
-const UNCHARGED_BYTES: usize = 1 << 20;
+/// Enough to keep all batches of a writer in flight. A longer queue would only add latency.
+const PIPELINE_BYTES: usize = 2 << 20;
 
 /// A writer whose backpressure spares the principals that have little in its queue.
 pub(super) struct FairWriter {
     pub(super) inner: PartitionWriter,
+    /// Only the second half of the queue is charged, so a writer that keeps up does no accounting.
     shares: Shares,
     /// Oldest first.
     runs: VecDeque<Run>,
@@ -33,15 +34,15 @@ struct Run {
 }
 
 impl FairWriter {
-    pub(super) fn new(inner: PartitionWriter) -> Self {
+    pub(super) fn new(inner: PartitionWriter, monitor: &ShareMonitor) -> Self {
         Self {
-            inner,
-            shares: Shares::new(WRITER_BYTES),
+            inner: inner.with_gauge(monitor.gauge(PUBLISH_BYTES.limit)),
+            shares: Shares::new(PUBLISH_BYTES),
             runs: VecDeque::new(),
         }
     }
 
-    /// Like [`PartitionWriter::push`].
+    /// Like [`PartitionWriter::push`], for a queue with `memory_len` bytes of memory.
     ///
     /// # Errors
     /// The batch to wait for, because `principal` has its share of the queue.
@@ -49,38 +50,32 @@ impl FairWriter {
     pub(super) fn push(
         &mut self,
         principal: &Principal,
+        memory_len: usize,
         monitor: &ShareMonitor,
         push: impl FnOnce(&mut BatchBuilder),
     ) -> Result<Receipt, Receipt> {
-        if let Some(oldest) = self.inner.backpressure()
-            && !self.admits(principal, monitor)
-        {
-            return Err(oldest);
-        }
+        let limit = memory_len.min(PIPELINE_BYTES);
         let before = self.inner.queued_len();
+        if before >= limit
+            && let Some(oldest) = self.inner.oldest()
+        {
+            self.update();
+            if let Err(exceeded) = self.shares.admit(principal, 1, limit / 2) {
+                // With a full pipeline, more memory would not help.
+                if before < PIPELINE_BYTES {
+                    monitor.report(&exceeded);
+                }
+                return Err(oldest);
+            }
+        }
         let batch = self.inner.push(push);
         let after = self.inner.queued_len();
-        if after >= UNCHARGED_BYTES {
+        if after >= limit / 2 {
             self.charge(&batch, principal, after - before);
         } else if !self.runs.is_empty() {
             self.update();
         }
         Ok(batch)
-    }
-
-    fn admits(&mut self, principal: &Principal, monitor: &ShareMonitor) -> bool {
-        self.update();
-        let Err(exceeded) = self
-            .shares
-            .admit_after_overshoot(principal, 1, UNCHARGED_BYTES)
-        else {
-            return true;
-        };
-        // Backpressure on the only publisher, or on many equal ones, is ordinary flow control.
-        if (exceeded.used / 2..exceeded.used).contains(&exceeded.held) {
-            monitor.report(&exceeded);
-        }
-        false
     }
 
     fn charge(&mut self, batch: &Receipt, principal: &Principal, len: usize) {

@@ -16,8 +16,7 @@ use highwater_runtime::Table;
 use highwater_runtime::task::{Semaphore, timeout};
 use highwater_types::{RoutingEpoch, TopicIdPartition, plant};
 
-use super::exactly_once::ROUND_MEMORY;
-use super::fair_writer::FairWriter;
+use super::fair_writer::{FairWriter, PUBLISH_BYTES};
 use crate::context::MqttContext;
 use crate::mapping::routes::{Routes, await_epoch_after};
 use crate::mapping::{self, topics};
@@ -32,6 +31,8 @@ pub(crate) struct Publisher {
     state: RefCell<State>,
     topic_creation: Semaphore,
     pub(super) round_memory: Table,
+    /// The limit of `round_memory`, and that of all writers together.
+    pub(super) bytes_max: usize,
 }
 
 #[derive(Default)]
@@ -68,7 +69,8 @@ impl Publisher {
             router: Rc::clone(router),
             state: RefCell::default(),
             topic_creation: Semaphore::new(1),
-            round_memory: Table::new(ROUND_MEMORY, ctx.broker.share_monitor()),
+            bytes_max: ctx.broker.settings().memory.mqtt_publish_bytes / 2,
+            round_memory: Table::new(PUBLISH_BYTES, ctx.broker.share_monitor()),
         })
     }
 
@@ -94,13 +96,15 @@ impl Publisher {
             user: who.user(),
             routing_epoch: state.current.routes.epoch,
         };
+        // Equal parts, so that an unavailable partition delays no other.
+        let memory_len = self.bytes_max / state.current.by_partition.len().max(1);
         let writer = self.writer(&mut state.current, partition);
         let (broker, headers) = (&self.ctx.broker, &mut state.headers);
         let push = |batch: &mut BatchBuilder| {
             encoder.push(publish, broker.runtime().wall_ms(), headers, batch)
         };
         writer
-            .push(who.owner(), broker.share_monitor(), push)
+            .push(who.owner(), memory_len, broker.share_monitor(), push)
             .map_err(Blocked::Backpressure)
     }
 
@@ -147,12 +151,13 @@ impl Publisher {
                     async move { publisher.ok_or(DeliveryFailed)?.reroute(batch, epoch).await },
                 )
             });
-            FairWriter::new(PartitionWriter::with_reroute(
+            let inner = PartitionWriter::with_reroute(
                 &self.router,
                 partition,
                 Flags(Flags::ORIGIN_MQTT),
                 Some(reroute),
-            ))
+            );
+            FairWriter::new(inner, self.ctx.broker.share_monitor())
         })
     }
 

@@ -14,14 +14,14 @@ use highwater_protocol_mqtt::Publish;
 use highwater_record::HeadersBuilder;
 use highwater_runtime::task::Semaphore;
 
-use super::usage::{cost, cost_of};
+use super::usage::{RetainedLimits, cost, cost_of};
 use crate::mapping::topics::{self, RETRY_BACKOFF};
 use crate::mapping::{self, Message, rules};
 use crate::peer::{AdmitRetained, RetainedRoom};
 
 /// Why a message is rejected.
-pub(crate) const NO_ROOM: &str = "its user has reached its share of mqtt.max.retained.bytes; clear \
-    retained messages, or raise that setting";
+pub(crate) const NO_ROOM: &str = "its user has reached its share of mqtt.max.retained.bytes or \
+    memory.mqtt.retained.bytes; clear retained messages, or raise the setting that health names";
 /// Why there is no decision.
 pub(crate) const UNAVAILABLE: &str =
     "__mqtt_retained is unavailable, so mqtt.max.retained.bytes cannot be checked";
@@ -38,6 +38,7 @@ pub(crate) const DECISION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Shared by all cores.
 pub(crate) struct RetainedAdmission {
+    limits: RetainedLimits,
     allowance: AtomicUsize,
     /// At least the cost of the messages that arrived after `allowance` was requested.
     spent: AtomicUsize,
@@ -46,10 +47,10 @@ pub(crate) struct RetainedAdmission {
 
 impl RetainedAdmission {
     pub(super) fn new(broker: &Broker) -> Self {
+        let limits = RetainedLimits::defaults(broker);
         Self {
-            allowance: AtomicUsize::new(
-                broker.settings().mqtt_retained_bytes_max / INITIAL_DIVISOR,
-            ),
+            limits,
+            allowance: AtomicUsize::new(limits.current(broker).cost() / INITIAL_DIVISOR),
             spent: AtomicUsize::new(0),
             requests: Semaphore::new(REQUESTS_MAX),
         }
@@ -166,8 +167,7 @@ impl RetainedAdmission {
             .call_leader(partition, request, RESPONSE_TIMEOUT)
             .await
         {
-            let total =
-                (free as usize).min(broker.settings().mqtt_retained_bytes_max / ALLOWANCE_DIVISOR);
+            let total = (free as usize).min(self.limits.current(broker).cost() / ALLOWANCE_DIVISOR);
             let broker_count = broker.metadata().state().brokers().count().max(1);
             self.allowance.store(total / broker_count, Relaxed);
             self.spent.fetch_sub(spent, Relaxed);

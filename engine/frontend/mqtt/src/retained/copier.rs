@@ -16,7 +16,7 @@ use highwater_broker::access::{ReadFailure, Records, Router, read_local};
 use highwater_partition::{Ack, CleaningPause, Partition};
 use highwater_record::StagedBatch;
 use highwater_runtime::task::{Permit, Semaphore, oneshot, yield_now};
-use highwater_runtime::{Lock, Runtime, warn};
+use highwater_runtime::{Gauge, Lock, Runtime, warn};
 use highwater_types::{LeaderEpoch, Offset, TopicId, TopicIdPartition, plant};
 
 use self::read_sizes::ReadSizes;
@@ -25,7 +25,7 @@ use super::format::{RetainedBatches, RetainedRecord, Source};
 use super::index::RetainedIndex;
 use super::select::select;
 use super::skip::{SkipRequests, report_blocked};
-use super::usage::Holding;
+use super::usage::{Holding, NAME_BYTES, RetainedLimits};
 use crate::context::MqttContext;
 use crate::mapping::topics::{self, RETRY_BACKOFF};
 use crate::mapping::{Message, source};
@@ -55,6 +55,8 @@ pub(crate) struct RetainedCopier {
     broker: Arc<Broker>,
     replica: Arc<Partition>,
     epoch: LeaderEpoch,
+    limits: RetainedLimits,
+    gauge: Gauge,
     state: Lock<State>,
     /// Held for each append, so that no newer message gets between a lookup and its tombstone.
     appending: Semaphore,
@@ -90,6 +92,8 @@ impl RetainedCopier {
             broker: Arc::clone(broker),
             epoch: replica.epoch(),
             replica,
+            limits: RetainedLimits::defaults(broker),
+            gauge: broker.share_monitor().gauge(NAME_BYTES.limit),
             state: Lock::default(),
             appending: Semaphore::new(1),
             skips: SkipRequests::default(),
@@ -229,7 +233,8 @@ impl RetainedCopier {
             runtime.sleep(RETRY_BACKOFF).await;
             return Some(from);
         }
-        let bytes_max = self.state.lock().read_sizes.next(source);
+        let memory_len = self.broker.settings().memory.mqtt_retained_bytes / 4;
+        let bytes_max = self.state.lock().read_sizes.next(source, memory_len);
         let end = match source::read(router, source, from, bytes_max, READ_WAIT).await {
             Ok(records) => {
                 self.record_read(source, records.stored_len());
@@ -305,6 +310,7 @@ impl RetainedCopier {
         let mono_ms = runtime.mono().as_millis() as u64;
         self.load().await?;
         self.state.lock().index.usage.expire(mono_ms);
+        self.gauge.set(self.state.lock().index.usage.names.used());
         if !self.state.lock().index.has_due(mono_ms) {
             return None;
         }

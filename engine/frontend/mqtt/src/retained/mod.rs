@@ -212,6 +212,10 @@ pub(crate) async fn read_page(
         .call_leader(partition, call, RESPONSE_TIMEOUT)
         .await;
     let RetainedPage { frames, next } = reply.ok()?;
+    // Concurrent reads may have taken the memory.
+    if !frames.is_empty() && hub.memory.is_exhausted_for(subscriber.identity.owner()) {
+        return None;
+    }
     let (mut set, mut deliveries) = (MessageSetBuilder::default(), Deliveries::default());
     let (subscription, mut rest) = (&scan.subscription, &frames[..]);
     let rules = broker.metadata().state().mapping().rules().clone();

@@ -1,8 +1,9 @@
-//! How much of `mqtt.max.retained.bytes` each principal holds. Each record of `__mqtt_retained` names
-//! its publisher, so a new leader arrives at the same amounts.
+//! How much disk space and memory the retained messages of each principal take. Each record of
+//! `__mqtt_retained` names its publisher, so a new leader arrives at the same amounts.
 
 use std::collections::BTreeMap;
 
+use highwater_broker::Broker;
 use highwater_types::{Principal, Resource, ShareExceeded, Shares};
 
 use crate::mapping::Message;
@@ -11,10 +12,49 @@ const RETAINED_BYTES: Resource = Resource {
     name: "mqtt_retained_bytes",
     limit: "mqtt.max.retained.bytes",
 };
+pub(super) const NAME_BYTES: Resource = Resource {
+    name: "mqtt_retained_name_bytes",
+    limit: "memory.mqtt.retained.bytes",
+};
+/// The [`cost`] of a message is at least this many times its [`memory_len`].
+const COST_PER_MEMORY_BYTE: usize = 2;
 /// Costs are multiples of this, so that a slightly longer value of a name is rarely growth.
 const COST_UNIT: usize = 1 << 10;
 /// A reservation outlasts the retries of its publish.
 const RESERVATION_MS: u64 = 40_000;
+
+/// The limits on the sums of [`cost`] and of [`memory_len`].
+#[derive(Clone, Copy, Debug)]
+pub(super) struct RetainedLimits {
+    disk: usize,
+    memory: usize,
+}
+
+impl RetainedLimits {
+    /// The limits without `mqtt.max.retained.bytes`. Costs a system call.
+    pub(super) fn defaults(broker: &Broker) -> Self {
+        let volume = broker.runtime().limits().map_or(0, |it| it.total_bytes);
+        Self {
+            disk: (volume / 8).max(1 << 30) as usize,
+            memory: broker.settings().memory.mqtt_retained_bytes,
+        }
+    }
+
+    /// These defaults with the current settings.
+    pub(super) fn current(self, broker: &Broker) -> Self {
+        let set = broker.settings().mqtt_retained_bytes_max;
+        Self {
+            disk: set.map_or(self.disk, |it| it as usize),
+            ..self
+        }
+    }
+
+    /// Messages of this total cost fit into both limits.
+    pub(super) fn cost(self) -> usize {
+        self.disk
+            .min(self.memory.saturating_mul(COST_PER_MEMORY_BYTE))
+    }
+}
 
 /// What one message counts, and for whom.
 #[derive(Debug)]
@@ -27,6 +67,7 @@ pub(super) struct Holding {
 #[derive(Debug)]
 pub(super) struct RetainedUsage {
     shares: Shares,
+    pub(super) names: Shares,
     /// The growth of each topic name, and the monotonic time in ms until which it is reserved.
     reserved: BTreeMap<Box<str>, (Holding, u64)>,
 }
@@ -34,6 +75,11 @@ pub(super) struct RetainedUsage {
 /// The cost of a message. Its name weighs more, because the index keeps that in memory.
 pub(super) fn cost(name_len: usize, other_len: usize) -> usize {
     (256 + 6 * name_len + other_len).next_multiple_of(COST_UNIT)
+}
+
+/// The memory of an index entry. A message that expires has a second copy of its name.
+fn memory_len(name: &str) -> usize {
+    160 + 2 * name.len()
 }
 
 /// The [`cost`] of `message`, without the parts that depend on its publisher.
@@ -68,14 +114,18 @@ impl Default for RetainedUsage {
     fn default() -> Self {
         Self {
             shares: Shares::new(RETAINED_BYTES),
+            names: Shares::new(NAME_BYTES),
             reserved: BTreeMap::new(),
         }
     }
 }
 
 impl RetainedUsage {
-    pub(super) fn used(&self) -> usize {
-        self.shares.used()
+    /// Further messages of this total cost fit into `limits`.
+    pub(super) fn free(&self, limits: RetainedLimits) -> usize {
+        let disk = limits.disk.saturating_sub(self.shares.used());
+        let memory = limits.memory.saturating_sub(self.names.used());
+        RetainedLimits { disk, memory }.cost()
     }
 
     /// Replaces what is `held` for `name`, and its reservation, whatever the limit.
@@ -83,38 +133,47 @@ impl RetainedUsage {
         if new.is_some()
             && let Some((reserved, _)) = self.reserved.remove(name)
         {
-            self.shares.sub(&reserved.owner, reserved.cost);
+            self.sub(name, &reserved);
         }
         if let (Some(old), Some(new)) = (&*held, &new)
             && (&old.owner, old.cost) == (&new.owner, new.cost)
         {
             return;
         }
-        let new = new.map(|it| self.add(it));
+        let new = new.map(|it| self.add(name, it));
         if let Some(old) = std::mem::replace(held, new) {
-            self.shares.sub(&old.owner, old.cost);
+            self.sub(name, &old);
         }
     }
 
-    /// Reserves room for `name` to grow by `growth` beyond its current message. An empty name only
+    /// Reserves room for `name` to grow from `current_cost` to the `wanted` one. An empty name only
     /// asks whether there is room.
     pub(super) fn reserve(
         &mut self,
         name: &str,
-        growth: Holding,
-        limit: usize,
+        current_cost: usize,
+        wanted: Holding,
+        limits: RetainedLimits,
         mono_ms: u64,
     ) -> Result<(), ShareExceeded> {
         let reserved = self.reserved.get(name).map_or(0, |it| it.0.cost);
+        let growth = Holding {
+            cost: wanted.cost.saturating_sub(current_cost),
+            ..wanted
+        };
         if growth.cost > reserved {
+            if current_cost + reserved == 0 {
+                self.names
+                    .admit(&growth.owner, memory_len(name), limits.memory)?;
+            }
             self.shares
-                .admit_after_overshoot(&growth.owner, growth.cost - reserved, limit)?;
+                .admit(&growth.owner, growth.cost - reserved, limits.disk)?;
             if name.is_empty() {
                 return Ok(());
             }
-            let new = (self.add(growth), mono_ms + RESERVATION_MS);
+            let new = (self.add(name, growth), mono_ms + RESERVATION_MS);
             if let Some((old, _)) = self.reserved.insert(name.into(), new) {
-                self.shares.sub(&old.owner, old.cost);
+                self.sub(name, &old);
             }
         }
         Ok(())
@@ -122,12 +181,22 @@ impl RetainedUsage {
 
     /// Releases the reservations whose messages have not arrived.
     pub(super) fn expire(&mut self, mono_ms: u64) {
-        for (_, (it, _)) in self.reserved.extract_if(.., |_, it| it.1 <= mono_ms) {
-            self.shares.sub(&it.owner, it.cost);
+        let expired: Vec<_> = self
+            .reserved
+            .extract_if(.., |_, it| it.1 <= mono_ms)
+            .collect();
+        for (name, (it, _)) in expired {
+            self.sub(&name, &it);
         }
     }
 
-    fn add(&mut self, Holding { owner, cost }: Holding) -> Holding {
+    fn sub(&mut self, name: &str, Holding { owner, cost }: &Holding) {
+        self.names.sub(owner, memory_len(name));
+        self.shares.sub(owner, *cost);
+    }
+
+    fn add(&mut self, name: &str, Holding { owner, cost }: Holding) -> Holding {
+        self.names.add(&owner, memory_len(name));
         self.shares.add(&owner, cost);
         Holding {
             owner: self.shares.intern(&owner),
@@ -147,14 +216,18 @@ mod tests {
             cost: 10,
         };
         let (mut usage, mut held) = (RetainedUsage::default(), None);
+        let limits = RetainedLimits {
+            disk: 20,
+            memory: 1_000,
+        };
         let admitted =
-            ["a", "b", "a", "c"].map(|name| usage.reserve(name, holding(), 20, 0).is_ok());
+            ["a", "b", "a", "c"].map(|name| usage.reserve(name, 0, holding(), limits, 0).is_ok());
         assert_eq!(admitted, [true, true, true, false]);
         usage.replace("a", &mut held, Some(holding()));
-        assert_eq!(usage.used(), 20);
+        assert_eq!(usage.shares.used(), 20);
         usage.expire(RESERVATION_MS);
-        assert_eq!(usage.used(), 10);
+        assert_eq!(usage.shares.used(), 10);
         usage.replace("a", &mut held, None);
-        assert_eq!(usage.used(), 0);
+        assert_eq!(usage.shares.used(), 0);
     }
 }

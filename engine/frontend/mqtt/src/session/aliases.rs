@@ -11,16 +11,28 @@ use super::Rejection;
 pub(crate) const TOPIC_ALIAS_MAXIMUM: u16 = 64;
 /// Longer topic names get no alias, which bounds the memory of the aliases.
 const ALIASED_TOPIC_BYTES_MAX: usize = 256;
+/// The memory of one filter level.
+const LEVEL_BYTES: usize = 300;
 
 #[derive(Debug, Default)]
-pub(super) struct TopicAliases {
+pub(crate) struct TopicAliases {
     received: BTreeMap<u16, Box<str>>,
+    /// Whether the connection must charge [`TopicAliases::cost`] again.
+    pub(crate) has_grown: bool,
     /// The first topic names keep their aliases: replacing them costs bytes when there are more names
     /// than aliases, because devices publish in turn.
     sent: BTreeMap<Box<str>, u16>,
 }
 
 impl TopicAliases {
+    /// The memory of the client's long names, in the unit of [`crate::filter::filter_cost`].
+    pub(crate) fn cost(&self) -> usize {
+        self.received
+            .values()
+            .map(|it| it.len() / LEVEL_BYTES)
+            .sum()
+    }
+
     /// Records or looks up the topic alias of `publish`. Returns the topic name if the packet has none.
     #[inline]
     pub(super) fn resolve(
@@ -57,6 +69,7 @@ impl TopicAliases {
                     // One byte above the limit is enough to reject the name again.
                     let len = topic.ceil_char_boundary(topic_bytes_max + 1);
                     self.received.insert(alias, topic[..len].into());
+                    self.has_grown |= len >= LEVEL_BYTES;
                 }
                 Ok(None)
             }

@@ -65,7 +65,7 @@ pub(crate) struct Session {
     /// The route of the last publish that was appended.
     last_route: Route,
     in_flight: InFlight,
-    aliases: TopicAliases,
+    pub(crate) aliases: TopicAliases,
     pub(crate) liveness: Liveness,
     /// Present if the session outlives this connection, or has outlived an earlier one.
     pub(crate) stored: Option<Box<Stored>>,

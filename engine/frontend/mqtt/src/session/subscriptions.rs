@@ -1,17 +1,16 @@
 //! The subscriptions of a session, and their limits. Source: MQTT 5, 3.8.4.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::rc::Rc;
 
 use highwater_protocol_mqtt::SubscriptionOptions;
 
 use crate::filter::{filter_cost, is_replay};
 use crate::mapping::offsets::StartOffsets;
-use crate::sorted_map::SortedMap;
 
-/// Limits on the text of all filters of a stored session, and on the size of their records, which
-/// must fit into one batch.
-const STORED_TEXT_BYTES_MAX: usize = 1 << 20;
+/// Limit on the records of the filters of a stored session. A replay or a truncated log rewrites them
+/// all, which is atomic only within one batch.
 const STORED_BYTES_MAX: usize = 4 << 20;
 /// The size of such a record without its filter, client id and offsets, and that of one offset.
 pub(crate) const RECORD_BYTES: usize = 96;
@@ -88,7 +87,7 @@ pub(crate) struct SubscriptionLimits {
 /// The subscriptions by their whole filter.
 #[derive(Debug, Default)]
 pub(crate) struct Subscriptions {
-    by_filter: SortedMap<Box<str>, Rc<Subscription>>,
+    by_filter: BTreeMap<Box<str>, Rc<Subscription>>,
     cost: usize,
     text_len: usize,
     offset_count: usize,
@@ -115,13 +114,23 @@ impl Subscriptions {
         &self,
         prefix: &'static str,
     ) -> impl Iterator<Item = (&str, &Rc<Subscription>)> + Clone {
-        let all = self.by_filter.entries();
-        let later = all[all.partition_point(|(it, _)| **it < *prefix)..].iter();
-        later.map_while(move |(filter, it)| filter.starts_with(prefix).then_some((&**filter, it)))
+        self.starting_at(prefix)
+            .take_while(move |(filter, _)| filter.starts_with(prefix))
+    }
+
+    /// The subscriptions whose filters sort at or after `first`.
+    pub(crate) fn starting_at<'a>(
+        &'a self,
+        first: &str,
+    ) -> impl Iterator<Item = (&'a str, &'a Rc<Subscription>)> + Clone + use<'a> {
+        let later = self
+            .by_filter
+            .range::<str, _>((Bound::Included(first), Bound::Unbounded));
+        later.map(|(filter, it)| (&**filter, it))
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.by_filter.entries().len()
+        self.by_filter.len()
     }
 
     /// The sum of [`filter_cost`].
@@ -154,8 +163,7 @@ impl Subscriptions {
         let (count, text_len) = (self.len() + 1, self.text_len + filter.len());
         let can_store = |id_len| {
             let offsets_len = (self.offset_count + offset_count) * OFFSET_BYTES;
-            text_len <= STORED_TEXT_BYTES_MAX
-                && text_len + count * (RECORD_BYTES + id_len) + offsets_len <= STORED_BYTES_MAX
+            text_len + count * (RECORD_BYTES + id_len) + offsets_len <= STORED_BYTES_MAX
         };
         count <= limits.count_max
             && limits.stored_id_len.is_none_or(can_store)

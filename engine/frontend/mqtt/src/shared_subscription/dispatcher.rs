@@ -140,8 +140,8 @@ impl Dispatcher {
         }
         group.backlog.memory_len() + len <= SMALL_BYTES
             || self.owner.as_ref().is_some_and(|owner| {
-                let admitted = backlogs
-                    .with(|it| it.admit_after_overshoot(owner, len, ctx.settings.queued_bytes_max));
+                let admitted =
+                    backlogs.with(|it| it.admit(owner, len, ctx.settings.queued_bytes_max / 4));
                 admitted
                     .inspect_err(|it| ctx.broker.share_monitor().report(it))
                     .is_ok()

@@ -6,24 +6,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use highwater_runtime::{Charge, Lock, ShareMonitor, Table};
-use highwater_types::{Principal, Resource, ShareExceeded};
+use highwater_runtime::{Charge, Lock, Table};
+use highwater_types::Principal;
 
-use super::Coordinator;
+use super::{Coordinator, weight};
 
-const DORMANT_BYTES: Resource = Resource {
-    name: "mqtt_dormant_group_bytes",
-    limit: "mqtt.max.shared.groups",
-};
-/// The limit is this many bytes for each of `mqtt.max.shared.groups`.
-const LIMIT_BYTES_PER_GROUP: usize = 8 << 10;
-/// The memory of a stored group, without its filter and its snapshot.
-const GROUP_BYTES: usize = 512;
+/// A stored group counts once more for each this many bytes of its snapshot.
+const GROUP_BYTES: usize = 8 << 10;
 
 /// The groups that were left stored when their dispatchers on this broker ended.
+#[derive(Default)]
 pub(super) struct DormantGroups {
-    pool: Table,
-    bytes_max: usize,
     /// By filter, each with the monotonic time of its expiry.
     groups: Lock<BTreeMap<String, (Coordinator, Duration, Charge)>>,
 }
@@ -38,31 +31,21 @@ pub(super) struct DormantGroup {
 }
 
 impl DormantGroups {
-    pub(super) fn new(groups_max: usize, monitor: &ShareMonitor) -> Self {
-        Self {
-            pool: Table::new(DORMANT_BYTES, monitor),
-            bytes_max: groups_max * LIMIT_BYTES_PER_GROUP,
-            groups: Lock::default(),
-        }
-    }
-
-    /// Decides whether `principal` may start the group of `filter`. A stored one can always resume.
-    pub(super) fn admit(&self, principal: &Principal, filter: &str) -> Result<(), ShareExceeded> {
-        if self.groups.lock().contains_key(filter) {
-            return Ok(());
-        }
-        self.pool
-            .with(|it| it.admit_after_overshoot(principal, GROUP_BYTES, self.bytes_max))
+    /// Whether the group of `filter` is stored. It then keeps its charge until the next [`Self::set`].
+    pub(super) fn resume(&self, filter: &str) -> bool {
+        let mut groups = self.groups.lock();
+        let group = groups.get_mut(filter);
+        group
+            .map(|(_, expires_at, _)| *expires_at = Duration::MAX)
+            .is_some()
     }
 
     /// Records what is stored for `filter`; `None` if its group has ended.
-    pub(super) fn set(&self, filter: &str, group: Option<DormantGroup>) {
+    pub(super) fn set(&self, table: &Table, filter: &str, group: Option<DormantGroup>) {
         let mut groups = self.groups.lock();
         groups.remove(filter);
         if let Some(it) = group {
-            let charge = self
-                .pool
-                .charge(&it.owner, GROUP_BYTES + 2 * filter.len() + it.snapshot_len);
+            let charge = table.charge(&it.owner, weight(filter) + it.snapshot_len / GROUP_BYTES);
             groups.insert(filter.to_owned(), (it.coordinator, it.expires_at, charge));
         }
     }

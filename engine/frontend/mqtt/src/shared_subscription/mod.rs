@@ -30,10 +30,8 @@ use highwater_broker::access::Router;
 use highwater_partition::ReadySet;
 use highwater_protocol_peer::{PeerRejection, Response};
 use highwater_runtime::task::timeout;
-use highwater_runtime::{Lock, Table};
-use highwater_types::{
-    LeaderEpoch, Principal, Resource, SessionKey, Shares, TopicId, TopicIdPartition,
-};
+use highwater_runtime::{Charge, Lock, Table};
+use highwater_types::{LeaderEpoch, Principal, Resource, SessionKey, TopicId, TopicIdPartition};
 
 use crate::context::MqttContext;
 use crate::filter::filter_cost;
@@ -85,17 +83,18 @@ struct Services {
     ctx: Arc<MqttContext>,
     store: Arc<SessionStore>,
     notifications: Notifications,
+    /// Both the running and the dormant groups.
+    groups: Table,
     backlogs: Table,
     dormant: DormantGroups,
 }
 
 struct Running {
-    shares: Shares,
     by_filter: BTreeMap<String, Arc<Dispatcher>>,
     by_id: BTreeMap<u64, Arc<Dispatcher>>,
     last_id: u64,
     /// The dispatchers whose tasks the background core must start.
-    starting: Vec<Arc<Dispatcher>>,
+    starting: Vec<(Arc<Dispatcher>, Option<Charge>)>,
 }
 
 impl SharedSubscriptionDispatchers {
@@ -105,12 +104,12 @@ impl SharedSubscriptionDispatchers {
             store: Arc::clone(store),
             notifications: Notifications::default(),
             backlogs: Table::new(BACKLOG_BYTES, ctx.broker.share_monitor()),
-            dormant: DormantGroups::new(ctx.settings.shared_groups_max, ctx.broker.share_monitor()),
+            groups: Table::new(GROUPS, ctx.broker.share_monitor()),
+            dormant: DormantGroups::default(),
         });
         Arc::new(Self {
             services,
             running: Lock::new(Running {
-                shares: Shares::new(GROUPS),
                 by_filter: BTreeMap::new(),
                 by_id: BTreeMap::new(),
                 last_id: 0,
@@ -142,16 +141,14 @@ impl SharedSubscriptionDispatchers {
             }
             drop(self.changed.take());
             let starting = std::mem::take(&mut self.running.lock().starting);
-            for dispatcher in starting {
+            for (dispatcher, charge) in starting {
                 let (this, readers) = (Arc::clone(&self), Rc::clone(&readers));
                 runtime.spawn("mqtt share dispatcher", async move {
                     dispatcher.run(&readers).await;
                     let mut running = this.running.lock();
                     running.by_filter.remove(&dispatcher.filter);
                     running.by_id.remove(&dispatcher.id);
-                    if let Some(owner) = &dispatcher.owner {
-                        running.shares.sub(owner, weight(&dispatcher.filter));
-                    }
+                    drop(charge);
                 });
             }
             let wake_at = if self.running.lock().by_id.is_empty() {
@@ -280,18 +277,17 @@ impl SharedSubscriptionDispatchers {
     ) -> Option<Arc<Dispatcher>> {
         let running = &mut *self.running.lock();
         if !running.by_filter.contains_key(filter) {
-            let (ctx, owner) = (&self.services.ctx, user.map(Principal::user));
-            if let Some(owner) = &owner {
-                let admitted =
-                    running
-                        .shares
-                        .admit(owner, weight(filter), ctx.settings.shared_groups_max);
-                admitted
-                    .and_then(|()| self.services.dormant.admit(owner, filter))
-                    .inspect_err(|it| ctx.broker.share_monitor().report(it))
-                    .ok()?;
-                running.shares.add(owner, weight(filter));
-            }
+            let Services {
+                ctx,
+                groups,
+                dormant,
+                ..
+            } = &*self.services;
+            let owner = user.map(Principal::user);
+            let creator = owner.as_ref().filter(|_| !dormant.resume(filter));
+            let charge = creator
+                .map(|it| groups.try_charge(it, weight(filter), ctx.settings.shared_groups_max));
+            let charge = charge.transpose().ok()?;
             running.last_id += 1;
             let dispatcher = Dispatcher::new(
                 running.last_id,
@@ -303,7 +299,7 @@ impl SharedSubscriptionDispatchers {
                 .by_filter
                 .insert(filter.to_owned(), Arc::clone(&dispatcher));
             running.by_id.insert(dispatcher.id, Arc::clone(&dispatcher));
-            running.starting.push(dispatcher);
+            running.starting.push((dispatcher, charge));
             self.changed.notify(TopicIdPartition::new(TopicId::NONE, 0));
         }
         running.by_filter.get(filter).cloned()

@@ -34,7 +34,7 @@ use highwater_metadata::state::SESSIONS_TOPIC;
 use highwater_protocol_peer::{PeerRejection, Response};
 use highwater_runtime::metrics::Counter;
 use highwater_runtime::task::yield_now;
-use highwater_runtime::{Lock, info};
+use highwater_runtime::{Gauge, Lock, info};
 use highwater_types::{BrokerId, ConnectionId, LeaderEpoch, SessionKey, SessionRequest, plant};
 
 use crate::peer::{ListStoredSessions, SessionOperation};
@@ -76,6 +76,7 @@ pub(crate) struct SessionStore {
 /// The coordinator service for sessions.
 pub(crate) struct Sessions {
     shares: Lock<SessionShares>,
+    gauge: Gauge,
     wills: WillPublisher,
     rounds: RoundPublisher,
     security: Arc<Security>,
@@ -100,7 +101,11 @@ impl Service for Sessions {
         &settings.mqtt_sessions_topic
     }
 
-    fn config(_: &Broker) {}
+    /// Presence events may take an eighth as much memory as the sessions.
+    fn config(broker: &Broker) -> usize {
+        let settings = broker.settings();
+        settings.mqtt.session_bytes_max / 8 / settings.mqtt_sessions_topic.partitions as usize
+    }
 
     fn error(error: CoordinatorError) -> CoordinatorError {
         error
@@ -114,7 +119,9 @@ impl Service for Sessions {
         let skipped = machine.take_skipped_presence_count();
         self.counters.presence_skipped.add(skipped);
         for change in machine.take_usage_changes() {
-            self.shares.lock().apply(&change);
+            let mut shares = self.shares.lock();
+            shares.apply(&change);
+            self.gauge.set(shares.used().1);
         }
     }
 
@@ -152,6 +159,7 @@ impl SessionStore {
                 settings.sessions_max,
                 settings.session_bytes_max,
             )),
+            gauge: broker.share_monitor().gauge("mqtt.max.session.bytes"),
             wills: WillPublisher::default(),
             rounds: RoundPublisher::default(),
             counters: SessionCounters::default(),

@@ -189,3 +189,19 @@ fn transactions_that_corruption_hides_are_unknown_until_the_segment_is_repaired(
     log.segment_verified(SegmentNo(1));
     assert_eq!(aborted(&log, 0, 4), Ok(vec![(7, 0, 1)]));
 }
+
+#[test]
+fn open_transactions_young_producers_and_those_of_the_broker_are_not_evicted() {
+    let mut log = create(&TestRuntime::new(0));
+    let ids = [7, 8, ProducerId(9).reserved().0, 10];
+    for id in ids {
+        write(&mut log, (id, (id != 7).then_some(true)));
+    }
+    log.age_producers(0);
+    log.age_producers(100);
+    write(&mut log, (8, Some(true)));
+    assert_eq!(
+        ids.map(|id| log.evict_producer(ProducerId(id), 100)),
+        [false, false, false, true]
+    );
+}

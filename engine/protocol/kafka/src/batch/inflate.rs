@@ -54,14 +54,18 @@ impl Scratch {
         max: usize,
     ) -> Result<(), BatchError> {
         let mut stream = self.inflate(codec, compressed, max);
-        while stream.fill()? {}
+        let mut filled = Ok(true);
+        while let Ok(true) = filled {
+            filled = stream.fill();
+        }
         let len = stream.window().len();
         drop(stream);
         self.inflated_len = len;
-        Ok(())
+        filled.map(drop)
     }
 
-    /// The result of [`Scratch::inflate_all`], until the next decompression starts.
+    /// The result of [`Scratch::inflate_all`], or its start after an error, until the next
+    /// decompression starts.
     #[must_use]
     pub fn inflated(&self) -> &[u8] {
         &self.buffer[..self.inflated_len]

@@ -106,7 +106,7 @@ impl<S: Service> Shard<S> {
     /// `None` if the shard is closed, or the partition goes offline: its recovery may truncate
     /// records that were already replayed.
     async fn replay(&self, retry_log: &LogLimiter) -> Result<Option<LoaderOf<S>>, LoadError> {
-        let (mut loader, partition) = (LoaderOf::<S>::default(), &self.partition);
+        let (mut loader, partition) = (self.service.loader(), &self.partition);
         // A record that was replayed must not lose its tombstone or marker.
         let _pause = partition.pause_cleaning();
         let mut from = partition.offsets().start;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use highwater_coordinator::pattern::{Budget, Pattern, TooComplex};
 use highwater_coordinator::transactions::{
     TransactionCoordinator, TransactionMetadata, TransactionState,
 };
@@ -18,7 +19,6 @@ use highwater_protocol_kafka::message::messages::{
     ListTransactionsResponse, ProducerId,
 };
 use highwater_types::TopicIdPartition;
-use regex_lite::{Regex, RegexBuilder};
 
 use crate::KafkaFrontend;
 use crate::authorization::Access;
@@ -29,8 +29,8 @@ use crate::handlers::groups::to_str_bytes;
 /// States that Kafka has only in memory. They are valid filters, and match nothing.
 const TRANSIENT_STATES: [&str; 2] = ["PrepareEpochFence", "Dead"];
 
-/// Limit on the size of a compiled pattern, which bounds the time to match one id.
-const PATTERN_BYTES_MAX: usize = 32 << 10;
+/// The number of ids that one job matches, after which other users get their turn.
+const IDS_PER_JOB: usize = 256;
 
 /// Handles ListTransactions: lists the transactional ids that this broker coordinates.
 pub(crate) async fn list(
@@ -60,7 +60,10 @@ async fn matching(
         .transactional_id_pattern
         .as_deref()
         .filter(|it| !it.is_empty());
-    let pattern = pattern.map(whole_match).transpose()?.map(Arc::new);
+    let invalid = ResponseError::InvalidRegularExpression;
+    let pattern = pattern
+        .map(|it| Pattern::compile(it).ok_or(invalid))
+        .transpose()?;
     let states: BTreeSet<&str> = request.state_filters.iter().map(StrBytes::as_str).collect();
     let producers: BTreeSet<i64> = request.producer_id_filters.iter().map(|id| id.0).collect();
     let now_ms = frontend.broker.runtime().wall_ms();
@@ -81,14 +84,6 @@ async fn matching(
             if !access.sees(ResourceType::TransactionalId, &id) {
                 continue;
             }
-            if let Some(pattern) = pattern.clone() {
-                // A long pattern takes up to a second on a long id.
-                let id = id.clone();
-                let is_match = move || pattern.is_match(&id);
-                if !frontend.compute(access.identity.owner(), is_match).await {
-                    continue;
-                }
-            }
             listed.push(
                 Listed::default()
                     .with_transactional_id(to_str_bytes(&id).into())
@@ -97,19 +92,29 @@ async fn matching(
             );
         }
     }
-    Ok(listed)
+    let Some(pattern) = pattern else {
+        return Ok(listed);
+    };
+    let mut matched = Vec::new();
+    for chunk in listed.chunks(IDS_PER_JOB) {
+        let pattern = pattern.clone();
+        let chunk = chunk.to_vec();
+        let job = frontend.compute(access.identity.owner(), move || filter(&pattern, chunk));
+        matched.extend(job.await.map_err(|TooComplex| invalid)?);
+    }
+    Ok(matched)
 }
 
-/// Compiles `pattern` so that it must match a whole id, as in Kafka.
-fn whole_match(pattern: &str) -> Result<Regex, ResponseError> {
-    let build = |pattern: &str| {
-        RegexBuilder::new(pattern)
-            .size_limit(PATTERN_BYTES_MAX)
-            .build()
-    };
-    // Checked alone first: the added parentheses could balance an invalid pattern.
-    let compiled = build(pattern).and_then(|_| build(&format!("^(?:{pattern})$")));
-    compiled.map_err(|_| ResponseError::InvalidRegularExpression)
+fn filter(pattern: &Pattern, all: Vec<Listed>) -> Result<Vec<Listed>, TooComplex> {
+    let mut budget = Budget::for_names(all.iter().map(|it| it.transactional_id.len()).sum());
+    let mut matcher = pattern.matcher(&mut budget);
+    let mut found = Vec::new();
+    for listed in all {
+        if matcher.is_match(&listed.transactional_id)? {
+            found.push(listed);
+        }
+    }
+    Ok(found)
 }
 
 /// Handles DescribeTransactions.

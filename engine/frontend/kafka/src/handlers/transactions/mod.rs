@@ -76,6 +76,12 @@ pub(super) async fn submit(
         context.state_quota(frontend).record(len);
     }
     loop {
+        if let Request::Init {
+            new_id: Some(_), ..
+        } = request
+        {
+            crate::transactions::make_room(frontend, &id);
+        }
         let event = |token| Event::Request(token, Arc::clone(&id), request.clone());
         let result = shard.submit_write(None, event).await?;
         let new_id = match (&result, &mut request) {

@@ -5,14 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_broker::access::{ReadFailure, Router};
-use highwater_broker::{RecordBlock, RecordCache};
+use highwater_broker::{Broker, RecordBlock, RecordCache};
 use highwater_record::FrameView;
 use highwater_types::{Offset, Position, TopicIdPartition, plant};
 
 use super::NeedsTier;
-
-/// Above this size, the oldest blocks are dropped.
-const CACHE_BYTES_MAX: usize = 16 << 20;
 
 /// A call returns once it has this many bytes of records.
 const FRAMES_BYTES: usize = 128 << 10;
@@ -26,12 +23,6 @@ const READ_WAIT: Duration = Duration::from_millis(100);
 
 /// The parts of the log that one core has recently read for resends and shared subscriptions.
 pub(crate) struct BlockCache(RecordCache<TopicIdPartition>);
-
-impl Default for BlockCache {
-    fn default() -> Self {
-        Self(RecordCache::new(CACHE_BYTES_MAX))
-    }
-}
 
 /// The records of the first requested offsets.
 #[derive(Default)]
@@ -60,6 +51,11 @@ impl Frames {
 }
 
 impl BlockCache {
+    pub(crate) fn new(broker: &Broker) -> Self {
+        let gauge = broker.share_monitor().gauge("memory.mqtt.cache.bytes");
+        Self(RecordCache::new(broker.settings().memory.mqtt_cache_bytes).with_gauge(gauge))
+    }
+
     /// See [`RecordCache::release_idle`].
     pub(crate) fn release_idle(&self) -> bool {
         self.0.release_idle()

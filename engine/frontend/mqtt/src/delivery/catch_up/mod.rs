@@ -58,6 +58,10 @@ pub(crate) async fn read_once(
     let next = from;
     plant!("catch-up-skips-record" => let next = from.plus(1));
     let read = filtered::read(&hub.router, partition, next..tail, &filters).await;
+    // Concurrent reads may have taken the memory.
+    if hub.memory.is_exhausted_for(subscriber.identity.owner()) {
+        return Ok(());
+    }
     // A replay that was added during the read may need records that the result omits.
     if !subscriber
         .subscriptions()

@@ -9,21 +9,21 @@ use highwater_types::TopicIdPartition;
 
 use super::READ_BYTES;
 
-/// The largest read of one partition, and of all busy partitions together.
+/// The largest read of one partition.
 const BUSY_BYTES_MAX: usize = 8 << 20;
-const TOTAL_BYTES_MAX: usize = 32 << 20;
 
 /// The partitions whose last read was large.
 #[derive(Default)]
 pub(super) struct ReadSizes(BTreeSet<TopicIdPartition>);
 
 impl ReadSizes {
-    /// The size of the next read of `source` in bytes; at least [`READ_BYTES`].
-    pub(super) fn next(&self, source: TopicIdPartition) -> u32 {
+    /// The size of the next read of `source` in bytes; at least [`READ_BYTES`]. The busy partitions
+    /// divide `memory_len` bytes.
+    pub(super) fn next(&self, source: TopicIdPartition, memory_len: usize) -> u32 {
         if !self.0.contains(&source) {
             return READ_BYTES;
         }
-        READ_BYTES.max(BUSY_BYTES_MAX.min(TOTAL_BYTES_MAX / self.0.len()) as u32)
+        READ_BYTES.max(BUSY_BYTES_MAX.min(memory_len / self.0.len()) as u32)
     }
 
     /// Records that the copy of `source` has advanced by `len` bytes; 0 if it has failed or ended.
@@ -48,9 +48,9 @@ mod tests {
         let mut sizes = ReadSizes::default();
         for (busy_count, kib) in [(0, 512), (1, 8_192), (16, 2_048)] {
             (0..busy_count).for_each(|it| sizes.record(source(it), 300_000));
-            assert_eq!(sizes.next(source(0)), kib << 10);
+            assert_eq!(sizes.next(source(0), 32 << 20), kib << 10);
         }
         sizes.record(source(0), 100);
-        assert_eq!(sizes.next(source(0)), READ_BYTES);
+        assert_eq!(sizes.next(source(0), 32 << 20), READ_BYTES);
     }
 }

@@ -19,17 +19,19 @@ const COPY_TIMEOUT: Duration = Duration::from_secs(2);
 impl RetainedCopier {
     /// Handles [`AdmitRetained`]. Returns `None` if the caller must retry.
     pub(crate) fn admit(&self, request: &AdmitRetained) -> Option<bool> {
-        let limit = self.broker.settings().mqtt_retained_bytes_max;
+        let limits = self.limits.current(&self.broker);
         let mono_ms = self.runtime().mono().as_millis() as u64;
         let mut state = Some(self.state.lock()).filter(|it| it.is_loaded)?;
-        let growth = Holding {
+        let current_cost = state.index.cost_of(&request.name);
+        let wanted = Holding {
             owner: Principal::user(&request.user),
-            cost: (request.cost as usize).saturating_sub(state.index.cost_of(&request.name)),
+            cost: request.cost as usize,
         };
-        let reserved = state
-            .index
-            .usage
-            .reserve(&request.name, growth, limit, mono_ms);
+        let reserved =
+            state
+                .index
+                .usage
+                .reserve(&request.name, current_cost, wanted, limits, mono_ms);
         drop(state);
         Some(
             reserved
@@ -41,11 +43,11 @@ impl RetainedCopier {
     /// Handles [`crate::peer::RetainedRoom`]. Returns `None` if the caller must retry.
     pub(crate) async fn room(&self, ends: &[(TopicIdPartition, Offset)]) -> Option<u64> {
         timeout(self.runtime(), COPY_TIMEOUT, self.await_copied(ends.iter())).await?;
-        let limit = self.broker.settings().mqtt_retained_bytes_max;
+        let limits = self.limits.current(&self.broker);
         let state = self.state.lock();
         state
             .is_loaded
-            .then(|| limit.saturating_sub(state.index.usage.used()) as u64)
+            .then(|| state.index.usage.free(limits) as u64)
     }
 
     /// Returns one page of retained messages, or `None` if the caller must retry.

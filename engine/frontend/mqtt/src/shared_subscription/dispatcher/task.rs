@@ -74,7 +74,9 @@ impl Dispatcher {
                 coordinator: self.coordinator,
                 expires_at: runtime.mono() + Duration::from_secs(handle.expiry_s.get().into()),
             });
-            self.services.dormant.set(&self.filter, dormant);
+            self.services
+                .dormant
+                .set(&self.services.groups, &self.filter, dormant);
         }
         readers.remove(self);
         runtime.observe(|| Observation::Share(&self.filter, None));
