@@ -24,6 +24,9 @@ const EQUAL_REPLICAS_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the health checks to agree with the state of the recovered cluster.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// How long health shows a limit after it last applied.
+const LIMIT_SHOWN_FOR: Duration = Duration::from_secs(60);
+
 /// The reasons that need not end with the faults: some corruption cannot be repaired, and the
 /// others follow from the workload.
 const LASTING_REASONS: [&str; 5] = [
@@ -69,7 +72,9 @@ pub async fn await_equal_replicas(workload: &Workload) -> Result<(), Failure> {
 pub async fn await_health(workload: &Workload) -> Result<(), Failure> {
     let world = &workload.cluster;
     let is_whole = !(world.nodes().iter()).any(|node| world.is_permanently_down(node.number()));
-    let wrong = || {
+    let fills_state =
+        (workload.plan.secure).is_some_and(|it| it.greedy.is_some() || it.retained_limit);
+    let wrong = |may_show_limits: bool| {
         world.brokers().find_map(|(node, _)| {
             let report = node.health()?;
             let codes = report.codes();
@@ -77,18 +82,23 @@ pub async fn await_health(workload: &Workload) -> Result<(), Failure> {
                 workload.remote.borrow_mut().delete_unknown_tiers(workload);
             }
             let is_right = if is_whole {
-                // A clock that has stepped ahead stays there.
-                let is_by_clock = |code| code == "backup_overdue" && workload.plan.steps_clocks();
-                codes
-                    .iter()
-                    .all(|code| LASTING_REASONS.contains(code) || is_by_clock(*code))
+                codes.iter().all(|code| match *code {
+                    // A clock that has stepped ahead stays there.
+                    "backup_overdue" => workload.plan.steps_clocks(),
+                    "limit_reached" => may_show_limits,
+                    "state_above_limit" => fills_state,
+                    code => LASTING_REASONS.contains(&code),
+                })
             } else {
                 report.status == Status::Degraded && codes.contains(&"fenced_brokers")
             };
             (!is_right).then(|| format!("broker {} reports {codes:?}", node.number()))
         })
     };
-    let wrong = exec::wait(HEALTH_TIMEOUT, wrong).await;
+    let wrong = match exec::wait(HEALTH_TIMEOUT, || wrong(true)).await {
+        None => exec::wait(HEALTH_TIMEOUT + LIMIT_SHOWN_FOR, || wrong(false)).await,
+        wrong => wrong,
+    };
     wrong.map_or(Ok(()), |wrong| {
         let property = if is_whole {
             "health: every broker reports ok after the faults end"

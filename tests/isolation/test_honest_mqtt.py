@@ -5,6 +5,8 @@ import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 from harness.checks import equal
 from harness.mqtt import wire
 from harness.mqtt.raw import Raw
@@ -17,22 +19,25 @@ def start(launcher, settings):
     return launcher.cluster(1, listeners | settings, listeners=()).start().brokers[1].ready["listeners"]["MQTT"]
 
 
-def test_a_fleet_of_stored_sessions_reconnects_at_once(launcher):
+@pytest.mark.parametrize("old", ["closed", "half-open"])
+def test_a_fleet_of_stored_sessions_reconnects_at_once(launcher, old):
     """The limit has no room for the old and the new connections together."""
     descriptors = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (descriptors, descriptors))
-    count = min(10_000, descriptors // 2)
+    count = min(10_000, descriptors // (2 if old == "closed" else 3))
     host, port = start(launcher, {"max.connections": count * 9 // 8, "memory.limit": 4 << 30}).rsplit(":", 1)
     packets = [wire.connect(f"device-{number}", clean=False, session_expiry=3600, will=Message("gone", b"x", 1))
                for number in range(count)]
+    previous = []
     for is_present in (0, 1, 1):
         devices = []
         for packet in packets:
             devices.append(socket.create_connection((host, port), 60))
             devices[-1].sendall(packet)
         equal({device.recv(100)[2:4] for device in devices}, {bytes([is_present, 0])}, "flags and reason codes of CONNACK")
-        for device in devices:
+        for device in devices if old == "closed" else previous:
             device.close()
+        previous = devices
 
 
 def test_slow_subscribers_of_a_large_message_wait_for_memory_and_stay_connected(launcher):

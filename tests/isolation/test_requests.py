@@ -48,6 +48,7 @@ def test_a_topic_cannot_raise_the_limit_on_decompression(launcher):
     with world.others_succeed(memory_mib=3 * 64):
         response = connect().call("Produce", 8, **produce_request(zeros(1000), 4))
     assert [it["ErrorCode"] for it in response["Responses"][0]["PartitionResponses"]] == [MESSAGE_TOO_LARGE] * 4
+    world.expect_named("decompressed_batch_bytes")
 
 
 def test_a_byte_quota_bounds_the_stored_bytes_but_not_ordinary_compression(launcher):

@@ -102,7 +102,7 @@ pub enum BadValue {
         max: i64,
     },
     /// The number is out of range.
-    #[error("it must be from {min} to {max}")]
+    #[error("it must be {}", range(*.min, *.max))]
     OutOfBounds {
         /// The smallest allowed value.
         min: i64,
@@ -203,4 +203,12 @@ pub enum BadValue {
         /// What is wrong with it.
         why: String,
     },
+}
+
+/// Only sizes have a minimum that is a multiple of 2^20.
+fn range(min: i64, max: i64) -> String {
+    match max {
+        i64::MAX if min > 0 && min % (1 << 20) == 0 => format!("at least {min} ({}MiB)", min >> 20),
+        _ => format!("from {min} to {max}"),
+    }
 }

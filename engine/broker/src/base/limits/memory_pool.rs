@@ -189,6 +189,21 @@ impl MemoryPool {
         })
     }
 
+    /// Changes `reservation`, which is empty or from this pool, to `bytes` if they are free.
+    pub(super) fn try_resize(
+        self: &Arc<Self>,
+        reservation: &mut Reservation,
+        holder: &Arc<MemoryHolder>,
+        bytes: usize,
+    ) -> bool {
+        let state = &mut *self.state.lock();
+        let fits = self.used() + bytes <= self.config.limit && !holder.is_reclaimed();
+        if fits {
+            self.set(state, reservation, holder, bytes);
+        }
+        fits
+    }
+
     /// Counts `bytes` that `holder` has allocated.
     #[inline]
     pub fn reserve(self: &Arc<Self>, holder: &Arc<MemoryHolder>, bytes: usize) -> Reservation {

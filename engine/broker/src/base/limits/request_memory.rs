@@ -1,8 +1,9 @@
 //! Bounds the memory of requests, and the time to receive them.
 //!
-//! No request is rejected for lack of memory. After its first bytes, a request waits until its whole
-//! length is reserved, and TCP backpressure slows its client meanwhile. From then on it is read
-//! without a pause, so half-received requests cannot block each other.
+//! No request is rejected for lack of memory. A quarter of the limit is for reservations that grow
+//! with the received bytes, so a declared length alone costs others nothing. Beyond that, a request
+//! waits until its whole length is reserved, and TCP backpressure slows its client meanwhile. From
+//! then on it is read without a pause, so half-received requests cannot block each other.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +18,7 @@ const SETTING: &str = "queued.max.request.bytes";
 /// A request that fits into one read needs no reservation.
 const SMALL_BYTES_MAX: usize = 16 << 10;
 
-/// A declared length alone reserves nothing: this many bytes must have arrived.
+/// Nothing is reserved until this many bytes have arrived.
 const FIRST_BYTES: usize = 4 << 10;
 
 /// Larger requests have their own pool, so that ordinary ones never wait for them. Kafka producers
@@ -39,6 +40,8 @@ const STALLED_AFTER: Duration = Duration::from_secs(10);
 
 /// Memory accounting for the requests of a broker. The pools share one limit.
 pub struct RequestMemory {
+    /// Requests that have reserved only twice their received bytes.
+    partial: Arc<MemoryPool>,
     kafka: Arc<MemoryPool>,
     /// Separate, so that devices on slow links do not hold up Kafka producers.
     mqtt: Arc<MemoryPool>,
@@ -67,7 +70,9 @@ pub struct PartialRequest {
     due: Duration,
     /// The bytes that had arrived at the last progress.
     progress: usize,
-    reservation: Option<Reservation>,
+    /// The request is read without a pause until this many bytes have arrived.
+    reserved: usize,
+    reservation: Reservation,
 }
 
 impl PartialRequest {
@@ -77,7 +82,8 @@ impl PartialRequest {
             protocol,
             due: now + TIME_MIN,
             progress: 0,
-            reservation: None,
+            reserved: FIRST_BYTES,
+            reservation: Reservation::default(),
         }
     }
 
@@ -94,49 +100,79 @@ impl PartialRequest {
         if now >= due {
             return Next::Close;
         }
-        match &self.reservation {
-            None if len <= SMALL_BYTES_MAX || arrived < FIRST_BYTES => {}
-            None => {
-                let pool = match self.protocol {
-                    _ if len > ORDINARY_BYTES_MAX => &all.large,
-                    Protocol::Kafka => &all.kafka,
-                    _ => &all.mqtt,
-                };
-                if all.pending.admit(holder.principal()) {
-                    self.reservation = pool.try_reserve(holder, len);
-                }
-                if self.reservation.is_none() {
-                    self.due += MemoryPool::RETRY_INTERVAL;
-                    return Next::Pause(MemoryPool::RETRY_INTERVAL);
-                }
-                self.progress = arrived;
-            }
-            Some(reservation) if arrived >= self.progress + len / PROGRESS_FRACTION => {
-                self.progress = arrived;
-                reservation.mark_progress();
-            }
-            Some(_) => {}
+        if arrived >= self.progress + len / PROGRESS_FRACTION {
+            self.progress = arrived;
+            self.reservation.mark_progress();
+        }
+        if len > SMALL_BYTES_MAX
+            && arrived >= self.reserved
+            && !self.reserve(all, holder, arrived, len)
+        {
+            // The client has not stalled: it waits for the broker.
+            self.reservation.mark_progress();
+            self.due += MemoryPool::RETRY_INTERVAL;
+            return Next::Pause(MemoryPool::RETRY_INTERVAL);
         }
         Next::Read(due - now)
     }
 
+    /// Enlarges the reservation, and returns whether there was room.
+    fn reserve(
+        &mut self,
+        all: &RequestMemory,
+        holder: &Arc<MemoryHolder>,
+        arrived: usize,
+        len: usize,
+    ) -> bool {
+        if !all.pending.admit(holder.principal()) {
+            return false;
+        }
+        if 2 * arrived < len
+            && all
+                .partial
+                .try_resize(&mut self.reservation, holder, 2 * arrived)
+        {
+            self.reserved = 2 * arrived;
+            return true;
+        }
+        let pool = match self.protocol {
+            _ if len > ORDINARY_BYTES_MAX => &all.large,
+            Protocol::Kafka => &all.kafka,
+            _ => &all.mqtt,
+        };
+        let Some(whole) = pool.try_reserve(holder, len) else {
+            all.partial.reclaim_stalled(all.partial.config.limit / 2);
+            return false;
+        };
+        self.reservation = whole;
+        self.reserved = usize::MAX;
+        true
+    }
+
     /// Counts the request as pending from now on, because all of its `len` bytes have arrived.
     pub fn complete(&mut self, all: &RequestMemory, holder: &Arc<MemoryHolder>, len: usize) {
-        self.reservation = Some(all.pending.reserve(holder, len));
+        self.reservation = all.pending.reserve(holder, len);
+        self.reserved = usize::MAX;
     }
 }
 
 impl RequestMemory {
     pub(crate) fn new(runtime: &Runtime, monitor: &ShareMonitor, bytes_max: usize) -> Self {
         let mut config = PoolConfig::new(runtime, monitor, SETTING, bytes_max);
-        // It takes over the bytes of admitted requests, so it may use the whole limit.
+        // Complete requests move here from the other pools, so it may use the whole limit.
         let pending = config.pool("pending_request_bytes");
         let [kafka, mqtt, large] = std::array::from_fn(|_| monitor.gauge(SETTING));
-        config.shared_with = [&kafka, &mqtt, &large, &pending.used]
+        config.stalled_after = STALLED_AFTER;
+        let partial = PoolConfig {
+            limit: bytes_max / 4,
+            ..config.clone()
+        };
+        let partial = partial.pool("request_bytes");
+        config.shared_with = [&kafka, &mqtt, &large, &pending.used, &partial.used]
             .map(Clone::clone)
             .into();
-        config.stalled_after = STALLED_AFTER;
         Self {
+            partial,
             kafka: config.pool_with("request_bytes", kafka),
             mqtt: config.pool_with("mqtt_request_bytes", mqtt),
             large: config.pool_with("large_request_bytes", large),
@@ -194,7 +230,7 @@ mod tests {
     fn fill(all: &RequestMemory, protocol: Protocol, len: usize) -> Vec<Sender> {
         let senders = (0..1_000).map(|_| Sender::new("a", protocol, len));
         senders
-            .map_while(|mut it| it.is_read(all, FIRST_BYTES).then_some(it))
+            .map_while(|mut it| it.is_read(all, len / 2).then_some(it))
             .collect()
     }
 
@@ -219,9 +255,35 @@ mod tests {
         let large = fill(&all, Protocol::Kafka, 100 * MIB);
         assert_eq!([devices.len(), producers.len(), large.len()], [32, 2, 1]);
         assert!(devices.iter_mut().all(|it| it.is_read(&all, MIB - 1)));
-        assert!(Sender::new("b", Protocol::Mqtt, MIB).is_read(&all, FIRST_BYTES));
+        assert!(Sender::new("b", Protocol::Mqtt, MIB).is_read(&all, MIB / 2));
         drop((devices, producers, large));
         assert_eq!(all.pending.config.monitor.used(SETTING), 0);
+    }
+
+    #[test]
+    fn declared_lengths_delay_nobody() {
+        let (_, all) = memory();
+        for len in [MIB, 100 * MIB] {
+            let mut stalled =
+                Vec::from_iter((0..500).map(|_| Sender::new("a", Protocol::Kafka, len)));
+            assert!(stalled.iter_mut().all(|it| it.is_read(&all, FIRST_BYTES)));
+            assert!(Sender::new("a", Protocol::Kafka, len).is_read(&all, len - 1));
+        }
+    }
+
+    #[test]
+    fn requests_that_arrive_side_by_side_all_finish_within_the_limit() {
+        let (_, all) = memory();
+        let mut senders =
+            Vec::from_iter((0..200).map(|_| (Sender::new("a", Protocol::Mqtt, MIB), 0)));
+        for _ in 0..10 * MIB / FIRST_BYTES {
+            senders.retain_mut(|(it, arrived)| {
+                *arrived += FIRST_BYTES * usize::from(it.is_read(&all, *arrived));
+                *arrived < MIB
+            });
+            assert!(senders.iter().map(|it| it.1).sum::<usize>() <= 40 * MIB);
+        }
+        assert!(senders.is_empty());
     }
 
     #[test]
@@ -244,9 +306,9 @@ mod tests {
             it.is_read(
                 &all,
                 if index == 7 {
-                    FIRST_BYTES + 1
+                    MIB / 2 + 1
                 } else {
-                    MIB / 50
+                    MIB / 2 + MIB / 50
                 },
             );
         }

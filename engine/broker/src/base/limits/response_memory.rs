@@ -50,7 +50,8 @@ impl ResponseMemory {
         if left < limit / 16 {
             pool.report(principal);
         }
-        // Quarters run out after a dozen consumers that stop reading; these parts last for hundreds.
+        // A dozen consumers that stop reading would use up the first term. The second shrinks slowly,
+        // so fetches stay large until hundreds have stopped.
         (left / 4).max((limit + limit / 2).saturating_sub(pool.used()) / 64)
     }
 

@@ -23,6 +23,11 @@ use crate::clients::quotas::Admission;
 /// Backoff after `accept` ran out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
+/// At the limit, new connections wait in the listen backlog, as in Kafka: those of a fleet that
+/// reconnects replace its old ones. They are rejected once none has found room for this long.
+const FULL_TIMEOUT: Duration = Duration::from_secs(2);
+const FULL_PAUSE: Duration = Duration::from_millis(10);
+
 /// An ordinary login sends less, with its TLS handshake, and is never closed for its memory.
 const LOGIN_FREE_BYTES: usize = 8 << 10;
 
@@ -49,16 +54,13 @@ impl Connections {
         (listener, mut socket): (Arc<settings::Listener>, Listener),
         serve: impl Fn(Reader, Writer, Accepted, Arc<ClientConnection>) -> F + Clone + 'static,
     ) {
-        let has_certificates = listener
-            .tls
-            .as_ref()
-            .is_some_and(|it| it.truststore.is_some());
-        self.has_logins.fetch_or(
-            has_certificates || listener.security.has_sasl(),
-            Ordering::Relaxed,
-        );
+        let tls = listener.tls.as_ref();
+        if tls.is_some_and(|it| it.truststore.is_some()) || listener.security.has_sasl() {
+            self.has_logins.store(true, Ordering::Relaxed);
+        }
         let handshake_log = Rc::new(LogLimiter::default());
         let counters = self.ctx.counters.of_listener(&listener);
+        let mut full_since = None;
         while !self.ctx.is_stopping() {
             match socket.accept().await {
                 Ok((mut reader, writer, peer)) => {
@@ -72,7 +74,8 @@ impl Connections {
                     if !is_proxy && admission.is_none() {
                         continue;
                     }
-                    let Some((client, has_reclaimed)) = self.open(peer, &listener) else {
+                    let opened = self.open_or_wait(&runtime, peer, &listener, &mut full_since);
+                    let Some((client, has_reclaimed)) = opened.await else {
                         // Dropping both halves closes the connection; the client retries later.
                         counters.rejected.add(1);
                         continue;
@@ -114,6 +117,37 @@ impl Connections {
         }
     }
 
+    /// Retries [`Self::open`] until [`FULL_TIMEOUT`] after `full_since`, its first failure in a row.
+    async fn open_or_wait(
+        &self,
+        runtime: &Runtime,
+        peer: SocketAddr,
+        listener: &settings::Listener,
+        full_since: &mut Option<Duration>,
+    ) -> Option<(Arc<ClientConnection>, bool)> {
+        let mut opened = self.open(peer, listener);
+        if opened.is_none() {
+            let (max, limit) = self.logged_in_max();
+            self.report(ShareExceeded::alone(
+                LOGGED_IN,
+                &Principal::anonymous(),
+                max,
+                max,
+            ));
+            let deadline = *full_since.get_or_insert_with(|| runtime.mono()) + FULL_TIMEOUT;
+            while opened.is_none() {
+                if runtime.mono() >= deadline {
+                    self.log_max_connections(max, limit);
+                    return None;
+                }
+                runtime.sleep(FULL_PAUSE).await;
+                opened = self.open(peer, listener);
+            }
+        }
+        *full_since = None;
+        opened
+    }
+
     /// Registers a new connection unless the broker is at its limit. Also returns whether it replaces
     /// a connection that has not logged in.
     fn open(
@@ -121,21 +155,14 @@ impl Connections {
         peer: SocketAddr,
         listener: &settings::Listener,
     ) -> Option<(Arc<ClientConnection>, bool)> {
-        let ((max, limit), reserve) = (self.logged_in_max(), self.login_reserve());
+        let (max, _) = self.logged_in_max();
+        let reserve = self.login_reserve();
         let mut registry = self.registry.lock();
         let is_full = registry.open_count() >= max + reserve;
         let reclaimed = (is_full && reserve > 0)
             .then(|| registry.reclaim_pending())
             .flatten();
         if is_full && reclaimed.is_none() {
-            drop(registry);
-            self.log_max_connections(max, limit);
-            self.report(ShareExceeded::alone(
-                LOGGED_IN,
-                &Principal::anonymous(),
-                max,
-                max,
-            ));
             return None;
         }
         let connection = registry.open(peer, listener.protocol, self.ctx.runtime.wall_ms());

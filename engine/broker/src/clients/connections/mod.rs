@@ -180,6 +180,11 @@ impl Connections {
         self.registry.lock().open_count()
     }
 
+    /// Whether the limit would be reached if every client opened a second connection.
+    pub fn is_half_full(&self) -> bool {
+        self.count() > self.logged_in_max().0 / 2
+    }
+
     /// Whether the credential of `client` is revoked. Schedules the end of its grace period.
     fn is_revoked(&self, client: &ClientInfo) -> bool {
         let (Some(user), Some(_)) = (client.principal.user_name(), client.credential) else {

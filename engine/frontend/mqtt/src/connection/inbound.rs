@@ -143,8 +143,11 @@ impl Inbound {
         jobs: &Jobs,
     ) {
         let hub = &connection.hub;
+        let Some(reason) = connection.session().liveness.stop_reason() else {
+            return;
+        };
         // The wills of an isolated broker are about to be published, and a shutdown cannot wait.
-        if self.throttle.finish() > LAST_INPUT_BYTES_MAX || hub.ctx.is_unavailable() {
+        if self.throttle.finish(reason) > LAST_INPUT_BYTES_MAX || hub.ctx.is_unavailable() {
             return;
         }
         if input.is_waiting() || jobs.is_running(Job::Input) && input.has_more(context, hub) {

@@ -115,6 +115,12 @@ pub(crate) async fn serve(
         } else {
             driver.release(end).await;
         }
+        // Such a socket is usually half-open, and would hold its descriptor for all of `LINGER`.
+        if matches!(end, End::Closed(ReasonCode::SESSION_TAKEN_OVER))
+            && hub.ctx.broker.connections().is_half_full()
+        {
+            return;
+        }
     }
     Box::pin(timeout(hub.runtime(), LINGER, async {
         // Fails if the connection is lost, or was shut down after its last packet.

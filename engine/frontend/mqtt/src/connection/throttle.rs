@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use highwater_broker::{QuotaClient, Throttle};
 use highwater_metadata::quotas::QuotaKey;
+use highwater_protocol_mqtt::ReasonCode;
 use highwater_runtime::task::LocalBoxFuture;
 
 use super::Connection;
@@ -19,6 +20,8 @@ pub(super) struct ConnectionThrottle {
     timer: Option<(Duration, LocalBoxFuture<'static, ()>)>,
     /// The bytes since [`ConnectionThrottle::finish`].
     last_len: Option<u32>,
+    /// Whether those bytes pass ahead of the quota.
+    is_taken_over: bool,
 }
 
 impl ConnectionThrottle {
@@ -55,6 +58,7 @@ impl ConnectionThrottle {
                 return bytes;
             }
             if let Some(len) = self.last_len.map(|it| it as usize)
+                && self.is_taken_over
                 && len < hub.ctx.settings.packet_bytes_max
                 && self.throttle.excess_debt(quotas, len).is_zero()
             {
@@ -69,9 +73,12 @@ impl ConnectionThrottle {
         0
     }
 
-    /// Treats all further packets like one large packet: they pass together, and later connections
-    /// repay the debt. Returns their size so far.
-    pub(super) fn finish(&mut self) -> u32 {
+    /// The connection is stopping for `reason`. Returns the size of its packets since then.
+    ///
+    /// After a takeover the client waits for them, so they pass together like one large packet, and
+    /// its next connection repays the debt.
+    pub(super) fn finish(&mut self, reason: ReasonCode) -> u32 {
+        self.is_taken_over = reason == ReasonCode::SESSION_TAKEN_OVER;
         *self.last_len.get_or_insert_with(|| {
             self.timer = None;
             0

@@ -98,6 +98,10 @@ impl Liveness {
         }
     }
 
+    pub(crate) fn stop_reason(&self) -> Option<ReasonCode> {
+        self.stop.as_ref().map(|it| it.reason)
+    }
+
     #[inline]
     pub(crate) fn is_stopping(&self) -> bool {
         self.stop.is_some()

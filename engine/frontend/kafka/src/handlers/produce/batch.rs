@@ -9,7 +9,9 @@ use highwater_log::{AppendError, ProducerRejection};
 use highwater_metadata::settings::{TimestampType, TopicSettings};
 use highwater_partition::{Acks, Appended, Partition, ProduceError};
 use highwater_protocol_kafka::batch::{self, BatchError, Limits, Timestamps};
-use highwater_types::{ClusterLevel, ProducerIdAndEpoch, TopicIdPartition, plant};
+use highwater_types::{
+    ClusterLevel, ProducerIdAndEpoch, Resource, ShareExceeded, TopicIdPartition, plant,
+};
 
 use crate::KafkaFrontend;
 use crate::compression::codec_of;
@@ -22,6 +24,11 @@ use crate::unsupported::Feature;
 /// A batch is copied for the tail cache if it is at most this size, or less than half of its
 /// request. Otherwise it would pin the whole request buffer in memory.
 const COPY_BYTES_MAX: usize = 16 << 10;
+
+const INFLATED: Resource = Resource {
+    name: "decompressed_batch_bytes",
+    limit: "inflated.batch.bytes.max",
+};
 
 /// State shared by all batches of one Produce request.
 pub(super) struct Shared<'a> {
@@ -156,11 +163,7 @@ impl Shared<'_> {
             Ok(decoded) => decoded.batch.len(),
             Err(_) => limits.inflated_bytes_max,
         };
-        if let Err(error @ BatchError::OldMagic(_)) = &decoded {
-            self.context
-                .log_unsupported(self.broker.runtime(), Feature::MessageFormat, error);
-        }
-        let mut decoded = decoded?;
+        let mut decoded = decoded.inspect_err(|error| self.report(error))?;
         plant!("empty-value-as-null" => {
             use highwater_record::{BatchBuilder, Flags, NewRecord};
             if decoded.batch.frames().any(|it| it.value == Some(b"")) {
@@ -224,6 +227,26 @@ impl Shared<'_> {
             AppendRejection::Partition(error) => self.to_rejection(partition, wire, error),
             other => BatchRejection::new(other.wire(), other.to_string()),
         })
+    }
+
+    /// Tells the operator about a rejected batch that Kafka may accept.
+    #[cold]
+    fn report(&self, error: &BatchError) {
+        let context = self.context;
+        match *error {
+            BatchError::OldMagic(_) => {
+                context.log_unsupported(self.broker.runtime(), Feature::MessageFormat, error)
+            }
+            BatchError::InflatedTooLarge { max } => {
+                self.frontend.report([ShareExceeded::alone(
+                    INFLATED,
+                    context.principal(),
+                    max,
+                    max,
+                )]);
+            }
+            _ => {}
+        }
     }
 
     /// Maps `error` to a wire error. A sequence gap caused by an earlier retriable rejection gets
