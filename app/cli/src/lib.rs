@@ -13,17 +13,16 @@ mod settings_sources;
 use std::env;
 use std::process::ExitCode;
 
-use clap::Parser;
 use highwater_client::units;
 
-use crate::command::{BOOTSTRAP, CLIENT_CONFIG, Cli, MQTT, PASSWORD};
+use crate::command::{BOOTSTRAP, CLIENT_CONFIG, MQTT, PASSWORD};
 use crate::process::log;
 
 /// Runs the process. Call it before any other thread is started.
 pub fn main() -> ExitCode {
     panic_hook::install();
     unset_empty_variables();
-    let cli = Cli::parse();
+    let cli = command::aliases::parse(env::args_os().collect()).unwrap_or_else(|it| it.exit());
     if !cli.is_start() {
         restore_default_sigpipe();
     }

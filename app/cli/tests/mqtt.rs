@@ -271,3 +271,24 @@ fn sub_explains_why_the_broker_disconnected_it() {
     assert_eq!(code, Some(1), "{stderr}");
     assert!(stderr.contains("0x8B (server shutting down)"), "{stderr}");
 }
+
+#[test]
+fn the_options_of_mosquitto_and_kcat_are_accepted() {
+    let cluster = Cluster::start("");
+    let addr = &cluster.broker.addr;
+    let (host, port) = cluster.mqtt[0].split_once(':').expect("HOST:PORT");
+    let run = |line: &str| stdout_of(&words(line));
+    let subscriber = cluster.expect(1, "-t other -t a");
+    run(&format!("pub -h {host} -p {port} -t a -m 1"));
+    assert_eq!(subscriber.output(), "a 1\n");
+
+    let args = ["produce", "-b", addr, "-t", "times", "-i", "jsonl"];
+    let records = "{\"value\":\"old\",\"timestamp\":1}\n{\"value\":\"new\"}\n";
+    succeeded(&args, run_with_input(&args, records));
+    assert_eq!(
+        run(&format!("consume -b {addr} -t times --since 1h -e")),
+        "new\n"
+    );
+    assert!(run(&format!("topic ls -b {addr}")).contains("times"));
+    assert!(run(&format!("status -b {addr} --wait 60")).contains(addr));
+}

@@ -54,9 +54,9 @@ impl Addresses {
         })
     }
 
-    /// The same hosts, with the default port.
-    pub(super) fn without_ports(mut self) -> Self {
-        self.0.iter_mut().for_each(|address| address.port = None);
+    /// The same hosts, with `port` or else the default port.
+    pub(super) fn with_port(mut self, port: Option<u16>) -> Self {
+        self.0.iter_mut().for_each(|address| address.port = port);
         self
     }
 

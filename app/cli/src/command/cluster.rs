@@ -6,7 +6,7 @@ mod reassign;
 mod rebalance;
 mod recover;
 mod remove;
-mod status;
+pub(super) mod status;
 mod throttle;
 mod transfer;
 mod upgrade;

@@ -14,6 +14,7 @@ use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use highwater_client::kafka::{Isolation, OffsetSpec};
 
+use super::aliases::TopicArg;
 use super::failure::Failure;
 use super::format::Format;
 use super::place::{self, StartPosition};
@@ -28,7 +29,7 @@ const EXAMPLES: &str = "\
 Examples:
   highwater consume greetings --offset start            everything, then wait for more
   highwater consume greetings --offset -10 -e           the last 10 of each partition, then stop
-  highwater consume orders --offset @-1h                the last hour, then wait for more
+  highwater consume orders --since 1h                   the last hour, then wait for more
   highwater consume orders --offset start -o jsonl -e   one JSON object per line
   highwater consume orders --offset start --committed   skip aborted transactions
   highwater consume orders -g audit --offset start -e   what group audit has not read yet
@@ -51,11 +52,16 @@ at the end, unless `highwater group alter GROUP -c share.auto.offset.reset=earli
 pub struct ConsumeArgs {
     #[command(flatten)]
     bootstrap: Bootstrap,
-    /// The topic.
-    topic: String,
+    #[command(flatten)]
+    topic: TopicArg,
     /// Start position; with --group, of partitions without a committed offset [default: end].
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true, value_parser = place::parse)]
     offset: Option<StartPosition>,
+    /// Start at an age such as 15m, or at a time such as 2026-11-30T10:00 (UTC unless it has an
+    /// offset); short for --offset @TIME.
+    #[arg(long, value_name = "TIME", value_parser = place::since)]
+    #[arg(conflicts_with_all = ["offset", "from_beginning", "share"])]
+    since: Option<StartPosition>,
     /// Join this consumer group: share the partitions with its members, and commit offsets.
     #[arg(short, long, conflicts_with = "partitions")]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
@@ -72,7 +78,7 @@ pub struct ConsumeArgs {
     #[arg(short, long = "partition", value_name = "PARTITION")]
     partitions: Vec<i32>,
     /// Stop after this many records.
-    #[arg(short = 'n', long)]
+    #[arg(short = 'n', short_alias = 'c', long, alias = "max-messages")]
     count: Option<u64>,
     /// Exit on reaching the end offsets as of the start of the command.
     #[arg(short, long)]
@@ -101,14 +107,17 @@ pub fn run(args: &ConsumeArgs) -> Result<(), Failure> {
     } else {
         OffsetSpec::End
     };
-    let start = args.offset.unwrap_or(StartPosition::Named(default));
+    let start = args
+        .offset
+        .or(args.since)
+        .unwrap_or(StartPosition::Named(default));
     let format = args.format.as_deref().map(Format::parse).transpose()?;
     let (isolation, end) = if args.committed {
         (Isolation::ReadCommitted, OffsetSpec::LastStable)
     } else {
         (Isolation::ReadUncommitted, OffsetSpec::End)
     };
-    let mut reader = Reader::new(args.bootstrap.connect()?, &args.topic, isolation)?;
+    let mut reader = Reader::new(args.bootstrap.connect()?, args.topic.name(), isolation)?;
     let wanted = if args.partitions.is_empty() {
         reader.partitions()
     } else {
@@ -116,9 +125,9 @@ pub fn run(args: &ConsumeArgs) -> Result<(), Failure> {
     };
     let ends = reader.offsets(&wanted, end)?;
     if args.committed && args.exit {
-        report_open_transactions(&mut reader, &args.topic, &wanted)?;
+        report_open_transactions(&mut reader, args.topic.name(), &wanted)?;
     }
-    let sink = Sink::new(args.output, format, &args.topic);
+    let sink = Sink::new(args.output, format, args.topic.name());
     let count = args.count.and_then(|count| usize::try_from(count).ok());
     let count = count.unwrap_or(usize::MAX);
     if let Some(group) = &args.share {
@@ -194,7 +203,7 @@ fn explain_nothing(start: StartPosition) {
         StartPosition::Named(OffsetSpec::End) => {
             "consume starts at the end of the topic by default, and -e stops there"
         }
-        _ => "there is none between the position of --offset and the end of the topic",
+        _ => "there is none between the position of --offset or --since and the end of the topic",
     };
     output::note(&format!(
         "No records: {why}. Use `--offset start` to read from the beginning."

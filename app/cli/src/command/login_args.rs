@@ -26,7 +26,7 @@ pub(super) struct LoginArgs {
     #[arg(long, help_heading = HEADING)]
     tls: bool,
     /// Use TLS and trust only the CAs in this PEM file.
-    #[arg(long, value_name = "FILE", help_heading = HEADING)]
+    #[arg(long, alias = "cafile", value_name = "FILE", help_heading = HEADING)]
     ca: Option<PathBuf>,
     /// Use TLS with the client certificate in this PEM file.
     #[arg(long, value_name = "FILE", help_heading = HEADING)]
@@ -35,7 +35,7 @@ pub(super) struct LoginArgs {
     #[arg(long, value_name = "FILE", requires = "cert", help_heading = HEADING)]
     cert_key: Option<PathBuf>,
     /// Log in as this user.
-    #[arg(long = "user", value_name = "NAME", help_heading = HEADING)]
+    #[arg(long = "user", short_alias = 'u', value_name = "NAME", help_heading = HEADING)]
     login_user: Option<String>,
     /// The file with the user's password [default: HIGHWATER_PASSWORD, or a prompt].
     #[arg(long, value_name = "FILE", help_heading = HEADING)]

@@ -4,6 +4,7 @@
 //! [`failure`].
 
 pub mod acl;
+pub mod aliases;
 mod backup;
 pub mod bench;
 mod bootstrap;
@@ -95,6 +96,9 @@ pub struct Cli {
 enum Command {
     /// Run a broker.
     Start(start::StartArgs),
+    /// Show whether the cluster is healthy; short for `cluster status`.
+    #[command(after_help = cluster::status::EXAMPLES)]
+    Status(cluster::status::StatusArgs),
     /// List, describe, create, alter and delete topics.
     #[command(subcommand)]
     Topic(topic::TopicCommand),
@@ -237,11 +241,12 @@ pub struct ListArgs {
 pub fn run(cli: Cli) -> Result<(), Failure> {
     match cli.command {
         Command::Start(args) => start::run(&args),
+        Command::Status(args) => cluster::run(cluster::ClusterCommand::Status(args)),
         Command::Topic(command) => topic::run(command),
         Command::Produce(args) => produce::run(&args),
         Command::Consume(args) => consume::run(&args),
         Command::Pub(args) => publish::run(&args),
-        Command::Sub(args) => subscribe::run(&args),
+        Command::Sub(args) => subscribe::run(args),
         Command::Map(command) => map::run(command),
         Command::Bridge(command) => bridge::run(&command),
         Command::Session(command) => session::run(command),

@@ -1,6 +1,8 @@
 //! The options and argument parsers of the commands that use MQTT.
 
-use clap::Args;
+use std::num::NonZeroU16;
+
+use clap::{ArgAction, Args};
 use highwater_client::login::{Login, Sasl};
 use highwater_client::mqtt::Connection;
 use highwater_protocol_mqtt::{QoS, topic};
@@ -15,20 +17,26 @@ use crate::units;
 
 /// How to connect to the broker.
 #[derive(Args)]
+#[command(disable_help_flag = true)]
 pub(super) struct MqttArgs {
     /// The broker's MQTT listener; any node of a cluster [default: the host from --client-config, or
     /// 127.0.0.1; port 1883, or 8883 with TLS].
     #[arg(
+        short = 'h',
         long,
+        alias = "host",
         value_name = "HOST:PORT",
         env = MQTT,
         hide_env_values = true,
         value_parser = bootstrap::parse_mqtt
     )]
     mqtt: Option<Addresses>,
+    /// The port, in place of the one in --mqtt.
+    #[arg(short, long)]
+    port: Option<NonZeroU16>,
     /// The client id; another client with the same id is disconnected [default: assigned by the
     /// broker].
-    #[arg(long, value_name = "ID", value_parser = string)]
+    #[arg(short = 'i', long, value_name = "ID", value_parser = string)]
     client_id: Option<String>,
     /// Discard a stored session of --client-id without confirmation.
     #[arg(short, long, requires = "client_id")]
@@ -37,6 +45,9 @@ pub(super) struct MqttArgs {
     #[arg(long, value_name = "DURATION", value_parser = units::seconds::<u16>)]
     #[arg(default_value = "60s")]
     keep_alive: u16,
+    /// Print help.
+    #[arg(long, action = ArgAction::Help)]
+    help: Option<bool>,
     #[command(flatten)]
     login: LoginArgs,
 }
@@ -46,7 +57,11 @@ impl MqttArgs {
         let config = self.login.config()?;
         let address = match &self.mqtt {
             Some(address) => address.clone(),
-            None => Addresses::configured(&config)?.without_ports(),
+            None => Addresses::configured(&config)?.with_port(None),
+        };
+        let address = match self.port {
+            Some(port) => address.with_port(Some(port.get())),
+            None => address,
         };
         let login = self.login.login(&config, Mechanism::Plain)?;
         address.check_protocol(&login)?;
@@ -83,7 +98,7 @@ pub(super) struct MqttListener {
 impl MqttListener {
     /// Returns the listener's address as `host:port`.
     pub(super) fn resolve(&self, bootstrap: &Addresses, login: &Login) -> Result<String, Failure> {
-        let default = || bootstrap.clone().without_ports();
+        let default = || bootstrap.clone().with_port(None);
         let address = self.mqtt.clone().unwrap_or_else(default);
         address.check_protocol(login)?;
         check_login(login)?;

@@ -50,19 +50,34 @@ pub fn parse(text: &str) -> Result<StartPosition, String> {
 /// # Errors
 /// A message that describes the accepted syntax.
 pub fn replay_start(text: &str) -> Result<String, &'static str> {
-    if parse(text) == Ok(StartPosition::Named(OffsetSpec::Start)) {
-        return Ok("earliest".to_owned());
-    }
-    if let Ok(age_ms) = units::duration_ms(text) {
-        return Ok(format!("{}s", age_ms.unsigned_abs().div_ceil(1_000)));
-    }
-    // Seconds since 1970 would replay the whole log.
-    if text.len() < 12 && text.parse::<u64>().is_ok() {
-        return Err(REPLAY_HINT);
+    Ok(match (since(text)?, units::duration_ms(text)) {
+        (_, Ok(age_ms)) => format!("{}s", age_ms.unsigned_abs().div_ceil(1_000)),
+        (StartPosition::Named(OffsetSpec::AtTime(ms)), _) => time::rfc3339(ms),
+        _ => "earliest".to_owned(),
+    })
+}
+
+/// Parses the value of `--since`: `earliest`, an age or a time.
+///
+/// # Errors
+/// A message that describes the accepted syntax.
+pub fn since(text: &str) -> Result<StartPosition, &'static str> {
+    if let Ok(start @ StartPosition::Named(OffsetSpec::Start)) = parse(text) {
+        return Ok(start);
     }
     let with_offset = || Some(text.parse::<jiff::Timestamp>().ok()?.as_millisecond());
-    let ms = parse_time(text, now_ms()).or_else(with_offset);
-    Ok(time::rfc3339(ms.filter(|ms| *ms >= 0).ok_or(REPLAY_HINT)?))
+    let ms = match units::duration_ms(text) {
+        Ok(age_ms) => Some(
+            now_ms()
+                .saturating_sub_unsigned(age_ms.unsigned_abs())
+                .max(0),
+        ),
+        // Seconds since 1970 would replay the whole log.
+        Err(_) if text.len() < 12 && text.parse::<u64>().is_ok() => None,
+        Err(_) => parse_time(text, now_ms()).or_else(with_offset),
+    };
+    let ms = ms.filter(|ms| *ms >= 0).ok_or(REPLAY_HINT)?;
+    Ok(StartPosition::Named(OffsetSpec::AtTime(ms)))
 }
 
 /// Parses `text` into milliseconds since 1970. Accepts a date, such a number, or a duration before

@@ -12,6 +12,7 @@ use highwater_client::kafka::{Acks, Client, ClientError, Producer};
 use highwater_protocol_kafka::batch::{Codec, WireRecord};
 
 use super::Bootstrap;
+use super::aliases::TopicArg;
 use super::failure::Failure;
 use super::lines::{self, Lines};
 use super::output::{self, Output};
@@ -26,6 +27,8 @@ const EXAMPLES: &str = r#"Examples:
   echo hello | highwater produce greetings
   echo 21.5 | highwater produce sensors -k kitchen -H unit=C
   highwater consume orders --offset start -o jsonl -e | highwater produce copy -i jsonl
+
+A missing topic is created if auto.create.topics.enable is true.
 
 jsonl input has the format of `consume -o jsonl`. Every field is optional. topic and offset are
 ignored, and so is partition unless --same-partition is given. Bytes that are not UTF-8 go in
@@ -48,8 +51,8 @@ const BATCH_RECORDS: usize = 10_000;
 pub struct ProduceArgs {
     #[command(flatten)]
     bootstrap: Bootstrap,
-    /// The topic; created if it is missing and auto.create.topics.enable is true.
-    topic: String,
+    #[command(flatten)]
+    topic: TopicArg,
     /// The key of every record.
     #[arg(short, long, conflicts_with = "key_separator")]
     key: Option<String>,
@@ -130,13 +133,15 @@ pub fn run(args: &ProduceArgs) -> Result<(), Failure> {
         tallies: Tallies::default(),
     };
     let Err(stopped) = session.send_all() else {
-        session.tallies.print(&args.topic, args.output, None)?;
+        session
+            .tallies
+            .print(args.topic.name(), args.output, None)?;
         return Ok(());
     };
     let Stopped { failure, resume } = stopped;
     session
         .tallies
-        .print(&args.topic, args.output, Some(resume))?;
+        .print(args.topic.name(), args.output, Some(resume))?;
     let written = match args.acks {
         AcksArg::None => "sent",
         AcksArg::All | AcksArg::Leader => "acknowledged",
@@ -247,7 +252,7 @@ impl Session<'_> {
     fn producer(&mut self) -> Result<&mut Producer, Stopped> {
         if let Some(mut client) = self.client.take() {
             let args = self.args;
-            let found = client.topic(&args.topic, false);
+            let found = client.topic(args.topic.name(), false);
             let is_missing = found.is_err_and(|error| error.is_unknown_topic());
             let acks = args.acks.into();
             let codec = match args.compression {
@@ -259,7 +264,7 @@ impl Session<'_> {
             };
             let limit = Duration::from_secs(args.delivery_timeout);
             let producer =
-                Producer::new(client, &args.topic, acks, codec, limit).map_err(|error| {
+                Producer::new(client, args.topic.name(), acks, codec, limit).map_err(|error| {
                     Stopped {
                         failure: error.into(),
                         resume: Resume {
@@ -270,7 +275,7 @@ impl Session<'_> {
                     }
                 })?;
             if is_missing {
-                warn_created(&args.topic, producer.partition_count());
+                warn_created(args.topic.name(), producer.partition_count());
             }
             self.producer = Some(producer);
         }

@@ -43,12 +43,18 @@ acknowledged and the input line to resume from.";
 pub struct PublishArgs {
     #[command(flatten)]
     mqtt: MqttArgs,
-    /// The MQTT topic, such as sensors/a.
-    #[arg(value_parser = mqtt_args::topic_name)]
-    topic: String,
-    /// The payload [default: one message per line of standard input].
+    /// The MQTT topic, such as sensors/a; also -t TOPIC.
+    #[arg(required = true, value_parser = mqtt_args::topic_name)]
+    topic: Option<String>,
+    #[arg(short = 't', long = "topic", value_name = "TOPIC", hide = true)]
+    #[arg(conflicts_with = "topic", value_parser = mqtt_args::topic_name)]
+    topic_option: Option<String>,
+    /// The payload; also -m MESSAGE [default: one message per line of standard input].
     #[arg(allow_negative_numbers = true)]
     message: Option<OsString>,
+    #[arg(short = 'm', long = "message", value_name = "MESSAGE", hide = true)]
+    #[arg(conflicts_with_all = ["message", "file"], allow_hyphen_values = true)]
+    message_option: Option<OsString>,
     /// Publish this file as one message; - is standard input.
     #[arg(short, long, value_name = "PATH", conflicts_with = "message")]
     file: Option<PathBuf>,
@@ -95,14 +101,14 @@ fn binary_data(data: OsString) -> Result<OsString, &'static str> {
 pub fn run(args: &PublishArgs) -> Result<(), Failure> {
     // Read the file before connecting: a slow pipe could outlast the keep alive interval.
     let file = args.file.as_deref().map(read_file).transpose()?;
-    let argument = args.message.as_deref().map(OsStrExt::as_bytes);
-    let payload = file.as_deref().or(argument);
+    let argument = args.message.as_deref().or(args.message_option.as_deref());
+    let payload = file.as_deref().or(argument.map(OsStrExt::as_bytes));
     let properties = args.properties();
     let template = Publish {
         dup: false,
         qos: args.qos,
         retain: args.retain,
-        topic: &args.topic,
+        topic: args.topic(),
         packet_id: 0,
         properties: Properties::from_encoded(&properties),
         payload: &[],
@@ -184,6 +190,11 @@ fn progress(acknowledged: u64) -> String {
 }
 
 impl PublishArgs {
+    fn topic(&self) -> &str {
+        let name = self.topic.as_ref().or(self.topic_option.as_ref());
+        name.expect("one of them is required")
+    }
+
     /// The encoded properties of every message.
     fn properties(&self) -> BytesMut {
         let correlation_data = self.correlation_data.as_deref().map(OsStrExt::as_bytes);
@@ -205,13 +216,13 @@ impl PublishArgs {
 
     /// `unknown` is set after a failure, and counts the messages whose outcome is unknown.
     fn print_summary(&self, acknowledged: u64, unknown: Option<u64>) -> io::Result<()> {
-        let (topic, qos) = (&self.topic, self.qos.level());
+        let (topic, qos) = (self.topic(), self.qos.level());
         let mut json = json!({"topic": topic, "qos": qos, "messages": acknowledged});
         if let Some(unknown) = unknown {
             json["next_line"] = json!(acknowledged + 1);
             json["unknown"] = json!(unknown);
         }
-        let row = vec![topic.clone(), qos.to_string(), acknowledged.to_string()];
+        let row = vec![topic.to_owned(), qos.to_string(), acknowledged.to_string()];
         output::print(self.output, &json, &["topic", "qos", "messages"], &[row])
     }
 }

@@ -43,9 +43,12 @@ const SUBSCRIBE_ID: u16 = 1;
 pub struct SubscribeArgs {
     #[command(flatten)]
     mqtt: MqttArgs,
-    /// Topic filters: + matches one level, and # all remaining levels.
+    /// Topic filters: + matches one level, and # all remaining levels; also -t FILTER.
     #[arg(required = true, value_name = "FILTER", value_parser = mqtt_args::topic_filter)]
     filters: Vec<String>,
+    #[arg(short = 't', long = "topic", value_name = "FILTER", hide = true)]
+    #[arg(conflicts_with = "filters", value_parser = mqtt_args::topic_filter)]
+    filter_options: Vec<String>,
     /// Replay the stored messages from: earliest, an age such as 15m, a time such as
     /// 2026-11-30T10:00 (UTC unless it has an offset), or milliseconds since 1970.
     #[arg(long, value_name = "TIME", value_parser = place::replay_start)]
@@ -54,7 +57,7 @@ pub struct SubscribeArgs {
     #[arg(short, long, default_value = "1", value_parser = mqtt_args::qos)]
     qos: QoS,
     /// Stop after this many messages.
-    #[arg(short = 'n', long)]
+    #[arg(short = 'n', short_alias = 'C', long)]
     count: Option<u64>,
     /// Stop after this long without a message. The exit code is 5 if --count was not reached.
     #[arg(long, value_name = "DURATION")]
@@ -98,11 +101,12 @@ enum Style {
 ///
 /// # Errors
 /// See [`Failure`].
-pub fn run(args: &SubscribeArgs) -> Result<(), Failure> {
+pub fn run(mut args: SubscribeArgs) -> Result<(), Failure> {
+    args.filters.append(&mut args.filter_options);
     let filters = args.filters.iter().map(|filter| args.subscription(filter));
     let filters = filters.collect::<Result<Vec<_>, _>>()?;
     let mut subscriber = Subscriber {
-        args,
+        args: &args,
         connection: args.mqtt.connect()?,
         out: BufWriter::with_capacity(1 << 16, terminal::raw_stdout()),
         received_count: 0,

@@ -18,7 +18,7 @@ use super::view::{BrokerState, View};
 use super::{NAMED_MAX, abbreviated_list};
 use crate::command::terminal;
 
-pub(super) const EXAMPLES: &str = "\
+pub const EXAMPLES: &str = "\
 Examples:
   highwater cluster status
   highwater cluster status --wait 60                 between the steps of a rolling restart
