@@ -193,12 +193,16 @@ enum Command {
         verbatim_doc_comment,
         after_help = "Examples:
   ./simulate mutants
+  ./simulate mutants --list
   ./simulate mutants --swarm 200 ack-before-replicas no-fsync"
     )]
     Mutants {
         /// The planted bugs [default: all].
         #[arg(value_name = "NAME", value_parser = parse_mutant)]
         names: Vec<Mutant>,
+        /// Describe all planted bugs instead of running them.
+        #[arg(long, conflicts_with_all = ["names", "swarm", "quick"])]
+        list: bool,
         /// Try up to this many random seeds instead of the bug's scenario.
         #[arg(long, value_name = "N")]
         swarm: Option<u64>,
@@ -286,10 +290,8 @@ struct PlantedBug {
 
 fn parse_mutant(name: &str) -> Result<Mutant, String> {
     require_planted_bugs()?;
-    Mutant::named(name).ok_or_else(|| {
-        let names: Vec<&str> = Mutant::all().map(Mutant::name).collect();
-        format!("known mutants: {}", names.join(", "))
-    })
+    Mutant::named(name)
+        .ok_or_else(|| "no such planted bug; see `./simulate mutants --list`".to_owned())
 }
 
 fn require_planted_bugs() -> Result<(), &'static str> {
@@ -401,11 +403,16 @@ fn execute(command: Command) -> Result<u8, String> {
         }
         Command::Mutants {
             mut names,
+            list,
             swarm,
             quick,
             jobs,
             format,
         } => {
+            if list {
+                hunt::list(format.output);
+                return Ok(0);
+            }
             require_planted_bugs()?;
             if names.is_empty() {
                 names.extend(Mutant::all());

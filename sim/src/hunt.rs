@@ -61,6 +61,27 @@ pub fn mutants(mutants: &[Mutant], search: Search, format: Format) -> u8 {
     u8::from(missed > 0)
 }
 
+/// Prints the name, detector and description of every planted bug.
+pub fn list(format: Format) {
+    let mut rows = vec![["PLANTED BUG", "DETECTED BY", "DESCRIPTION"].map(str::to_owned)];
+    let mut objects = Vec::new();
+    for mutant in Mutant::all() {
+        let detector = match mutant.detector() {
+            Detector::Scenario(file) => format!("{}.toml", file.name),
+            Detector::Swarm(seeds) => format!("seeds {} to {}", seeds.start, seeds.end - 1),
+        };
+        rows.push([mutant.name(), detector.as_str(), mutant.description()].map(str::to_owned));
+        objects.push(json!({
+            "mutant": mutant.name(),
+            "detected_by": detector,
+            "description": mutant.description(),
+        }));
+    }
+    let output = Output::new(format);
+    output.text(&table(&rows));
+    output.finish(&Value::Array(objects));
+}
+
 /// Tries seeds until one fails with `mutant`.
 fn detect(mutant: Mutant, search: Search) -> Row {
     let (file, seeds) = match (mutant.detector(), search.swarm) {

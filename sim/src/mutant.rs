@@ -3,7 +3,7 @@
 //! Some emulate an engine bug by changing the disk's guarantees, a client's behaviour or a topic's
 //! configuration. The others are `plant!` statements in the engine.
 //!
-//! `docs/contributors/planted-bugs.md` lists the known bugs of other brokers that they model.
+//! `docs/contributors/planted-bugs.md` explains how to run and add them.
 
 mod engine_bugs;
 
@@ -13,26 +13,17 @@ use engine_bugs::ENGINE_BUGS;
 
 /// One planted bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs, reason = "`EMULATED_BUGS` describes the variants")]
 pub enum Mutant {
-    /// File fsyncs do nothing, as if the engine never called them.
     NoFsync,
-    /// Directory fsyncs do nothing.
     NoDirSync,
-    /// A failed fsync reports success, as if the engine ignored the error.
     IgnoreSyncError,
-    /// Topics with `durability=fsync` acknowledge before the fsync.
     AckBeforeSync,
-    /// Sequence numbers of idempotent producers are ignored, so retries are stored as duplicates.
     NoDedup,
-    /// A batch with the same records as its producer's previous one is taken for a retry.
     DedupByContent,
-    /// Some offset commits are acknowledged and never stored.
     CommitLost,
-    /// Some acknowledgements report an offset that is too high by one.
     OffsetOff,
-    /// A bit of a stored record flips.
     BitFlip,
-    /// The last segment of a partition is missing after a restart.
     SegmentGone,
     /// The `plant!` statements of this name in the engine. They need debug assertions.
     Engine(&'static str),
@@ -76,23 +67,34 @@ use scenario;
 
 /// The bugs that the simulator emulates outside the engine.
 #[rustfmt::skip]
-const EMULATED_BUGS: &[(Mutant, Detector)] = &[
-    (Mutant::NoFsync, scenario!("power-loss/all-brokers")),
-    (Mutant::NoDirSync, scenario!("power-loss/all-brokers")),
-    (Mutant::IgnoreSyncError, scenario!("disk-faults/fsync-errors-on-all-brokers")),
-    (Mutant::AckBeforeSync, scenario!("power-loss/all-brokers")),
-    (Mutant::NoDedup, scenario!("clients/five-in-flight-batches")),
-    (Mutant::DedupByContent, scenario!("admin/changes-under-load")),
-    (Mutant::CommitLost, scenario!("groups/isolated-coordinator")),
-    (Mutant::OffsetOff, scenario!("replication/isolated-leader")),
-    (Mutant::BitFlip, scenario!("power-loss/all-brokers")),
-    (Mutant::SegmentGone, scenario!("power-loss/all-brokers")),
+const EMULATED_BUGS: &[(Mutant, Detector, &str)] = &[
+    (Mutant::NoFsync, scenario!("power-loss/all-brokers"),
+        "File fsyncs do nothing, as if the engine never called them."),
+    (Mutant::NoDirSync, scenario!("power-loss/all-brokers"),
+        "Directory fsyncs do nothing."),
+    (Mutant::IgnoreSyncError, scenario!("disk-faults/fsync-errors-on-all-brokers"),
+        "A failed fsync reports success, as if the engine ignored the error."),
+    (Mutant::AckBeforeSync, scenario!("power-loss/all-brokers"),
+        "Topics with `durability=fsync` acknowledge before the fsync."),
+    (Mutant::NoDedup, scenario!("clients/five-in-flight-batches"),
+        "Sequence numbers of idempotent producers are ignored, so retries are stored as \
+         duplicates."),
+    (Mutant::DedupByContent, scenario!("admin/changes-under-load"),
+        "A batch with the same records as its producer's previous one is taken for a retry."),
+    (Mutant::CommitLost, scenario!("groups/isolated-coordinator"),
+        "Some offset commits are acknowledged and never stored."),
+    (Mutant::OffsetOff, scenario!("replication/isolated-leader"),
+        "Some acknowledgements report an offset that is too high by one."),
+    (Mutant::BitFlip, scenario!("power-loss/all-brokers"),
+        "A bit of a stored record flips."),
+    (Mutant::SegmentGone, scenario!("power-loss/all-brokers"),
+        "The last segment of a partition is missing after a restart."),
 ];
 
 impl Mutant {
     /// All planted bugs.
     pub fn all() -> impl Iterator<Item = Self> {
-        Self::with_detectors().map(|(mutant, _)| mutant)
+        Self::entries().map(|(mutant, ..)| mutant)
     }
 
     /// The name on the command line.
@@ -122,8 +124,12 @@ impl Mutant {
 
     /// The runs that must detect this bug.
     pub fn detector(self) -> Detector {
-        let found = Self::with_detectors().find(|(mutant, _)| *mutant == self);
-        found.expect("every mutant is listed").1
+        self.entry().1
+    }
+
+    /// What the bug does, after the id of the published bug that it models, if any.
+    pub fn description(self) -> &'static str {
+        self.entry().2
     }
 
     /// Looks up a mutant by its command-line name.
@@ -131,9 +137,15 @@ impl Mutant {
         Self::all().find(|mutant| mutant.name() == name)
     }
 
-    fn with_detectors() -> impl Iterator<Item = (Self, Detector)> {
+    fn entry(self) -> (Self, Detector, &'static str) {
+        let found = Self::entries().find(|(mutant, ..)| *mutant == self);
+        found.expect("every mutant is listed")
+    }
+
+    fn entries() -> impl Iterator<Item = (Self, Detector, &'static str)> {
         let in_engine = ENGINE_BUGS.iter().cloned();
-        let in_engine = in_engine.map(|(name, detector)| (Self::Engine(name), detector));
+        let in_engine =
+            in_engine.map(|(name, detector, text)| (Self::Engine(name), detector, text));
         EMULATED_BUGS.iter().cloned().chain(in_engine)
     }
 }

@@ -176,6 +176,17 @@ fn explain_finds_the_decisive_fault_among_harmless_ones() {
 }
 
 #[test]
+fn the_list_of_planted_bugs_has_one_line_for_each() {
+    let (code, printed) = sim(&["mutants", "--list"]);
+    assert_eq!(code, 0, "{printed}");
+    assert_eq!(printed.lines().skip(1).count(), Mutant::all().count());
+    let line = printed.lines().find(|line| line.contains("KAFKA-1211"));
+    let line = line.expect("a description names the published bug");
+    assert!(line.starts_with("truncates-to-high-watermark "), "{line}");
+    assert!(line.contains(" power-loss/all-brokers.toml "), "{line}");
+}
+
+#[test]
 fn an_unknown_flag_is_a_usage_error() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_highwater-sim"));
     let output = command.args(["swarm", "--seed", "3"]).output();
