@@ -49,15 +49,7 @@ impl ProducerShares {
         tag: OwnerTag,
         settings: &BrokerSettings,
     ) -> Result<(), ShareExceeded> {
-        let holder = holder(tag);
-        let mut shares = self.shares.lock();
-        let admitted = shares.admit(&holder, 1, limit(settings));
-        admitted.map_err(|it| ShareExceeded {
-            principal: sender.clone(),
-            ..it
-        })?;
-        shares.add(&holder, 1);
-        Ok(())
+        admit(&mut self.shares.lock(), sender, tag, limit(settings))
     }
 
     /// Replaces the charges by the entries that `partitions` have.
@@ -130,6 +122,29 @@ impl ProducerShares {
     }
 }
 
+fn admit(
+    shares: &mut Shares,
+    sender: &Principal,
+    tag: OwnerTag,
+    limit: usize,
+) -> Result<(), ShareExceeded> {
+    let holder = holder(tag);
+    let is_admitted = if tag == OwnerTag::of(sender) {
+        shares.admit(&holder, 1, limit).is_ok()
+    } else {
+        // For example an imported id. It must not make another user the largest holder.
+        shares.used() < limit && shares.held(&holder) < limit / 4
+    };
+    if !is_admitted {
+        return Err(ShareExceeded {
+            principal: sender.clone(),
+            ..shares.exceeded(&holder, limit)
+        });
+    }
+    shares.add(&holder, 1);
+    Ok(())
+}
+
 /// Adds the entries of `partition` to `counts`, updates their idle times, and returns their number.
 fn count(partition: &Partition, counts: &mut Counts) -> usize {
     partition.age_producers();
@@ -158,4 +173,23 @@ fn limit(settings: &BrokerSettings) -> usize {
 /// The key of `tag` in [`Shares`]. A log does not have the name of the user.
 fn holder(tag: OwnerTag) -> Principal {
     Principal::user(&tag.0.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ids_without_an_owner_do_not_let_a_user_block_anonymous_clients() {
+        let mut shares = Shares::new(ENTRIES);
+        let mut fill = |sender: &Principal, tag| {
+            (0..1_000)
+                .take_while(|_| admit(&mut shares, sender, tag, 100).is_ok())
+                .count()
+        };
+        let ann = Principal::user("ann");
+        assert_eq!(fill(&ann, OwnerTag::NONE), 25);
+        assert_eq!(fill(&ann, OwnerTag::of(&ann)), 75);
+        assert!(fill(&Principal::anonymous(), OwnerTag::NONE) > 10);
+    }
 }
