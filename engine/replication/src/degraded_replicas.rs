@@ -1,5 +1,7 @@
 //! Decides whether a partition's ISR does without its replicas on slow or full disks (ADR 51).
 
+use std::time::Duration;
+
 use highwater_types::BrokerId;
 
 use crate::IsrState;
@@ -7,11 +9,16 @@ use crate::IsrState;
 /// No degraded replica is removed if that would leave new records with a single copy.
 const COPIES_MIN: usize = 2;
 
+/// A follower that keeps up can lag by four of its fsyncs, and by more when it rolls a segment.
+const LAG_FACTOR: u32 = 6;
+
 /// The replicas of one partition whose disk is slow or full, as its leader treats them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DegradedReplicas {
     brokers: Vec<BrokerId>,
     are_needed: bool,
+    /// Whether the partition is below `min.insync.replicas` without them.
+    are_needed_for_writes: bool,
     /// A lower bound of the controller's `min.insync.replicas`, if that exceeds the leader's.
     controller_min_isr: usize,
 }
@@ -33,14 +40,25 @@ impl DegradedReplicas {
             .in_sync
             .iter()
             .filter(|id| !brokers.contains(id) && !is_lagging(**id));
-        self.are_needed =
-            healthy.count() < min_in_sync.max(COPIES_MIN).max(self.controller_min_isr);
+        let healthy = healthy.count();
+        self.are_needed_for_writes = healthy < min_in_sync.max(self.controller_min_isr);
+        self.are_needed = self.are_needed_for_writes || healthy < COPIES_MIN;
         self.brokers = brokers;
     }
 
     /// Whether `broker` is degraded, and belongs in the ISR nevertheless.
     pub(crate) fn is_needed(&self, broker: BrokerId) -> bool {
         self.are_needed && self.brokers.contains(&broker)
+    }
+
+    /// The lag at which `broker` leaves the ISR, given `replica.lag.time.max.ms`. Slow
+    /// acknowledgements are better than none.
+    pub(crate) fn lag_max(&self, broker: BrokerId, configured: Duration) -> Duration {
+        if self.are_needed_for_writes && self.brokers.contains(&broker) {
+            configured.saturating_mul(LAG_FACTOR)
+        } else {
+            configured
+        }
     }
 
     /// Whether `broker` is degraded, and the ISR does without it.

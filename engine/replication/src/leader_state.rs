@@ -381,6 +381,7 @@ impl LeaderState {
     /// (`replica.lag.time.max.ms`). A follower that has not fetched from this leader yet gets
     /// `lag_max` from the start of the leadership.
     fn should_shrink_isr(&self, broker: BrokerId, lag_max: Duration, now: Duration) -> bool {
+        let lag_max = self.degraded.lag_max(broker, lag_max);
         match self.followers.get(&broker) {
             Some(follower) => !follower.is_caught_up(lag_max, now),
             None => now.saturating_sub(self.leader_since) > lag_max,

@@ -191,6 +191,13 @@ fn memory(text: &mut String, node: &NodeInfo, scope: &str) {
         text,
         "  Memory   up to {limit}{scope} (memory.limit): buffers {buffers}, client state {state}, caches {caches}   threads: {threads}"
     );
+    if node.memory.limit as u64 > node.memory.available {
+        let available = size(node.memory.available);
+        let _ = writeln!(
+            text,
+            "  WARNING  memory.limit exceeds the {available} available, so the system may kill the broker under load. Lower it."
+        );
+    }
 }
 
 /// Appends the retention budget of a broker that serves MQTT.

@@ -42,6 +42,8 @@ pub(super) static BROKER: &[Key] = &[
 pub struct MemorySettings {
     /// `memory.limit`.
     pub limit: usize,
+    /// The bytes that the container, or else the machine, has for this broker.
+    pub available: u64,
     /// `num.threads`.
     pub threads: usize,
     /// `http.max.connections`.
@@ -91,8 +93,12 @@ impl Layers<'_> {
     #[must_use]
     pub fn memory_settings(&self) -> MemorySettings {
         let size = |name| usize::try_from(self.number(name)).unwrap_or(usize::MAX);
+        let machine = self.statics.machine();
         MemorySettings {
             limit: size(LIMIT),
+            available: machine
+                .memory
+                .min(machine.container_memory.unwrap_or(u64::MAX)),
             threads: size(THREADS),
             http_connections: size("http.max.connections"),
             block_cache_bytes: size("memory.block.cache.bytes"),

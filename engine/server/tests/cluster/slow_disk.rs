@@ -233,6 +233,20 @@ fn a_slow_broker_returns_when_another_one_fails() {
 }
 
 #[test]
+fn a_slow_broker_that_writes_depend_on_is_not_removed_for_its_lag() {
+    Cluster::run(2, async |cluster| {
+        cluster.set_sync_time(3, SLOW);
+        cluster.wait(15).await;
+        let _machine = cluster.node(1).runtime.kill();
+        cluster.wait(30).await;
+        cluster.assert_partitions(2, &[2, 3]);
+        let before = cluster.partitions();
+        cluster.wait(90).await;
+        assert_eq!(cluster.partitions(), before);
+    });
+}
+
+#[test]
 fn a_slow_broker_stays_as_a_follower_where_a_reassignment_needs_it() {
     Cluster::run(2, async |cluster| {
         cluster.set_sync_time(1, SLOW);
