@@ -148,7 +148,7 @@ def receive_retained(client, book):
     """Retained messages precede live ones, so all have arrived when a marker published later does.
 
     A topic whose retained message is replaced during the subscription may arrive as a live message only
-    (docs/users/mqtt.md), even after the marker. That message then stands for the topic.
+    (docs/users/mqtt-reference.md), even after the marker. That message then stands for the topic.
     """
     expected = {message.topic for message in book.copy().acked if message.retain}
     client.subscribe(FILTER, retained=True)

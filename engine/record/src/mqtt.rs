@@ -10,7 +10,7 @@
 //!   | len u16 | user         (if bit 7)
 //! ```
 //!
-//! Specified in `docs/format/record.md`; the headers in `docs/users/mqtt.md`.
+//! Specified in `docs/format/record.md`; the headers in `docs/users/mqtt-reference.md`.
 
 use std::io::Write;
 

@@ -1,4 +1,4 @@
-//! Maps an MQTT PUBLISH to a record, and a record to a PUBLISH. Specified in `docs/users/mqtt.md`.
+//! Maps an MQTT PUBLISH to a record, and a record to a PUBLISH. Specified in `docs/users/mqtt-reference.md`.
 
 use bytes::BytesMut;
 use highwater_metadata::settings::MqttSettings;

@@ -1,5 +1,5 @@
 //! Turns the coordinator's presence events into the records of `__mqtt_presence`. Specified in
-//! `docs/users/mqtt.md`.
+//! `docs/users/mqtt-reference.md`.
 
 use std::sync::Arc;
 
