@@ -300,7 +300,7 @@ fn verify(args: &VerifyArgs) -> Result<(), Failure> {
     );
     if damaged.keys().any(|url| url.contains("/tier-")) {
         message += " It can replace an object named tier-* only if the tiered topic has an intact one: \
-                    see docs/operators/backup.md#verifying.";
+                    see docs/operators/backup.md#verify-a-backup.";
     }
     Err(Failure {
         code: exit::CORRUPT,

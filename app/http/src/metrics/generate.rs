@@ -175,7 +175,7 @@ mod tests {
         assert_eq!(query, expected);
     }
 
-    /// A lost broker is replaced under its id: see "Replacing a node" in `docs/operators/operations.md`.
+    /// A lost broker is replaced under its id: see "Replace a node" in `docs/operators/operations.md`.
     #[test]
     fn no_alert_advises_removing_a_broker() {
         assert!(!alerts("job").contains("cluster remove"));

@@ -1,5 +1,5 @@
 //! The ACLs that the admin client creates and deletes, and what they mean. The rules are written
-//! from `docs/operators/security.md`, and share no code with the engine's authorizer.
+//! from `docs/operators/security-reference.md`, and share no code with the engine's authorizer.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! The authorization rule of every API. Source: KIP-11; `docs/operators/security.md` has the table.
+//! The authorization rule of every API. Source: KIP-11; `docs/operators/security-reference.md` has the table.
 
 use highwater_broker::Broker;
 use highwater_metadata::acl::Operation::{
