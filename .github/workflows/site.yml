@@ -1,0 +1,41 @@
+name: Site
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency: site-${{ github.ref }}
+
+jobs:
+  build:
+    timeout-minutes: 20
+    runs-on: ubuntu-24.04
+    container: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: mamba-org/setup-micromamba@v2
+      - run: ci/full site
+      - run: ci/site
+      - uses: actions/upload-pages-artifact@v4
+        with:
+          path: target/site
+
+  # Runs once GitHub Pages is enabled in the repository's settings, with GitHub Actions as its source.
+  publish:
+    if: github.event_name == 'push' && github.event.repository.has_pages
+    needs: build
+    timeout-minutes: 15
+    runs-on: ubuntu-24.04
+    permissions:
+      pages: write
+      id-token: write
+    environment: github-pages
+    steps:
+      - uses: actions/deploy-pages@v4
