@@ -310,6 +310,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
     key("mqtt.max.session.bytes", Kind::Int { min: 0, max: i64::MAX }, None, "The memory for the MQTT sessions and wills that this broker coordinates. From three quarters of it on, the user who holds the most cannot add sessions or subscriptions. Other users have a headroom of a quarter beyond it.").at_start(),
     key("mqtt.max.sessions", int(0), Some("2147483647"), "The number of stored MQTT sessions that this broker coordinates. Beyond it, the user who has the most cannot create one. By default only `mqtt.max.session.bytes` limits them.").at_start(),
     key("mqtt.max.shared.groups", int(0), None, "The maximum number of shared subscription groups that this broker coordinates, including those whose members are offline.").at_start(),
+    key("mqtt.max.shared.member.bytes", Kind::Int { min: 1_024, max: 64 << 20 }, Some("8388608"), "The size of the members of one shared subscription, at 1 KiB each plus its client id and user name. Every save of the group writes all members. Beyond it, a SUBSCRIBE gets 0x97.").at_start(),
     key("mqtt.max.subscriptions", int(0), Some("2147483647"), "The maximum number of subscriptions of one MQTT session. By default only `mqtt.max.filter.levels` limits them.").at_start(),
     key(
         "mqtt.max.topic.bytes",

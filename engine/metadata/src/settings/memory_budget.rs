@@ -66,6 +66,7 @@ static ITEMS: &[Part] = &[
     part("socket.request.max.bytes", 150),
     part("socket.request.max.elements", 300).entries_of(512),
     part("mqtt.max.packet.bytes", 70),
+    part("mqtt.max.shared.member.bytes", 20),
     part("inflated.batch.bytes.max", 130).per(THREADS),
 ];
 

@@ -306,6 +306,8 @@ pub struct MqttSettings {
     pub queued_bytes_max: usize,
     /// `mqtt.max.shared.groups`.
     pub shared_groups_max: usize,
+    /// `mqtt.max.shared.member.bytes`.
+    pub shared_member_bytes_max: usize,
     /// `mqtt.max.packet.bytes`.
     pub packet_bytes_max: usize,
     /// `mqtt.max.topic.bytes`.
@@ -466,6 +468,7 @@ impl Layers<'_> {
                 client_id_header: flag("mqtt.client.id.header"),
                 filter_levels_max: count("mqtt.max.filter.levels") as usize,
                 queued_bytes_max: count("mqtt.max.queued.bytes") as usize,
+                shared_member_bytes_max: count("mqtt.max.shared.member.bytes") as usize,
                 shared_groups_max: count("mqtt.max.shared.groups") as usize,
                 packet_bytes_max: count("mqtt.max.packet.bytes") as usize,
                 topic_bytes_max: count("mqtt.max.topic.bytes") as usize,

@@ -1,5 +1,6 @@
 //! The ways in which a packet can be invalid, and the reason code of each.
 
+use crate::properties::COUNT_MAX;
 use crate::{PacketType, ReasonCode};
 
 /// A packet violates the protocol. The receiver closes the connection; with MQTT 5 it first sends
@@ -89,6 +90,9 @@ pub enum DecodeError {
     /// The property with this identifier has a value outside its range.
     #[error("property {0:#04X} has the invalid value {1}")]
     PropertyValue(u8, u32),
+    /// A client has sent more properties than the broker decodes.
+    #[error("{0} has more than {COUNT_MAX} properties")]
+    TooManyProperties(PacketType),
     /// The topic alias is 0.
     #[error("the topic alias is 0")]
     ZeroTopicAlias,
@@ -135,6 +139,7 @@ impl DecodeError {
             Self::ProtocolLevel(_) => ReasonCode::UNSUPPORTED_PROTOCOL_VERSION,
             Self::InvalidClientId => ReasonCode::CLIENT_IDENTIFIER_NOT_VALID,
             Self::InvalidWillTopic => ReasonCode::TOPIC_NAME_INVALID,
+            Self::TooManyProperties(_) => ReasonCode::QUOTA_EXCEEDED,
             Self::ZeroTopicAlias => ReasonCode::TOPIC_ALIAS_INVALID,
         }
     }

@@ -10,6 +10,9 @@ use crate::reader::Reader;
 use crate::write::put_varint;
 use crate::{DecodeError, PacketType, Property, Sender, Version, topic};
 
+/// Millions of properties would occupy a core for seconds.
+pub(crate) const COUNT_MAX: usize = 1 << 16;
+
 /// Valid encoded properties, without the length prefix. Iterates over them in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Properties<'a>(&'a [u8]);
@@ -99,7 +102,12 @@ fn validate(mut reader: Reader<'_>, owner: Owner) -> Result<(), DecodeError> {
         Owner::Will => PacketType::Connect,
     };
     let mut seen = 0_u64;
+    let mut count = 0;
     while !reader.rest.is_empty() {
+        count += 1;
+        if count > COUNT_MAX && reader.sender == Sender::Client {
+            return Err(DecodeError::TooManyProperties(packet_type));
+        }
         let property = Property::decode(&mut reader)?;
         let id = property.id();
         if !is_defined_for(property, owner) {

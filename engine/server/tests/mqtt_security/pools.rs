@@ -212,3 +212,56 @@ fn the_long_names_of_topic_aliases_count_as_filter_levels() {
         assert_eq!(bob.next().await, "DISCONNECT 97");
     });
 }
+
+#[test]
+fn the_members_of_a_group_have_a_setting() {
+    with_settings(
+        1,
+        &[("mqtt.max.shared.member.bytes", "1024")],
+        async |world| {
+            let (mut alice, mut bob) = world.both_users().await;
+            assert_eq!(alice.subscribe(&["$share/a/t"], 1).await, "SUBACK [01]");
+            assert_eq!(bob.subscribe(&["$share/a/t"], 1).await, "SUBACK [97]");
+            world.assert_limits_bob("mqtt_shared_member_bytes");
+        },
+    );
+}
+
+#[test]
+fn a_connect_with_too_many_properties_is_rejected() {
+    with_settings(
+        1,
+        &[("sasl.server.max.receive.size", "524288")],
+        async |world| {
+            for (count, expected) in [(1 << 16, "CONNACK 00"), ((1 << 16) + 1, "CONNACK 97")] {
+                let properties = b"\x26\0\0\0\0".repeat(count);
+                let mut connect = clean("bob", "");
+                connect.properties = Properties::from_encoded(&properties);
+                assert_eq!(world.attempt(1, SASL_PORT, connect).await.1, expected);
+            }
+        },
+    );
+}
+
+#[test]
+fn blocked_writes_of_large_messages_delay_only_other_large_messages() {
+    with_settings(1, &[("mqtt.max.queued.bytes", "8388608")], async |world| {
+        let (mut alice, mut bob) = world.both_users().await;
+        for (name, len) in [("large", 9 << 20), ("small", 200_000)] {
+            assert_eq!(retain(&mut alice, name, len).await, ACCEPTED);
+        }
+        let mut slow = Vec::new();
+        for _ in 0..4 {
+            let mut client = world.connect(1, clean("bob", "")).await;
+            assert_eq!(client.subscribe(&["large"], 0).await, "SUBACK [00]");
+            slow.push(client);
+        }
+        world.pass(1).await;
+        world.assert_limits_bob("mqtt_queued_bytes");
+        assert_eq!(bob.subscribe(&["small"], 0).await, "SUBACK [00]");
+        assert!(bob.next().await.contains("small"));
+        for client in &mut slow {
+            assert!(client.next().await.contains("large"));
+        }
+    });
+}

@@ -116,7 +116,7 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
          group.min.session.timeout.ms inflated.batch.bytes.max log.message.timestamp.before.max.ms
          max.connections max.connections.per.ip max.connections.per.ip.overrides message.max.bytes
          mqtt.max.filter.levels mqtt.max.packet.bytes mqtt.max.session.bytes
-         mqtt.max.sessions mqtt.max.shared.groups
+         mqtt.max.sessions mqtt.max.shared.groups mqtt.max.shared.member.bytes
          mqtt.max.subscriptions mqtt.max.topic.bytes mqtt.receive.maximum offset.metadata.max.bytes
          sasl.enabled.mechanisms sasl.server.max.receive.size socket.request.max.bytes
          mqtt.max.retained.bytes

@@ -55,11 +55,11 @@ pub(super) async fn run(connection: Rc<Connection>) -> Result<(), Rejection> {
     if let Some(scan) = scan {
         let page = read_retained(hub, subscriber, &scan).await?;
         queue.borrow_mut().push_page(&scan, page);
+        hub.memory.check_read(subscriber);
         hub.levels.update(subscriber);
         return Ok(());
     }
-    let owner = subscriber.identity.owner();
-    let permit = hub.read_permit(&hub.catch_up_reads, owner).await;
+    let permit = hub.read_permit(&hub.catch_up_reads, subscriber).await;
     if let Err(NeedsTier) = read_log(&connection, needs_load, false).await {
         drop(permit);
         // This wait can last as long as an outage of the store, so the session's other reads end it.
@@ -68,11 +68,15 @@ pub(super) async fn run(connection: Rc<Connection>) -> Result<(), Rejection> {
             subscriber.has_revoked_member.get()
                 || !needs_load && (queue.needs_load() || queue.next_scan().is_some())
         });
-        let turn = select_biased(hub.read_permit(&hub.tiered_reads, owner), has_other_work);
+        let turn = select_biased(
+            hub.read_permit(&hub.tiered_reads, subscriber),
+            has_other_work,
+        );
         if let Either::First(_permit) = Box::pin(turn).await {
             let _ = read_log(&connection, needs_load, true).await;
         }
     }
+    hub.memory.check_read(subscriber);
     Ok(())
 }
 
@@ -108,14 +112,12 @@ async fn read_retained(
     let runtime = hub.runtime();
     let mut deadline = Duration::MAX;
     while runtime.mono() < deadline {
-        let _permit = hub
-            .read_permit(&hub.retained_reads, subscriber.identity.owner())
-            .await;
+        let _permit = hub.read_permit(&hub.retained_reads, subscriber).await;
         deadline = deadline.min(runtime.mono() + RETAINED_TIMEOUT);
         if let Some(page) = Box::pin(retained::read_page(hub, subscriber, scan)).await {
             return Ok(page);
         }
-        if hub.memory.is_exhausted_for(subscriber.identity.owner()) {
+        if !hub.memory.may_read(subscriber) {
             deadline = Duration::MAX;
             continue;
         }
@@ -145,11 +147,7 @@ async fn load_references(connection: &Connection, may_read_tier: bool) -> Result
     let mut queue = subscriber.queue.borrow_mut();
     let queued = queue.references();
     // Concurrent reads may have taken the memory.
-    let is_exhausted = hub
-        .delivery
-        .memory
-        .is_exhausted_for(subscriber.identity.owner());
-    if is_exhausted || !queued.starts_with(&references) {
+    if !hub.delivery.memory.may_read(subscriber) || !queued.starts_with(&references) {
         return Ok(());
     }
     let (mut set, mut deliveries) = (MessageSetBuilder::default(), Deliveries::default());

@@ -14,7 +14,7 @@ use highwater_metadata::mapping::{EndOffsets, TopicHistory};
 use highwater_protocol_mqtt::ReasonCode;
 use highwater_runtime::Runtime;
 use highwater_runtime::task::{Permit, Semaphore};
-use highwater_types::{Offset, Principal, TopicIdPartition};
+use highwater_types::{Offset, TopicIdPartition};
 
 use super::catch_up::BlockCache;
 use super::filter_levels::{FilterLevels, TURN_LEVELS};
@@ -189,15 +189,16 @@ impl DeliveryHub {
     }
 
     /// Waits for one of `reads`, and for memory. A session without memory holds no permit.
-    pub(crate) async fn read_permit(&self, reads: &Semaphore, principal: &Principal) -> Permit {
+    pub(crate) async fn read_permit(&self, reads: &Semaphore, subscriber: &Subscriber) -> Permit {
+        let principal = subscriber.identity.owner();
         loop {
             let permit = reads.acquire_for(principal).await;
-            if !self.memory.is_exhausted_for(principal) {
+            if self.memory.may_read(subscriber) {
                 return permit;
             }
             drop(permit);
             let _turn = self.memory_polls.acquire_for(principal).await;
-            if self.memory.is_exhausted_for(principal) {
+            if !self.memory.may_read(subscriber) {
                 self.runtime().sleep(RETRY_BACKOFF).await;
             }
         }

@@ -5,7 +5,8 @@
 //! A fixed headroom would not do, because one message can be larger.
 //!
 //! Backlogs stop growing at half of `mqtt.max.queued.bytes`, and live messages at all of it. The
-//! buffers of blocked writes take another quarter.
+//! buffers of blocked writes take another quarter. A large message holds its memory for as long as a
+//! slow link needs for it, so smaller messages can always use an eighth.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -14,6 +15,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use highwater_runtime::{Charge, Gauge, ShareMonitor, Table};
 use highwater_types::{Principal, Resource};
+
+use super::Subscriber;
+
+const LARGE_BYTES_MIN: usize = 1 << 20;
 
 /// A payload of this size is written from its message set, without a copy.
 pub(crate) const SHARED_PAYLOAD_BYTES_MIN: usize = 16 << 10;
@@ -26,7 +31,7 @@ pub(super) const QUEUED_BYTES: Resource = Resource {
 /// The bytes that the subscribers of one core hold.
 #[derive(Debug)]
 pub(crate) struct DeliveryMemory {
-    used: Arc<AtomicUsize>,
+    used: Arc<Used>,
     /// Above this many bytes, only subscribers without a backlog get messages.
     pub(super) bytes_max: usize,
     /// The largest holder and its bytes, if memory was exhausted at the last check.
@@ -35,6 +40,13 @@ pub(crate) struct DeliveryMemory {
     unsent: Table,
     gauge: Gauge,
     last_set_id: Cell<u32>,
+}
+
+#[derive(Debug, Default)]
+struct Used {
+    total: AtomicUsize,
+    /// The part in reservations of at least [`LARGE_BYTES_MIN`].
+    large: AtomicUsize,
 }
 
 /// The counted memory that a write in progress keeps.
@@ -51,7 +63,7 @@ pub(crate) struct PinnedWrite {
 /// Bytes that are counted until this is dropped.
 #[derive(Debug)]
 pub(crate) struct Reservation {
-    used: Arc<AtomicUsize>,
+    used: Arc<Used>,
     pub(crate) len: usize,
 }
 
@@ -74,7 +86,7 @@ impl DeliveryMemory {
 
     #[inline]
     pub(super) fn used(&self) -> usize {
-        self.used.load(Ordering::Relaxed)
+        self.used.total.load(Ordering::Relaxed)
     }
 
     #[inline]
@@ -86,17 +98,41 @@ impl DeliveryMemory {
         self.used() > self.bytes_max / 2
     }
 
-    /// Whether the sessions of `principal` must wait before they read or queue more messages.
+    /// Whether the backlogs of the sessions of `principal` must stop growing.
     #[inline]
     pub(crate) fn is_exhausted_for(&self, principal: &Principal) -> bool {
-        self.is_exhausted()
+        self.is_exhausted_at(self.used(), principal)
+    }
+
+    #[inline]
+    fn is_exhausted_at(&self, used: usize, principal: &Principal) -> bool {
+        used > self.bytes_max
             && self
                 .largest
                 .borrow()
                 .as_ref()
-                .is_none_or(|(largest, held)| {
-                    largest == principal || self.used() > self.bytes_max + held
-                })
+                .is_none_or(|(largest, held)| largest == principal || used > self.bytes_max + held)
+    }
+
+    /// Whether `subscriber` may read and queue messages. Call [`Self::check_read`] afterwards.
+    pub(crate) fn may_read(&self, subscriber: &Subscriber) -> bool {
+        !self.is_exhausted_for(subscriber.identity.owner())
+            || !subscriber.awaits_large_message.get()
+                && self.used() < self.used.large.load(Ordering::Relaxed) + self.bytes_max / 4
+    }
+
+    /// Drops a large message that `subscriber` has read without room for it. It is read again later.
+    pub(crate) fn check_read(&self, subscriber: &Subscriber) {
+        let mut queue = subscriber.queue.borrow_mut();
+        let own: usize = queue
+            .sets()
+            .map(|it| it.set.counted.1 as usize + it.reservation.len)
+            .sum();
+        let must_wait = own >= LARGE_BYTES_MIN
+            && self.is_exhausted_at(self.used().saturating_sub(own), subscriber.identity.owner());
+        subscriber
+            .awaits_large_message
+            .set(must_wait && queue.release());
     }
 
     /// Whether even its sessions without a backlog must wait for a large message, of which `own_len`
@@ -127,7 +163,10 @@ impl DeliveryMemory {
     }
 
     pub(crate) fn reserve(&self, len: usize) -> Reservation {
-        self.used.fetch_add(len, Ordering::Relaxed);
+        self.used.total.fetch_add(len, Ordering::Relaxed);
+        if len >= LARGE_BYTES_MIN {
+            self.used.large.fetch_add(len, Ordering::Relaxed);
+        }
         Reservation {
             used: Arc::clone(&self.used),
             len,
@@ -151,6 +190,9 @@ impl AsRef<[u8]> for CountedBuffer {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.used.fetch_sub(self.len, Ordering::Relaxed);
+        self.used.total.fetch_sub(self.len, Ordering::Relaxed);
+        if self.len >= LARGE_BYTES_MIN {
+            self.used.large.fetch_sub(self.len, Ordering::Relaxed);
+        }
     }
 }

@@ -44,6 +44,8 @@ pub(crate) struct Subscriber {
     has_logged_denial: Cell<bool>,
     /// Set when the ACLs no longer allow one of the shared subscriptions.
     pub(crate) has_revoked_member: Cell<bool>,
+    /// Whether its last read found a message for which there was no memory.
+    pub(super) awaits_large_message: Cell<bool>,
     pub(crate) queue: RefCell<DeliveryQueue>,
     /// How many offsets were deleted before the session read them.
     pub(crate) deleted_offsets: Cell<u64>,
@@ -72,6 +74,7 @@ impl Subscriber {
             session: RefCell::new(session),
             has_logged_denial: Cell::new(false),
             has_revoked_member: Cell::new(false),
+            awaits_large_message: Cell::new(false),
             queue: RefCell::default(),
             deleted_offsets: Cell::new(0),
             close_reason: Cell::new(None),

@@ -213,7 +213,7 @@ pub(crate) async fn read_page(
         .await;
     let RetainedPage { frames, next } = reply.ok()?;
     // Concurrent reads may have taken the memory.
-    if !frames.is_empty() && hub.memory.is_exhausted_for(subscriber.identity.owner()) {
+    if !frames.is_empty() && !hub.memory.may_read(subscriber) {
         return None;
     }
     let (mut set, mut deliveries) = (MessageSetBuilder::default(), Deliveries::default());

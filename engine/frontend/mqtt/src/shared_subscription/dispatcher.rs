@@ -10,7 +10,9 @@ use std::time::Duration;
 use highwater_broker::access::Router;
 use highwater_runtime::task::{oneshot, timeout};
 use highwater_runtime::{Charge, Lock, Observation, Runtime};
-use highwater_types::{Offset, Principal, SessionKey, TopicIdPartition, plant};
+use highwater_types::{
+    Offset, Principal, Resource, SessionKey, ShareExceeded, TopicIdPartition, plant,
+};
 
 use super::access::MemberAccess;
 use super::backlog::{MatchedRecords, SMALL_BYTES};
@@ -27,6 +29,11 @@ use crate::store::format::{Progress, Source, decode_subscriptions};
 
 /// How long a call waits for the group to be loaded, or for its change to be durable.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+
+const MEMBERS: Resource = Resource {
+    name: "mqtt_shared_member_bytes",
+    limit: "mqtt.max.shared.member.bytes",
+};
 
 /// The dispatcher of one group. Calls arrive on any core; its tasks run on the core of the readers.
 pub(super) struct Dispatcher {
@@ -190,6 +197,23 @@ impl Dispatcher {
         }
     }
 
+    /// Every snapshot has all members, which limits their size.
+    fn admit_member(
+        &self,
+        group: &SharedSubscription,
+        user: &str,
+    ) -> Result<(), SharedSubscriptionResponse> {
+        let ctx = &self.services.ctx;
+        let bytes = group.member_bytes();
+        let limit = ctx.settings.shared_member_bytes_max;
+        if bytes < limit {
+            return Ok(());
+        }
+        let exceeded = ShareExceeded::alone(MEMBERS, &Principal::user(user), bytes, limit);
+        ctx.broker.share_monitor().report(&exceeded);
+        Err(SharedSubscriptionResponse::QuotaExceeded)
+    }
+
     /// Handles a member's call. After `None` the member retries.
     pub(super) async fn handle(
         &self,
@@ -213,7 +237,12 @@ impl Dispatcher {
                     Box::pin(self.remove_ended_members()).await?;
                 }
                 let ends = starts.iter().copied().collect();
-                self.update(|group| group.join(runtime.mono(), report, member, &ends))?
+                self.update(|group| {
+                    if !group.has_member(report.member) {
+                        self.admit_member(group, &member.user)?;
+                    }
+                    group.join(runtime.mono(), report, member, &ends)
+                })?
             }
             SharedSubscriptionAction::Disconnect(expiry_s) => self
                 .update(|group| group.disconnect(runtime.mono(), report, *expiry_s))

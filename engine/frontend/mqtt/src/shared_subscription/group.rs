@@ -28,8 +28,8 @@ pub(super) use config::GroupConfig;
 pub(crate) use format::{reset_member_epochs, truncate_group};
 use member::{Assigned, Member, Offer};
 
-/// Every snapshot has all members, which limits their number.
-const MEMBERS_MAX: usize = 1_024;
+/// The memory of a member, without its names.
+const MEMBER_BYTES: usize = 1 << 10;
 
 /// A member without a heartbeat for this long gets no assignments.
 const SILENT: Duration = Duration::from_secs(4);
@@ -148,6 +148,14 @@ impl SharedSubscription {
             .map_or(0, |it| it.saturating_add(EXPIRY_MARGIN_S))
     }
 
+    /// What the members count against `mqtt.max.shared.member.bytes`.
+    pub(super) fn member_bytes(&self) -> usize {
+        let members = self.members.values().map(|it| &it.properties);
+        members
+            .map(|it| MEMBER_BYTES + it.client_id.len() + it.user.len())
+            .sum()
+    }
+
     /// Adds or updates a member. The `ends` of the partitions are where a new group starts.
     pub(super) fn join(
         &mut self,
@@ -169,9 +177,6 @@ impl SharedSubscription {
             // The report is the durable state that the earlier connection has left.
             Some((epoch, _)) if report.epoch > epoch => {
                 self.take_back_unsaved(report.member, report.sent_below)
-            }
-            None if self.members.len() >= MEMBERS_MAX => {
-                return Err(SharedSubscriptionResponse::QuotaExceeded);
             }
             _ => {}
         }

@@ -59,7 +59,7 @@ pub(crate) async fn read_once(
     plant!("catch-up-skips-record" => let next = from.plus(1));
     let read = filtered::read(&hub.router, partition, next..tail, &filters).await;
     // Concurrent reads may have taken the memory.
-    if hub.memory.is_exhausted_for(subscriber.identity.owner()) {
+    if !hub.memory.may_read(subscriber) {
         return Ok(());
     }
     // A replay that was added during the read may need records that the result omits.
