@@ -36,6 +36,12 @@
       <artifactId>connect-mirror</artifactId>
       <version>4.3.1</version>
     </dependency>
+    <!-- The MQTT client of docs/users/clients.md. -->
+    <dependency>
+      <groupId>org.eclipse.paho</groupId>
+      <artifactId>org.eclipse.paho.client.mqttv3</artifactId>
+      <version>1.2.5</version>
+    </dependency>
     <dependency>
       <groupId>org.slf4j</groupId>
       <artifactId>slf4j-simple</artifactId>
