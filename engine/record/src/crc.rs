@@ -2,7 +2,8 @@
 //!
 //! The polynomial is Castagnoli's, as in Kafka's v2 batches. On x86-64, inputs of up to
 //! [`SHORT_BYTES_MAX`] bytes use the CPU's CRC instruction in an inlined loop, and longer ones three
-//! interleaved streams of it. Other processors use the `crc32c` crate.
+//! interleaved streams of it. Other processors use the `crc32c` crate, which has the CRC
+//! instructions of arm64.
 //!
 //! `unsafe` in this file only calls functions that need specific CPU features, right after
 //! detecting them. Each has a portable fallback, which other CPUs use and which tests compare
@@ -12,6 +13,7 @@
 mod x86;
 
 /// The longest input that is handled by the plain instruction loop.
+#[cfg(target_arch = "x86_64")]
 const SHORT_BYTES_MAX: usize = 256;
 
 /// The polynomial with its bits reversed: bit 31 is the coefficient of x^0.
