@@ -1,4 +1,14 @@
-# See docs/operators/kubernetes.md. The objects are named after the release.
+# See docs/operators/kubernetes.md.
+
+# The name of the objects, and so of the hosts. The default is the release's name. It cannot change after the install.
+fullnameOverride: ""
+
+# Shared with a parent chart, which may also set `enabled` for the `condition` of its dependency.
+global:
+  # A prefix for image.repository.
+  imageRegistry: ""
+  imagePullSecrets: []
+  storageClass: ""
 
 image:
   # Required: the image of the project's Dockerfile, in your registry.
@@ -30,13 +40,36 @@ auth:
 # Shell commands that run as admin after each install and upgrade, so they must be idempotent.
 provisioning: ""
 
-# Kubernetes does not allow these to change after the install.
+# `helm upgrade` alone cannot change these; see "Enlarging volumes" in the guide.
 storage:
   size: 20Gi
   # The default is the cluster's default class.
   className: ""
+  annotations: {}
 
-# See docs/operators/sizing.md.
+# The object store for tiered topics, and for backups unless backupStorage has a URL.
+remoteStorage:
+  # s3://BUCKET/PREFIX, or file:///DIRECTORY on a shared volume from extraVolumes.
+  url: ""
+  region: ""
+  # The URL of an S3-compatible server outside AWS.
+  endpoint: ""
+  # A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Without it, brokers use the role of the service account.
+  secretName: ""
+
+# The same for backups.
+backupStorage:
+  url: ""
+  region: ""
+  endpoint: ""
+  secretName: ""
+  # A Secret with backup.key, the value of backup.encryption.key.
+  encryptionSecretName: ""
+
+# broker.rack of broker 1, 2 and so on. The default is the node's zone, which needs Kubernetes 1.35.
+racks: []
+
+# memory.limit follows the memory limit, or else the request. num.threads follows the CPU limit. See docs/operators/sizing.md.
 resources:
   requests:
     cpu: 1
@@ -48,6 +81,14 @@ replicationWaitSeconds: 300
 # Pods mount their volumes but start no broker, for `highwater cluster recover` and `highwater log`.
 maintenance: false
 
+# MQTT over WebSocket with TLS, on port 8084 of the Services that have MQTT.
+websocket:
+  enabled: false
+
+# The Service for clients in Kubernetes.
+service:
+  annotations: {}
+
 # Listeners for clients outside Kubernetes. The certificate must name their hosts.
 external:
   # One Service for each broker. In `host` and `annotations`, {id} stands for the broker id.
@@ -58,15 +99,18 @@ external:
     host: ""
     nodePortBase: 30090
     annotations: {}
+    loadBalancerSourceRanges: []
   # One Service for all ready brokers, on port 8883.
   mqtt:
     enabled: false
     type: LoadBalancer
     # Only with NodePort.
     nodePort: 30883
+    websocketNodePort: 30884
     # Local keeps the clients' addresses, to which limits and ACL hosts apply.
     externalTrafficPolicy: Local
     annotations: {}
+    loadBalancerSourceRanges: []
 
 # Needs the Prometheus Operator.
 serviceMonitor:
@@ -76,12 +120,48 @@ serviceMonitor:
   interval: 15s
   labels: {}
 
-# Set it to false only for a trial on fewer Kubernetes nodes than brokers.
+# It needs no permissions in Kubernetes, and its token is not mounted.
+serviceAccount:
+  create: true
+  # The default is the name of the other objects, or `default` without `create`.
+  name: ""
+  annotations: {}
+
+# For all objects and pods.
+commonLabels: {}
+commonAnnotations: {}
+
+# For the brokers' pods, in the format of Kubernetes.
+podAnnotations: {}
+extraEnv: []
+extraEnvFrom: []
+extraVolumes: []
+extraVolumeMounts: []
+initContainers: []
+sidecars: []
+# The default labelSelector selects the brokers.
+topologySpreadConstraints:
+  - {topologyKey: topology.kubernetes.io/zone, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway}
+# Its nodeAffinity also applies to Jobs.
+affinity: {}
+# Adds a rule to `affinity`. Set it to false only for a trial on fewer Kubernetes nodes than brokers.
 requireSeparateNodes: true
+
+# For the pods of Jobs.
+jobs:
+  podAnnotations: {}
+  resources:
+    requests: {cpu: 100m, memory: 64Mi}
+
+# For the pods of both.
+podLabels: {}
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""
-podAnnotations: {}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 10001

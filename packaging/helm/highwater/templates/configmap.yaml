@@ -19,9 +19,20 @@
 {{- if .Values.tls.crl }}
   {{- $_ := set $fixed "ssl.crl.location" "/secrets/tls/crl.pem" }}
 {{- end }}
+{{- if .Values.websocket.enabled }}
+  {{- $_ := set $fixed "mqtt.websocket.listeners" "MQTT_WSS://0.0.0.0:8084" }}
+{{- end }}
+{{- range $name, $store := pick .Values "remoteStorage" "backupStorage" }}
+  {{- if and (not .url) (or .region .endpoint .secretName) }}
+    {{- fail (printf "%s has no effect without a URL; set %s.url" $name $name) }}
+  {{- end }}
+  {{- range $key, $value := dict "url" .url "s3.region" .region "s3.endpoint" .endpoint }}
+    {{- if $value }}{{ $_ := set $fixed (print (trimSuffix "Storage" $name) ".storage." $key) $value }}{{ end }}
+  {{- end }}
+{{- end }}
 {{- $settings := merge (dict "super.users" "User:admin") $fixed }}
 {{- range $key, $value := .Values.settings }}
-  {{- if or (hasKey $fixed $key) (has $key (list "node.id" "cluster.nodes" "advertised.listeners" "data_dir" "sasl.initial.users")) }}
+  {{- if or (hasKey $fixed $key) (has $key (list "node.id" "broker.rack" "cluster.nodes" "advertised.listeners" "data_dir" "sasl.initial.users")) }}
     {{- fail (printf "the chart sets %s itself; remove it from settings" $key) }}
   {{- end }}
   {{- $_ := set $settings $key $value }}
@@ -29,8 +40,8 @@
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ .Release.Name }}
-  labels: {{- include "highwater.labels" . | nindent 4 }}
+  name: {{ include "highwater.name" . }}
+  {{- include "highwater.metadata" (dict "root" $) | nindent 2 }}
 data:
   highwater.toml: |
     {{- range $key, $value := $settings }}
@@ -42,3 +53,10 @@ data:
     ssl.ca.location=/secrets/tls/ca.crt
     sasl.mechanism=SCRAM-SHA-512
     sasl.username=admin
+  {{- $store := hasKey $settings "backup.storage.url" | ternary "backup" "remote" }}
+  restore.sh: |
+    store={{ upper $store }}
+    {{- range $name, $key := dict "url" "url" "region" "s3.region" "endpoint" "s3.endpoint" }}
+    {{ $name }}={{ get $settings (print $store ".storage." $key) | replace "'" `'\''` | squote }}
+    {{- end }}
+    {{- .Files.Get "scripts/restore.sh" | trim | nindent 4 }}

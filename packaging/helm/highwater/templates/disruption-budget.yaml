@@ -1,8 +1,8 @@
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ .Release.Name }}
-  labels: {{- include "highwater.labels" . | nindent 4 }}
+  name: {{ include "highwater.name" . }}
+  {{- include "highwater.metadata" (dict "root" $) | nindent 2 }}
 spec:
   # A partition with three replicas and min.insync.replicas=2 tolerates one, in a cluster of any size.
   maxUnavailable: 1

@@ -8,15 +8,15 @@
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $.Release.Name }}-kafka-{{ $id }}
-  labels: {{- include "highwater.labels" $ | nindent 4 }}
-  annotations: {{ toJson $kafka.annotations | replace "{id}" (toString $id) }}
+  name: {{ include "highwater.name" $ }}-kafka-{{ $id }}
+  {{- include "highwater.metadata" (dict "root" $ "annotations" (toJson $kafka.annotations | replace "{id}" (toString $id) | fromJson)) | nindent 2 }}
 spec:
   type: {{ $kafka.type }}
+  loadBalancerSourceRanges: {{ toJson $kafka.loadBalancerSourceRanges }}
   # A broker that is terminating or drained can still lead partitions.
   publishNotReadyAddresses: true
   selector:
-    statefulset.kubernetes.io/pod-name: {{ $.Release.Name }}-{{ $id }}
+    statefulset.kubernetes.io/pod-name: {{ include "highwater.name" $ }}-{{ $id }}
   ports:
     - name: kafka
       port: 9094
@@ -32,11 +32,11 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}-mqtt
-  labels: {{- include "highwater.labels" . | nindent 4 }}
-  annotations: {{ toJson $mqtt.annotations }}
+  name: {{ include "highwater.name" . }}-mqtt
+  {{- include "highwater.metadata" (dict "root" $ "annotations" $mqtt.annotations) | nindent 2 }}
 spec:
   type: {{ $mqtt.type }}
+  loadBalancerSourceRanges: {{ toJson $mqtt.loadBalancerSourceRanges }}
   externalTrafficPolicy: {{ $mqtt.externalTrafficPolicy }}
   selector: {{- include "highwater.selector" . | nindent 4 }}
   ports:
@@ -46,4 +46,12 @@ spec:
       {{- if eq $mqtt.type "NodePort" }}
       nodePort: {{ $mqtt.nodePort }}
       {{- end }}
+    {{- if .Values.websocket.enabled }}
+    - name: mqtt-wss
+      port: 8084
+      targetPort: mqtt-wss
+      {{- if eq $mqtt.type "NodePort" }}
+      nodePort: {{ $mqtt.websocketNodePort }}
+      {{- end }}
+    {{- end }}
 {{- end }}

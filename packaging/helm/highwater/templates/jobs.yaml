@@ -6,28 +6,30 @@
   {{- $script := print (.Files.Get "scripts/provision.sh") .Values.provisioning }}
   {{- $jobs = append $jobs (dict "name" "provision" "hook" "post-install,post-upgrade" "retries" 3 "script" $script "secrets" $users) }}
 {{- end }}
-{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name | dig "spec" "replicas" 0 }}
-{{- if gt (int $running) (int .Values.replicas) }}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "highwater.name" .) }}
+{{- if gt (dig "spec" "replicas" 0 $running | int) (int .Values.replicas) }}
   {{- $script := .Files.Get "scripts/check-scale-in.sh" }}
-  {{- $jobs = append $jobs (dict "name" "check-scale-in" "hook" "pre-upgrade" "retries" 0 "script" $script "secrets" dict) }}
+  {{- /* A service account that this upgrade creates does not exist yet. */}}
+  {{- $account := dig "spec" "template" "spec" "serviceAccountName" "default" $running }}
+  {{- $jobs = append $jobs (dict "name" "check-scale-in" "hook" "pre-upgrade" "retries" 0 "script" $script "secrets" dict "account" $account) }}
 {{- end }}
 {{- range $jobs }}
 ---
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ $.Release.Name }}-{{ .name }}
-  labels: {{- include "highwater.labels" $ | nindent 4 }}
-  annotations:
-    helm.sh/hook: {{ .hook }}
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+  name: {{ include "highwater.name" $ }}-{{ .name }}
+  {{- $hook := dict "helm.sh/hook" .hook "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
+  {{- include "highwater.metadata" (dict "root" $ "annotations" $hook) | nindent 2 }}
 spec:
   backoffLimit: {{ .retries }}
   template:
     metadata:
-      labels: {{- include "highwater.labels" $ | nindent 8 }}
+      {{- include "highwater.metadata" (dict "root" $ "labels" $.Values.podLabels "annotations" $.Values.jobs.podAnnotations) | nindent 6 }}
     spec:
       {{- include "highwater.pod" $ | nindent 6 }}
+      serviceAccountName: {{ .account | default (include "highwater.serviceAccount" $) }}
+      affinity: {{ pick $.Values.affinity "nodeAffinity" | toJson }}
       restartPolicy: Never
       containers:
         - name: admin
@@ -41,8 +43,7 @@ spec:
           env:
             - {name: HIGHWATER_CLIENT_CONFIG, value: /etc/highwater/client.properties}
             - {name: REPLICAS, value: {{ quote $.Values.replicas }}}
-          resources:
-            requests: {cpu: 100m, memory: 64Mi}
+          resources: {{ toJson $.Values.jobs.resources }}
           volumeMounts:
             - {name: settings, mountPath: /etc/highwater, readOnly: true}
             {{- range concat (list "tls" "auth") (keys .secrets | sortAlpha) }}
@@ -50,7 +51,7 @@ spec:
             {{- end }}
       volumes:
         - name: settings
-          configMap: {name: {{ $.Release.Name }}}
+          configMap: {name: {{ include "highwater.name" $ }}}
         - name: tls
           secret:
             secretName: {{ $.Values.tls.secretName }}
