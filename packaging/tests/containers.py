@@ -46,9 +46,9 @@ class Container(Machine):
         self.process.until("the health check passes", self.is_healthy)
 
 
-def publish(port, target):
-    """Forwards a loopback port of this process's network to the address that `target` returns."""
-    listener = socket.create_server(("127.0.0.1", port))
+def publish(port, target, host="127.0.0.1"):
+    """Forwards a port of this process's network to the address that `target` returns."""
+    listener = socket.create_server((host, port))
 
     def forward(source, sink):
         with contextlib.suppress(OSError):

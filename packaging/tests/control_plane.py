@@ -36,6 +36,8 @@ class ControlPlane:
         server = Process([
             "kube-apiserver", "--etcd-servers=http://127.0.0.1:2379", f"--cert-dir={directory}",
             "--bind-address=127.0.0.1", "--advertise-address=10.9.0.1", f"--token-auth-file={tokens}",
+            # On by default since Kubernetes 1.35.
+            "--feature-gates=PodTopologyLabelsAdmission=true",
             "--service-cluster-ip-range=10.96.0.0/24", f"--service-account-issuer={SERVER}",
             f"--service-account-key-file={key}", f"--service-account-signing-key-file={key}"])
         server.until("the API server is ready", self.is_ready)

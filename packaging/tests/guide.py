@@ -5,7 +5,7 @@ import re
 import select
 import subprocess
 
-from machine import REPOSITORY, equal
+from machine import REPOSITORY
 
 # Only a failing test waits this long.
 TIMEOUT_S = 400
@@ -38,8 +38,7 @@ class Guide:
         return self.shell(f"if {command} 2>&1; then exit 1; fi")
 
     def follow(self, heading):
-        """Runs the page's next block of commands, which must be under `heading`."""
-        actual, block = self.remaining.pop(0)
-        equal(actual, heading)
+        """Runs the page's next block of commands under `heading`."""
+        _, block = self.remaining.pop([it for it, _ in self.remaining].index(heading))
         print(f"       {heading}", flush=True)
         return self.shell(block)

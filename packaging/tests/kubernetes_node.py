@@ -1,4 +1,4 @@
-"""Takes the place of a kubelet, kube-proxy and the cluster's DNS, as far as the Helm chart needs them."""
+"""Takes the place of a kubelet, kube-proxy, a storage driver and the cluster's DNS, as far as the Helm chart needs them."""
 
 import collections
 import contextlib
@@ -16,11 +16,17 @@ from containers import publish
 from control_plane import UNVERIFIED
 from machine import Machine, Process, equal, run
 
-NAME = "node"
+# Each has one Node object of the same name.
+ZONES = ["zone-a", "zone-b", "zone-c"]
 # What `Pod` implements, and what only a kubelet can apply.
 KNOWN_KEYS = {"name", "command", "env", "ports", "volumeMounts", "livenessProbe", "readinessProbe", "lifecycle",
               "securityContext", "image", "imagePullPolicy", "resources", "terminationMessagePath",
               "terminationMessagePolicy"}
+
+
+def quantity(text):
+    number, unit = re.fullmatch(r"(\d+)(\D*)", text).groups()
+    return int(number) * {"": 1, "m": 0.001, "Mi": 1 << 20, "Gi": 1 << 30}[unit]
 
 
 class Node:
@@ -32,7 +38,11 @@ class Node:
         # The names of pods that stay pending.
         self.held = set()
         (work / "dns").mkdir()
-        api.request("POST", "/api/v1/nodes", {"metadata": {"name": NAME}})
+        for zone in ZONES:
+            api.request("POST", "/api/v1/nodes", {"metadata": {"name": zone, "labels": {"topology.kubernetes.io/zone": zone}}})
+        api.request("POST", "/apis/storage.k8s.io/v1/storageclasses", {
+            "metadata": {"name": "tmpfs", "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}},
+            "provisioner": "tmpfs", "allowVolumeExpansion": True})
         self.spawn(self.watch)
 
     def spawn(self, task):
@@ -51,7 +61,9 @@ class Node:
     def watch(self):
         while True:
             self.route()
-            for name, manifest in self.api.list("pods").items():
+            pods = self.api.list("pods")
+            self.provision()
+            for name, manifest in pods.items():
                 uid = manifest["metadata"]["uid"]
                 if uid in self.history:
                     self.history[uid].is_deleted = "deletionTimestamp" in manifest["metadata"]
@@ -59,6 +71,15 @@ class Node:
                     self.history[uid] = Pod(self, manifest)
                     self.spawn(self.history[uid].run)
             time.sleep(0.5)
+
+    def provision(self):
+        """Gives each claim a file system of the requested size."""
+        for name, claim in self.api.list("persistentvolumeclaims").items():
+            requests, directory = claim["spec"]["resources"]["requests"], self.work / claim["metadata"]["uid"]
+            if claim["status"].get("capacity") != requests:
+                options = f"size={quantity(requests['storage'])}" + (",remount" if directory.exists() else "")
+                run("mount", "--mkdir", "-t", "tmpfs", "-o", options, "tmpfs", directory)
+                self.api.call("PATCH", f"persistentvolumeclaims/{name}/status", {"status": {"phase": "Bound", "capacity": requests}})
 
     def route(self):
         """Derives names and node ports from the EndpointSlices. A Service's name leads directly to its pods."""
@@ -93,7 +114,11 @@ class Pod(Machine):
         self.name, self.spec = manifest["metadata"]["name"], manifest["spec"]
         [self.container] = self.spec["containers"]
         equal(set(self.container) - KNOWN_KEYS, set())
-        self.api.call("POST", f"pods/{self.name}/binding", {"metadata": {"name": self.name}, "target": {"name": NAME}})
+        ordinal = int(manifest["metadata"]["labels"].get("apps.kubernetes.io/pod-index", 1))
+        zone = ZONES[(ordinal - 1) % len(ZONES)]
+        self.api.call("POST", f"pods/{self.name}/binding", {"metadata": {"name": self.name}, "target": {"kind": "Node", "name": zone}})
+        self.labels = self.api.call("GET", f"pods/{self.name}")["metadata"]["labels"]
+        self.mount_cgroup(self.container["resources"].get("limits", {}))
         self.address = node.bridge.attach(self.network)
         self.mount(node.work / "dns", "/run/dns", "ro")
         self.shell("ln -sf /run/dns/hosts /etc/hosts")
@@ -109,8 +134,23 @@ class Pod(Machine):
         (node.work / f"exec-{self.name}").write_text(f'exec {shlex.join(map(str, self.inside([])))} "$@"')
         self.process = Process(self.inside(map(self.expand, self.container["command"])))
 
+    def mount_cgroup(self, limits):
+        """Shows the limits in the files of cgroups v1 and v2, since the host may have either. Nothing enforces them."""
+        files = {"cgroup.controllers": "cpu memory"}
+        if "memory" in limits:
+            files |= dict.fromkeys(["memory.max", "memory/memory.limit_in_bytes"], quantity(limits["memory"]))
+        if "cpu" in limits:
+            quota = round(quantity(limits["cpu"]) * 100_000)
+            files |= {"cpu.max": f"{quota} 100000", "cpu/cpu.cfs_quota_us": quota, "cpu/cpu.cfs_period_us": 100_000}
+        for name, content in files.items():
+            path = self.directory / "cgroup" / name
+            path.parent.mkdir(exist_ok=True)
+            path.write_text(f"{content}\n")
+        self.mount(self.directory / "cgroup", "/sys/fs/cgroup", "ro")
+
     def inside(self, arguments):
-        return self.command(arguments, "{runAsUser}:{runAsGroup}".format(**self.spec["securityContext"]), self.environment)
+        user = "{runAsUser}:{runAsGroup}".format(**self.spec["securityContext"])
+        return ["unshare", "--cgroup", *self.command(arguments, user, self.environment)]
 
     def expand(self, text):
         return re.sub(r"\$\$|\$\((\w+)\)", lambda match: self.environment.get(match[1], match[0]) if match[1] else "$", text)
@@ -121,6 +161,10 @@ class Pod(Machine):
                 return self.expand(value)
             case {"valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}}:
                 return self.name
+            case {"valueFrom": {"fieldRef": {"fieldPath": path}}} if path.startswith("metadata.labels['"):
+                return self.labels.get(path.split("'")[1], "")
+            case {"valueFrom": {"resourceFieldRef": {"resource": "requests.memory", "divisor": "1"}}}:
+                return str(quantity(self.container["resources"]["requests"]["memory"]))
             case {"valueFrom": {"secretKeyRef": {"name": name, "key": key}}}:
                 return self.api.secret(name)[key]
         raise AssertionError(f"cannot interpret {variable}")
