@@ -9,7 +9,7 @@ use crate::resources::open_files_limit;
 /// An environment variable that makes the broker assume a lower `vm.max_map_count`.
 const MAPS_VARIABLE: &str = "HIGHWATER_MAX_MAP_COUNT";
 
-/// The kernel's default `vm.max_map_count`, assumed if `/proc` is not readable.
+/// Linux's default `vm.max_map_count`, assumed if the limit is unknown.
 const MAPS_DEFAULT: u64 = 65_530;
 
 /// Bounds of the descriptors that are reserved for the index store, inter-broker connections,
@@ -30,8 +30,7 @@ const FILES_PREFERRED: u64 = 1_024;
 pub(crate) static BUDGET: LazyLock<Budget> = LazyLock::new(|| {
     let descriptors = open_files_limit().unwrap_or(u64::MAX);
     let number = |text: String| text.trim().parse::<u64>().ok();
-    let maps = std::fs::read_to_string("/proc/sys/vm/max_map_count");
-    let maps = maps.ok().and_then(number).unwrap_or(MAPS_DEFAULT);
+    let maps = crate::os::maps_max().unwrap_or(MAPS_DEFAULT);
     let lowered = std::env::var(MAPS_VARIABLE).ok().and_then(number);
     let maps = maps.min(lowered.unwrap_or(maps));
     Budget::new(descriptors, maps, crate::runtime::core_count() as u64)

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-/// A monotonic clock based on `CLOCK_BOOTTIME`.
+use crate::os::BOOT_CLOCK;
+
+/// A monotonic clock based on [`BOOT_CLOCK`].
 ///
 /// `Instant` stops during suspend. A leader that resumes would then consider its lease valid,
 /// although another broker has taken over.
@@ -30,8 +32,8 @@ fn boot_time() -> Duration {
         tv_nsec: 0,
     };
     // SAFETY: `time` lives for the whole call, which writes nothing else.
-    let failed = unsafe { libc::clock_gettime(libc::CLOCK_BOOTTIME, &raw mut time) };
-    assert_eq!(failed, 0, "every Linux since 2.6.39 has this clock");
+    let failed = unsafe { libc::clock_gettime(BOOT_CLOCK, &raw mut time) };
+    assert_eq!(failed, 0, "every supported system has this clock");
     let seconds = u64::try_from(time.tv_sec).expect("boot time is not negative");
     let nanos = u32::try_from(time.tv_nsec).expect("below one second");
     Duration::new(seconds, nanos)

@@ -35,8 +35,7 @@ pub fn trim_in_background() {
                 }
             }
             let began = Instant::now();
-            // SAFETY: `malloc_trim` is thread-safe, and releases only pages of free chunks.
-            unsafe { libc::malloc_trim(0) };
+            crate::os::trim_heap();
             (since, cpu_since) = (began, cpu());
             thread::sleep((began.elapsed() * PAUSE_FACTOR).min(INTERVAL_MAX));
         }

@@ -9,9 +9,9 @@ pub mod heap;
 #[cfg(feature = "rocksdb")]
 pub mod kv;
 mod lookup;
-pub mod memory;
 pub mod net;
 mod objects;
+pub mod os;
 mod poll;
 pub mod resources;
 pub mod runtime;

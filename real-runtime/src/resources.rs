@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::os;
+
 /// The soft limit on file descriptors; `None` if it cannot be read.
 #[must_use]
 pub fn open_files_limit() -> Option<u64> {
@@ -14,7 +16,8 @@ pub fn raise_open_files_limit() {
     let Some(mut limit) = limit_of(libc::RLIMIT_NOFILE) else {
         return;
     };
-    limit.rlim_cur = limit.rlim_max;
+    let wanted = os::OPEN_FILES_MAX.map_or(limit.rlim_max, |max| max.min(limit.rlim_max));
+    limit.rlim_cur = limit.rlim_cur.max(wanted);
     // SAFETY: `limit` outlives the call, which only reads it. On failure the old limit stays.
     let _ = unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &limit) };
 }
@@ -32,7 +35,7 @@ pub fn cpu_time() -> Option<Duration> {
 }
 
 /// The soft and hard limits of `resource`, such as `RLIMIT_NOFILE`; `None` if `getrlimit` fails.
-pub(crate) fn limit_of(resource: libc::__rlimit_resource_t) -> Option<libc::rlimit> {
+pub(crate) fn limit_of(resource: os::Resource) -> Option<libc::rlimit> {
     let mut limit = libc::rlimit {
         rlim_cur: 0,
         rlim_max: 0,

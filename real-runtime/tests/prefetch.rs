@@ -1,5 +1,8 @@
 //! Prefetching loads uncached bytes into the page cache before they are read through a view.
 
+// For `posix_fadvise`.
+#![cfg(target_os = "linux")]
+
 use std::fs;
 use std::os::fd::AsRawFd;
 

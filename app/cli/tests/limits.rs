@@ -8,6 +8,8 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
 
+use highwater_real_runtime::os::Resource;
+
 use crate::harness::{Broker, run_with_input, stdout_of};
 
 /// Returns the command for a broker whose standard error goes to the file `log` in `dir`.
@@ -22,7 +24,7 @@ fn log_of(dir: &Path) -> String {
 }
 
 /// Sets the soft and hard limit of `resource` for the process that `command` starts.
-pub fn limit(command: &mut Command, resource: libc::__rlimit_resource_t, to: u64) {
+pub fn limit(command: &mut Command, resource: Resource, to: u64) {
     let limit = libc::rlimit {
         rlim_cur: to,
         rlim_max: to,

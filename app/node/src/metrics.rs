@@ -1,11 +1,10 @@
 //! Adds what only the process knows to a broker's metrics: its resource usage and its certificates.
 
-use std::fs;
 use std::pin::Pin;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use highwater_real_runtime::resources;
 use highwater_real_runtime::runtime::RealRuntime;
+use highwater_real_runtime::{os, resources};
 use highwater_server::Server;
 use highwater_server::metrics::{Metric, Metrics, Scrape};
 
@@ -62,29 +61,16 @@ fn add_usage(scrape: &mut Scrape) {
     if let Some(cpu) = resources::cpu_time() {
         scrape.add(Metric::ProcessCpu, &[], cpu.as_secs_f64());
     }
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let bytes = |field| {
-        let value = status.lines().find_map(|line| line.strip_prefix(field))?;
-        Some(value.split_whitespace().next()?.parse::<u64>().ok()? << 10)
-    };
+    let memory = os::resident_memory();
     let fds_max = resources::open_files_limit();
     for (metric, value) in [
-        (Metric::ProcessMemory, bytes("VmRSS:")),
-        (Metric::ProcessAnonymousMemory, bytes("RssAnon:")),
-        (Metric::ProcessFds, open_fds()),
+        (Metric::ProcessMemory, memory.total),
+        (Metric::ProcessAnonymousMemory, memory.anonymous),
+        (Metric::ProcessFds, os::descriptor_count()),
         (Metric::ProcessFdsMax, fds_max),
     ] {
         if let Some(value) = value {
             scrape.count(metric, &[], value);
         }
-    }
-}
-
-fn open_fds() -> Option<u64> {
-    const DIR: &str = "/proc/self/fd";
-    // Since Linux 6.2 the directory's size is the number, which saves listing every connection.
-    match fs::metadata(DIR).ok()?.len() {
-        0 => Some(fs::read_dir(DIR).ok()?.count() as u64),
-        count => Some(count),
     }
 }

@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::ops::Range;
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,6 +18,7 @@ use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError, Weak};
 use super::files::Inode;
 use super::map::Map;
 use crate::budget::BUDGET;
+use crate::os;
 
 /// Shared by all data directories, because the limits apply to the process.
 pub(super) static PROCESS_CACHE: LazyLock<Arc<DescriptorCache>> =
@@ -132,34 +132,21 @@ impl Descriptor {
     }
 
     /// Submits the dirty pages of `range` to the device. Makes nothing durable.
-    ///
-    /// Without a `WAIT` flag, `sync_file_range` does not consume the file's writeback error, so the
-    /// next fsync still reports a write that fails later.
     pub(super) fn start_writeback(&self, range: Range<u64>) {
         // A closed file has no unsynced writes.
-        let Some(file) = self.get_if_open() else {
-            return;
-        };
-        self.sync_range(&file, range, libc::SYNC_FILE_RANGE_WRITE);
-    }
-
-    /// Waits until the device has completed the submitted writes of `range`. Makes nothing durable.
-    ///
-    /// Waiting consumes the writeback error of the open file description that it uses, and a
-    /// concurrent fsync would then succeed. So it uses one of its own, or does not wait.
-    pub(super) fn await_writeback(&self, range: Range<u64>) {
         if let Some(file) = self.get_if_open()
-            && let Ok(own) = File::open(format!("/proc/self/fd/{}", file.as_raw_fd()))
+            && let Err(error) = os::start_writeback(&file, range)
         {
-            self.sync_range(&own, range, libc::SYNC_FILE_RANGE_WAIT_BEFORE);
+            self.writeback_failed(error);
         }
     }
 
-    fn sync_range(&self, file: &File, range: Range<u64>, flags: libc::c_uint) {
-        let [start, len] = [range.start, range.end - range.start].map(u64::cast_signed);
-        // SAFETY: a plain system call on a descriptor that `file` keeps open.
-        if unsafe { libc::sync_file_range(file.as_raw_fd(), start, len, flags) } != 0 {
-            self.writeback_failed(io::Error::last_os_error());
+    /// Waits until the device has completed the submitted writes of `range`. Makes nothing durable.
+    pub(super) fn await_writeback(&self, range: Range<u64>) {
+        if let Some(file) = self.get_if_open()
+            && let Err(error) = os::await_writeback(&file, range)
+        {
+            self.writeback_failed(error);
         }
     }
 

@@ -1,6 +1,6 @@
-//! A file that bypasses the page cache, and whose writes are durable when they complete.
+//! A file whose writes are durable when they complete, and bypass the page cache if possible.
 
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::{fs, io};
 
@@ -9,6 +9,7 @@ use highwater_runtime::{BLOCK_BYTES, DirectFileBackend, DiskError, DiskFuture};
 
 use super::error::disk_error;
 use super::{RealDisk, lost_job};
+use crate::os;
 
 pub(super) struct RealDirectFile(Arc<Inner>);
 
@@ -20,19 +21,10 @@ struct Inner {
 }
 
 impl RealDirectFile {
-    /// Opens `path` with `O_DSYNC`, and with `O_DIRECT` if the file system supports it.
     pub(super) fn open(disk: &RealDisk, path: &str) -> Result<Self, DiskError> {
-        let open = |flags| {
-            let mut options = fs::OpenOptions::new();
-            options.read(true).write(!disk.is_read_only());
-            options
-                .custom_flags(libc::O_DSYNC | flags)
-                .open(disk.absolute(path))
-        };
-        let file = match open(libc::O_DIRECT) {
-            Err(error) if error.raw_os_error() == Some(libc::EINVAL) => open(0),
-            opened => opened,
-        };
+        let mut options = fs::OpenOptions::new();
+        options.read(true).write(!disk.is_read_only());
+        let file = os::open_direct(&options, &disk.absolute(path));
         Ok(Self(Arc::new(Inner {
             file: file.map_err(|error| disk_error("open", path, &error))?,
             path: path.to_owned(),
@@ -48,7 +40,7 @@ impl DirectFileBackend for RealDirectFile {
             let mut buffer = aligned_end(blocks.len());
             let start = buffer.len();
             buffer.extend_from_slice(&blocks);
-            let written = inner.file.write_all_at(&buffer[start..], position);
+            let written = os::write_durably(&inner.file, &buffer[start..], position);
             written.map_err(|error| disk_error("write", &inner.path, &error))
         });
         Box::pin(async move {
@@ -75,7 +67,7 @@ impl DirectFileBackend for RealDirectFile {
 }
 
 /// A vector that ends at a block boundary in memory, as `O_DIRECT` requires of a buffer's start,
-/// and that takes `len` more bytes without moving.
+/// and that takes `len` more bytes without moving. The alignment is the device's, not the page size.
 fn aligned_end(len: usize) -> Vec<u8> {
     let mut buffer = Vec::<u8>::with_capacity(len + BLOCK_BYTES);
     buffer.resize(buffer.as_ptr().align_offset(BLOCK_BYTES), 0);

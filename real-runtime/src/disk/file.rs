@@ -26,10 +26,8 @@ const AHEAD_BYTES_MIN: u64 = 1024 * 1024;
 const AHEAD_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// A prefetch of at least this length is taken for part of a sequential scan.
 const SEQUENTIAL_BYTES_MIN: usize = 512 * 1024;
-/// The size of a huge page with 4 KiB base pages.
+/// The size of a huge page, where [`Map::prefer_huge_pages`] has an effect.
 const HUGE_PAGE_BYTES: u64 = 2 * 1024 * 1024;
-/// Size of one readahead call; no larger than any kernel's default window.
-const READ_AHEAD_STEP_BYTES: usize = 128 * 1024;
 /// Maximum buffers in one vectored write. Source: `IOV_MAX`.
 const PARTS_MAX: usize = 1024;
 
@@ -147,7 +145,7 @@ impl FileInner {
             let end = range.end.min((at + 1).next_multiple_of(HUGE_PAGE_BYTES));
             // A page fault reads this huge page and starts to read the next. Without huge pages it
             // reads little, and `read_ahead` requests the rest.
-            if map.populate(at, 1).is_err() {
+            if map.populate(&self.descriptor, at, 1).is_err() {
                 return;
             }
             self.read_ahead(at..end);
@@ -157,15 +155,8 @@ impl FileInner {
 
     /// Starts asynchronous readahead of `range`. Best effort: errors are ignored.
     fn read_ahead(&self, range: Range<u64>) {
-        let Ok(file) = self.descriptor.get() else {
-            return;
-        };
-        // The kernel caps each request at the device's limit, so issue small requests.
-        for at in range.clone().step_by(READ_AHEAD_STEP_BYTES) {
-            let len = (range.end - at).min(READ_AHEAD_STEP_BYTES as u64) as usize;
-            let Ok(at) = i64::try_from(at) else { return };
-            // SAFETY: a plain system call on a descriptor that `file` keeps open.
-            unsafe { libc::readahead(file.as_raw_fd(), at, len) };
+        if let Ok(file) = self.descriptor.get() {
+            crate::os::read_ahead(&file, range);
         }
     }
 }
@@ -267,7 +258,7 @@ impl FileBackend for RealFile {
         // Touching a mapped page that the device cannot read raises SIGBUS. `populate` returns an
         // error instead.
         if !map.is_resident(position, len) {
-            let populated = map.populate(position, len);
+            let populated = map.populate(&self.inner.descriptor, position, len);
             populated.map_err(|error| self.inner.error("view", &error))?;
         }
         Ok(map.view(position, len))
@@ -308,7 +299,7 @@ impl FileBackend for RealFile {
                 // Issue reads for the whole range before waiting for any of it.
                 inner.read_ahead(position..ahead.end)
             }
-            map.populate(position, len)
+            map.populate(&inner.descriptor, position, len)
                 .map_err(|error| inner.error("prefetch", &error))
         });
         Some(Box::pin(async move {

@@ -114,9 +114,9 @@ pub(super) fn space(path: &Path) -> io::Result<[u64; 3]> {
     let facts = statvfs(path)?;
     let inodes = match facts.f_files {
         0 => u64::MAX,
-        _ => facts.f_favail,
+        _ => widen(facts.f_favail),
     };
-    let bytes = |blocks| blocks * facts.f_frsize;
+    let bytes = |blocks| widen(blocks) * facts.f_frsize;
     Ok([bytes(facts.f_bavail), bytes(facts.f_blocks), inodes])
 }
 
@@ -150,11 +150,16 @@ fn statvfs(path: &Path) -> io::Result<libc::statvfs> {
 /// The free bytes, capped at [`INODE_BYTES`] per free inode, because a log that cannot roll a
 /// segment accepts no records. No cap applies if the file system does not count inodes.
 fn usable_bytes(facts: &libc::statvfs) -> u64 {
-    let bytes = facts.f_bavail * facts.f_frsize;
+    let bytes = widen(facts.f_bavail) * facts.f_frsize;
     match facts.f_files {
         0 => bytes,
-        _ => bytes.min(facts.f_favail.saturating_mul(INODE_BYTES)),
+        _ => bytes.min(widen(facts.f_favail).saturating_mul(INODE_BYTES)),
     }
+}
+
+/// The counts of `statvfs` have 32 bits on macOS.
+fn widen(count: impl Into<u64>) -> u64 {
+    count.into()
 }
 
 /// The bytes that one free inode counts for. The broker's free-space watermarks are a few dozen
@@ -177,7 +182,7 @@ mod tests {
         let rooms = [
             with(200, 0),
             with(200, 7),
-            with(u64::MAX, u64::MAX),
+            with(libc::fsfilcnt_t::MAX, libc::fsfilcnt_t::MAX),
             with(0, 0),
         ];
         assert_eq!(rooms, [0, 7, 4096, 4096]);

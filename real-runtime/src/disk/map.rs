@@ -11,12 +11,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use memmap2::{Advice, MmapOptions, MmapRaw};
+use memmap2::{MmapOptions, MmapRaw};
+
+use super::descriptor::Descriptor;
+use crate::os::{self, page_bytes};
 
 /// The minimum map size for a growing file. Untouched pages cost only address space.
 const GROWING_BYTES_MIN: u64 = 16 * 1024 * 1024;
 
-/// Pages that one call of `mincore` reports on: 2 MiB.
+/// Pages that one call of `mincore` reports on.
 const RESIDENT_PAGES: usize = 512;
 
 /// A map of a prefix of a file. Clones share it.
@@ -81,23 +84,23 @@ impl Map {
         })
     }
 
-    /// Waits until all pages of `[start, start + len)` are in the page cache and mapped.
+    /// Waits until all pages of `[start, start + len)` are in the page cache.
     ///
     /// The caller has checked that the range is below the committed length.
-    pub(super) fn populate(&self, start: u64, len: usize) -> io::Result<()> {
+    pub(super) fn populate(
+        &self,
+        file: &Arc<Descriptor>,
+        start: u64,
+        len: usize,
+    ) -> io::Result<()> {
         let start = self.checked(start, len);
-        let populated = self.raw.advise_range(Advice::PopulateRead, start, len);
-        match populated {
-            // Kernels before 5.14 lack MADV_POPULATE_READ: pages are faulted in on first access.
-            Err(error) if error.raw_os_error() == Some(libc::EINVAL) => Ok(()),
-            result => result,
-        }
+        os::populate(&self.raw, start..start + len, || file.get())
     }
 
-    /// Makes page faults in this map read whole huge pages (`MADV_HUGEPAGE`). Best effort.
+    /// Makes page faults in this map read whole huge pages. Best effort.
     pub(super) fn prefer_huge_pages(&self) {
         if !self.prefers_huge_pages.swap(true, Ordering::Relaxed) {
-            let _ = self.raw.advise(Advice::HugePage);
+            os::prefer_huge_pages(&self.raw);
         }
     }
 
@@ -117,13 +120,6 @@ impl Map {
         );
         start
     }
-}
-
-/// The page size in bytes.
-fn page_bytes() -> usize {
-    // SAFETY: `sysconf` has no preconditions.
-    let bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
-    usize::try_from(bytes).expect("the page size is positive")
 }
 
 struct View {

@@ -28,6 +28,7 @@ use highwater_runtime::{
 use highwater_types::LevelRange;
 
 use crate::blocking::{Blocking, JobLost};
+use crate::os;
 
 pub use error::OpenError;
 pub use file::RealFile;
@@ -362,6 +363,8 @@ impl DiskBackend for RealDisk {
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
         self.check_writable("rename", from)?;
         let (absolute, target) = (self.absolute(from), self.absolute(to));
+        // Deleting the topic `Orders` must not take the directories of the topic `orders`.
+        os::check_directory_case(&absolute).map_err(|error| disk_error("rename", from, &error))?;
         // rename(2) lets a directory replace an empty directory, which no caller intends.
         if from != to && target.exists() && (target.is_dir() || absolute.is_dir()) {
             let kind = DiskErrorKind::Exists;
@@ -421,15 +424,7 @@ impl DiskBackend for RealDisk {
     }
 
     fn boot(&self) -> Option<u64> {
-        // The boot id is 128 random bits in hexadecimal groups, regenerated at each boot. The first
-        // 64 are enough to distinguish boots. Source: random(4).
-        let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
-        let digits: String = id
-            .chars()
-            .filter(char::is_ascii_hexdigit)
-            .take(16)
-            .collect();
-        u64::from_str_radix(&digits, 16).ok()
+        os::boot_id()
     }
 }
 
@@ -471,5 +466,20 @@ fn lost_job(op: &'static str, lost: JobLost) -> DiskError {
         op,
         path: String::new(),
         kind: DiskErrorKind::Failed(lost.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_is_renamed_only_by_its_exact_name_even_if_the_file_system_ignores_case() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let disk = RealDisk::open(dir.path()).expect("the directory is not locked");
+        disk.create_dir("orders-0").expect("a new name");
+        let rename = |from| disk.rename(from, "deleted").map_err(|error| error.kind);
+        assert_eq!(rename("Orders-0"), Err(DiskErrorKind::NotFound));
+        assert_eq!(rename("orders-0"), Ok(()));
     }
 }

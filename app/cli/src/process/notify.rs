@@ -1,10 +1,10 @@
 //! Tells systemd that the broker is serving, for a service of `Type=notify`. Source: sd_notify(3).
 
 use std::ffi::OsStr;
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::os::unix::net::UnixDatagram;
 use std::{env, io};
+
+use highwater_real_runtime::os;
 
 use super::banner;
 
@@ -21,10 +21,6 @@ pub(super) fn ready() {
 }
 
 fn send(socket: &OsStr, state: &[u8]) -> io::Result<()> {
-    let address = match socket.as_bytes().strip_prefix(b"@") {
-        Some(name) => SocketAddr::from_abstract_name(name)?,
-        None => SocketAddr::from_pathname(socket)?,
-    };
-    UnixDatagram::unbound()?.send_to_addr(state, &address)?;
+    UnixDatagram::unbound()?.send_to_addr(state, &os::notify_address(socket)?)?;
     Ok(())
 }

@@ -1,6 +1,5 @@
 //! A node as an embedding program uses it.
 
-use std::fs;
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 
@@ -67,10 +66,11 @@ fn a_port_in_use_is_an_error() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
 fn a_node_installs_no_signal_handler() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let _node = start(dir.path());
-    let status = fs::read_to_string("/proc/self/status").expect("Linux has /proc");
+    let status = std::fs::read_to_string("/proc/self/status").expect("Linux has /proc");
     let caught = status.lines().find_map(|line| line.strip_prefix("SigCgt:"));
     let caught = u64::from_str_radix(caught.expect("the field exists").trim(), 16);
     let caught = caught.expect("a hexadecimal mask");

@@ -37,6 +37,7 @@ fn content(file: &RealFile) -> Result<String, DiskErrorKind> {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
 fn many_files_share_few_descriptors_and_maps() {
     let (dir, disk) = disk();
     let files: Vec<_> = (0..50).map(|n| create(&disk, &format!("f{n}"))).collect();
@@ -82,6 +83,7 @@ fn a_closed_file_of_a_removed_directory_is_not_confused_with_its_successor() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
 fn an_fsync_that_fails_before_closing_is_reported_by_the_next_sync() {
     // `/dev/null` cannot be synced.
     let file = File::open("/dev/null").expect("Linux");

@@ -16,7 +16,8 @@ static IS_UNWRITABLE: AtomicBool = AtomicBool::new(false);
 
 /// Runs before `main`, by which time Rust has replaced a closed standard output with `/dev/null`.
 #[used]
-#[unsafe(link_section = ".init_array")]
+#[cfg_attr(target_os = "macos", unsafe(link_section = "__DATA,__mod_init_func"))]
+#[cfg_attr(not(target_os = "macos"), unsafe(link_section = ".init_array"))]
 static INSPECT_AT_START: extern "C" fn() = inspect_stdout;
 
 extern "C" fn inspect_stdout() {

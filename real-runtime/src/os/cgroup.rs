@@ -1,19 +1,11 @@
-//! The memory of the machine, and the limit of the container.
+//! The memory limit of the container.
 
 use std::fs;
 use std::path::Path;
 
-/// The physical memory in bytes; 0 if it is unknown.
-#[must_use]
-pub fn physical_bytes() -> u64 {
-    // SAFETY: `sysconf` has no preconditions.
-    let read = |name| u64::try_from(unsafe { libc::sysconf(name) }).unwrap_or(0);
-    read(libc::_SC_PHYS_PAGES).saturating_mul(read(libc::_SC_PAGESIZE))
-}
-
 /// The lowest memory limit of this process's control group and its ancestors, in bytes.
 #[must_use]
-pub fn container_bytes() -> Option<u64> {
+pub fn container_memory() -> Option<u64> {
     let read = |path: &Path| fs::read_to_string(path).ok();
     lowest_limit(&read(Path::new("/proc/self/cgroup"))?, read)
 }
