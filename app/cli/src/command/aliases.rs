@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 
-use clap::error::ErrorKind;
+use clap::error::{ContextKind, ErrorKind};
 use clap::{Args, CommandFactory, FromArgMatches};
 
 use super::Cli;
@@ -51,6 +51,11 @@ pub fn parse(mut args: Vec<OsString>) -> Result<Cli, clap::Error> {
                        -b HOST:PORT.\n";
             Err(clap::Error::raw(ErrorKind::UnknownArgument, why))
         }
+        // Clap advises to pass it as a value, so `pub a -r -- -n` would retain the payload "-n".
+        Err(mut error) if error.kind() == ErrorKind::UnknownArgument => {
+            error.remove(ContextKind::Suggested);
+            Err(error)
+        }
         Err(error) => Err(error),
     }
 }
@@ -73,6 +78,13 @@ fn with_verb_aliases(command: clap::Command) -> clap::Command {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_unknown_option_is_not_suggested_as_a_value() {
+        let parsed = parse(["highwater", "pub", "a", "-n"].map(OsString::from).into());
+        let message = parsed.err().expect("-n is unknown").to_string();
+        assert!(!message.contains("-- -n"), "{message}");
+    }
 
     #[test]
     fn a_command_line_runs_or_prints_help_or_is_a_usage_error() {
