@@ -260,8 +260,17 @@ fn blocked_writes_of_large_messages_delay_only_other_large_messages() {
         world.assert_limits_bob("mqtt_queued_bytes");
         assert_eq!(bob.subscribe(&["small"], 0).await, "SUBACK [00]");
         assert!(bob.next().await.contains("small"));
-        for client in &mut slow {
-            assert!(client.next().await.contains("large"));
+        // They get the memory in any order.
+        let served = std::rc::Rc::new(std::cell::Cell::new(0));
+        for mut client in slow {
+            let served = served.clone();
+            world.runtime.spawn("subscriber", async move {
+                let packet = client.next().await;
+                assert!(packet.contains("large"), "{packet}");
+                served.update(|it| it + 1);
+            });
         }
+        world.pass(5).await;
+        assert_eq!(served.get(), 4);
     });
 }
