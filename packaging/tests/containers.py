@@ -129,7 +129,7 @@ def the_compose_file_forms_a_cluster_for_the_host_and_for_containers(base, work)
     # Every broker leads one partition, so each advertised address is used.
     from_container("topic", "create", "t", "--partitions", "3")
     for partition in "012":
-        run("kcat", "-b", "127.0.0.1:9093", "-P", "-t", "t", "-p", partition, input=partition)
+        run("kcat", "-b", "127.0.0.1:9093", "-P", "-t", "t", "-p", partition, "-X", "enable.idempotence=true", input=partition)
     equal(sorted(from_container("consume", "t", "--offset", "start", "-e").split()), list("012"))
     equal(from_container("cluster", "status", "--wait", "60").count(" live "), 3)
     for index in range(3):

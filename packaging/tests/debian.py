@@ -6,7 +6,7 @@ import select
 import shlex
 import socket
 
-from machine import REPOSITORY, Machine, Process, equal, run
+from machine import IS_EMULATED, REPOSITORY, Machine, Process, equal, run
 
 SETTINGS = "/etc/highwater/highwater.toml"
 UNIT = "/lib/systemd/system/highwater.service"
@@ -105,7 +105,9 @@ def the_package_installs_serves_and_purges(base, work):
     [reload] = directives(service.unit, "ExecReload")
     machine.shell(reload, environment={"MAINPID": service.pid})
     service.stop()
-    check_sandbox(service.unit, trace.read_text())
+    # Under ci/arm64, the trace shows the system calls of QEMU.
+    if not IS_EMULATED:
+        check_sandbox(service.unit, trace.read_text())
 
     before = checksums(machine)
     machine.shell(f"dpkg --remove highwater; test ! -e /usr/bin/highwater; test -e {SETTINGS}")

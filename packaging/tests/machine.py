@@ -12,6 +12,8 @@ REPOSITORY = Path(__file__).resolve().parents[2]
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 # Only a failing test waits this long.
 TIMEOUT_S = 120
+# Set by ci/arm64.
+IS_EMULATED = "QEMU_CPU" in os.environ
 
 
 def run(*command, input="", code=0, **options):

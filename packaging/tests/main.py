@@ -14,6 +14,7 @@ import containers
 import debian
 import helm
 import secured_cluster
+from machine import IS_EMULATED
 
 CASES = [
     commit.the_build_records_the_commit_of_a_clone_a_worktree_and_an_archive,
@@ -45,7 +46,7 @@ def passes(case):
 
 if __name__ == "__main__":
     cases = GUIDES.get(sys.argv[-1], CASES)
-    with ThreadPoolExecutor(len(cases)) as pool:
+    with ThreadPoolExecutor(1 if IS_EMULATED else len(cases)) as pool:
         results = list(pool.map(passes, cases))
     print(f"packaging: {sum(results)} of {len(cases)} passed")
     sys.exit(0 if all(results) else 1)

@@ -31,6 +31,8 @@ def pytest_addoption(parser):
     add("--broker", default=str(TARGET / "release/highwater"), type=lambda it: it if it in (APACHE_KAFKA, TESTKIT) else os.path.abspath(it),
         help=f"the highwater binary, `{APACHE_KAFKA}` to test the cases themselves, or for conformance `{TESTKIT}` (default: the release build)")
     add("--previous", type=os.path.abspath, metavar="BINARY", help="test_upgrade.py: the old release (default: --broker)")
+    add("--alternate", type=os.path.abspath, metavar="BINARY", help="test_single_node.py: runs every second round, on the same data directory")
+    add("--emulated", action="store_true", help="test_single_node.py: a light load, and no kill before the broker has acknowledged records")
     add("--simulator", default=TARGET / "debug/highwater-sim", help="a highwater-sim binary with the planted bugs (default: the build of ./test)")
     add("--testkit", default=TARGET / "release/highwater-testkit", help="the highwater-testkit binary (default: the release build)")
     add("--keep", action="store_true", help="keep the data and the logs of passed cases too")

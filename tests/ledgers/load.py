@@ -29,6 +29,7 @@ class Load:
         self.pauses = Pauses()
         self.end = threading.Event()
         self.threads = []
+        self.producer_settings = {}
         self.counts = {"sent": 0, "failed": 0, "commits rejected": 0}
 
     def create_topic(self, topic, partitions):
@@ -89,7 +90,7 @@ class Load:
                                  # Only these timeouts let a client detect that a hung broker is no longer the
                                  # leader.
                                  topic_metadata_refresh_interval_ms=500, socket_timeout_ms=1_500)
-        settings |= extra
+        settings |= self.producer_settings | extra
         if "acks" not in extra:
             settings["acks"] = "all"
         fatal = []

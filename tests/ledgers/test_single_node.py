@@ -8,6 +8,7 @@ import time
 
 import pytest
 
+from harness.checks import eventually
 from harness.launcher import APACHE_KAFKA
 
 from . import mqtt_planted, planted
@@ -20,6 +21,10 @@ ROUND_S = 1.2
 # The load continues during a check, so each check makes the next one longer. The last round is always checked.
 CHECKED_ROUNDS = (10, 20, 40, 80)
 RECORDS_PER_S = 800  # of each producer
+# After a delivery timeout, librdkafka resends its other records with a new producer epoch, which duplicates them.
+EMULATED_TIMEOUTS = {"message.timeout.ms": 0, "socket.timeout.ms": 30_000}
+EMULATED_RECORDS_PER_S = 40
+EMULATED_ROUND_RECORDS = 1000
 
 
 def verify(bootstrap, book, mqtt):
@@ -64,13 +69,19 @@ def test_no_acknowledged_write_is_lost_or_duplicated_across_kill_9(launcher, pyt
     chance = random.Random(options.seed)
     print(f"seed {options.seed}")
     cluster = launcher.cluster(faults=True, listeners=("kafka", "mqtt")).start()
-    load = Load(cluster.bootstrap, book, RECORDS_PER_S)
+    rate = EMULATED_RECORDS_PER_S if options.emulated else RECORDS_PER_S
+    load = Load(cluster.bootstrap, book, rate, is_paced=options.emulated)
+    load.producer_settings = EMULATED_TIMEOUTS if options.emulated else {}
     load.start()
     mqtt = None if launcher.binary == APACHE_KAFKA else MqttLoad(load, cluster.brokers)
     if mqtt:
         mqtt.start()
     for number in range(1, (options.rounds or 50) + 1):
         seen = len(book.acked)
+        if options.emulated:
+            eventually(lambda: len(book.acked) > seen + EMULATED_ROUND_RECORDS, f"acknowledgements in round {number}", 120)
+        if options.alternate:
+            cluster.brokers[1].arguments[0] = options.alternate if number % 2 else launcher.binary
         time.sleep(chance.uniform(0.1, 2 * ROUND_S - 0.1))
         quiet = quiet + 1 if len(book.acked) == seen else 0
         cluster.kill()
