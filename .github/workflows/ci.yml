@@ -39,6 +39,22 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
       - run: ${{ matrix.command }}
 
+  # The other tests need Linux: they read /proc, or create namespaces.
+  macos:
+    timeout-minutes: 90
+    runs-on: macos-15
+    env:
+      RUSTUP_TOOLCHAIN: "1.95"
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - run: brew install rocksdb zstd
+      - run: ./test -p highwater-record -p highwater-real-runtime -p highwater-tests -p highwater-node -p highwater-testkit
+      - run: ./test -p highwater --test cli end_to_end
+      - run: ./run --help
+
   advisories:
     timeout-minutes: 15
     runs-on: ubuntu-24.04
