@@ -157,6 +157,25 @@ fn usable_bytes(facts: &libc::statvfs) -> u64 {
     }
 }
 
+/// Fails with `NotFound` if `path` leads to a directory whose name differs in case. The default file
+/// system of macOS ignores case, also where a Linux container mounts it.
+pub(super) fn check_directory_case(path: &Path) -> io::Result<()> {
+    let Some((parent, name)) = path.parent().zip(path.file_name()) else {
+        return Ok(());
+    };
+    // Other file systems are spared the listing, which can have thousands of entries.
+    let spellings = [name.to_ascii_uppercase(), name.to_ascii_lowercase()];
+    if !spellings.iter().all(|it| parent.join(it).is_dir()) {
+        return Ok(());
+    }
+    for entry in parent.read_dir()? {
+        if entry?.file_name() == name {
+            return Ok(());
+        }
+    }
+    Err(io::Error::from_raw_os_error(libc::ENOENT))
+}
+
 /// The counts of `statvfs` have 32 bits on macOS.
 fn widen(count: impl Into<u64>) -> u64 {
     count.into()

@@ -364,7 +364,8 @@ impl DiskBackend for RealDisk {
         self.check_writable("rename", from)?;
         let (absolute, target) = (self.absolute(from), self.absolute(to));
         // Deleting the topic `Orders` must not take the directories of the topic `orders`.
-        os::check_directory_case(&absolute).map_err(|error| disk_error("rename", from, &error))?;
+        files::check_directory_case(&absolute)
+            .map_err(|error| disk_error("rename", from, &error))?;
         // rename(2) lets a directory replace an empty directory, which no caller intends.
         if from != to && target.exists() && (target.is_dir() || absolute.is_dir()) {
             let kind = DiskErrorKind::Exists;

@@ -31,19 +31,6 @@ pub(crate) fn write_durably(file: &File, bytes: &[u8], position: u64) -> io::Res
     file.sync_data()
 }
 
-/// The default file system of macOS ignores case.
-pub(crate) fn check_directory_case(path: &Path) -> io::Result<()> {
-    let Some(parent) = path.parent().filter(|_| path.is_dir()) else {
-        return Ok(());
-    };
-    for entry in fs::read_dir(parent)? {
-        if path.ends_with(entry?.file_name()) {
-            return Ok(());
-        }
-    }
-    Err(io::Error::from_raw_os_error(libc::ENOENT))
-}
-
 /// Leaves the pages to the kernel, or to the next fsync.
 pub(crate) fn start_writeback(_: &File, _: Range<u64>) -> io::Result<()> {
     Ok(())

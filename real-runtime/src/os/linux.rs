@@ -39,11 +39,6 @@ pub(crate) fn write_durably(file: &File, bytes: &[u8], position: u64) -> io::Res
     file.write_all_at(bytes, position)
 }
 
-/// Fails with `NotFound` if `path` leads to a directory whose name differs in case.
-pub(crate) fn check_directory_case(_path: &Path) -> io::Result<()> {
-    Ok(())
-}
-
 /// Submits the dirty pages of `range` to the device.
 ///
 /// Without a `WAIT` flag, `sync_file_range` does not consume the file's writeback error, so the
