@@ -10,10 +10,10 @@ from pathlib import Path
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-# Only a failing test waits this long.
-TIMEOUT_S = 120
 # Set by ci/arm64.
 IS_EMULATED = "QEMU_CPU" in os.environ
+# Only a failing test waits this long.
+TIMEOUT_S = 600 if IS_EMULATED else 120
 
 
 def run(*command, input="", code=0, **options):

@@ -1,11 +1,12 @@
 //! ISR shrink: a follower that stays behind for `replica.lag.time.max.ms` leaves the ISR, so that
-//! it no longer delays acks=all.
+//! it no longer delays acks=all. One with a disk problem gets six times as long while the partition
+//! would be below `min.insync.replicas` without it (ADR 51).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use highwater_metadata::MetadataState;
-use highwater_types::LeaderEpoch;
+use highwater_types::{BrokerId, LeaderEpoch};
 
 use super::Replica;
 use crate::exec;
@@ -30,6 +31,8 @@ struct Milestone {
 pub struct Lags {
     /// The oldest milestone of each.
     milestones: BTreeMap<(TopicPartition, u8), Milestone>,
+    /// When the writes of the partition last depended on the follower, despite its disk problem.
+    needed_at: BTreeMap<(TopicPartition, u8), Duration>,
     /// The last time at which a fault disturbed a node that the quorum needed then.
     quorum_disturbed_at: Option<Duration>,
 }
@@ -41,13 +44,26 @@ pub fn lag_limit(plan: &Plan) -> Duration {
     plan.timeouts.lag_max + Duration::from_millis(750) + plan.commit_time_max()
 }
 
+/// Whether `node` has a disk problem, and too few members of `isr` have none.
+fn is_needed(
+    workload: &Workload,
+    truth: &MetadataState,
+    partition: TopicPartition,
+    isr: &[BrokerId],
+    node: u8,
+) -> bool {
+    let healthy = isr.iter().filter(|id| truth.disk_problem(**id).is_none());
+    truth.disk_problem(crate::world::id_of(node)).is_some()
+        && healthy.count() < usize::from(workload.cluster.min_in_sync(&partition.topic_name()))
+}
+
 impl Lags {
     /// Checks the followers of every partition of the plan.
     ///
     /// # Errors
     /// A follower is still in the ISR, although no fault has kept the leader from removing it.
     pub fn check(&mut self, workload: &Workload, truth: &MetadataState) -> Result<(), Failure> {
-        let (now, limit) = (exec::now(), lag_limit(&workload.plan));
+        let now = exec::now();
         let before = std::mem::take(&mut self.milestones);
         self.observe_quorum(workload);
         for place in workload.plan.partitions() {
@@ -76,6 +92,10 @@ impl Lags {
                 let milestone = pending.unwrap_or(Milestone { epoch, end, at });
                 self.milestones.insert((place, node), milestone);
                 let lag = now - milestone.at;
+                if is_needed(workload, truth, place, &state.in_sync, node) {
+                    self.needed_at.insert((place, node), now);
+                }
+                let limit = self.limit(&workload.plan, place, node);
                 if lag <= workload.plan.timeouts.lag_max / 2
                     || !self.can_shrink(workload, node, limit)
                 {
@@ -98,6 +118,15 @@ impl Lags {
             }
         }
         Ok(())
+    }
+
+    /// How long the follower `node` may lag. Its removal takes some time after it was last needed.
+    fn limit(&self, plan: &Plan, partition: TopicPartition, node: u8) -> Duration {
+        let limit = lag_limit(plan);
+        match self.needed_at.get(&(partition, node)) {
+            Some(at) if exec::now() <= *at + limit => limit + 5 * plan.timeouts.lag_max,
+            _ => limit,
+        }
     }
 
     /// The quorum needs the controller, and both voters while there are only two. That must be noted

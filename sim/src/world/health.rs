@@ -50,7 +50,7 @@ impl SimCluster {
     }
 
     /// The planned `min.insync.replicas` of `topic`.
-    pub(super) fn min_in_sync(&self, topic: &str) -> u8 {
+    pub(crate) fn min_in_sync(&self, topic: &str) -> u8 {
         let place = TopicPartition::named(topic, 0);
         let planned = place.and_then(|place| self.min_in_sync.get(&place.topic));
         planned.copied().unwrap_or(self.default_min_in_sync)
