@@ -42,9 +42,9 @@ def get(url):
         return error.code, error.read().decode()
 
 
-def until(what, is_true, describe=lambda: "nothing"):
+def until(what, is_true, describe=lambda: "nothing", limit_s=LIMIT_S):
     try:
-        eventually(is_true, what, LIMIT_S)
+        eventually(is_true, what, limit_s)
     except AssertionError as error:
         raise AssertionError(f"{error}; found {describe()}") from None
 

@@ -125,7 +125,8 @@ def check_outage(nodes, addresses, prometheus):
     def firing():
         return {alert["labels"]["alertname"] for alert in prometheus.firing()} - ENVIRONMENTAL
 
-    until("no alert fires before the outage", lambda: not firing(), firing)
+    # The load has reached a limit, which health shows for a minute.
+    until("no alert fires before the outage", lambda: not firing(), firing, limit_s=120)
     instance = prometheus.query("highwater_controller_active == 1")[0]["metric"]["instance"]
     (victim,) = (number for number, address in addresses.items() if address == instance)
     others = [address for address in addresses.values() if address != instance]
