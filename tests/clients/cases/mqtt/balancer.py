@@ -39,8 +39,10 @@ class Balancer:
 
 
 def forward(source, sink):
+    """No write of `source` fails: libmosquitto discards a QoS 2 message if it cannot write the PUBCOMP."""
     with contextlib.suppress(OSError):
         while data := source.recv(1 << 16):
-            sink.sendall(data)
+            with contextlib.suppress(OSError):
+                sink.sendall(data)
     with contextlib.suppress(OSError):
-        sink.shutdown(socket.SHUT_RDWR)
+        sink.shutdown(socket.SHUT_WR)
