@@ -1,17 +1,19 @@
 //! The command line of `highwater-sim`.
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Parser};
+use highwater_timeline::text::joined;
 
 use crate::explain::ExplainArgs;
 use crate::mutant::Mutant;
 use crate::output::Format;
 use crate::plan::{CLUSTER_SEEDS, Plan};
 use crate::report::Origin;
-use crate::run::Options;
 use crate::scenario::Scenario;
+use crate::simulation::Options;
 use crate::timeline::TimelineArgs;
 use crate::{doctor, hunt, replay, shrink, swarm};
 
@@ -45,30 +47,9 @@ enum Command {
         /// Simulate clusters.
         #[arg(long)]
         cluster: bool,
-        /// Skip the seeds that have no MQTT clients.
-        #[arg(long)]
-        mqtt: bool,
-        /// Skip the seeds that have neither transactions nor compacted topics.
-        #[arg(long)]
-        keyed: bool,
-        /// Skip the seeds that have no login, ACLs and quotas.
-        #[arg(long)]
-        secure: bool,
-        /// Skip the seeds that have no group with the consumer protocol (KIP-848).
-        #[arg(long)]
-        consumer_group: bool,
-        /// Skip the seeds that neither rebalance nor decommission.
-        #[arg(long)]
-        rebalancing: bool,
-        /// Skip the seeds that have neither tiered storage nor backups.
-        #[arg(long)]
-        remote: bool,
-        /// Skip the seeds that have no rolling upgrade.
-        #[arg(long)]
-        upgrades: bool,
-        /// Skip the seeds that have no share group (KIP-932).
-        #[arg(long)]
-        share_groups: bool,
+        /// Skip the seeds without this workload or kind of client, such as mqtt, share or decommissioner.
+        #[arg(long, value_name = "NAME", value_parser = parse_workload)]
+        with: Option<&'static str>,
         /// List how often each coverage event occurred, and in how many seeds.
         #[arg(long)]
         coverage: bool,
@@ -316,14 +297,7 @@ fn execute(command: Command) -> Result<u8, String> {
         Command::Swarm {
             seeds,
             cluster,
-            mqtt,
-            keyed,
-            secure,
-            consumer_group,
-            rebalancing,
-            remote,
-            upgrades,
-            share_groups,
+            with,
             coverage,
             first,
             jobs,
@@ -339,14 +313,7 @@ fn execute(command: Command) -> Result<u8, String> {
             let batch = swarm::Batch {
                 first,
                 seeds,
-                only_mqtt: mqtt,
-                only_keyed: keyed,
-                only_secure: secure,
-                only_consumer_group: consumer_group,
-                only_rebalancing: rebalancing,
-                only_remote: remote,
-                only_upgrades: upgrades,
-                only_share_groups: share_groups,
+                with,
                 lists_coverage: coverage,
                 jobs: jobs.count(),
                 mutant: bug.mutant,
@@ -429,6 +396,16 @@ fn execute(command: Command) -> Result<u8, String> {
     }
 }
 
+fn parse_workload(name: &str) -> Result<&'static str, String> {
+    let mut known = BTreeSet::new();
+    for seed in CLUSTER_SEEDS..CLUSTER_SEEDS + 500 {
+        known.extend(Plan::draw(seed).names());
+        if let Some(name) = known.take(name) {
+            return Ok(name.leak());
+        }
+    }
+    Err(format!("expected one of {}", joined(known)))
+}
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,11 +1,13 @@
 //! The `doctor` command: checks that runs of this build are deterministic, and otherwise shows the
 //! first event that differs.
 
+use std::process::{Command, Stdio};
+
 use crate::mutant::Mutant;
 use crate::output::line;
 use crate::plan::{CLUSTER_SEEDS, Plan};
-use crate::run::{self, Outcome};
-use crate::swarm;
+use crate::simulation;
+use crate::simulation::Outcome;
 use crate::trace::Trace;
 
 /// Number of context lines shown before the first difference.
@@ -31,7 +33,7 @@ pub struct RecordedRun {
 impl RecordedRun {
     fn in_process(seed: u64, mutant: Option<Mutant>) -> Self {
         let trace = Trace::recording();
-        let outcome = run::run_traced(Plan::draw(seed), mutant, &trace);
+        let outcome = simulation::run_traced(Plan::draw(seed), mutant, &trace);
         // Some events have more than one line.
         let text = trace.text();
         let lines = text.iter().flat_map(|event| event.lines());
@@ -42,8 +44,7 @@ impl RecordedRun {
     }
 
     fn in_subprocess(seed: u64, mutant: Option<Mutant>) -> Self {
-        let printed =
-            swarm::replay_in_subprocess(seed, mutant, &["--trace"]).unwrap_or_else(|why| why);
+        let printed = replay_in_subprocess(seed, mutant, &["--trace"]).unwrap_or_else(|why| why);
         let lines = printed.lines().map(str::to_owned);
         // The trace is followed by the result and, on the last line, the fingerprint.
         let trace = lines.take_while(|line| !line.starts_with("seed "));
@@ -124,6 +125,29 @@ pub fn doctor(only: Option<u64>) -> u8 {
         line(&first.fingerprint);
     }
     if holds { 0 } else { 3 }
+}
+
+/// Replays `seed` in a subprocess and returns its standard output.
+///
+/// # Errors
+/// The subprocess could not be started.
+pub fn replay_in_subprocess(
+    seed: u64,
+    mutant: Option<Mutant>,
+    flags: &[&str],
+) -> Result<String, String> {
+    let own = std::env::current_exe().map_err(|error| error.to_string())?;
+    let mut command = Command::new(own);
+    command.args(["replay", "--seed", &seed.to_string()]);
+    command.args(flags);
+    if let Some(mutant) = mutant {
+        command.args(["--mutant", mutant.name()]);
+    }
+    let output = command
+        .stdin(Stdio::null())
+        .output()
+        .map_err(|error| error.to_string())?;
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 #[cfg(test)]

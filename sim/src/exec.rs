@@ -12,6 +12,9 @@ use highwater_sim_runtime::VirtualClock;
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::time::TimeHandle;
 
+/// The first cluster seed. Lower seeds generate single-node runs.
+pub const CLUSTER_SEEDS: u64 = 1_000_000;
+
 /// Polling interval of [`wait`].
 const WAIT_TICK: Duration = Duration::from_millis(100);
 

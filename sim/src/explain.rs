@@ -15,11 +15,10 @@ use serde_json::{Value, json};
 use self::curve::{Curve, Point};
 use crate::history::Failure;
 use crate::output::{Format, Output};
-use crate::plan::Plan;
+use crate::plan::{Plan, Reseed};
 use crate::report::{Entry, Origin, RunReport};
-use crate::reseed::Reseed;
-use crate::run::Outcome;
 use crate::shrink::{is_same, run_with};
+use crate::simulation::Outcome;
 use crate::swarm::for_each;
 
 /// The most events that are listed for the step.

@@ -1,14 +1,18 @@
 //! The client history: the requests and responses of a run, which are the input of the checkers.
 
+pub(crate) mod extensions;
+mod losses;
+pub(crate) mod record;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_timeline::Subject;
+use kafka_protocol::ResponseError;
 
-use crate::log::history::{clients, losses};
-use crate::{groups, keyed, mqtt};
+use self::extensions::Extensions;
 
 /// How long after a fault brokers may still be fenced, or unreachable for each other. A broker
 /// whose request was lost retries after 5.5 s.
@@ -222,85 +226,6 @@ impl Failure {
     }
 }
 
-/// An operation on a topic that clients create and delete during the run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TopicChange {
-    /// CreateTopics.
-    Create,
-    /// DeleteTopics.
-    Delete,
-}
-
-/// A CreateTopics or DeleteTopics request.
-#[derive(Clone, Copy, Debug)]
-pub struct TopicRequest {
-    /// The requested change.
-    pub change: TopicChange,
-    /// Whether a response confirmed that the topic exists, or does not exist.
-    pub outcome: Outcome,
-    /// The request was sent to a cluster and got no response. It may be delayed on its way to the
-    /// controller, and take effect after later requests.
-    pub may_be_late: bool,
-}
-
-/// An offset commit by a member of a group.
-#[derive(Clone, Debug)]
-pub struct GroupCommit {
-    /// The committed offset, which is unique within the run.
-    pub offset: i64,
-    /// When the request was sent.
-    pub sent: Duration,
-    /// Whether the commit was acknowledged.
-    pub outcome: Outcome,
-    /// The coordinator rejected the commit.
-    pub rejected: bool,
-}
-
-/// An OffsetFetch result for a group with members.
-#[derive(Clone, Copy, Debug)]
-pub struct GroupRead {
-    /// The committed offset; -1 for none.
-    pub offset: i64,
-    /// When the request was sent.
-    pub began: Duration,
-    /// When the response arrived.
-    pub ended: Duration,
-}
-
-/// The history of a group with members.
-#[derive(Debug, Default)]
-pub struct GroupHistory {
-    /// Offset commits, in send order.
-    pub commits: BTreeMap<TopicPartition, Vec<GroupCommit>>,
-    /// OffsetFetch results.
-    pub reads: BTreeMap<TopicPartition, Vec<GroupRead>>,
-    /// The assignment number of each generation in which a member completed SyncGroup.
-    pub generations: BTreeMap<i32, u64>,
-    numbers: u64,
-}
-
-impl GroupHistory {
-    /// Returns a new unique number.
-    pub fn next_number(&mut self) -> u64 {
-        self.numbers += 1;
-        self.numbers
-    }
-
-    /// Records that a member received the assignment `number` in `generation`.
-    ///
-    /// # Errors
-    /// The number of another assignment that was seen in the same generation.
-    pub fn synced(&mut self, generation: i32, number: u64) -> Result<(), u64> {
-        let first = *self.generations.entry(generation).or_insert(number);
-        if first == number { Ok(()) } else { Err(first) }
-    }
-
-    /// The newest generation in which a member completed SyncGroup. That generation is durable.
-    pub fn newest(&self) -> i32 {
-        self.generations.keys().next_back().copied().unwrap_or(-1)
-    }
-}
-
 /// Everything that the clients of one run sent and observed.
 #[derive(Debug, Default)]
 pub struct History {
@@ -311,19 +236,6 @@ pub struct History {
     pub failed_deletions: BTreeMap<TopicPartition, Vec<i64>>,
     /// The records that consumers read during the run, by offset.
     pub read: BTreeMap<TopicPartition, BTreeMap<i64, ReadRecord>>,
-    /// The sequential offset commits of each group, in send order.
-    pub commits: BTreeMap<(String, TopicPartition), Vec<(i64, Outcome)>>,
-    /// The offsets of those commits that got no response from a running broker of a cluster. They
-    /// may be delayed, and take effect after later commits.
-    pub late_commits: std::collections::BTreeSet<i64>,
-    /// The history of the classic group.
-    pub group: GroupHistory,
-    /// The commits and reads of the group that uses the consumer protocol.
-    pub consumer_group: GroupHistory,
-    /// The partitions that the members of that group owned.
-    pub ownerships: groups::history::Ownerships,
-    /// The creations and deletions of each short-lived topic, in order.
-    pub topics: BTreeMap<String, Vec<TopicRequest>>,
     /// The largest log start offset in a DeleteRecords response. That offset is durable.
     pub acked_log_starts: BTreeMap<TopicPartition, i64>,
     /// The intervals in which partitions may legitimately have lost acknowledged records.
@@ -344,12 +256,10 @@ pub struct History {
     pub deaths: Vec<Duration>,
     /// The times of power losses.
     pub power_losses: Vec<Duration>,
-    /// The history of epoch bumps and of the acks=0 producer.
-    pub clients: clients::ClientsHistory,
-    /// The history of the MQTT clients.
-    pub mqtt: mqtt::history::MqttHistory,
-    /// The history of the keyed workload.
-    pub keyed: keyed::history::KeyedHistory,
+    /// The offset and timestamp of the acknowledged records that are not in [`History::sent`].
+    pub other_acked: BTreeMap<TopicPartition, Vec<(i64, i64)>>,
+    /// The workloads' own parts.
+    parts: Extensions,
     /// When each fault was active. The end is `Duration::MAX` until it is known.
     pub faults: Vec<Range<Duration>>,
     /// Property violations detected during the run.
@@ -361,6 +271,16 @@ pub struct History {
 }
 
 impl History {
+    /// A workload's own part of the history.
+    pub fn of<T: Default + 'static>(&self) -> &T {
+        self.parts.get()
+    }
+
+    /// Like [`History::of`], to record something.
+    pub fn of_mut<T: Default + 'static>(&mut self) -> &mut T {
+        self.parts.get_mut()
+    }
+
     /// Whether a broker process exited at or after `at`.
     pub fn died_since(&self, at: Duration) -> bool {
         self.deaths.iter().any(|died| *died >= at)
@@ -444,7 +364,10 @@ impl History {
     pub fn record_error(&mut self, place: TopicPartition, records: Range<usize>, code: i16) {
         let sent = self.sent.get_mut(&place).expect("they were sent");
         for record in &mut sent[records] {
-            record.possible_writes -= u32::from(![7, 20].contains(&code));
+            record.possible_writes -= u32::from(!matches!(
+                ResponseError::try_from_code(code),
+                Some(ResponseError::RequestTimedOut | ResponseError::NotEnoughReplicasAfterAppend)
+            ));
         }
     }
 

@@ -8,10 +8,11 @@ use serde_json::{Value, json};
 use crate::mutant::{Detector, Mutant, ScenarioFile};
 use crate::output::{Format, Output};
 use crate::plan::{CLUSTER_SEEDS, Plan, counted};
-use crate::report::has_struct_dump;
-use crate::run::{self, Options};
 use crate::scenario::Scenario;
+use crate::simulation;
+use crate::simulation::Options;
 use crate::swarm::for_each;
+use crate::trace::has_struct_dump;
 
 /// How to search for planted bugs.
 #[derive(Clone, Copy, Debug)]
@@ -103,7 +104,7 @@ fn detect(mutant: Mutant, search: Search) -> Row {
             None => Plan::draw(seed),
         };
         let print = false;
-        run::run_plan(plan, Options { print, mutant }).failure
+        simulation::run_plan(plan, Options { print, mutant }).failure
     };
     let mut failures =
         (seeds.clone()).filter_map(|seed| Some((seed, failure(seed, Some(mutant))?)));

@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use highwater_timeline::EventKind;
 
-use crate::doctor;
 use crate::output::{Format, Output};
 use crate::plan::Plan;
 use crate::report::{Entry, Origin, RunReport};
-use crate::run;
 use crate::trace::{Event, Trace};
+use crate::{doctor, simulation};
 
 /// A selection of events. The default selects none.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -71,7 +70,7 @@ pub fn replay(origin: &Origin, plan: &Plan, filter: &Filter, print: bool, format
     if filter.only.iter().any(|word| word.starts_with("disk")) {
         trace.keep_disk_events();
     }
-    let mut outcome = run::run_traced(plan.clone(), origin.mutant, &trace);
+    let mut outcome = simulation::run_traced(plan.clone(), origin.mutant, &trace);
     let events = filter.select(origin, plan, &outcome.log);
     for entry in &events {
         output.text(&entry.to_string());

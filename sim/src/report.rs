@@ -1,7 +1,6 @@
 //! The simulator's output: failure reports, batch totals and coverage requirements.
 
 mod entry;
-mod plain;
 mod run_report;
 
 use std::collections::BTreeMap;
@@ -9,13 +8,13 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::check::Judged;
+use crate::client::API_EVENTS;
 use crate::plan::{CLUSTER_SEEDS, counted};
-use crate::run::Outcome;
-use crate::workload::API_EVENTS;
+use crate::run::Judged;
+use crate::simulation::Outcome;
+use crate::workloads;
 
 pub use entry::Entry;
-pub use plain::{has_struct_dump, plain};
 pub use run_report::{Origin, RunReport};
 
 /// Totals over the runs of a batch.
@@ -87,16 +86,8 @@ impl Totals {
             .chain(due(IN_CLUSTERS, self.clusters, IN_CLUSTERS_SEEDS))
             .chain(due(&OF_CLIENTS, single_node, SOMETIMES_SEEDS))
             .chain(due(&OF_CLIENTS, self.clusters, IN_CLUSTERS_SEEDS))
-            .chain(due(OF_SECURITY, single_node, RARELY_SEEDS))
-            .chain(due(OF_SECURITY, self.clusters, IN_CLUSTERS_SEEDS))
-            .chain(due(OF_CONSUMER_GROUPS, single_node, RARELY_SEEDS))
-            .chain(due(OF_CONSUMER_GROUPS, self.clusters, IN_CLUSTERS_SEEDS))
-            .chain(due(OF_REMOTE, single_node, RARELY_SEEDS))
-            .chain(due(OF_REMOTE, self.clusters, IN_CLUSTERS_SEEDS))
-            .chain(due(OF_UPGRADES, single_node, RARELY_SEEDS))
-            .chain(due(OF_UPGRADES, self.clusters, IN_CLUSTERS_SEEDS))
-            .chain(due(OF_SHARE_GROUPS, single_node, RARELY_SEEDS))
-            .chain(due(OF_SHARE_GROUPS, self.clusters, IN_CLUSTERS_SEEDS))
+            .chain(workloads::coverage().flat_map(|it| due(it, single_node, RARELY_SEEDS)))
+            .chain(workloads::coverage().flat_map(|it| due(it, self.clusters, IN_CLUSTERS_SEEDS)))
             .chain(due(&API_EVENTS, self.clusters, IN_CLUSTERS_SEEDS))
             .collect()
     }
@@ -256,73 +247,6 @@ pub const OF_CLIENTS: [&str; 9] = [
     "workload.old-epoch-rejected",
     "workload.static-member-fenced",
     "workload.static-member-restarted",
-];
-
-/// Coverage events of login, ACLs and quotas, which are required along with both [`RARELY`] and
-/// [`IN_CLUSTERS`].
-pub const OF_SECURITY: &[&str] = &[
-    "workload.forgery-rejected",
-    "workload.login-rejected",
-    "workload.mqtt-publish-denied",
-    "workload.mqtt-reauthenticated",
-    "workload.mqtt-same-client-id",
-    "workload.reauthenticated",
-    "workload.replay-rejected",
-    "workload.request-denied",
-    "workload.resource-exhausted",
-    "workload.throttled",
-    "workload.unauthenticated-closed",
-];
-
-/// The events of share groups.
-const OF_SHARE_GROUPS: &[&str] = &[
-    "share-group.delivery-limit",
-    "share-group.loaded",
-    "share-group.lock-timeout",
-    "share-group.stale-copy",
-    "workload.share-accepted",
-    "workload.share-group-deleted",
-    "workload.share-member-crashed",
-    "workload.share-offsets-deleted",
-    "workload.share-offsets-reset",
-    "workload.share-rejected",
-    "workload.share-released",
-    "workload.share-renewed",
-];
-
-/// The events of rolling upgrades.
-const OF_UPGRADES: &[&str] = &[
-    "rollback",
-    "upgrade",
-    "workload.finalize-blocked",
-    "workload.finalized",
-    "workload.new-setting-accepted",
-    "workload.new-setting-rejected",
-    "workload.old-release-rejected-by-directory",
-];
-
-/// The events of tiered storage and backups.
-const OF_REMOTE: &[&str] = &[
-    "backup.incremental",
-    "remote.deleting",
-    "tier.deleted-locally",
-    "tier.expired",
-    "tier.read",
-    "tier.read-failed",
-    "workload.backup-deleted",
-    "workload.backup-restored",
-    "workload.store-outage",
-];
-
-/// Coverage events of the consumer protocol (KIP-848), which are required along with both [`RARELY`]
-/// and [`IN_CLUSTERS`].
-pub const OF_CONSUMER_GROUPS: &[&str] = &[
-    "workload.former-owner-rejected",
-    "workload.group-downgraded",
-    "workload.group-upgraded",
-    "workload.member-committed-in-transaction",
-    "workload.member-fenced",
-    "workload.revocation-interrupted",
 ];
 
 /// The batch size from which all of [`SOMETIMES`] are required.

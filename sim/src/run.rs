@@ -1,416 +1,315 @@
-//! Runs one seed: startup, faults, healing and checks.
+//! What the clients, the faults and the checkers of a run share, and the trait of a workload.
 
-use std::collections::BTreeMap;
+pub(crate) mod backup;
+mod check;
+mod judged;
+mod losses;
+pub(crate) mod qos2_traps;
+mod retention;
+pub(crate) mod store;
+mod workload;
+
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, mpsc};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use highwater_sim_runtime::{DiskCounts, SimNet, SimObjects};
-use highwater_timeline::text::joined;
+use highwater_sim_runtime::SimNet;
+use highwater_testbed::{ClientError, Connector};
+use highwater_types::{Offset, TopicIdPartition};
 
-use crate::check::{self, CheckInput, Judged};
-use crate::exec::{self, VirtualTime};
-use crate::history::Failure;
-use crate::mutant::Mutant;
-use crate::nemesis::{self, FaultCounts};
-use crate::node::Node;
-use crate::plan::{MarkHit, Plan};
-use crate::runtime::Marks;
-use crate::security::clients::SecureWorkload;
-use crate::trace::{CLIENTS_START, Event, PLAN, Trace, VIOLATION};
-use crate::workload::reconfigurer::{raise_low_throttles, raise_small_segments};
-use crate::workload::{Phase, Workload};
-use crate::world::SimCluster;
-use crate::{converge, keyed, mqtt, quorum, remote, watch};
+use self::losses::LossTracker;
+use self::qos2_traps::Qos2Traps;
+use self::retention::Retention;
+use self::store::StoreWatch;
+use crate::cluster::runtime::Marks;
+use crate::cluster::{CLIENTS, FaultActivity, SimCluster};
+use crate::exec;
+use crate::exemption::Exemptions;
+use crate::history::extensions::Extensions;
+use crate::history::{Failure, History, TopicPartition};
+use crate::plan::{Durability, Plan, Setup};
+use crate::trace::{Event, Trace, VIOLATION};
 
-/// The virtual time after which a run fails. No healthy run comes close.
-const VIRTUAL_LIMIT: Duration = Duration::from_secs(600);
+pub use check::{CheckInput, FinalLog, FinalState};
+pub use judged::Judged;
+pub(crate) use workload::{Checked, OptionalClient, OptionalClients, Workload};
 
-/// The real time without any event after which a run fails. This catches busy loops, in which
-/// virtual time does not advance.
-const WALL_LIMIT: Duration = Duration::from_secs(30);
+/// The connect and request timeouts: first for a single-node broker, then for a cluster, where a
+/// client can fail over to another broker.
+const CLIENT_TIMEOUTS: [(Duration, Duration); 2] = [
+    (Duration::from_secs(2), Duration::from_secs(8)),
+    (Duration::from_millis(700), Duration::from_secs(4)),
+];
 
-/// The real time after which a run fails. No healthy run comes close, even on a loaded machine.
-const WALL_LIMIT_MAX: Duration = Duration::from_secs(600);
-
-/// Virtual time for clients to finish their pending work after the faults end.
-const DRAIN_LIMIT: Duration = Duration::from_secs(60);
-
-/// The property that a run violates if it hangs.
-pub(crate) const TERMINATION: &str = "termination: the run finishes";
-
-/// How to run a seed.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Options {
-    /// Print every event as it happens.
-    pub print: bool,
-    /// A planted bug.
-    pub mutant: Option<Mutant>,
+/// The phase of a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Phase {
+    /// Clients run while faults are injected.
+    Faults,
+    /// The faults have ended. Clients start no new work and must finish their pending work.
+    Drain,
+    /// The run is over.
+    Done,
 }
 
-/// The result of a run.
-#[derive(Clone, Debug)]
-pub struct Outcome {
-    /// The seed.
-    pub seed: u64,
-    /// The violation, or `None` if the run passed.
-    pub failure: Option<Failure>,
-    /// When the run ended, in virtual time.
-    pub virtual_time: Duration,
-    /// The hash of the trace.
-    pub hash: u64,
-    /// Number of events in the trace.
-    pub events: u64,
-    /// The events with their times; see [`Trace::events`].
-    pub log: Vec<(Duration, Event)>,
-    /// The faults that changed something, by kind.
-    pub fault_counts: FaultCounts,
-    /// The number of injected faults that changed nothing.
-    pub faults_without_effect: u64,
+/// State shared by all clients.
+pub struct Run {
+    /// The plan of the run.
+    pub plan: Plan,
+    /// The brokers.
+    pub cluster: Rc<SimCluster>,
+    /// The clients' machine on the network.
+    pub net: SimNet,
+    /// Opens connections on `net`.
+    pub connector: Connector,
+    /// The trace of the run.
+    pub trace: Trace,
+    /// The client history.
+    pub history: RefCell<History>,
     /// How often each exemption was used.
-    pub exemptions: BTreeMap<&'static str, u64>,
-    /// How many acknowledged records the final checks have judged.
-    pub judged: Judged,
-    /// Coverage events, by name.
-    pub marks: BTreeMap<&'static str, u64>,
-    /// The marks at which faults were injected.
-    pub mark_hits: Vec<MarkHit>,
-    /// The counters of all disks, summed.
-    pub disk: DiskCounts,
-    /// Records acknowledged.
-    pub acked: u64,
-    /// Records read by consumers during the run.
-    pub read: u64,
+    pub exemptions: Exemptions,
+    /// The current phase.
+    pub phase: Cell<Phase>,
+    /// Set when the faults end, to stop new reassignments. Each one replicates a whole log.
+    pub reassignments_stopped: Cell<bool>,
+    /// The steps of the QoS 2 exchange that faults wait for.
+    pub(crate) qos2_traps: Qos2Traps,
+    /// The coverage counters of the run.
+    pub marks: Marks,
+    /// Clients that have not finished, by name.
+    pub busy: RefCell<std::collections::BTreeSet<String>>,
+    /// When faults were active, and their counts.
+    pub(crate) faults: FaultActivity,
+    /// Decides when partitions may lose acknowledged records.
+    pub(crate) losses: RefCell<LossTracker>,
+    /// Decides which records may be deleted.
+    pub(crate) retention: RefCell<Retention>,
+    /// The tiers and backups in the object store.
+    pub(crate) remote: RefCell<StoreWatch>,
+    /// What the workloads need from the cluster.
+    pub(crate) setup: Setup,
+    /// The workloads, in the order in which they start and finish.
+    pub(crate) workloads: Vec<Box<dyn Workload>>,
+    state: Extensions,
 }
 
-impl Outcome {
-    /// When the safety phase began; `None` if the run ended earlier.
-    pub fn clients_started(&self) -> Option<Duration> {
-        let is_start =
-            |event: &Event| matches!(event, Event::Client { what, .. } if &**what == CLIENTS_START);
-        let start = self.log.iter().find(|(_, event)| is_start(event));
-        start.map(|(at, _)| *at)
+impl Run {
+    /// Creates the run of `plan` for the brokers in `world`.
+    pub(crate) fn new(
+        plan: Plan,
+        workloads: Vec<Box<dyn Workload>>,
+        world: Rc<SimCluster>,
+        trace: Trace,
+        marks: Marks,
+    ) -> Rc<Self> {
+        let net = world.net().machine(CLIENTS);
+        Rc::new(Self {
+            setup: plan.setup(),
+            plan,
+            connector: Connector::new(net.clone(), |limit| Box::pin(exec::sleep(limit))),
+            net,
+            cluster: world,
+            trace,
+            history: RefCell::new(History::default()),
+            exemptions: Exemptions::default(),
+            phase: Cell::new(Phase::Faults),
+            reassignments_stopped: Cell::new(false),
+            qos2_traps: Qos2Traps::default(),
+            marks,
+            busy: RefCell::default(),
+            faults: FaultActivity::default(),
+            losses: RefCell::default(),
+            retention: RefCell::default(),
+            remote: RefCell::default(),
+            workloads,
+            state: Extensions::default(),
+        })
     }
 
-    /// When the violation was detected, or else when the run ended.
-    pub fn last_event(&self) -> Duration {
-        self.log.last().map_or(Duration::ZERO, |(at, _)| *at)
+    /// A workload's own state. It must not refer to the run, which would then never be freed.
+    pub(crate) fn state<T: Default + 'static>(&self) -> &T {
+        self.state.get()
     }
 
-    /// The time of the last event up to which this run equals `other`.
-    pub fn equal_until(&self, other: &Self) -> Duration {
-        // The first event lists the plan.
-        let pairs = self.log.iter().zip(&other.log).skip(1);
-        let last = pairs.take_while(|(one, other)| one == other).last();
-        last.map_or(Duration::ZERO, |((at, _), _)| *at)
+    /// Starts a client. After the faults, the run waits for it to finish.
+    pub(crate) fn spawn(self: &Rc<Self>, name: String, client: impl Future<Output = ()> + 'static) {
+        self.busy.borrow_mut().insert(name.clone());
+        let run = self.clone();
+        exec::spawn(async move {
+            client.await;
+            run.busy.borrow_mut().remove(&name);
+        });
     }
 
-    /// The counts of coverage events, faults and disk events, by name.
-    pub fn events(&self) -> impl Iterator<Item = (&'static str, u64)> {
-        let disk = &self.disk;
-        let counted = [
-            ("disk.lossy-power-loss", disk.lossy_power_losses),
-            ("disk.sync-failed", disk.syncs_failed),
-            ("disk.rejected-full", disk.rejected_full),
-            ("disk.read-failed", disk.reads_failed),
-        ];
-        let both = self.marks.iter().chain(&self.fault_counts);
-        both.map(|(event, count)| (*event, *count)).chain(counted)
-    }
-}
-
-/// Runs the plan generated from `seed`.
-pub fn run(seed: u64, options: Options) -> Outcome {
-    run_plan(Plan::draw(seed), options)
-}
-
-/// Runs `plan` on a thread of its own.
-pub fn run_plan(plan: Plan, options: Options) -> Outcome {
-    run_traced(plan, options.mutant, &Trace::new(options.print))
-}
-
-/// Runs `plan` with `mutant` on a thread of its own, recording events in `trace`.
-pub fn run_traced(mut plan: Plan, mutant: Option<Mutant>, trace: &Trace) -> Outcome {
-    let seed = plan.seed;
-    plan.mutant = mutant;
-    let (done, verdict) = mpsc::channel();
-    let (inner, marks) = (trace.clone(), Marks::default());
-    let traps = marks.traps.clone();
-    let panicked: Arc<Mutex<Option<String>>> = Arc::default();
-    let message = panicked.clone();
-    let builder = std::thread::Builder::new().name(format!("seed {seed}"));
-    let thread = builder.spawn(move || {
-        crate::panic::catch_into(message);
-        #[cfg(debug_assertions)]
-        if let Some(bug) = mutant.and_then(Mutant::site) {
-            highwater_types::planted_bug::enable(bug);
+    /// Records an acks=all acknowledgement from broker `node`: all offsets of `place` below `end`
+    /// are committed.
+    pub fn record_ack(&self, node: u8, place: TopicPartition, end: i64) {
+        if self.plan.forwards {
+            // The write may have been forwarded to another broker, whose leader epoch this one does
+            // not know.
+            return;
         }
-        let outcome = exec::run(seed, VIRTUAL_LIMIT, simulate(plan, inner, marks));
-        let _ = done.send(outcome);
-    });
-    let thread = thread.expect("the OS can spawn another thread");
-    let outcome = match watch(&verdict, trace) {
-        Ok(mut outcome) => {
-            let _ = thread.join();
-            outcome.hash = trace.hash();
-            outcome.events = trace.count();
-            outcome.log = trace.events();
-            outcome
-        }
-        Err(mpsc::RecvTimeoutError::Disconnected) => {
-            let _ = thread.join();
-            let why = panicked.lock().expect("set once").take();
-            let why = why.unwrap_or_else(|| "a panic without a message".to_owned());
-            aborted(seed, trace, Failure::safety("no panics", why))
-        }
-        Err(mpsc::RecvTimeoutError::Timeout) => {
-            let what =
-                format!("no event for {WALL_LIMIT:?} of real time; the run's thread is abandoned");
-            aborted(seed, trace, Failure::liveness(TERMINATION, what))
-        }
-    };
-    Outcome {
-        mark_hits: traps.hits(),
-        ..outcome
-    }
-}
-
-/// Waits for the outcome for as long as the trace grows.
-fn watch(
-    verdict: &mpsc::Receiver<Outcome>,
-    trace: &Trace,
-) -> Result<Outcome, mpsc::RecvTimeoutError> {
-    let began = Instant::now();
-    loop {
-        let before = trace.count();
-        match verdict.recv_timeout(WALL_LIMIT) {
-            Err(mpsc::RecvTimeoutError::Timeout)
-                if trace.count() > before && began.elapsed() < WALL_LIMIT_MAX => {}
-            ended => return ended,
-        }
-    }
-}
-
-/// The outcome of a run that panicked or hung.
-fn aborted(seed: u64, trace: &Trace, failure: Failure) -> Outcome {
-    let log = trace.events();
-    Outcome {
-        seed,
-        failure: Some(failure),
-        virtual_time: log.last().map_or(Duration::ZERO, |(at, _)| *at),
-        hash: trace.hash(),
-        events: trace.count(),
-        log,
-        fault_counts: FaultCounts::new(),
-        faults_without_effect: 0,
-        exemptions: BTreeMap::new(),
-        judged: Judged::default(),
-        marks: BTreeMap::new(),
-        mark_hits: Vec::new(),
-        disk: DiskCounts::default(),
-        acked: 0,
-        read: 0,
-    }
-}
-
-/// Builds the brokers and clients of `plan` without starting them.
-pub(crate) fn build(plan: Plan, trace: &Trace, marks: &Marks) -> Rc<Workload> {
-    let seed = plan.seed;
-    let net = SimNet::new(seed, Arc::new(VirtualTime));
-    net.set_faults(|faults| {
-        faults.delay_us_min = 50;
-        faults.delay_us_max = 2_000;
-        faults.slow_permille = plan.slow_net_permille;
-        faults.half_open = plan.half_open;
-        faults.short_read_permille = plan.short_read_permille;
-    });
-    trace.add(
-        exec::now(),
-        Event::Fault(format!("{PLAN} {seed}: {plan:?}").into()),
-    );
-    let objects = SimObjects::new(seed, Arc::new(VirtualTime));
-    let node = |number| {
-        Node::new(
-            number,
-            plan.clone(),
-            &net,
-            &objects,
-            trace.clone(),
-            marks.clone(),
-        )
-    };
-    let nodes: Vec<Node> = (1..=plan.brokers).map(node).collect();
-    let world = Rc::new(SimCluster::new(&plan, nodes, net, trace, marks));
-    Workload::new(plan, world, trace.clone(), marks.clone())
-}
-
-async fn simulate(plan: Plan, trace: Trace, marks: Marks) -> Outcome {
-    let seed = plan.seed;
-    crate::reseed::schedule(&plan.reseeds);
-    let workload = build(plan, &trace, &marks);
-    if let Some(recorder) = trace.recorder() {
-        crate::timeline::sample_each_step(recorder, &workload);
-    }
-    let world = Rc::clone(&workload.cluster);
-    exec::spawn(quorum::run(Rc::clone(&workload)));
-    let result = phases(&workload).await;
-    world.quorum().inbox().close();
-    let failure = workload.first_violation().or(result.clone().err());
-    let (fault_counts, faults_without_effect) = workload.faults.counts(&world);
-    if let Some(failure) = &failure {
-        let what = format!("{VIOLATION}: {}: {}", failure.property, failure.detail);
-        trace.add(exec::now(), Event::Fault(what.into()));
-        trace.freeze();
-    }
-    workload.phase.set(Phase::Done);
-    let virtual_time = exec::now();
-    let disk = disk_counts(world.nodes());
-    // Kill all processes; otherwise their memory would never be freed.
-    world.nodes().iter().for_each(Node::kill);
-    exec::sleep(Duration::from_secs(3)).await;
-    let history = workload.history.borrow();
-    Outcome {
-        seed,
-        failure,
-        virtual_time,
-        hash: 0,
-        events: 0,
-        log: Vec::new(),
-        fault_counts,
-        faults_without_effect,
-        exemptions: workload.exemptions.counts(),
-        judged: result.unwrap_or_default(),
-        marks: marks.counts(),
-        mark_hits: Vec::new(),
-        disk,
-        acked: history.acked,
-        read: history.records_read,
-    }
-}
-
-/// Sums the counters of all disks.
-fn disk_counts(nodes: &[Node]) -> DiskCounts {
-    let mut sum = DiskCounts::default();
-    for node in nodes {
-        let one = node.disk().counts();
-        sum.power_losses += one.power_losses;
-        sum.lossy_power_losses += one.lossy_power_losses;
-        sum.syncs_failed += one.syncs_failed;
-        sum.rejected_full += one.rejected_full;
-        sum.fetches += one.fetches;
-        sum.reads_failed += one.reads_failed;
-        sum.appends_failed += one.appends_failed;
-        sum.syncs += one.syncs;
-    }
-    sum
-}
-
-/// Runs the phases in order: startup, faults, healing, liveness checks, final checks.
-async fn phases(workload: &Rc<Workload>) -> Result<Judged, Failure> {
-    start_brokers(workload).await?;
-    workload.set_up().await?;
-    let secure = SecureWorkload::set_up(workload).await?;
-    workload.log("run", CLIENTS_START.to_owned());
-    workload.start();
-    secure.iter().for_each(SecureWorkload::start);
-    exec::spawn(watch::run(Rc::clone(workload)));
-    nemesis::run(workload).await;
-    match workload.first_violation() {
-        Some(seen) => Err(seen),
-        None => {
-            let judged = heal_and_check(workload, secure).await?;
-            // Last, because it may wait, which must not change what the other checks see.
-            converge::await_health(workload).await?;
-            Ok(judged)
-        }
-    }
-}
-
-/// Starts every broker on its empty disk.
-///
-/// # Errors
-/// A liveness failure if a broker is not up within 30 s.
-pub(crate) async fn start_brokers(workload: &Workload) -> Result<(), Failure> {
-    let nodes = workload.cluster.nodes();
-    nodes.iter().for_each(Node::start);
-    for node in nodes {
-        if !node.wait_until_up(Duration::from_secs(30)).await {
-            let what = format!("broker {}: {:?}", node.number(), node.status());
-            return Err(Failure::liveness(
-                "startup: a broker starts on an empty disk",
-                what,
-            ));
-        }
-    }
-    Ok(())
-}
-
-/// Ends the faults and checks that the cluster recovers and that every property holds.
-async fn heal_and_check(
-    workload: &Rc<Workload>,
-    secure: Option<SecureWorkload>,
-) -> Result<Judged, Failure> {
-    let is_single_node = workload.cluster.is_single_node();
-    let objects = remote::heal(workload);
-    nemesis::heal(workload).await?;
-    workload.reassignments_stopped.set(true);
-    if !is_single_node {
-        crate::workload::rebalancer::await_end(workload).await?;
-        workload.probe().await?;
-        let mut recovered = converge::await_full_isr(workload).await;
-        if recovered.is_err()
-            && (raise_low_throttles(workload).await | raise_small_segments(workload).await)
+        // A Produce response carries no leader epoch. If the broker has become a follower since, its
+        // current epoch is another leader's. If its log has become shorter, the response is from an
+        // earlier epoch.
+        if self.cluster.log_end_as_leader(node, place) >= Some(end)
+            && let Some(epoch) = self.cluster.epoch_at(node, place)
         {
-            recovered = converge::await_full_isr(workload).await;
+            self.history
+                .borrow_mut()
+                .record_committed(place, epoch.0, end);
         }
-        recovered?;
     }
-    workload.phase.set(Phase::Drain);
-    let until = exec::now() + DRAIN_LIMIT;
-    let is_busy = || !workload.busy.borrow().is_empty() && workload.first_violation().is_none();
-    while is_busy() && exec::now() < until {
-        exec::sleep(Duration::from_millis(50)).await;
+
+    /// The first violation detected so far.
+    pub fn first_violation(&self) -> Option<Failure> {
+        self.history.borrow().failures.first().cloned()
     }
-    if let Some(seen) = workload.first_violation() {
-        return Err(seen);
+
+    /// Every partition of the plan.
+    pub fn partitions(&self) -> Vec<TopicPartition> {
+        self.plan.partitions().collect()
     }
-    let busy = workload.busy.borrow().clone();
-    if !busy.is_empty() {
-        let what = format!(
-            "{} did not finish within {DRAIN_LIMIT:?} of the last fault",
-            joined(&busy)
+
+    /// The partitions that are not part of the keyed workload.
+    pub fn plain_partitions(&self) -> Vec<TopicPartition> {
+        self.plan.plain_partitions().collect()
+    }
+
+    /// The replication factor of topics that are not in the plan.
+    pub fn replication(&self) -> i16 {
+        i16::from(self.plan.brokers.min(3))
+    }
+
+    /// The connect timeout and the request timeout.
+    pub fn timeouts(&self) -> (Duration, Duration) {
+        CLIENT_TIMEOUTS[usize::from(!self.cluster.is_single_node())]
+    }
+
+    /// The `durability` setting of the topic of `place`.
+    pub fn durability(&self, place: TopicPartition) -> Durability {
+        self.plan.topic(place).durability
+    }
+
+    /// Whether a fault so far may legitimately have lost acknowledged records of `place`. A client
+    /// may keep state from before a loss, so this stays true after the partition has recovered.
+    pub fn may_lose(&self, place: TopicPartition) -> bool {
+        self.losses.borrow_mut().observe(self, place);
+        self.history.borrow().losses.any(place)
+    }
+
+    /// Whether a fault so far may legitimately have lost a record of `place` with this `timestamp`.
+    pub fn may_lose_since(&self, place: TopicPartition, timestamp: i64) -> bool {
+        let losses = || (self.history.borrow().losses).of_record(place, None, timestamp);
+        self.may_lose(place) && losses().is_some()
+    }
+
+    /// The highest log start offset of `place` that DeleteRecords and retention justify now.
+    pub fn start_max(&self, place: TopicPartition) -> i64 {
+        self.observe_log(place);
+        self.retention.borrow().start_max(place)
+    }
+
+    /// Tracks what each partition may lose, and checks what it has deleted. Besides the periodic
+    /// calls, it is called before a fault stops a broker and thus hides its state.
+    pub fn observe_logs(&self) {
+        self.plan
+            .partitions()
+            .for_each(|place| self.observe_log(place));
+        if self.plan.remote.is_some() && self.first_violation().is_none() {
+            let checked = self.remote.borrow_mut().check(self);
+            checked.unwrap_or_else(|failure| self.fail(failure));
+        }
+    }
+
+    fn observe_log(&self, place: TopicPartition) {
+        self.losses.borrow_mut().observe(self, place);
+        if self.may_advance_local_start(place) && self.first_violation().is_none() {
+            let checked = self.retention.borrow_mut().check(self, place);
+            checked.unwrap_or_else(|failure| self.fail(failure));
+        }
+    }
+
+    /// Records that the checkpoint of `node` may be unusable. The metadata may then report data
+    /// loss for a partition whose log is complete.
+    pub fn note_checkpoint_unreliable(&self, node: u8) {
+        let places = self.partitions().into_iter();
+        let held = places.filter(|place| self.cluster.has_replica(node, *place));
+        self.history.borrow_mut().unverifiable.extend(held);
+    }
+
+    /// Records that the checkpoint of `node` is corrupt.
+    pub fn note_checkpoint_corrupt(&self, node: u8) {
+        self.note_checkpoint_unreliable(node);
+        self.cluster.node(node).note_unverifiable_start();
+    }
+
+    /// Whether the log start offset of `place` may advance.
+    pub fn may_advance_log_start(&self, place: TopicPartition) -> bool {
+        self.plan.topic(place).may_advance_log_start() || self.reported_head_losses(place) > 0
+    }
+
+    /// Whether the replicas of `place` may delete their oldest records, which the tier may still have.
+    pub fn may_advance_local_start(&self, place: TopicPartition) -> bool {
+        self.may_advance_log_start(place) || self.plan.is_tiered(self.plan.topic(place))
+    }
+
+    /// `offset`, or the end of the records from there that an unclean election has lost before their
+    /// upload. The tier has a placeholder for those.
+    pub fn skip_tier_gap(&self, place: TopicPartition, offset: i64) -> i64 {
+        let gap_end = || {
+            let key = TopicIdPartition::new(
+                self.cluster.topic_id(&place.topic_name()).0?,
+                place.partition as u32,
+            );
+            self.remote
+                .borrow_mut()
+                .gap_end(self, key, Offset::from_wire(offset)?)
+        };
+        let end = (self.reported_head_losses(place) > 0)
+            .then(gap_end)
+            .flatten();
+        end.map_or(offset, |end| self.skip_tier_gap(place, end.wire()))
+    }
+
+    /// How often a leader has logged that it lacks its oldest segments, if the topic of `place`
+    /// allows the election of such a replica.
+    pub fn reported_head_losses(&self, place: TopicPartition) -> u64 {
+        if self.plan.topic(place).unclean {
+            self.marks.count("partition.leads-without-head")
+        } else {
+            0
+        }
+    }
+
+    /// Adds a line from `client` to the trace.
+    pub fn log(&self, client: &str, what: String) {
+        let event = Event::Client {
+            client: client.into(),
+            what: what.into(),
+        };
+        self.trace.add(exec::now(), event);
+    }
+
+    /// Records a property violation.
+    pub fn fail(&self, failure: Failure) {
+        self.trace.add(
+            exec::now(),
+            Event::Fault(format!("{VIOLATION}: {}", failure.property).into()),
         );
-        let property = "progress: clients finish their pending work after the faults end";
-        return Err(Failure::liveness(property, what));
+        self.trace.freeze();
+        self.history.borrow_mut().failures.push(failure);
     }
-    if let Some(secure) = secure {
-        secure.finish().await?;
+
+    /// Logs a failed request. Only a malformed response is a violation.
+    pub fn log_error(&self, client: &str, error: &ClientError) {
+        self.log(client, error.to_string());
+        if let ClientError::Malformed(why) = error {
+            let failure = Failure::safety(
+                "protocol conformance: every response is well-formed",
+                why.clone(),
+            );
+            self.fail(failure);
+        }
     }
-    mqtt::clients::finish(workload).await?;
-    let keyed = keyed::clients::finish(workload).await?;
-    crate::share::finish(workload).await?;
-    remote::await_settled(workload, objects).await?;
-    crate::upgrade::await_settled(workload).await?;
-    if !is_single_node {
-        converge::await_equal_replicas(workload).await?;
-    }
-    let mut finals = workload.read_back().await?;
-    finals.keyed = keyed;
-    let history = workload.history.borrow();
-    let evidence = CheckInput {
-        plan: &workload.plan,
-        history: &history,
-        final_state: &finals,
-        has_failed_syncs: disk_counts(workload.cluster.nodes()).syncs_failed > 0,
-        exemptions: &workload.exemptions,
-    };
-    let mut failures = check::all(&evidence);
-    for node in workload.cluster.nodes() {
-        let violations = node.disk().take_violations().into_iter();
-        let property = "disk contract: the broker uses the disk API correctly";
-        failures.extend(violations.map(|violation| Failure::safety(property, violation)));
-    }
-    let first = failures.into_iter().next();
-    first.map_or_else(|| remote::check(workload, &evidence), Err)?;
-    Ok(Judged::of(&evidence))
 }

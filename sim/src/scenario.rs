@@ -6,34 +6,20 @@
 mod at;
 pub(crate) mod cluster;
 pub(crate) mod document;
-pub(crate) mod fault_keys;
-pub(crate) mod fields;
-mod key_reader;
-mod target;
 mod write;
 
 use std::time::Duration;
 
 use highwater_metadata::settings::{SettingsLimits, effective_broker_keys};
-use kafka_protocol::messages::ApiKey;
 
-use crate::history::{MQTT_TOPIC, TopicPartition, topic_name};
-use crate::plan::{
-    Attack, Expiring, ExtraClient, Plan, ProducerPlan, RemotePlan, SecurePlan, ShareGroupPlan,
-    ShareMemberPlan, Target, TopicPlan, UpgradePlan,
-};
-use crate::reseed::Reseed;
-use crate::workload::CODECS;
-use crate::{groups, keyed, mqtt, share};
+use crate::keys::Fields;
+use crate::plan::{Plan, Reseed};
+use crate::workloads;
 
-pub use document::{Document, Key, Value};
-use fields::Fields;
+pub use document::{Document, Key};
 
 /// The default number of schedules.
 const SCHEDULES: u64 = 25;
-
-/// The values of a producer's `codec`, in the order of [`CODECS`].
-const CODEC_NAMES: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 
 /// A parsed scenario file.
 #[derive(Clone, Debug)]
@@ -63,43 +49,18 @@ impl Scenario {
         let table: toml::Table = text.parse().map_err(|error| format!("{error}"))?;
         let file = Fields::new("the file", &table);
         let title = file.text("title")?.ok_or("the scenario has no title")?;
-        let empty = toml::Table::new();
-        let cluster = file.table("cluster")?;
-        let cluster = cluster.unwrap_or_else(|| Fields::new("cluster", &empty));
-        let mut plan = cluster::base_plan(&cluster)?;
+        let mut plan = cluster::base_plan(&file.table_or_empty("cluster")?)?;
         plan.safety = file.time("safety")?.unwrap_or(Duration::from_secs(10));
-        let mut mqtt_topic = None;
         for topic in file.tables("topic")? {
-            match topic.text("name")? {
-                None => keyed::scenario::add_topic(&mut plan, &topic)?,
-                Some(name) => add_named_topic(&mut plan, &mut mqtt_topic, &name, &topic)?,
-            }
+            cluster::add_topic(&mut plan, &topic)?;
         }
-        add_clients(&mut plan, &file)?;
-        mqtt::scenario::configure(&mut plan, mqtt_topic, file.table("mqtt")?)?;
-        if let Some(settings) = file.table("keyed")? {
-            keyed::scenario::configure(&mut plan, &settings)?;
-        }
-        if let Some(settings) = file.table("consumer_group")? {
-            groups::scenario::configure(&mut plan, &settings)?;
-        }
-        if let Some(settings) = file.table("settings")? {
-            add_settings(&mut plan, &settings)?;
-        }
-        plan.secure = file.table("secure")?.map(|it| secure(&it)).transpose()?;
-        plan.remote = file
-            .table("remote")?
-            .map(|it| RemotePlan::parse(&it))
-            .transpose()?;
-        if let Some(upgrade) = file.table("upgrade")? {
-            plan.upgrade = UpgradePlan::parse(&upgrade)?;
-        }
+        add_settings(&mut plan, &file.table_or_empty("settings")?)?;
         for step in file.tables("at")? {
-            match plan.brokers {
-                1 => plan.sequential_faults.push(at::read_sequential(&step)?),
-                _ => plan.steps.push(at::read_step(&step)?),
-            }
+            plan.steps.push(at::read_step(&step, plan.brokers)?);
         }
+        plan.remote = file.table("remote")?.map(|it| it.parse()).transpose()?;
+        plan.upgrade = file.table_or_empty("upgrade")?.parse()?;
+        workloads::parse(&file, &mut plan)?;
         for reseed in file.tables("reseed")? {
             plan.reseeds.push(Reseed::parse(&reseed)?);
         }
@@ -118,7 +79,6 @@ impl Scenario {
                 "the step at {at:?} would never run: safety = {safety:?} ends first"
             ));
         }
-        validate(&mut plan)?;
         let expect = file.table("expect")?;
         if let Some(expect) = &expect {
             plan.unavailability_max = expect.time("max_unavailable")?;
@@ -138,7 +98,7 @@ impl Scenario {
         };
         expect.map_or(Ok(()), |expect| expect.done())?;
         file.done()?;
-        Ok(scenario)
+        validate(&scenario.plan).map(|()| scenario)
     }
 
     /// Reads and parses the file at `path`.
@@ -164,160 +124,6 @@ impl Scenario {
     }
 }
 
-/// Rejects a plan that would pass without testing anything, because it names brokers or partitions
-/// that it does not have, and one that no broker could pass.
-fn validate(plan: &mut Plan) -> Result<(), String> {
-    let (brokers, places): (u8, Vec<TopicPartition>) = (plan.brokers, plan.partitions().collect());
-    if let Some((_, topic)) = plan.all_topics().find(|(_, one)| one.replicas > brokers) {
-        let replicas = topic.replicas;
-        return Err(format!("replicas = {replicas}: expected 1 to {brokers}"));
-    }
-    let is_idempotent = plan.producers.iter().all(|one| one.idempotent)
-        && !plan.measures_latency
-        && !plan.clients.extra.contains(&ExtraClient::AcksZero);
-    if plan.duplicates_requests(ApiKey::Produce) && !is_idempotent {
-        let why = "a duplicated Produce request is stored twice unless its producer is idempotent";
-        return Err(format!(
-            "{why}: remove the other producers and the latency client"
-        ));
-    }
-    for target in plan.targets_mut() {
-        match *target {
-            Target::Node(node) if !(1..=brokers).contains(&node) => {
-                return Err(format!(
-                    "there is no broker {node}: expected 1 to {brokers}"
-                ));
-            }
-            Target::Leader(place) | Target::OldLeader(place) | Target::Follower(place)
-                if !places.contains(&place) =>
-            {
-                let all: Vec<String> = places.iter().map(ToString::to_string).collect();
-                let all = all.join(", ");
-                return Err(format!("{target}: expected one of the partitions {all}"));
-            }
-            _ => {}
-        }
-    }
-    Ok(())
-}
-
-/// Adds the topic of a `[[topic]]` table that has a `name`, for the clients that use `t0`.
-fn add_named_topic(
-    plan: &mut Plan,
-    mqtt_topic: &mut Option<TopicPlan>,
-    name: &str,
-    fields: &Fields<'_>,
-) -> Result<(), String> {
-    let topic = cluster::topic(fields, &cluster::further_topic(plan))?;
-    let (next, mqtt) = (topic_name(plan.topics.len() as u16), topic_name(MQTT_TOPIC));
-    if name == next {
-        plan.topics.push(topic);
-    } else if name == mqtt {
-        *mqtt_topic = Some(topic);
-    } else {
-        return Err(format!("name = {name:?}: expected {next} or {mqtt}"));
-    }
-    fields.done()
-}
-
-fn add_clients(plan: &mut Plan, file: &Fields<'_>) -> Result<(), String> {
-    let (mut share_members, empty) = (Vec::new(), toml::Table::new());
-    for client in file.tables("client")? {
-        match client.text("kind")?.as_deref() {
-            Some(share::plan::CLIENT) => share_members.extend(ShareMemberPlan::parse(&client)?),
-            _ => add_client(plan, &client)?,
-        }
-    }
-    let settings = file
-        .table("share_group")?
-        .unwrap_or_else(|| Fields::new("share_group", &empty));
-    plan.share_group = ShareGroupPlan::parse(&settings, share_members)?;
-    Ok(())
-}
-
-fn add_client(plan: &mut Plan, client: &Fields<'_>) -> Result<(), String> {
-    let kind = client.text("kind")?.ok_or("a client needs a kind")?;
-    // Read only for client kinds that can have several instances. For the others, `count` is an
-    // unknown key.
-    let count = || client.number("count").map(|count| count.unwrap_or(1));
-    if let Some(extra) = ExtraClient::of_kind(&kind) {
-        plan.clients.extra.insert(extra);
-        return client.done();
-    }
-    match kind.as_str() {
-        "producer" => {
-            let idempotent = client.flag("idempotent")?.unwrap_or(true);
-            let acks = client.text("acks")?;
-            let acks_all = match acks.as_deref() {
-                None | Some("all" | "-1") => true,
-                Some("leader" | "1") if !idempotent => false,
-                Some("leader" | "1") => {
-                    return Err("an idempotent producer requires acks = \"all\"".to_owned());
-                }
-                Some(other) => return Err(format!("acks = {other:?}: expected \"all\" or 1")),
-            };
-            let pause_max = client.time("pause")?.unwrap_or(Duration::from_millis(60));
-            let codec = client.text("codec")?.unwrap_or_else(|| "none".to_owned());
-            let nth = CODEC_NAMES.iter().position(|name| *name == codec);
-            let nth = nth.ok_or_else(|| fields::unknown("codec", &codec, &CODEC_NAMES))?;
-            let producer = ProducerPlan {
-                idempotent,
-                batch_max: client.number("batch")?.unwrap_or(3),
-                value_max: client.number("bytes")?.unwrap_or(100),
-                pause_max,
-                window: client.number("window")?.unwrap_or(3) as usize,
-                version: client.number_in("version", 3..=13)?.unwrap_or(9) as i16,
-                codec: CODECS[nth],
-                acks_all,
-                epoch_bump_percent: client.number_in("epoch_bumps", 0..=100)?.unwrap_or(0) as u32,
-                null_percent: client.number_in("nulls", 0..=100)?.unwrap_or(0) as u32,
-            };
-            if producer.epoch_bump_percent > 0 && !idempotent {
-                return Err("epoch_bumps requires an idempotent producer".to_owned());
-            }
-            let all = std::iter::repeat_n(producer, count()? as usize);
-            plan.producers.extend(all);
-        }
-        "consumer" => plan.consumers += count()? as u16,
-        "mqtt" => mqtt::scenario::add_clients(plan, client)?,
-        "vanishing" => add_vanishing_clients(plan, client)?,
-        "commits" => plan.commits = true,
-        "group" => plan.members += count()? as u16,
-        groups::scenario::CLIENT => groups::scenario::add_members(plan, client)?,
-        "admin" => plan.churn = true,
-        "latency" => plan.measures_latency = true,
-        "reassign" => plan.reassigns = true,
-        "alter-min-isr" => plan.alters_min_isr = true,
-        "recreate" => plan.recreate = true,
-        "delete-records" => plan.topics[0].deletes_records = true,
-        kind if keyed::scenario::CLIENTS.contains(&kind) => {
-            keyed::scenario::add_clients(plan, kind, client)?
-        }
-        other => {
-            let kinds = [
-                "producer",
-                "consumer",
-                "mqtt",
-                "commits",
-                "group",
-                groups::scenario::CLIENT,
-                share::plan::CLIENT,
-                "admin",
-                "recreate",
-                "delete-records",
-                "latency",
-                "reassign",
-                "alter-min-isr",
-                "vanishing",
-            ];
-            let extra = ExtraClient::ALL.map(ExtraClient::kind);
-            let kinds = [&kinds[..], &keyed::scenario::CLIENTS, &extra].concat();
-            return Err(fields::unknown("client", other, &kinds));
-        }
-    }
-    client.done()
-}
-
 /// Parses the table `settings`.
 fn add_settings(plan: &mut Plan, fields: &Fields<'_>) -> Result<(), String> {
     for key in effective_broker_keys() {
@@ -330,35 +136,18 @@ fn add_settings(plan: &mut Plan, fields: &Fields<'_>) -> Result<(), String> {
     fields.done()
 }
 
-fn add_vanishing_clients(plan: &mut Plan, client: &Fields<'_>) -> Result<(), String> {
-    let names = Vec::from_iter(Expiring::ALL.iter().map(|kind| kind.name()));
-    for name in client.texts("leaves")? {
-        let at = names.iter().position(|known| *known == name);
-        let at = at.ok_or_else(|| fields::unknown("leaves", &name, &names))?;
-        plan.clients.vanishing.insert(Expiring::ALL[at]);
+/// Rejects a plan that names brokers or partitions that it does not have.
+fn validate(plan: &Plan) -> Result<(), String> {
+    if let Some((_, topic)) = plan.all_topics().find(|(_, it)| it.replicas > plan.brokers) {
+        return Err(format!(
+            "replicas = {}: expected 1 to {}",
+            topic.replicas, plan.brokers
+        ));
     }
-    Ok(())
+    plan.clone()
+        .targets_mut()
+        .try_for_each(|it| plan.check_target(*it))
 }
-
-/// Parses the table `secure`.
-fn secure(fields: &Fields<'_>) -> Result<SecurePlan, String> {
-    let attack = |name: &str| {
-        let known = Attack::ALL.into_iter().find(|it| it.name() == name);
-        known.ok_or_else(|| fields::unknown("secure.greedy", name, &Attack::ALL.map(Attack::name)))
-    };
-    let plan = SecurePlan {
-        greedy: fields.text("greedy")?.as_deref().map(attack).transpose()?,
-        pause_max: fields.time("pause")?.unwrap_or(Duration::from_millis(300)),
-        reauthentication: fields.time("reauth")?,
-        retained_limit: fields.flag("retained_limit")?.unwrap_or(false),
-        kafka: fields.flag("kafka")?.unwrap_or(false),
-        mqtt: fields.flag("mqtt")?.unwrap_or(false),
-        quota: fields.flag("quota")?.unwrap_or(false),
-        audit_topic: fields.flag("audit")?.unwrap_or(false),
-    };
-    fields.done().map(|()| plan)
-}
-
 #[cfg(test)]
 mod tests {
     use std::path::{Path, PathBuf};
@@ -428,13 +217,14 @@ mod tests {
     fn every_forbidden_event_exists_in_the_code() {
         // An event that neither the engine nor a client emits would trivially satisfy `never`.
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        let mut code = sources(&root.join("engine")) + &sources(&root.join("sim/src/workload"));
-        code += &sources(&root.join("sim/src/upgrade"));
-        for workload in ["log", "groups", "keyed", "mqtt", "security"] {
-            let clients = root.join(format!("sim/src/{workload}/clients"));
-            code += &sources(&clients);
-            code += &std::fs::read_to_string(clients.with_extension("rs")).expect("it can be read");
-        }
+        let code = [
+            "engine",
+            "sim/src/client",
+            "sim/src/nemesis",
+            "sim/src/workloads",
+        ]
+        .map(|it| sources(&root.join(it)))
+        .concat();
         let mut count = 0;
         for path in scenario_files() {
             let text = std::fs::read_to_string(&path).expect("it can be read");

@@ -18,8 +18,9 @@ use crate::mutant::Mutant;
 use crate::output::{Format, Output};
 use crate::plan::{Plan, counted};
 use crate::report::{Origin, RunReport};
-use crate::run::{self, Options, Outcome};
 use crate::scenario::{Document, Scenario};
+use crate::simulation;
+use crate::simulation::{Options, Outcome};
 use crate::swarm::cpu_time;
 
 /// The share of the CPU budget that the search may use. The rest is for the last run, which may
@@ -108,7 +109,7 @@ pub fn shrink(
 
 pub(crate) fn run_with(plan: &Plan, mutant: Option<Mutant>) -> Outcome {
     let print = false;
-    run::run_plan(plan.clone(), Options { print, mutant })
+    simulation::run_plan(plan.clone(), Options { print, mutant })
 }
 
 /// Whether two failures violate the same property. Panics must also be at the same source line.
@@ -220,10 +221,10 @@ struct Size {
 impl Size {
     fn of(plan: &Plan) -> Self {
         Self {
-            faults: plan.fault_count(),
+            faults: plan.steps.len(),
             brokers: plan.brokers,
             partitions: plan.partitions().count(),
-            clients: plan.client_counts().map(|(count, _)| count).sum(),
+            clients: plan.client_counts().values().sum(),
             safety: plan.safety,
             keys: Document::of(plan).without_defaults().entries().count(),
         }

@@ -1,6 +1,7 @@
 //! Scripted runs for snapshot tests: a failover, and in [`keyed`] compaction and transactions. Each
 //! leaves the same records on each replica's disk under every schedule.
 
+pub mod keyed;
 pub(crate) mod replica;
 
 use std::collections::BTreeSet;
@@ -12,14 +13,17 @@ use highwater_sim_runtime::Tear;
 use highwater_types::TopicIdPartition;
 
 use self::replica::Replica;
+use crate::client::admin::create_planned_topics;
+use crate::client::{Acks, SingleProducer};
+use crate::cluster::Node;
+use crate::cluster::runtime::Marks;
+use crate::exec;
 use crate::history::{Failure, TopicPartition};
-use crate::node::Node;
 use crate::plan::{Plan, Target};
-use crate::run::{build, start_brokers};
-use crate::runtime::Marks;
+use crate::run::Run;
+use crate::simulation::{build, start_brokers};
 use crate::trace::Trace;
-use crate::workload::{Acks, SingleProducer, Workload};
-use crate::{converge, exec};
+use crate::watch::converge;
 
 /// The partition that the script writes to.
 const PARTITION: TopicPartition = TopicPartition {
@@ -54,22 +58,20 @@ pub struct Logs {
 /// # Panics
 /// If a broker panics.
 pub fn isolate_leader(plan: Plan, power_fails: bool) -> Result<Logs, Failure> {
-    tell(plan, async move |workload| {
-        run_failover(workload, power_fails).await
-    })
+    tell(plan, async move |run| run_failover(run, power_fails).await)
 }
 
 /// Builds the cluster of `plan` and runs `script`.
 pub(crate) fn tell<T: Send + 'static>(
     plan: Plan,
-    script: impl AsyncFnOnce(&Rc<Workload>) -> T + Send + 'static,
+    script: impl AsyncFnOnce(&Rc<Run>) -> T + Send + 'static,
 ) -> T {
     let story = move || {
         exec::run(plan.seed, LIMIT, async {
-            let workload = build(plan, &Trace::new(false), &Marks::default());
-            let result = script(&workload).await;
+            let run = build(plan, &Trace::new(false), &Marks::default());
+            let result = script(&run).await;
             // Kill all processes; otherwise their memory would never be freed.
-            workload.cluster.nodes().iter().for_each(Node::kill);
+            run.cluster.nodes().iter().for_each(Node::kill);
             exec::sleep(Duration::from_secs(3)).await;
             result
         })
@@ -79,14 +81,14 @@ pub(crate) fn tell<T: Send + 'static>(
     thread.join().expect("no broker panics")
 }
 
-async fn run_failover(workload: &Rc<Workload>, power_fails: bool) -> Result<Logs, Failure> {
-    let world = &workload.cluster;
+async fn run_failover(run: &Rc<Run>, power_fails: bool) -> Result<Logs, Failure> {
+    let world = &run.cluster;
     let nobody = |what: &str| {
         Failure::liveness("progress: the scripted failover completes", what.to_owned())
     };
-    start_brokers(workload).await?;
-    workload.set_up().await?;
-    converge::await_full_isr(workload).await?;
+    start_brokers(run).await?;
+    create_planned_topics(run).await?;
+    converge::await_full_isr(run).await?;
     // A quorum of two voters could not go on without one of them.
     if exec::wait(STEP_TIMEOUT, || (world.voters().len() < 3).then_some(()))
         .await
@@ -94,9 +96,9 @@ async fn run_failover(workload: &Rc<Workload>, power_fails: bool) -> Result<Logs
     {
         return Err(nobody("not all brokers are voters"));
     }
-    let mut producer = SingleProducer::new(workload, "producer", 1);
-    write(workload, &mut producer, &["one", "two"]).await?;
-    converge::await_equal_replicas(workload).await?;
+    let mut producer = SingleProducer::new(run, "producer", 1);
+    write(run, &mut producer, &["one", "two"]).await?;
+    converge::await_equal_replicas(run).await?;
 
     let leader = || world.resolve(Target::Leader(PARTITION));
     let old = leader().ok_or_else(|| nobody("the partition has no leader"))?;
@@ -125,32 +127,32 @@ async fn run_failover(workload: &Rc<Workload>, power_fails: bool) -> Result<Logs
     {
         return Err(nobody("no new leader was elected"));
     }
-    write(workload, &mut producer, &["three", "four"]).await?;
-    let survivors = || differ(workload, &others);
+    write(run, &mut producer, &["three", "four"]).await?;
+    let survivors = || differ(run, &others);
     if let Some(what) = exec::wait(STEP_TIMEOUT, survivors).await {
         return Err(nobody(&what));
     }
 
-    let fenced = logs(workload, old);
+    let fenced = logs(run, old);
     if power_fails {
         let node = world.node(old);
         node.power_loss(Tear {
             unit: 512,
             keep_percent: 0,
         });
-        node.device().heal(workload.plan.sync_mean);
+        node.device().heal(run.plan.sync_mean);
         node.start();
     }
     world.heal_net();
-    converge::await_full_isr(workload).await?;
-    converge::await_equal_replicas(workload).await?;
-    let healed = logs(workload, old);
+    converge::await_full_isr(run).await?;
+    converge::await_equal_replicas(run).await?;
+    let healed = logs(run, old);
     Ok(Logs { fenced, healed })
 }
 
 /// Writes until each of `values` is acknowledged.
 async fn write(
-    workload: &Workload,
+    run: &Run,
     producer: &mut SingleProducer,
     values: &[&'static str],
 ) -> Result<(), Failure> {
@@ -159,7 +161,7 @@ async fn write(
         loop {
             // A rejected record was not written. A record without a response may have been, and the
             // retry then duplicates it.
-            let leader = workload.cluster.resolve(Target::Leader(PARTITION));
+            let leader = run.cluster.resolve(Target::Leader(PARTITION));
             match producer.write(PARTITION, leader, Acks::All, *value).await {
                 Ok(0) => break,
                 reported if exec::now() >= until => {
@@ -178,13 +180,10 @@ async fn write(
 
 /// Describes the offsets of the replicas on `nodes`, unless all have the same, fully committed log
 /// end.
-fn differ(workload: &Workload, nodes: &[u8]) -> Option<String> {
+fn differ(run: &Run, nodes: &[u8]) -> Option<String> {
     let all = nodes.iter().map(|node| {
-        let broker = workload.cluster.node(*node).broker()?;
-        let offsets = broker
-            .catalog()
-            .with_key(key(workload, PARTITION)?)?
-            .offsets();
+        let broker = run.cluster.node(*node).broker()?;
+        let offsets = broker.catalog().with_key(key(run, PARTITION)?)?.offsets();
         Some((offsets.high_watermark, offsets.end))
     });
     let ends: BTreeSet<_> = all.collect();
@@ -192,8 +191,8 @@ fn differ(workload: &Workload, nodes: &[u8]) -> Option<String> {
     (!agree).then(|| format!("the other replicas have (high watermark, log end) {ends:?}"))
 }
 
-fn key(workload: &Workload, place: TopicPartition) -> Option<TopicIdPartition> {
-    let truth = workload.cluster.latest_metadata()?;
+fn key(run: &Run, place: TopicPartition) -> Option<TopicIdPartition> {
+    let truth = run.cluster.latest_metadata()?;
     Some(TopicIdPartition::new(
         truth.topic(&place.topic_name())?.id,
         place.partition as u32,
@@ -201,12 +200,11 @@ fn key(workload: &Workload, place: TopicPartition) -> Option<TopicIdPartition> {
 }
 
 /// Dumps each replica, in the order of [`REPLICAS`].
-fn logs(workload: &Workload, old: u8) -> Vec<String> {
-    let leads = workload.cluster.resolve(Target::Leader(PARTITION));
+fn logs(run: &Run, old: u8) -> Vec<String> {
+    let leads = run.cluster.resolve(Target::Leader(PARTITION));
     let mut nodes = [1, 2, 3];
     nodes.sort_by_key(|node| (*node != old, Some(*node) != leads));
-    let replicas =
-        nodes.map(|node| Replica::read(workload, node, PARTITION).expect("the broker is up"));
+    let replicas = nodes.map(|node| Replica::read(run, node, PARTITION).expect("the broker is up"));
     let epochs = replicas.iter().flat_map(Replica::epochs).collect();
     replicas.iter().map(|one| one.text(&epochs)).collect()
 }

@@ -2,20 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::process::{Command, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::doctor;
+use crate::doctor::replay_in_subprocess;
 use crate::mutant::Mutant;
 use crate::output::{Format, Output};
 use crate::plan::{Plan, counted};
 use crate::report::{Origin, RunReport, Totals};
-use crate::run::{self, Options, Outcome};
 use crate::scenario::Scenario;
+use crate::simulation::{Options, Outcome};
+use crate::{doctor, simulation};
 
 /// Number of failures after which a batch stops.
 const FAILURES_MAX: u64 = 8;
@@ -33,22 +33,8 @@ pub struct Batch {
     pub first: u64,
     /// Number of seeds.
     pub seeds: u64,
-    /// Whether to skip the seeds that have no MQTT clients.
-    pub only_mqtt: bool,
-    /// Whether to skip the seeds that have no keyed workload.
-    pub only_keyed: bool,
-    /// Whether to skip the seeds that have no login, ACLs and quotas.
-    pub only_secure: bool,
-    /// Whether to skip the seeds that have no group with the consumer protocol.
-    pub only_consumer_group: bool,
-    /// Whether to skip the seeds that neither rebalance nor decommission.
-    pub only_rebalancing: bool,
-    /// Whether to skip the seeds that have no object store.
-    pub only_remote: bool,
-    /// Whether to skip the seeds that have no rolling upgrade.
-    pub only_upgrades: bool,
-    /// Whether to skip the seeds that have no share group.
-    pub only_share_groups: bool,
+    /// The seeds without a workload or a kind of client of this name are skipped.
+    pub with: Option<&'static str>,
     /// Whether to print the counts of the coverage events.
     pub lists_coverage: bool,
     /// Number of parallel runs.
@@ -66,19 +52,14 @@ pub fn swarm(batch: Batch, format: Format) -> u8 {
     for_each(batch.first..batch.first + batch.seeds, batch.jobs, |seed| {
         output.bar().inc(1);
         let plan = Plan::draw(seed);
-        if batch.only_mqtt && plan.mqtt.is_none()
-            || batch.only_keyed && plan.keyed.is_none()
-            || batch.only_secure && plan.secure.is_none()
-            || batch.only_consumer_group && plan.clients.consumer_group.is_none()
-            || batch.only_rebalancing && !plan.rebalances()
-            || batch.only_remote && plan.remote.is_none()
-            || batch.only_upgrades && !plan.upgrades()
-            || batch.only_share_groups && plan.share_group.is_none()
+        if batch
+            .with
+            .is_some_and(|name| !plan.names().any(|it| it == name))
         {
             return true;
         }
         let (print, mutant) = (false, batch.mutant);
-        let outcome = run::run_plan(plan.clone(), Options { print, mutant });
+        let outcome = simulation::run_plan(plan.clone(), Options { print, mutant });
         lock().add(&plan, &outcome, batch, &output);
         if seed % DETERMINISM_CHECK_EVERY == 0
             && let Err(difference) = check_determinism(&outcome, mutant)
@@ -193,29 +174,6 @@ fn check_determinism(outcome: &Outcome, mutant: Option<Mutant>) -> Result<(), St
     ))
 }
 
-/// Replays `seed` in a subprocess and returns its standard output.
-///
-/// # Errors
-/// The subprocess could not be started.
-pub fn replay_in_subprocess(
-    seed: u64,
-    mutant: Option<Mutant>,
-    flags: &[&str],
-) -> Result<String, String> {
-    let own = std::env::current_exe().map_err(|error| error.to_string())?;
-    let mut command = Command::new(own);
-    command.args(["replay", "--seed", &seed.to_string()]);
-    command.args(flags);
-    if let Some(mutant) = mutant {
-        command.args(["--mutant", mutant.name()]);
-    }
-    let output = command
-        .stdin(Stdio::null())
-        .output()
-        .map_err(|error| error.to_string())?;
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
-}
-
 /// The exit code if a scenario passes without one of its expected events.
 const MISSING_EVENTS: u8 = 5;
 
@@ -302,7 +260,7 @@ fn run_schedules(
 ) -> Vec<Outcome> {
     let outcomes = Mutex::new(Vec::new());
     for_each(seeds, jobs, |seed| {
-        let outcome = run::run_plan(scenario.plan(seed), options);
+        let outcome = simulation::run_plan(scenario.plan(seed), options);
         let has_passed = outcome.failure.is_none();
         outcomes.lock().expect("adding never panics").push(outcome);
         output.bar().inc(1);

@@ -1,13 +1,17 @@
 //! The trace of a run. Every event is hashed, and those that a report may show are kept. Optionally
 //! all are formatted, to be printed or compared.
 
+pub(crate) mod plain;
+
 use std::collections::VecDeque;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use highwater_timeline::{Recorder, Recording};
+use highwater_timeline::{EventKind, Recorder, Recording};
+
+pub use plain::{has_struct_dump, plain};
 
 /// The version of the trace format, printed in the first line. It is incremented whenever the lines
 /// change, because traces of different versions cannot be compared.
@@ -191,7 +195,7 @@ impl Trace {
         event.hash(&mut inner.hash);
         inner.count += 1;
         if let Some(recorder) = &inner.recorder {
-            crate::timeline::add_event(&mut recorder.lock(), at, &event);
+            add_event(&mut recorder.lock(), at, &event);
         }
         inner.text.add(|| format_line(at, &event));
         let is_routine = matches!(event, Event::Disk { ok: true, .. });
@@ -254,3 +258,30 @@ impl Hasher for Fnv {
         }
     }
 }
+
+/// Adds an event of the trace.
+pub(crate) fn add_event(recording: &mut Recording, at: Duration, event: &Event) {
+    match event {
+        Event::Fault(what) if what.starts_with(VIOLATION) => recording.set_violated(at),
+        Event::Fault(what) if &**what == HEALING => recording.set_healed(at),
+        Event::Fault(_) | Event::Disk { ok: true, .. } | Event::Mark { .. } => {}
+        Event::Disk { node, op, path, .. } => {
+            let text = format!("Disk of broker {node}: {op} of {path} fails");
+            recording.add_line(at, EventKind::Log, Some(*node), text);
+        }
+        Event::Broker { what, .. } if what.starts_with("DEBUG") => {}
+        Event::Broker { node, what } => recording.add_log(at, *node, &plain(what)),
+        Event::Client { client, what } if &**client == "network" => {
+            recording.add_line(at, EventKind::Fault, None, format!("Network: {what}"));
+        }
+        Event::Client { client, what } => recording.add_line(
+            at,
+            EventKind::Trace,
+            None,
+            format!("{client}: {}", plain(what)),
+        ),
+    }
+}
+
+/// The text of the event that ends the safety phase.
+pub const HEALING: &str = "healing all faults";

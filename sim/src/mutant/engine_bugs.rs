@@ -1,7 +1,7 @@
 //! The bugs that `plant!` statements put into the engine, and the runs that must detect each.
 
 use super::{Detector, scenario};
-use crate::plan::CLUSTER_SEEDS;
+use crate::exec::CLUSTER_SEEDS;
 
 /// The single-node seeds that `ci/full` runs.
 const SINGLE_NODE: Detector = Detector::Swarm(1..1_001);

@@ -3,30 +3,23 @@
 
 use std::time::Duration;
 
-use highwater_sim_runtime::SimDisk;
-
-use super::activity::PendingCount;
 use super::{START_LIMIT, inject, lose_power, restart, stop, wait, while_down};
-use crate::corruption::{self, Files};
+use crate::cluster::activity::PendingCount;
+use crate::cluster::mark_traps::fail_next;
+use crate::cluster::{Damage, Node, Status, corruption};
 use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::{Failure, TopicPartition};
-use crate::node::{Node, Status};
-use crate::plan::Fault;
-use crate::workload::Workload;
-use crate::world::Damage;
+use crate::plan::{Fault, Files};
+use crate::run::Run;
 
 /// Timeout for a broker that cannot start to exit with an error.
 const FAILED_START_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Injects a `fault` that modifies the disk's content while the process is down. Returns the kind
 /// of fault that took effect.
-pub(super) async fn change(
-    workload: &Workload,
-    node: &Node,
-    fault: &Fault,
-) -> Option<&'static str> {
-    let (world, number) = (&workload.cluster, node.number());
+pub(super) async fn change(run: &Run, node: &Node, fault: &Fault) -> Option<&'static str> {
+    let (world, number) = (&run.cluster, node.number());
     let down = Duration::ZERO;
     let mut lesser = Fault::Kill { down };
     let is_allowed = match fault {
@@ -42,11 +35,11 @@ pub(super) async fn change(
     }
     let is_changed = match fault {
         Fault::Wipe { down } => {
-            while_down(workload, node, *down, || node.replace_disk()).await;
+            while_down(run, node, *down, || node.replace_disk()).await;
             true
         }
         Fault::OldDisk { down, .. } => {
-            while_down(workload, node, *down, || node.restore_disk_copy()).await;
+            while_down(run, node, *down, || node.restore_disk_copy()).await;
             true
         }
         Fault::LoseLogHead { down } | Fault::SwapDirs { down } => {
@@ -65,39 +58,37 @@ pub(super) async fn change(
                 node.note_disk_loss();
             }
             exec::sleep(*down).await;
-            restart(workload, node);
+            restart(run, node);
             is_changed
         }
         Fault::CorruptFile { what, down, tear } => {
             if let Some(tear) = *tear {
                 lesser = Fault::Power { down: *down, tear };
-                lose_power(workload, node, tear);
+                lose_power(run, node, tear);
             }
-            while_down(workload, node, *down, || world.corrupt_file(number, what)).await
+            while_down(run, node, *down, || world.corrupt_file(number, what)).await
         }
         Fault::CorruptSegment { how, down } => {
             let damage = || {
-                let turn = if workload.plan.any_segment {
+                let turn = if run.plan.any_segment {
                     exec::now().as_micros() as usize
                 } else {
                     0
                 };
                 world.corrupt_segment(number, *how, turn)
             };
-            while_down(workload, node, *down, damage).await
+            while_down(run, node, *down, damage).await
         }
-        Fault::UnreadableFiles { what, down } => {
-            make_unreadable(workload, node, *what, *down).await
-        }
+        Fault::UnreadableFiles { what, down } => make_unreadable(run, node, *what, *down).await,
         Fault::CorruptKv => {
             // Until the broker writes a new checkpoint, it cannot determine whether records lost in
             // a power loss had been fsynced.
-            workload.note_checkpoint_corrupt(number);
+            run.note_checkpoint_corrupt(number);
             let corrupt = || {
-                node.disk().corrupt_kv(crate::process::KV_DIR);
+                node.disk().corrupt_kv(crate::cluster::process::KV_DIR);
                 node.disk().corrupt("checkpoint", 20, 3);
             };
-            while_down(workload, node, Duration::from_millis(50), corrupt).await;
+            while_down(run, node, Duration::from_millis(50), corrupt).await;
             true
         }
         other => unreachable!("{other:?} does not modify the disk's content"),
@@ -106,19 +97,19 @@ pub(super) async fn change(
 }
 
 /// Makes `files` unreadable while the process is down. Returns whether there were any.
-async fn make_unreadable(workload: &Workload, node: &Node, files: Files, down: Duration) -> bool {
-    workload.note_checkpoint_corrupt(node.number());
+async fn make_unreadable(run: &Run, node: &Node, files: Files, down: Duration) -> bool {
+    run.note_checkpoint_corrupt(node.number());
     let trims = |dir: &str| {
         let place = TopicPartition::parse(dir);
         // `mqtt.messages` also exists in runs whose only MQTT clients are not in `Plan::mqtt`.
-        let mut topics = workload.plan.all_topics();
+        let mut topics = run.plan.all_topics();
         place.is_some_and(|place| topics.any(|(at, it)| at == place.topic && it.deletes_records))
     };
     // The producer state of deleted records cannot be rebuilt, so its loss counts like that of data.
     let may_lose_state = |dir: &str| {
-        let mut places = workload.plan.partitions();
-        !places.any(|place| place.to_string() == dir && workload.may_advance_local_start(place))
-            || (workload.cluster).try_charge(node.number(), Damage::Replica(dir))
+        let mut places = run.plan.partitions();
+        !places.any(|place| place.to_string() == dir && run.may_advance_local_start(place))
+            || (run.cluster).try_charge(node.number(), Damage::Replica(dir))
     };
     let spoil = || {
         let spoilt =
@@ -126,45 +117,45 @@ async fn make_unreadable(workload: &Workload, node: &Node, files: Files, down: D
         node.log(format!("made unreadable: {spoilt:?}"));
         spoilt
     };
-    let spoilt = while_down(workload, node, down, spoil).await;
+    let spoilt = while_down(run, node, down, spoil).await;
     if files == Files::Quorum && !spoilt.is_empty() {
-        replace_unreadable_disk(workload, node, &spoilt).await;
+        replace_unreadable_disk(run, node, &spoilt).await;
     }
     !spoilt.is_empty()
 }
 
 /// Checks that a broker with an unreadable quorum log fails to start, then replaces its disk with
 /// an empty one.
-async fn replace_unreadable_disk(workload: &Workload, node: &Node, spoilt: &[String]) {
+async fn replace_unreadable_disk(run: &Run, node: &Node, spoilt: &[String]) {
     let has_not_ended = || (!matches!(node.status(), Status::Ended(_))).then(|| node.status());
     if let Some(status) = exec::wait(FAILED_START_TIMEOUT, has_not_ended).await {
         let what = format!("broker {}: {status:?} with {spoilt:?}", node.number());
         let property = "fail-stop: a broker with an unreadable quorum log does not start";
-        workload.fail(Failure::safety(property, what));
+        run.fail(Failure::safety(property, what));
     }
     node.kill();
     node.replace_disk();
-    restart(workload, node);
+    restart(run, node);
 }
 
 /// Restarts a single node that has given up on a segment after repeated read errors, as its
 /// operator would. That is outside the fault model (docs/users/guarantees.md).
-pub(super) async fn restart_after_read_errors(workload: &Workload, node: &Node) {
+pub(super) async fn restart_after_read_errors(run: &Run, node: &Node) {
     let applies = node.has_given_up_on_segment();
-    if (workload.exemptions).excuses(Exemption::RestartAfterReadErrors, applies) {
+    if (run.exemptions).excuses(Exemption::RestartAfterReadErrors, applies) {
         let down = Duration::ZERO;
-        inject(workload, node, &Fault::Stop { down }).await;
+        inject(run, node, &Fault::Stop { down }).await;
         node.wait_until_up(START_LIMIT).await;
     }
 }
 
 /// Injects a `fault` that makes the disk fail, slow down or fill up while the process runs. Returns
 /// whether it had an effect; false for a fault that waits for a later disk operation.
-pub(super) async fn degrade(workload: &Workload, node: &Node, fault: &Fault) -> bool {
+pub(super) async fn degrade(run: &Run, node: &Node, fault: &Fault) -> bool {
     let (disk, before) = (node.disk(), node.disk().counts());
     let arm = |pending: PendingCount, count: &u32| {
-        workload.faults.arm(node, fault.kind(), pending, *count);
-        note_io_error(workload, node, fault);
+        run.faults.arm(node, fault.kind(), pending, *count);
+        note_io_error(run, node, fault);
         fail_next(&disk, fault);
     };
     match fault {
@@ -175,30 +166,30 @@ pub(super) async fn degrade(workload: &Workload, node: &Node, fault: &Fault) -> 
         Fault::FailReads { count } => arm(|next| next.reads, count),
         Fault::Stall { lasts } => {
             node.device().stall(*lasts);
-            wait(workload, node, *lasts, Duration::MAX).await;
+            wait(run, node, *lasts, Duration::MAX).await;
             return disk.counts().syncs > before.syncs;
         }
         Fault::Slow { mean, lasts } => {
             node.device().set_mean(*mean);
-            wait(workload, node, *lasts, Duration::MAX).await;
-            node.device().set_mean(workload.plan.sync_mean);
+            wait(run, node, *lasts, Duration::MAX).await;
+            node.device().set_mean(run.plan.sync_mean);
             return disk.counts().syncs > before.syncs;
         }
         Fault::Full { free, lasts } => {
             disk.set_free(*free);
-            wait(workload, node, *lasts, Duration::MAX).await;
+            wait(run, node, *lasts, Duration::MAX).await;
             disk.set_faults(|faults| faults.capacity = u64::MAX);
             let is_noticed = node.broker().is_some_and(|broker| broker.disk_is_full());
             return is_noticed || disk.counts().rejected_full > before.rejected_full;
         }
         Fault::FullPower { free, lasts, tear } => {
             disk.set_free(*free);
-            wait(workload, node, *lasts / 2, Duration::MAX).await;
-            lose_power(workload, node, *tear);
+            wait(run, node, *lasts / 2, Duration::MAX).await;
+            lose_power(run, node, *tear);
             // The power loss has freed space: fill the disk again.
             disk.set_free(*free);
-            restart(workload, node);
-            wait(workload, node, *lasts / 2, Duration::MAX).await;
+            restart(run, node);
+            wait(run, node, *lasts / 2, Duration::MAX).await;
             disk.set_faults(|faults| faults.capacity = u64::MAX);
             return true;
         }
@@ -207,22 +198,10 @@ pub(super) async fn degrade(workload: &Workload, node: &Node, fault: &Fault) -> 
     false
 }
 
-/// Makes the next operations of `disk` fail, as the I/O error `fault` describes.
-pub(super) fn fail_next(disk: &SimDisk, fault: &Fault) {
-    match fault {
-        Fault::FailSyncs { count } => disk.fail_syncs(*count),
-        Fault::NoSpaceOnSync { count } => disk.fail_syncs_disk_full(*count),
-        Fault::FailDirSyncs { count } => disk.fail_dir_syncs(*count),
-        Fault::FailAppends { count } => disk.fail_appends(*count),
-        Fault::FailReads { count } => disk.fail_reads(*count),
-        other => unreachable!("{other:?} is not an I/O error"),
-    }
-}
-
 /// A failed append or read may take a log offline. If the broker stops before the log has
 /// recovered, the next startup may consider the log incomplete.
-pub(super) fn note_io_error(workload: &Workload, node: &Node, fault: &Fault) {
+pub(super) fn note_io_error(run: &Run, node: &Node, fault: &Fault) {
     if matches!(fault, Fault::FailAppends { .. } | Fault::FailReads { .. }) {
-        workload.note_checkpoint_unreliable(node.number());
+        run.note_checkpoint_unreliable(node.number());
     }
 }

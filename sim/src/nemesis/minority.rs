@@ -8,19 +8,19 @@ use highwater_sim_runtime::{Tear, stream};
 use rand_chacha::rand_core::RngCore;
 
 use super::{await_metadata_commit, lose_power, trace_fault};
+use crate::cluster::id_of;
 use crate::exec;
-use crate::workload::Workload;
-use crate::world::id_of;
+use crate::run::Run;
 
 /// Timeout for the remaining brokers to detect the failure and take over every partition.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Powers off a random minority permanently, if the remaining brokers can operate without it.
-pub(super) async fn fail_permanently(workload: &Workload) {
-    await_metadata_commit(workload).await;
-    let world = &workload.cluster;
+pub(super) async fn fail_permanently(run: &Run) {
+    await_metadata_commit(run).await;
+    let world = &run.cluster;
     let brokers = world.nodes().len() as u64;
-    let mut rng = stream(workload.plan.seed, "heal.minority");
+    let mut rng = stream(run.plan.seed, "heal.minority");
     let count = 1 + rng.next_u64() % ((brokers - 1) / 2).max(1);
     let first = rng.next_u64() % brokers;
     let group = |turn| -> BTreeSet<u8> {
@@ -33,12 +33,12 @@ pub(super) async fn fail_permanently(workload: &Workload) {
     else {
         return;
     };
-    trace_fault(workload, format!("brokers {group:?} fail permanently"));
-    workload.marks.add("workload.minority-gone");
-    workload.history.borrow_mut().begin_fault(exec::now());
+    trace_fault(run, format!("brokers {group:?} fail permanently"));
+    run.marks.add("workload.minority-gone");
+    run.history.borrow_mut().begin_fault(exec::now());
     for node in &group {
         let tear = Tear::default();
-        lose_power(workload, world.node(*node), tear);
+        lose_power(run, world.node(*node), tear);
     }
     world.mark_permanently_down(group.clone());
     // Later checks detect a partition that still has no leader after the timeout.

@@ -1,4 +1,4 @@
-//! The nemesis for clusters: injects each fault at its scheduled time, so faults may overlap.
+//! Injects each fault at its scheduled time. In a cluster, faults may overlap.
 
 mod election;
 mod links;
@@ -10,11 +10,11 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::{Scope, inject, inject_and_count, marks, may_begin_fault, restart, trace_fault};
+use super::{inject, inject_and_count, labels, marks, may_begin_fault, restart, trace_fault};
+use crate::cluster::{Node, Scope, Status};
 use crate::exec;
-use crate::node::{Node, Status};
 use crate::plan::{Action, Fault, Step, Target};
-use crate::workload::Workload;
+use crate::run::Run;
 
 /// Polling interval for processes that have exited on their own.
 const TICK: Duration = Duration::from_millis(50);
@@ -24,24 +24,29 @@ const END_LIMIT: Duration = Duration::from_secs(40);
 
 /// State shared by all faults of a cluster run.
 struct ClusterNemesis {
-    workload: Rc<Workload>,
+    run: Rc<Run>,
     until: Duration,
     /// Number of active faults.
     active: Cell<usize>,
 }
 
 /// Injects the plan's faults until the safety phase is over and every fault has ended.
-pub(super) async fn run(workload: &Rc<Workload>) {
+pub(super) async fn run(run: &Rc<Run>) {
     let began = exec::now();
     let storm = Rc::new(ClusterNemesis {
-        workload: Rc::clone(workload),
-        until: began + workload.plan.safety,
+        run: Rc::clone(run),
+        until: began + run.plan.safety,
         active: Cell::new(0),
     });
-    for (index, step) in workload.plan.steps.iter().enumerate() {
+    for (index, step) in run.plan.steps.iter().enumerate() {
         let at = began + step.at;
         storm.supervise_until(at.min(storm.until), || false).await;
-        if at >= storm.until || !may_begin_fault(workload) {
+        if run.cluster.is_single_node() {
+            // Most faults would otherwise find the only machine claimed, and be skipped.
+            let is_free = || storm.active.get() == 0 && run.cluster.is_free(1);
+            storm.supervise_until(storm.until, is_free).await;
+        }
+        if at.max(exec::now()) >= storm.until || !may_begin_fault(run) {
             break;
         }
         if let Action::AtMark(fault)
@@ -50,27 +55,21 @@ pub(super) async fn run(workload: &Rc<Workload>) {
             ..
         } = &step.action
         {
-            let (world, target) = (&workload.cluster, step.action.target());
+            let (world, target) = (&run.cluster, step.action.target());
             let mut nodes = world.nodes().to_vec();
             nodes.retain(|node| target.is_none_or(|it| world.resolve(it) == Some(node.number())));
-            marks::arm(workload, index, fault, &nodes);
+            marks::arm(run, index, fault, &nodes);
             continue;
         }
-        if let Action::Machine {
-            target,
-            fault: Fault::Finalize { lasts },
-        } = step.action
-        {
-            if let Some(node) = workload.cluster.resolve(target) {
-                storm.trace_at(step, node);
-                crate::upgrade::finalize(workload, index, node, lasts);
-            }
+        if run.workloads.iter().any(|it| it.begin_step(run, index)) {
+            let node = step.action.target().and_then(|it| run.cluster.resolve(it));
+            node.inspect(|node| storm.trace_at(step, *node));
             continue;
         }
         let (storm, step) = (Rc::clone(&storm), step.clone());
         storm.active.set(storm.active.get() + 1);
         exec::spawn(async move {
-            let history = &storm.workload.history;
+            let history = &storm.run.history;
             let index = history.borrow_mut().begin_fault(exec::now());
             storm.run_step(&step).await;
             // A message fault stays active until its messages are sent.
@@ -89,11 +88,11 @@ impl ClusterNemesis {
     /// Sleeps until `until`, or until `is_enough` returns true. Restarts processes that exit on
     /// their own meanwhile.
     async fn supervise_until(&self, until: Duration, is_enough: impl Fn() -> bool) {
-        let world = &self.workload.cluster;
-        while exec::now() < until && !is_enough() && self.workload.first_violation().is_none() {
+        let world = &self.run.cluster;
+        while exec::now() < until && !is_enough() && self.run.first_violation().is_none() {
             for node in world.nodes() {
                 if matches!(node.status(), Status::Ended(_)) && world.is_free(node.number()) {
-                    restart(&self.workload, node);
+                    restart(&self.run, node);
                 }
             }
             let left = until.saturating_sub(exec::now());
@@ -114,15 +113,15 @@ impl ClusterNemesis {
     }
 
     fn trace(&self, step: &Step, whom: &str) {
-        let trace = &self.workload.trace;
-        trace.record(|recording| crate::timeline::add_cluster_fault(recording, &step.action, whom));
-        trace_fault(&self.workload, format!("{whom}: {}", step.action));
+        let trace = &self.run.trace;
+        trace.record(|recording| labels::add_cluster_fault(recording, &step.action, whom));
+        trace_fault(&self.run, format!("{whom}: {}", step.action));
     }
 
     /// Runs and counts the `fault` of `step`, which disturbs `scope` and returns whether it changed
     /// anything.
     async fn count(&self, step: &Step, scope: Scope, fault: impl Future<Output = bool>) {
-        let faults = &self.workload.faults;
+        let faults = &self.run.faults;
         faults.count_injected();
         if faults.during(scope, fault).await {
             faults.count_effective(step.action.kind());
@@ -130,7 +129,7 @@ impl ClusterNemesis {
     }
 
     async fn run_step(&self, step: &Step) {
-        let world = &self.workload.cluster;
+        let world = &self.run.cluster;
         // A target may not resolve now, such as the leader of a leaderless partition.
         let node = match step.action.target().map(|who| world.resolve(who)) {
             Some(None) => return,
@@ -151,7 +150,7 @@ impl ClusterNemesis {
                     Some(node) => self.trace_at(step, node),
                     None => self.trace(step, "any broker"),
                 }
-                self.workload.faults.count_injected();
+                self.run.faults.count_injected();
                 world.add_message_fault(*message, node);
             }
             &Action::CrashVoters {
@@ -188,7 +187,7 @@ impl ClusterNemesis {
 
     /// Injects `fault` into `node`, unless another fault has claimed the machine.
     async fn inject_machine_fault(&self, step: &Step, node: &Node, fault: &Fault) {
-        let world = &self.workload.cluster;
+        let world = &self.run.cluster;
         let number = node.number();
         if let Fault::OldDisk { age, .. } = fault {
             node.copy_disk();
@@ -204,7 +203,7 @@ impl ClusterNemesis {
             return;
         }
         self.trace_at(step, number);
-        inject_and_count(&self.workload, node, fault).await;
+        inject_and_count(&self.run, node, fault).await;
         if ends_life {
             world.release(number);
         }
@@ -213,12 +212,12 @@ impl ClusterNemesis {
     /// Performs a rolling restart, waiting for each broker to be up before stopping the next.
     /// Returns whether any broker was restarted.
     async fn rolling_restart(&self, down: Duration) -> bool {
-        let (world, mut is_any) = (&self.workload.cluster, false);
+        let (world, mut is_any) = (&self.run.cluster, false);
         for node in world.nodes() {
             if exec::now() >= self.until || !world.claim(node.number()) {
                 continue;
             }
-            is_any |= (inject(&self.workload, node, &Fault::Stop { down }).await).is_some();
+            is_any |= (inject(&self.run, node, &Fault::Stop { down }).await).is_some();
             node.wait_until_up(Duration::from_secs(5)).await;
             world.release(node.number());
         }

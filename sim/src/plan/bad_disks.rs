@@ -1,14 +1,15 @@
 //! Corruption of arbitrary files, restarts of the whole cluster with a bad disk, and the
 //! replication that a plan needs to tolerate its storage faults.
 
+use std::fmt;
 use std::time::Duration;
 
 use highwater_sim_runtime::{SimRng, chance, stream};
+use serde::{Deserialize, Serialize};
 
 use super::cluster::draw_target;
 use super::fault::draw_tear;
-use super::{Action, Fault, Plan, Step, pick, pick_ms};
-use crate::corruption::FileCorruption;
+use super::{Action, Fault, Plan, pick, pick_ms};
 
 /// What happens to one disk while all brokers are down.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,8 +39,7 @@ const FILES: [&str; 9] = [
 ];
 
 impl Plan {
-    /// Adds these faults to a share of the cluster plans. Call it after all topics and all other
-    /// storage faults are drawn.
+    /// Adds these faults to a share of the cluster plans.
     pub(super) fn add_bad_disks(&mut self) {
         if self.brokers == 1 {
             return;
@@ -77,10 +77,8 @@ impl Plan {
         }
         for action in actions {
             let at = self.draw_time(Duration::ZERO, rng);
-            self.steps.push(Step { at, action });
+            self.add_step(at, action);
         }
-        self.steps.sort_by_key(|step| step.at);
-        self.raise_replication();
     }
 
     /// Draws the interval between startups. Half of them exceed the session timeout.
@@ -94,7 +92,7 @@ impl Plan {
 
     /// `min.insync.replicas=1` tolerates no bad disk. Raises it for all topics if a fault may affect
     /// a whole disk, and for the first topic if faults affect single replicas.
-    fn raise_replication(&mut self) {
+    pub(super) fn raise_replication(&mut self) {
         // An unclean election is provoked with the first topic, and needs its value.
         let skipped = usize::from(self.topics.first().is_some_and(|topic| topic.unclean));
         if self.brokers < 3
@@ -135,7 +133,7 @@ impl Plan {
 }
 
 impl Action {
-    fn affects_durable_data(&self) -> bool {
+    pub(super) fn affects_durable_data(&self) -> bool {
         match self {
             Self::Machine { fault, .. } => fault.affects_durable_data(),
             Self::ColdStart { disk, .. } | Self::Blackout { disk, .. } => {
@@ -163,5 +161,67 @@ fn draw_corruption(rng: &mut SimRng) -> FileCorruption {
         pick: pick(rng, 0, 9_999),
         from_end: pick(rng, 0, from_end_max),
         unreadable: chance(rng, 250),
+    }
+}
+
+/// A kind of segment corruption.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Corruption {
+    /// One bit is flipped.
+    Bit,
+    /// A misdirected write: a complete batch from another segment, with a valid checksum,
+    /// overwrites a batch of this one.
+    Misplaced,
+    /// A misdirected write: a complete batch of another partition overwrites the batch that has the
+    /// same offsets and length in this one, so that only the frame CRCs show the difference.
+    OtherPartition,
+    /// A sector is unreadable until it is rewritten.
+    Unreadable,
+    /// The first read of a sector returns its content from before the segment was written.
+    Stale,
+}
+
+/// A set of files that a broker reads at startup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Files {
+    /// Files that can be rebuilt from the segments: checkpoints, producer snapshots,
+    /// `partition.meta`, the index store and the key index. `partition.meta` is excluded if clients
+    /// call DeleteRecords, because it holds the only copy of the log start offset.
+    #[serde(rename = "unreadable-index")]
+    Index,
+    /// The newest Raft log file of the metadata quorum. It holds the only copy of this broker's
+    /// votes; without it the broker needs an empty disk.
+    #[serde(rename = "unreadable-quorum")]
+    Quorum,
+}
+
+/// Selects a file and a position in it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileCorruption {
+    /// A pattern for the path, in which one `*` matches anything.
+    pub file: String,
+    /// Whether only the highest-numbered file of each kind in a directory matches, such as the
+    /// active segment.
+    #[serde(default)]
+    pub newest: bool,
+    /// Selects one of the kinds of files that match, and then one file of that kind.
+    #[serde(default)]
+    pub pick: u64,
+    /// The number of bytes after the corrupt one, modulo the length of the file. In a journal file
+    /// it counts commits.
+    #[serde(default)]
+    pub from_end: u64,
+    /// Whether the sector becomes unreadable. Otherwise a bit is flipped.
+    #[serde(default)]
+    pub unreadable: bool,
+}
+
+impl fmt::Display for FileCorruption {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.unreadable {
+            write!(f, "unreadable sector in a file {:?}", self.file)
+        } else {
+            write!(f, "bit flip in a file {:?}", self.file)
+        }
     }
 }

@@ -1,16 +1,19 @@
-//! Plan generation for cluster runs.
+//! Draws the brokers, their topics and the common faults.
 
 use std::time::Duration;
 
 use highwater_sim_runtime::{SimRng, chance, stream};
 
-use super::fault::draw_fault;
+use super::clock::draw_clock;
+use super::fault::{UNITS, draw_fault};
 use super::step::{MessageFault, MessageKind};
+use super::topic::TopicPlan;
 use super::{
-    Action, Direction, Fault, MessageRule, Peers, Plan, Step, Target, Timeouts, TopicPlan,
-    draw_clock, pick, pick_ms,
+    Action, CLUSTER_SEEDS, Direction, Fault, MessageRule, Peers, Plan, Target, Timeouts, one_of,
+    pick, pick_ms,
 };
 use crate::history::TopicPartition;
+use crate::keys::Fields;
 
 /// The fault families. Each is enabled or disabled per run.
 const FAMILIES: [&str; 21] = [
@@ -37,52 +40,112 @@ const FAMILIES: [&str; 21] = [
     "corruption",
 ];
 
+/// The first families apply to a single node too.
+const SINGLE_NODE_FAMILIES: usize = 11;
+
 /// Maximum number of faults drawn from these families in a run.
 const STEPS_MAX: u64 = 14;
 
 impl Plan {
-    /// Generates the plan of a cluster, usually of three brokers.
-    pub(super) fn draw_cluster(seed: u64) -> Self {
-        let mut plan = Self::draw_single_node(seed);
-        let rng = &mut stream(seed, "plan.cluster");
-        plan.brokers = [3, 3, 3, 3, 3, 3, 3, 4, 5, 2][pick(rng, 0, 9) as usize];
+    /// Generates the plan for `seed`, with the clients that `add_workloads` draws.
+    pub(crate) fn draw_with(seed: u64, add_workloads: impl FnOnce(&mut Self)) -> Self {
+        let mut plan = Self::draw_machines(seed);
+        if seed >= CLUSTER_SEEDS {
+            plan.add_brokers();
+        }
+        plan.add_common_faults();
+        plan.add_rare();
+        plan.add_bad_disks();
+        plan.add_settings();
+        plan.add_compression();
+        add_workloads(&mut plan);
+        plan.add_staged();
+        plan.add_mark_faults();
+        plan.raise_replication();
+        plan.steps.sort_by_key(|step| step.at);
+        plan
+    }
+
+    /// Draws a single node without faults.
+    fn draw_machines(seed: u64) -> Self {
+        let rng = &mut stream(seed, "plan");
+        let sometimes = |rng: &mut SimRng, permille, low, high| {
+            u32::from(chance(rng, permille)) * pick(rng, low, high) as u32
+        };
+        Self {
+            seed,
+            brokers: 1,
+            timeouts: Timeouts {
+                session: Duration::from_millis(1_500),
+                heartbeat: Duration::from_millis(300),
+                lag_max: Duration::from_secs(10),
+            },
+            topics: (0..pick(rng, 1, 2)).map(|_| TopicPlan::draw(rng)).collect(),
+            safety: pick_ms(rng, 4_000, 25_000),
+            sync_mean: pick_ms(rng, 1, 20),
+            write_back_permille: sometimes(rng, 500, 10, 400),
+            write_back_unit: one_of(rng, &UNITS),
+            cache_reverts: chance(rng, 250),
+            short_read_permille: sometimes(rng, 650, 10, 500),
+            half_open: chance(rng, 250),
+            slow_net_permille: sometimes(rng, 500, 1, 100),
+            clocks: vec![draw_clock(rng)],
+            buggify_permille: one_of(rng, &[0, 250]),
+            newest_versions: chance(rng, 500),
+            last_fetched_epoch: chance(rng, 700),
+            fetch_version: pick(rng, 4, 18) as i16,
+            sessions: chance(rng, 600),
+            flush: pick_ms(rng, 50, 5_000),
+            checkpoint: pick_ms(rng, 100, 5_000),
+            tail_bytes: one_of(rng, &[0, 10_000, 1 << 20]),
+            ..Fields::new("cluster", &toml::Table::new())
+                .parse()
+                .expect("every key has a default")
+        }
+    }
+
+    /// Turns the single node into a cluster, usually of three brokers.
+    fn add_brokers(&mut self) {
+        let rng = &mut stream(self.seed, "plan.cluster");
+        self.brokers = one_of(rng, &[3, 3, 3, 3, 3, 3, 3, 4, 5, 2]);
         let session = pick_ms(rng, 300, 2_000);
-        plan.timeouts = Timeouts {
+        self.timeouts = Timeouts {
             session,
             heartbeat: (session / 5).max(Duration::from_millis(50)),
             lag_max: pick_ms(rng, 300, 3_000),
         };
-        plan.clocks = (0..plan.brokers).map(|_| draw_clock(rng)).collect();
-        for topic in &mut plan.topics {
-            topic.replicate(plan.brokers, rng);
+        self.clocks = (0..self.brokers).map(|_| draw_clock(rng)).collect();
+        for topic in &mut self.topics {
+            topic.replicate(self.brokers, rng);
         }
-        for producer in &mut plan.producers {
-            producer.acks_all = producer.idempotent || chance(rng, 600);
-        }
-        plan.safety = pick_ms(rng, 5_000, 20_000);
+        self.safety = pick_ms(rng, 5_000, 20_000);
+        self.forwards = chance(rng, 150);
+        self.racks = self.fetch_version >= 11 && chance(rng, 250);
+        self.minority_fails = self.brokers > 2 && chance(rng, 110);
+        self.any_segment = true;
+    }
+
+    fn add_common_faults(&mut self) {
+        let rng = &mut stream(self.seed, "plan.faults");
+        let (families, permille) = match self.brokers {
+            1 => (&FAMILIES[..SINGLE_NODE_FAMILIES], 500),
+            _ => (&FAMILIES[..], 350),
+        };
         let all_on = chance(rng, 300);
-        let on = |family: &&&str| all_on || chance(&mut stream(seed, family), 350);
-        let families: Vec<&str> = FAMILIES.iter().filter(on).copied().collect();
-        plan.steps = draw_steps(&plan, &families, rng);
-        plan.sequential_faults.clear();
-        // These use separate random streams, so that they do not affect the other draws.
-        plan.reassigns = plan.brokers > 2 && chance(&mut stream(seed, "plan.moves"), 250);
-        plan.alters_min_isr = chance(&mut stream(seed, "plan.rules"), 250);
-        plan.forwards = chance(&mut stream(seed, "plan.forwards"), 150);
-        plan.racks = plan.fetch_version >= 11 && chance(&mut stream(seed, "plan.racks"), 500);
-        if plan.forwards {
-            plan.avoid_duplicate_forwards();
+        let on = |family: &&str| all_on || chance(&mut stream(self.seed, family), permille);
+        let families = Vec::from_iter(families.iter().copied().filter(on));
+        let mut at = Duration::ZERO;
+        for _ in (0..pick(rng, 1, STEPS_MAX)).filter(|_| !families.is_empty()) {
+            // Nothing is written while a single node is down.
+            at += pick_ms(rng, 20, 3_000) * if self.brokers == 1 { 2 } else { 1 };
+            self.add_step(at, draw_action(self, one_of(rng, &families), rng));
         }
-        if plan.brokers > 2 && chance(&mut stream(seed, "plan.front"), 100) {
-            plan.add_log_head_loss(&mut stream(seed, "plan.front.steps"));
+        if self.forwards {
+            self.avoid_duplicate_forwards();
         }
-        let is_asked_for_more = plan.reassigns || plan.alters_min_isr;
-        plan.minority_fails = plan.brokers > 2
-            && !is_asked_for_more
-            && chance(&mut stream(seed, "plan.minority"), 200);
-        plan.any_segment = true;
-        plan.add_rare();
-        plan
+        if self.brokers > 2 && chance(rng, 100) {
+            self.add_log_head_loss(rng);
+        }
     }
 
     /// Turns duplication of forwarded writes into loss. A real connection never duplicates a
@@ -106,7 +169,7 @@ impl Plan {
         let (at, down) = (pick_ms(rng, 1_000, 10_000), pick_ms(rng, 50, 2_000));
         let mut add = |at, who, fault| {
             let act = Action::Machine { target: who, fault };
-            self.steps.push(Step { at, action: act });
+            self.add_step(at, act);
         };
         add(at, Target::Follower(place), Fault::LoseLogHead { down });
         if chance(rng, 700) {
@@ -116,7 +179,6 @@ impl Plan {
             let later = down * pick(rng, 50, 150) as u32 / 100;
             add(at + later, Target::Leader(place), fault);
         }
-        self.steps.sort_by_key(|step| step.at);
     }
 
     /// Maps any `nth` to one of the plan's partitions.
@@ -128,34 +190,6 @@ impl Plan {
             partition: (nth / 7 % partitions) as i32,
         }
     }
-}
-
-impl TopicPlan {
-    pub(crate) fn replicate(&mut self, brokers: u8, rng: &mut SimRng) {
-        self.replicas = if chance(rng, 850) {
-            brokers.min(3)
-        } else {
-            pick(rng, 1, u64::from(brokers)) as u8
-        };
-        self.min_in_sync = pick(rng, 1, u64::from(self.replicas.div_ceil(2))) as u8;
-    }
-}
-
-fn draw_steps(plan: &Plan, families: &[&str], rng: &mut SimRng) -> Vec<Step> {
-    if families.is_empty() {
-        return Vec::new();
-    }
-    let count = pick(rng, 1, STEPS_MAX);
-    let mut at = Duration::ZERO;
-    let one = |_| {
-        at += pick_ms(rng, 20, 3_000);
-        let family = families[pick(rng, 0, families.len() as u64 - 1) as usize];
-        Step {
-            at,
-            action: draw_action(plan, family, rng),
-        }
-    };
-    (0..count).map(one).collect()
 }
 
 fn draw_action(plan: &Plan, family: &str, rng: &mut SimRng) -> Action {

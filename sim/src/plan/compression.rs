@@ -3,19 +3,26 @@
 use std::time::Duration;
 
 use highwater_sim_runtime::stream;
+use serde::{Deserialize, Serialize};
 
 use super::{Plan, pick, pick_ms};
+use crate::keys::{Via, key_names};
 
 /// The brokers' compression settings. They apply to the internal topics too.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct CompressionPlan {
     /// `log.segment.compression`.
+    #[serde(rename = "segment_compression", with = "Via::<SegmentCodec>")]
     pub segments: String,
     /// `log.segment.compression.delay.ms`.
+    #[serde(rename = "segment_compression_delay")]
     pub delay: Duration,
     /// How long each step of the packer waits for a busy CPU.
+    #[serde(rename = "packer_cpu_wait")]
     pub cpu_wait: Duration,
     /// `peer.compression`.
+    #[serde(rename = "peer_compression", with = "Via::<PeerCodec>")]
     pub replication: String,
 }
 
@@ -25,6 +32,17 @@ impl CompressionPlan {
     /// The values of `peer.compression`.
     pub const REPLICATION: [&str; 4] = ["none", "producer", "lz4", "zstd"];
 }
+
+key_names!(
+    SegmentCodec,
+    String,
+    CompressionPlan::SEGMENTS.map(|it| (it, it.to_owned()))
+);
+key_names!(
+    PeerCodec,
+    String,
+    CompressionPlan::REPLICATION.map(|it| (it, it.to_owned()))
+);
 
 impl Default for CompressionPlan {
     fn default() -> Self {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use highwater_sim_runtime::{SimRng, Tear, chance, stream};
 
-use super::{Action, Direction, Fault, Peers, Plan, Step, Target, pick, pick_ms};
+use super::{Action, Direction, Fault, Peers, Plan, Target, pick, pick_ms};
 
 impl Plan {
     /// Adds these faults to a share of the plans whose quorum has more than one voter.
@@ -46,12 +46,11 @@ impl Plan {
                 keep_percent: [0, 50][pick(rng, 0, 1) as usize],
             }),
         };
-        self.steps.push(Step { at, action });
+        self.add_step(at, action);
     }
 
-    /// Suspends the controller until another one is elected, while clients change topics.
+    /// Suspends the controller until another one is elected.
     fn add_controller_suspend(&mut self, rng: &mut SimRng) {
-        self.churn = true;
         let (at, lasts) = (self.draw_start(rng), pick_ms(rng, 1_500, 4_000));
         if chance(rng, 600) {
             // After the resume, clients reach it before its successor does.
@@ -59,7 +58,7 @@ impl Plan {
         }
         let (target, fault) = (Target::Controller, Fault::Suspend { lasts });
         let action = Action::Machine { target, fault };
-        self.steps.push(Step { at, action });
+        self.add_step(at, action);
     }
 
     /// Draws a time that leaves at least three seconds of the safety phase.
@@ -74,6 +73,6 @@ impl Plan {
             direction: Direction::Both,
             lasts,
         };
-        self.steps.push(Step { at, action });
+        self.add_step(at, action);
     }
 }

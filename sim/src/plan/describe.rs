@@ -1,13 +1,15 @@
 //! Describes a plan and its faults in English, for traces and reports.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use super::bad_disks::{Corruption, Files};
+use super::topic::Durability;
 use super::{
-    Action, Direction, DiskChange, Durability, ExtraClient, Fault, MessageFault, MessageKind,
-    MessageRule, Peers, Plan, Target, all_requests,
+    Action, Direction, DiskChange, Fault, MessageFault, MessageKind, MessageRule, Peers, Plan,
+    Target, all_requests,
 };
-use crate::corruption::{Corruption, Files};
 use crate::history::topic_name;
 
 /// Formats a count with its noun: "1 fault", "2 faults".
@@ -53,73 +55,24 @@ impl Plan {
         topics.collect()
     }
 
-    /// The number of clients of each kind that the plan has.
-    pub fn client_counts(&self) -> impl Iterator<Item = (usize, &'static str)> {
-        let keyed = self.keyed.as_ref();
-        let writers = |is_transactional: bool| {
-            let all = keyed.iter().flat_map(|keyed| &keyed.writers);
-            all.filter(|one| one.transactions.is_some() == is_transactional)
-                .count()
-        };
-        let admins = [
-            self.commits,
-            self.recreate,
-            self.churn,
-            self.reassigns,
-            self.alters_min_isr,
-            self.upgrade.label_pause_max.is_some(),
-            self.secure.is_some(),
-        ];
-        let mqtt = self.mqtt.as_ref().map_or(0, |mqtt| mqtt.clients.len());
-        let subscribers = keyed.map_or(0, |keyed| usize::from(keyed.subscribers));
-        let group = self.clients.consumer_group.as_ref();
-        let counts = [
-            (self.producers.len() + writers(false), "producer"),
-            (writers(true), "transactional producer"),
-            (self.consumers.into(), "consumer"),
-            (
-                keyed.map_or(0, |keyed| keyed.readers.len()),
-                "read_committed consumer",
-            ),
-            (self.measures_latency.into(), "latency probe"),
-            (self.members.into(), "group member"),
-            (
-                group.map_or(0, |it| it.members.len()),
-                "KIP-848 group member",
-            ),
-            (
-                self.share_group.as_ref().map_or(0, |it| it.members.len()),
-                "share group member",
-            ),
-            (mqtt + subscribers, "MQTT client"),
-            (self.secure.map_or(0, |it| it.client_count()), "SASL client"),
-            (self.clients.vanishing.len(), "vanishing client"),
-            (
-                self.remote
-                    .and_then(|it| it.backup_pause_max)
-                    .is_some()
-                    .into(),
-                "backup operator",
-            ),
-            (admins.into_iter().map(usize::from).sum(), "admin client"),
-        ];
-        let extra = self.clients.extra.iter().map(|client| match client {
-            ExtraClient::AcksZero => (1, "acks=0 producer"),
-            ExtraClient::MinBytes => (1, "min_bytes consumer"),
-            ExtraClient::IdleMember => (1, "idle group member"),
-            ExtraClient::StaticMembers => (2, "static group member"),
-            ExtraClient::Inspector => (1, "inspector"),
-            ExtraClient::Reconfigurer => (1, "reconfigurer"),
-            ExtraClient::Repeater => (2, "repeater"),
-            ExtraClient::Rebalancer | ExtraClient::Decommissioner => (1, client.kind()),
-        });
-        let counts = counts.into_iter().chain(extra);
-        counts.filter(|(count, _)| *count > 0)
+    /// The names of the plan's workloads, and the kinds of its clients.
+    pub fn names(&self) -> impl Iterator<Item = String> {
+        self.workloads
+            .iter()
+            .map(|it| it.0.to_owned())
+            .chain(self.client_counts().into_keys())
     }
 
-    /// Number of faults in the plan.
-    pub fn fault_count(&self) -> usize {
-        self.steps.len() + self.sequential_faults.len()
+    /// The number of clients of each `kind` in the plan's scenario file.
+    pub fn client_counts(&self) -> BTreeMap<String, usize> {
+        let mut counts = BTreeMap::new();
+        for table in self.workloads.iter().flat_map(|(_, it)| it.write()) {
+            if let Some(kind) = table.get("kind") {
+                let count = table.get("count").and_then(|it| it.parse().ok());
+                *counts.entry(kind.to_owned()).or_default() += count.unwrap_or(1);
+            }
+        }
+        counts
     }
 }
 
@@ -132,11 +85,7 @@ impl fmt::Display for Target {
             Self::OldLeader(place) => write!(f, "old-leader({place})"),
             Self::Follower(place) => write!(f, "follower({place})"),
             Self::Controller => f.write_str("controller"),
-            Self::TransactionCoordinator => f.write_str("transaction-coordinator"),
-            Self::GroupCoordinator => f.write_str("group-coordinator"),
-            Self::ConsumerGroupCoordinator => f.write_str("consumer-group-coordinator"),
-            Self::ShareGroupCoordinator => f.write_str("share-group-coordinator"),
-            Self::SessionCoordinator => f.write_str("session-coordinator"),
+            Self::Coordinator(role) => f.write_str(role),
         }
     }
 }

@@ -5,11 +5,10 @@ use std::time::Duration;
 use highwater_sim_runtime::{CrashPoint, SimRng, Tear, chance};
 use serde::{Deserialize, Serialize};
 
-use super::{MarkFault, Qos2Step, Restart, pick, pick_ms};
-use crate::corruption::{Corruption, FileCorruption, Files};
-use crate::scenario::fault_keys::{
-    ClockKeys, CorruptionKeys, CrashKeys, CrashPointKeys, TearKeys, Via, ms, number,
-};
+use super::bad_disks::{Corruption, Files};
+use super::fault_keys::{ClockKeys, CorruptionKeys, CrashKeys, CrashPointKeys, TearKeys};
+use super::{FileCorruption, MarkFault, Qos2Step, Restart, pick, pick_ms};
+use crate::keys::{Via, ms, number};
 
 /// A fault of one machine. The `serde` attributes define its keys and defaults in scenario files.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -327,15 +326,6 @@ impl Fault {
             Self::OldDisk { .. } => "stale-disk",
         }
     }
-}
-
-/// A fault of a single-node run, with its delay.
-#[derive(Clone, Debug)]
-pub struct SequentialFault {
-    /// The time since the previous fault ended.
-    pub after: Duration,
-    /// The fault to inject.
-    pub fault: Fault,
 }
 
 /// The possible sizes of a device's atomic write unit, in bytes.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use highwater_sim_runtime::{SimRng, chance, stream};
 
 use super::fault::draw_tear;
-use super::{Action, Fault, Plan, SequentialFault, Step, pick, pick_ms};
+use super::{Action, Fault, Plan, pick, pick_ms};
 
 /// A fault that is injected once, inside a call of `Runtime::mark`. It waits until the faults end,
 /// also across restarts, and other faults go on meanwhile.
@@ -80,16 +80,8 @@ impl Plan {
         }
         for _ in 0..pick(rng, 1, 4) {
             let fault = MarkFault::draw(rng);
-            if self.brokers == 1 {
-                let place = pick(rng, 0, self.sequential_faults.len() as u64) as usize;
-                let (after, fault) = (pick_ms(rng, 20, 1_000), Fault::AtMark(fault));
-                (self.sequential_faults).insert(place, SequentialFault { after, fault });
-            } else {
-                let (at, action) = (self.draw_time(Duration::ZERO, rng), Action::AtMark(fault));
-                self.steps.push(Step { at, action });
-            }
+            self.add_step(self.draw_time(Duration::ZERO, rng), Action::AtMark(fault));
         }
-        self.steps.sort_by_key(|step| step.at);
     }
 
     /// Names the marks that a run of this plan has drawn. That run stays the same, and the faults
@@ -97,18 +89,13 @@ impl Plan {
     pub fn with_marks(mut self, hits: &[MarkHit]) -> Self {
         for hit in hits {
             let action = self.steps.get_mut(hit.index).map(|step| &mut step.action);
-            let sequential = self.sequential_faults.get_mut(hit.index);
-            if let (
-                Some(
-                    Action::AtMark(one)
-                    | Action::Machine {
-                        fault: Fault::AtMark(one),
-                        ..
-                    },
-                ),
-                _,
-            )
-            | (_, Some(Fault::AtMark(one))) = (action, sequential.map(|step| &mut step.fault))
+            if let Some(
+                Action::AtMark(one)
+                | Action::Machine {
+                    fault: Fault::AtMark(one),
+                    ..
+                },
+            ) = action
             {
                 (one.mark, one.skip) = (Some(hit.mark.to_owned()), hit.skip);
             }

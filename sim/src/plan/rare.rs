@@ -4,13 +4,14 @@
 use std::time::Duration;
 
 use highwater_sim_runtime::{SimRng, chance, stream};
+use kafka_protocol::messages::ApiKey;
 
+use super::bad_disks::{Corruption, Files};
 use super::cluster::draw_target;
 use super::{
-    Action, Direction, Fault, MessageFault, MessageKind, MessageRule, Peers, Plan, REQUESTS,
-    SequentialFault, Step, Target, pick, pick_ms,
+    Action, Direction, Fault, MessageFault, MessageKind, MessageRule, Peers, Plan, Target, one_of,
+    pick, pick_ms,
 };
-use crate::corruption::{Corruption, Files};
 
 /// A kind of rare fault.
 struct Rare {
@@ -91,22 +92,13 @@ impl Plan {
             for _ in 0..pick(rng, 1, TIMES_MAX) {
                 let (at, who) = (pick_ms(rng, 500, 12_000), draw_target(self, rng));
                 let fault = (rare.draw)(self, rng);
-                if is_single_node {
-                    let place = pick(rng, 0, self.sequential_faults.len() as u64) as usize;
-                    let after = at / 10;
-                    self.sequential_faults
-                        .insert(place, SequentialFault { after, fault });
-                } else {
-                    let act = Action::Machine { target: who, fault };
-                    self.steps.push(Step { at, action: act });
-                }
+                self.add_step(at, Action::Machine { target: who, fault });
             }
         }
         if !is_single_node {
             self.add_rare_net();
             self.add_controller_faults();
         }
-        self.steps.sort_by_key(|step| step.at);
     }
 
     /// Adds client message faults, a swizzle, and links that are slow in one direction.
@@ -116,7 +108,7 @@ impl Plan {
             for _ in 0..pick(rng, 1, 5) {
                 let act = Action::Messages(client_message(self, rng));
                 let at = pick_ms(rng, 200, 10_000);
-                self.steps.push(Step { at, action: act });
+                self.add_step(at, act);
             }
         }
         let rng = &mut stream(self.seed, "rare.swizzle");
@@ -133,7 +125,7 @@ impl Plan {
                 lasts: pick_ms(rng, 100, 6_000),
             };
             let at = pick_ms(rng, 200, 10_000);
-            self.steps.push(Step { at, action: act });
+            self.add_step(at, act);
         }
     }
 
@@ -149,61 +141,19 @@ impl Plan {
                 direction: Direction::Both,
                 lasts: pick_ms(rng, 300, 4_000),
             };
-            self.steps.push(Step { at, action: act });
+            self.add_step(at, act);
             at += pick_ms(rng, 20, 500);
         }
-    }
-
-    /// Whether the plan suspends a machine.
-    pub fn suspends(&self) -> bool {
-        self.steps.iter().any(|step| {
-            let Action::Machine { fault, .. } = &step.action else {
-                return false;
-            };
-            matches!(fault, Fault::Suspend { .. })
-        })
-    }
-
-    /// Bounds of how far any wall clock is behind and ahead of virtual time, in milliseconds.
-    pub fn clock_errors_ms(&self) -> (i64, i64) {
-        let of_steps = self.steps.iter().filter_map(|step| match &step.action {
-            Action::Machine { fault, .. } => Some(fault),
-            _ => None,
-        });
-        let faults = of_steps.chain(self.sequential_faults.iter().map(|one| &one.fault));
-        let jumps = faults.filter_map(|fault| match fault {
-            Fault::ClockStep { by_ms } => Some(*by_ms),
-            _ => None,
-        });
-        let bound = |sign: i64| {
-            let offsets = self.clocks.iter().map(|clock| sign * clock.offset_ms);
-            let jump = jumps.clone().map(|by_ms| sign * by_ms).fold(0, i64::max);
-            // Drift adds less than 100 ms in a run.
-            offsets.max().unwrap_or(0) + jump + 100
-        };
-        (bound(-1), bound(1))
-    }
-
-    /// Whether the plan makes a wall clock jump.
-    pub fn steps_clocks(&self) -> bool {
-        self.steps.iter().any(|step| {
-            let fault = match &step.action {
-                Action::Machine { fault, .. } => Some(fault),
-                _ => None,
-            };
-            matches!(fault, Some(Fault::ClockStep { .. }))
-        })
     }
 }
 
 fn client_message(plan: &Plan, rng: &mut SimRng) -> MessageRule {
-    let (_, api) = REQUESTS[pick(rng, 0, REQUESTS.len() as u64 - 1) as usize];
+    let api = one_of(rng, &REQUESTS) as i16;
     // Half of the faults target the most frequent requests, Produce and Fetch.
     let api = if chance(rng, 500) { api % 2 } else { api };
-    let may_double = api != 0 || plan.producers.iter().all(|producer| producer.idempotent);
     let is_answer = chance(rng, 500);
     let late = MessageFault::Delay(pick_ms(rng, 50, 2_000));
-    let again = if may_double && !is_answer {
+    let again = if !is_answer {
         MessageFault::Duplicate
     } else {
         MessageFault::Drop
@@ -236,3 +186,21 @@ fn step_clock(_: &Plan, rng: &mut SimRng) -> Fault {
         by_ms: if chance(rng, 500) { ms } else { -ms },
     }
 }
+
+/// The client requests.
+const REQUESTS: [ApiKey; 14] = [
+    ApiKey::Produce,
+    ApiKey::Fetch,
+    ApiKey::ListOffsets,
+    ApiKey::Metadata,
+    ApiKey::OffsetCommit,
+    ApiKey::OffsetFetch,
+    ApiKey::FindCoordinator,
+    ApiKey::JoinGroup,
+    ApiKey::Heartbeat,
+    ApiKey::LeaveGroup,
+    ApiKey::SyncGroup,
+    ApiKey::CreateTopics,
+    ApiKey::DeleteRecords,
+    ApiKey::InitProducerId,
+];

@@ -100,11 +100,15 @@ mod tests {
     fn a_broker_setting_varies_between_seeds_unless_it_is_listed_as_not_drawn() {
         let seeds = (0..100).chain(CLUSTER_SEEDS..CLUSTER_SEEDS + 100);
         let all = Vec::from_iter(seeds.map(Plan::draw).map(|plan| {
-            let mut settings = crate::process::settings(&plan, 1);
+            let mut settings = crate::cluster::process::settings(&plan, 1);
             // Admin clients set these during the run.
-            let drains = plan.mqtt.as_ref().and_then(|it| it.drain_time_max);
+            let drains = plan
+                .get::<crate::workloads::mqtt::MqttPlan>()
+                .and_then(|it| it.drain_time_max);
             settings.extend(drains.map(|_| ("broker.drained", "true".to_owned())));
-            let bridge = plan.mqtt.and_then(|it| it.bridge);
+            let bridge = plan
+                .get::<crate::workloads::mqtt::MqttPlan>()
+                .and_then(|it| it.bridge);
             settings.extend(bridge.map(|it| ("mqtt.bridges", it.definition("remote"))));
             settings
         }));

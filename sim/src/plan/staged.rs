@@ -6,13 +6,13 @@ use highwater_sim_runtime::{SimRng, chance, stream};
 
 use super::cluster::draw_target;
 use super::fault::draw_tear;
+use super::topic::Durability;
 use super::{
-    Action, Direction, Durability, Fault, MessageFault, MessageKind, MessageRule, Peers, Plan,
-    Step, Target, kind, pick, pick_ms,
+    Action, Direction, Fault, MessageFault, MessageKind, MessageRule, Peers, Plan, Target, kind,
+    pick, pick_ms,
 };
 use crate::history::TopicPartition;
 use crate::latency::{SLOW_DISK_LIMIT, VERY_SLOW_MS};
-use crate::watch::lag_limit;
 
 /// The partition at which the faults are aimed.
 const FIRST: TopicPartition = TopicPartition {
@@ -41,7 +41,6 @@ impl Plan {
                 add(self, rng);
             }
         }
-        self.steps.sort_by_key(|step| step.at);
     }
 
     /// Allows unclean elections, and usually provokes one: the followers fall out of the ISR, and
@@ -57,7 +56,7 @@ impl Plan {
         let at = self.draw_time(alone, rng);
         let lasts = self.timeouts.session + pick_ms(rng, 500, 3_000);
         let action = self.delayed_replication(alone + lasts);
-        self.steps.push(Step { at, action });
+        self.add_step(at, action);
         let target = Target::Leader(FIRST);
         let machine = |fault| Action::Machine { target, fault };
         let action = match pick(rng, 0, 2) {
@@ -71,7 +70,7 @@ impl Plan {
             },
         };
         let at = at + alone;
-        self.steps.push(Step { at, action });
+        self.add_step(at, action);
     }
 
     /// Adds power losses of the whole cluster.
@@ -86,7 +85,7 @@ impl Plan {
                 tear: draw_tear(rng),
             };
             let at = self.draw_time(Duration::ZERO, rng);
-            self.steps.push(Step { at, action });
+            self.add_step(at, action);
         }
     }
 
@@ -99,7 +98,7 @@ impl Plan {
         };
         let (at, target) = (self.draw_time(Duration::ZERO, rng), Target::Leader(FIRST));
         let action = Action::Machine { target, fault };
-        self.steps.push(Step { at, action });
+        self.add_step(at, action);
     }
 
     /// Begins the run with a follower that lags for longer than `watch/lag.rs` allows, and moves
@@ -118,7 +117,7 @@ impl Plan {
         };
         self.steps.iter_mut().for_each(|step| step.at += at + lasts);
         self.safety += at + lasts;
-        self.steps.push(Step { at, action });
+        self.add_step(at, action);
     }
 
     /// Begins the run with one disk that is slow for long enough to judge the latency. The other
@@ -137,7 +136,7 @@ impl Plan {
         self.steps.iter_mut().for_each(|step| step.at += at + alone);
         self.safety += at + alone;
         let action = Action::Machine { target, fault };
-        self.steps.push(Step { at, action });
+        self.add_step(at, action);
     }
 
     /// Delays the next fetch response of the leader of [`FIRST`] to each other broker.
@@ -156,4 +155,11 @@ impl Plan {
         let latest_ms = self.safety.saturating_sub(needed).as_millis() as u64;
         Duration::from_millis(pick(rng, 400, latest_ms.max(500) - 100))
     }
+}
+
+/// How long a follower may lag while it is in the ISR: `replica.lag.time.max.ms`, plus 250 ms until
+/// the leader's next periodic check, 500 ms for an injected delay of the previous AlterIsr
+/// response, and the time to commit the change.
+pub fn lag_limit(plan: &Plan) -> Duration {
+    plan.timeouts.lag_max + Duration::from_millis(750) + plan.commit_time_max()
 }

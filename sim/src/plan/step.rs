@@ -3,14 +3,15 @@
 
 use std::time::Duration;
 
+use highwater_protocol_kafka::message::api::APIS;
 use highwater_sim_runtime::Tear;
+use kafka_protocol::messages::ApiKey;
 use serde::{Deserialize, Serialize};
 
+use super::fault_keys::{BlackoutKeys, ColdStartKeys, CrashKeys, MessageKeys, TearKeys};
 use super::{DiskChange, Fault, MarkFault, Plan};
 use crate::history::TopicPartition;
-use crate::scenario::fault_keys::{
-    BlackoutKeys, ColdStartKeys, CrashKeys, MessageKeys, TearKeys, Via, ms, number,
-};
+use crate::keys::{Via, ms, number};
 
 /// A scheduled cluster fault.
 #[derive(Clone, Debug)]
@@ -35,17 +36,12 @@ pub enum Target {
     Follower(TopicPartition),
     /// The leader of the metadata quorum.
     Controller,
-    /// The coordinator of the first transactional id.
-    TransactionCoordinator,
-    /// The coordinator of the group for which the first transactional id commits offsets.
-    GroupCoordinator,
-    /// The coordinator of the group that uses the consumer protocol.
-    ConsumerGroupCoordinator,
-    /// The coordinator of the share group.
-    ShareGroupCoordinator,
-    /// The session coordinator of the first MQTT client.
-    SessionCoordinator,
+    /// The coordinator of a group, transactional id or MQTT session, by the name that a workload gives it.
+    Coordinator(Role),
 }
+
+/// An alias, so that `serde` does not try to borrow it from the file.
+type Role = &'static str;
 
 /// The remote ends of the links that a network fault affects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -274,12 +270,63 @@ pub enum MessageFault {
 }
 
 impl Plan {
-    /// Every broker that a fault or an MQTT client names.
+    /// Adds a fault, unless it needs a cluster and the plan has a single node.
+    pub(crate) fn add_step(&mut self, at: Duration, mut action: Action) {
+        if self.brokers == 1 {
+            if !action.fits_single_node() {
+                return;
+            }
+            action
+                .targets_mut()
+                .into_iter()
+                .for_each(|it| *it = Target::Node(1));
+        }
+        self.steps.push(Step { at, action });
+    }
+
+    /// Whether a fault duplicates client requests of `api`.
+    pub fn duplicates_requests(&self, api: ApiKey) -> bool {
+        self.steps.iter().any(|step| {
+            matches!(&step.action, Action::Messages(rule)
+                if rule.fault == MessageFault::Duplicate
+                    && rule.kind == MessageKind::Request(api as i16))
+        })
+    }
+
+    /// Every broker that a fault names.
     pub fn targets_mut(&mut self) -> impl Iterator<Item = &mut Target> {
-        let clients = self.mqtt.iter_mut().flat_map(|mqtt| &mut mqtt.clients);
-        let of_faults = self.steps.iter_mut();
-        let of_faults = of_faults.flat_map(|step| step.action.targets_mut());
-        of_faults.chain(clients.filter_map(|client| client.node.as_mut()))
+        self.steps
+            .iter_mut()
+            .flat_map(|step| step.action.targets_mut())
+    }
+
+    /// Rejects a target that the plan does not have. A scenario with one would pass without testing anything.
+    pub(crate) fn check_target(&self, target: Target) -> Result<(), String> {
+        let (name, known) = match target {
+            Target::Controller => return Ok(()),
+            Target::Node(node) => (
+                node.to_string(),
+                Vec::from_iter((1..=self.brokers).map(|it| it.to_string())),
+            ),
+            Target::Leader(place) | Target::OldLeader(place) | Target::Follower(place) => (
+                place.to_string(),
+                self.partitions().map(|it| it.to_string()).collect(),
+            ),
+            Target::Coordinator(role) => (
+                role.to_owned(),
+                self.setup()
+                    .coordinators
+                    .into_keys()
+                    .map(String::from)
+                    .collect(),
+            ),
+        };
+        if known.contains(&name) {
+            return Ok(());
+        }
+        Err(format!(
+            "there is no broker {target}: expected one of {known:?}"
+        ))
     }
 }
 
@@ -296,6 +343,11 @@ pub enum Origin {
 }
 
 impl Action {
+    /// Whether a broker without peers can have and tolerate the fault.
+    pub(crate) fn fits_single_node(&self) -> bool {
+        matches!(self, Self::Machine { .. } | Self::AtMark(_)) && !self.affects_durable_data()
+    }
+
     fn targets_mut(&mut self) -> Vec<&mut Target> {
         match self {
             Self::Isolate {
@@ -359,35 +411,12 @@ impl Action {
     }
 }
 
-/// The API keys of client requests, by name.
-pub const REQUESTS: [(&str, i16); 14] = [
-    ("Produce", 0),
-    ("Fetch", 1),
-    ("ListOffsets", 2),
-    ("Metadata", 3),
-    ("OffsetCommit", 8),
-    ("OffsetFetch", 9),
-    ("FindCoordinator", 10),
-    ("JoinGroup", 11),
-    ("Heartbeat", 12),
-    ("LeaveGroup", 13),
-    ("SyncGroup", 14),
-    ("CreateTopics", 19),
-    ("DeleteRecords", 21),
-    ("InitProducerId", 22),
-];
-
-/// The API keys of the requests that only transactional producers send, by name.
-pub const TRANSACTION_REQUESTS: [(&str, i16); 4] = [
-    ("AddPartitionsToTxn", 24),
-    ("AddOffsetsToTxn", 25),
-    ("EndTxn", 26),
-    ("TxnOffsetCommit", 28),
-];
-
 /// The API keys of all client requests that a fault can select, by name.
 pub fn all_requests() -> impl Iterator<Item = (&'static str, i16)> {
-    let both = REQUESTS.into_iter().chain(TRANSACTION_REQUESTS);
-    both.chain([("ConsumerGroupHeartbeat", 68)])
-        .chain(crate::share::plan::REQUESTS)
+    static NAMES: std::sync::LazyLock<Vec<String>> =
+        std::sync::LazyLock::new(|| APIS.iter().map(|it| format!("{:?}", it.key)).collect());
+    NAMES
+        .iter()
+        .map(String::as_str)
+        .zip(APIS.iter().map(|it| it.key as i16))
 }

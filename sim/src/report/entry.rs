@@ -7,9 +7,8 @@ use highwater_timeline::EventKind;
 use highwater_timeline::text::without_fields;
 use serde_json::{Value, json};
 
-use super::plain::plain;
 use crate::history::TopicPartition;
-use crate::trace::{Event, PLAN, VIOLATION};
+use crate::trace::{Event, PLAN, VIOLATION, plain};
 
 /// The kinds of sources other than clients.
 const SOURCES: [&str; 7] = [

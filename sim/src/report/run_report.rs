@@ -5,17 +5,16 @@ use std::fmt;
 use std::time::Duration;
 
 use highwater_timeline::Timeline;
+use highwater_timeline::text::joined;
 use serde_json::{Value, json};
 
 use super::entry::Entry;
-use super::plain::plain;
 use crate::history::Failure;
 use crate::mutant::Mutant;
-use crate::nemesis::HEALING;
 use crate::plan::{Plan, counted};
-use crate::run::{Outcome, TERMINATION};
+use crate::simulation::{Outcome, TERMINATION};
 use crate::timeline;
-use crate::trace::Event;
+use crate::trace::{Event, HEALING, plain};
 
 /// How many of its last events are shown of a run that cannot be repeated.
 const LAST_EVENTS: usize = 20;
@@ -176,13 +175,21 @@ impl<'a> RunReport<'a> {
     }
 
     fn write_setup(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let clients = self
-            .plan
+        let plan = self.plan;
+        let clients = plan
             .client_counts()
-            .map(|(count, kind)| counted(count, kind));
-        let mut parts = vec![counted(self.plan.brokers, "broker")];
-        parts.extend(clients);
-        write!(f, "\n\nCluster: {}", parts.join(", "))?;
+            .into_iter()
+            .map(|(kind, count)| match count {
+                1 => kind,
+                _ => format!("{kind} ({count})"),
+            });
+        write!(
+            f,
+            "\n\nWorkloads: {}",
+            joined(plan.workloads.iter().map(|it| it.0))
+        )?;
+        write!(f, "\nClients: {}", joined(clients))?;
+        write!(f, "\nCluster: {}", counted(plan.brokers, "broker"))?;
         for topic in self.plan.describe_topics() {
             write!(f, "\n  {topic}")?;
         }

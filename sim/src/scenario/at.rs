@@ -1,22 +1,16 @@
 //! Reads and writes the `[[at]]` tables of a scenario file: the time, target and mark of each
 //! fault. The `serde` attributes of [`Action`] and [`Fault`] define the other keys.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
-
 use serde::Serialize;
 
-use super::document::Table;
-use super::fault_keys::ms;
-use super::fields::{Fields, unknown};
-use super::key_reader::{NESTED_TABLE, read, variant_names};
-use crate::plan::{Action, Direction, Fault, MarkFault, SequentialFault, Step, Target};
+use crate::keys::{Fields, Table, ms, read, unknown, variant_names};
+use crate::plan::{Action, Direction, Fault, MarkFault, Step, Target};
 
 /// Another way to write `isolate`, which is read but never written.
 const BLOCK_LINK: &str = "block-link";
 
-/// Reads a fault of a cluster.
-pub(super) fn read_step(fields: &Fields<'_>) -> Result<Step, String> {
+/// Reads a fault.
+pub(super) fn read_step(fields: &Fields<'_>, brokers: u8) -> Result<Step, String> {
     let at = read(fields, "t")?;
     let name = read_name(fields)?;
     let action = if name == BLOCK_LINK {
@@ -28,26 +22,21 @@ pub(super) fn read_step(fields: &Fields<'_>) -> Result<Step, String> {
             Fault::AtMark(fault) if fields.value("node").is_none() => Action::AtMark(fault),
             fault => Action::Machine {
                 fault,
-                target: read(fields, "node")?,
+                target: if brokers == 1 && !fields.has("node") {
+                    Target::Node(1)
+                } else {
+                    read(fields, "node")?
+                },
             },
         }
     };
+    if brokers == 1 && !action.fits_single_node() {
+        return Err(format!("do = {name:?} needs more than one broker"));
+    }
     fields.done().map(|()| Step { at, action })
 }
 
-/// Reads a fault of a single-node run.
-pub(super) fn read_sequential(fields: &Fields<'_>) -> Result<SequentialFault, String> {
-    let after = fields.time("after")?;
-    let after = after.ok_or("with brokers = 1, a step needs the key \"after\"")?;
-    let name = read_name(fields)?;
-    let is_fault = variant_names::<Fault>().contains(&name.as_str());
-    let fault = is_fault.then(|| read_fault(fields)).transpose()?;
-    let fault = fault.filter(|fault| !fault.affects_durable_data());
-    let fault = fault.ok_or_else(|| format!("do = {name:?} needs more than one broker"))?;
-    fields.done().map(|()| SequentialFault { after, fault })
-}
-
-/// Writes a fault of a cluster.
+/// Writes a fault.
 pub(super) fn write_step(step: &Step) -> Table {
     let table = Table::new("[[at]]").time("t", step.at);
     match &step.action {
@@ -55,12 +44,6 @@ pub(super) fn write_step(step: &Step) -> Table {
         Action::AtMark(fault) => write_at_mark(table, None, fault),
         action => write_variant(table, None, action),
     }
-}
-
-/// Writes a fault of a single-node run.
-pub(super) fn write_sequential(step: &SequentialFault) -> Table {
-    let table = Table::new("[[at]]").time("after", step.after);
-    write_fault(table, None, &step.fault)
 }
 
 fn read_name(fields: &Fields<'_>) -> Result<String, String> {
@@ -114,42 +97,22 @@ fn write_at_mark(table: Table, target: Option<Target>, fault: &MarkFault) -> Tab
         .plain("skip", fault.skip)
 }
 
-/// Writes `do`, `node`, and then the other keys of an enum variant in alphabetical order.
+/// Writes `do`, `node`, and then the other keys of an enum variant.
 fn write_variant(table: Table, target: Option<Target>, variant: &impl Serialize) -> Table {
-    let mut keys = BTreeMap::new();
-    keys.extend(target.map(|target| ("node".to_owned(), target.to_string().into())));
-    match toml::Value::try_from(variant).expect("every fault can be serialized") {
-        toml::Value::Table(variant) => {
-            let (name, fields) = variant.into_iter().next().expect("a variant has a name");
-            // A field may replace the name with one of its aliases.
-            keys.insert("do".to_owned(), name.into());
-            flatten(String::new(), fields, &mut keys);
-        }
-        name => flatten("do".to_owned(), name, &mut keys),
-    }
-    let first = ["do", "node"].map(|key| keys.remove_entry(key));
-    let keys = first.into_iter().flatten().chain(keys);
-    keys.fold(table, |table, (key, value)| match as_duration(&value) {
-        Some(time) => table.time(&key, time),
-        None => table.plain(&key, value),
-    })
-}
-
-/// Adds `value` to `keys` or, if it is a struct, its fields.
-fn flatten(key: String, value: toml::Value, keys: &mut BTreeMap<String, toml::Value>) {
-    match (as_duration(&value), value) {
-        (None, toml::Value::Table(fields)) => {
-            for (name, value) in fields {
-                let nested = (key == NESTED_TABLE).then(|| format!("{key}.{name}"));
-                flatten(nested.unwrap_or(name), value, keys);
-            }
-        }
-        (_, value) => drop(keys.insert(key, value)),
-    }
-}
-
-fn as_duration(value: &toml::Value) -> Option<Duration> {
-    value.clone().try_into().ok()
+    let (name, fields) = match toml::Value::try_from(variant)
+        .expect("every fault can be serialized")
+    {
+        toml::Value::Table(variant) => variant.into_iter().next().expect("a variant has a name"),
+        name => (
+            name.as_str().unwrap_or_default().to_owned(),
+            toml::Table::new().into(),
+        ),
+    };
+    // A field may replace the name with one of its aliases.
+    table
+        .text("do", name)
+        .optional("node", target, Table::text)
+        .with_tables(&fields, &["match"])
 }
 
 #[cfg(test)]
@@ -159,8 +122,8 @@ mod tests {
     #[test]
     fn the_error_for_an_invalid_step_names_the_key() {
         let cases = [
-            ("do = 'kill'", "a step needs the key \"node\""),
-            ("do = 'hang'", "a step needs the key \"node\""),
+            ("do = 'kill'", "a table needs the key \"node\""),
+            ("do = 'hang'", "a table needs the key \"node\""),
             ("do = 'kill', node = 'x'", "node: \"x\" is not a broker"),
             (
                 "do = 'split', group = ['x']",
@@ -191,7 +154,7 @@ mod tests {
                 "do = 'blackout', node = 1, age = '1s'",
                 "\"age\" in at is unknown",
             ),
-            ("do = 'message', lost = true", "needs the key \"match\""),
+            ("do = 'message', lost = true", "a match needs either kind"),
             ("do = 'message', match = { knd = 1 }", "\"knd\" in match is"),
         ];
         for (keys, expected) in cases {

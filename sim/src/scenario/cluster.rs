@@ -2,32 +2,14 @@
 
 use std::time::Duration;
 
-use super::fields::Fields;
-use crate::plan::{ClientsPlan, CompressionPlan, Durability, Plan, Timeouts, TopicPlan};
-use crate::runtime::{Buggify, Clock};
+use crate::history::{KEYED_TOPIC, MQTT_TOPIC, topic_name};
+use crate::keys::{Fields, read, unknown};
+use crate::plan::{Clock, CompactionPlan, Durability, Plan, TopicPlan};
 
 /// Builds a plan without clients or faults from the `[cluster]` table.
 pub(super) fn base_plan(cluster: &Fields<'_>) -> Result<Plan, String> {
-    let half_open = cluster.flag("half_open")?.unwrap_or(false);
-    let cache_reverts = match cluster.text("cache")?.as_deref() {
-        None | Some("keeps") => false,
-        Some("reverts") => true,
-        Some(other) => return Err(format!("cache = {other:?}: expected keeps or reverts")),
-    };
-    let number = |key, default| Ok::<u64, String>(cluster.number(key)?.unwrap_or(default));
-    let time = |key, default| {
-        let ms = Duration::from_millis(default);
-        Ok::<Duration, String>(cluster.time(key)?.unwrap_or(ms))
-    };
-    let permille = |key, default| {
-        Ok::<u32, String>(cluster.number_in(key, 0..=1_000)?.unwrap_or(default) as u32)
-    };
-    let brokers = cluster.number_in("brokers", 1..=9)?.unwrap_or(3) as u8;
-    let choice = |key, known: &[&str]| match cluster.text(key)? {
-        Some(text) if known.contains(&text.as_str()) => Ok(text),
-        Some(text) => Err(super::fields::unknown(key, &text, known)),
-        None => Ok(known[0].to_owned()),
-    };
+    let mut plan: Plan = read(cluster, "")?;
+    let brokers = plan.brokers;
     let defaults = TopicPlan {
         partitions: 1,
         durability: Durability::Fsync,
@@ -40,77 +22,15 @@ pub(super) fn base_plan(cluster: &Fields<'_>) -> Result<Plan, String> {
         min_in_sync: brokers.min(2),
         unclean: false,
     };
-    let plan = Plan {
-        seed: 0,
-        brokers,
-        timeouts: Timeouts {
-            session: time("session", 600)?,
-            heartbeat: time("heartbeat", 100)?,
-            lag_max: time("lag", 800)?,
-        },
-        topics: vec![topic(cluster, &defaults)?],
-        mqtt: None,
-        keyed: None,
-        secure: None,
-        remote: None,
-        upgrade: Default::default(),
-        share_group: None,
-        settings: Default::default(),
-        compression: CompressionPlan {
-            segments: choice("segment_compression", &CompressionPlan::SEGMENTS)?,
-            delay: time("segment_compression_delay", 0)?,
-            cpu_wait: time("packer_cpu_wait", 0)?,
-            replication: choice("peer_compression", &CompressionPlan::REPLICATION)?,
-        },
-        producers: Vec::new(),
-        consumers: 0,
-        clients: ClientsPlan {
-            newest_versions: cluster.flag("newest_versions")?.unwrap_or(false),
-            last_fetched_epoch: cluster.flag("last_fetched_epoch")?.unwrap_or(false),
-            ..ClientsPlan::default()
-        },
-        commits: false,
-        members: 0,
-        recreate: false,
-        churn: false,
-        measures_latency: false,
-        reassigns: false,
-        alters_min_isr: false,
-        forwards: cluster.flag("forward_writes")?.unwrap_or(false),
-        racks: cluster.flag("racks")?.unwrap_or(false),
-        sequential_faults: Vec::new(),
-        steps: Vec::new(),
-        minority_fails: false,
-        any_segment: cluster.flag("any_segment")?.unwrap_or(false),
-        safety: Duration::ZERO,
-        sync_mean: time("sync", 4)?,
-        write_back_permille: permille("write_back_permille", 50)?,
-        write_back_unit: number("unit", 512)?.max(1),
-        cache_reverts,
-        short_read_permille: permille("short_read_permille", 20)?,
-        half_open,
-        slow_net_permille: permille("slow_net_permille", 0)?,
-        clocks: clocks(cluster, brokers)?,
-        buggify: Buggify {
-            fire_permille: permille("buggify_permille", 0)?,
-        },
-        fetch_version: cluster.number_in("fetch_version", 4..=18)?.unwrap_or(12) as i16,
-        sessions: cluster.flag("fetch_sessions")?.unwrap_or(true),
-        flush: time("flush", 500)?,
-        checkpoint: time("checkpoint", 500)?,
-        tail_bytes: number("tail_bytes", 10_000)? as usize,
-        unavailability_max: None,
-        reseeds: Vec::new(),
-        no_faults_after: None,
-        mutant: None,
-    };
+    plan.topics = vec![topic(cluster, &defaults)?];
+    plan.clocks = clocks(cluster, brokers)?;
     cluster.done()?;
     Ok(plan)
 }
 
 /// The defaults of a `[[topic]]` table: the replication and durability of `t0`, in one partition
 /// with small segments that keeps all its records.
-pub(crate) fn further_topic(plan: &Plan) -> TopicPlan {
+fn further_topic(plan: &Plan) -> TopicPlan {
     TopicPlan {
         partitions: 1,
         segment_bytes: 2_048,
@@ -122,7 +42,7 @@ pub(crate) fn further_topic(plan: &Plan) -> TopicPlan {
 }
 
 /// Parses the settings of a topic. Those that `fields` omits are taken from `defaults`.
-pub(crate) fn topic(fields: &Fields<'_>, defaults: &TopicPlan) -> Result<TopicPlan, String> {
+fn topic(fields: &Fields<'_>, defaults: &TopicPlan) -> Result<TopicPlan, String> {
     let number = |key, default: u64| Ok::<u64, String>(fields.number(key)?.unwrap_or(default));
     Ok(TopicPlan {
         partitions: number("partitions", defaults.partitions as u64)? as i32,
@@ -163,4 +83,49 @@ fn clocks(cluster: &Fields<'_>, brokers: u8) -> Result<Vec<Clock>, String> {
         drift_ppm: (drifts.as_ref()).map_or([drift, -drift][nth % 2], |all| all[nth]),
     };
     Ok((0..brokers.into()).map(clock).collect())
+}
+
+/// Adds the topic of one `[[topic]]` table to `plan`.
+pub(super) fn add_topic(plan: &mut Plan, fields: &Fields<'_>) -> Result<(), String> {
+    let Some(name) = fields.text("name")? else {
+        return add_keyed_topic(plan, fields);
+    };
+    let topic = topic(fields, &further_topic(plan))?;
+    let [next, mqtt] = [plan.topics.len() as u16, MQTT_TOPIC].map(topic_name);
+    if name == next {
+        plan.topics.push(topic);
+    } else if name == mqtt {
+        plan.mqtt_topic = Some(topic);
+    } else {
+        return Err(format!("name = {name:?}: expected {next} or {mqtt}"));
+    }
+    fields.done()
+}
+
+fn add_keyed_topic(plan: &mut Plan, fields: &Fields<'_>) -> Result<(), String> {
+    let compaction = CompactionPlan {
+        delete_retention: (fields.time("delete_retention")?).unwrap_or(Duration::from_millis(500)),
+        lag_min: fields.time("compaction_lag")?.unwrap_or_default(),
+        dirty_percent: fields.number_in("dirty_percent", 0..=100)?.unwrap_or(0),
+    };
+    let topic = TopicPlan {
+        compaction: match fields.text("cleanup")?.as_deref() {
+            None | Some("delete") => None,
+            Some("compact") => Some(compaction),
+            Some(other) => return Err(unknown("cleanup", other, &["delete", "compact"])),
+        },
+        ..topic(fields, &further_topic(plan))?
+    };
+    if plan.keyed_topics.is_empty() && topic.may_advance_log_start() {
+        return Err("the first [[topic]] cannot have retention or delete_records".to_owned());
+    }
+    let index = match fields.flag("mqtt")? {
+        Some(true) if topic.compaction.is_some() || topic.may_advance_log_start() => {
+            return Err("a [[topic]] with mqtt = true must keep all its records".to_owned());
+        }
+        Some(true) => MQTT_TOPIC,
+        _ => KEYED_TOPIC + plan.keyed_topics.len() as u16,
+    };
+    plan.keyed_topics.push((index, topic));
+    fields.done()
 }

@@ -1,9 +1,9 @@
 //! A scenario file as a list of tables, which can be edited, printed and parsed into a plan.
 
 use std::fmt;
-use std::time::Duration;
 
 use super::Scenario;
+use crate::keys::{Table, Value};
 use crate::plan::Plan;
 
 /// The keys and tables of a scenario file that make up its plan: all but the title, the schedules
@@ -13,30 +13,12 @@ pub struct Document {
     pub(super) tables: Vec<Table>,
 }
 
-/// One table of a [`Document`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Table {
-    /// The header line, such as `[[at]]`. Empty for the top level.
-    pub header: &'static str,
-    /// The keys in file order. Those of nested tables are dotted.
-    pub entries: Vec<(String, Value)>,
-}
-
 /// The position of a key in a [`Document`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Key<'a> {
     table: usize,
     /// The key's name.
     pub name: &'a str,
-}
-
-/// The value of a key.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Value {
-    /// A duration.
-    Time(Duration),
-    /// Any other value, in TOML syntax.
-    Toml(String),
 }
 
 impl Document {
@@ -121,43 +103,6 @@ impl fmt::Display for Document {
             }
         }
         Ok(())
-    }
-}
-
-impl Table {
-    pub fn new(header: &'static str) -> Self {
-        let entries = Vec::new();
-        Self { header, entries }
-    }
-
-    /// Adds a number or a boolean.
-    pub fn plain(mut self, key: &str, value: impl fmt::Display) -> Self {
-        self.entries
-            .push((key.to_owned(), Value::Toml(value.to_string())));
-        self
-    }
-
-    /// Adds a string.
-    pub fn text(self, key: &str, value: impl fmt::Display) -> Self {
-        self.plain(key, toml::Value::String(value.to_string()))
-    }
-
-    pub fn time(mut self, key: &str, time: Duration) -> Self {
-        self.entries.push((key.to_owned(), Value::Time(time)));
-        self
-    }
-
-    /// Adds `value` with `add`, if there is one.
-    pub fn optional<T>(
-        self,
-        key: &'static str,
-        value: Option<T>,
-        add: fn(Self, &'static str, T) -> Self,
-    ) -> Self {
-        match value {
-            Some(value) => add(self, key, value),
-            None => self,
-        }
     }
 }
 

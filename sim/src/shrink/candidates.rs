@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::history::{MQTT_TOPIC, TopicPartition};
+use crate::history::TopicPartition;
 use crate::plan::{CompressionPlan, Plan, Target, TopicPlan};
 
 /// How long the safety phase continues after the violation, which another schedule may delay.
@@ -12,14 +12,8 @@ const CUT_MARGIN: Duration = Duration::from_millis(500);
 const SHORT: Duration = Duration::from_millis(800);
 
 /// The reductions of the topology, largest first. Each returns `None` if nothing is left to reduce.
-pub(super) const TOPOLOGY: [fn(&Plan) -> Option<Plan>; 13] = [
-    without_share_group,
-    Plan::without_upgrade,
-    without_remote,
+pub(super) const TOPOLOGY: [fn(&Plan) -> Option<Plan>; 7] = [
     without_compression,
-    without_secure,
-    without_keyed_workload,
-    without_mqtt,
     |plan| without_topic(plan, plan.topics.len().checked_sub(1)?),
     |plan| without_topic(plan, 0),
     without_last_keyed_topic,
@@ -52,11 +46,6 @@ pub(super) fn cut(plan: &Plan, detected: Duration) -> Plan {
     }
     let safety = plan.safety;
     plan.steps.retain(|step| step.at < safety);
-    let mut earliest = Duration::ZERO;
-    plan.sequential_faults.retain(|fault| {
-        earliest += fault.after;
-        earliest < safety
-    });
     plan
 }
 
@@ -65,26 +54,13 @@ pub(super) fn without_faults(plan: &Plan, removed: &[usize]) -> Plan {
     let mut plan = plan.clone();
     let mut indices = 0..;
     (plan.steps).retain(|_| indices.next().is_some_and(|nth| !removed.contains(&nth)));
-    // The next fault inherits the pause, so that the clients have done as much before it.
-    let mut pause = Duration::ZERO;
-    plan.sequential_faults.retain_mut(|fault| {
-        pause += fault.after;
-        let stays = indices.next().is_some_and(|nth| !removed.contains(&nth));
-        if stays {
-            fault.after = std::mem::take(&mut pause);
-        }
-        stays
-    });
     plan
 }
 
 /// Halves the pause before the fault `nth`, or after the last fault, unless it is short.
 pub(super) fn shorter_pause(plan: &Plan, nth: usize) -> Option<Plan> {
     let mut plan = plan.clone();
-    let mut times: Vec<Duration> = plan.steps.iter().map(|step| step.at).collect();
-    for fault in &plan.sequential_faults {
-        times.push(times.last().copied().unwrap_or_default() + fault.after);
-    }
+    let times: Vec<Duration> = plan.steps.iter().map(|step| step.at).collect();
     let previous = times[..nth].last().copied().unwrap_or_default();
     let pause = times
         .get(nth)
@@ -95,9 +71,6 @@ pub(super) fn shorter_pause(plan: &Plan, nth: usize) -> Option<Plan> {
         .iter_mut()
         .skip(nth)
         .for_each(|step| step.at -= saved);
-    if let Some(fault) = plan.sequential_faults.get_mut(nth) {
-        fault.after -= saved;
-    }
     plan.safety = plan.safety.checked_sub(saved)?;
     Some(plan)
 }
@@ -120,39 +93,13 @@ pub(super) fn rounded(key: &str, time: Duration) -> Duration {
     Duration::from_millis((ms + unit / 2) / unit * unit)
 }
 
-fn without_share_group(plan: &Plan) -> Option<Plan> {
-    let mut plan = plan.clone();
-    plan.share_group.take().map(|_| plan)
-}
-
-fn without_remote(plan: &Plan) -> Option<Plan> {
-    let mut plan = plan.clone();
-    plan.remote.take().map(|_| plan)
-}
-
-fn without_secure(plan: &Plan) -> Option<Plan> {
-    let mut plan = plan.clone();
-    plan.secure.take().map(|_| plan)
-}
-
-fn without_keyed_workload(plan: &Plan) -> Option<Plan> {
-    let mut plan = plan.clone();
-    plan.keyed.take()?;
-    Some(retargeted(plan))
-}
-
-fn without_mqtt(plan: &Plan) -> Option<Plan> {
-    let mut plan = plan.clone();
-    let mqtt = plan.mqtt.take()?;
-    if plan.topics.is_empty() {
-        plan.topics.push(mqtt.topic);
-    }
-    Some(retargeted(plan))
+pub(super) fn without_workload(plan: &Plan, name: &str) -> Option<Plan> {
+    plan.without_workload(name).map(retargeted)
 }
 
 fn without_topic(plan: &Plan, index: usize) -> Option<Plan> {
     let mut plan = plan.clone();
-    if plan.topics.is_empty() || plan.topics.len() == 1 && plan.mqtt.is_none() {
+    if plan.topics.is_empty() || plan.topics.len() == 1 && plan.mqtt_topic.is_none() {
         return None;
     }
     plan.topics.remove(index);
@@ -161,10 +108,8 @@ fn without_topic(plan: &Plan, index: usize) -> Option<Plan> {
 
 fn without_last_keyed_topic(plan: &Plan) -> Option<Plan> {
     let mut plan = plan.clone();
-    let keyed = plan.keyed.as_mut().filter(|keyed| keyed.topics.len() > 1)?;
-    if keyed.topics.pop()?.0 == MQTT_TOPIC {
-        keyed.subscribers = 0;
-    }
+    plan.keyed_topics.get(1)?;
+    plan.keyed_topics.pop();
     Some(retargeted(plan))
 }
 
@@ -191,8 +136,12 @@ fn with_three_brokers(plan: &Plan) -> Option<Plan> {
 /// Points every target whose broker or partition no longer exists at one that does.
 fn retargeted(mut plan: Plan) -> Plan {
     let (brokers, places): (u8, Vec<TopicPartition>) = (plan.brokers, plan.partitions().collect());
+    let coordinators = plan.setup().coordinators;
     for target in plan.targets_mut() {
         match target {
+            Target::Coordinator(role) if !coordinators.contains_key(role) => {
+                *target = Target::Controller
+            }
             Target::Node(node) if *node > brokers => *node = (*node - 1) % brokers + 1,
             Target::Leader(place) | Target::OldLeader(place) | Target::Follower(place)
                 if !places.contains(place) =>
@@ -216,9 +165,22 @@ mod tests {
     fn every_reduced_topology_is_expressible_as_a_scenario() {
         for seed in (1..30).chain(CLUSTER_SEEDS..CLUSTER_SEEDS + 60) {
             let plan = Plan::draw(seed);
-            for reduced in TOPOLOGY.iter().filter_map(|reduce| reduce(&plan)) {
-                let parsed = Document::of(&reduced).plan(seed).expect("it is valid");
-                assert_eq!(format!("{parsed:?}"), format!("{reduced:?}"), "seed {seed}");
+            let without = plan
+                .workloads
+                .iter()
+                .map(|it| without_workload(&plan, it.0));
+            for reduced in TOPOLOGY
+                .iter()
+                .map(|reduce| reduce(&plan))
+                .chain(without)
+                .flatten()
+            {
+                let document = Document::of(&reduced);
+                match document.plan(seed) {
+                    Ok(parsed) => assert_eq!(Document::of(&parsed), document, "seed {seed}"),
+                    // The search removes that client first.
+                    Err(why) => assert!(why.contains("committed-subscriber"), "seed {seed}: {why}"),
+                }
                 assert!(is_valid(&reduced), "seed {seed}");
             }
         }

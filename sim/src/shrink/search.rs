@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::candidates;
-use crate::plan::Plan;
-use crate::reseed::Reseed;
-use crate::scenario::{Document, Key, Value};
+use crate::keys::Value;
+use crate::plan::{Plan, Reseed};
+use crate::scenario::{Document, Key};
 
 /// Keys whose default is no simpler than another value, or would change what a table means.
 const STRUCTURAL_KEYS: [&str; 4] = ["safety", "brokers", "name", "mqtt"];
@@ -141,14 +141,14 @@ impl<'a> Search<'a> {
     }
 
     /// Makes `candidate` the best plan if it differs, is valid and fails under one of the schedules.
-    fn accept(&mut self, mut candidate: Plan) -> bool {
+    fn accept(&mut self, candidate: Plan) -> bool {
         let document = Document::of(&candidate);
-        if document == Document::of(&self.best)
-            || !candidates::is_valid(&candidate)
-            || document.plan(0).is_err()
-        {
+        if document == Document::of(&self.best) || !candidates::is_valid(&candidate) {
             return false;
         }
+        let Ok(mut candidate) = document.plan(0) else {
+            return false;
+        };
         // The known schedule comes first: it is unchanged up to the first difference.
         (candidate.seed, candidate.reseeds) = (self.best.seed, self.best.reseeds.clone());
         let Err(Miss { equal_until }) = self.attempt(candidate.clone()) else {
@@ -212,7 +212,7 @@ impl<'a> Search<'a> {
     fn remove_faults(&mut self) {
         let base = self.best.clone();
         // The last faults come first: they are the least likely to matter.
-        let faults: Vec<usize> = (0..base.fault_count()).rev().collect();
+        let faults: Vec<usize> = (0..base.steps.len()).rev().collect();
         apply_most(&faults, |removed| {
             self.accept(candidates::without_faults(&base, removed))
         });
@@ -224,6 +224,10 @@ impl<'a> Search<'a> {
     }
 
     fn reduce_topology(&mut self) {
+        let names = Vec::from_iter(self.best.workloads.iter().map(|it| it.0));
+        for name in names {
+            candidates::without_workload(&self.best, name).map(|plan| self.accept(plan));
+        }
         for reduce in candidates::TOPOLOGY {
             while reduce(&self.best).is_some_and(|plan| self.accept(plan)) {}
         }
@@ -241,7 +245,7 @@ impl<'a> Search<'a> {
     }
 
     fn shorten_durations(&mut self) {
-        for nth in (0..=self.best.fault_count()).rev() {
+        for nth in (0..=self.best.steps.len()).rev() {
             while candidates::shorter_pause(&self.best, nth).is_some_and(|plan| self.accept(plan)) {
             }
         }
@@ -298,15 +302,14 @@ mod tests {
         let mut kinds = steps.map(|step| step.action.kind());
         kinds.any(|kind| kind == "kill")
             && kinds.any(|kind| kind == "power-loss")
-            && !plan.producers.is_empty()
+            && plan.client_counts().contains_key("producer")
     }
 
     impl Oracle for Model {
         fn reproduce(&mut self, plan: &Plan) -> Result<Reproduction, Miss> {
             self.runs += 1;
             let fails = has_trigger(plan)
-                && (plan.reseeds.last().map_or(plan.seed, |it| it.seed)
-                    + plan.fault_count() as u64)
+                && (plan.reseeds.last().map_or(plan.seed, |it| it.seed) + plan.steps.len() as u64)
                     % 3
                     == 0;
             fails
@@ -322,9 +325,10 @@ mod tests {
     }
 
     fn shrunk(runs_max: u64) -> (Plan, u64) {
-        let is_large = |plan: &Plan| plan.fault_count() > 10 && plan.brokers == 5;
+        let is_large = |plan: &Plan| plan.steps.len() > 10 && plan.brokers == 5;
         let mut plans = (CLUSTER_SEEDS..).map(Plan::draw);
-        let plan = plans.find(|plan| is_large(plan) && has_trigger(plan) && plan.mqtt.is_some());
+        let plan =
+            plans.find(|plan| is_large(plan) && has_trigger(plan) && plan.mqtt_topic.is_some());
         let plan = plan.expect("the seeds do not end");
         let (detected, mut model) = (plan.safety, Model { runs: 0, runs_max });
         let mut search = Search::new(plan, Reproduction { detected }, &mut model);
@@ -339,7 +343,7 @@ mod tests {
         let (plan, _) = shrunk(10_000);
         let kinds: Vec<&str> = plan.steps.iter().map(|step| step.action.kind()).collect();
         assert_eq!(kinds, ["kill", "power-loss"]);
-        assert_eq!(plan.client_counts().collect::<Vec<_>>(), [(1, "producer")]);
+        assert_eq!(plan.client_counts(), [("producer".to_owned(), 1)].into());
         assert_eq!((plan.brokers, plan.partitions().count()), (3, 1));
         assert!(plan.safety < Duration::from_secs(3), "{:?}", plan.safety);
     }
@@ -358,7 +362,7 @@ mod tests {
             let is_lucky = plan
                 .reseeds
                 .last()
-                .is_some_and(|it| (it.seed + plan.fault_count() as u64) % 3 == 0);
+                .is_some_and(|it| (it.seed + plan.steps.len() as u64) % 3 == 0);
             let detected = plan.safety;
             (has_prefix && is_lucky)
                 .then_some(Reproduction { detected })
@@ -374,12 +378,12 @@ mod tests {
     fn faults_after_a_rare_event_are_removed_although_no_other_seed_fails() {
         let plan = (CLUSTER_SEEDS..)
             .map(Plan::draw)
-            .find(|plan| plan.fault_count() > 10);
+            .find(|plan| plan.steps.len() > 10);
         let plan = plan.expect("the seeds do not end");
         let (detected, mut model) = (plan.safety, RarePrefix(plan.clone()));
         let mut search = Search::new(plan, Reproduction { detected }, &mut model);
         search.apply(Pass::Faults, 12, 1.0);
-        assert_eq!(search.best.fault_count(), 3);
+        assert_eq!(search.best.steps.len(), 3);
     }
 
     #[test]

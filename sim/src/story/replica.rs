@@ -8,9 +8,9 @@ use highwater_record::{BatchFacts, Flags, FrameView};
 use highwater_types::Offset;
 
 use super::key;
+use crate::cluster::{Cursor, RecordSummary, read_batches};
 use crate::history::TopicPartition;
-use crate::watch::{Cursor, RecordSummary, read_batches};
-use crate::workload::Workload;
+use crate::run::Run;
 
 /// A replica's records on disk, with its fsynced offset and watermarks.
 pub(crate) struct Replica {
@@ -29,10 +29,10 @@ struct Record {
 
 impl Replica {
     /// Reads `place` on `node`. Returns `None` if that broker is down or does not host it.
-    pub(crate) fn read(workload: &Workload, node: u8, place: TopicPartition) -> Option<Self> {
-        let machine = workload.cluster.node(node);
+    pub(crate) fn read(run: &Run, node: u8, place: TopicPartition) -> Option<Self> {
+        let machine = run.cluster.node(node);
         let catalog = machine.broker()?.catalog();
-        let partition = catalog.with_key(key(workload, place)?)?;
+        let partition = catalog.with_key(key(run, place)?)?;
         let segments: Vec<_> = partition.with_log(|log| log.segments().collect());
         let (synced, end) = partition.with_log(|log| (log.synced(), log.end().0));
         let (disk, dir) = (machine.disk(), partition.name().to_string());
@@ -57,7 +57,7 @@ impl Replica {
         Some(Self {
             offsets: partition.offsets(),
             synced,
-            is_in_sync: workload.cluster.is_in_sync(node, place),
+            is_in_sync: run.cluster.is_in_sync(node, place),
             records,
         })
     }

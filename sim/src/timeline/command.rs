@@ -9,8 +9,8 @@ use super::record;
 use crate::mutant::Mutant;
 use crate::output::line;
 use crate::plan::Plan;
-use crate::run::{Options, run_plan};
 use crate::scenario::Scenario;
+use crate::simulation::{Options, run_plan};
 
 const EXAMPLES: &str = "\
 Examples:

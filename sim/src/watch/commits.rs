@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use highwater_timeline::Subject;
 use highwater_types::TopicIdPartition;
 
-use super::{Batch, Cursor, RecordSummary, Replica, read_batches};
+use crate::cluster::replica::Replica;
+use crate::cluster::{Batch, Cursor, RecordSummary, read_batches};
 use crate::history::Failure;
 
 /// Every committed batch, as it was first observed.

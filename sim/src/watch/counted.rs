@@ -4,9 +4,9 @@
 use highwater_metadata::{MetadataState, PartitionState};
 use highwater_types::{BrokerId, TopicIdPartition};
 
-use super::Replica;
+use crate::cluster::id_of;
+use crate::cluster::replica::{Replica, describe_partition};
 use crate::history::Failure;
-use crate::world::id_of;
 
 /// If `replica` is the leader, checks that its maximal ISR includes the ISR in the newest metadata.
 ///
@@ -32,7 +32,7 @@ pub fn check(truth: &MetadataState, replica: &Replica<'_>) -> Result<(), Failure
     Err(Failure::safety(
         "maximal ISR: the leader waits for every member of the ISR",
         format!(
-            "{} on broker {me} in epoch {} does not wait for broker {member}, although the metadata has {}", replica.partition.name(), replica.epoch, super::describe_partition(state)
+            "{} on broker {me} in epoch {} does not wait for broker {member}, although the metadata has {}", replica.partition.name(), replica.epoch, describe_partition(state)
         ),
     ).about(replica))
 }

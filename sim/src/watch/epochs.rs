@@ -10,7 +10,8 @@ use highwater_metadata::MetadataState;
 use highwater_timeline::Subject;
 use highwater_types::{LeaderEpoch, Offset, TopicIdPartition};
 
-use super::{Batch, Replica};
+use crate::cluster::Batch;
+use crate::cluster::replica::Replica;
 use crate::history::Failure;
 
 /// The newest observed epochs.

@@ -7,12 +7,10 @@ use std::time::Duration;
 
 use highwater_server::health::POLL_INTERVAL;
 
+use crate::cluster::{Node, Scope, SimBroker, Status, id_of};
 use crate::exec;
 use crate::history::Failure;
-use crate::nemesis::Scope;
-use crate::node::{Node, SimBroker, Status};
-use crate::workload::Workload;
-use crate::world::id_of;
+use crate::run::Run;
 
 /// Covers the drift of clocks and the controller's periodic check of sessions.
 const MARGIN: Duration = Duration::from_millis(500);
@@ -41,10 +39,10 @@ impl Unreported {
     ///
     /// # Errors
     /// A broker has reported `ok` for longer than it needs to detect the problem.
-    pub fn check(&mut self, workload: &Workload) -> Result<(), Failure> {
+    pub fn check(&mut self, run: &Run) -> Result<(), Failure> {
         let (now, before) = (exec::now(), std::mem::take(&mut self.0));
-        for (node, broker) in workload.cluster.brokers() {
-            let problems = problems(workload, node, &broker);
+        for (node, broker) in run.cluster.brokers() {
+            let problems = problems(run, node, &broker);
             if problems.is_empty() || !node.health().is_some_and(|it| it.is_healthy()) {
                 continue;
             }
@@ -52,20 +50,20 @@ impl Unreported {
                 let key = (node.number(), problem);
                 let since = before.get(&key).copied().unwrap_or(now);
                 self.0.insert(key, since);
-                judge(workload, node, problem, since)?;
+                judge(run, node, problem, since)?;
             }
         }
         Ok(())
     }
 }
 
-fn problems(workload: &Workload, node: &Node, broker: &SimBroker) -> Vec<Problem> {
-    let (me, nodes) = (node.number(), workload.cluster.nodes());
+fn problems(run: &Run, node: &Node, broker: &SimBroker) -> Vec<Problem> {
+    let (me, nodes) = (node.number(), run.cluster.nodes());
     let others = || nodes.iter().filter(|other| other.number() != me);
     let down = others().filter(|other| matches!(other.status(), Status::Down | Status::Ended(_)));
     // A decommissioned broker is no longer part of the cluster, nor is its successor until it registers.
     let down = down.filter(|other| {
-        !workload.plan.decommissions()
+        !run.setup.decommissions
             || broker
                 .metadata()
                 .state()
@@ -86,13 +84,8 @@ fn problems(workload: &Workload, node: &Node, broker: &SimBroker) -> Vec<Problem
     problems
 }
 
-fn judge(
-    workload: &Workload,
-    node: &Node,
-    problem: Problem,
-    since: Duration,
-) -> Result<(), Failure> {
-    let (now, plan) = (exec::now(), &workload.plan);
+fn judge(run: &Run, node: &Node, problem: Problem, since: Duration) -> Result<(), Failure> {
+    let (now, plan) = (exec::now(), &run.plan);
     // A suspended machine cannot know that time has passed.
     let lasted = node.machine_state().awake_during(since..now);
     let (property, cause) = match problem {
@@ -117,7 +110,7 @@ fn judge(
             let limit = 2 * plan.timeouts.session + plan.commit_time_max() + MARGIN + delay;
             let is_disturbed = || {
                 let matters = |scope| ![Scope::Machine(other), Scope::Replication].contains(&scope);
-                let last = workload.faults.last_active(&workload.cluster, matters);
+                let last = run.faults.last_active(&run.cluster, matters);
                 last.is_some_and(|last| now < last + RECOVERY_TIME + limit)
             };
             if lasted <= limit || is_disturbed() {

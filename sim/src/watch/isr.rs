@@ -7,12 +7,12 @@ use highwater_metadata::MetadataState;
 use highwater_timeline::Subject;
 use highwater_types::{BrokerId, TopicId, TopicIdPartition};
 
-use super::Replica;
 use super::commits::Commits;
+use crate::cluster::replica::Replica;
 use crate::exemption::Exemption;
 use crate::history::{Failure, TopicPartition};
 use crate::plan::Durability;
-use crate::workload::Workload;
+use crate::run::Run;
 
 /// The progress of one replica.
 #[derive(Clone, Copy)]
@@ -61,7 +61,7 @@ impl InSync {
     /// A replica in the ISR or ELR is missing committed records.
     pub fn check(
         &mut self,
-        workload: &Workload,
+        run: &Run,
         truth: &MetadataState,
         commits: &Commits,
     ) -> Result<(), Failure> {
@@ -69,13 +69,13 @@ impl InSync {
         self.round += 1;
         for topic in truth.topics() {
             for (state, partition) in topic.partitions.iter().zip(0..) {
-                let place = workload.plan.place(&topic.name, partition);
-                let is_lossy = |place: TopicPartition| !super::must_be_durable(workload, place);
+                let place = run.plan.place(&topic.name, partition);
+                let is_lossy = |place: TopicPartition| !super::must_be_durable(run, place);
                 if place.is_some_and(is_lossy) {
                     continue;
                 }
                 let from_memory =
-                    place.is_some_and(|place| workload.durability(place) == Durability::Replicated);
+                    place.is_some_and(|place| run.durability(place) == Durability::Replicated);
                 let committed = commits.end(TopicIdPartition::new(topic.id, partition));
                 for member in state.in_sync.iter().chain(&state.eligible) {
                     // It cannot be elected, and is checked as soon as it can.
@@ -95,10 +95,10 @@ impl InSync {
                     if reached.is_online && (reached.end < committed || lacks_sync) {
                         // The replica reports its loss as soon as it reaches a controller.
                         let has_failed_sync = place.filter(|_| from_memory).is_some_and(|place| {
-                            let losses = workload.losses.borrow();
+                            let losses = run.losses.borrow();
                             losses.has_failed_sync(place, member.0 as u8, reached.incarnation)
                         });
-                        let exemptions = &workload.exemptions;
+                        let exemptions = &run.exemptions;
                         if exemptions.excuses(Exemption::FailedFsyncInIsr, has_failed_sync) {
                             continue;
                         }

@@ -8,12 +8,12 @@ use std::time::Duration;
 use highwater_metadata::MetadataState;
 use highwater_types::{BrokerId, LeaderEpoch};
 
-use super::Replica;
+use crate::cluster::Scope;
+use crate::cluster::replica::Replica;
 use crate::exec;
 use crate::history::{Failure, TopicPartition};
-use crate::nemesis::Scope;
-use crate::plan::{Durability, Plan};
-use crate::workload::Workload;
+use crate::plan::{Durability, Plan, lag_limit};
+use crate::run::Run;
 
 /// How long an AlterIsr request that an earlier fault has lost may hold up the next one.
 const ALTER_ISR_TIMEOUT: Duration = Duration::from_millis(3_500);
@@ -37,24 +37,17 @@ pub struct Lags {
     quorum_disturbed_at: Option<Duration>,
 }
 
-/// How long a follower may lag while it is in the ISR: `replica.lag.time.max.ms`, plus 250 ms until
-/// the leader's next periodic check, 500 ms for an injected delay of the previous AlterIsr
-/// response, and the time to commit the change.
-pub fn lag_limit(plan: &Plan) -> Duration {
-    plan.timeouts.lag_max + Duration::from_millis(750) + plan.commit_time_max()
-}
-
 /// Whether `node` has a disk problem, and too few members of `isr` have none.
 fn is_needed(
-    workload: &Workload,
+    run: &Run,
     truth: &MetadataState,
     partition: TopicPartition,
     isr: &[BrokerId],
     node: u8,
 ) -> bool {
     let healthy = isr.iter().filter(|id| truth.disk_problem(**id).is_none());
-    truth.disk_problem(crate::world::id_of(node)).is_some()
-        && healthy.count() < usize::from(workload.cluster.min_in_sync(&partition.topic_name()))
+    truth.disk_problem(crate::cluster::id_of(node)).is_some()
+        && healthy.count() < usize::from(run.cluster.min_in_sync(&partition.topic_name()))
 }
 
 impl Lags {
@@ -62,23 +55,23 @@ impl Lags {
     ///
     /// # Errors
     /// A follower is still in the ISR, although no fault has kept the leader from removing it.
-    pub fn check(&mut self, workload: &Workload, truth: &MetadataState) -> Result<(), Failure> {
+    pub fn check(&mut self, run: &Run, truth: &MetadataState) -> Result<(), Failure> {
         let now = exec::now();
         let before = std::mem::take(&mut self.milestones);
-        self.observe_quorum(workload);
-        for place in workload.plan.partitions() {
+        self.observe_quorum(run);
+        for place in run.plan.partitions() {
             let topic = truth.topic(&place.topic_name());
             let state = topic.and_then(|topic| topic.partitions.get(place.partition as usize));
             let Some(state) = state.filter(|state| state.in_sync.len() > 1) else {
                 continue;
             };
-            let by_sync = workload.durability(place) == Durability::Fsync;
+            let by_sync = run.durability(place) == Durability::Fsync;
             let (mut leader, mut reached) = (None, Vec::new());
-            Replica::for_each(&workload.cluster, place, |replica| {
+            Replica::for_each(&run.cluster, place, |replica| {
                 let (node, end) = (replica.node.number(), replica.offsets.end);
                 if replica.leader.is_some() && replica.epoch == state.leader_epoch {
                     leader = Some((node, end));
-                } else if state.in_sync.contains(&crate::world::id_of(node)) {
+                } else if state.in_sync.contains(&crate::cluster::id_of(node)) {
                     reached.push((node, if by_sync { replica.synced } else { end }));
                 }
             });
@@ -92,18 +85,16 @@ impl Lags {
                 let milestone = pending.unwrap_or(Milestone { epoch, end, at });
                 self.milestones.insert((place, node), milestone);
                 let lag = now - milestone.at;
-                if is_needed(workload, truth, place, &state.in_sync, node) {
+                if is_needed(run, truth, place, &state.in_sync, node) {
                     self.needed_at.insert((place, node), now);
                 }
-                let limit = self.limit(&workload.plan, place, node);
-                if lag <= workload.plan.timeouts.lag_max / 2
-                    || !self.can_shrink(workload, node, limit)
-                {
+                let limit = self.limit(&run.plan, place, node);
+                if lag <= run.plan.timeouts.lag_max / 2 || !self.can_shrink(run, node, limit) {
                     continue;
                 }
-                workload.marks.add("workload.slow-follower-judged");
+                run.marks.add("workload.slow-follower-judged");
                 if lag > limit {
-                    let lag_max = workload.plan.timeouts.lag_max.as_millis();
+                    let lag_max = run.plan.timeouts.lag_max.as_millis();
                     let what = format!(
                         "{place}: broker {node} is at offset {reached}, and leader {leader} has had \
                          offset {} for {} ms with replica.lag.time.max.ms={lag_max}",
@@ -131,22 +122,22 @@ impl Lags {
 
     /// The quorum needs the controller, and both voters while there are only two. That must be noted
     /// at the time: a fault can delay the promotion of the third voter until just after it ends.
-    fn observe_quorum(&mut self, workload: &Workload) {
-        let world = &workload.cluster;
+    fn observe_quorum(&mut self, run: &Run) {
+        let world = &run.cluster;
         let (voters, controller) = (world.voters(), world.controller());
         let is_needed = |node| {
             controller.is_none_or(|it| it == node) || voters.len() <= 2 && voters.contains(&node)
         };
         let matters = |scope| matches!(scope, Scope::Machine(node) if is_needed(node));
-        let last = workload.faults.last_active(world, matters);
+        let last = run.faults.last_active(world, matters);
         self.quorum_disturbed_at = self.quorum_disturbed_at.max(last);
     }
 
     /// Whether the leader could reach a working quorum during the last `time`. Faults of the
     /// `follower` do not matter, unless the quorum needed it.
-    fn can_shrink(&self, workload: &Workload, follower: u8, time: Duration) -> bool {
+    fn can_shrink(&self, run: &Run, follower: u8, time: Duration) -> bool {
         let matters = |scope| scope != Scope::Replication && scope != Scope::Machine(follower);
-        let last = workload.faults.last_active(&workload.cluster, matters);
+        let last = run.faults.last_active(&run.cluster, matters);
         let last = last.max(self.quorum_disturbed_at);
         last.is_none_or(|last| last + ALTER_ISR_TIMEOUT + time <= exec::now())
     }

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use highwater_types::{TopicId, TopicIdPartition};
 
-use super::Replica;
+use crate::cluster::replica::Replica;
 use crate::history::Failure;
-use crate::workload::Workload;
+use crate::run::Run;
 
 /// The observed leader of one epoch.
 struct EpochLeader {
@@ -36,15 +36,15 @@ impl Leaders {
     ///
     /// # Errors
     /// One of the invariants in the module documentation is violated.
-    pub fn check(&mut self, workload: &Workload, replica: &Replica<'_>) -> Result<(), Failure> {
+    pub fn check(&mut self, run: &Run, replica: &Replica<'_>) -> Result<(), Failure> {
         let Some(led) = &replica.leader else {
             return Ok(());
         };
         let high_watermark = replica.offsets.high_watermark;
         let (node, incarnation) = (replica.node.number(), replica.incarnation);
         if let Some(place) = replica.topic_partition {
-            workload.cluster.record_leader(place, node);
-            let mut history = workload.history.borrow_mut();
+            run.cluster.record_leader(place, node);
+            let mut history = run.history.borrow_mut();
             history.record_epoch_start(place, replica.epoch.0, led.epoch_start as i64);
             history.record_committed(place, replica.epoch.0, high_watermark as i64);
         }
@@ -69,7 +69,7 @@ impl Leaders {
             )
             .about(replica));
         }
-        let is_losing = |place| !super::must_be_durable(workload, place);
+        let is_losing = |place| !super::must_be_durable(run, place);
         let is_losing = replica.topic_partition.is_some_and(is_losing);
         if high_watermark < known.high_watermark && !is_losing {
             let (before, now) = (known.high_watermark, high_watermark);

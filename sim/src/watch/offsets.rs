@@ -1,22 +1,7 @@
 //! Offset ordering on every replica: log start offset <= high watermark <= log end offset.
 
-use super::Replica;
+use crate::cluster::replica::{OffsetSnapshot, Replica};
 use crate::history::Failure;
-
-/// A snapshot of a replica's offsets. The fields must be in non-decreasing order.
-#[derive(Clone, Copy, Debug)]
-pub struct OffsetSnapshot {
-    /// The log start offset according to the log.
-    pub log_start: u64,
-    /// The first offset that is served.
-    pub start: u64,
-    /// The last stable offset.
-    pub last_stable: u64,
-    /// The high watermark, as far as this replica knows.
-    pub high_watermark: u64,
-    /// The log end offset according to the log.
-    pub end: u64,
-}
 
 impl OffsetSnapshot {
     fn is_ordered(self) -> bool {
@@ -45,17 +30,6 @@ pub fn check(replica: &Replica<'_>) -> Result<(), Failure> {
         format!("{name} on broker {node} has {}", replica.offsets),
     )
     .about(replica))
-}
-
-impl std::fmt::Display for OffsetSnapshot {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(
-            f,
-            "the log start offset {} (served from {}), the LSO {}, the high watermark {} \
-             and the log end offset {}",
-            self.log_start, self.start, self.last_stable, self.high_watermark, self.end
-        )
-    }
 }
 
 #[cfg(test)]

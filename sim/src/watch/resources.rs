@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use highwater_broker::Usage;
 use highwater_log::Log;
 
+use crate::cluster::{Node, SimBroker};
 use crate::history::Failure;
-use crate::node::{Node, SimBroker};
 use crate::plan::Plan;
 
 /// The resource limits of a broker in one run.
@@ -28,26 +28,13 @@ pub struct Limits {
 impl Limits {
     /// Computes the limits for the clients and topics of `plan`.
     pub fn of(plan: &Plan) -> Self {
-        let group = plan.clients.consumer_group.as_ref();
-        let clients = plan.producers.len()
-            + group.map_or(0, |group| group.members.len())
-            + plan.share_group.as_ref().map_or(0, |it| it.members.len())
-            + usize::from(plan.consumers + plan.members)
-            + plan.clients.extra.len()
-            + plan.clients.vanishing.len()
-            + plan.mqtt.as_ref().map_or(0, |mqtt| mqtt.clients.len())
-            + plan
-                .keyed
-                .as_ref()
-                .map_or(0, |keyed| keyed.writers.len() + keyed.readers.len())
-            + plan.secure.map_or(0, |secure| secure.client_count())
-            + 10;
-        let partitions =
-            plan.partitions().count() + group.map_or(0, |it| it.partitions as usize) + 20;
+        let setup = plan.setup();
+        let clients = plan.client_counts().values().sum::<usize>() + setup.further_clients + 8;
+        let own_partitions = setup.topics.iter().map(|it| it.partitions as usize);
+        let partitions = plan.partitions().count() + own_partitions.sum::<usize>() + 20;
         // A delayed produce stays at its partition even after the producer has closed the
         // connection.
-        let windows = plan.producers.iter().map(|one| one.window);
-        let batches = windows.sum::<usize>() * plan.partitions().count();
+        let batches = setup.batches_in_flight * plan.partitions().count();
         Self {
             usage: Usage {
                 connections: 8 * clients,

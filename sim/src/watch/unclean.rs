@@ -6,27 +6,26 @@ use highwater_types::LeaderEpoch;
 
 use crate::exemption::Exemption;
 use crate::history::Failure;
-use crate::workload::Workload;
+use crate::run::Run;
 
 /// Checks every unclean election in the metadata against the topic's settings and the faults so
 /// far, and records it in the history. The checkers tolerate only recorded losses.
 ///
 /// # Errors
 /// Neither the topic's settings nor a fault justifies an unclean election.
-pub fn check(workload: &Workload, truth: &MetadataState) -> Result<(), Failure> {
-    for place in workload.partitions() {
+pub fn check(run: &Run, truth: &MetadataState) -> Result<(), Failure> {
+    for place in run.partitions() {
         let topic = truth.topic(&place.topic_name());
         let state = topic.and_then(|topic| topic.partitions.get(place.partition as usize));
         let Some(state) = state.filter(|state| state.unclean > LeaderEpoch(0)) else {
             continue;
         };
-        if workload.history.borrow().declared_unclean.get(&place) == Some(&state.unclean.0) {
+        if run.history.borrow().declared_unclean.get(&place) == Some(&state.unclean.0) {
             continue;
         }
-        let is_unverifiable = workload.history.borrow().unverifiable.contains(&place);
-        let exemptions = &workload.exemptions;
-        if !workload.may_lose(place)
-            && !exemptions.excuses(Exemption::UnverifiableLog, is_unverifiable)
+        let is_unverifiable = run.history.borrow().unverifiable.contains(&place);
+        let exemptions = &run.exemptions;
+        if !run.may_lose(place) && !exemptions.excuses(Exemption::UnverifiableLog, is_unverifiable)
         {
             return Err(Failure::safety(
                 "no unclean election: a leader has all committed records unless the topic opts out",
@@ -37,8 +36,8 @@ pub fn check(workload: &Workload, truth: &MetadataState) -> Result<(), Failure> 
             )
             .about(place));
         }
-        workload.marks.add("workload.unclean-election");
-        let mut history = workload.history.borrow_mut();
+        run.marks.add("workload.unclean-election");
+        let mut history = run.history.borrow_mut();
         history.declared_unclean.insert(place, state.unclean.0);
     }
     Ok(())

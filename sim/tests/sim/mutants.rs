@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use highwater_sim::mutant::Mutant;
-use highwater_sim::run::{Options, run};
+use highwater_sim::simulation::{Options, run};
 
 /// Number of seeds within which each mutant must be detected.
 const SEEDS: u64 = 60;

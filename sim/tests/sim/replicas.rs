@@ -2,9 +2,9 @@
 //! result is the same under every schedule.
 
 use highwater_sim::history::Failure;
-use highwater_sim::keyed::story;
-use highwater_sim::plan::{Plan, TransactionVersion};
+use highwater_sim::plan::Plan;
 use highwater_sim::scenario::Scenario;
+use highwater_sim::story::keyed::{self as story, TransactionVersion};
 use highwater_sim::story::{Logs, REPLICAS, isolate_leader};
 
 const SCHEDULES: std::ops::RangeInclusive<u64> = 1..=25;

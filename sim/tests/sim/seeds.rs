@@ -4,7 +4,7 @@ use std::process::Command;
 
 use highwater_sim::doctor::fingerprint;
 use highwater_sim::mutant::Mutant;
-use highwater_sim::run::{Options, run};
+use highwater_sim::simulation::{Options, run};
 use serde_json::Value;
 
 fn sim(args: &[&str]) -> (i32, String) {

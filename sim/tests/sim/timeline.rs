@@ -4,10 +4,11 @@ use std::sync::LazyLock;
 
 use highwater_sim::mutant::Mutant;
 use highwater_sim::plan::Plan;
-use highwater_sim::report::{Origin, RunReport, has_struct_dump};
-use highwater_sim::run::{Options, run_plan};
+use highwater_sim::report::{Origin, RunReport};
 use highwater_sim::scenario::Scenario;
+use highwater_sim::simulation::{Options, run_plan};
 use highwater_sim::timeline::record;
+use highwater_sim::trace::has_struct_dump;
 use highwater_timeline::{Actor, Event, EventKind, Partition, Style, Timeline};
 
 const SPLIT_BRAIN: &str = include_str!("../../../scenarios/replication/split-brain.toml");

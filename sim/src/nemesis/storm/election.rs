@@ -18,7 +18,7 @@ impl ClusterNemesis {
         lasts: Duration,
         crash: Fault,
     ) {
-        let cluster = &self.workload.cluster;
+        let cluster = &self.run.cluster;
         let until = exec::now() + lasts;
         for nth in 0..skip.saturating_add(count) {
             let timeout = self.sleep(until.saturating_sub(exec::now()));
@@ -27,7 +27,7 @@ impl ClusterNemesis {
                 return;
             };
             if nth >= skip && cluster.is_free(node) {
-                self.workload.marks.add("workload.voter-crashed");
+                self.run.marks.add("workload.voter-crashed");
                 self.inject_machine_fault(step, cluster.node(node), &crash)
                     .await;
             }

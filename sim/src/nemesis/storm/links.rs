@@ -3,15 +3,13 @@
 use std::collections::BTreeSet;
 
 use super::ClusterNemesis;
-use crate::nemesis::Scope;
-use crate::node::Node;
+use crate::cluster::{CLIENTS, Node, Scope};
 use crate::plan::{Action, Direction, Peers, Step};
-use crate::world::CLIENTS;
 
 impl ClusterNemesis {
     /// Injects the link fault of `step`, whose target is the broker `node` if it has one.
     pub(super) async fn inject_link_fault(&self, step: &Step, node: Option<u8>) {
-        let net = self.workload.cluster.net();
+        let net = self.run.cluster.net();
         let (Action::Isolate { lasts, .. }
         | Action::Split { lasts, .. }
         | Action::Bridge { lasts, .. }
@@ -52,7 +50,7 @@ impl ClusterNemesis {
 
     /// Traces the fault of `step`, and returns what it disturbs and its directed links.
     fn select_links(&self, step: &Step, node: Option<u8>) -> (Scope, Vec<(u8, u8)>) {
-        let world = &self.workload.cluster;
+        let world = &self.run.cluster;
         if let Action::Split { group, .. } = &step.action {
             let group: BTreeSet<u8> = group.iter().filter_map(|who| world.resolve(*who)).collect();
             let others = world.nodes().iter().map(Node::number);
@@ -83,14 +81,14 @@ impl ClusterNemesis {
 
     /// The machines on `side`, as seen from the broker `node`.
     fn side(&self, node: u8, side: Peers) -> Vec<u8> {
-        let nodes = self.workload.cluster.nodes().iter().map(Node::number);
+        let nodes = self.run.cluster.nodes().iter().map(Node::number);
         let others = nodes.filter(|other| *other != node);
         match side {
             Peers::Others => others.collect(),
             Peers::Clients => vec![CLIENTS],
             Peers::All => others.chain([CLIENTS]).collect(),
             Peers::One(who) => {
-                let found = self.workload.cluster.resolve(who);
+                let found = self.run.cluster.resolve(who);
                 found.filter(|found| *found != node).into_iter().collect()
             }
         }

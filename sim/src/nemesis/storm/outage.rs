@@ -6,11 +6,10 @@ use std::time::Duration;
 use highwater_sim_runtime::Tear;
 
 use super::ClusterNemesis;
+use crate::cluster::{Damage, Node, Scope};
 use crate::exec;
-use crate::nemesis::{Scope, lose_power, restart, stop};
-use crate::node::Node;
+use crate::nemesis::{lose_power, restart, stop};
 use crate::plan::{DiskChange, Step};
-use crate::world::Damage;
 
 /// How long an outage waits for the faults of single machines to end.
 const CLAIM_LIMIT: Duration = Duration::from_secs(3);
@@ -18,11 +17,11 @@ const CLAIM_LIMIT: Duration = Duration::from_secs(3);
 impl ClusterNemesis {
     /// Powers off all machines. After `down`, starts them at intervals of `stagger`.
     pub(super) async fn outage(&self, step: &Step, down: Duration, stagger: Duration, tear: Tear) {
-        let world = &self.workload.cluster;
+        let world = &self.run.cluster;
         self.with_all(async {
             self.inject(step, "all brokers");
             for node in world.nodes() {
-                lose_power(&self.workload, node, tear);
+                lose_power(&self.run, node, tear);
             }
             exec::sleep(down).await;
             let first = exec::now().as_micros() as usize % world.nodes().len();
@@ -34,8 +33,8 @@ impl ClusterNemesis {
     /// Traces and counts the fault of `step`, which always has an effect.
     pub(super) fn inject(&self, step: &Step, whom: &str) {
         self.trace(step, whom);
-        self.workload.faults.count_injected();
-        self.workload.faults.count_effective(step.action.kind());
+        self.run.faults.count_injected();
+        self.run.faults.count_effective(step.action.kind());
     }
 
     /// Shuts down all brokers cleanly, changes the `disk` of `first`, and starts the brokers at
@@ -47,12 +46,12 @@ impl ClusterNemesis {
         disk: &DiskChange,
         ahead: Duration,
     ) {
-        let nodes = self.workload.cluster.nodes();
+        let nodes = self.run.cluster.nodes();
         self.with_all(async {
             if let DiskChange::OldCopy(age) = disk {
                 stop(first).await;
                 first.copy_disk();
-                restart(&self.workload, first);
+                restart(&self.run, first);
                 first.wait_until_up(Duration::from_secs(5)).await;
                 self.sleep(*age).await;
             }
@@ -83,8 +82,8 @@ impl ClusterNemesis {
                 self.sleep(*age).await;
             }
             self.inject_at(step, first);
-            for node in self.workload.cluster.nodes() {
-                lose_power(&self.workload, node, Tear::default());
+            for node in self.run.cluster.nodes() {
+                lose_power(&self.run, node, Tear::default());
             }
             self.change_disk(first, disk);
             self.start_from(first, ahead).await;
@@ -94,13 +93,13 @@ impl ClusterNemesis {
 
     /// Claims all machines and runs `fault`. Does nothing if another fault keeps its claim on one.
     pub(super) async fn with_all(&self, fault: impl Future<Output = ()>) {
-        let world = &self.workload.cluster;
+        let world = &self.run.cluster;
         let claimed = || (world.nodes().iter()).find(|node| !world.is_free(node.number()));
         exec::wait(CLAIM_LIMIT, claimed).await;
         let nodes = world.nodes().iter().map(Node::number);
         let claimed: Vec<u8> = nodes.filter(|node| world.claim(*node)).collect();
         if claimed.len() == world.nodes().len() {
-            self.workload.faults.during(Scope::Cluster, fault).await;
+            self.run.faults.during(Scope::Cluster, fault).await;
         }
         claimed.into_iter().for_each(|node| world.release(node));
     }
@@ -112,7 +111,7 @@ impl ClusterNemesis {
 
     /// Applies as much of `change` to the disk of `node` as the budget of bad disks allows.
     fn change_disk(&self, node: &Node, change: &DiskChange) {
-        let (world, number) = (&self.workload.cluster, node.number());
+        let (world, number) = (&self.run.cluster, node.number());
         match change {
             DiskChange::Intact => {}
             DiskChange::Tails => world.corrupt_tails(number),
@@ -129,11 +128,11 @@ impl ClusterNemesis {
 
     /// Starts `first`, then the other brokers at intervals of `ahead`.
     async fn start_from(&self, first: &Node, ahead: Duration) {
-        restart(&self.workload, first);
-        let nodes = self.workload.cluster.nodes().iter();
+        restart(&self.run, first);
+        let nodes = self.run.cluster.nodes().iter();
         for node in nodes.filter(|node| node.number() != first.number()) {
             exec::sleep(ahead).await;
-            restart(&self.workload, node);
+            restart(&self.run, node);
         }
     }
 }

@@ -14,10 +14,11 @@ use highwater_sim_runtime::Tear;
 use highwater_types::{LevelRange, Offset, TopicIdPartition};
 
 use super::ClusterNemesis;
-use crate::exec::{self, Machine};
+use crate::cluster::{Node, Status};
+use crate::exec;
+use crate::exec::Machine;
 use crate::history::Failure;
 use crate::nemesis::{lose_power, restart};
-use crate::node::{Node, Status};
 use crate::plan::{Step, Target};
 
 const COMPLETES: &str = "cluster recovery: the command completes, and the survivors start";
@@ -33,7 +34,7 @@ const CRASH_OPERATIONS_MAX: u64 = 30;
 
 impl ClusterNemesis {
     pub(super) async fn recover(&self, step: &Step, group: &[Target], crashes: u32) {
-        let world = &self.workload.cluster;
+        let world = &self.run.cluster;
         self.with_all(async {
             let group = Vec::from_iter(group.iter().filter_map(|it| world.resolve(*it)));
             let (survivors, lost): (Vec<_>, Vec<_>) = world
@@ -49,22 +50,22 @@ impl ClusterNemesis {
                 self.restart_all(&survivors, &lost).await
             };
             if let Err(failure) = recovered.await {
-                self.workload.fail(failure);
+                self.run.fail(failure);
             }
         })
         .await;
     }
 
     async fn recover_directories(&self, survivors: &[&Node], crashes: u32) -> Result<(), Failure> {
-        let (workload, world) = (&self.workload, &self.workload.cluster);
+        let (run, world) = (&self.run, &self.run.cluster);
         let (old, committed) = (
             world.latest_metadata().unwrap_or_default(),
             committed_on(survivors),
         );
         for node in world.nodes() {
-            lose_power(workload, node, Tear::default());
+            lose_power(run, node, Tear::default());
         }
-        workload.remote.borrow_mut().on_recovery(&old);
+        run.remote.borrow_mut().on_recovery(&old);
         let mut inventories = Vec::new();
         for node in survivors {
             inventories.extend(run_command(node, None, false).await?.inventories);
@@ -73,24 +74,23 @@ impl ClusterNemesis {
             for crash in 0..crashes {
                 let _ = run_command(node, Some(inventories.clone()), true).await;
                 if crash % 2 == 0 {
-                    lose_power(workload, node, Tear::default());
+                    lose_power(run, node, Tear::default());
                 }
                 if node.disk().peek(RECOVERY_PENDING_FILE, |_| ()).is_some() {
-                    workload.marks.add("workload.recovery-interrupted");
+                    run.marks.add("workload.recovery-interrupted");
                     self.expect_exit(&[node], "was interrupted").await?;
                 }
             }
             let plan = run_command(node, Some(inventories.clone()), false).await?;
-            lose_power(workload, node, Tear::default());
+            lose_power(run, node, Tear::default());
             check_plan(&plan, &old, &committed)?;
             // The operator has confirmed these elections.
-            for place in workload.partitions() {
+            for place in run.partitions() {
                 let topic = plan.metadata.topic(&place.topic_name());
                 if let Some(state) =
                     topic.and_then(|it| it.partitions.get(place.partition as usize))
                 {
-                    workload
-                        .history
+                    run.history
                         .borrow_mut()
                         .declared_unclean
                         .insert(place, state.unclean.0);
@@ -101,9 +101,7 @@ impl ClusterNemesis {
     }
 
     async fn restart_all(&self, survivors: &[&Node], lost: &[&Node]) -> Result<(), Failure> {
-        survivors
-            .iter()
-            .for_each(|node| restart(&self.workload, node));
+        survivors.iter().for_each(|node| restart(&self.run, node));
         let late = || survivors.iter().find(|node| node.status() != Status::Up);
         if let Some(node) = exec::wait(LIMIT, late).await {
             return Err(Failure::liveness(COMPLETES, status_of(node)));
@@ -114,14 +112,14 @@ impl ClusterNemesis {
             .await?;
         for node in lost {
             node.replace_disk();
-            restart(&self.workload, node);
+            restart(&self.run, node);
         }
         Ok(())
     }
 
     /// Starts `nodes`, whose startup must fail with `reason`.
     async fn expect_exit(&self, nodes: &[&Node], reason: &str) -> Result<(), Failure> {
-        nodes.iter().for_each(|node| restart(&self.workload, node));
+        nodes.iter().for_each(|node| restart(&self.run, node));
         for node in nodes {
             exec::wait(LIMIT, || (node.status() == Status::Starting).then_some(())).await;
             if !matches!(node.status(), Status::Ended(why) if why.contains(reason)) {

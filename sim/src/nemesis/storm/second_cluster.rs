@@ -14,12 +14,12 @@ use highwater_sim_runtime::SimNet;
 use highwater_types::{BrokerId, ClusterLevel, LevelRange};
 
 use super::ClusterNemesis;
-use crate::exec::{self, Machine, VirtualTime};
+use crate::cluster::{Node, Status, process};
+use crate::exec;
+use crate::exec::{Machine, VirtualTime};
 use crate::history::Failure;
 use crate::nemesis::restart;
-use crate::node::{Node, Status};
 use crate::plan::{Origin, Step};
-use crate::process;
 use crate::trace::Trace;
 
 const PROPERTY: &str = "second cluster: the first one keeps running, and health names the conflict";
@@ -39,16 +39,16 @@ impl ClusterNemesis {
                 _ => self.replace_last_broker(origin, lasts).await,
             };
             if let Err(what) = checked {
-                self.workload.fail(Failure::safety(PROPERTY, what));
+                self.run.fail(Failure::safety(PROPERTY, what));
             }
         })
         .await;
     }
 
     async fn run_copies(&self, lasts: Duration) -> Result<(), String> {
-        let net = SimNet::new(self.workload.plan.seed, Arc::new(VirtualTime));
+        let net = SimNet::new(self.run.plan.seed, Arc::new(VirtualTime));
         let copies = Vec::from_iter(
-            self.workload
+            self.run
                 .cluster
                 .nodes()
                 .iter()
@@ -64,7 +64,7 @@ impl ClusterNemesis {
 
     async fn replace_last_broker(&self, origin: Origin, lasts: Duration) -> Result<(), String> {
         let (last, others) = self
-            .workload
+            .run
             .cluster
             .nodes()
             .split_last()
@@ -79,7 +79,7 @@ impl ClusterNemesis {
         let readiness = server.lock().clone().map(|it| it.readiness());
         machine.kill();
         copy.kill();
-        restart(&self.workload, last);
+        restart(&self.run, last);
         for node in others {
             let who = format!("broker {}, which is {:?},", node.number(), node.status());
             let report = node.health().filter(|_| node.status() == Status::Up);
@@ -104,7 +104,7 @@ impl ClusterNemesis {
             net,
             node.objects(),
             Trace::new(false),
-            self.workload.marks.clone(),
+            self.run.marks.clone(),
         );
         // Incarnation ids are random in production, but here each disk counts them from 1.
         while copy.incarnation() <= node.incarnation() + 100 {

@@ -1,0 +1,46 @@
+//! The Kafka client that the workloads share. Its codecs are independent of the engine.
+
+pub(crate) mod admin;
+mod codec;
+pub(crate) mod configurer;
+pub(crate) mod deposed;
+pub(crate) mod direct;
+pub(crate) mod fetch_session;
+pub(crate) mod finals;
+pub(crate) mod offsets;
+pub(crate) mod private_api;
+pub(crate) mod probe;
+pub(crate) mod records;
+pub(crate) mod request;
+pub(crate) mod route;
+mod single;
+pub(crate) mod wire;
+
+pub(crate) use codec::CODECS;
+pub(crate) use single::{Acks, SingleProducer};
+pub(crate) use wire::API_EVENTS;
+
+/// Whether `code` is a retriable error that a broker may return during faults or startup.
+pub(crate) fn is_retriable(code: i16) -> bool {
+    use kafka_protocol::ResponseError as E;
+    matches!(
+        E::try_from_code(code),
+        Some(
+            E::UnknownTopicOrPartition
+                | E::LeaderNotAvailable
+                | E::NotLeaderOrFollower
+                | E::RequestTimedOut
+                | E::CoordinatorLoadInProgress
+                | E::CoordinatorNotAvailable
+                | E::NotCoordinator
+                | E::NotEnoughReplicas
+                | E::NotEnoughReplicasAfterAppend
+                | E::NotController
+                | E::KafkaStorageError
+                | E::FencedLeaderEpoch
+                | E::UnknownLeaderEpoch
+                | E::OffsetNotAvailable
+                | E::UnknownTopicId
+        )
+    )
+}

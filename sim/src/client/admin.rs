@@ -1,0 +1,162 @@
+//! Creates topics and changes settings.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use highwater_testbed::ClientError;
+use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+use kafka_protocol::messages::{CreateTopicsRequest, IncrementalAlterConfigsRequest, TopicName};
+use kafka_protocol::protocol::StrBytes;
+
+use super::route::Router;
+use crate::exec;
+use crate::history::{Failure, topic_name};
+use crate::mutant::Mutant;
+use crate::plan::Durability;
+use crate::run::Run;
+
+pub(crate) const TOPIC_ALREADY_EXISTS: i16 = 36;
+
+/// Creates the plan's topics.
+///
+/// # Errors
+/// A liveness failure if they are not created within 30 seconds.
+pub(crate) async fn create_planned_topics(run: &Rc<Run>) -> Result<(), Failure> {
+    let began = exec::now();
+    let mut route = Router::new(run, "admin");
+    let mut topics = Vec::new();
+    for (number, plan) in run.plan.all_topics() {
+        let durability = match plan.durability {
+            Durability::Fsync if run.plan.mutant == Some(Mutant::AckBeforeSync) => "replicated",
+            Durability::Fsync => "fsync",
+            Durability::Replicated => "replicated",
+        };
+        let retention = |limit: Option<u64>| limit.map_or(-1, |limit| limit as i64).to_string();
+        let mut configs = vec![
+            ("segment.bytes", plan.segment_bytes.to_string()),
+            ("durability", durability.to_owned()),
+            ("retention.ms", retention(plan.retention_ms)),
+            ("retention.bytes", retention(plan.retention_bytes)),
+            ("min.insync.replicas", plan.min_in_sync.to_string()),
+            ("unclean.leader.election.enable", plan.unclean.to_string()),
+        ];
+        if number == crate::history::MQTT_TOPIC && run.plan.retention_budget().is_some() {
+            configs.retain(|(key, _)| *key != "retention.bytes");
+        }
+        if let Some(compaction) = plan.compaction {
+            let policy = if plan.may_advance_log_start() {
+                "compact,delete"
+            } else {
+                "compact"
+            };
+            let ms = |time: Duration| time.as_millis().to_string();
+            let ratio = compaction.dirty_percent as f64 / 100.0;
+            configs.extend([
+                ("cleanup.policy", policy.to_owned()),
+                ("delete.retention.ms", ms(compaction.delete_retention)),
+                ("min.compaction.lag.ms", ms(compaction.lag_min)),
+                ("min.cleanable.dirty.ratio", ratio.to_string()),
+            ]);
+        } else {
+            configs.extend(run.plan.tiering_setting());
+        }
+        topics.push((number, (plan.partitions, plan.replicas.into()), configs));
+    }
+    let topics = topics
+        .into_iter()
+        .map(|(number, shape, configs)| (topic_name(number), shape, configs));
+    let own = run
+        .setup
+        .topics
+        .iter()
+        .cloned()
+        .map(|it| (it.name, (it.partitions, run.replication()), it.settings));
+    for (name, shape, configs) in topics.chain(own) {
+        loop {
+            let reported = create(&mut route, &name, shape, &configs).await;
+            match reported {
+                Ok(0 | TOPIC_ALREADY_EXISTS) => break,
+                Ok(code) => run.log("admin", format!("cannot create {name}: {code}")),
+                Err(ref error) => run.log_error("admin", error),
+            }
+            if exec::now() - began > Duration::from_secs(30) {
+                let what = format!("{name}, last response {reported:?}");
+                return Err(Failure::liveness(
+                    "availability: CreateTopics succeeds in the absence of faults",
+                    what,
+                ));
+            }
+            exec::sleep(Duration::from_millis(100)).await;
+        }
+    }
+    Ok(())
+}
+
+/// Creates a topic; returns the error code.
+pub(crate) async fn create(
+    route: &mut Router,
+    name: &str,
+    (partitions, replicas): (i32, i16),
+    configs: &[(&'static str, String)],
+) -> Result<i16, ClientError> {
+    let configs = configs.iter().map(|(key, value)| {
+        CreatableTopicConfig::default()
+            .with_name(StrBytes::from_static_str(key))
+            .with_value(Some(StrBytes::from_string(value.clone())))
+    });
+    let topic = CreatableTopic::default()
+        .with_name(TopicName(StrBytes::from_string(name.to_owned())))
+        .with_num_partitions(partitions)
+        .with_replication_factor(replicas)
+        .with_configs(configs.collect());
+    let request = CreateTopicsRequest::default()
+        .with_topics(vec![topic])
+        .with_timeout_ms(5_000);
+    let response = route.call_any(6, &request).await?;
+    let topic = response.topics.first();
+    let left_out = || ClientError::Malformed("CreateTopics response omits the topic".to_owned());
+    topic.map(|topic| topic.error_code).ok_or_else(left_out)
+}
+
+/// Resource types.
+pub(crate) const TOPIC: i8 = 2;
+
+pub(crate) const BROKER: i8 = 4;
+
+pub(crate) const GROUP: i8 = 32;
+
+/// Sets `key` of `topic` to `value`, and returns the error code.
+pub(crate) async fn alter(
+    route: &mut Router,
+    topic: &str,
+    key: &'static str,
+    value: String,
+) -> Result<i16, ClientError> {
+    alter_resource(route, (TOPIC, topic), key, Some(value)).await
+}
+
+/// Sets or deletes `key` of the resource with this type and name, and returns the error code.
+pub(crate) async fn alter_resource(
+    route: &mut Router,
+    (kind, name): (i8, &str),
+    key: &'static str,
+    value: Option<String>,
+) -> Result<i16, ClientError> {
+    let config = AlterableConfig::default()
+        .with_name(StrBytes::from_static_str(key))
+        .with_config_operation(value.is_none().into())
+        .with_value(value.map(StrBytes::from_string));
+    let resource = AlterConfigsResource::default()
+        .with_resource_type(kind)
+        .with_resource_name(StrBytes::from_string(name.to_owned()))
+        .with_configs(vec![config]);
+    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+    let response = match name.parse() {
+        Ok(node) if kind == BROKER => route.call(node, 0, &request).await?,
+        _ => route.call_any(0, &request).await?,
+    };
+    Ok(response.responses.first().map_or(-1, |one| one.error_code))
+}

@@ -1,0 +1,141 @@
+//! Reads the final state of the cluster with new clients after the faults, for the checkers.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use highwater_testbed::ClientError;
+use kafka_protocol::messages::{MetadataRequest, TopicName};
+
+use super::offsets::log_start;
+use super::records::decode;
+use super::request::{FetchPosition, fetch_request};
+use super::route::Router;
+use crate::exec;
+use crate::history::{Failure, TopicPartition};
+use crate::run::{FinalLog, FinalState, Run};
+
+/// Timeout for reading the final state.
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// Reads the final state, retrying until the timeout.
+///
+/// # Errors
+/// A liveness failure with the last error.
+pub(crate) async fn read(run: &Rc<Run>) -> Result<FinalState, Failure> {
+    let mut finals = FinalState::default();
+    retry(run, async |route| attempt(run, route, &mut finals).await).await?;
+    let start_max = |place| (place, run.start_max(place));
+    finals.starts_max = run.plan.partitions().map(start_max).collect();
+    Ok(finals)
+}
+
+/// Repeats `read` with a new client until it succeeds on current metadata.
+///
+/// # Errors
+/// A liveness failure with the last error.
+pub(crate) async fn retry(
+    run: &Rc<Run>,
+    mut read: impl AsyncFnMut(&mut Router) -> Result<(), ClientError>,
+) -> Result<(), Failure> {
+    let began = exec::now();
+    let mut route = Router::new(run, "reader");
+    loop {
+        let result = if run.cluster.is_metadata_propagated() {
+            read(&mut route).await
+        } else {
+            Err(ClientError::TimedOut)
+        };
+        let Err(error) = result else { return Ok(()) };
+        run.log_error("reader", &error);
+        if exec::now() - began > LIMIT {
+            let what = format!("after {LIMIT:?} without faults: {error}");
+            return Err(Failure::liveness(
+                "availability: all data is readable after the faults end",
+                what,
+            ));
+        }
+        exec::sleep(Duration::from_millis(200)).await;
+    }
+}
+
+async fn attempt(
+    run: &Run,
+    route: &mut Router,
+    finals: &mut FinalState,
+) -> Result<(), ClientError> {
+    let metadata = MetadataRequest::default().with_topics(None);
+    let response = route.call_any(9, &metadata).await?;
+    let name = |topic: Option<TopicName>| topic.map(|name| name.as_str().to_owned());
+    finals.topics = response
+        .topics
+        .into_iter()
+        .filter_map(|topic| name(topic.name))
+        .collect();
+    for place in run.plain_partitions() {
+        read_log(run, route, place, finals.logs.entry(place).or_default()).await?;
+    }
+    Ok(())
+}
+
+async fn read_log(
+    run: &Run,
+    route: &mut Router,
+    place: TopicPartition,
+    log: &mut FinalLog,
+) -> Result<(), ClientError> {
+    if log.records.is_empty() {
+        let start = log_start(route, place).await?;
+        log.log_start = start.ok_or(ClientError::TimedOut)?;
+    }
+    loop {
+        let next = log
+            .records
+            .last()
+            .map_or(log.log_start, |record| record.offset + 1);
+        let (gap_start, next) = (next, run.skip_tier_gap(place, next));
+        log.gaps
+            .extend((gap_start < next).then_some((gap_start, next)));
+        let requested = FetchPosition {
+            topic_partition: place,
+            offset: next,
+            epoch: -1,
+        };
+        let request = fetch_request(&[requested], 1 << 20, 100);
+        let version = run.plan.fetch_version;
+        let request = run.with_topic_ids(version, request);
+        let (_, response) = route.call_leader(place, version, &request).await?;
+        let part = response
+            .responses
+            .first()
+            .and_then(|topic| topic.partitions.first());
+        let part =
+            part.ok_or_else(|| ClientError::Malformed(format!("Fetch response omits {place}")))?;
+        if part.error_code != 0 {
+            let code = part.error_code;
+            route.on_partition_error(place, code);
+            if code == 1 && run.may_advance_log_start(place) {
+                // The log start offset advanced meanwhile: start over.
+                *log = FinalLog::default();
+            }
+            run.log("reader", format!("{place} at offset {next}: error {code}"));
+            return Err(ClientError::TimedOut);
+        }
+        log.high_watermark = part.high_watermark;
+        let reads = decode(part.records.clone().unwrap_or_default())
+            .map_err(|why| ClientError::Malformed(format!("{place} at offset {next}: {why}")))?;
+        let before = log.records.len();
+        log.records
+            .extend(reads.into_iter().filter(|read| read.offset >= next));
+        let end = log
+            .records
+            .last()
+            .map_or(log.log_start, |record| record.offset + 1);
+        if end.max(next) >= log.high_watermark {
+            return Ok(());
+        }
+        if log.records.len() == before {
+            run.log("reader", format!("{place}: no records at offset {next}"));
+            return Err(ClientError::TimedOut);
+        }
+    }
+}

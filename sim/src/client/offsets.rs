@@ -1,0 +1,182 @@
+//! ListOffsets, OffsetCommit and OffsetFetch.
+
+use highwater_testbed::ClientError;
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kafka_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use kafka_protocol::messages::offset_fetch_request::{
+    OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
+};
+use kafka_protocol::messages::{
+    BrokerId, GroupId, ListOffsetsRequest, OffsetCommitRequest, OffsetFetchRequest, TopicName,
+};
+use kafka_protocol::protocol::StrBytes;
+
+use super::route::Router;
+use super::wire;
+use crate::history::TopicPartition;
+
+/// The special ListOffsets timestamp that selects the log start offset.
+pub(super) const EARLIEST: i64 = -2;
+
+/// Sends ListOffsets for `timestamp`. Returns the responding broker, the error code and the offset.
+///
+/// # Errors
+/// See [`ClientError`].
+pub(crate) async fn list_offset(
+    route: &mut Router,
+    place: TopicPartition,
+    timestamp: i64,
+) -> Result<(u8, i16, i64), ClientError> {
+    let part = ListOffsetsPartition::default()
+        .with_partition_index(place.partition)
+        .with_current_leader_epoch(-1)
+        .with_timestamp(timestamp);
+    let topic = ListOffsetsTopic::default()
+        .with_name(TopicName(StrBytes::from_string(place.topic_name())))
+        .with_partitions(vec![part]);
+    let request = ListOffsetsRequest::default()
+        .with_replica_id(BrokerId(-1))
+        .with_topics(vec![topic]);
+    let version = route.version::<ListOffsetsRequest>(5);
+    let (broker, response) = route.call_leader(place, version, &request).await?;
+    let part = response
+        .topics
+        .first()
+        .and_then(|topic| topic.partitions.first());
+    let left_out = || ClientError::Malformed(format!("ListOffsets response omits {place}"));
+    let part = part.ok_or_else(left_out)?;
+    route.on_partition_error(place, part.error_code);
+    Ok((broker, part.error_code, part.offset))
+}
+
+/// Looks up the log start offset of `place`. Returns `None` if the response has an error code.
+///
+/// # Errors
+/// See [`ClientError`].
+pub(crate) async fn log_start(
+    route: &mut Router,
+    place: TopicPartition,
+) -> Result<Option<i64>, ClientError> {
+    let (_, code, start) = list_offset(route, place, EARLIEST).await?;
+    if code != 0 {
+        route.log(format!("ListOffsets (earliest) for {place}: error {code}"));
+    }
+    Ok((code == 0).then_some(start))
+}
+
+/// Builds an OffsetCommit request without a member id or generation.
+pub(crate) fn commit_request(
+    group: &'static str,
+    place: TopicPartition,
+    offset: i64,
+) -> OffsetCommitRequest {
+    let part = OffsetCommitRequestPartition::default()
+        .with_partition_index(place.partition)
+        .with_committed_offset(offset)
+        .with_committed_leader_epoch(-1)
+        .with_committed_metadata(None);
+    let topic = OffsetCommitRequestTopic::default()
+        .with_name(TopicName(StrBytes::from_string(place.topic_name())))
+        .with_partitions(vec![part]);
+    OffsetCommitRequest::default()
+        .with_group_id(GroupId(StrBytes::from_static_str(group)))
+        .with_generation_id_or_member_epoch(-1)
+        .with_member_id(StrBytes::from_static_str(""))
+        .with_topics(vec![topic])
+}
+
+/// Fetches the committed offset of `group` for `place`, which is -1 if there is none. Returns
+/// `None` if the response has an error code.
+///
+/// # Errors
+/// See [`ClientError`].
+pub(crate) async fn committed(
+    route: &mut Router,
+    group: &'static str,
+    place: TopicPartition,
+) -> Result<Option<i64>, ClientError> {
+    fetch_offset(route, group, place, false).await
+}
+
+/// Like [`committed`], but returns `None` while a transaction has a pending offset (KIP-447).
+///
+/// # Errors
+/// See [`ClientError`].
+pub(crate) async fn stable_offset(
+    route: &mut Router,
+    group: &'static str,
+    place: TopicPartition,
+) -> Result<Option<i64>, ClientError> {
+    fetch_offset(route, group, place, true).await
+}
+
+async fn fetch_offset(
+    route: &mut Router,
+    group: &'static str,
+    place: TopicPartition,
+    require_stable: bool,
+) -> Result<Option<i64>, ClientError> {
+    let version = route.version::<OffsetFetchRequest>(if require_stable { 7 } else { 6 });
+    let request = offset_fetch_request(version, group, place).with_require_stable(require_stable);
+    let response = route.call_coordinator(group, version, &request).await?;
+    let (group_code, part) = match response.groups.first() {
+        Some(listed) => {
+            let part = listed
+                .topics
+                .iter()
+                .flat_map(|topic| &topic.partitions)
+                .next();
+            (
+                listed.error_code,
+                part.map(|part| (part.error_code, part.committed_offset)),
+            )
+        }
+        None => {
+            let part = response
+                .topics
+                .iter()
+                .flat_map(|topic| &topic.partitions)
+                .next();
+            (
+                response.error_code,
+                part.map(|part| (part.error_code, part.committed_offset)),
+            )
+        }
+    };
+    let code = part.map_or(0, |(code, _)| code).max(group_code);
+    route.on_coordinator_error(group, code);
+    if code != 0 {
+        route.log(format!("OffsetFetch of {group} for {place}: error {code}"));
+        return Ok(None);
+    }
+    let omitted = || ClientError::Malformed("OffsetFetch response omits the partition".to_owned());
+    part.map(|(_, offset)| Some(offset)).ok_or_else(omitted)
+}
+
+/// From version 8 on, a request has a list of groups (KIP-709).
+pub(crate) fn offset_fetch_request(
+    version: i16,
+    group: &'static str,
+    place: TopicPartition,
+) -> OffsetFetchRequest {
+    let (name, partitions) = (wire::topic(&place.topic_name()), vec![place.partition]);
+    if version < 8 {
+        let topic = OffsetFetchRequestTopic::default()
+            .with_name(name)
+            .with_partition_indexes(partitions);
+        return OffsetFetchRequest::default()
+            .with_group_id(wire::group(group))
+            .with_topics(Some(vec![topic]));
+    }
+    let topic = OffsetFetchRequestTopics::default()
+        .with_name(name)
+        .with_partition_indexes(partitions);
+    let group = OffsetFetchRequestGroup::default()
+        .with_group_id(wire::group(group))
+        .with_topics(Some(vec![topic]));
+    OffsetFetchRequest::default().with_groups(vec![group])
+}
+
+pub(crate) const GROUP_ID_NOT_FOUND: i16 = 69;

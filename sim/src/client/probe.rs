@@ -1,0 +1,44 @@
+//! The availability probe: writes one record to every partition shortly after the last fault.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::single::{Acks, SingleProducer};
+use crate::exec;
+use crate::history::Failure;
+use crate::run::Run;
+
+/// Timeout for the probe, from when all brokers are up. A follower whose fetch was lost retries
+/// after 5.5 s.
+const LIMIT: Duration = Duration::from_secs(7);
+
+/// The probe's producer number, chosen above those of the other producers.
+const PRODUCER: u16 = 999;
+
+/// Writes until every partition has acknowledged one record.
+///
+/// # Errors
+/// A liveness failure that names the partition.
+pub(crate) async fn run(run: &Rc<Run>) -> Result<(), Failure> {
+    let until = exec::now() + LIMIT;
+    let mut producer = SingleProducer::new(run, "probe", PRODUCER);
+    let mut number = 0;
+    for place in run.plain_partitions() {
+        loop {
+            let value = format!("probe {number} of {place}");
+            let reported = producer.write(place, None, Acks::All, value).await;
+            number += 1;
+            if reported == Ok(0) {
+                break;
+            }
+            run.log("probe", format!("{place}: {reported:?}"));
+            if exec::now() >= until {
+                let what = format!("{place}: {reported:?} after {LIMIT:?}");
+                let property = "availability: every partition accepts writes after the faults end";
+                return Err(Failure::liveness(property, what).about(place));
+            }
+            exec::sleep(Duration::from_millis(50)).await;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,96 @@
+//! Builds Fetch and Produce requests.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::{BrokerId, FetchRequest, ProduceRequest, TopicName};
+use kafka_protocol::protocol::StrBytes;
+
+use crate::history::{TopicPartition, topic_name};
+
+/// Builds a sessionless Fetch request.
+pub(crate) fn fetch_request(parts: &[FetchPosition], bytes_max: i32, wait_ms: i32) -> FetchRequest {
+    let mut topics: BTreeMap<u16, Vec<FetchPosition>> = BTreeMap::new();
+    for part in parts {
+        topics
+            .entry(part.topic_partition.topic)
+            .or_default()
+            .push(*part);
+    }
+    let topics = topics
+        .into_iter()
+        .map(|(topic, parts)| topic_to_fetch(&topic_name(topic), &parts, bytes_max));
+    of_topics(topics.collect(), bytes_max, wait_ms)
+}
+
+/// Builds a sessionless Fetch request for one partition of `topic`.
+pub(crate) fn fetch_topic(
+    topic: &str,
+    part: FetchPosition,
+    bytes_max: i32,
+    wait_ms: i32,
+) -> FetchRequest {
+    let topic = topic_to_fetch(topic, &[part], bytes_max);
+    of_topics(vec![topic], bytes_max, wait_ms)
+}
+
+fn topic_to_fetch(topic: &str, parts: &[FetchPosition], bytes_max: i32) -> FetchTopic {
+    let parts = parts.iter().map(|part| {
+        FetchPartition::default()
+            .with_partition(part.topic_partition.partition)
+            .with_current_leader_epoch(part.epoch)
+            .with_fetch_offset(part.offset)
+            .with_log_start_offset(-1)
+            .with_partition_max_bytes(bytes_max)
+    });
+    FetchTopic::default()
+        .with_topic(TopicName(StrBytes::from_string(topic.to_owned())))
+        .with_partitions(parts.collect())
+}
+
+fn of_topics(topics: Vec<FetchTopic>, bytes_max: i32, wait_ms: i32) -> FetchRequest {
+    FetchRequest::default()
+        .with_replica_id(BrokerId(-1))
+        .with_max_wait_ms(wait_ms)
+        .with_min_bytes(1)
+        .with_max_bytes(bytes_max.saturating_mul(4))
+        .with_session_id(0)
+        .with_session_epoch(-1)
+        .with_topics(topics)
+}
+
+/// One partition of a Fetch request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct FetchPosition {
+    pub topic_partition: TopicPartition,
+    pub offset: i64,
+    /// The current leader epoch to send; -1 for none.
+    pub epoch: i32,
+}
+
+/// Builds a Produce request from batches, each with its partition and its index in the history.
+pub(crate) fn produce_request(
+    parts: &[(TopicPartition, usize, Bytes)],
+    acks_all: bool,
+    timeout_ms: i32,
+) -> ProduceRequest {
+    let mut topics: BTreeMap<u16, Vec<PartitionProduceData>> = BTreeMap::new();
+    for (place, _, bytes) in parts {
+        let data = PartitionProduceData::default()
+            .with_index(place.partition)
+            .with_records(Some(bytes.clone()));
+        topics.entry(place.topic).or_default().push(data);
+    }
+    let topics = topics.into_iter().map(|(topic, data)| {
+        let name = TopicName(StrBytes::from_string(topic_name(topic)));
+        TopicProduceData::default()
+            .with_name(name)
+            .with_partition_data(data)
+    });
+    ProduceRequest::default()
+        .with_acks(if acks_all { -1 } else { 1 })
+        .with_timeout_ms(timeout_ms)
+        .with_topic_data(topics.collect())
+}

@@ -1,0 +1,126 @@
+//! The intervals in which a partition may legitimately have lost acknowledged records.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::{EPOCH_MS, TopicPartition};
+use crate::exemption::Exemption;
+
+/// One possible loss. It is limited to the records from `from_offset` on that were sent before the
+/// partition recovered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LossWindow {
+    /// Why records may be lost.
+    pub cause: Exemption,
+    /// All replicas had fsynced the committed records below this offset.
+    pub from_offset: i64,
+    /// When, and in which leader epoch, all replicas were back in the ISR; `None` until then.
+    pub recovered: Option<(Duration, u32)>,
+}
+
+/// The loss windows of each partition, oldest first. `run/losses.rs` opens and closes them, also
+/// while a client holds a reference to the history.
+#[derive(Debug, Default)]
+pub struct LossWindows(RefCell<BTreeMap<TopicPartition, Vec<LossWindow>>>);
+
+impl LossWindows {
+    /// Opens a window for `place`, or extends the open one to `from_offset`.
+    pub fn open(&self, place: TopicPartition, cause: Exemption, from_offset: i64) {
+        let mut all = self.0.borrow_mut();
+        let windows = all.entry(place).or_default();
+        match windows.last_mut().filter(|last| last.recovered.is_none()) {
+            Some(open) => open.from_offset = open.from_offset.min(from_offset),
+            None => windows.push(LossWindow {
+                cause,
+                from_offset,
+                recovered: None,
+            }),
+        }
+    }
+
+    /// Closes the open window of `place`, if there is one.
+    pub fn close(&self, place: TopicPartition, at: Duration, leader_epoch: u32) {
+        let mut all = self.0.borrow_mut();
+        if let Some(last) = all.get_mut(&place).and_then(|all| all.last_mut()) {
+            last.recovered.get_or_insert((at, leader_epoch));
+        }
+    }
+
+    /// The window of `place` that is still open.
+    pub fn open_window(&self, place: TopicPartition) -> Option<LossWindow> {
+        self.find(place, |window| window.recovered.is_none())
+    }
+
+    /// Whether `place` may have lost any record so far.
+    pub fn any(&self, place: TopicPartition) -> bool {
+        self.count(place) > 0
+    }
+
+    /// The number of windows of `place` so far.
+    pub fn count(&self, place: TopicPartition) -> usize {
+        self.0.borrow().get(&place).map_or(0, Vec::len)
+    }
+
+    /// Why the record at `offset` that was created at `timestamp` may be lost, if it may.
+    pub fn of_record(
+        &self,
+        place: TopicPartition,
+        offset: Option<i64>,
+        timestamp: i64,
+    ) -> Option<Exemption> {
+        let covers = |window: &LossWindow| {
+            let is_in_time = |(at, _): (Duration, _)| timestamp <= EPOCH_MS + at.as_millis() as i64;
+            offset.is_none_or(|offset| offset >= window.from_offset)
+                && window.recovered.is_none_or(is_in_time)
+        };
+        self.find(place, covers).map(|window| window.cause)
+    }
+
+    /// Why the records from `offset` on that were committed in `leader_epoch` may be lost, if they
+    /// may.
+    pub fn of_epoch(
+        &self,
+        place: TopicPartition,
+        offset: i64,
+        leader_epoch: u32,
+    ) -> Option<Exemption> {
+        let covers = |window: &LossWindow| {
+            let is_in_time = |(_, recovered_in)| leader_epoch < recovered_in;
+            offset >= window.from_offset && window.recovered.is_none_or(is_in_time)
+        };
+        self.find(place, covers).map(|window| window.cause)
+    }
+
+    fn find(
+        &self,
+        place: TopicPartition,
+        is_meant: impl Fn(&LossWindow) -> bool,
+    ) -> Option<LossWindow> {
+        let all = self.0.borrow();
+        all.get(&place)?.iter().copied().find(is_meant)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_window_covers_neither_fsynced_records_nor_those_sent_after_the_recovery() {
+        let (windows, place) = (LossWindows::default(), TopicPartition::mqtt(0));
+        let is_covered = |offset, ms| {
+            let cause = windows.of_record(place, Some(offset), EPOCH_MS + ms);
+            cause.is_some()
+        };
+        assert!(!is_covered(10, 0));
+        windows.open(place, Exemption::PageCacheLost, 10);
+        assert!(is_covered(10, 9_000) && !is_covered(9, 0));
+        windows.close(place, Duration::from_secs(5), 3);
+        assert!(is_covered(10, 5_000) && !is_covered(10, 5_001));
+        assert!(windows.of_epoch(place, 10, 2).is_some());
+        assert_eq!(windows.of_epoch(place, 10, 3), None);
+        windows.open(place, Exemption::UncleanElection, 40);
+        assert!(is_covered(40, 9_000) && !is_covered(39, 9_000));
+    }
+}

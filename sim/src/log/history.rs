@@ -1,4 +1,0 @@
-//! The parts of the history that only the log workload records.
-
-pub mod clients;
-pub mod losses;

@@ -1,0 +1,218 @@
+//! Decides when a partition may legitimately lose acknowledged records, and which.
+//!
+//! There are two causes (docs/users/guarantees.md):
+//! - an unclean election on a topic that allows it;
+//! - with `durability=replicated`, every member of the ISR and ELR may have lost its page cache,
+//!   and at least `min.insync.replicas` replicas have (KIP-966).
+//!
+//! Either opens a [`LossWindow`](crate::history::losses::LossWindow). It closes when all replicas
+//! are back in the ISR, and all checks then apply again.
+
+use std::collections::BTreeMap;
+
+use highwater_metadata::PartitionState;
+use highwater_types::LeaderEpoch;
+
+use super::Run;
+use crate::cluster::id_of;
+use crate::cluster::node::DataLosses;
+use crate::cluster::replica::Replica;
+use crate::exec;
+use crate::exemption::Exemption;
+use crate::history::TopicPartition;
+use crate::plan::Durability;
+
+/// The state of every partition whose topic allows a loss.
+#[derive(Default)]
+pub struct LossTracker(BTreeMap<TopicPartition, Tracked>);
+
+#[derive(Default)]
+struct Tracked {
+    /// The committed records below this offset are fsynced on all replicas.
+    fsynced_end: i64,
+    /// The counters of each machine at the last observation.
+    seen: BTreeMap<u8, DataLosses>,
+    /// The replicas that may have lost unsynced records and have not caught up since.
+    suspects: BTreeMap<u8, Option<FailedSync>>,
+    /// The last unclean election that was observed.
+    unclean: LeaderEpoch,
+}
+
+/// A failed fsync of a broker that kept running.
+#[derive(Clone, Copy)]
+struct FailedSync {
+    incarnation: u64,
+    /// The replica's log end offset at that time. Nothing is lost once this is fsynced.
+    end: u64,
+}
+
+/// What is known about a replica whose broker is up and whose log is online.
+#[derive(Clone, Copy)]
+struct Progress {
+    epoch: LeaderEpoch,
+    leads: bool,
+    high_watermark: u64,
+    synced: u64,
+    end: u64,
+}
+
+impl LossTracker {
+    /// Opens or closes the loss window of `place`. Call it before each fault that may lose data,
+    /// and before each use of the windows.
+    pub fn observe(&mut self, run: &Run, place: TopicPartition) {
+        let (topic, world) = (run.plan.topic(place), &run.cluster);
+        let is_replicated = topic.durability == Durability::Replicated;
+        if !is_replicated && !topic.unclean {
+            return;
+        }
+        let Some(state) = world.partition(&place.topic_name(), place.partition) else {
+            return;
+        };
+        let tracked = self.0.entry(place).or_default();
+        let replicas = online_replicas(run, place);
+        let history = run.history.borrow();
+        let windows = &history.losses;
+        tracked.note_faults(run, &state, &replicas);
+        let is_suspect = |id: highwater_types::BrokerId| {
+            let node = id.0 as u8;
+            tracked.suspects.contains_key(&node)
+        };
+        let min_in_sync = usize::from(topic.min_in_sync).min(state.original_replica_count());
+        let is_page_cache_lost = is_replicated
+            && tracked.suspects.len() >= min_in_sync
+            && state.isr_and_elr().all(is_suspect);
+        let is_unclean = topic.unclean && state.unclean > tracked.unclean;
+        tracked.unclean = state.unclean;
+        let cause = (is_page_cache_lost.then_some(Exemption::PageCacheLost))
+            .or(is_unclean.then_some(Exemption::UncleanElection))
+            .or(windows.open_window(place).map(|window| window.cause));
+        if let Some(cause) = cause {
+            windows.open(place, cause, tracked.fsynced_end);
+        }
+        tracked.clear_suspects(run, place, &state, &replicas);
+        if let Some(fsynced_end) = tracked.fsynced_everywhere(run, &state, &replicas) {
+            windows.close(place, exec::now(), state.leader_epoch.0);
+            tracked.fsynced_end = match cause {
+                Some(_) => fsynced_end,
+                // After a restart, a replica reports less as fsynced than it has.
+                None => fsynced_end.max(tracked.fsynced_end),
+            };
+        }
+    }
+
+    /// Whether the replica of `place` on `node` may have lost records in a failed fsync of its
+    /// current `incarnation`. It leaves the ISR as soon as it reaches a controller.
+    pub fn has_failed_sync(&self, place: TopicPartition, node: u8, incarnation: u64) -> bool {
+        let suspect = self.0.get(&place).and_then(|one| *one.suspects.get(&node)?);
+        suspect.is_some_and(|failed| failed.incarnation == incarnation)
+    }
+}
+
+impl Tracked {
+    /// Takes note of what the machines have lost since the last observation.
+    fn note_faults(
+        &mut self,
+        run: &Run,
+        state: &PartitionState,
+        replicas: &BTreeMap<u8, Progress>,
+    ) {
+        for node in run.cluster.nodes() {
+            let (number, now) = (node.number(), node.data_losses());
+            let before = self.seen.insert(number, now).unwrap_or_default();
+            if !state.replicas.contains(&id_of(number)) {
+                self.suspects.remove(&number);
+                continue;
+            }
+            let end = replicas.get(&number).map(|replica| replica.end);
+            if now.failed_syncs > before.failed_syncs {
+                let (incarnation, end) = (node.incarnation(), end.unwrap_or(u64::MAX));
+                let failed = FailedSync { incarnation, end };
+                self.suspects.insert(number, Some(failed));
+            } else if now != before {
+                self.suspects.insert(number, None);
+            }
+            if now.disks > before.disks {
+                self.fsynced_end = 0;
+            }
+            // A replica outside the ISR discards a log that it cannot read.
+            if let Some(end) = end.filter(|_| !state.is_in_isr_or_elr(id_of(number))) {
+                self.fsynced_end = self.fsynced_end.min(end as i64);
+            }
+        }
+    }
+
+    /// Clears the suspects that are in the ISR with all that the current leader has committed.
+    fn clear_suspects(
+        &mut self,
+        run: &Run,
+        place: TopicPartition,
+        state: &PartitionState,
+        replicas: &BTreeMap<u8, Progress>,
+    ) {
+        let Some(leader) = acting_leader(state, replicas) else {
+            return;
+        };
+        let world = &run.cluster;
+        self.suspects.retain(|node, failed| {
+            let Some(replica) = replicas.get(node) else {
+                return true;
+            };
+            let is_recovered = failed.is_none_or(|failed| {
+                failed.incarnation != world.node(*node).incarnation()
+                    || replica.synced >= failed.end.min(replica.end)
+            });
+            let is_in_sync = world.is_single_node() || world.is_in_sync(*node, place);
+            !(is_recovered && is_in_sync && replica.end >= leader.high_watermark)
+        });
+    }
+
+    /// If all replicas are in the ISR and no broker can still act on older metadata, returns the
+    /// offset below which they have fsynced the committed records.
+    fn fsynced_everywhere(
+        &self,
+        run: &Run,
+        state: &PartitionState,
+        replicas: &BTreeMap<u8, Progress>,
+    ) -> Option<i64> {
+        let world = &run.cluster;
+        let mut end = acting_leader(state, replicas)?.high_watermark;
+        for id in &state.replicas {
+            let node = id.0 as u8;
+            if world.is_permanently_down(node) {
+                continue;
+            }
+            let replica = replicas.get(&node)?;
+            if !state.in_sync.contains(id) || self.suspects.contains_key(&node) {
+                return None;
+            }
+            end = end.min(replica.synced);
+        }
+        let mut epochs = replicas.values().map(|replica| replica.epoch);
+        let is_current = epochs.all(|epoch| epoch == state.leader_epoch);
+        is_current.then_some(end as i64)
+    }
+}
+
+/// The leader in the metadata, if it is up and leads in that epoch.
+fn acting_leader(state: &PartitionState, replicas: &BTreeMap<u8, Progress>) -> Option<Progress> {
+    let leader = *replicas.get(&(state.leader?.0 as u8))?;
+    (leader.leads && leader.epoch == state.leader_epoch).then_some(leader)
+}
+
+/// The online logs of `place` by broker, including those that a reassignment has removed.
+fn online_replicas(run: &Run, place: TopicPartition) -> BTreeMap<u8, Progress> {
+    let mut all = BTreeMap::new();
+    Replica::for_each(&run.cluster, place, |replica| {
+        let progress = Progress {
+            epoch: replica.epoch,
+            leads: replica.leader.is_some(),
+            high_watermark: replica.offsets.high_watermark,
+            synced: replica.synced,
+            end: replica.offsets.end,
+        };
+        if replica.is_online {
+            all.insert(replica.node.number(), progress);
+        }
+    });
+    all
+}

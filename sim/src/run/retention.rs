@@ -1,0 +1,299 @@
+//! No early deletion: each advance of a leader's log start offset is justified by a DeleteRecords
+//! request, by `retention.bytes` or by `retention.ms`. Source: KIP-107, KAFKA-5634.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::Run;
+use crate::cluster::replica::Replica;
+use crate::exec;
+use crate::exemption::Exemption;
+use crate::history::{EPOCH_MS, Failure, MQTT_TOPIC, Outcome, SentRecord, TopicPartition};
+use crate::plan::Target;
+
+/// What a record and a batch take in a segment at least, besides keys, values and headers.
+const FRAME_BYTES: usize = 47;
+const BATCH_FACTS_BYTES: usize = 37;
+
+/// What may be deleted from each partition.
+#[derive(Default)]
+pub struct Retention(BTreeMap<TopicPartition, Deletable>);
+
+#[derive(Default)]
+struct Deletable {
+    /// The highest log start offset that is justified so far.
+    start_max: i64,
+    /// The brokers that have led the partition, by whose wall clocks `retention.ms` is measured.
+    leaders: BTreeSet<u8>,
+    /// The highest observed high watermark.
+    committed_end: i64,
+    /// The greatest observed size of each segment, by start offset. Truncations and compaction only
+    /// shrink a log, so the sum is an upper bound of what retention saw.
+    segment_bytes: BTreeMap<i64, u64>,
+    /// For each batch: the index of its first record in the history, and by how many bytes it was
+    /// smaller as the producer sent it.
+    savings: Vec<(usize, u64)>,
+    /// The number of DeleteRecords requests with offset -1 that are in flight.
+    in_flight: u32,
+    /// The number of such requests that got no response. Each may still delete once.
+    unanswered: u32,
+    /// The number of advances that an unclean election of a log without its head has caused.
+    head_losses: u64,
+}
+
+impl Retention {
+    /// Records that a producer sends `records`, from `index` in the history of `place`, in `len` bytes.
+    pub fn on_batch(
+        &mut self,
+        place: TopicPartition,
+        index: usize,
+        records: &[SentRecord],
+        len: usize,
+    ) {
+        let contents = records.iter().flat_map(|it| [&it.key, &it.value]).flatten();
+        let plain = BATCH_FACTS_BYTES
+            + FRAME_BYTES * records.len()
+            + contents.map(|it| it.len()).sum::<usize>();
+        self.0
+            .entry(place)
+            .or_default()
+            .savings
+            .push((index, plain.saturating_sub(len) as u64));
+    }
+
+    /// Records a DeleteRecords request for `place` up to offset `to`; -1 means the high watermark.
+    pub fn on_request(&mut self, place: TopicPartition, to: i64) {
+        let deletable = self.0.entry(place).or_default();
+        deletable.start_max = deletable.start_max.max(to);
+        deletable.in_flight += u32::from(to < 0);
+    }
+
+    /// Records the end of a request with offset -1. `late_count` is how often brokers may still
+    /// execute it. Call [`Retention::check`] first.
+    pub fn on_request_end(&mut self, place: TopicPartition, late_count: u32) {
+        let deletable = self.0.entry(place).or_default();
+        deletable.in_flight -= 1;
+        deletable.unanswered += late_count;
+    }
+
+    /// The highest log start offset of `place` that was justified at the last check.
+    pub fn start_max(&self, place: TopicPartition) -> i64 {
+        self.0.get(&place).map_or(0, |one| one.start_max)
+    }
+
+    /// Checks the log start offset of every replica that leads `place`. Call it before each fault
+    /// that stops a broker, too.
+    ///
+    /// # Errors
+    /// A leader has deleted records that neither a request nor a retention limit covers.
+    pub fn check(&mut self, run: &Run, place: TopicPartition) -> Result<(), Failure> {
+        let deletable = self.0.entry(place).or_default();
+        let retention_bytes = run.plan.topic(place).retention_bytes;
+        deletable
+            .leaders
+            .extend(run.cluster.resolve(Target::Leader(place)));
+        // Followers adopt their leader's log start offset.
+        let mut highest = (0, 0);
+        Replica::for_each(&run.cluster, place, |replica| {
+            let end = replica.offsets.high_watermark as i64;
+            deletable.committed_end = deletable.committed_end.max(end);
+            if retention_bytes.is_some() {
+                replica.partition.with_log(|log| {
+                    for segment in log.segments() {
+                        let known = deletable.segment_bytes.entry(segment.start.wire());
+                        let known = known.or_default();
+                        *known = segment.bytes.max(*known);
+                    }
+                });
+            }
+            if replica.leader.is_some() {
+                deletable.leaders.insert(replica.node.number());
+                // The tier may expire records that are still on disk.
+                let tier = run
+                    .cluster
+                    .latest_metadata()
+                    .and_then(|it| Some(it.tier(replica.key)?.log.start.wire()));
+                let start = run
+                    .cluster
+                    .log_start_of(replica.partition)
+                    .max(tier.unwrap_or(0));
+                highest = highest.max((start, replica.node.number()));
+            }
+        });
+        if deletable.in_flight > 0 {
+            deletable.start_max = deletable.start_max.max(deletable.committed_end);
+        }
+        let (start, node) = highest;
+        if start <= deletable.start_max {
+            return Ok(());
+        }
+        if let Some(why) = deletable.objection(run, place, start)
+            && !deletable.excuses_lost_head(run, place, node)
+        {
+            let is_late_request = deletable.unanswered > 0 && start <= deletable.committed_end;
+            let exemption = Exemption::UnansweredDeleteRecords;
+            if !run.exemptions.excuses(exemption, is_late_request) {
+                return Err(Failure::safety(
+                    "no early deletion: only what DeleteRecords or a retention limit covers is deleted",
+                    format!("{place} starts at offset {start} on broker {node}, but {why}"),
+                ).about(place.at(start - 1)));
+            }
+            deletable.unanswered -= 1;
+        }
+        deletable.start_max = start;
+        Ok(())
+    }
+}
+
+impl Deletable {
+    /// Whether `node` was elected uncleanly after its disk lost files, and has logged that loss.
+    fn excuses_lost_head(&mut self, run: &Run, place: TopicPartition, node: u8) -> bool {
+        let applies = self.head_losses < run.reported_head_losses(place)
+            && run.cluster.node(node).data_losses().disks > 0
+            && run.may_lose(place);
+        self.head_losses += u64::from(applies);
+        (run.exemptions).excuses(Exemption::UncleanElection, applies)
+    }
+
+    /// `segment_bytes`, with the producers' bytes for the batches that are known to be in the log.
+    fn produced_bytes(&self, run: &Run, place: TopicPartition) -> BTreeMap<i64, u64> {
+        let mut sizes = self.segment_bytes.clone();
+        let history = run.history.borrow();
+        // The retention budget counts bytes on disk.
+        let is_in_budget = place.topic == MQTT_TOPIC && run.plan.retention_budget().is_some();
+        if is_in_budget || history.losses.any(place) || run.plan.topic(place).compaction.is_some() {
+            return sizes;
+        }
+        for (index, saved) in &self.savings {
+            let sent = &history.sent[&place][*index];
+            if let Some(offset) = sent.offset.filter(|it| {
+                sent.outcome != Outcome::Unknown && sent.acks_all && *it < self.committed_end
+            }) && let Some((_, len)) = sizes.range_mut(..=offset).next_back()
+            {
+                *len = len.saturating_sub(*saved);
+            }
+        }
+        sizes
+    }
+
+    /// Why the retention limits do not justify the log start offset `start`, if they do not.
+    fn objection(&self, run: &Run, place: TopicPartition, start: i64) -> Option<String> {
+        let topic = run.plan.topic(place);
+        let sizes = self.produced_bytes(run, place);
+        let by_size = topic.retention_bytes.map_or(0, |limit| {
+            let boundary = self.start_max_by_size(&sizes, limit);
+            // A chunk may end within that segment.
+            let is_split = run.plan.is_tiered(topic) && sizes.values().sum::<u64>() >= limit;
+            let next = self
+                .segment_bytes
+                .range(boundary + 1..)
+                .next()
+                .map_or(self.committed_end, |it| *it.0);
+            if is_split {
+                boundary.max(next - 1)
+            } else {
+                boundary
+            }
+        });
+        let from = self.start_max.max(by_size);
+        if start <= from {
+            return None;
+        }
+        let size = topic.retention_bytes.map(|limit| {
+            let kept: u64 = sizes.range(start..).map(|(_, len)| len).sum();
+            format!("only {kept} bytes remain with retention.bytes={limit}")
+        });
+        let Some(retention_ms) = topic.retention_ms else {
+            return size.or(Some(format!("deletion was requested up to offset {from}")));
+        };
+        let now_ms = EPOCH_MS + exec::now().as_millis() as i64;
+        let cluster = &run.cluster;
+        let errors = |node: u8| cluster.wall_clock_errors_ms(node, Duration::ZERO);
+        let ahead_ms = self
+            .leaders
+            .iter()
+            .map(|node| errors(*node).1)
+            .max()
+            .expect("a leader has deleted");
+        // Any broker may have given an MQTT message its timestamp.
+        let behind_ms = (1..=run.plan.brokers)
+            .map(|node| -errors(node).0)
+            .fold(0, i64::max);
+        let is_young = |timestamp: i64| timestamp + retention_ms as i64 > now_ms + ahead_ms;
+        let size = size.map_or(String::new(), |size| format!(", and {size}"));
+        let Some((timestamp, offset)) = newest_record(run, place, from..start) else {
+            let is_any_old = !is_young(EPOCH_MS - behind_ms);
+            let is_excused = (run.exemptions).excuses(Exemption::DeletedAgeUnknown, is_any_old);
+            let why = format!("the run is younger than retention.ms={retention_ms}{size}");
+            return (!is_excused).then_some(why);
+        };
+        is_young(timestamp).then(|| {
+            let age = now_ms - timestamp;
+            format!("offset {offset} is {age} ms old with retention.ms={retention_ms}{size}")
+        })
+    }
+
+    /// The highest segment boundary from which on the log holds at least `limit` bytes.
+    fn start_max_by_size(&self, sizes: &BTreeMap<i64, u64>, limit: u64) -> i64 {
+        if limit == 0 {
+            return self.committed_end;
+        }
+        let mut kept = 0;
+        let mut newest_first = sizes.iter().rev();
+        let found = newest_first.find(|(_, len)| {
+            kept += **len;
+            kept >= limit
+        });
+        found.map_or(0, |(start, _)| *start)
+    }
+}
+
+/// The timestamp and offset of the newest record that is known to have been stored at `offsets`.
+fn newest_record(
+    run: &Run,
+    place: TopicPartition,
+    offsets: std::ops::Range<i64>,
+) -> Option<(i64, i64)> {
+    let history = run.history.borrow();
+    // A failover may lose an acks=1 record, and give its offset to another.
+    let sent = history.sent.get(&place).into_iter().flatten();
+    let sent = sent.filter(|sent| {
+        sent.outcome != Outcome::Unknown && (sent.acks_all || run.cluster.is_single_node())
+    });
+    let keyed = history.other_acked.get(&place).into_iter().flatten();
+    let read = history
+        .read
+        .get(&place)
+        .filter(|_| !history.losses.any(place));
+    let read = read
+        .into_iter()
+        .flat_map(|read| read.range(offsets.clone()));
+    let all = (sent.map(|sent| (sent.timestamp, sent.offset)))
+        .chain(read.map(|(offset, record)| (record.timestamp, Some(*offset))))
+        .chain(keyed.map(|(offset, timestamp)| (*timestamp, Some(*offset))));
+    // Compaction may have removed the newest records of a segment before it expired.
+    let is_compacted = run.plan.topic(place).compaction.is_some();
+    all.filter_map(|(timestamp, offset)| Some((timestamp, offset?)))
+        .filter(|(timestamp, offset)| {
+            let is_kept = || (history.losses.of_record(place, Some(*offset), *timestamp)).is_none();
+            !is_compacted && offsets.contains(offset) && is_kept()
+        })
+        .max()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retention_by_size_keeps_at_least_the_limit() {
+        let deletable = Deletable {
+            segment_bytes: BTreeMap::from([(0, 500), (10, 500), (20, 300)]),
+            committed_end: 25,
+            ..Deletable::default()
+        };
+        let starts = [0, 300, 301, 800, 801, 9_000]
+            .map(|one| deletable.start_max_by_size(&deletable.segment_bytes, one));
+        assert_eq!(starts, [25, 20, 10, 10, 0, 0]);
+    }
+}

@@ -1,0 +1,93 @@
+//! The workloads: clients with their part of a plan, their history and their checkers.
+//!
+//! To add one, implement [`WorkloadPlan`] and [`Workload`] in a new module here, and list the type in [`ALL`].
+//! A workload may use others, but not in a cycle, and no lower layer knows any of them.
+
+mod groups;
+mod inspector;
+pub(crate) mod keyed;
+mod log;
+pub(crate) mod mqtt;
+mod operators;
+mod reconfigurer;
+mod remote;
+mod repeater;
+pub(crate) mod security;
+mod share;
+mod upgrade;
+mod vanishing;
+
+use highwater_sim_runtime::stream;
+
+use crate::keys::Fields;
+use crate::plan::{Plan, WorkloadPlans};
+use crate::run::Workload;
+
+/// In the order in which they are drawn, started and checked.
+const ALL: &[Kind] = &[
+    Kind::of::<log::LogPlan>(),
+    Kind::of::<groups::GroupsPlan>(),
+    Kind::of::<operators::OperatorsPlan>(),
+    Kind::of::<inspector::InspectorPlan>(),
+    Kind::of::<reconfigurer::ReconfigurerPlan>(),
+    Kind::of::<repeater::RepeaterPlan>(),
+    Kind::of::<mqtt::MqttPlan>(),
+    Kind::of::<keyed::KeyedPlan>(),
+    Kind::of::<security::SecurePlan>(),
+    Kind::of::<vanishing::VanishingPlan>(),
+    Kind::of::<upgrade::RollingUpgrade>(),
+    Kind::of::<remote::RemoteStorage>(),
+    Kind::of::<share::ShareGroupPlan>(),
+];
+
+/// The associated functions of one workload.
+struct Kind {
+    draw: fn(&mut Plan),
+    parse: fn(&Fields<'_>, &mut Plan) -> Result<(), String>,
+    get: fn(&Plan) -> Option<Box<dyn Workload>>,
+    coverage: fn() -> &'static [&'static str],
+}
+
+impl Kind {
+    const fn of<T: Workload + Clone>() -> Self {
+        Self {
+            draw: |plan| {
+                // A stream of its own, so that a new workload leaves the seeds without it as they were.
+                let name = format!("plan.{}", WorkloadPlans::name_of::<T>());
+                if let Some(drawn) = T::draw(plan, &mut stream(plan.seed, &name)) {
+                    plan.workloads.insert(drawn);
+                }
+            },
+            parse: |file, plan| {
+                if let Some(parsed) = T::parse(file, plan)? {
+                    plan.workloads.insert(parsed);
+                }
+                Ok(())
+            },
+            get: |plan| Some(Box::new(plan.get::<T>()?.clone())),
+            coverage: T::coverage,
+        }
+    }
+}
+
+impl Plan {
+    /// Generates the plan for `seed`.
+    pub fn draw(seed: u64) -> Self {
+        Self::draw_with(seed, |plan| ALL.iter().for_each(|it| (it.draw)(plan)))
+    }
+}
+
+/// Adds the workloads of a scenario `file` to `plan`.
+pub(crate) fn parse(file: &Fields<'_>, plan: &mut Plan) -> Result<(), String> {
+    ALL.iter().try_for_each(|it| (it.parse)(file, plan))
+}
+
+/// The workloads that `plan` has.
+pub(crate) fn of(plan: &Plan) -> Vec<Box<dyn Workload>> {
+    ALL.iter().filter_map(|it| (it.get)(plan)).collect()
+}
+
+/// [`Workload::coverage`] of each workload.
+pub(crate) fn coverage() -> impl Iterator<Item = &'static [&'static str]> {
+    ALL.iter().map(|it| (it.coverage)())
+}

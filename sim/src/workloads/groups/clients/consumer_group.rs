@@ -1,0 +1,219 @@
+//! A group that uses the consumer protocol (KIP-848), and in some runs has classic members too, so
+//! that the coordinator converts it in both directions.
+//!
+//! The members check each response. This file checks that the group converges after the faults.
+
+mod classic;
+mod embedded;
+mod heartbeat;
+mod member;
+mod offsets;
+mod subscription;
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+use highwater_testbed::ClientError;
+use highwater_timeline::Actor;
+use highwater_types::TopicId;
+use kafka_protocol::messages::ConsumerGroupDescribeRequest;
+use kafka_protocol::messages::consumer_group_describe_response::DescribedGroup;
+
+use self::member::Member;
+use self::subscription::Subscription;
+use crate::client::offsets::GROUP_ID_NOT_FOUND;
+use crate::client::route::Router;
+use crate::client::wire;
+use crate::client::wire::{newest_version, only};
+use crate::exec;
+use crate::history::{CONSUMER_GROUP_TOPIC, Failure, TopicPartition, topic_name};
+use crate::run::{Phase, Run};
+use crate::workloads::groups::ConsumerGroupPlan;
+use crate::workloads::groups::history::PartitionId;
+use crate::workloads::groups::plan::CONSUMER_GROUP;
+
+pub(crate) use offsets::TRANSACTIONAL_IDS as MEMBER_TRANSACTIONAL_IDS;
+
+const FENCED_INSTANCE_ID: i16 = 82;
+
+/// How long the group may take to converge after the faults. Static members that have crashed, and
+/// rebalances that wait for them, can add up to several session timeouts.
+const CONVERGENCE_LIMIT: Duration = Duration::from_secs(30);
+
+/// What the members have in common.
+struct Group {
+    run: Rc<Run>,
+    plan: ConsumerGroupPlan,
+    /// The members that have an assignment, by number.
+    joined: RefCell<BTreeMap<usize, Joined>>,
+    /// The highest member epoch in any ConsumerGroupHeartbeat response; 0 if the group may be
+    /// converted.
+    newest_epoch: Cell<i32>,
+    /// Whether the last member that joined found a classic group.
+    is_classic: Cell<bool>,
+    /// Set when the final checks are over and the members may stop.
+    is_done: Cell<bool>,
+}
+
+/// A member that has an assignment.
+struct Joined {
+    id: String,
+    is_classic: bool,
+    subscription: &'static Subscription,
+}
+
+/// Starts the members, if the plan has the group.
+pub(crate) fn start(run: &Rc<Run>) {
+    let Some(plan) = ConsumerGroupPlan::of(&run.plan).cloned() else {
+        return;
+    };
+    run.marks.add("workload.consumer-group");
+    let group = Rc::new(Group {
+        run: Rc::clone(run),
+        plan,
+        joined: RefCell::default(),
+        newest_epoch: Cell::new(0),
+        is_classic: Cell::new(false),
+        is_done: Cell::new(false),
+    });
+    for number in 0..group.plan.members.len() {
+        run.spawn(member::name(number), Member::new(&group, number).run());
+    }
+    run.spawn(CONSUMER_GROUP.to_owned(), finish(group));
+}
+
+/// Waits for the end of the faults, and then until the group has converged and its committed offsets
+/// have been read.
+async fn finish(group: Rc<Group>) {
+    let run = &group.run;
+    while run.phase.get() == Phase::Faults {
+        exec::sleep(Duration::from_millis(200)).await;
+    }
+    let mut route = Router::new(run, CONSUMER_GROUP);
+    let deadline = exec::now() + CONVERGENCE_LIMIT;
+    while let Err(difference) = group.check_converged(&mut route).await {
+        if exec::now() > deadline {
+            let property = "group convergence: after the faults, every partition has an owner";
+            run.fail(
+                Failure::liveness(property, difference)
+                    .about(Actor::Group(CONSUMER_GROUP.to_owned())),
+            );
+            break;
+        }
+        exec::sleep(Duration::from_millis(100)).await;
+    }
+    group.is_done.set(true);
+    let history = || run.history.borrow();
+    let places = Vec::from_iter(history().groups().consumer_group.commits.keys().copied());
+    for place in places {
+        while run.phase.get() == Phase::Drain {
+            match offsets::fetch(run, &mut route, place, None).await {
+                Ok(0) => break,
+                Ok(_) => {}
+                Err(error) => run.log_error(CONSUMER_GROUP, &error),
+            }
+            exec::sleep(Duration::from_millis(100)).await;
+        }
+    }
+}
+
+impl Group {
+    /// Checks that every subscribed partition is owned by a subscriber, and that the coordinator
+    /// describes the same stable group. Returns the first difference.
+    async fn check_converged(&self, route: &mut Router) -> Result<(), String> {
+        self.check_owners()?;
+        let described = describe(route, CONSUMER_GROUP).await;
+        let described = described.map_err(|error| format!("ConsumerGroupDescribe: {error}"))?;
+        let (owners, joined) = (self.check_owners()?, self.joined.borrow());
+        // The group is downgraded when its last member with the consumer protocol is gone.
+        let is_classic = joined.values().all(|member| member.is_classic);
+        match (described.error_code, described.group_state.as_str()) {
+            (GROUP_ID_NOT_FOUND, _) if is_classic => return Ok(()),
+            (0, "Stable") if !is_classic => {}
+            (code, state) => {
+                return Err(format!(
+                    "ConsumerGroupDescribe returns error {code} and the state {state:?}; all \
+                     members are classic: {is_classic}"
+                ));
+            }
+        }
+        let mut actual = BTreeMap::from_iter(joined.values().map(|it| (&*it.id, BTreeSet::new())));
+        for (partition, number) in owners {
+            let owned = actual.entry(&joined[&number].id).or_default();
+            owned.insert(partition);
+        }
+        let mut reported = BTreeMap::new();
+        for member in &described.members {
+            let owned: &mut BTreeSet<_> = reported.entry(member.member_id.as_str()).or_default();
+            for topic in &member.assignment.topic_partitions {
+                let id = TopicId::from_uuid(topic.topic_id);
+                owned.extend(topic.partitions.iter().map(|index| (id, *index)));
+            }
+        }
+        if reported == actual {
+            Ok(())
+        } else {
+            Err(format!("described as {reported:?}, but is {actual:?}"))
+        }
+    }
+
+    /// Returns the owners if all members have joined, and own exactly the subscribed partitions.
+    fn check_owners(&self) -> Result<BTreeMap<PartitionId, usize>, String> {
+        let joined = self.joined.borrow();
+        if let Some(number) = (0..self.plan.members.len()).find(|it| !joined.contains_key(it)) {
+            return Err(format!("{} has no assignment", member::name(number)));
+        }
+        let owners = (self.run.history.borrow().groups().ownerships).owners(exec::now());
+        let mut subscribed = BTreeSet::new();
+        for (number, member) in joined.iter() {
+            let partitions = member.subscription.partitions(&self.run);
+            let mut owned = owners.iter().filter(|(_, owner)| *owner == number);
+            if let Some((partition, _)) = owned.find(|(it, _)| !partitions.contains(it)) {
+                let (name, partition) = (member::name(*number), self.label(*partition));
+                return Err(format!("{name} owns partition {partition} unsubscribed"));
+            }
+            subscribed.extend(partitions);
+        }
+        match subscribed.iter().find(|it| !owners.contains_key(it)) {
+            Some(unowned) => Err(format!("partition {} has no owner", self.label(*unowned))),
+            None => Ok(owners),
+        }
+    }
+
+    /// The name of the topic `id`, unless it has been deleted.
+    fn topic_name(&self, id: TopicId) -> Option<String> {
+        let state = self.run.cluster.latest_metadata()?;
+        Some(state.topic_by_id(id)?.name.to_string())
+    }
+
+    /// The name of a partition in the trace.
+    fn label(&self, (topic, index): PartitionId) -> String {
+        let name = self.topic_name(topic);
+        format!("{}-{index}", name.as_deref().unwrap_or("deleted"))
+    }
+
+    /// Converts `partition`, if its topic exists for the whole run and so keeps committed offsets.
+    fn place(&self, (topic, partition): PartitionId) -> Option<TopicPartition> {
+        let (name, topic) = (self.topic_name(topic)?, CONSUMER_GROUP_TOPIC);
+        let own = (name == topic_name(topic)).then_some(TopicPartition { topic, partition });
+        own.or_else(|| self.run.plan.place(&name, partition as u32))
+    }
+}
+
+/// Sends ConsumerGroupDescribe for `group`.
+///
+/// # Errors
+/// See [`ClientError`].
+pub(crate) async fn describe(
+    route: &mut Router,
+    group: &'static str,
+) -> Result<DescribedGroup, ClientError> {
+    let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![wire::group(group)]);
+    let version = newest_version::<ConsumerGroupDescribeRequest>();
+    let response = route.call_coordinator(group, version, &request).await?;
+    let described = only("ConsumerGroupDescribe", &response.groups)?;
+    route.on_coordinator_error(group, described.error_code);
+    Ok(described.clone())
+}

@@ -1,0 +1,97 @@
+//! Inspections of a consumer group (KIP-848) of the inspector's own: its settings and description.
+
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, IncrementalAlterConfigsRequest};
+
+use super::{Inspected, Inspector};
+use crate::client::offsets::GROUP_ID_NOT_FOUND;
+use crate::client::route::Coordinator;
+use crate::client::wire::{group, only, text, topic};
+use crate::workloads::groups::clients::consumer_group::describe;
+use crate::workloads::groups::clients::group::UNKNOWN_MEMBER_ID;
+
+const GROUP: &str = "inspector-consumers";
+
+const GROUP_RESOURCE: i8 = 32;
+
+const SETTING: &str = "consumer.heartbeat.interval.ms";
+
+/// The session timeout of the group, which is longer than any request takes.
+const SESSION_TIMEOUT_MS: &str = "60000";
+
+impl Inspector {
+    /// Changes the group's heartbeat interval, joins it, finds the member in its description, and
+    /// leaves.
+    pub(super) async fn join_consumer_group(&mut self) -> Inspected {
+        let interval_ms = 100 + self.below(400);
+        self.alter_group_settings(interval_ms).await?;
+        // A new id each time, so that a request that arrives late concerns another member.
+        let id = text(&format!("inspector.{}", self.below(u64::MAX)));
+        let heartbeat = ConsumerGroupHeartbeatRequest::default()
+            .with_group_id(group(GROUP))
+            .with_member_id(id.clone());
+        let join = (heartbeat.clone())
+            .with_rebalance_timeout_ms(60_000)
+            .with_subscribed_topic_names(Some(vec![topic("t0")]))
+            .with_topic_partitions(Some(Vec::new()));
+        let broker = self.route.coordinator(Coordinator::Group(GROUP)).await?;
+        let Some((joined, state)) = self.call_with_metadata(broker, &join).await? else {
+            return Ok(());
+        };
+        self.route.on_coordinator_error(GROUP, joined.error_code);
+        if !self.has_code("ConsumerGroupHeartbeat", joined.error_code, &[0]) {
+            return Ok(());
+        }
+        let configured = state.group_configs(GROUP).get(SETTING).cloned();
+        if let Some(actual) = &configured {
+            let what = format!("ConsumerGroupHeartbeat on broker {broker}, heartbeat interval");
+            self.expect_equal(&what, &joined.heartbeat_interval_ms.to_string(), actual);
+        }
+        let described = describe(&mut self.route, GROUP).await?;
+        // Without the group's own session timeout, the member may have expired by now.
+        if configured.is_some()
+            && self.has_code("ConsumerGroupDescribe", described.error_code, &[0])
+        {
+            let own = described.members.iter().find(|it| it.member_id == id);
+            let epoch = own.map(|it| it.member_epoch);
+            let what = format!("ConsumerGroupDescribe of group {GROUP}, epoch of member {id}");
+            self.expect_equal(&what, epoch, Some(joined.member_epoch));
+        }
+        let left = self.call(broker, &heartbeat.with_member_epoch(-1)).await?;
+        let expected: &[i16] = match configured {
+            Some(_) => &[0],
+            None => &[0, UNKNOWN_MEMBER_ID, GROUP_ID_NOT_FOUND],
+        };
+        self.has_code("ConsumerGroupHeartbeat", left.error_code, expected);
+        Ok(())
+    }
+
+    async fn alter_group_settings(&mut self, interval_ms: u64) -> Inspected {
+        let settings = [
+            (SETTING, &*interval_ms.to_string()),
+            ("consumer.session.timeout.ms", SESSION_TIMEOUT_MS),
+        ]
+        .map(|(key, value)| {
+            let config = AlterableConfig::default().with_name(text(key));
+            config.with_value(Some(text(value)))
+        });
+        let resource = AlterConfigsResource::default()
+            .with_resource_type(GROUP_RESOURCE)
+            .with_resource_name(text(GROUP))
+            .with_configs(settings.into());
+        let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+        let broker = self.any_broker();
+        let response = self.call(broker, &request).await?;
+        let code = only("IncrementalAlterConfigs", &response.responses)?.error_code;
+        if self.has_code("IncrementalAlterConfigs", code, &[0]) && !self.is_down(broker) {
+            let state = self.run.cluster.latest_metadata();
+            let is_set = state.is_some_and(|it| it.group_configs(GROUP).contains_key(SETTING));
+            self.expect(is_set, || {
+                format!("group {GROUP} has no {SETTING} after it was set to {interval_ms}")
+            });
+        }
+        Ok(())
+    }
+}

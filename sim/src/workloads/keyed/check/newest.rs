@@ -1,0 +1,61 @@
+//! The newest value of each key: a consumer that reads any replica from its start ends up with the
+//! last committed value of every key, and without the deleted keys.
+
+use std::collections::BTreeMap;
+
+use super::Committed;
+use crate::history::{Failure, TopicPartition};
+use crate::run::CheckInput;
+use crate::workloads::keyed::clients::KeyedFinals;
+
+/// Checks the final content of every replica of `place`.
+pub fn check(
+    evidence: &CheckInput<'_>,
+    committed: &Committed<'_>,
+    place: TopicPartition,
+) -> Result<(), Failure> {
+    let history = committed.history;
+    let replicas = evidence.history.of::<KeyedFinals>().replicas.iter();
+    for ((_, node), content) in replicas.filter(|((other, _), _)| *other == place) {
+        if content.log_start > evidence.final_state.starts_max[&place] {
+            return Err(Failure::safety(
+                "no early deletion: only what DeleteRecords or a retention limit covers is deleted",
+                format!("{place} on broker {node} starts at {}", content.log_start),
+            )
+            .about(place));
+        }
+        let found = table(committed, content.records.iter().copied());
+        let expected = table(committed, committed.between(place, content.from, i64::MAX));
+        let mut keys = found.keys().chain(expected.keys());
+        let Some(key) = keys.find(|key| found.get(*key) != expected.get(*key)) else {
+            continue;
+        };
+        let index = *expected.get(key).or(found.get(key)).expect("they differ");
+        let [found, expected] = [&found, &expected].map(|table| {
+            let index = table.get(key);
+            index.map_or("no value".to_owned(), |index| history.describe(*index))
+        });
+        return Err(Failure::safety(
+            "newest value: every replica has the newest committed value of each key",
+            format!("{place} on broker {node}: found {found}; expected {expected}"),
+        )
+        .about(history.subject(index)));
+    }
+    Ok(())
+}
+
+/// Applies `records` in order, and returns the record that holds the value of each key.
+fn table<'a>(
+    committed: &Committed<'a>,
+    records: impl Iterator<Item = (i64, usize)>,
+) -> BTreeMap<&'a str, usize> {
+    let mut table = BTreeMap::new();
+    for (_, index) in records {
+        let record = &committed.history.records[index];
+        match record.value {
+            Some(_) => table.insert(record.key.as_str(), index),
+            None => table.remove(record.key.as_str()),
+        };
+    }
+    table
+}

@@ -1,0 +1,30 @@
+//! Log start offset bounds: it is at least what DeleteRecords returned, and at most what
+//! `run/retention.rs` has found to be justified.
+
+use crate::history::Failure;
+use crate::run::CheckInput;
+
+/// Checks every partition's final log start offset.
+pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
+    for (place, log) in &evidence.final_state.logs {
+        let start = log.log_start;
+        let reported = evidence.history.acked_log_starts.get(place);
+        let reported = reported.copied().unwrap_or(0);
+        if start < reported && !evidence.excuses(evidence.offset_exemption(*place, i64::MAX)) {
+            return Err(Failure::safety(
+                "DeleteRecords durability: deleted records never reappear",
+                format!("{place}: log start offset {start}, DeleteRecords returned {reported}"),
+            )
+            .about(place.at(start)));
+        }
+        let start_max = evidence.final_state.starts_max[place];
+        if start > start_max {
+            return Err(Failure::safety(
+                "no early deletion: only what DeleteRecords or a retention limit covers is deleted",
+                format!("{place} starts at offset {start}, but only {start_max} is justified"),
+            )
+            .about(place.at(start_max)));
+        }
+    }
+    Ok(())
+}

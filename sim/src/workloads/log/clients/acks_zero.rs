@@ -1,0 +1,133 @@
+//! A producer with acks=0: it gets no response, and an error closes its connection.
+//!
+//! A broker handles the requests of a connection in order, so the client follows its acks=0
+//! requests with one that has a response. If the broker responded to an acks=0 request, the
+//! correlation ids do not match. If the connection is still open, the records were appended.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use highwater_sim_runtime::{SimRng, chance, stream};
+use highwater_testbed::ClientError;
+use kafka_protocol::messages::ApiVersionsRequest;
+use rand_chacha::rand_core::RngCore;
+
+use crate::client::request::produce_request;
+use crate::client::{Acks, SingleProducer};
+use crate::exec;
+use crate::history::{Failure, TopicPartition};
+use crate::run::{Phase, Run};
+use crate::workloads::log::history::Expected;
+
+const NAME: &str = "acks0";
+
+/// The producer's number in the history.
+const NUMBER: u16 = 2_000;
+
+struct AcksZeroProducer {
+    run: Rc<Run>,
+    producer: SingleProducer,
+    rng: SimRng,
+    sent: u64,
+}
+
+/// Produces until the faults end.
+pub(crate) async fn run(run: Rc<Run>) {
+    let places = run.plain_partitions();
+    let mut client = AcksZeroProducer {
+        producer: SingleProducer::new(&run, NAME, NUMBER),
+        rng: stream(run.plan.seed, NAME),
+        run,
+        sent: 0,
+    };
+    while client.run.phase.get() == Phase::Faults {
+        let place = places[client.rng.next_u64() as usize % places.len()];
+        let result = if chance(&mut client.rng, 150) {
+            client.write_invalid(place).await
+        } else {
+            client.write(place).await
+        };
+        if let Err(error) = result {
+            client.run.log_error(NAME, &error);
+        }
+        exec::sleep(Duration::from_millis(50 + client.rng.next_u64() % 500)).await;
+    }
+}
+
+impl AcksZeroProducer {
+    fn next_value(&mut self) -> String {
+        self.sent += 1;
+        format!("{NAME}.{}", self.sent)
+    }
+
+    /// Sends a few records with acks=0 and then one with acks=all.
+    async fn write(&mut self, place: TopicPartition) -> Result<(), ClientError> {
+        let run = Rc::clone(&self.run);
+        let leadership = || {
+            let state = (run.cluster).partition(&place.topic_name(), place.partition);
+            state.and_then(|state| Some((state.leader?.0, state.leader_epoch)))
+        };
+        let broker = self.producer.route().leader(place).await?.broker;
+        let (sent, before) = (exec::now(), leadership());
+        let offset_min = run.cluster.high_watermark(broker, place).unwrap_or(0);
+        let mut records = Vec::new();
+        for _ in 0..1 + self.rng.next_u64() % 3 {
+            let value = self.next_value();
+            let index = self.producer.write_without_acks(place, broker, value);
+            let index = index.await?;
+            records.push(Expected { place, index, sent });
+        }
+        let value = self.next_value();
+        let last = self
+            .producer
+            .write(place, Some(broker), Acks::All, value.clone());
+        let code = last.await?;
+        let count = records.len();
+        let what = format!("{place}: {count} with acks=0, then one with acks=all, error {code}");
+        run.log(NAME, what);
+        let disturbed = run.faults.last_active(&run.cluster, |_| true);
+        let mut history = run.history.borrow_mut();
+        let mut all = history.sent[&place].iter();
+        let last = all.rfind(|record| record.id() == value.as_bytes());
+        if last.is_none_or(|record| record.offset.is_none()) {
+            return Ok(());
+        }
+        let has_led =
+            before == leadership() && before.is_some_and(|(id, _)| id == u32::from(broker));
+        if has_led && disturbed < Some(sent) {
+            run.marks.add("workload.acks-0-stored");
+            let expected = records.into_iter().map(|record| (record, offset_min));
+            history.log_mut().acks_zero.extend(expected);
+        }
+        Ok(())
+    }
+
+    /// Sends an invalid batch with acks=0, and checks that the next request gets no response.
+    async fn write_invalid(&mut self, place: TopicPartition) -> Result<(), ClientError> {
+        let route = self.producer.route();
+        let broker = route.leader(place).await?.broker;
+        // In an existing partition, the batch could be forwarded and rejected only later.
+        let missing = TopicPartition {
+            partition: i32::MAX,
+            ..place
+        };
+        let request = produce_request(&[(missing, 0, Bytes::new())], false, 1_000).with_acks(0);
+        route.send(broker, 9, &request).await?;
+        match route.call(broker, 0, &ApiVersionsRequest::default()).await {
+            Ok(_) => self.run.fail(Failure::safety(
+                "acks=0: an error closes the connection",
+                format!(
+                    "broker {broker} served the next request after a batch for a partition of {} \
+                     that does not exist",
+                    place.topic_name()
+                ),
+            )),
+            Err(ClientError::Closed) => {
+                self.run.marks.add("workload.acks-0-closed");
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+}

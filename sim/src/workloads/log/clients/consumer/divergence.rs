@@ -1,0 +1,111 @@
+//! Log truncation detection in Fetch (KIP-595): a consumer sends the leader epoch of its last
+//! record, and the leader reports whether its own log diverges from that.
+
+use highwater_types::{BrokerId, Offset, TopicIdPartition};
+use kafka_protocol::messages::FetchRequest;
+use kafka_protocol::messages::fetch_response::EpochEndOffset;
+
+use super::{Consumer, Cursor};
+use crate::exemption::Exemption;
+use crate::history::{Failure, TopicPartition};
+
+impl Consumer {
+    /// Sets the `last_fetched_epoch` of each partition in `request`.
+    pub(super) fn with_last_fetched_epochs(&self, mut request: FetchRequest) -> FetchRequest {
+        for topic in &mut request.topics {
+            for part in &mut topic.partitions {
+                let place = TopicPartition::named(&topic.topic, part.partition as u32);
+                let epoch = place.and_then(|place| self.sent_epoch(place));
+                part.last_fetched_epoch = epoch.unwrap_or(-1);
+            }
+        }
+        request
+    }
+
+    /// The `last_fetched_epoch` that this consumer sends for `place`.
+    fn sent_epoch(&self, place: TopicPartition) -> Option<i32> {
+        let plan = &self.run.plan;
+        let sends = plan.last_fetched_epoch && plan.fetch_version >= 12;
+        self.cursors[&place].last_fetched_epoch.filter(|_| sends)
+    }
+
+    /// Checks the `diverging_epoch` of a response without an error. If it is set, moves the
+    /// position back to where the logs agree and returns true.
+    pub(super) fn handle_divergence(
+        &mut self,
+        broker: u8,
+        place: TopicPartition,
+        diverging: &EpochEndOffset,
+    ) -> bool {
+        let (last, next) = (self.sent_epoch(place), self.cursors[&place].next);
+        let (epoch, end) = (diverging.epoch, diverging.end_offset);
+        if end < 0 {
+            if let Some(last) = last {
+                self.check_agreement(broker, place, last);
+            }
+            return false;
+        }
+        let what = format!(
+            "{place}: broker {broker} reported that epoch {epoch} ends at offset {end}; {} is at \
+             offset {next} after epoch {}",
+            self.name,
+            last.unwrap_or(-1)
+        );
+        self.run.log(&self.name, what.clone());
+        self.run.marks.add("workload.consumer-diverged");
+        // A consumer reads only committed records, which every later leader has unless they were
+        // lost.
+        let differs = last.is_some_and(|last| epoch < last || epoch == last && end < next);
+        let may_diverge = differs && self.run.may_lose(place);
+        if !(self.run.exemptions).excuses(Exemption::LogRolledBack, may_diverge) {
+            let property = "truncation detection: Fetch reports divergence only after data loss";
+            self.run.fail(Failure::safety(property, what).about(place));
+        }
+        let cursor = Cursor {
+            next: next.min(end),
+            ..Cursor::default()
+        };
+        self.cursors.insert(place, cursor);
+        if let Some(session) = self.sessions.as_mut().and_then(|all| all.get_mut(&broker)) {
+            // The session caches the old epoch, and the position may be the same.
+            session.reset();
+        }
+        true
+    }
+
+    /// Checks that a leader that reported no divergence has the consumer's last record in the epoch
+    /// `last`.
+    fn check_agreement(&self, broker: u8, place: TopicPartition, last: i32) {
+        let offset = self.cursors[&place].next - 1;
+        if let Some(stored) = self.epoch_on_leader(broker, place, offset)
+            && stored != last
+        {
+            self.run.fail(Failure::safety(
+                "truncation detection: Fetch reports a position that diverges from the leader's log",
+                format!(
+                    "{place}: {} read offset {offset} in epoch {last}; broker {broker} has it in \
+                     epoch {stored}, but reported no divergence",
+                    self.name
+                ),
+            ).about(place.at(offset)));
+        }
+    }
+
+    /// The leader epoch of the record at `offset` on `broker`, provided that the broker still leads
+    /// in the epoch of the request. Its log has then only grown since it responded.
+    fn epoch_on_leader(&self, broker: u8, place: TopicPartition, offset: i64) -> Option<i32> {
+        let serving = self.run.cluster.node(broker).broker()?;
+        let metadata = serving.metadata().state();
+        let topic = metadata.topic(&place.topic_name())?;
+        let state = topic.partitions.get(place.partition as usize)?;
+        let catalog = serving.catalog();
+        let partition =
+            catalog.with_key(TopicIdPartition::new(topic.id, place.partition as u32))?;
+        let epochs = [state.leader_epoch.wire(), partition.epoch().wire()];
+        let leads = state.leader == Some(BrokerId(broker.into()))
+            && epochs == [self.cursors[&place].epoch; 2];
+        let offset =
+            Offset::from_wire(offset).filter(|offset| *offset >= partition.offsets().start);
+        Some(partition.epoch_at(offset.filter(|_| leads)?)?.wire())
+    }
+}

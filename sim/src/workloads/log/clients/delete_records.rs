@@ -1,0 +1,136 @@
+//! A client that calls DeleteRecords, and a helper that looks up log start offsets.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use highwater_sim_runtime::{chance, stream};
+use highwater_testbed::ClientError;
+use kafka_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
+use kafka_protocol::messages::{ApiKey, DeleteRecordsRequest, TopicName};
+use kafka_protocol::protocol::StrBytes;
+use rand_chacha::rand_core::RngCore;
+
+use crate::client::is_retriable;
+use crate::client::route::Router;
+use crate::exec;
+use crate::history::{Failure, Outcome, TopicPartition};
+use crate::run::{Phase, Run};
+use crate::workloads::keyed::history::KeyedHistory;
+use crate::workloads::mqtt::history::MqttHistory;
+
+/// Deletes records until the faults are over.
+pub(crate) async fn run(run: Rc<Run>) {
+    let mut rng = stream(run.plan.seed, "trim");
+    let mut places = run.partitions();
+    places.retain(|place| run.plan.topic(*place).deletes_records);
+    let mut route = Router::new(&run, "trim");
+    while run.phase.get() == Phase::Faults {
+        exec::sleep(Duration::from_millis(rng.next_u64() % 1_500)).await;
+        let place = places[(rng.next_u64() % places.len() as u64) as usize];
+        let end = acknowledged_end(&run, place);
+        let to = if chance(&mut rng, 100) {
+            -1
+        } else {
+            (rng.next_u64() % (end as u64 + 1)) as i64
+        };
+        if let Err(error) = delete_records(&run, &mut route, place, to).await {
+            run.log_error("trim", &error);
+            exec::sleep(Duration::from_millis(50)).await;
+        }
+    }
+}
+
+/// The offset after the last acknowledged record, a lower bound of the high watermark.
+pub(super) fn acknowledged_end(run: &Run, place: TopicPartition) -> i64 {
+    let history = run.history.borrow();
+    let sent = history.sent.get(&place).into_iter().flatten();
+    // An acks=1 record may never be committed.
+    let is_single_node = run.cluster.is_single_node();
+    let acked =
+        sent.filter(|sent| sent.outcome != Outcome::Unknown && (sent.acks_all || is_single_node));
+    let last = acked.filter_map(|sent| sent.offset).max();
+    // A PUBACK has no offset.
+    let published = history
+        .of::<MqttHistory>()
+        .logs
+        .get(&place)
+        .map_or(0, |log| log.end);
+    let keyed = history
+        .of::<KeyedHistory>()
+        .acked_ends
+        .get(&place)
+        .copied()
+        .unwrap_or(0);
+    last.map_or(0, |last| last + 1).max(published).max(keyed)
+}
+
+async fn delete_records(
+    run: &Run,
+    route: &mut Router,
+    place: TopicPartition,
+    to: i64,
+) -> Result<(), ClientError> {
+    // Without a leader nothing is sent, and nothing may be deleted.
+    route.leader(place).await?;
+    run.retention.borrow_mut().on_request(place, to);
+    let part = DeleteRecordsPartition::default()
+        .with_partition_index(place.partition)
+        .with_offset(to);
+    let topic = DeleteRecordsTopic::default()
+        .with_name(TopicName(StrBytes::from_string(place.topic_name())))
+        .with_partitions(vec![part]);
+    let request = DeleteRecordsRequest::default()
+        .with_topics(vec![topic])
+        .with_timeout_ms(5_000);
+    let called = route.call_leader(place, 2, &request).await;
+    if to < 0 {
+        run.observe_logs();
+        let may_repeat = run.plan.duplicates_requests(ApiKey::DeleteRecords);
+        let late_count = u32::from(called.is_err()) + u32::from(may_repeat);
+        (run.retention.borrow_mut()).on_request_end(place, late_count);
+    }
+    let (broker, response) = called?;
+    let part = response
+        .topics
+        .first()
+        .and_then(|topic| topic.partitions.first());
+    let left_out = || ClientError::Malformed(format!("DeleteRecords response omits {place}"));
+    let part = part.ok_or_else(left_out)?;
+    let (code, low) = (part.error_code, part.low_watermark);
+    run.log(
+        "trim",
+        format!("{place} to {to}: low watermark {low}, error {code}"),
+    );
+    route.on_partition_error(place, code);
+    if code == kafka_protocol::ResponseError::KafkaStorageError.code() {
+        let mut history = run.history.borrow_mut();
+        history.failed_deletions.entry(place).or_default().push(to);
+    }
+    // A deposed leader, or one that lost data, may lack acknowledged records.
+    let (_, sent) = route.last_answered();
+    let may_be_behind =
+        || run.may_lose(place) || crate::client::deposed::excuses(run, broker, place, sent);
+    if code == 0 {
+        if low < to {
+            run.fail(
+                Failure::safety(
+                    "DeleteRecords: the low watermark is at least the requested offset",
+                    format!("{place}: {low} after deleting to {to}"),
+                )
+                .about(place),
+            );
+        }
+        run.history.borrow_mut().record_log_start(place, low);
+    } else if !(is_retriable(code) || code == 1 && may_be_behind()) {
+        run.fail(
+            Failure::safety(
+                "error codes: DeleteRecords returns only expected errors",
+                format!("{place} to {to}, error {code}"),
+            )
+            .about(place),
+        );
+    }
+    Ok(())
+}

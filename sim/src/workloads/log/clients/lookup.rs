@@ -1,0 +1,99 @@
+//! A client that looks up offsets by timestamp (ListOffsets) and checks them against the consumed
+//! records.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use highwater_sim_runtime::{SimRng, stream};
+use highwater_testbed::ClientError;
+use rand_chacha::rand_core::RngCore;
+
+use crate::client::offsets::list_offset;
+use crate::client::route::Router;
+use crate::client::{deposed, is_retriable};
+use crate::exec;
+use crate::exemption::Exemption;
+use crate::history::Failure;
+use crate::run::{Phase, Run};
+
+const CORRUPT_MESSAGE: i16 = 2;
+
+/// Performs lookups until the faults end.
+pub(crate) async fn run(run: Rc<Run>) {
+    let mut rng = stream(run.plan.seed, "lookup");
+    let mut route = Router::new(&run, "lookup");
+    while run.phase.get() == Phase::Faults {
+        exec::sleep(Duration::from_millis(50 + rng.next_u64() % 700)).await;
+        if let Err(error) = round(&run, &mut route, &mut rng).await {
+            run.log_error("lookup", &error);
+            exec::sleep(Duration::from_millis(200)).await;
+        }
+    }
+}
+
+/// Looks up the timestamp of a random consumed record and checks the result.
+async fn round(run: &Run, route: &mut Router, rng: &mut SimRng) -> Result<(), ClientError> {
+    let places = run.plain_partitions();
+    let place = places[(rng.next_u64() % places.len() as u64) as usize];
+    let known = {
+        let history = run.history.borrow();
+        let read = history.read.get(&place);
+        let mut nth = |len: usize| (rng.next_u64() % len as u64) as usize;
+        read.filter(|read| !read.is_empty())
+            .and_then(|read| read.values().nth(nth(read.len())).cloned())
+    };
+    let Some(known) = known else { return Ok(()) };
+    let (broker, code, offset) = list_offset(route, place, known.timestamp).await?;
+    if code != 0 {
+        // That is outside the fault model (docs/users/guarantees.md), and ends with a restart.
+        let cluster = &run.cluster;
+        let is_excused = || {
+            let applies = code == CORRUPT_MESSAGE
+                && cluster.is_single_node()
+                && cluster.node(broker).has_given_up_on_segment();
+            run.exemptions
+                .excuses(Exemption::RestartAfterReadErrors, applies)
+        };
+        if !is_retriable(code) && !is_excused() {
+            let what = format!("{place} at {}: error {code}", known.timestamp);
+            run.fail(
+                Failure::safety(
+                    "error codes: ListOffsets returns only expected errors",
+                    what,
+                )
+                .about(place),
+            );
+        }
+        return Ok(());
+    }
+    if run.may_lose(place) {
+        return Ok(());
+    }
+    // Ignore records that have been deleted since.
+    let Some(start) = run.cluster.log_start(broker, place) else {
+        return Ok(());
+    };
+    let history = run.history.borrow();
+    let read = &history.read[&place];
+    let time = known.timestamp;
+    let what = format!("{place}, time {time}: offset {offset}");
+    let wrong = if offset < 0 {
+        // No record has this or a later timestamp, so the known record must have been deleted.
+        (known.offset >= start)
+            .then(|| format!("{what}, but offset {} has that timestamp", known.offset))
+    } else if read.get(&offset).is_some_and(|at| at.timestamp < time) {
+        Some(format!("{what} has an earlier timestamp"))
+    } else {
+        let mut there = read.range(start.min(offset)..offset);
+        let earlier = there.find(|(_, at)| at.timestamp >= time);
+        earlier.map(|(earlier, _)| format!("{what}, but offset {earlier} already matches"))
+    };
+    drop(history);
+    // A deposed leader does not know the newest records.
+    let (_, sent) = route.last_answered();
+    if let Some(wrong) = wrong.filter(|_| !deposed::excuses(run, broker, place, sent)) {
+        let property = "timestamp lookup: ListOffsets finds the first record at or after the time";
+        run.fail(Failure::safety(property, wrong).about(place));
+    }
+    Ok(())
+}

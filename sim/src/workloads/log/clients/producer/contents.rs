@@ -1,0 +1,124 @@
+//! The records and batches that a producer creates.
+
+use bytes::Bytes;
+use highwater_sim_runtime::{SimRng, chance};
+use rand_chacha::rand_core::RngCore;
+
+use super::{Batch, Producer};
+use crate::client::records::{ProducerSequence, encode};
+use crate::exec;
+use crate::history::{MQTT_TOPIC, Outcome, SentRecord, TopicPartition};
+use crate::mutant::Mutant;
+use crate::workloads::mqtt;
+
+/// A broker deduplicates only the last five batches of a producer, so a producer sends at most
+/// five, counted from its oldest unacknowledged batch (KIP-98).
+const DEDUP_WINDOW: u64 = 5;
+
+impl Producer {
+    /// Queues a batch of new records for `place`, if the window has room.
+    pub(super) fn fill(&mut self, place: TopicPartition) {
+        let lane = &self.queues[&place];
+        let oldest = lane.batches.front();
+        let oldest = oldest.map_or(lane.batch_count, |batch| batch.nth);
+        let is_remembered = !self.plan.idempotent || lane.batch_count - oldest < DEDUP_WINDOW;
+        if lane.batches.len() >= self.plan.window || !is_remembered {
+            return;
+        }
+        let first_number = lane.next_number;
+        let count = 1 + self.rng.next_u64() % self.plan.batch_max;
+        let mut records = Vec::new();
+        let mut index = usize::MAX;
+        // As in Kafka, a batch larger than a segment is rejected.
+        let room = self.run.plan.topic(place).segment_bytes as usize / 3;
+        let mut bytes = 0;
+        for number in first_number..first_number + count {
+            if bytes > room {
+                break;
+            }
+            let sent = self.new_record(place, number, room / 2);
+            bytes += sent.id().len() + if place.topic == MQTT_TOPIC { 300 } else { 100 };
+            let at = self.run.history.borrow_mut().send(place, sent.clone());
+            index = index.min(at);
+            records.push(sent);
+        }
+        let lane = self.queues.get_mut(&place).expect("the caller listed it");
+        let stamp = match self.id {
+            _ if self.run.plan.mutant == Some(Mutant::NoDedup) => ProducerSequence::NONE,
+            Some((producer_id, producer_epoch)) => ProducerSequence {
+                producer_id,
+                producer_epoch,
+                sequence: lane.next_sequence,
+            },
+            None => ProducerSequence::NONE,
+        };
+        lane.next_number += records.len() as u64;
+        lane.next_sequence += records.len() as i32;
+        let bytes = encode(&records, stamp, self.plan.codec);
+        // At level 1, the size of a compressed batch is an estimate.
+        if !self.run.plan.upgrades() {
+            self.run
+                .retention
+                .borrow_mut()
+                .on_batch(place, index, &records, bytes.len());
+        }
+        lane.batches.push_back(Batch {
+            index,
+            count: records.len(),
+            stamp,
+            bytes,
+            nth: lane.batch_count,
+            in_flight_to: None,
+        });
+        lane.batch_count += 1;
+    }
+
+    /// Creates the record `number` of `place`, with at most `padding_max` bytes of padding.
+    fn new_record(&mut self, place: TopicPartition, number: u64, padding_max: usize) -> SentRecord {
+        let rng = &mut self.rng;
+        let padding = (rng.next_u64() % (self.plan.value_max + 1)) as usize;
+        let mut value = format!("{}.{place}.{number}:", self.number).into_bytes();
+        let letter = b'a' + (rng.next_u64() % 26) as u8;
+        value.resize(value.len() + padding.min(padding_max), letter);
+        let header = || ("h".to_owned(), Some(Bytes::from_static(b"\xff\x00")));
+        let mut sent = SentRecord {
+            producer: self.number,
+            idempotent: self.plan.idempotent,
+            acks_all: self.plan.acks_all,
+            number,
+            key: chance(rng, 500).then(|| Bytes::from(format!("k{padding}"))),
+            value: Some(value.into()),
+            timestamp: 1_767_225_600_000 + exec::now().as_millis() as i64,
+            headers: Vec::from_iter(chance(rng, 200).then(header)),
+            outcome: Outcome::Unknown,
+            offset: None,
+            abandoned: false,
+            possible_writes: 0,
+        };
+        if place.topic == MQTT_TOPIC {
+            let mut history = self.run.history.borrow_mut();
+            mqtt::clients::address_record(&mut sent, place, history.of_mut(), rng);
+        } else if self.plan.null_percent > 0 && chance(rng, self.plan.null_percent * 10) {
+            clear_fields(&mut sent, rng);
+            if sent.value.is_none() {
+                self.run.marks.add("workload.null-value");
+            }
+        }
+        sent
+    }
+}
+
+/// Makes the key or the value of `record`, and perhaps a header value, null or empty. The record
+/// keeps its [`SentRecord::id`].
+fn clear_fields(record: &mut SentRecord, rng: &mut SimRng) {
+    let null_or_empty = |rng: &mut SimRng| chance(rng, 500).then(Bytes::new);
+    if chance(rng, 700) {
+        record.key = std::mem::replace(&mut record.value, null_or_empty(rng))
+    } else {
+        record.key = null_or_empty(rng)
+    }
+    if chance(rng, 500) {
+        let name = if chance(rng, 200) { "" } else { "n" };
+        record.headers.push((name.to_owned(), null_or_empty(rng)));
+    }
+}

@@ -1,0 +1,245 @@
+//! The bridge: QoS 1 messages cross it at least once in each direction, first arrivals keep the order
+//! of their topic, and no message returns.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use highwater_protocol_mqtt::{Publish, QoS};
+use highwater_timeline::Subject;
+use highwater_timeline::text::joined;
+
+use super::order::is_published_before;
+use super::{is_all_exact, is_exact};
+use crate::exec;
+use crate::history::{Failure, History, MQTT_TOPIC};
+use crate::run::{CheckInput, Run};
+use crate::workloads::mqtt::MqttPlan;
+use crate::workloads::mqtt::bridge_plan::BridgePlan;
+use crate::workloads::mqtt::clients::TOPICS;
+use crate::workloads::mqtt::history::{Message, MessageProperties, MqttHistory, Origin};
+
+pub const NO_LOOPS: &str = "no bridge loops: a message never returns over its bridge";
+const ORDER: &str = "bridge order: first arrivals keep the order of their topic";
+const GAPS: &str = "no bridge gaps: every QoS 1 message is forwarded";
+
+/// Returns the message that the bridge has sent as `publish`, with `properties`.
+///
+/// # Errors
+/// The bridge must not send that message, or has changed it.
+pub fn identify(
+    history: &History,
+    plan: BridgePlan,
+    publish: &Publish<'_>,
+    mut properties: MessageProperties,
+) -> Result<usize, Failure> {
+    let mqtt = history.mqtt();
+    properties.expiry_s = properties.expiry_s.map(|_| mqtt.message_expiry_s);
+    let name = TOPICS
+        .into_iter()
+        .find(|it| plan.remote_name(it).as_deref() == Some(publish.topic));
+    let found = name.and_then(|it| mqtt.find(it.as_bytes(), publish.payload));
+    match found.map(|index| (index, &mqtt.messages[index])) {
+        Some((_, sent)) if sent.origin == Origin::Bridge => {
+            Err(Failure::safety(NO_LOOPS, sent.to_string())
+                .about(sent)
+                .since(sent.sent))
+        }
+        Some((index, sent))
+            if (publish.qos, publish.retain) == (sent.qos.min(QoS::AtLeastOnce), sent.retain)
+                && (!plan.is_v5 || properties == sent.properties) =>
+        {
+            Ok(index)
+        }
+        sent => Err(Failure::safety(
+            "bridge integrity: a message changes only its prefix, and QoS 2 to QoS 1",
+            format!(
+                "the remote broker got {} with QoS {}, retain {} and {properties}; sent was {}",
+                publish.topic,
+                publish.qos.level(),
+                publish.retain,
+                joined(sent.map(|(_, it)| format!("{it} with {}", it.properties)))
+            ),
+        )
+        .about(Subject::default().value(publish.payload))),
+    }
+}
+
+/// Checks both directions at the end of a run.
+pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
+    check_outbound_order(evidence.history)?;
+    check_inbound_durability(evidence.history)?;
+    check_inbound_order(evidence.history)
+}
+
+/// Does the work of [`super::check_caught_up`] for the remote broker.
+pub fn check_caught_up(run: &Run, since: Duration) -> Result<(), Failure> {
+    let Some(plan) = run.plan.get::<MqttPlan>().and_then(|it| it.bridge) else {
+        return Ok(());
+    };
+    let history = &*run.history.borrow();
+    let mqtt = history.mqtt();
+    let started = mqtt
+        .bridge
+        .started
+        .expect("the remote broker is no longer busy");
+    let arrivals = first_arrivals(mqtt);
+    for (index, message) in mqtt.messages.iter().enumerate() {
+        let place = message.place;
+        if arrivals.contains_key(&index)
+            || message.qos == QoS::AtMostOnce
+            || message.origin == Origin::Bridge
+            || plan.remote_name(message.topic).is_none()
+        {
+            continue;
+        }
+        let is_due = if is_exact(history, place) {
+            message.committed.is_some()
+                && (message.sent > started
+                    || is_all_exact(history) && stays_retained(mqtt, message))
+        } else {
+            message.is_acked
+                && message.sent >= since
+                && !(place.topic == MQTT_TOPIC && run.may_advance_log_start(place))
+        };
+        if !is_due {
+            continue;
+        }
+        // The message had to arrive before any later one of its topic.
+        let passed = mqtt.bridge.forwarded.iter().find(|it| {
+            let other = &mqtt.messages[it.message];
+            other.topic == message.topic
+                && is_exact(history, place)
+                && is_before(mqtt, message, other)
+        });
+        let at = passed.map_or(exec::now(), |it| it.at);
+        if !mqtt.is_deleted(message, at) && !mqtt.may_have_expired(message, at) {
+            let what = format!("the remote broker lacked {message} at {at:.3?}");
+            let failure = if passed.is_some() {
+                Failure::safety(GAPS, what).about(message)
+            } else {
+                Failure::liveness(GAPS, what).about(message)
+            };
+            return Err(failure.since(message.sent));
+        }
+    }
+    Ok(())
+}
+
+/// The position in `BridgeHistory::forwarded` at which each message first arrived.
+fn first_arrivals(mqtt: &MqttHistory) -> BTreeMap<usize, usize> {
+    let mut first = BTreeMap::new();
+    for (position, it) in mqtt.bridge.forwarded.iter().enumerate() {
+        first.entry(it.message).or_insert(position);
+    }
+    first
+}
+
+/// Whether `message` was the retained one of its topic from the definition of the bridge until the
+/// bridge forwarded live messages.
+fn stays_retained(mqtt: &MqttHistory, message: &Message) -> bool {
+    let live = mqtt
+        .bridge
+        .forwarded
+        .iter()
+        .find(|it| !mqtt.messages[it.message].retain);
+    let mut rivals = mqtt.messages.iter().filter(|it| {
+        it.retain
+            && it.topic == message.topic
+            && it.payload != message.payload
+            && live.is_none_or(|live| it.sent < live.at)
+    });
+    message.retain
+        && !message.payload.is_empty()
+        && message
+            .committed
+            .is_some_and(|(_, seen)| seen <= mqtt.bridge.defined)
+        && rivals.all(|it| it.committed.is_none() || is_before(mqtt, it, message))
+}
+
+/// Whether `older` is certainly before `newer`. Both are committed, and have the same topic.
+fn is_before(mqtt: &MqttHistory, older: &Message, newer: &Message) -> bool {
+    if older.place == newer.place {
+        older.committed < newer.committed
+    } else {
+        is_published_before(mqtt, older, newer)
+    }
+}
+
+fn check_outbound_order(history: &History) -> Result<(), Failure> {
+    let (mqtt, arrivals) = (history.mqtt(), first_arrivals(history.mqtt()));
+    // The last first arrival of each topic from each partition.
+    let mut last = BTreeMap::<_, BTreeMap<_, &Message>>::new();
+    for (position, it) in mqtt.bridge.forwarded.iter().enumerate() {
+        let message = &mqtt.messages[it.message];
+        // One broker may skip a message that has not expired by the clock of the next.
+        if arrivals[&it.message] != position
+            || !is_exact(history, message.place)
+            || mqtt.may_have_expired(message, it.at)
+        {
+            continue;
+        }
+        if message.committed.is_none() {
+            let property = "bridge read stability: only committed messages are forwarded";
+            return Err(Failure::safety(property, message.to_string())
+                .about(message)
+                .since(it.at));
+        }
+        let last = last.entry(message.topic).or_default();
+        if let Some(newer) = last.values().find(|other| is_before(mqtt, message, other)) {
+            return Err(Failure::safety(
+                ORDER,
+                format!("the remote broker got {message} after {newer}"),
+            )
+            .about(message)
+            .since(it.at));
+        }
+        last.insert(message.place, message);
+    }
+    Ok(())
+}
+
+fn check_inbound_durability(history: &History) -> Result<(), Failure> {
+    for (index, acked) in &history.mqtt().bridge.acked {
+        let message = &history.mqtt().messages[*index];
+        // The simulator sees the last commits of a broker that crashes only after the recovery.
+        let is_in_time = |(_, seen)| seen <= *acked || !history.is_fault_free(message.sent..*acked);
+        if is_exact(history, message.place) && !message.committed.is_some_and(is_in_time) {
+            let property = "bridge durability: an inbound message is committed before its PUBACK";
+            return Err(Failure::safety(
+                property,
+                format!("{message} was acknowledged at {acked:.3?}"),
+            )
+            .about(message)
+            .since(message.sent));
+        }
+    }
+    Ok(())
+}
+
+fn check_inbound_order(history: &History) -> Result<(), Failure> {
+    let (mqtt, mut last) = (history.mqtt(), BTreeMap::new());
+    for attempts in &mqtt.bridge.inbound {
+        let attempts = attempts.iter().map(|it| &mqtt.messages[*it]);
+        let stored: Vec<_> = attempts
+            .filter(|it| it.committed.is_some() && is_exact(history, it.place))
+            .collect();
+        let Some(previous) = stored
+            .first()
+            .and_then(|it| last.insert(it.topic, stored.clone()))
+        else {
+            continue;
+        };
+        if let Some(early) = stored
+            .iter()
+            .find(|it| previous.iter().all(|older| is_before(mqtt, it, older)))
+        {
+            return Err(Failure::safety(
+                ORDER,
+                format!("{early} is stored before {}", previous[0]),
+            )
+            .about(*early)
+            .since(early.sent));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,173 @@
+//! MQTT durability: an acknowledged message is stored, once, and in the order of its connection.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use highwater_protocol_mqtt::QoS;
+
+use super::{is_exact, wills};
+use crate::exemption::Exemption;
+use crate::history::{Failure, History, MAPPED_TOPIC, MQTT_TOPIC, TopicPartition};
+use crate::run::CheckInput;
+use crate::workloads::mqtt::history::{Message, MqttHistory, Origin};
+
+const UNIQUE: &str = "no MQTT duplicates: a message is stored once";
+
+/// Checks every partition of `mqtt.messages`.
+pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
+    let history = evidence.history.mqtt();
+    for (place, log) in history
+        .logs
+        .iter()
+        .filter(|(place, _)| place.topic == MAPPED_TOPIC)
+    {
+        check_order(evidence, *place, &log.messages)?;
+    }
+    let logs = evidence.final_state.logs.iter();
+    for (place, log) in logs.filter(|(place, _)| place.topic == MQTT_TOPIC) {
+        let is_exact = is_exact(evidence.history, *place);
+        let recorded = history.logs.get(place).map(|log| &log.messages[..]);
+        let deleted = recorded.unwrap_or_default().iter().copied();
+        let deleted = deleted.filter(|(offset, _)| is_exact && *offset < log.log_start);
+        let records = log.records.iter();
+        let kept =
+            records.filter_map(|read| Some((read.offset, history.published_as(*place, read)?)));
+        let stored: Vec<(i64, usize)> = deleted.chain(kept).collect();
+        check_order(evidence, *place, &stored)?;
+        let is_skipped = !is_judged(evidence, *place);
+        if (evidence.exemptions).excuses(Exemption::LossyPartitionSkipped, is_skipped) {
+            continue;
+        }
+        let stored: BTreeSet<usize> = stored.iter().map(|(_, message)| *message).collect();
+        // The connections of which a later message is stored.
+        let mut continued = BTreeSet::new();
+        for (index, message) in history.messages.iter().enumerate().rev() {
+            let Origin::Publish(connection) = message.origin else {
+                continue;
+            };
+            let stream = (connection, ordered_topic(history, message));
+            let property = match message.is_acked {
+                _ if message.place != *place => continue,
+                _ if stored.contains(&index) => {
+                    // A resent message may have been stored by a later connection.
+                    continued.extend((!message.is_resent).then_some(stream));
+                    continue;
+                }
+                true => "MQTT durability: an acknowledged message is never lost",
+                false if is_exact && continued.contains(&stream) => {
+                    "MQTT ordering: the stored messages of a connection have no gaps"
+                }
+                false => continue,
+            };
+            let sent = message.sent;
+            let what = format!("message {message} was published at {sent:.3?} and is missing");
+            return Err(Failure::safety(property, what).about(message).since(sent));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that no MQTT client's message is committed twice so far.
+pub fn check_unique(history: &History) -> Result<(), Failure> {
+    let logs = history.mqtt().logs.iter();
+    for (place, log) in logs.filter(|(place, _)| is_exact(history, **place)) {
+        for (offset, index) in &log.messages {
+            let message = &history.mqtt().messages[*index];
+            let is_first = message.committed.is_some_and(|(first, _)| first == *offset)
+                && (message.place == *place || !history.mqtt().has_routing_changes);
+            if !is_first && message.origin != Origin::Kafka {
+                let what = format!("{message} is also at offset {offset} of {place}");
+                return Err(Failure::safety(UNIQUE, what)
+                    .about(message)
+                    .since(message.sent));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Whether a missing message of `place` is a violation.
+pub fn is_judged(evidence: &CheckInput<'_>, place: TopicPartition) -> bool {
+    if place.topic == MAPPED_TOPIC {
+        return is_exact(evidence.history, place);
+    }
+    let is_whole = evidence.final_state.logs[&place].log_start == 0
+        && !evidence.history.mqtt().has_routing_changes;
+    (is_whole || is_exact(evidence.history, place)) && !evidence.is_loss_reported(place)
+}
+
+/// Checks the offsets and messages in `stored`, which are in offset order.
+fn check_order(
+    evidence: &CheckInput<'_>,
+    place: TopicPartition,
+    stored: &[(i64, usize)],
+) -> Result<(), Failure> {
+    let history = evidence.history.mqtt();
+    // The last stored message of each connection, and the last QoS 2 message of each session.
+    let (mut last, mut last_qos2) = (BTreeMap::new(), BTreeMap::new());
+    let mut places = evidence
+        .final_state
+        .logs
+        .keys()
+        .filter(|it| **it == place || history.has_routing_changes && it.topic == MQTT_TOPIC);
+    let may_have_lost = places.any(|it| evidence.is_loss_reported(*it));
+    let (mut seen, mut wills) = (BTreeSet::new(), BTreeMap::new());
+    for (offset, index) in stored {
+        let message = &history.messages[*index];
+        let (Origin::Publish(connection) | Origin::Will(connection)) = message.origin else {
+            continue;
+        };
+        let session = history.connections[connection].session;
+        let topic = ordered_topic(history, message);
+        let property = if message.place != place && !history.has_routing_changes {
+            "MQTT partitioning: a message is in the partition of its topic's murmur2 hash"
+        } else if !seen.insert(*index) {
+            UNIQUE
+        } else if message.origin == Origin::Will(connection) {
+            wills.insert(connection, message);
+            continue;
+        } else if message.is_resent && may_have_lost {
+            // A client may repeat a QoS 2 PUBLISH after later ones. If the first copy was lost, the
+            // repetition is stored where it was sent.
+            continue;
+        } else if last.get(&(connection, topic)) > Some(index)
+            || message.qos == QoS::ExactlyOnce
+                && last_qos2.insert((session, topic), *index) > Some(*index)
+        {
+            "MQTT ordering: messages are stored in publish order"
+        } else if message.is_resent {
+            // A broker that still has the first connection may store its older messages later.
+            continue;
+        } else if wills
+            .get(&connection)
+            .is_some_and(|will| !may_overtake(evidence, connection, will))
+        {
+            "MQTT will order: a will is stored after the messages of its connection"
+        } else {
+            last.insert((connection, topic), *index);
+            continue;
+        };
+        let what = format!("{place} offset {offset}: {message}");
+        return Err(Failure::safety(property, what)
+            .about(message)
+            .since(message.sent));
+    }
+    Ok(())
+}
+
+/// The topic of `message` if only the messages of one topic are ordered, and not all of a partition.
+fn ordered_topic(history: &MqttHistory, message: &Message) -> Option<&'static str> {
+    history.has_routing_changes.then_some(message.topic)
+}
+
+/// Whether the coordinator may have published the `will` of connection `index` without waiting for
+/// the connection's broker.
+fn may_overtake(evidence: &CheckInput<'_>, index: usize, will: &Message) -> bool {
+    let history = evidence.history;
+    let published = will.committed.map_or(Duration::MAX, |(_, seen)| seen);
+    let applies = history.died_since(history.mqtt().connections[index].opened)
+        || wills::may_be_fenced(history, index, published);
+    evidence
+        .exemptions
+        .excuses(Exemption::OwnerUnreachable, applies)
+}

@@ -1,0 +1,121 @@
+//! The broker at the other end of the bridge. It runs on the clients' machine, has outages of its
+//! own, and keeps the bridge's session across them.
+
+mod connection;
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::time::Duration;
+
+use highwater_protocol_mqtt::Version;
+use highwater_runtime::NetBackend;
+use highwater_runtime::task::select_biased;
+use highwater_sim_runtime::stream;
+use highwater_testbed::MqttConnection;
+
+use self::connection::RemoteConnection;
+use super::client::pause;
+use crate::client::configurer::Configurer;
+use crate::cluster::CLIENTS;
+use crate::cluster::process::MQTT_PORT;
+use crate::exec;
+use crate::plan::pick_ms;
+use crate::run::{Phase, Run};
+use crate::workloads::mqtt;
+use crate::workloads::mqtt::bridge_plan::BridgePlan;
+
+const NAME: &str = "mqtt-remote";
+const ADMIN_NAME: &str = "mqtt-bridge-admin";
+
+/// What the connections of the remote broker share.
+struct RemoteBroker {
+    run: Rc<Run>,
+    plan: BridgePlan,
+    /// The number of the connection that has the session. The others must close.
+    owner: Cell<Option<u64>>,
+    /// Whether the session has its subscription.
+    is_subscribed: Cell<bool>,
+    /// The positions in `BridgeHistory::inbound` of the messages without a PUBACK, in order.
+    unacked: RefCell<VecDeque<usize>>,
+}
+
+/// Starts the remote broker, and the admin client that adds the bridge. The broker is busy until the
+/// bridge has acknowledged a message that was sent after the faults.
+pub(super) fn start(run: &Rc<Run>, plan: BridgePlan) {
+    let broker = Rc::new(RemoteBroker {
+        run: Rc::clone(run),
+        plan,
+        owner: Cell::new(None),
+        is_subscribed: Cell::new(false),
+        unacked: RefCell::default(),
+    });
+    run.busy.borrow_mut().insert(NAME.to_owned());
+    run.spawn(ADMIN_NAME.to_owned(), add_bridge(Rc::clone(run), plan));
+    exec::spawn(broker.run());
+}
+
+fn address() -> String {
+    format!("10.0.0.{CLIENTS}:{MQTT_PORT}")
+}
+
+async fn add_bridge(run: Rc<Run>, plan: BridgePlan) {
+    exec::sleep(plan.starts_after).await;
+    mqtt::watch::observe(&run);
+    run.history.borrow_mut().mqtt_mut().bridge.defined = exec::now();
+    let mut client = Configurer::new(Rc::clone(&run), ADMIN_NAME);
+    while run.marks.count("workload.bridge-added") == 0 && run.phase.get() != Phase::Done {
+        if let Err(error) = client.set_bridges(plan.definition(&address())).await {
+            run.log_error(ADMIN_NAME, &error);
+        }
+        exec::sleep(Duration::from_millis(200)).await;
+    }
+}
+
+impl RemoteBroker {
+    async fn run(self: Rc<Self>) {
+        let (run, mut count) = (&self.run, 0);
+        let rng = &mut stream(run.plan.seed, NAME);
+        loop {
+            let uptime = pick_ms(rng, 1_000, 15_000);
+            let outage = async {
+                exec::sleep(uptime).await;
+                if !self.has_faults() {
+                    std::future::pending::<()>().await;
+                }
+            };
+            select_biased(outage, self.listen(&mut count)).await;
+            self.owner.set(None);
+            run.log(NAME, "goes down".to_owned());
+            run.marks.add("workload.bridge-remote-down");
+            exec::sleep(pause(rng, self.plan.outage_max)).await;
+        }
+    }
+
+    /// Accepts connections, and numbers them with `count`.
+    async fn listen(self: &Rc<Self>, count: &mut u64) {
+        let (run, address) = (&self.run, address());
+        let version = if self.plan.is_v5 {
+            Version::V5
+        } else {
+            Version::V311
+        };
+        let mut listener = run.net.listen(&address).await.expect("the port is free");
+        while let Ok((reader, writer, peer)) = listener.accept().await {
+            *count += 1;
+            run.log(NAME, format!("connection {count} is from {peer}"));
+            run.history
+                .borrow_mut()
+                .mqtt_mut()
+                .bridge
+                .started
+                .get_or_insert(exec::now());
+            let socket = MqttConnection::new(&run.connector, (reader, writer), version);
+            exec::spawn(RemoteConnection::new(Rc::clone(self), socket, *count).run());
+        }
+    }
+
+    fn has_faults(&self) -> bool {
+        self.run.phase.get() == Phase::Faults
+    }
+}

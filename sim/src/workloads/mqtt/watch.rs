@@ -1,0 +1,122 @@
+//! Records the committed content of `mqtt.messages` from the brokers' disks. MQTT packets have no
+//! offsets and retention deletes records, so the MQTT checkers cannot rely on the final logs.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+use highwater_partition::Partition;
+use highwater_record::StoredBatch;
+use highwater_types::Offset;
+
+use super::history::MqttHistory;
+use crate::cluster::{Cursor, Node, read_batches};
+use crate::exec;
+use crate::history::{MAPPED_TOPIC, MQTT_TOPIC, TopicPartition, topic_name};
+use crate::run::Run;
+use crate::run::store::batches;
+
+/// The read position in each replica, with the broker incarnation that it belongs to.
+#[derive(Default)]
+pub struct Cursors(BTreeMap<(u8, TopicPartition), (u64, Cursor)>);
+
+/// Brings [`MqttHistory::logs`] up to date with all running brokers.
+pub fn observe(run: &Run) {
+    let mut history = run.history.borrow_mut();
+    let history = history.mqtt_mut();
+    let mut cursors = run.state::<RefCell<Cursors>>().borrow_mut();
+    let topics = [MQTT_TOPIC, MAPPED_TOPIC].map(|it| (it, topic_name(it)));
+    // The lowest offset that a replica which is ahead of the recorded log still has.
+    let mut resumes = BTreeMap::<TopicPartition, i64>::new();
+    for (node, broker) in run.cluster.brokers() {
+        let catalog = broker.catalog();
+        let existing = topics
+            .iter()
+            .filter_map(|(index, name)| Some((*index, catalog.named(name)?)));
+        for (topic, partition) in
+            existing.flat_map(|(index, it)| it.online_partitions().map(move |it| (index, it)))
+        {
+            let place = TopicPartition {
+                topic,
+                partition: partition.key().partition as i32,
+            };
+            let offsets = partition.offsets();
+            let log = history.logs.entry(place).or_default();
+            let start = run.cluster.log_start_of(partition);
+            if start > log.start_at(exec::now()) {
+                log.starts.push((start, exec::now()));
+            }
+            if offsets.high_watermark.wire() <= log.end {
+                continue;
+            }
+            let incarnation = node.disk().incarnation();
+            let cursor = cursors.0.entry((node.number(), place)).or_default();
+            let before = log.end;
+            if cursor.0 != incarnation {
+                // The broker may have rewritten its files after a restart.
+                *cursor = (incarnation, Cursor::default());
+            }
+            read(run, node, (place, partition), &mut cursor.1, history);
+            if history.logs[&place].end == before {
+                cursor.1 = Cursor::default();
+                let resume = resumes.entry(place).or_insert(i64::MAX);
+                *resume = start.min(*resume);
+            }
+        }
+    }
+    for (place, resume) in resumes {
+        let log = history.logs.get_mut(&place).expect("inserted above");
+        if resume > log.end {
+            (log.end, log.has_gap) = (resume, true);
+            run.marks.add("workload.mqtt-log-gap");
+        }
+    }
+}
+
+/// Appends the records that `partition` has committed beyond the recorded log.
+fn read(
+    run: &Run,
+    node: &Node,
+    (place, partition): (TopicPartition, &Partition),
+    cursor: &mut Cursor,
+    history: &mut MqttHistory,
+) {
+    cursor.offset = history.logs[&place].end as u64;
+    let (segments, seed): (Vec<_>, _) =
+        partition.with_log(|log| (log.segments().collect(), log.crc_seed()));
+    let (disk, dir) = (node.disk(), place.to_string());
+    let to = partition.offsets().high_watermark.0;
+    let (mut found, mut timestamps) = (Vec::new(), Vec::new());
+    let mut take = |stored: &StoredBatch<'_>| {
+        let frames = stored.frames().map_while(Result::ok);
+        found.extend(frames.filter_map(|frame| {
+            timestamps.push((frame.offset.wire(), frame.timestamp));
+            Some((frame.offset.wire(), history.find(frame.key?, frame.value?)?))
+        }));
+    };
+    if cursor.offset < partition.offsets().start.0 {
+        let chunks = run
+            .remote
+            .borrow_mut()
+            .tiered(run, partition.key(), Offset(cursor.offset));
+        for stored in batches(partition.key(), &chunks) {
+            if (stored.head.base_offset()..stored.head.end_offset())
+                .contains(&Offset(cursor.offset))
+            {
+                take(&stored);
+                *cursor = Cursor::at(stored.head.end_offset().0);
+            }
+        }
+    }
+    read_batches(&disk, &dir, &segments, seed, cursor, to, |_, it| take(it));
+    let log = history.logs.get_mut(&place).expect("the caller added it");
+    for (offset, message) in found.into_iter().filter(|(offset, _)| *offset >= log.end) {
+        log.messages.push((offset, message));
+        let message = &mut history.messages[message];
+        if history.has_routing_changes && message.committed.is_none() {
+            message.place = place;
+        }
+        message.committed.get_or_insert((offset, exec::now()));
+    }
+    log.timestamps.extend(timestamps);
+    log.end = cursor.offset as i64;
+}

@@ -1,0 +1,56 @@
+//! A backup has the committed records from before it began. Of a compacted topic it has at least the
+//! newest of each key, and no value that one of its tombstones has deleted.
+
+use super::backup::COMPLETE;
+use crate::history::Failure;
+use crate::run::CheckInput;
+use crate::run::backup::Backup;
+use crate::workloads::keyed::check::{Committed, is_judged};
+use crate::workloads::keyed::history::KeyedHistory;
+
+/// Checks the keyed partitions of `backup`.
+pub(crate) fn check(evidence: &CheckInput<'_>, backup: &Backup) -> Result<(), Failure> {
+    let history = evidence.history.of::<KeyedHistory>();
+    let committed = Committed::of(history);
+    let places = evidence.plan.keyed_partitions();
+    for (place, copy) in places
+        .filter(|it| is_judged(evidence, *it))
+        .filter_map(|it| Some((it, backup.copy_of(it)?)))
+    {
+        let ((records, _), offsets) = (copy.records(), copy.offsets());
+        for (offset, found) in &records {
+            let sent = committed
+                .records
+                .get(&(place, *offset))
+                .map(|it| &history.records[*it]);
+            if sent.is_none_or(|it| {
+                (found.key, found.value) != (Some(it.key.as_bytes()), it.value.as_deref())
+            }) {
+                let property = "backup integrity: it has only records that were committed";
+                return Err(backup.failure(property, format!("{place} at offset {offset}")));
+            }
+        }
+        let began_at = backup.before.ends.get(&copy.key).map_or(0, |it| it.wire());
+        for (offset, index) in committed.between(place, offsets.start, offsets.end) {
+            let record = &history.records[index];
+            // The marker of a later transaction may be beyond the end.
+            if records.contains_key(&offset) || offset >= began_at && record.transaction.is_some() {
+                continue;
+            }
+            let versions = &committed.keys[&(place, record.key.as_str())];
+            let is_replaced = match versions.iter().rfind(|it| records.contains_key(&it.0)) {
+                Some((newest, _)) => *newest > offset,
+                None => versions.iter().any(|it| {
+                    (offset..offsets.end).contains(&it.0) && history.records[it.1].value.is_none()
+                }),
+            };
+            if !is_replaced || evidence.plan.topic(place).compaction.is_none() {
+                return Err(backup.failure(
+                    COMPLETE,
+                    format!("offsets {offsets:?} lack {}", history.describe(index)),
+                ));
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,295 @@
+//! An operator who configures the share group, watches its offsets, and resets and deletes them.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use highwater_metadata::state::MetadataState;
+use highwater_sim_runtime::{SimRng, stream};
+use highwater_testbed::ClientError;
+use highwater_types::ClusterLevel;
+use kafka_protocol::messages::alter_share_group_offsets_request::{
+    AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
+};
+use kafka_protocol::messages::delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic;
+use kafka_protocol::messages::{
+    AlterShareGroupOffsetsRequest, DeleteGroupsRequest, DeleteShareGroupOffsetsRequest,
+};
+
+use super::plan::SHARE_GROUP;
+use super::progress::{COORDINATOR, describe_offsets};
+use super::{RETRY_BACKOFF, ShareGroup, Stage, member, plan_of, succeeded};
+use crate::client::admin::{GROUP, alter_resource};
+use crate::client::direct::DirectClient;
+use crate::client::offsets::GROUP_ID_NOT_FOUND;
+use crate::client::wire;
+use crate::client::wire::only;
+use crate::exec;
+use crate::history::{TopicPartition, topic_name};
+use crate::plan::{Target, one_of, pick};
+use crate::run::{Phase, Run};
+
+const DESCRIBE_INTERVAL: Duration = Duration::from_millis(300);
+
+/// The response to the deletion of a topic's offsets, if there are none.
+const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
+const NON_EMPTY_GROUP: i16 = 68;
+
+pub(super) struct Operator {
+    run: Rc<Run>,
+    client: DirectClient,
+    rng: SimRng,
+    /// The incarnation of each broker that has not responded to a change.
+    unanswered: BTreeMap<u8, u64>,
+}
+
+#[derive(Clone, Copy)]
+enum Change {
+    Reset(TopicPartition, i64),
+    DeleteOffsets { topic: u16 },
+    DeleteGroup,
+}
+
+impl Operator {
+    pub fn new(run: &Rc<Run>) -> Self {
+        Self {
+            run: Rc::clone(run),
+            client: DirectClient::new(run, SHARE_GROUP),
+            rng: stream(run.plan.seed, SHARE_GROUP),
+            unanswered: BTreeMap::new(),
+        }
+    }
+
+    /// Runs until the faults end.
+    pub async fn run(mut self) {
+        let run = Rc::clone(&self.run);
+        while !self.configure().await {
+            if run.phase.get() != Phase::Faults {
+                return;
+            }
+            exec::sleep(RETRY_BACKOFF).await;
+        }
+        run.marks.add("workload.share-group");
+        self.resume(self.new_starts(Change::DeleteGroup));
+        for number in 0..plan_of(&run).members.len() {
+            exec::spawn(member::run(Rc::clone(&run), number));
+        }
+        let mut change_at = self.next_change_at();
+        while run.phase.get() == Phase::Faults {
+            if exec::now() > change_at {
+                self.change_offsets().await;
+                change_at = self.next_change_at();
+            }
+            exec::sleep(DESCRIBE_INTERVAL).await;
+            if let Err(error) =
+                describe_offsets(&mut self.client, pick(&mut self.rng, 0, 1) as i16).await
+            {
+                run.log_error(SHARE_GROUP, &error);
+            }
+        }
+    }
+
+    /// Returns whether every running broker supports share groups, and has the group's settings.
+    async fn configure(&mut self) -> bool {
+        let (plan, cluster) = (plan_of(&self.run), &self.run.cluster);
+        let settings = [
+            (!plan.starts_at_latest).then_some(("share.auto.offset.reset", "earliest")),
+            plan.is_read_committed
+                .then_some(("share.isolation.level", "read_committed")),
+        ];
+        let missing = |state: &MetadataState| {
+            Vec::from_iter(
+                settings
+                    .into_iter()
+                    .flatten()
+                    .filter(|it| !state.group_configs(SHARE_GROUP).contains_key(it.0)),
+            )
+        };
+        let Some(state) = cluster
+            .latest_metadata()
+            .filter(|it| it.level() >= ClusterLevel::SHARE_GROUPS)
+        else {
+            return false;
+        };
+        for (key, value) in missing(&state) {
+            match alter_resource(
+                &mut self.client.route,
+                (GROUP, SHARE_GROUP),
+                key,
+                Some(value.to_owned()),
+            )
+            .await
+            {
+                Ok(code) => self
+                    .client
+                    .route
+                    .log(format!("{key}={value}: error {code}")),
+                Err(error) => self.run.log_error(SHARE_GROUP, &error),
+            }
+        }
+        missing(&state).is_empty()
+            && cluster.brokers().all(|(_, it)| {
+                it.level() >= ClusterLevel::SHARE_GROUPS
+                    && missing(&it.metadata().state()).is_empty()
+            })
+    }
+
+    fn next_change_at(&mut self) -> Duration {
+        let pause_max = plan_of(&self.run).reset_pause_max;
+        pause_max.map_or(Duration::MAX, |max| {
+            exec::now() + max * pick(&mut self.rng, 20, 100) as u32 / 100
+        })
+    }
+
+    /// Stops the members, and repeats one change until it succeeds.
+    async fn change_offsets(&mut self) {
+        let run = Rc::clone(&self.run);
+        let (group, cluster) = (&run.state::<ShareGroup>(), &run.cluster);
+        group.stage.set(Stage::Paused);
+        while !group.members.borrow().is_empty() {
+            exec::sleep(RETRY_BACKOFF).await;
+        }
+        let place = one_of(&mut self.rng, &run.partitions());
+        let end = cluster
+            .resolve(Target::Leader(place))
+            .and_then(|it| cluster.high_watermark(it, place))
+            .unwrap_or(0);
+        let offset = (end - one_of(&mut self.rng, &[0, 0, 20, 300])).max(0);
+        let (change, event, what) = match pick(&mut self.rng, 0, 3) {
+            0 => (
+                Change::DeleteGroup,
+                "workload.share-group-deleted",
+                "deleting the group".to_owned(),
+            ),
+            1 => (
+                Change::DeleteOffsets { topic: place.topic },
+                "workload.share-offsets-deleted",
+                format!("deleting the offsets of {}", place.topic_name()),
+            ),
+            _ => (
+                Change::Reset(place, offset),
+                "workload.share-offsets-reset",
+                format!("resetting {place} to offset {offset}"),
+            ),
+        };
+        let starts = self.new_starts(change);
+        while run.phase.get() != Phase::Done {
+            let sent = exec::now();
+            match self.send(change).await {
+                Ok(code) => {
+                    self.client.route.log(format!("{what}: error {code}"));
+                    if succeeded(&run, &what, code, &[NON_EMPTY_GROUP]) {
+                        break;
+                    }
+                }
+                Err(error) => run.log_error(SHARE_GROUP, &error),
+            }
+            let silent = self.client.route.unanswered_since(sent);
+            self.unanswered.extend(
+                silent
+                    .filter(|it| cluster.node(*it).is_running())
+                    .map(|it| (it, cluster.node(it).incarnation())),
+            );
+            exec::sleep(RETRY_BACKOFF).await;
+        }
+        if self.unanswered.iter().any(|(node, it)| {
+            cluster.node(*node).is_running() && cluster.node(*node).incarnation() == *it
+        }) {
+            group.has_late_reset.set(true);
+        }
+        run.marks.add(event);
+        self.resume(starts);
+    }
+
+    /// The bounds of the start offsets after `change`, which has not been sent yet.
+    fn new_starts(&self, change: Change) -> Vec<(TopicPartition, i64, Option<i64>)> {
+        let cluster = &self.run.cluster;
+        let starts = self.run.plan.partitions().filter_map(|place| match change {
+            Change::Reset(reset, offset) => {
+                (reset == place).then_some((place, offset, Some(offset)))
+            }
+            Change::DeleteOffsets { topic } if topic != place.topic => None,
+            _ if plan_of(&self.run).starts_at_latest => {
+                // A deposed leader may evaluate `latest`, within its lease.
+                let ends = cluster
+                    .nodes()
+                    .iter()
+                    .filter_map(|it| cluster.high_watermark(it.number(), place));
+                Some((place, ends.min().unwrap_or(0), None))
+            }
+            _ => Some((place, 0, Some(0))),
+        });
+        starts.collect()
+    }
+
+    fn resume(&self, starts: Vec<(TopicPartition, i64, Option<i64>)>) {
+        for (place, min, max) in starts {
+            self.run
+                .state::<ShareGroup>()
+                .with(place, |it| it.reset(min, max, exec::now()));
+        }
+        self.run.state::<ShareGroup>().stage.set(Stage::Running);
+    }
+
+    /// Returns the error code, which is 0 for the deletion of something that does not exist.
+    async fn send(&mut self, change: Change) -> Result<i16, ClientError> {
+        let group = wire::group(SHARE_GROUP);
+        let code = match change {
+            Change::Reset(place, offset) => {
+                let partition = AlterShareGroupOffsetsRequestPartition::default()
+                    .with_partition_index(place.partition)
+                    .with_start_offset(offset);
+                let topic = AlterShareGroupOffsetsRequestTopic::default()
+                    .with_topic_name(wire::topic(&place.topic_name()))
+                    .with_partitions(vec![partition]);
+                let request = AlterShareGroupOffsetsRequest::default()
+                    .with_group_id(group)
+                    .with_topics(vec![topic]);
+                let response = self
+                    .client
+                    .call_coordinator(COORDINATOR, 0, &request)
+                    .await?;
+                return Ok(match response.error_code {
+                    0 => {
+                        only(
+                            "AlterShareGroupOffsets",
+                            response.responses.iter().flat_map(|it| &it.partitions),
+                        )?
+                        .error_code
+                    }
+                    code => code,
+                });
+            }
+            Change::DeleteOffsets { topic } => {
+                let topic = DeleteShareGroupOffsetsRequestTopic::default()
+                    .with_topic_name(wire::topic(&topic_name(topic)));
+                let request = DeleteShareGroupOffsetsRequest::default()
+                    .with_group_id(group)
+                    .with_topics(vec![topic]);
+                let response = self
+                    .client
+                    .call_coordinator(COORDINATOR, 0, &request)
+                    .await?;
+                match response.error_code {
+                    0 => only("DeleteShareGroupOffsets", &response.responses)?.error_code,
+                    code => code,
+                }
+            }
+            Change::DeleteGroup => {
+                let request = DeleteGroupsRequest::default().with_groups_names(vec![group]);
+                let response = self
+                    .client
+                    .call_coordinator(COORDINATOR, 2, &request)
+                    .await?;
+                only("DeleteGroups", &response.results)?.error_code
+            }
+        };
+        Ok(
+            if [GROUP_ID_NOT_FOUND, UNKNOWN_TOPIC_OR_PARTITION].contains(&code) {
+                0
+            } else {
+                code
+            },
+        )
+    }
+}
