@@ -83,7 +83,14 @@ impl Partition {
     #[must_use]
     pub fn awaits_packer(&self) -> bool {
         let mut state = self.lock();
-        let now_ms = match state.pressure() {
+        // The leader's producers write at the speed of its packer while the retention budget is used
+        // up. A replica that waited for its own packer too would stay behind by the same distance.
+        let pressure = if state.is_in_sync {
+            state.pressure()
+        } else {
+            state.config.packer.disk_pressure()
+        };
+        let now_ms = match pressure {
             Pressure::Critical => i64::MAX,
             _ if !state.is_in_sync => {
                 // The leader may have packed segments early, so a new replica packs all that exist.
