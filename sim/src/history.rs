@@ -1,7 +1,7 @@
 //! The client history: the requests and responses of a run, which are the input of the checkers.
 
 pub(crate) mod extensions;
-mod losses;
+pub(crate) mod losses;
 pub(crate) mod record;
 
 use std::collections::BTreeMap;
@@ -239,7 +239,7 @@ pub struct History {
     /// The largest log start offset in a DeleteRecords response. That offset is durable.
     pub acked_log_starts: BTreeMap<TopicPartition, i64>,
     /// The intervals in which partitions may legitimately have lost acknowledged records.
-    pub losses: losses::LossWindows,
+    pub losses: losses::Cuts,
     /// Partitions with a replica whose checkpoint may be unusable, so that its broker cannot prove
     /// that the log is complete.
     pub unverifiable: std::collections::BTreeSet<TopicPartition>,

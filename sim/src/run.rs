@@ -191,11 +191,15 @@ impl Run {
         self.plan.topic(place).durability
     }
 
-    /// Whether a fault so far may legitimately have lost acknowledged records of `place`. A client
-    /// may keep state from before a loss, so this stays true after the partition has recovered.
-    pub fn may_lose(&self, place: TopicPartition) -> bool {
+    /// The permitted losses of `place` up to now, oldest first.
+    pub fn cuts(&self, place: TopicPartition) -> Vec<crate::history::losses::Cut> {
         self.losses.borrow_mut().observe(self, place);
-        self.history.borrow().losses.any(place)
+        self.history.borrow().losses.of(place)
+    }
+
+    /// Whether a fault so far may legitimately have lost acknowledged records of `place`.
+    pub fn may_lose(&self, place: TopicPartition) -> bool {
+        !self.cuts(place).is_empty()
     }
 
     /// Whether a fault so far may legitimately have lost a record of `place` with this `timestamp`.

@@ -10,11 +10,13 @@ use crate::exemption::Exemption;
 /// One possible loss. It is limited to the records from `from_offset` on that were sent before the
 /// partition recovered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LossWindow {
+pub struct Cut {
     /// Why records may be lost.
     pub cause: Exemption,
     /// All replicas had fsynced the committed records below this offset.
     pub from_offset: i64,
+    /// When the simulator saw the fault or the election that permits the loss.
+    pub at: Duration,
     /// When, and in which leader epoch, all replicas were back in the ISR; `None` until then.
     pub recovered: Option<(Duration, u32)>,
 }
@@ -22,18 +24,19 @@ pub struct LossWindow {
 /// The loss windows of each partition, oldest first. `run/losses.rs` opens and closes them, also
 /// while a client holds a reference to the history.
 #[derive(Debug, Default)]
-pub struct LossWindows(RefCell<BTreeMap<TopicPartition, Vec<LossWindow>>>);
+pub struct Cuts(RefCell<BTreeMap<TopicPartition, Vec<Cut>>>);
 
-impl LossWindows {
+impl Cuts {
     /// Opens a window for `place`, or extends the open one to `from_offset`.
-    pub fn open(&self, place: TopicPartition, cause: Exemption, from_offset: i64) {
+    pub fn open(&self, place: TopicPartition, cause: Exemption, from_offset: i64, at: Duration) {
         let mut all = self.0.borrow_mut();
         let windows = all.entry(place).or_default();
         match windows.last_mut().filter(|last| last.recovered.is_none()) {
             Some(open) => open.from_offset = open.from_offset.min(from_offset),
-            None => windows.push(LossWindow {
+            None => windows.push(Cut {
                 cause,
                 from_offset,
+                at,
                 recovered: None,
             }),
         }
@@ -48,8 +51,13 @@ impl LossWindows {
     }
 
     /// The window of `place` that is still open.
-    pub fn open_window(&self, place: TopicPartition) -> Option<LossWindow> {
+    pub fn open_window(&self, place: TopicPartition) -> Option<Cut> {
         self.find(place, |window| window.recovered.is_none())
+    }
+
+    /// The cuts of `place` so far, oldest first.
+    pub fn of(&self, place: TopicPartition) -> Vec<Cut> {
+        self.0.borrow().get(&place).cloned().unwrap_or_default()
     }
 
     /// Whether `place` may have lost any record so far.
@@ -69,7 +77,7 @@ impl LossWindows {
         offset: Option<i64>,
         timestamp: i64,
     ) -> Option<Exemption> {
-        let covers = |window: &LossWindow| {
+        let covers = |window: &Cut| {
             let is_in_time = |(at, _): (Duration, _)| timestamp <= EPOCH_MS + at.as_millis() as i64;
             offset.is_none_or(|offset| offset >= window.from_offset)
                 && window.recovered.is_none_or(is_in_time)
@@ -85,18 +93,14 @@ impl LossWindows {
         offset: i64,
         leader_epoch: u32,
     ) -> Option<Exemption> {
-        let covers = |window: &LossWindow| {
+        let covers = |window: &Cut| {
             let is_in_time = |(_, recovered_in)| leader_epoch < recovered_in;
             offset >= window.from_offset && window.recovered.is_none_or(is_in_time)
         };
         self.find(place, covers).map(|window| window.cause)
     }
 
-    fn find(
-        &self,
-        place: TopicPartition,
-        is_meant: impl Fn(&LossWindow) -> bool,
-    ) -> Option<LossWindow> {
+    fn find(&self, place: TopicPartition, is_meant: impl Fn(&Cut) -> bool) -> Option<Cut> {
         let all = self.0.borrow();
         all.get(&place)?.iter().copied().find(is_meant)
     }
@@ -108,19 +112,19 @@ mod tests {
 
     #[test]
     fn a_window_covers_neither_fsynced_records_nor_those_sent_after_the_recovery() {
-        let (windows, place) = (LossWindows::default(), TopicPartition::mqtt(0));
+        let (windows, place) = (Cuts::default(), TopicPartition::mqtt(0));
         let is_covered = |offset, ms| {
             let cause = windows.of_record(place, Some(offset), EPOCH_MS + ms);
             cause.is_some()
         };
         assert!(!is_covered(10, 0));
-        windows.open(place, Exemption::PageCacheLost, 10);
+        windows.open(place, Exemption::PageCacheLost, 10, Duration::ZERO);
         assert!(is_covered(10, 9_000) && !is_covered(9, 0));
         windows.close(place, Duration::from_secs(5), 3);
         assert!(is_covered(10, 5_000) && !is_covered(10, 5_001));
         assert!(windows.of_epoch(place, 10, 2).is_some());
         assert_eq!(windows.of_epoch(place, 10, 3), None);
-        windows.open(place, Exemption::UncleanElection, 40);
+        windows.open(place, Exemption::UncleanElection, 40, Duration::ZERO);
         assert!(is_covered(40, 9_000) && !is_covered(39, 9_000));
     }
 }

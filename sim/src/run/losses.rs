@@ -5,7 +5,7 @@
 //! - with `durability=replicated`, every member of the ISR and ELR may have lost its page cache,
 //!   and at least `min.insync.replicas` replicas have (KIP-966).
 //!
-//! Either opens a [`LossWindow`](crate::history::losses::LossWindow). It closes when all replicas
+//! Either opens a [`Cut`](crate::history::losses::Cut). It closes when all replicas
 //! are back in the ISR, and all checks then apply again.
 
 use std::collections::BTreeMap;
@@ -87,7 +87,7 @@ impl LossTracker {
             .or(is_unclean.then_some(Exemption::UncleanElection))
             .or(windows.open_window(place).map(|window| window.cause));
         if let Some(cause) = cause {
-            windows.open(place, cause, tracked.fsynced_end);
+            windows.open(place, cause, tracked.fsynced_end, exec::now());
         }
         tracked.clear_suspects(run, place, &state, &replicas);
         if let Some(fsynced_end) = tracked.fsynced_everywhere(run, &state, &replicas) {
