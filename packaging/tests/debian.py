@@ -164,7 +164,8 @@ def the_package_upgrades_and_rolls_back_under_a_running_service(base, work):
     check_data()
     for name in "new", "old", "new":
         install(name)
-        assert run("readlink", f"/proc/{service.pid}/exe").endswith("(deleted)\n"), "the binary was not replaced"
+        # Under QEMU, /proc/PID/exe is the emulator.
+        assert "/highwater (deleted)\n" in run("cat", f"/proc/{service.pid}/maps"), "the binary was not replaced"
         check_data()
         service.stop()
         service = Service(machine, UNIT)
