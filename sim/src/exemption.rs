@@ -146,6 +146,11 @@ impl Exemptions {
         applies
     }
 
+    /// Whether there is a `cause`. If so, counts its use.
+    pub fn accepts(&self, cause: Option<Exemption>) -> bool {
+        cause.is_some_and(|cause| self.excuses(cause, true))
+    }
+
     /// The number of uses, by name.
     pub fn counts(&self) -> BTreeMap<&'static str, u64> {
         let counts = self.0.borrow();

@@ -13,6 +13,7 @@ use highwater_timeline::Subject;
 use kafka_protocol::ResponseError;
 
 use self::extensions::Extensions;
+use crate::exemption::Exemption;
 
 /// How long after a fault brokers may still be fenced, or unreachable for each other. A broker
 /// whose request was lost retries after 5.5 s.
@@ -236,9 +237,12 @@ pub struct History {
     pub failed_deletions: BTreeMap<TopicPartition, Vec<i64>>,
     /// The records that consumers read during the run, by offset.
     pub read: BTreeMap<TopicPartition, BTreeMap<i64, ReadRecord>>,
-    /// The largest log start offset in a DeleteRecords response. That offset is durable.
-    pub acked_log_starts: BTreeMap<TopicPartition, i64>,
-    /// The intervals in which partitions may legitimately have lost acknowledged records.
+    /// When the latest request was sent that returned each of those records.
+    pub read_at: BTreeMap<(TopicPartition, i64), Duration>,
+    /// The log start offset in each DeleteRecords response, which is durable, and when the request
+    /// was sent.
+    pub acked_log_starts: BTreeMap<TopicPartition, Vec<(i64, Duration)>>,
+    /// The permitted losses of acknowledged records.
     pub losses: losses::Cuts,
     /// Partitions with a replica whose checkpoint may be unusable, so that its broker cannot prove
     /// that the log is complete.
@@ -320,12 +324,6 @@ impl History {
         *known = (*known).max(end);
     }
 
-    /// Records that a DeleteRecords response returned the log start offset `start` for `place`.
-    pub fn record_log_start(&mut self, place: TopicPartition, start: i64) {
-        let reported = self.acked_log_starts.entry(place).or_default();
-        *reported = (*reported).max(start);
-    }
-
     /// Adds a record that is about to be sent and returns its index.
     pub fn send(&mut self, place: TopicPartition, sent: SentRecord) -> usize {
         let all = self.sent.entry(place).or_default();
@@ -379,22 +377,9 @@ impl History {
         }
     }
 
-    /// Records that a consumer read `record`. If the partition is `durable`, the record must equal
-    /// any earlier read of that offset.
-    pub fn record_read(&mut self, place: TopicPartition, durable: bool, record: ReadRecord) {
-        self.records_read += 1;
-        let seen = self.read.entry(place).or_default();
-        match seen.get(&record.offset) {
-            Some(before) if durable && *before != record => {
-                let what = format!("{place}: a consumer read {before}, and later {record}");
-                self.failures.push(
-                    Failure::safety("read stability: all reads of an offset agree", what)
-                        .about(place.at(record.offset)),
-                );
-            }
-            _ => {
-                seen.insert(record.offset, record);
-            }
-        }
+    /// Why the record at `offset` in [`History::read`] may be lost, if it may.
+    pub fn loss_of_read(&self, place: TopicPartition, offset: i64) -> Option<Exemption> {
+        self.losses
+            .since(place, offset, *self.read_at.get(&(place, offset))?)
     }
 }

@@ -51,8 +51,8 @@ struct Checkers {
     unreported: health::Unreported,
     epochs: epochs::Epochs,
     metadata_history: canon::MetadataHistory,
-    /// The number of loss windows of each partition in the last round.
-    loss_counts: BTreeMap<TopicPartition, usize>,
+    /// The number of cuts of each partition in the last round.
+    cut_counts: BTreeMap<TopicPartition, usize>,
 }
 
 /// Checks the invariants periodically until the run ends or one is violated.
@@ -67,7 +67,7 @@ pub async fn run(run: Rc<Run>) {
         unreported: health::Unreported::default(),
         epochs: epochs::Epochs::default(),
         metadata_history: canon::MetadataHistory::default(),
-        loss_counts: BTreeMap::new(),
+        cut_counts: BTreeMap::new(),
     };
     let has_bad_disks = !run.plan.preserves_durable_data();
     while run.phase.get() != Phase::Done {
@@ -145,7 +145,7 @@ impl Checkers {
     fn forget_lost(&mut self, run: &Run, truth: &MetadataState) {
         for place in run.plan.partitions() {
             let count = run.history.borrow().losses.count(place);
-            if self.loss_counts.insert(place, count).unwrap_or(0) != count
+            if self.cut_counts.insert(place, count).unwrap_or(0) != count
                 && let Some(topic) = truth.topic(&place.topic_name())
             {
                 let key = TopicIdPartition::new(topic.id, place.partition as u32);
@@ -169,5 +169,5 @@ pub fn is_compacted(run: &Run, topic: &str) -> bool {
 /// Whether `place` must retain the records that it commits now.
 fn must_be_durable(run: &Run, place: TopicPartition) -> bool {
     run.plan.all_topics().any(|(topic, _)| topic == place.topic)
-        && (run.history.borrow().losses.open_window(place)).is_none()
+        && (run.history.borrow().losses.open_cut(place)).is_none()
 }

@@ -1,4 +1,4 @@
-//! The intervals in which a partition may legitimately have lost acknowledged records.
+//! Cuts: the losses of acknowledged records that the guarantees permit.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use super::{EPOCH_MS, TopicPartition};
 use crate::exemption::Exemption;
+
+/// An offset that every cut covers, for state whose offset is unknown or that has none.
+pub const ANY_OFFSET: i64 = i64::MAX;
 
 /// One possible loss. It is limited to the records from `from_offset` on that were sent before the
 /// partition recovered.
@@ -21,19 +24,19 @@ pub struct Cut {
     pub recovered: Option<(Duration, u32)>,
 }
 
-/// The loss windows of each partition, oldest first. `run/losses.rs` opens and closes them, also
+/// The cuts of each partition, oldest first. `run/losses.rs` opens and closes them, also
 /// while a client holds a reference to the history.
 #[derive(Debug, Default)]
 pub struct Cuts(RefCell<BTreeMap<TopicPartition, Vec<Cut>>>);
 
 impl Cuts {
-    /// Opens a window for `place`, or extends the open one to `from_offset`.
+    /// Opens a cut for `place`, or extends the open one to `from_offset`.
     pub fn open(&self, place: TopicPartition, cause: Exemption, from_offset: i64, at: Duration) {
         let mut all = self.0.borrow_mut();
-        let windows = all.entry(place).or_default();
-        match windows.last_mut().filter(|last| last.recovered.is_none()) {
+        let cuts = all.entry(place).or_default();
+        match cuts.last_mut().filter(|last| last.recovered.is_none()) {
             Some(open) => open.from_offset = open.from_offset.min(from_offset),
-            None => windows.push(Cut {
+            None => cuts.push(Cut {
                 cause,
                 from_offset,
                 at,
@@ -42,7 +45,7 @@ impl Cuts {
         }
     }
 
-    /// Closes the open window of `place`, if there is one.
+    /// Closes the open cut of `place`, if there is one.
     pub fn close(&self, place: TopicPartition, at: Duration, leader_epoch: u32) {
         let mut all = self.0.borrow_mut();
         if let Some(last) = all.get_mut(&place).and_then(|all| all.last_mut()) {
@@ -50,9 +53,9 @@ impl Cuts {
         }
     }
 
-    /// The window of `place` that is still open.
-    pub fn open_window(&self, place: TopicPartition) -> Option<Cut> {
-        self.find(place, |window| window.recovered.is_none())
+    /// The cut of `place` that is still open.
+    pub fn open_cut(&self, place: TopicPartition) -> Option<Cut> {
+        self.find(place, |cut| cut.recovered.is_none())
     }
 
     /// The cuts of `place` so far, oldest first.
@@ -65,7 +68,7 @@ impl Cuts {
         self.count(place) > 0
     }
 
-    /// The number of windows of `place` so far.
+    /// The number of cuts of `place` so far.
     pub fn count(&self, place: TopicPartition) -> usize {
         self.0.borrow().get(&place).map_or(0, Vec::len)
     }
@@ -77,12 +80,12 @@ impl Cuts {
         offset: Option<i64>,
         timestamp: i64,
     ) -> Option<Exemption> {
-        let covers = |window: &Cut| {
+        let covers = |cut: &Cut| {
             let is_in_time = |(at, _): (Duration, _)| timestamp <= EPOCH_MS + at.as_millis() as i64;
-            offset.is_none_or(|offset| offset >= window.from_offset)
-                && window.recovered.is_none_or(is_in_time)
+            offset.is_none_or(|offset| offset >= cut.from_offset)
+                && cut.recovered.is_none_or(is_in_time)
         };
-        self.find(place, covers).map(|window| window.cause)
+        self.find(place, covers).map(|cut| cut.cause)
     }
 
     /// Why the records from `offset` on that were committed in `leader_epoch` may be lost, if they
@@ -93,11 +96,31 @@ impl Cuts {
         offset: i64,
         leader_epoch: u32,
     ) -> Option<Exemption> {
-        let covers = |window: &Cut| {
+        let covers = |cut: &Cut| {
             let is_in_time = |(_, recovered_in)| leader_epoch < recovered_in;
-            offset >= window.from_offset && window.recovered.is_none_or(is_in_time)
+            offset >= cut.from_offset && cut.recovered.is_none_or(is_in_time)
         };
-        self.find(place, covers).map(|window| window.cause)
+        self.find(place, covers).map(|cut| cut.cause)
+    }
+
+    /// Like [`Cuts::of_epoch`], including the epoch in which the partition recovered. Its leader may
+    /// be the one that was elected uncleanly, or a sole replica that lost records in a failed fsync.
+    pub fn since_epoch(
+        &self,
+        place: TopicPartition,
+        offset: i64,
+        leader_epoch: u32,
+    ) -> Option<Exemption> {
+        let covers = |cut: &Cut| {
+            offset >= cut.from_offset && cut.recovered.is_none_or(|(_, it)| leader_epoch <= it)
+        };
+        self.find(place, covers).map(|cut| cut.cause)
+    }
+
+    /// Why the record at `offset` may be lost, if it may. A request that was `sent` at that time
+    /// has written or read it.
+    pub fn since(&self, place: TopicPartition, offset: i64, sent: Duration) -> Option<Exemption> {
+        self.of_record(place, Some(offset), EPOCH_MS + sent.as_millis() as i64)
     }
 
     fn find(&self, place: TopicPartition, is_meant: impl Fn(&Cut) -> bool) -> Option<Cut> {
@@ -111,20 +134,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_window_covers_neither_fsynced_records_nor_those_sent_after_the_recovery() {
-        let (windows, place) = (Cuts::default(), TopicPartition::mqtt(0));
+    fn a_cut_covers_neither_fsynced_records_nor_those_sent_after_the_recovery() {
+        let (cuts, place) = (Cuts::default(), TopicPartition::mqtt(0));
         let is_covered = |offset, ms| {
-            let cause = windows.of_record(place, Some(offset), EPOCH_MS + ms);
+            let cause = cuts.of_record(place, Some(offset), EPOCH_MS + ms);
             cause.is_some()
         };
         assert!(!is_covered(10, 0));
-        windows.open(place, Exemption::PageCacheLost, 10, Duration::ZERO);
+        cuts.open(place, Exemption::PageCacheLost, 10, Duration::ZERO);
         assert!(is_covered(10, 9_000) && !is_covered(9, 0));
-        windows.close(place, Duration::from_secs(5), 3);
+        cuts.close(place, Duration::from_secs(5), 3);
         assert!(is_covered(10, 5_000) && !is_covered(10, 5_001));
-        assert!(windows.of_epoch(place, 10, 2).is_some());
-        assert_eq!(windows.of_epoch(place, 10, 3), None);
-        windows.open(place, Exemption::UncleanElection, 40, Duration::ZERO);
+        assert!(cuts.of_epoch(place, 10, 2).is_some());
+        assert_eq!(cuts.of_epoch(place, 10, 3), None);
+        assert!(cuts.since_epoch(place, 10, 3).is_some());
+        assert_eq!(cuts.since_epoch(place, 10, 4), None);
+        cuts.open(place, Exemption::UncleanElection, 40, Duration::ZERO);
         assert!(is_covered(40, 9_000) && !is_covered(39, 9_000));
     }
 }

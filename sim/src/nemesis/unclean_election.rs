@@ -16,6 +16,7 @@ use kafka_protocol::protocol::StrBytes;
 use crate::client::route::Router;
 use crate::exemption::Exemption;
 use crate::history::TopicPartition;
+use crate::history::losses::ANY_OFFSET;
 use crate::run::Run;
 use crate::{exec, nemesis};
 
@@ -85,14 +86,14 @@ async fn replace_voter(run: &Rc<Run>, old: u8, new: u8) {
     }
 }
 
-/// The only member of the ISR and ELR of `place`, if it has a corrupt segment and the partition may
-/// lose records anyway.
+/// The only member of the ISR and ELR of `place`, if it has a corrupt segment and the partition has
+/// not recovered from a cut.
 fn corrupt_last_member(run: &Run, place: TopicPartition) -> Option<u8> {
     let world = &run.cluster;
     let state = world.partition(&place.topic_name(), place.partition)?;
     let node = state.in_sync.first()?.0 as u8;
     world.first_corrupt_segment(node, &place.to_string())?;
-    (state.isr_and_elr().count() == 1 && run.may_lose(place)).then_some(node)
+    (state.isr_and_elr().count() == 1 && run.is_cut(place, ANY_OFFSET, exec::now())).then_some(node)
 }
 
 fn election(place: TopicPartition) -> ElectLeadersRequest {

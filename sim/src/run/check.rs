@@ -23,17 +23,13 @@ pub struct CheckInput<'a> {
 }
 
 impl CheckInput<'_> {
-    /// Whether a fault may legitimately have lost acknowledged records of `place`.
-    pub(crate) fn may_lose(&self, place: TopicPartition) -> bool {
-        self.history.losses.any(place)
-    }
-
     /// Whether `place` may have lost acknowledged records and the loss was reported, either in the
     /// metadata or by a failed fsync. No report is required if there is only one replica.
     pub(crate) fn is_loss_reported(&self, place: TopicPartition) -> bool {
         let topic = self.plan.topic(place);
         let is_told = self.plan.brokers == 1 || topic.replicas == 1 || self.has_failed_syncs;
-        self.may_lose(place) && (is_told || self.history.declared_unclean.contains_key(&place))
+        self.history.losses.count(place) > 0
+            && (is_told || self.history.declared_unclean.contains_key(&place))
     }
 
     /// Why `record` of `place` may legitimately be lost or stored at another offset, if it may.
@@ -53,7 +49,7 @@ impl CheckInput<'_> {
 
     /// Whether there is an `exemption`. If so, counts its use.
     pub(crate) fn excuses(&self, exemption: Option<Exemption>) -> bool {
-        exemption.is_some_and(|exemption| self.exemptions.excuses(exemption, true))
+        self.exemptions.accepts(exemption)
     }
 }
 

@@ -9,6 +9,7 @@
 //! are back in the ISR, and all checks then apply again.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use highwater_metadata::PartitionState;
 use highwater_types::LeaderEpoch;
@@ -19,7 +20,7 @@ use crate::cluster::node::DataLosses;
 use crate::cluster::replica::Replica;
 use crate::exec;
 use crate::exemption::Exemption;
-use crate::history::TopicPartition;
+use crate::history::{Failure, ReadRecord, TopicPartition};
 use crate::plan::Durability;
 
 /// The state of every partition whose topic allows a loss.
@@ -56,9 +57,96 @@ struct Progress {
     end: u64,
 }
 
+impl Run {
+    /// Whether a cut covers `offset` of `place`, as written or read by a request `sent` at that time.
+    pub fn is_cut(&self, place: TopicPartition, offset: i64, sent: Duration) -> bool {
+        self.losses.borrow_mut().observe(self, place);
+        self.history
+            .borrow()
+            .losses
+            .since(place, offset, sent)
+            .is_some()
+    }
+
+    /// Like [`Run::is_cut`], for a response that is otherwise a violation. Counts the exemption.
+    pub fn excuses_cut(&self, place: TopicPartition, offset: i64, sent: Duration) -> bool {
+        let is_cut = self.is_cut(place, offset, sent);
+        self.exemptions.excuses(Exemption::LogRolledBack, is_cut)
+    }
+
+    /// Like [`Run::excuses_cut`], for what the leader of `epoch` had at `offset`.
+    pub fn excuses_cut_in_epoch(&self, place: TopicPartition, offset: i64, epoch: u32) -> bool {
+        self.losses.borrow_mut().observe(self, place);
+        let cause = self
+            .history
+            .borrow()
+            .losses
+            .since_epoch(place, offset, epoch);
+        self.exemptions.accepts(cause)
+    }
+
+    /// The offset and timestamp of the acknowledged Kafka records of `place` that no cut covers.
+    pub fn durable_records(&self, place: TopicPartition) -> Vec<(i64, i64)> {
+        self.losses.borrow_mut().observe(self, place);
+        let history = self.history.borrow();
+        let sent = history.sent.get(&place).into_iter().flatten();
+        // A failover may lose an acks=1 record, and give its offset to another.
+        sent.filter(|it| it.acks_all || self.cluster.is_single_node())
+            .filter_map(|it| Some((it.offset?, it.timestamp)))
+            .chain(
+                history
+                    .other_acked
+                    .get(&place)
+                    .into_iter()
+                    .flatten()
+                    .copied(),
+            )
+            .filter(|it| history.losses.of_record(place, Some(it.0), it.1).is_none())
+            .collect()
+    }
+
+    /// The offset after the last of [`Run::durable_records`].
+    pub fn durable_end(&self, place: TopicPartition) -> i64 {
+        let last = self.durable_records(place).into_iter().max();
+        last.map_or(0, |(offset, _)| offset + 1)
+    }
+
+    /// Records that a request `sent` at that time returned `record`. It must equal every other read
+    /// of its offset, unless the log was cut in between.
+    pub fn record_read(&self, place: TopicPartition, sent: Duration, record: ReadRecord) {
+        let offset = record.offset;
+        let history = self.history.borrow();
+        let read_at = history
+            .read_at
+            .get(&(place, offset))
+            .copied()
+            .unwrap_or(sent);
+        let before = history.read.get(&place).and_then(|it| it.get(&offset));
+        let changed = before.filter(|it| **it != record).cloned();
+        drop(history);
+        if let Some(before) = changed
+            && !self.excuses_cut(place, offset, read_at.min(sent))
+        {
+            let property = "read stability: all reads of an offset agree";
+            let what = format!("{place}: a consumer read {before}, and later {record}");
+            return self.fail(Failure::safety(property, what).about(place.at(offset)));
+        }
+        let mut history = self.history.borrow_mut();
+        history.records_read += 1;
+        if sent >= read_at {
+            history.read_at.insert((place, offset), sent);
+            history
+                .read
+                .entry(place)
+                .or_default()
+                .insert(offset, record);
+        }
+    }
+}
+
 impl LossTracker {
-    /// Opens or closes the loss window of `place`. Call it before each fault that may lose data,
-    /// and before each use of the windows.
+    /// Opens or closes the cut of `place`. Call it before each fault that may lose data,
+    /// and before each use of the cuts.
     pub fn observe(&mut self, run: &Run, place: TopicPartition) {
         let (topic, world) = (run.plan.topic(place), &run.cluster);
         let is_replicated = topic.durability == Durability::Replicated;
@@ -71,7 +159,7 @@ impl LossTracker {
         let tracked = self.0.entry(place).or_default();
         let replicas = online_replicas(run, place);
         let history = run.history.borrow();
-        let windows = &history.losses;
+        let cuts = &history.losses;
         tracked.note_faults(run, &state, &replicas);
         let is_suspect = |id: highwater_types::BrokerId| {
             let node = id.0 as u8;
@@ -85,13 +173,13 @@ impl LossTracker {
         tracked.unclean = state.unclean;
         let cause = (is_page_cache_lost.then_some(Exemption::PageCacheLost))
             .or(is_unclean.then_some(Exemption::UncleanElection))
-            .or(windows.open_window(place).map(|window| window.cause));
+            .or(cuts.open_cut(place).map(|cut| cut.cause));
         if let Some(cause) = cause {
-            windows.open(place, cause, tracked.fsynced_end, exec::now());
+            cuts.open(place, cause, tracked.fsynced_end, exec::now());
         }
         tracked.clear_suspects(run, place, &state, &replicas);
         if let Some(fsynced_end) = tracked.fsynced_everywhere(run, &state, &replicas) {
-            windows.close(place, exec::now(), state.leader_epoch.0);
+            cuts.close(place, exec::now(), state.leader_epoch.0);
             tracked.fsynced_end = match cause {
                 Some(_) => fsynced_end,
                 // After a restart, a replica reports less as fsynced than it has.

@@ -8,6 +8,7 @@ use super::Run;
 use crate::cluster::replica::Replica;
 use crate::exec;
 use crate::exemption::Exemption;
+use crate::history::losses::ANY_OFFSET;
 use crate::history::{EPOCH_MS, Failure, MQTT_TOPIC, Outcome, SentRecord, TopicPartition};
 use crate::plan::Target;
 
@@ -93,7 +94,7 @@ impl Retention {
             .leaders
             .extend(run.cluster.resolve(Target::Leader(place)));
         // Followers adopt their leader's log start offset.
-        let mut highest = (0, 0);
+        let mut highest = (0, 0, 0);
         Replica::for_each(&run.cluster, place, |replica| {
             let end = replica.offsets.high_watermark as i64;
             deletable.committed_end = deletable.committed_end.max(end);
@@ -117,18 +118,18 @@ impl Retention {
                     .cluster
                     .log_start_of(replica.partition)
                     .max(tier.unwrap_or(0));
-                highest = highest.max((start, replica.node.number()));
+                highest = highest.max((start, replica.node.number(), replica.epoch.0));
             }
         });
         if deletable.in_flight > 0 {
             deletable.start_max = deletable.start_max.max(deletable.committed_end);
         }
-        let (start, node) = highest;
+        let (start, node, epoch) = highest;
         if start <= deletable.start_max {
             return Ok(());
         }
         if let Some(why) = deletable.objection(run, place, start)
-            && !deletable.excuses_lost_head(run, place, node)
+            && !deletable.excuses_lost_head(run, place, node, epoch)
         {
             let is_late_request = deletable.unanswered > 0 && start <= deletable.committed_end;
             let exemption = Exemption::UnansweredDeleteRecords;
@@ -146,13 +147,19 @@ impl Retention {
 }
 
 impl Deletable {
-    /// Whether `node` was elected uncleanly after its disk lost files, and has logged that loss.
-    fn excuses_lost_head(&mut self, run: &Run, place: TopicPartition, node: u8) -> bool {
+    /// Whether `node` leads in `epoch` during a cut, after its disk lost files, and has logged that.
+    fn excuses_lost_head(
+        &mut self,
+        run: &Run,
+        place: TopicPartition,
+        node: u8,
+        epoch: u32,
+    ) -> bool {
         let applies = self.head_losses < run.reported_head_losses(place)
             && run.cluster.node(node).data_losses().disks > 0
-            && run.may_lose(place);
+            && run.excuses_cut_in_epoch(place, ANY_OFFSET, epoch);
         self.head_losses += u64::from(applies);
-        (run.exemptions).excuses(Exemption::UncleanElection, applies)
+        applies
     }
 
     /// `segment_bytes`, with the producers' bytes for the batches that are known to be in the log.
@@ -161,13 +168,19 @@ impl Deletable {
         let history = run.history.borrow();
         // The retention budget counts bytes on disk.
         let is_in_budget = place.topic == MQTT_TOPIC && run.plan.retention_budget().is_some();
-        if is_in_budget || history.losses.any(place) || run.plan.topic(place).compaction.is_some() {
+        if is_in_budget || run.plan.topic(place).compaction.is_some() {
             return sizes;
         }
         for (index, saved) in &self.savings {
             let sent = &history.sent[&place][*index];
             if let Some(offset) = sent.offset.filter(|it| {
-                sent.outcome != Outcome::Unknown && sent.acks_all && *it < self.committed_end
+                sent.outcome != Outcome::Unknown
+                    && sent.acks_all
+                    && *it < self.committed_end
+                    && history
+                        .losses
+                        .of_record(place, sent.offset, sent.timestamp)
+                        .is_none()
             }) && let Some((_, len)) = sizes.range_mut(..=offset).next_back()
             {
                 *len = len.saturating_sub(*saved);
@@ -254,30 +267,18 @@ fn newest_record(
     place: TopicPartition,
     offsets: std::ops::Range<i64>,
 ) -> Option<(i64, i64)> {
-    let history = run.history.borrow();
-    // A failover may lose an acks=1 record, and give its offset to another.
-    let sent = history.sent.get(&place).into_iter().flatten();
-    let sent = sent.filter(|sent| {
-        sent.outcome != Outcome::Unknown && (sent.acks_all || run.cluster.is_single_node())
-    });
-    let keyed = history.other_acked.get(&place).into_iter().flatten();
-    let read = history
-        .read
-        .get(&place)
-        .filter(|_| !history.losses.any(place));
-    let read = read
-        .into_iter()
-        .flat_map(|read| read.range(offsets.clone()));
-    let all = (sent.map(|sent| (sent.timestamp, sent.offset)))
-        .chain(read.map(|(offset, record)| (record.timestamp, Some(*offset))))
-        .chain(keyed.map(|(offset, timestamp)| (*timestamp, Some(*offset))));
     // Compaction may have removed the newest records of a segment before it expired.
-    let is_compacted = run.plan.topic(place).compaction.is_some();
-    all.filter_map(|(timestamp, offset)| Some((timestamp, offset?)))
-        .filter(|(timestamp, offset)| {
-            let is_kept = || (history.losses.of_record(place, Some(*offset), *timestamp)).is_none();
-            !is_compacted && offsets.contains(offset) && is_kept()
-        })
+    if run.plan.topic(place).compaction.is_some() {
+        return None;
+    }
+    let history = run.history.borrow();
+    let read = history.read.get(&place).into_iter();
+    read.flat_map(|read| read.range(offsets.clone()))
+        .filter(|(offset, _)| history.loss_of_read(place, **offset).is_none())
+        .map(|(offset, record)| (*offset, record.timestamp))
+        .chain(run.durable_records(place))
+        .filter(|(offset, _)| offsets.contains(offset))
+        .map(|(offset, timestamp)| (timestamp, offset))
         .max()
 }
 

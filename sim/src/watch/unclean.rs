@@ -6,6 +6,7 @@ use highwater_types::LeaderEpoch;
 
 use crate::exemption::Exemption;
 use crate::history::Failure;
+use crate::history::losses::ANY_OFFSET;
 use crate::run::Run;
 
 /// Checks every unclean election in the metadata against the topic's settings and the faults so
@@ -25,7 +26,8 @@ pub fn check(run: &Run, truth: &MetadataState) -> Result<(), Failure> {
         }
         let is_unverifiable = run.history.borrow().unverifiable.contains(&place);
         let exemptions = &run.exemptions;
-        if !run.may_lose(place) && !exemptions.excuses(Exemption::UnverifiableLog, is_unverifiable)
+        if !run.excuses_cut_in_epoch(place, ANY_OFFSET, state.unclean.0)
+            && !exemptions.excuses(Exemption::UnverifiableLog, is_unverifiable)
         {
             return Err(Failure::safety(
                 "no unclean election: a leader has all committed records unless the topic opts out",

@@ -7,7 +7,6 @@ pub(crate) mod plan;
 
 use std::rc::Rc;
 
-use self::clients::KeyedFinals;
 use self::history::KeyedHistory;
 use crate::history::{Failure, History};
 use crate::run::{CheckInput, Checked, Judged, Run, Workload};
@@ -28,25 +27,7 @@ impl Workload for KeyedPlan {
     }
 
     fn check(&self, _: &Run, input: &CheckInput<'_>) -> Result<Judged, Failure> {
-        check::check(input)?;
-        let mut counts = Judged::default();
-        for record in input
-            .history
-            .keyed()
-            .records
-            .iter()
-            .filter(|it| it.offset.is_some())
-        {
-            let replicas = input.history.of::<KeyedFinals>().replicas.iter();
-            let replicas = replicas.filter(|((place, _), _)| *place == record.place);
-            let start = replicas.map(|(_, content)| content.log_start).min();
-            counts.count(
-                record.offset,
-                start.unwrap_or(0),
-                check::is_judged(input, record.place),
-            );
-        }
-        Ok(counts)
+        check::check(input)
     }
 }
 

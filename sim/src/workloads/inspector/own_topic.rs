@@ -23,6 +23,7 @@ use super::{Inspected, Inspector, NAME};
 use crate::client::admin::create;
 use crate::client::wire::{only, text, topic};
 use crate::exec;
+use crate::history::RECOVERY_TIME;
 
 const TOPIC_ALREADY_EXISTS: i16 = 36;
 const INVALID_PARTITIONS: i16 = 37;
@@ -185,10 +186,11 @@ impl Inspector {
         let (before, after) = (&before.partitions[0], &after.partitions[0]);
         let has_new_epoch = after.leader_epoch > before.leader_epoch;
         let is_preferred = after.leader == after.replicas.first().copied();
-        let is_calm = self.run.history.borrow().is_fault_free(sent..exec::now());
+        let disturbed = self.run.faults.last_active(&self.run.cluster, |_| true);
+        let may_be_stale = disturbed.is_some_and(|at| sent <= at + RECOVERY_TIME);
         let holds = match code {
             0 => has_new_epoch,
-            ELECTION_NOT_NEEDED if is_calm => is_preferred || has_new_epoch,
+            ELECTION_NOT_NEEDED => is_preferred || has_new_epoch || self.has_changed(may_be_stale),
             _ => true,
         };
         self.expect(holds, || {

@@ -231,7 +231,8 @@ impl Inspector {
         )?;
         self.route.on_partition_error(place, end.error_code);
         if self.has_code(API, end.error_code, &[0]) {
-            let is_complete = end.end_offset >= committed || self.may_have_lost(place);
+            let is_complete = end.end_offset >= committed
+                || self.run.excuses_cut_in_epoch(place, committed - 1, epoch);
             self.expect(is_complete && end.leader_epoch <= epoch as i32, || {
                 format!(
                     "{API} on broker {} for epoch {epoch} of {place}: epoch {} ends at offset {}, \

@@ -7,7 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_timeline::Subject;
 
+use crate::history::losses::ANY_OFFSET;
 use crate::history::{ReadRecord, TopicPartition};
+use crate::plan::Plan;
 
 /// The header that holds a record's index in [`KeyedHistory::records`]. Tombstones have it too.
 const ID_HEADER: &str = "id";
@@ -32,6 +34,15 @@ pub struct KeyedRecord {
     pub transaction: Option<usize>,
     /// The acknowledged offset. A commit is requested only after all records are acknowledged.
     pub offset: Option<i64>,
+}
+
+impl KeyedRecord {
+    /// The highest offset whose loss affects this record. An unclean election can also lose the
+    /// marker of its transaction. A power loss cannot, because markers are always fsynced.
+    pub(crate) fn last_offset(&self, plan: &Plan) -> i64 {
+        let needs_marker = self.transaction.is_some() && plan.topic(self.place).unclean;
+        self.offset.filter(|_| !needs_marker).unwrap_or(ANY_OFFSET)
+    }
 }
 
 /// What its producer knows about a transaction.

@@ -5,27 +5,30 @@ use super::backup::COMPLETE;
 use crate::history::Failure;
 use crate::run::CheckInput;
 use crate::run::backup::Backup;
-use crate::workloads::keyed::check::{Committed, is_judged};
+use crate::workloads::keyed::check::Committed;
 use crate::workloads::keyed::history::KeyedHistory;
 
 /// Checks the keyed partitions of `backup`.
 pub(crate) fn check(evidence: &CheckInput<'_>, backup: &Backup) -> Result<(), Failure> {
     let history = evidence.history.of::<KeyedHistory>();
-    let committed = Committed::of(history);
+    let committed = Committed::of(evidence.plan, evidence.history, evidence.exemptions);
     let places = evidence.plan.keyed_partitions();
-    for (place, copy) in places
-        .filter(|it| is_judged(evidence, *it))
-        .filter_map(|it| Some((it, backup.copy_of(it)?)))
-    {
+    for (place, copy) in places.filter_map(|it| Some((it, backup.copy_of(it)?))) {
         let ((records, _), offsets) = (copy.records(), copy.offsets());
         for (offset, found) in &records {
-            let sent = committed
+            let is_found = |index: &usize| {
+                let sent = &history.records[*index];
+                sent.place == place
+                    && (found.key, found.value)
+                        == (Some(sent.key.as_bytes()), sent.value.as_deref())
+            };
+            let mut uncertain = committed.uncertain.keys();
+            if !committed
                 .records
                 .get(&(place, *offset))
-                .map(|it| &history.records[*it]);
-            if sent.is_none_or(|it| {
-                (found.key, found.value) != (Some(it.key.as_bytes()), it.value.as_deref())
-            }) {
+                .is_some_and(is_found)
+                && !uncertain.any(|it| is_found(it) && committed.excuses(*it))
+            {
                 let property = "backup integrity: it has only records that were committed";
                 return Err(backup.failure(property, format!("{place} at offset {offset}")));
             }
@@ -44,7 +47,11 @@ pub(crate) fn check(evidence: &CheckInput<'_>, backup: &Backup) -> Result<(), Fa
                     (offset..offsets.end).contains(&it.0) && history.records[it.1].value.is_none()
                 }),
             };
-            if !is_replaced || evidence.plan.topic(place).compaction.is_none() {
+            let is_compacted = evidence.plan.topic(place).compaction.is_some()
+                && (is_replaced || committed.excuses_replaced(index));
+            // A marker that a cut has removed is written again, perhaps beyond the end.
+            let last = record.transaction.map_or(offset, |_| offsets.end);
+            if !is_compacted && !committed.excuses_read(place, last, backup.before.at) {
                 return Err(backup.failure(
                     COMPLETE,
                     format!("offsets {offsets:?} lack {}", history.describe(index)),

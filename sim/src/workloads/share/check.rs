@@ -23,10 +23,7 @@ pub(super) fn delivery(run: &Run, delivery: &Delivery, record: ReadRecord) {
         report(run, place, failure.about(place.at(delivery.offset)));
     }
     if !is_keyed(run, place) {
-        let is_durable = !run.may_lose(place);
-        run.history
-            .borrow_mut()
-            .record_read(place, is_durable, record);
+        run.record_read(place, delivery.sent, record);
     } else if let Err(failure) = keyed_record(run, delivery, &record) {
         run.fail(failure.about(place.at(delivery.offset)));
     }

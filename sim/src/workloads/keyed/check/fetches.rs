@@ -27,7 +27,7 @@ pub fn check(plan: &Plan, committed: &Committed<'_>, place: TopicPartition) -> R
         };
         for (offset, index) in &fetch.records {
             let record = &history.records[*index];
-            if record.offset != Some(*offset) {
+            if record.offset != Some(*offset) && !committed.excuses(*index) {
                 let property = "no duplicates: a record is stored only at its acknowledged offset";
                 return fail(property, *index, format!(", read at {offset}"));
             }
@@ -41,13 +41,16 @@ pub fn check(plan: &Plan, committed: &Committed<'_>, place: TopicPartition) -> R
             }
         }
         for (offset, index) in committed.between(place, fetch.offsets.start, fetch.offsets.end) {
-            if fetch.records.binary_search(&(offset, index)).is_ok() {
+            if fetch.records.binary_search(&(offset, index)).is_ok()
+                || committed.excuses_read(place, offset, fetch.time.start)
+            {
                 continue;
             }
             let record = &history.records[index];
             let compaction = plan.topic(place).compaction;
             let property = match compaction {
                 Some(_) if is_superseded(committed, index, fetch.time.end) => continue,
+                Some(_) if committed.excuses_replaced(index) => continue,
                 Some(compaction) if record.value.is_none() => {
                     let age = fetch
                         .time

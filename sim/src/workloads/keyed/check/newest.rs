@@ -25,9 +25,17 @@ pub fn check(
             .about(place));
         }
         let found = table(committed, content.records.iter().copied());
-        let expected = table(committed, committed.between(place, content.from, i64::MAX));
-        let mut keys = found.keys().chain(expected.keys());
-        let Some(key) = keys.find(|key| found.get(*key) != expected.get(*key)) else {
+        let mut expected = content.records.clone();
+        expected.retain(|(_, index)| committed.uncertain.contains_key(index));
+        expected.extend(committed.between(place, content.from, i64::MAX));
+        expected.sort_unstable();
+        let expected = table(committed, expected.into_iter());
+        let is_compacted = evidence.plan.topic(place).compaction.is_some();
+        let is_replaced = |index: &usize| is_compacted && committed.excuses_replaced(*index);
+        let differs = |key: &str| {
+            found.get(key) != expected.get(key) && !expected.get(key).is_some_and(is_replaced)
+        };
+        let Some(key) = found.keys().chain(expected.keys()).find(|key| differs(key)) else {
             continue;
         };
         let index = *expected.get(key).or(found.get(key)).expect("they differ");

@@ -4,9 +4,8 @@
 //! After an abort or a restart, an application resumes at its group's offset. A gap therefore means
 //! that an offset was committed without its transaction, and an overlap means the reverse.
 
-use std::collections::BTreeMap;
-
 use highwater_timeline::Actor;
+use highwater_timeline::text::joined;
 
 use super::Committed;
 use crate::history::Failure;
@@ -18,16 +17,24 @@ const PROPERTY: &str =
 
 /// Checks the consumed ranges and the final offset of every transactional id.
 pub fn check(committed: &Committed<'_>, finals: &KeyedFinals) -> Result<(), Failure> {
-    let mut ends = BTreeMap::new();
+    // The offsets that each group may have: several after an undecided transaction, -1 for none.
+    let mut ends = TRANSACTIONAL_IDS.map(|_| vec![-1]);
     for (number, transaction) in committed.history.transactions.iter().enumerate() {
         let Some(input) = transaction.input.as_ref() else {
             continue;
         };
         if !committed.transactions[number] {
+            if committed
+                .exemptions
+                .accepts(committed.undecided.get(&number).copied())
+            {
+                ends[transaction.id].push(input.end);
+            }
             continue;
         }
-        let expected = ends.insert(transaction.id, input.end).unwrap_or(0);
-        if input.start != expected {
+        let expected = std::mem::replace(&mut ends[transaction.id], vec![input.end]);
+        if expected.iter().all(|end| input.start != (*end).max(0)) {
+            let expected = joined(&expected);
             let what = format!(
                 "{transaction} consumed from offset {}, but the previous one committed offset {expected}",
                 input.start
@@ -41,8 +48,8 @@ pub fn check(committed: &Committed<'_>, finals: &KeyedFinals) -> Result<(), Fail
         }
     }
     for (id, offset) in &finals.offsets {
-        let expected = ends.get(id).copied().unwrap_or(-1);
-        if *offset != expected {
+        if !ends[*id].contains(offset) {
+            let expected = joined(&ends[*id]);
             let what = format!("transactional id {id} ends at {offset}, expected {expected}");
             return Err(Failure::safety(PROPERTY, what)
                 .about(Actor::Transaction(TRANSACTIONAL_IDS[*id].0.to_owned()))

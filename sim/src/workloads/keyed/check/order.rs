@@ -3,14 +3,16 @@
 
 use std::collections::BTreeMap;
 
+use super::Committed;
 use crate::history::{Failure, TopicPartition};
-use crate::workloads::keyed::history::KeyedHistory;
 
 /// Checks the acknowledgements of `place`, including those of aborted records.
-pub fn check(history: &KeyedHistory, place: TopicPartition) -> Result<(), Failure> {
+pub fn check(committed: &Committed<'_>, place: TopicPartition) -> Result<(), Failure> {
+    let history = committed.history;
     let (mut by_offset, mut last_of_writer) = (BTreeMap::new(), BTreeMap::new());
     for (index, record) in history.records.iter().enumerate() {
-        let Some(offset) = record.offset.filter(|_| record.place == place) else {
+        let is_judged = record.place == place && !committed.uncertain.contains_key(&index);
+        let Some(offset) = record.offset.filter(|_| is_judged) else {
             continue;
         };
         let fail = |property, other| {

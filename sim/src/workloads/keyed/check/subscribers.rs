@@ -3,6 +3,7 @@
 
 use super::Committed;
 use crate::history::{Failure, MQTT_TOPIC, TopicPartition};
+use crate::run::Run;
 use crate::workloads::keyed::history::{KeyedHistory, Subscription};
 
 const GAPS: &str = "no MQTT gaps: a subscriber receives every committed record";
@@ -17,6 +18,9 @@ pub(super) fn check(committed: &Committed<'_>, place: TopicPartition) -> Result<
             let Some(offset) = record.offset.filter(|_| record.place == place) else {
                 continue;
             };
+            if committed.excuses(*index) {
+                continue;
+            }
             if offset < next {
                 let property = "MQTT delivery order: records are delivered once and in order";
                 return Err(Failure::safety(property, history.describe(*index))
@@ -40,9 +44,13 @@ pub(super) fn check(committed: &Committed<'_>, place: TopicPartition) -> Result<
 ///
 /// # Errors
 /// A liveness failure that names a missing record.
-pub fn check_caught_up(history: &KeyedHistory) -> Result<(), Failure> {
+pub fn check_caught_up(run: &Run) -> Result<(), Failure> {
+    let all = run.history.borrow();
+    let history = all.keyed();
     for subscription in history.subscriptions.iter().filter(|one| one.is_open) {
-        let mut due = Committed::of(history).records.into_values();
+        let mut due = Committed::of(&run.plan, &all, &run.exemptions)
+            .records
+            .into_values();
         let is_missing = |index: &usize| {
             is_due(history, subscription, *index) && !subscription.records.contains(index)
         };

@@ -14,7 +14,7 @@ const PLACE: TopicPartition = TopicPartition {
 
 /// A history of `records`, each a key, whether it has a value, and its transaction. The
 /// transactions have `states` and commit at 1 s.
-fn history(records: &[(&str, bool, Option<usize>)], states: &[TransactionState]) -> KeyedHistory {
+fn history(records: &[(&str, bool, Option<usize>)], states: &[TransactionState]) -> History {
     let records = (0..).zip(records);
     let records = records.map(|(offset, (key, has_value, transaction))| KeyedRecord {
         place: PLACE,
@@ -32,19 +32,26 @@ fn history(records: &[(&str, bool, Option<usize>)], states: &[TransactionState])
         commit_sent: Some(Duration::from_secs(1)),
         input: None,
     });
-    KeyedHistory {
+    let mut history = History::default();
+    *history.keyed_mut() = KeyedHistory {
         records: records.collect(),
         transactions: transactions.collect(),
         ..KeyedHistory::default()
-    }
+    };
+    history
+}
+
+fn plan() -> Plan {
+    let text = "title = \"a\"\n[[topic]]\ncleanup = \"compact\"\ndelete_retention = \"5s\"";
+    Scenario::parse(text).expect("it is valid").plan(1)
 }
 
 /// The name of the property that fails on a compacted topic with a `delete.retention.ms` of 5 s.
 /// Each of `fetches` is a time in seconds and the offsets that a fetch of the whole log returns.
-fn violated(mut history: KeyedHistory, fetches: &[(u64, &[i64])]) -> Option<String> {
-    let text = "title = \"a\"\n[[topic]]\ncleanup = \"compact\"\ndelete_retention = \"5s\"";
-    let plan = Scenario::parse(text).expect("it is valid").plan(1);
-    let end = history.records.len() as i64;
+fn violated(mut history: History, fetches: &[(u64, &[i64])]) -> Option<String> {
+    let plan = plan();
+    let exemptions = Exemptions::default();
+    let end = history.keyed().records.len() as i64;
     let fetches = fetches.iter().map(|(at, offsets)| Fetched {
         place: PLACE,
         broker: 1,
@@ -52,8 +59,9 @@ fn violated(mut history: KeyedHistory, fetches: &[(u64, &[i64])]) -> Option<Stri
         time: Duration::from_secs(*at)..Duration::from_secs(*at),
         records: offsets.iter().map(|at| (*at, *at as usize)).collect(),
     });
-    history.fetches = fetches.collect();
-    let failure = fetches::check(&plan, &Committed::of(&history), PLACE).err()?;
+    history.keyed_mut().fetches = fetches.collect();
+    let failure =
+        fetches::check(&plan, &Committed::of(&plan, &history, &exemptions), PLACE).err()?;
     failure.property.split(':').next().map(str::to_owned)
 }
 
@@ -95,13 +103,30 @@ fn a_tombstone_stays_for_its_retention_and_its_key_never_returns() {
 fn a_commit_after_the_grant_of_a_later_epoch_is_detected() {
     let granted_at = |ms| {
         let mut history = history(&[], &[TransactionState::Committed]);
-        history.grants.push(EpochGrant {
+        history.keyed_mut().grants.push(EpochGrant {
             writer: 1,
             producer: (7, 1),
             at: Duration::from_millis(ms),
         });
-        fencing::check(&Committed::of(&history))
+        fencing::check(&Committed::of(&plan(), &history, &Exemptions::default()))
     };
     assert!(granted_at(1_100).is_ok());
     assert!(granted_at(900).is_err());
+}
+
+#[test]
+fn a_cut_excuses_only_its_records_and_the_values_that_they_replaced() {
+    let with = |offsets| {
+        let records = ["a", "b", "b", "c"].map(|key| (key, true, None));
+        let mut history = history(&records, &[]);
+        history.keyed_mut().records[3].created = Duration::from_secs(2);
+        history
+            .losses
+            .open(PLACE, Exemption::PageCacheLost, 2, Duration::ZERO);
+        history.losses.close(PLACE, Duration::from_secs(1), 1);
+        violated(history, &[(3, offsets)])
+    };
+    assert_eq!(with(&[0, 3]), None);
+    assert_eq!(with(&[3]).as_deref(), Some("newest value"));
+    assert_eq!(with(&[0]).as_deref(), Some("newest value"));
 }

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::FetchRequest;
 
-use super::fetch::{OFFSET_OUT_OF_RANGE, READ_COMMITTED};
+use super::fetch::READ_COMMITTED;
 use super::{below, fetch, pause};
 use crate::client::fetch_session::FetchSession;
 use crate::client::offsets::log_start;
@@ -140,7 +141,7 @@ impl CommittedConsumer {
             let route = &mut self.route;
             let next = match fetch::take(&self.run, route, (broker, sent), *position, part)? {
                 Ok(delivered) => Some(delivered.next),
-                Err(OFFSET_OUT_OF_RANGE) => log_start(route, place).await?,
+                Err(ResponseError::OffsetOutOfRange) => log_start(route, place).await?,
                 Err(_) => None,
             };
             self.positions.extend(next.map(|next| (place, next)));

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use highwater_testbed::ClientError;
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_response::PartitionData;
 
@@ -13,15 +14,12 @@ use crate::client::records::{WireBatch, decode_batches};
 use crate::client::request::{FetchPosition, fetch_request};
 use crate::client::route::Router;
 use crate::exec;
-use crate::exemption::Exemption;
 use crate::history::{Failure, ReadRecord, TopicPartition};
 use crate::run::Run;
 use crate::workloads::keyed::history::Fetched;
 
 /// The `isolation_level` of a Fetch request.
 pub(crate) const READ_COMMITTED: i8 = 1;
-
-pub(super) const OFFSET_OUT_OF_RANGE: i16 = 1;
 
 /// The key of an abort marker.
 const ABORT_KEY: [u8; 4] = [0; 4];
@@ -46,7 +44,7 @@ pub(super) async fn once(
     broker: Option<u8>,
     place: TopicPartition,
     offset: i64,
-) -> Result<Result<Delivered, i16>, ClientError> {
+) -> Result<Result<Delivered, ResponseError>, ClientError> {
     let broker = match broker {
         Some(broker) => broker,
         None => route.leader(place).await?.broker,
@@ -85,18 +83,18 @@ pub(super) fn take(
     (broker, sent): (u8, Duration),
     position: FetchPosition,
     part: &PartitionData,
-) -> Result<Result<Delivered, i16>, ClientError> {
+) -> Result<Result<Delivered, ResponseError>, ClientError> {
     let (place, from) = (position.topic_partition, position.offset);
     let source = format!("{place} from broker {broker} at offset {from}");
     let code = part.error_code;
-    if code != 0 {
+    if let Some(error) = ResponseError::try_from_code(code) {
         route.on_partition_error(place, code);
         route.log(format!("{source}: error {code}"));
-        if code != OFFSET_OUT_OF_RANGE && !is_retriable(code) {
+        if error != ResponseError::OffsetOutOfRange && !is_retriable(code) {
             let property = "error codes: Fetch returns only expected errors";
             run.fail(Failure::safety(property, format!("{source}: error {code}")).about(place));
         }
-        return Ok(Err(code));
+        return Ok(Err(error));
     }
     let batches = decode_batches(part.records.clone().unwrap_or_default())
         .map_err(|why| ClientError::Malformed(format!("{source}: {why}")))?;
@@ -170,7 +168,6 @@ fn identify(
     reads: &[ReadRecord],
     limit: i64,
 ) -> Result<Vec<(i64, usize)>, Failure> {
-    let may_lose = run.may_lose(place);
     let history = run.history.borrow();
     let history = history.keyed();
     let mut records: Vec<(i64, usize)> = Vec::new();
@@ -182,11 +179,12 @@ fn identify(
                     .about(place.at(read.offset)),
             );
         };
+        let record = &history.records[index];
         let is_ordered = records.last().is_none_or(|(last, _)| *last < read.offset);
         let property = if !is_ordered || read.offset >= limit {
             "read_committed ordering: records are delivered in order, below the last stable offset"
         } else if !history.may_be_committed(index)
-            && !run.exemptions.excuses(Exemption::LogRolledBack, may_lose)
+            && !run.excuses_cut(place, record.last_offset(&run.plan), record.created)
         {
             "isolation: read_committed delivers no record of an open or aborted transaction"
         } else {

@@ -8,8 +8,8 @@ use std::time::Duration;
 use highwater_testbed::ClientError;
 use highwater_timeline::Subject;
 use highwater_types::TopicIdPartition;
+use kafka_protocol::ResponseError;
 
-use super::fetch::OFFSET_OUT_OF_RANGE;
 use super::{RETRY_BACKOFF, fetch, plan_of};
 use crate::client::deposed;
 use crate::client::offsets::stable_offset;
@@ -54,7 +54,7 @@ pub struct ReplicaContent {
 pub(crate) async fn finish(run: &Rc<Run>) -> Result<KeyedFinals, Failure> {
     let mut finals = KeyedFinals::default();
     await_settled(run).await?;
-    let behind = || subscribers::check_caught_up(run.history.borrow().keyed()).err();
+    let behind = || subscribers::check_caught_up(run).err();
     exec::wait(LIMIT, behind).await.map_or(Ok(()), Err)?;
     let (mut route, until) = (Router::new(run, "last-reader"), exec::now() + LIMIT);
     while let Err(error) = read(run, &mut route, &mut finals).await {
@@ -224,13 +224,12 @@ async fn read_replica(
         },
         records: Vec::new(),
     };
-    let acked = run.history.borrow().keyed().acked_ends.get(&place).copied();
-    let acked = acked.filter(|_| !run.may_lose(place)).unwrap_or(0);
+    let acked = run.durable_end(place);
     let mut next = content.from;
     loop {
         let delivered = match fetch::once(run, route, Some(node), place, next).await? {
             Ok(delivered) => delivered,
-            Err(OFFSET_OUT_OF_RANGE) => return Err(ClientError::TimedOut),
+            Err(ResponseError::OffsetOutOfRange) => return Err(ClientError::TimedOut),
             Err(_) => return Err(ClientError::NoLeader),
         };
         content.records.extend(delivered.records);

@@ -22,8 +22,8 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
     };
     let is_excused = |record: &Expected| {
         let sent = &history.sent[&record.place][record.index];
-        let may_lose = (history.losses.of_record(record.place, None, sent.timestamp)).is_some();
-        (evidence.exemptions).excuses(Exemption::LogRolledBack, may_lose)
+        let is_cut = (history.losses.of_record(record.place, None, sent.timestamp)).is_some();
+        (evidence.exemptions).excuses(Exemption::LogRolledBack, is_cut)
     };
     for record @ Expected { place, sent, .. } in &history.log().fenced {
         if let Some(offset) = offset_of(record)

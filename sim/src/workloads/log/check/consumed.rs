@@ -2,7 +2,7 @@
 
 use highwater_timeline::text::joined;
 
-use crate::history::{Failure, MQTT_TOPIC};
+use crate::history::Failure;
 use crate::run::CheckInput;
 
 /// Checks every consumed record, except those that may legitimately be lost.
@@ -14,12 +14,7 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
                 .records
                 .binary_search_by_key(offset, |record| record.offset);
             let last = at.ok().map(|at| &log.records[at]);
-            // The timestamp of an MQTT message is from a broker's clock, which may be wrong.
-            let created = match place.topic {
-                MQTT_TOPIC => 0,
-                _ => read.timestamp,
-            };
-            let exemption = || (evidence.history.losses).of_record(*place, Some(*offset), created);
+            let exemption = || evidence.history.loss_of_read(*place, *offset);
             if last != Some(read) && !evidence.excuses(exemption()) {
                 return Err(Failure::safety(
                     "read stability: a consumed record is never lost or changed",

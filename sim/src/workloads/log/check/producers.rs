@@ -1,7 +1,7 @@
 //! No duplicates and producer ordering: each record is stored once, and an idempotent producer's
 //! records are stored in send order.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use crate::history::{Failure, SentRecord};
 use crate::run::CheckInput;
@@ -19,12 +19,10 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
             .map_or(&[][..], Vec::as_slice);
         let by_id: BTreeMap<&[u8], &SentRecord> =
             sent.iter().map(|record| (record.id(), record)).collect();
-        let given_up = sent.iter().filter(|record| record.abandoned);
-        let given_up: BTreeSet<(u16, u64)> = given_up
-            .map(|record| (record.producer, record.number))
-            .collect();
+        let by_number = BTreeMap::from_iter(sent.iter().map(|it| ((it.producer, it.number), it)));
+        let is_cut = |record| evidence.excuses(evidence.loss_exemption(*place, record));
         let mut seen: BTreeMap<(u16, u64), i64> = BTreeMap::new();
-        let mut last: BTreeMap<u16, u64> = BTreeMap::new();
+        let mut next: BTreeMap<u16, u64> = BTreeMap::new();
         for read in &log.records {
             let Some(sent) = by_id.get(read.id()) else {
                 continue;
@@ -45,16 +43,22 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
             if !sent.idempotent {
                 continue;
             }
-            let mut due = match last.get(&producer) {
-                Some(last) => last + 1,
+            let due = match next.get(&producer) {
+                Some(next) => *next,
                 // The producer's earlier records may have been deleted.
                 None if log.log_start > 0 => number,
                 None => 0,
             };
-            while due < number && given_up.contains(&(producer, due)) {
-                due += 1;
-            }
-            if number != due && !evidence.excuses(evidence.offset_exemption(*place, read.offset)) {
+            let is_in_order = if number < due {
+                // The request of a batch that was abandoned after a cut may arrive late.
+                is_cut(sent)
+                    || sent.abandoned
+                        && evidence.excuses(evidence.offset_exemption(*place, read.offset))
+            } else {
+                let mut skipped = by_number.range((producer, due)..(producer, number));
+                skipped.all(|(_, it)| it.abandoned || is_cut(it))
+            };
+            if !is_in_order {
                 return Err(Failure::safety(
                     "producer ordering: idempotent writes are stored in send order, without gaps",
                     format!(
@@ -64,7 +68,7 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
                 )
                 .about(place.at(read.offset).value(read.id())));
             }
-            last.insert(producer, number);
+            next.insert(producer, due.max(number + 1));
         }
     }
     Ok(())

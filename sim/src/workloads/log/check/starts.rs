@@ -2,6 +2,7 @@
 //! `run/retention.rs` has found to be justified.
 
 use crate::history::Failure;
+use crate::history::losses::ANY_OFFSET;
 use crate::run::CheckInput;
 
 /// Checks every partition's final log start offset.
@@ -9,8 +10,11 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
     for (place, log) in &evidence.final_state.logs {
         let start = log.log_start;
         let reported = evidence.history.acked_log_starts.get(place);
-        let reported = reported.copied().unwrap_or(0);
-        if start < reported && !evidence.excuses(evidence.offset_exemption(*place, i64::MAX)) {
+        let reverted = reported.into_iter().flatten().find(|(reported, sent)| {
+            start < *reported
+                && !evidence.excuses(evidence.history.losses.since(*place, ANY_OFFSET, *sent))
+        });
+        if let Some((reported, _)) = reverted {
             return Err(Failure::safety(
                 "DeleteRecords durability: deleted records never reappear",
                 format!("{place}: log start offset {start}, DeleteRecords returned {reported}"),

@@ -10,6 +10,7 @@ use std::time::Duration;
 use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
 use highwater_timeline::Actor;
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use kafka_protocol::protocol::StrBytes;
 use rand_chacha::rand_core::RngCore;
@@ -34,6 +35,10 @@ const READ_REPLICA_TTL: Duration = Duration::from_secs(3);
 #[derive(Clone, Copy, Debug, Default)]
 struct Cursor {
     next: i64,
+    /// When the request was sent that advanced or reset `next`. A later cut may invalidate it.
+    positioned_at: Duration,
+    /// When the last fetch was sent that returned a high watermark and a log start offset.
+    fetched_at: Duration,
     /// The leader epoch of the record before `next`, if the consumer has read it.
     last_fetched_epoch: Option<i32>,
     /// The preferred read replica, and when the leader returned it (KIP-392).
@@ -58,8 +63,8 @@ pub(crate) struct Consumer {
     bytes_max: i32,
     /// The fetch session with each broker; `None` if the consumer does not use sessions.
     sessions: Option<BTreeMap<u8, FetchSession>>,
-    /// Partitions whose leader returned OFFSET_OUT_OF_RANGE.
-    out_of_range: Vec<TopicPartition>,
+    /// Partitions whose leader returned OFFSET_OUT_OF_RANGE, and when that fetch was sent.
+    out_of_range: Vec<(TopicPartition, Duration)>,
     /// The consumer's rack. Each broker is in a rack of its own.
     rack: Option<String>,
 }
@@ -101,6 +106,11 @@ impl Consumer {
             };
             exec::sleep(Duration::from_millis(pause)).await;
         }
+        for (place, cursor) in &self.cursors {
+            if cursor.next < acknowledged_end(&self.run, *place) {
+                self.run.excuses_cut(*place, cursor.next, Duration::ZERO);
+            }
+        }
     }
 
     /// Whether so much is left after the faults that pauses would use up the time to finish. A
@@ -128,7 +138,9 @@ impl Consumer {
         let leader = world.resolve(Target::Leader(place));
         let end = leader.and_then(|leader| world.high_watermark(leader, place));
         next >= acknowledged_end(&self.run, place)
-            || self.run.may_lose(place) && end.is_some_and(|end| next >= end)
+            || end.is_some_and(|end| next >= end)
+                && self.run.is_cut(place, next, Duration::ZERO)
+                && next >= self.run.durable_end(place)
     }
 
     /// Fetches each partition from its leader or preferred read replica. Returns whether there was
@@ -251,12 +263,17 @@ impl Consumer {
             match response.error_code {
                 0 => session.on_response(response.session_id),
                 code => {
-                    // FETCH_SESSION_ID_NOT_FOUND or INVALID_FETCH_SESSION_EPOCH: start a new
-                    // session.
                     session.reset();
                     let what = format!("fetch session rejected: error {code}");
                     self.run.log(&self.name, what.clone());
-                    if ![70, 71].contains(&code) && !is_retriable(code) {
+                    let is_expected = matches!(
+                        ResponseError::try_from_code(code),
+                        Some(
+                            ResponseError::FetchSessionIdNotFound
+                                | ResponseError::InvalidFetchSessionEpoch
+                        )
+                    );
+                    if !is_expected && !is_retriable(code) {
                         let property = "error codes: Fetch returns only expected errors";
                         self.run.fail(Failure::safety(property, what));
                     }
@@ -264,6 +281,7 @@ impl Consumer {
                 }
             }
         }
+        let (_, sent) = self.route.last_answered();
         let mut went_well = true;
         for topic in &response.responses {
             for part in &topic.partitions {
@@ -282,10 +300,10 @@ impl Consumer {
                     .cursors
                     .get_mut(&place)
                     .expect("every partition has a cursor");
-                if part.error_code == 1 {
+                if part.error_code == ResponseError::OffsetOutOfRange.code() {
                     // OFFSET_OUT_OF_RANGE is authoritative only if it comes from the leader.
                     if cursor.read_replica.take().is_none() {
-                        self.out_of_range.push(place);
+                        self.out_of_range.push((place, sent));
                     }
                     continue;
                 }
@@ -314,6 +332,7 @@ impl Consumer {
                 if part.log_start_offset >= 0 {
                     self.check_log_start(place, part.log_start_offset);
                 }
+                self.cursors.entry(place).or_default().fetched_at = sent;
             }
         }
         Ok(went_well)
@@ -348,7 +367,7 @@ impl Consumer {
         high_watermark: i64,
         records: bytes::Bytes,
     ) -> Result<(), ClientError> {
-        let durable = !self.run.may_lose(place);
+        let (_, sent) = self.route.last_answered();
         let cursor = self
             .cursors
             .get_mut(&place)
@@ -361,7 +380,11 @@ impl Consumer {
         let world = &self.run.cluster;
         let leads = world.leads(cursor.source, &place.topic_name(), place.partition);
         let is_leader = leads || world.acts_as_leader(cursor.source, place);
-        let has_decreased = durable && is_leader && high_watermark < cursor.high_watermark;
+        let has_decreased = is_leader
+            && high_watermark < cursor.high_watermark
+            && !self
+                .run
+                .excuses_cut(place, cursor.high_watermark - 1, cursor.fetched_at);
         let exemptions = &self.run.exemptions;
         if has_decreased && !exemptions.excuses(Exemption::FetchWithoutEpoch, !is_fenced) {
             let before = cursor.high_watermark;
@@ -392,7 +415,9 @@ impl Consumer {
             ClientError::Malformed(format!("{place} at offset {}: {why}", cursor.next))
         })?;
         if reads.is_empty() {
-            cursor.next = self.run.skip_tier_gap(place, cursor.next);
+            let next = self.run.skip_tier_gap(place, cursor.next);
+            cursor.last_fetched_epoch.take_if(|_| next != cursor.next);
+            cursor.next = next;
         }
         let mut count = 0;
         for read in reads {
@@ -400,7 +425,9 @@ impl Consumer {
             if read.offset < cursor.next {
                 continue;
             }
-            if read.offset != cursor.next || (durable && read.offset >= high_watermark) {
+            let is_uncommitted =
+                read.offset >= high_watermark && !self.run.excuses_cut(place, read.offset, sent);
+            if read.offset != cursor.next || is_uncommitted {
                 self.run.fail(
                     Failure::safety(
                         "consumer ordering: committed offsets are delivered once and in order",
@@ -415,13 +442,11 @@ impl Consumer {
             }
             cursor.next = read.offset + 1;
             count += 1;
-            self.run
-                .history
-                .borrow_mut()
-                .record_read(place, durable, read);
+            self.run.record_read(place, sent, read);
         }
         if count > 0 {
             cursor.last_fetched_epoch = last_epoch;
+            cursor.positioned_at = sent;
             let next = cursor.next;
             let what = format!(
                 "{place}: read {count} up to offset {next}, high watermark {high_watermark}"

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use highwater_sim_runtime::{chance, stream};
 use highwater_testbed::ClientError;
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
@@ -104,14 +105,14 @@ async fn delete_records(
         format!("{place} to {to}: low watermark {low}, error {code}"),
     );
     route.on_partition_error(place, code);
-    if code == kafka_protocol::ResponseError::KafkaStorageError.code() {
+    if code == ResponseError::KafkaStorageError.code() {
         let mut history = run.history.borrow_mut();
         history.failed_deletions.entry(place).or_default().push(to);
     }
     // A deposed leader, or one that lost data, may lack acknowledged records.
     let (_, sent) = route.last_answered();
-    let may_be_behind =
-        || run.may_lose(place) || crate::client::deposed::excuses(run, broker, place, sent);
+    let is_cut = || to > run.durable_end(place) && run.excuses_cut(place, to - 1, Duration::ZERO);
+    let may_be_behind = || is_cut() || crate::client::deposed::excuses(run, broker, place, sent);
     if code == 0 {
         if low < to {
             run.fail(
@@ -122,8 +123,11 @@ async fn delete_records(
                 .about(place),
             );
         }
-        run.history.borrow_mut().record_log_start(place, low);
-    } else if !(is_retriable(code) || code == 1 && may_be_behind()) {
+        let starts = &mut run.history.borrow_mut().acked_log_starts;
+        starts.entry(place).or_default().push((low, sent));
+    } else if !(is_retriable(code)
+        || code == ResponseError::OffsetOutOfRange.code() && may_be_behind())
+    {
         run.fail(
             Failure::safety(
                 "error codes: DeleteRecords returns only expected errors",

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use highwater_sim_runtime::{SimRng, stream};
 use highwater_testbed::ClientError;
+use kafka_protocol::ResponseError;
 use rand_chacha::rand_core::RngCore;
 
 use crate::client::offsets::list_offset;
@@ -15,8 +16,6 @@ use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::Failure;
 use crate::run::{Phase, Run};
-
-const CORRUPT_MESSAGE: i16 = 2;
 
 /// Performs lookups until the faults end.
 pub(crate) async fn run(run: Rc<Run>) {
@@ -43,12 +42,13 @@ async fn round(run: &Run, route: &mut Router, rng: &mut SimRng) -> Result<(), Cl
             .and_then(|read| read.values().nth(nth(read.len())).cloned())
     };
     let Some(known) = known else { return Ok(()) };
+    let known_at = run.history.borrow().read_at[&(place, known.offset)];
     let (broker, code, offset) = list_offset(route, place, known.timestamp).await?;
     if code != 0 {
         // That is outside the fault model (docs/users/guarantees.md), and ends with a restart.
         let cluster = &run.cluster;
         let is_excused = || {
-            let applies = code == CORRUPT_MESSAGE
+            let applies = code == ResponseError::CorruptMessage.code()
                 && cluster.is_single_node()
                 && cluster.node(broker).has_given_up_on_segment();
             run.exemptions
@@ -66,9 +66,6 @@ async fn round(run: &Run, route: &mut Router, rng: &mut SimRng) -> Result<(), Cl
         }
         return Ok(());
     }
-    if run.may_lose(place) {
-        return Ok(());
-    }
     // Ignore records that have been deleted since.
     let Some(start) = run.cluster.log_start(broker, place) else {
         return Ok(());
@@ -77,20 +74,22 @@ async fn round(run: &Run, route: &mut Router, rng: &mut SimRng) -> Result<(), Cl
     let read = &history.read[&place];
     let time = known.timestamp;
     let what = format!("{place}, time {time}: offset {offset}");
+    let (_, sent) = route.last_answered();
+    let is_cut =
+        |offset| run.excuses_cut(place, offset, sent.min(history.read_at[&(place, offset)]));
     let wrong = if offset < 0 {
         // No record has this or a later timestamp, so the known record must have been deleted.
-        (known.offset >= start)
+        (known.offset >= start && !run.excuses_cut(place, known.offset, known_at))
             .then(|| format!("{what}, but offset {} has that timestamp", known.offset))
-    } else if read.get(&offset).is_some_and(|at| at.timestamp < time) {
+    } else if read.get(&offset).is_some_and(|at| at.timestamp < time) && !is_cut(offset) {
         Some(format!("{what} has an earlier timestamp"))
     } else {
         let mut there = read.range(start.min(offset)..offset);
-        let earlier = there.find(|(_, at)| at.timestamp >= time);
+        let earlier = there.find(|(_, at)| at.timestamp >= time && !is_cut(at.offset));
         earlier.map(|(earlier, _)| format!("{what}, but offset {earlier} already matches"))
     };
     drop(history);
     // A deposed leader does not know the newest records.
-    let (_, sent) = route.last_answered();
     if let Some(wrong) = wrong.filter(|_| !deposed::excuses(run, broker, place, sent)) {
         let property = "timestamp lookup: ListOffsets finds the first record at or after the time";
         run.fail(Failure::safety(property, wrong).about(place));

@@ -7,6 +7,7 @@ use std::time::Duration;
 use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
 use highwater_types::{Offset, TopicIdPartition};
+use kafka_protocol::ResponseError;
 use kafka_protocol::records::Compression;
 use rand_chacha::rand_core::RngCore;
 
@@ -27,8 +28,6 @@ const NAME: &str = "minbytes";
 
 /// How long a broker does not repeat a failed read from the object store.
 const TIER_BACKOFF: Duration = Duration::from_millis(500);
-
-const OFFSET_OUT_OF_RANGE: i16 = 1;
 
 /// The `max_wait_ms` of each request.
 const WAIT: Duration = Duration::from_millis(400);
@@ -55,8 +54,9 @@ struct MinBytesConsumer {
     route: Router,
     rng: SimRng,
     place: TopicPartition,
-    /// The positions of the last fetches, oldest first, and then the next one.
-    positions: VecDeque<i64>,
+    /// The positions of the last fetches, oldest first, and then the next one. Each has the time of
+    /// the request that led to it.
+    positions: VecDeque<(i64, Duration)>,
     /// The position that the consumer was last reset to. It may be inside a batch.
     reset_to: i64,
     /// The previous fetch, if it succeeded: when it was sent, and its high watermark.
@@ -69,6 +69,7 @@ struct MinBytesConsumer {
 struct Fetched {
     broker: u8,
     offset: i64,
+    positioned_at: Duration,
     min_bytes: usize,
     sent: Duration,
     /// Whether the offset was only in the tier when the fetch was sent.
@@ -104,7 +105,7 @@ pub(crate) async fn run(run: Rc<Run>) {
         route: Router::new(&run, NAME),
         run,
         rng,
-        positions: VecDeque::from([0]),
+        positions: VecDeque::from([(0, Duration::ZERO)]),
         reset_to: -1,
         previous: None,
         failed_tier_reads: (0, None),
@@ -130,7 +131,12 @@ impl MinBytesConsumer {
         };
         self.check_timing(&fetched, previous);
         self.previous = Some((fetched.sent, fetched.high_watermark));
-        self.positions.push_back(fetched.end());
+        let at = if fetched.records.is_empty() {
+            fetched.positioned_at
+        } else {
+            fetched.sent
+        };
+        self.positions.push_back((fetched.end(), at));
         if self.positions.len() > REWIND_FETCHES {
             self.positions.pop_front();
         }
@@ -143,7 +149,7 @@ impl MinBytesConsumer {
     /// Sends one Fetch request. Returns `None` if the response has an error code.
     async fn fetch(&mut self) -> Result<Option<Fetched>, ClientError> {
         let (place, version) = (self.place, self.run.plan.fetch_version);
-        let offset = *self.positions.back().expect("there is a next position");
+        let (offset, positioned_at) = *self.positions.back().expect("there is a next position");
         let min_bytes = [1_000, 4_000, 20_000][self.rng.next_u64() as usize % 3];
         let leader = self.route.leader(place).await?;
         let position = FetchPosition {
@@ -172,6 +178,7 @@ impl MinBytesConsumer {
         Ok(Some(Fetched {
             broker: leader.broker,
             offset,
+            positioned_at,
             min_bytes,
             sent,
             records,
@@ -184,9 +191,10 @@ impl MinBytesConsumer {
         let what = format!("fetch of {} at {offset} rejected: error {code}", self.place);
         self.run.log(NAME, what.clone());
         self.route.on_partition_error(self.place, code);
-        if code == OFFSET_OUT_OF_RANGE {
+        if code == ResponseError::OffsetOutOfRange.code() {
             if let Some(start) = log_start(&mut self.route, self.place).await? {
-                (self.positions, self.reset_to) = (VecDeque::from([start]), start);
+                self.positions = VecDeque::from([(start, self.route.last_answered().1)]);
+                self.reset_to = start;
             }
         } else if !is_retriable(code) {
             let property = "error codes: Fetch returns only expected errors";
@@ -277,7 +285,7 @@ impl MinBytesConsumer {
             && fetched.bytes_max() < fetched.min_bytes
             && self.is_in_last_segment(fetched)
             && !exemptions.excuses(Exemption::EarlyFetchInjected, is_injected)
-            && !exemptions.excuses(Exemption::LogRolledBack, run.may_lose(self.place))
+            && !run.excuses_cut(self.place, fetched.offset, fetched.positioned_at)
     }
 
     /// Whether the broker still has the fetch offset in the segment of the last committed record.

@@ -6,7 +6,6 @@ use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_response::EpochEndOffset;
 
 use super::{Consumer, Cursor};
-use crate::exemption::Exemption;
 use crate::history::{Failure, TopicPartition};
 
 impl Consumer {
@@ -56,13 +55,14 @@ impl Consumer {
         // A consumer reads only committed records, which every later leader has unless they were
         // lost.
         let differs = last.is_some_and(|last| epoch < last || epoch == last && end < next);
-        let may_diverge = differs && self.run.may_lose(place);
-        if !(self.run.exemptions).excuses(Exemption::LogRolledBack, may_diverge) {
+        let positioned_at = self.cursors[&place].positioned_at;
+        if !(differs && self.run.excuses_cut(place, next - 1, positioned_at)) {
             let property = "truncation detection: Fetch reports divergence only after data loss";
             self.run.fail(Failure::safety(property, what).about(place));
         }
         let cursor = Cursor {
             next: next.min(end),
+            positioned_at,
             ..Cursor::default()
         };
         self.cursors.insert(place, cursor);

@@ -1,9 +1,12 @@
 //! How a consumer follows the log start offset, and resets a position that is out of range.
 
-use super::{Consumer, Cursor};
+use std::time::Duration;
+
+use super::Consumer;
 use crate::client::offsets::log_start;
 use crate::exec;
 use crate::exemption::Exemption;
+use crate::history::losses::ANY_OFFSET;
 use crate::history::{Failure, TopicPartition};
 
 impl Consumer {
@@ -12,9 +15,9 @@ impl Consumer {
     /// there was no error.
     pub(super) async fn reset_offsets(&mut self) -> bool {
         let mut went_well = true;
-        for place in std::mem::take(&mut self.out_of_range) {
+        for (place, sent) in std::mem::take(&mut self.out_of_range) {
             match log_start(&mut self.route, place).await {
-                Ok(Some(start)) => self.on_out_of_range(place, start),
+                Ok(Some(start)) => self.on_out_of_range(place, sent, start),
                 Ok(None) => went_well = false,
                 Err(error) => {
                     self.run.log_error(&self.name, &error);
@@ -25,8 +28,8 @@ impl Consumer {
         went_well
     }
 
-    /// Handles OFFSET_OUT_OF_RANGE, given the leader's log start offset `start`.
-    fn on_out_of_range(&mut self, place: TopicPartition, start: i64) {
+    /// Handles OFFSET_OUT_OF_RANGE for a fetch `sent` then, given the leader's log start offset `start`.
+    fn on_out_of_range(&mut self, place: TopicPartition, sent: Duration, start: i64) {
         let name = &self.name;
         let cursor = self
             .cursors
@@ -35,19 +38,19 @@ impl Consumer {
         let what = format!("{name}, {place}: offset {}, log start {start}", cursor.next);
         self.run.log(name, format!("out of range: {what}"));
         self.run.marks.add("workload.consumer-out-of-range");
-        if self.run.may_lose(place) {
-            // A fault may have lost records that this consumer has read: restart from the log
-            // start.
-            *cursor = Cursor::default();
-            cursor.next = start;
-            return;
-        }
-        if start <= cursor.next || start > self.run.start_max(place) {
+        // A cut may have removed the last record read, or reverted the log start offset since the fetch.
+        let is_cut = || {
+            self.run
+                .excuses_cut(place, cursor.next - 1, cursor.positioned_at)
+                || self.run.excuses_cut(place, ANY_OFFSET, sent)
+        };
+        if (start <= cursor.next || start > self.run.start_max(place)) && !is_cut() {
             let property = "readability: a committed offset stays readable until it is deleted";
             self.run
                 .fail(Failure::safety(property, what).about(place.at(cursor.next)));
         }
         (cursor.next, cursor.last_fetched_epoch) = (start, None);
+        cursor.positioned_at = sent;
     }
 
     /// Checks the log start offset of a Fetch response.
@@ -70,7 +73,7 @@ impl Consumer {
         drop(history);
         let may_revert = died || was_not_written;
         if start < before
-            && !self.run.may_lose(place)
+            && !self.run.excuses_cut(place, ANY_OFFSET, cursor.fetched_at)
             && !(self.run.exemptions).excuses(Exemption::LogStartReverted, may_revert)
         {
             self.run.fail(
