@@ -10,14 +10,14 @@ pub(crate) mod finals;
 pub(crate) mod offsets;
 pub(crate) mod private_api;
 pub(crate) mod probe;
+pub(crate) mod producer;
 pub(crate) mod records;
 pub(crate) mod request;
 pub(crate) mod route;
-mod single;
 pub(crate) mod wire;
 
 pub(crate) use codec::CODECS;
-pub(crate) use single::{Acks, SingleProducer};
+pub(crate) use producer::{Acks, Producer};
 pub(crate) use wire::API_EVENTS;
 
 /// Whether `code` is a retriable error that a broker may return during faults or startup.

@@ -339,15 +339,6 @@ impl History {
         self.acked += 1;
     }
 
-    /// The last acknowledged record that the producer of the record `index` of `place` sent before it.
-    pub fn last_acked_before(&self, place: TopicPartition, index: usize) -> Subject {
-        let sent = &self.sent[&place];
-        let own = sent[..index]
-            .iter()
-            .filter(|it| it.producer == sent[index].producer);
-        place.at(own.rev().find_map(|it| it.offset).unwrap_or(-1))
-    }
-
     /// Records an attempt to send `records` of `place`.
     pub fn record_attempt(&mut self, place: TopicPartition, records: Range<usize>) {
         let sent = self.sent.get_mut(&place).expect("they were added");

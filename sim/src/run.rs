@@ -202,12 +202,6 @@ impl Run {
         !self.cuts(place).is_empty()
     }
 
-    /// Whether a fault so far may legitimately have lost a record of `place` with this `timestamp`.
-    pub fn may_lose_since(&self, place: TopicPartition, timestamp: i64) -> bool {
-        let losses = || (self.history.borrow().losses).of_record(place, None, timestamp);
-        self.may_lose(place) && losses().is_some()
-    }
-
     /// The highest log start offset of `place` that DeleteRecords and retention justify now.
     pub fn start_max(&self, place: TopicPartition) -> i64 {
         self.observe_log(place);

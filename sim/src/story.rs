@@ -14,7 +14,7 @@ use highwater_types::TopicIdPartition;
 
 use self::replica::Replica;
 use crate::client::admin::create_planned_topics;
-use crate::client::{Acks, SingleProducer};
+use crate::client::{Acks, Producer};
 use crate::cluster::Node;
 use crate::cluster::runtime::Marks;
 use crate::exec;
@@ -96,7 +96,7 @@ async fn run_failover(run: &Rc<Run>, power_fails: bool) -> Result<Logs, Failure>
     {
         return Err(nobody("not all brokers are voters"));
     }
-    let mut producer = SingleProducer::new(run, "producer", 1);
+    let mut producer = Producer::new(run, "producer", 1);
     write(run, &mut producer, &["one", "two"]).await?;
     converge::await_equal_replicas(run).await?;
 
@@ -151,11 +151,7 @@ async fn run_failover(run: &Rc<Run>, power_fails: bool) -> Result<Logs, Failure>
 }
 
 /// Writes until each of `values` is acknowledged.
-async fn write(
-    run: &Run,
-    producer: &mut SingleProducer,
-    values: &[&'static str],
-) -> Result<(), Failure> {
+async fn write(run: &Run, producer: &mut Producer, values: &[&'static str]) -> Result<(), Failure> {
     for value in values {
         let until = exec::now() + STEP_TIMEOUT;
         loop {

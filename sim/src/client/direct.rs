@@ -10,12 +10,10 @@ use highwater_protocol_kafka::message::protocol::Request;
 use highwater_testbed::ClientError;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
-use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use kafka_protocol::messages::{
-    FetchRequest, InitProducerIdRequest, ProduceRequest, TransactionalId,
-};
+use kafka_protocol::messages::{FetchRequest, TransactionalId};
 use kafka_protocol::records::Compression;
 
+use super::producer::{ProduceOptions, new_id, result_of};
 use super::records::{ProducerSequence, encode_batch};
 use super::route::{Coordinator, Router};
 use super::wire;
@@ -77,14 +75,7 @@ impl DirectClient {
 
     /// Gets a new producer id.
     pub async fn init_idempotence(&mut self) -> Result<ProducerSequence, ClientError> {
-        let request = InitProducerIdRequest::default().with_transactional_id(None);
-        let granted = self.route.call_any(1, &request).await?;
-        self.succeeded(granted.error_code)?;
-        Ok(ProducerSequence {
-            producer_id: granted.producer_id.0,
-            producer_epoch: granted.producer_epoch,
-            sequence: 0,
-        })
+        new_id(&self.run, &mut self.route, 1, None).await
     }
 
     /// Writes `records` as one batch with acks=all, and returns its offset.
@@ -101,23 +92,15 @@ impl DirectClient {
             transaction.is_some(),
             Compression::None,
         );
-        let data = PartitionProduceData::default()
-            .with_index(partition.1)
-            .with_records(Some(batch));
-        let topic = TopicProduceData::default()
-            .with_name(wire::topic(partition.0))
-            .with_partition_data(vec![data]);
-        let request = ProduceRequest::default()
-            .with_transactional_id(transaction)
-            .with_acks(-1)
-            .with_timeout_ms(1_000)
-            .with_topic_data(vec![topic]);
-        let response = self.call_leader(partition, 9, &request).await?;
-        let parts = response
-            .responses
-            .iter()
-            .flat_map(|it| &it.partition_responses);
-        let part = wire::only("Produce", parts)?;
+        let options = ProduceOptions {
+            transactional_id: transaction,
+            ..ProduceOptions::default()
+        };
+        let request = options.request([(partition.0.to_owned(), partition.1, batch)]);
+        let response = self
+            .call_leader(partition, options.version, &request)
+            .await?;
+        let part = result_of(&response, partition.0, partition.1)?;
         self.succeeded(part.error_code).map(|()| part.base_offset)
     }
 

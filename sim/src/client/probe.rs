@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::single::{Acks, SingleProducer};
+use super::{Acks, Producer};
 use crate::exec;
 use crate::history::Failure;
 use crate::run::Run;
@@ -21,7 +21,7 @@ const PRODUCER: u16 = 999;
 /// A liveness failure that names the partition.
 pub(crate) async fn run(run: &Rc<Run>) -> Result<(), Failure> {
     let until = exec::now() + LIMIT;
-    let mut producer = SingleProducer::new(run, "probe", PRODUCER);
+    let mut producer = Producer::new(run, "probe", PRODUCER);
     let mut number = 0;
     for place in run.plain_partitions() {
         loop {

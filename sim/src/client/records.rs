@@ -13,7 +13,7 @@ use super::codec::{compress, decompress};
 use crate::history::{Header, ReadRecord, SentRecord};
 
 /// The producer id, producer epoch and base sequence of a batch.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ProducerSequence {
     pub producer_id: i64,
     pub producer_epoch: i16,
@@ -46,13 +46,7 @@ pub(crate) fn encode(
     stamp: ProducerSequence,
     compression: Compression,
 ) -> Bytes {
-    let contents = records.iter().map(|sent| ReadRecord {
-        offset: 0,
-        key: sent.key.clone(),
-        value: sent.value.clone(),
-        timestamp: sent.timestamp,
-        headers: sent.headers.clone(),
-    });
+    let contents = records.iter().map(SentRecord::content);
     encode_batch(contents, stamp, false, compression)
 }
 

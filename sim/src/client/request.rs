@@ -1,11 +1,9 @@
-//! Builds Fetch and Produce requests.
+//! Builds Fetch requests.
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use kafka_protocol::messages::{BrokerId, FetchRequest, ProduceRequest, TopicName};
+use kafka_protocol::messages::{BrokerId, FetchRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 
 use crate::history::{TopicPartition, topic_name};
@@ -68,29 +66,4 @@ pub(crate) struct FetchPosition {
     pub offset: i64,
     /// The current leader epoch to send; -1 for none.
     pub epoch: i32,
-}
-
-/// Builds a Produce request from batches, each with its partition and its index in the history.
-pub(crate) fn produce_request(
-    parts: &[(TopicPartition, usize, Bytes)],
-    acks_all: bool,
-    timeout_ms: i32,
-) -> ProduceRequest {
-    let mut topics: BTreeMap<u16, Vec<PartitionProduceData>> = BTreeMap::new();
-    for (place, _, bytes) in parts {
-        let data = PartitionProduceData::default()
-            .with_index(place.partition)
-            .with_records(Some(bytes.clone()));
-        topics.entry(place.topic).or_default().push(data);
-    }
-    let topics = topics.into_iter().map(|(topic, data)| {
-        let name = TopicName(StrBytes::from_string(topic_name(topic)));
-        TopicProduceData::default()
-            .with_name(name)
-            .with_partition_data(data)
-    });
-    ProduceRequest::default()
-        .with_acks(if acks_all { -1 } else { 1 })
-        .with_timeout_ms(timeout_ms)
-        .with_topic_data(topics.collect())
 }

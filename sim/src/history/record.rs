@@ -27,6 +27,17 @@ impl SentRecord {
         }
     }
 
+    /// The record as a consumer would read it at offset 0.
+    pub fn content(&self) -> ReadRecord {
+        ReadRecord {
+            offset: 0,
+            key: self.key.clone(),
+            value: self.value.clone(),
+            timestamp: self.timestamp,
+            headers: self.headers.clone(),
+        }
+    }
+
     /// The bytes that are unique to this record within the run: its value or, if that is null or
     /// empty, its key.
     pub fn id(&self) -> &[u8] {

@@ -48,7 +48,7 @@ const OPTIONAL: [OptionalClient; 5] = [
 impl Workload for LogPlan {
     fn start(&self, run: &Rc<Run>) {
         for (number, plan) in (0..).zip(&self.producers) {
-            let producer = producer::Producer::new(Rc::clone(run), number, plan.clone());
+            let producer = producer::LogProducer::new(Rc::clone(run), number, plan.clone());
             run.spawn(format!("prod{number}"), producer.run());
         }
         for number in 0..self.consumers {

@@ -18,7 +18,6 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::{Inspected, Inspector};
 use crate::client::wire::{only, text, topic};
-use crate::exemption::Exemption;
 use crate::history::TopicPartition;
 use crate::workloads::log::history::LogHistory;
 
@@ -277,13 +276,16 @@ impl Inspector {
         {
             return Ok(());
         }
-        for (id, (epoch, sequence)) in acked.into_iter().flatten() {
+        for (id, acked) in acked.into_iter().flatten() {
+            let epoch = acked.stamp.producer_epoch;
+            let sequence = acked.stamp.sequence;
             let listed = part
                 .active_producers
                 .iter()
                 .find(|one| one.producer_id.0 == id);
             let last = listed.map(|one| (one.producer_epoch, one.last_sequence));
-            let is_known = last >= Some((epoch.into(), sequence)) || self.may_have_lost(place);
+            let is_known = last >= Some((epoch.into(), sequence))
+                || run.excuses_cut(place, acked.offset, acked.created);
             self.expect(is_known, || {
                 format!(
                     "{API} on broker {broker} for {place} lacks the acknowledged sequence number \
@@ -292,10 +294,5 @@ impl Inspector {
             });
         }
         Ok(())
-    }
-
-    fn may_have_lost(&self, place: TopicPartition) -> bool {
-        let may_lose = self.run.may_lose(place);
-        (self.run.exemptions).excuses(Exemption::LogRolledBack, may_lose)
     }
 }

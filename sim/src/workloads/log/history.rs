@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::client::producer::LastAcked;
 use crate::history::{Outcome, TopicPartition};
 
 /// A record whose presence or absence in the final log is known without an acknowledgement.
@@ -28,7 +29,7 @@ pub struct LogHistory {
     /// offset.
     pub acks_zero: Vec<(Expected, i64)>,
     /// The largest acknowledged producer epoch and sequence number, by partition and producer id.
-    pub sequences: BTreeMap<TopicPartition, BTreeMap<i64, (i16, i32)>>,
+    pub(crate) sequences: BTreeMap<TopicPartition, BTreeMap<i64, LastAcked>>,
 }
 
 /// An operation on a topic that clients create and delete during the run.

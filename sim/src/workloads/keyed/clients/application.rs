@@ -10,9 +10,9 @@ use std::time::Duration;
 use highwater_sim_runtime::{SimRng, chance, stream};
 use kafka_protocol::messages::EndTxnRequest;
 
-use super::producer::Batch;
 use super::{Interrupted, KeyedProducer, TransactionalProducer, below, fetch, pause, plan_of};
 use crate::client::offsets::stable_offset;
+use crate::client::producer::Batch;
 use crate::client::{CODECS, deposed};
 use crate::exec;
 use crate::history::TopicPartition;
@@ -57,7 +57,8 @@ impl Application {
     pub async fn run(mut self) {
         let mut producer = KeyedProducer::new(&self.run, self.number);
         if chance(&mut self.rng, 300) {
-            producer.codec = CODECS[below(&mut self.rng, CODECS.len() as u64) as usize];
+            producer.client.options.codec =
+                CODECS[below(&mut self.rng, CODECS.len() as u64) as usize];
         }
         match self.plan.transactions {
             None => self.run_idempotent(producer).await,
@@ -74,12 +75,12 @@ impl Application {
 
     async fn run_idempotent(&mut self, mut producer: KeyedProducer) {
         while self.has_faults() {
-            if producer.epoch().is_none() && producer.init().await.is_err() {
+            if producer.client.id().is_none() && producer.init().await.is_err() {
                 return;
             }
             self.queue_records(&mut producer);
             if producer.flush().await.is_err() {
-                producer.set_epoch(None);
+                producer.client.set_id(None);
             }
             pause(&mut self.rng, self.plan.pause_max).await;
         }
@@ -225,17 +226,19 @@ impl Application {
             if let Some(position) = self.position {
                 break position;
             }
-            match stable_offset(&mut producer.route, group, input).await {
+            match stable_offset(&mut producer.client.route, group, input).await {
                 // A deposed coordinator may return an old offset.
-                Ok(Some(offset)) if deposed::is_offset_current(run, &producer.route, group) => {
+                Ok(Some(offset))
+                    if deposed::is_offset_current(run, &producer.client.route, group) =>
+                {
                     break offset.max(0);
                 }
                 Ok(_) => {}
-                Err(error) => run.log_error(&producer.name, &error),
+                Err(error) => run.log_error(&producer.client.name, &error),
             }
             producer.back_off().await?;
         };
-        let fetched = fetch::once(run, &mut producer.route, None, input, from).await;
+        let fetched = fetch::once(run, &mut producer.client.route, None, input, from).await;
         let Ok(Ok(fetched)) = fetched else {
             exec::sleep(super::RETRY_BACKOFF).await;
             return Ok(from..from);

@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use highwater_testbed::ClientError;
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
@@ -19,17 +20,14 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Request, StrBytes};
 
-use super::producer::{CONCURRENT_TRANSACTIONS, FENCING_ERRORS};
 use super::{Interrupted, KeyedProducer, below};
 use crate::client::is_retriable;
+use crate::client::producer::is_fencing;
 use crate::client::route::Coordinator;
 use crate::exec;
 use crate::history::TopicPartition;
 use crate::workloads::keyed::history::{EpochGrant, ProducerEpoch, Transaction, TransactionState};
 use crate::workloads::keyed::plan::{TRANSACTIONAL_IDS, TransactionVersion};
-
-const REQUEST_TIMED_OUT: i16 = 7;
-const OPERATION_NOT_ATTEMPTED: i16 = 55;
 
 /// The API versions of one producer.
 #[derive(Clone, Copy, Default)]
@@ -61,7 +59,8 @@ impl TransactionalProducer {
     /// Creates a producer with the transactional id number `id`. Call
     /// [`TransactionalProducer::restart`] next.
     pub fn new(mut producer: KeyedProducer, id: usize, timeout: Duration) -> Self {
-        producer.transactional_id = Some(TRANSACTIONAL_IDS[id].0);
+        producer.client.options.transactional_id =
+            Some(TransactionalId(TRANSACTIONAL_IDS[id].0.into()));
         Self {
             producer,
             id,
@@ -89,8 +88,11 @@ impl TransactionalProducer {
             end,
         };
         (self.protocol, self.needs_epoch) = (protocol, true);
-        (self.producer.version, self.producer.transaction) = (produce, None);
-        self.producer.set_epoch(None);
+        (
+            self.producer.client.options.version,
+            self.producer.transaction,
+        ) = (produce, None);
+        self.producer.client.set_id(None);
     }
 
     /// The version of the transaction protocol.
@@ -142,7 +144,11 @@ impl TransactionalProducer {
 
     async fn init(&mut self) -> Result<(), Interrupted> {
         // From version 3 on, a producer can get a new epoch without fencing its successor.
-        let current = self.producer.epoch().filter(|_| self.versions.init >= 3);
+        let current = self
+            .producer
+            .client
+            .id()
+            .filter(|_| self.versions.init >= 3);
         let (id, epoch) = current.unwrap_or((-1, -1));
         let request = InitProducerIdRequest::default()
             .with_transactional_id(Some(self.transactional_id()))
@@ -153,12 +159,12 @@ impl TransactionalProducer {
         let response = self.call(to, self.versions.init, &request, |one| one.error_code);
         let response = response.await?;
         let producer = (response.producer_id.0, response.producer_epoch);
-        self.producer.set_epoch(Some(producer));
+        self.producer.client.set_id(Some(producer));
         self.needs_epoch = false;
         let mut history = self.producer.run.history.borrow_mut();
         let history = history.keyed_mut();
         history.grants.push(EpochGrant {
-            writer: self.producer.number,
+            writer: self.producer.client.number,
             producer,
             at: exec::now(),
         });
@@ -167,7 +173,7 @@ impl TransactionalProducer {
 
     /// Sends the queued batches until all are acknowledged.
     pub async fn flush(&mut self) -> Result<(), Interrupted> {
-        let mut new = self.producer.queued_partitions();
+        let mut new = self.producer.client.queued_partitions();
         new.retain(|place| !self.added.contains(place));
         if self.protocol == TransactionVersion::V1 && !new.is_empty() {
             let (id, epoch) = self.epoch();
@@ -240,7 +246,7 @@ impl TransactionalProducer {
 
     /// Commits or aborts the transaction. A commit requires that all its requests succeeded.
     pub async fn end(&mut self, commits: bool) -> Result<(), Interrupted> {
-        assert!(!(commits && self.producer.has_queued()));
+        assert!(!(commits && self.producer.client.has_queued()));
         self.update(|transaction| {
             if commits {
                 transaction.state = TransactionState::Unknown;
@@ -262,10 +268,10 @@ impl TransactionalProducer {
         let response = result?;
         match self.protocol {
             // The sequence numbers of the unacknowledged batches may or may not be taken.
-            TransactionVersion::V1 => self.needs_epoch |= self.producer.has_queued(),
+            TransactionVersion::V1 => self.needs_epoch |= self.producer.client.has_queued(),
             TransactionVersion::V2 => {
                 let next = (response.producer_id.0, response.producer_epoch);
-                self.producer.set_epoch(Some(next));
+                self.producer.client.set_id(Some(next));
             }
         }
         Ok(())
@@ -274,7 +280,12 @@ impl TransactionalProducer {
     /// Sends the EndTxn `request` of an earlier transaction once, as if the network had delayed it.
     pub(super) async fn replay_end(&mut self, request: &EndTxnRequest) {
         let (to, version) = (self.coordinator(), self.versions.end);
-        let response = self.producer.route.call_to(to, version, request).await;
+        let response = self
+            .producer
+            .client
+            .route
+            .call_to(to, version, request)
+            .await;
         let code = response.map(|response| response.error_code);
         self.producer.log(format!("late EndTxn: {code:?}"));
         self.producer.run.marks.add("workload.late-end-txn");
@@ -293,26 +304,26 @@ impl TransactionalProducer {
         self.is_ambiguous = false;
         loop {
             let producer = &mut self.producer;
-            let may_be_late = match producer.route.call_to(to, version, request).await {
+            let may_be_late = match producer.client.route.call_to(to, version, request).await {
                 Ok(response) => {
                     let code = error(&response);
                     producer.log(format!("{api} v{version}: error {code}"));
-                    producer.route.on_coordinator_error(to.key(), code);
-                    match code {
-                        0 => return Ok(response),
-                        CONCURRENT_TRANSACTIONS => {}
+                    producer.client.route.on_coordinator_error(to.key(), code);
+                    match ResponseError::try_from_code(code) {
+                        None => return Ok(response),
+                        Some(ResponseError::ConcurrentTransactions) => {}
                         _ if is_retriable(code) => self.is_ambiguous = true,
-                        _ => {
-                            if !FENCING_ERRORS.contains(&code) {
+                        Some(error) => {
+                            if !is_fencing(error) {
                                 producer.unexpected(api, code);
                             }
                             return Err(Interrupted::Rejected(code));
                         }
                     }
-                    code == REQUEST_TIMED_OUT
+                    code == ResponseError::RequestTimedOut.code()
                 }
                 Err(error) => {
-                    producer.run.log_error(&producer.name, &error);
+                    producer.run.log_error(&producer.client.name, &error);
                     error != ClientError::NoLeader
                 }
             };
@@ -331,7 +342,10 @@ impl TransactionalProducer {
     }
 
     fn epoch(&self) -> ProducerEpoch {
-        self.producer.epoch().expect("the producer is initialized")
+        self.producer
+            .client
+            .id()
+            .expect("the producer is initialized")
     }
 
     fn coordinator(&self) -> Coordinator {
@@ -352,7 +366,12 @@ fn add_partitions_error(response: &AddPartitionsToTxnResponse) -> i16 {
     let topics = response.results_by_topic_v3_and_below.iter();
     let parts = topics.flat_map(|topic| &topic.results_by_partition);
     let codes = parts.map(|part| part.partition_error_code);
-    let cause = codes.max_by_key(|code| (*code != 0, *code != OPERATION_NOT_ATTEMPTED));
+    let cause = codes.max_by_key(|code| {
+        (
+            *code != 0,
+            *code != ResponseError::OperationNotAttempted.code(),
+        )
+    });
     cause.unwrap_or(-1)
 }
 

@@ -13,8 +13,7 @@ use highwater_testbed::ClientError;
 use kafka_protocol::messages::ApiVersionsRequest;
 use rand_chacha::rand_core::RngCore;
 
-use crate::client::request::produce_request;
-use crate::client::{Acks, SingleProducer};
+use crate::client::{Acks, Producer};
 use crate::exec;
 use crate::history::{Failure, TopicPartition};
 use crate::run::{Phase, Run};
@@ -27,7 +26,7 @@ const NUMBER: u16 = 2_000;
 
 struct AcksZeroProducer {
     run: Rc<Run>,
-    producer: SingleProducer,
+    producer: Producer,
     rng: SimRng,
     sent: u64,
 }
@@ -36,7 +35,7 @@ struct AcksZeroProducer {
 pub(crate) async fn run(run: Rc<Run>) {
     let places = run.plain_partitions();
     let mut client = AcksZeroProducer {
-        producer: SingleProducer::new(&run, NAME, NUMBER),
+        producer: Producer::new(&run, NAME, NUMBER),
         rng: stream(run.plan.seed, NAME),
         run,
         sent: 0,
@@ -68,14 +67,16 @@ impl AcksZeroProducer {
             let state = (run.cluster).partition(&place.topic_name(), place.partition);
             state.and_then(|state| Some((state.leader?.0, state.leader_epoch)))
         };
-        let broker = self.producer.route().leader(place).await?.broker;
+        let broker = self.producer.route.leader(place).await?.broker;
         let (sent, before) = (exec::now(), leadership());
         let offset_min = run.cluster.high_watermark(broker, place).unwrap_or(0);
         let mut records = Vec::new();
         for _ in 0..1 + self.rng.next_u64() % 3 {
             let value = self.next_value();
-            let index = self.producer.write_without_acks(place, broker, value);
-            let index = index.await?;
+            let index = run.history.borrow().sent.get(&place).map_or(0, Vec::len);
+            self.producer
+                .write(place, Some(broker), Acks::None, value)
+                .await?;
             records.push(Expected { place, index, sent });
         }
         let value = self.next_value();
@@ -105,15 +106,12 @@ impl AcksZeroProducer {
 
     /// Sends an invalid batch with acks=0, and checks that the next request gets no response.
     async fn write_invalid(&mut self, place: TopicPartition) -> Result<(), ClientError> {
-        let route = self.producer.route();
+        let Producer { route, options, .. } = &mut self.producer;
         let broker = route.leader(place).await?.broker;
         // In an existing partition, the batch could be forwarded and rejected only later.
-        let missing = TopicPartition {
-            partition: i32::MAX,
-            ..place
-        };
-        let request = produce_request(&[(missing, 0, Bytes::new())], false, 1_000).with_acks(0);
-        route.send(broker, 9, &request).await?;
+        options.acks = Acks::None;
+        let request = options.request([(place.topic_name(), i32::MAX, Bytes::new())]);
+        route.send(broker, options.version, &request).await?;
         match route.call(broker, 0, &ApiVersionsRequest::default()).await {
             Ok(_) => self.run.fail(Failure::safety(
                 "acks=0: an error closes the connection",

@@ -17,7 +17,7 @@ use rand_chacha::rand_core::RngCore;
 
 use crate::client::request::{FetchPosition, fetch_request};
 use crate::client::route::Router;
-use crate::client::{Acks, SingleProducer};
+use crate::client::{Acks, Producer};
 use crate::cluster::{Scope, id_of};
 use crate::exec;
 use crate::exemption::Exemption;
@@ -48,7 +48,7 @@ const RECOVERY_LIMIT: Duration = Duration::from_secs(10);
 struct LatencyProbe {
     run: Rc<Run>,
     place: TopicPartition,
-    producer: SingleProducer,
+    producer: Producer,
     consumer: Router,
     sent_count: u64,
     /// When the last successful write was sent.
@@ -75,7 +75,7 @@ pub(crate) async fn run(run: Rc<Run>) {
     let places = run.plain_partitions();
     let mut probe = LatencyProbe {
         place: places[(rng.next_u64() % places.len() as u64) as usize],
-        producer: SingleProducer::new(&run, NAME, PRODUCER),
+        producer: Producer::new(&run, NAME, PRODUCER),
         consumer: Router::new(&run, NAME),
         run,
         sent_count: 0,

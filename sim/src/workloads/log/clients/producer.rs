@@ -1,75 +1,37 @@
-//! A pipelining producer. If it is idempotent, it retries unacknowledged batches.
+//! An application that produces random records to plain topics.
 
 mod contents;
 mod epoch;
-mod response;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use highwater_sim_runtime::{SimRng, chance, stream};
-use highwater_testbed::ClientError;
-use kafka_protocol::messages::ProduceRequest;
 use rand_chacha::rand_core::RngCore;
 
-use crate::client::records::ProducerSequence;
-use crate::client::request::produce_request;
-use crate::client::route::Router;
+use crate::client::producer::{Acks, Batch, Delivery, ProduceOptions, Producer};
 use crate::exec;
 use crate::history::TopicPartition;
 use crate::run::{Phase, Run};
 use crate::workloads::log::plan::ProducerPlan;
 
-const NONE: i16 = 0;
-
-/// A batch that is not acknowledged yet.
-struct Batch {
-    /// The history index of the batch's first record.
-    index: usize,
-    count: usize,
-    stamp: ProducerSequence,
-    bytes: Bytes,
-    /// Number of batches created before this one.
-    nth: u64,
-    /// The broker to which the batch is in flight.
-    in_flight_to: Option<u8>,
-}
-
-/// An in-flight Produce request.
-struct InFlightRequest {
-    broker: u8,
-    correlation: i32,
-    /// The request's batches, each identified by the history index of its first record.
-    batches: Vec<(TopicPartition, usize)>,
-}
-
-/// A producer's state for one partition.
+/// What the application has written to one partition.
 #[derive(Default)]
-struct PartitionQueue {
+struct Written {
     next_number: u64,
-    next_sequence: i32,
-    /// Number of batches created so far.
-    batch_count: u64,
-    batches: VecDeque<Batch>,
     epochs: epoch::AckedEpochs,
 }
 
-/// One producer.
-pub(crate) struct Producer {
+pub(crate) struct LogProducer {
     run: Rc<Run>,
-    route: Router,
-    name: String,
-    number: u16,
+    client: Producer,
     plan: ProducerPlan,
     rng: SimRng,
-    /// The producer id and epoch from InitProducerId, kept across reconnects and broker restarts.
-    id: Option<(i64, i16)>,
-    queues: BTreeMap<TopicPartition, PartitionQueue>,
+    partitions: BTreeMap<TopicPartition, Written>,
 }
 
-impl Producer {
+impl LogProducer {
     pub fn new(run: Rc<Run>, number: u16, plan: ProducerPlan) -> Self {
         let name = format!("prod{number}");
         let mut rng = stream(run.plan.seed, &name);
@@ -81,26 +43,33 @@ impl Producer {
         let mut places = all;
         places.retain(|place| run.durability(*place) == durability);
         places.retain(|place| *place == first || chance(&mut rng, 700));
-        let lanes = places
-            .into_iter()
-            .map(|place| (place, PartitionQueue::default()))
-            .collect();
+        let partitions = places.into_iter().map(|it| (it, Written::default()));
+        let mut client = Producer::new(&run, &name, number);
+        client.options = ProduceOptions {
+            version: plan.version,
+            acks: if plan.acks_all {
+                Acks::All
+            } else {
+                Acks::Leader
+            },
+            codec: plan.codec,
+            timeout: run.timeouts().1 * 5 / 8,
+            transactional_id: None,
+            forwards: run.plan.forwards,
+        };
         Self {
-            route: Router::new(&run, &name),
             run,
-            name,
-            number,
+            client,
             plan,
             rng,
-            id: None,
-            queues: lanes,
+            partitions: partitions.collect(),
         }
     }
 
     /// Produces until the faults have ended and, if idempotent, every batch is acknowledged.
     pub async fn run(mut self) {
         while !self.is_done() {
-            if self.plan.idempotent && self.id.is_none() {
+            if self.plan.idempotent && self.client.id().is_none() {
                 self.init_id().await;
             } else {
                 self.round().await;
@@ -112,29 +81,8 @@ impl Producer {
     fn is_done(&self) -> bool {
         match self.run.phase.get() {
             Phase::Faults => false,
-            Phase::Drain => self.queues.values().all(|lane| lane.batches.is_empty()),
+            Phase::Drain => !self.client.has_queued(),
             Phase::Done => true,
-        }
-    }
-
-    /// Handles a lost connection to `broker`. The outcome of the batches in flight to it is
-    /// unknown.
-    fn on_disconnect(
-        &mut self,
-        broker: u8,
-        error: &ClientError,
-        asked: &mut VecDeque<InFlightRequest>,
-    ) {
-        self.run.log_error(&self.name, error);
-        asked.retain(|one| one.broker != broker);
-        for lane in self.queues.values_mut() {
-            if !self.plan.idempotent {
-                lane.batches
-                    .retain(|batch| batch.in_flight_to != Some(broker));
-            }
-            for batch in &mut lane.batches {
-                batch.in_flight_to = batch.in_flight_to.filter(|other| *other != broker);
-            }
         }
     }
 
@@ -145,34 +93,32 @@ impl Producer {
 
     /// Creates batches, sends the queued ones and handles all responses.
     async fn round(&mut self) {
-        let mut requested = VecDeque::new();
-        let mut refused = false;
+        let mut has_failed = false;
         for turn in 0..self.plan.window {
-            refused |= !self.send_next(&mut requested).await;
-            if turn == 0 && requested.is_empty() {
+            for place in Vec::from_iter(self.partitions.keys().copied()) {
+                if self.run.phase.get() == Phase::Faults && chance(&mut self.rng, 700) {
+                    self.fill(place);
+                }
+            }
+            has_failed |= !self.client.send_next().await;
+            if turn == 0 && !self.client.has_in_flight() {
                 break;
             }
         }
-        while let Some(one) = requested.pop_front() {
-            let (broker, version) = (one.broker, self.plan.version);
-            let answer = self
-                .route
-                .receive::<ProduceRequest>(broker, version, one.correlation);
-            let taken = match answer.await {
-                Ok(response) => {
-                    self.handle_response(&one, &self.run.with_topic_names(version, response))
-                }
-                Err(error) => Err(error),
-            };
-            match taken {
-                Ok(accepted) => refused |= !accepted,
-                Err(error) => {
-                    self.on_disconnect(broker, &error, &mut requested);
-                    refused = true;
+        let mut is_rejected = false;
+        while let Some(deliveries) = self.client.receive().await {
+            for delivery in deliveries {
+                match delivery {
+                    Delivery::Acked(batch, base_offset) => self.on_ack(&batch, base_offset),
+                    Delivery::Failed => has_failed = true,
+                    Delivery::Rejected(..) => is_rejected = true,
                 }
             }
         }
-        let pause = if refused {
+        if is_rejected {
+            self.restart_sequences();
+        }
+        let pause = if has_failed || is_rejected {
             Duration::from_millis(400)
         } else {
             self.plan.pause_max
@@ -180,57 +126,13 @@ impl Producer {
         self.pause(pause).await;
     }
 
-    /// Sends the next queued batch of each partition to its leader. Returns whether there was no
-    /// error.
-    async fn send_next(&mut self, requested: &mut VecDeque<InFlightRequest>) -> bool {
-        let mut parts: BTreeMap<u8, Vec<(TopicPartition, usize, Bytes)>> = BTreeMap::new();
-        let mut went_well = true;
-        let places: Vec<TopicPartition> = self.queues.keys().copied().collect();
-        for place in places {
-            if self.run.phase.get() == Phase::Faults && chance(&mut self.rng, 700) {
-                self.fill(place);
-            }
-            let waits = |batch: &Batch| batch.in_flight_to.is_none();
-            let Some(at) = self.queues[&place].batches.iter().position(waits) else {
-                continue;
-            };
-            let broker = match self.route.leader(place).await {
-                _ if self.run.plan.forwards => self.route.forwarder(),
-                Ok(leader) => leader.broker,
-                Err(error) => {
-                    self.run.log_error(&self.name, &error);
-                    went_well = false;
-                    continue;
-                }
-            };
-            let lane = self.queues.get_mut(&place).expect("listed");
-            let batch = &mut lane.batches[at];
-            batch.in_flight_to = Some(broker);
-            let records = batch.index..batch.index + batch.count;
-            self.run.history.borrow_mut().record_attempt(place, records);
-            let part = (place, batch.index, batch.bytes.clone());
-            parts.entry(broker).or_default().push(part);
+    fn on_ack(&mut self, batch: &Batch, base_offset: Option<i64>) {
+        let last = batch.last_acked(base_offset);
+        let epochs = &mut self.partitions.entry(batch.place).or_default().epochs;
+        epochs.record_ack(last, batch.place, &mut self.run.history.borrow_mut());
+        if self.plan.acks_all && base_offset.is_some() {
+            let (broker, _) = self.client.route.last_answered();
+            self.run.record_ack(broker, batch.place, last.offset + 1);
         }
-        for (broker, parts) in parts {
-            let request = produce_request(&parts, self.plan.acks_all, self.timeout_ms());
-            let request = self.run.with_topic_ids(self.plan.version, request);
-            match self.route.send(broker, self.plan.version, &request).await {
-                Ok(correlation) => requested.push_back(InFlightRequest {
-                    broker,
-                    correlation,
-                    batches: parts.iter().map(|part| (part.0, part.1)).collect(),
-                }),
-                Err(error) => {
-                    self.on_disconnect(broker, &error, requested);
-                    went_well = false;
-                }
-            }
-        }
-        went_well
-    }
-
-    /// The `timeout_ms` of Produce requests.
-    fn timeout_ms(&self) -> i32 {
-        (self.run.timeouts().1 * 5 / 8).as_millis() as i32
     }
 }

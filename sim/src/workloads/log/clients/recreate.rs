@@ -12,17 +12,13 @@ use std::time::Duration;
 use highwater_sim_runtime::{chance, stream};
 use highwater_testbed::ClientError;
 use highwater_types::TopicId;
-use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use kafka_protocol::messages::{ProduceRequest, TopicName};
-use kafka_protocol::protocol::StrBytes;
-use kafka_protocol::records::Compression;
 use rand_chacha::rand_core::RngCore;
 
 use super::admin;
-use crate::client::is_retriable;
-use crate::client::records::{ProducerSequence, decode, encode};
+use crate::client::records::{ProducerSequence, decode};
 use crate::client::request::{FetchPosition, fetch_topic};
 use crate::client::route::Router;
+use crate::client::{Producer, is_retriable};
 use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::{Failure, SentRecord, TopicPartition};
@@ -114,11 +110,12 @@ fn unambiguous(run: &Run, before: Option<TopicId>, after: Option<TopicId>) -> Op
 /// Produces numbered records to the topic, without retries, until the faults end.
 pub(crate) async fn produce(run: Rc<Run>) {
     let mut rng = stream(run.plan.seed, "recreate.produce");
-    let mut route = Router::new(&run, "rprod");
+    let mut producer = Producer::new(&run, "rprod", 0);
+    producer.options.timeout = Duration::from_secs(5);
     let mut number = 0;
     while run.phase.get() == Phase::Faults {
         number += 1;
-        if let Err(error) = send(&run, &mut route, number).await {
+        if let Err(error) = send(&run, &mut producer, number).await {
             run.log_error("rprod", &error);
             exec::sleep(Duration::from_millis(100)).await;
         }
@@ -126,35 +123,20 @@ pub(crate) async fn produce(run: Rc<Run>) {
     }
 }
 
-async fn send(run: &Run, route: &mut Router, number: u64) -> Result<(), ClientError> {
+async fn send(run: &Run, producer: &mut Producer, number: u64) -> Result<(), ClientError> {
     let value = format!("record {number}");
     let record = SentRecord::single(0, number, value.clone().into(), exec::now());
-    let bytes = encode(&[record], ProducerSequence::NONE, Compression::None);
-    let data = PartitionProduceData::default()
-        .with_index(0)
-        .with_records(Some(bytes));
-    let topic = TopicProduceData::default()
-        .with_name(TopicName(StrBytes::from_static_str(TOPIC)))
-        .with_partition_data(vec![data]);
-    let request = ProduceRequest::default()
-        .with_acks(-1)
-        .with_timeout_ms(5_000)
-        .with_topic_data(vec![topic]);
     let place = TopicPartition::RECREATED;
-    let before = written_by(run, route.leader(place).await?.broker);
-    let (broker, response) = route.call_leader(place, 9, &request).await?;
-    let part = response
-        .responses
-        .first()
-        .and_then(|topic| topic.partition_responses.first());
-    let left_out = || ClientError::Malformed("Produce response omits the topic".to_owned());
-    let part = part.ok_or_else(left_out)?;
+    let broker = producer.route.leader(place).await?.broker;
+    let before = written_by(run, broker);
+    let part = producer
+        .send_unrecorded(broker, place, record, ProducerSequence::NONE)
+        .await?;
     let (code, offset) = (part.error_code, part.base_offset);
     run.log(
         "rprod",
         format!("{place}: produced record {number}, error {code}"),
     );
-    route.on_partition_error(place, code);
     if code == 0 {
         if let Some(topic) = unambiguous(run, before, written_by(run, broker)) {
             let at = exec::now();

@@ -8,16 +8,16 @@ use highwater_protocol_kafka::message::protocol::Request;
 use highwater_sasl::Mechanism;
 use highwater_testbed::{ClientError, KafkaConnection};
 use kafka_protocol::messages::fetch_response::PartitionData;
-use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{
-    FetchRequest, FetchResponse, ProduceRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
+    FetchRequest, FetchResponse, SaslAuthenticateRequest, SaslHandshakeRequest,
 };
 use kafka_protocol::records::Compression;
 
 use super::login::{BoundPassword, Login, Recording};
+use crate::client::producer::ProduceOptions;
 use crate::client::records::{ProducerSequence, decode, encode};
 use crate::client::request::{FetchPosition, fetch_topic};
-use crate::client::wire::{api_event, newest_version, only, text, topic};
+use crate::client::wire::{api_event, newest_version, only, text};
 use crate::cluster::process::{SASL_PORT, sasl_host};
 use crate::exec;
 use crate::history::{ReadRecord, SentRecord, TopicPartition};
@@ -145,14 +145,7 @@ impl Connection {
         name: &str,
         batch: Bytes,
     ) -> Result<(i16, i32), ClientError> {
-        let data = PartitionProduceData::default().with_records(Some(batch));
-        let data = TopicProduceData::default()
-            .with_name(topic(name))
-            .with_partition_data(vec![data]);
-        let request = ProduceRequest::default()
-            .with_acks(-1)
-            .with_timeout_ms(1_000)
-            .with_topic_data(vec![data]);
+        let request = ProduceOptions::default().request([(name.to_owned(), 0, batch)]);
         let response = self.call_in(VERSION_WITH_NAMES, &request).await?;
         for leader in &response.node_endpoints {
             self.check_address("Produce", leader.node_id.0, &leader.host, leader.port);

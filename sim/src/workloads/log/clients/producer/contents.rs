@@ -4,31 +4,20 @@ use bytes::Bytes;
 use highwater_sim_runtime::{SimRng, chance};
 use rand_chacha::rand_core::RngCore;
 
-use super::{Batch, Producer};
-use crate::client::records::{ProducerSequence, encode};
+use super::LogProducer;
 use crate::exec;
 use crate::history::{MQTT_TOPIC, Outcome, SentRecord, TopicPartition};
-use crate::mutant::Mutant;
 use crate::workloads::mqtt;
 
-/// A broker deduplicates only the last five batches of a producer, so a producer sends at most
-/// five, counted from its oldest unacknowledged batch (KIP-98).
-const DEDUP_WINDOW: u64 = 5;
-
-impl Producer {
+impl LogProducer {
     /// Queues a batch of new records for `place`, if the window has room.
     pub(super) fn fill(&mut self, place: TopicPartition) {
-        let lane = &self.queues[&place];
-        let oldest = lane.batches.front();
-        let oldest = oldest.map_or(lane.batch_count, |batch| batch.nth);
-        let is_remembered = !self.plan.idempotent || lane.batch_count - oldest < DEDUP_WINDOW;
-        if lane.batches.len() >= self.plan.window || !is_remembered {
+        if !self.client.has_room(place, self.plan.window) {
             return;
         }
-        let first_number = lane.next_number;
+        let first_number = self.partitions[&place].next_number;
         let count = 1 + self.rng.next_u64() % self.plan.batch_max;
         let mut records = Vec::new();
-        let mut index = usize::MAX;
         // As in Kafka, a batch larger than a segment is rejected.
         let room = self.run.plan.topic(place).segment_bytes as usize / 3;
         let mut bytes = 0;
@@ -38,51 +27,28 @@ impl Producer {
             }
             let sent = self.new_record(place, number, room / 2);
             bytes += sent.id().len() + if place.topic == MQTT_TOPIC { 300 } else { 100 };
-            let at = self.run.history.borrow_mut().send(place, sent.clone());
-            index = index.min(at);
             records.push(sent);
         }
-        let lane = self.queues.get_mut(&place).expect("the caller listed it");
-        let stamp = match self.id {
-            _ if self.run.plan.mutant == Some(Mutant::NoDedup) => ProducerSequence::NONE,
-            Some((producer_id, producer_epoch)) => ProducerSequence {
-                producer_id,
-                producer_epoch,
-                sequence: lane.next_sequence,
-            },
-            None => ProducerSequence::NONE,
-        };
-        lane.next_number += records.len() as u64;
-        lane.next_sequence += records.len() as i32;
-        let bytes = encode(&records, stamp, self.plan.codec);
+        self.partitions.entry(place).or_default().next_number += records.len() as u64;
+        let batch = self.client.recorded_batch(place, &records);
         // At level 1, the size of a compressed batch is an estimate.
         if !self.run.plan.upgrades() {
-            self.run
-                .retention
-                .borrow_mut()
-                .on_batch(place, index, &records, bytes.len());
+            let mut retention = self.run.retention.borrow_mut();
+            retention.on_batch(place, batch.records.start, &records, batch.bytes.len());
         }
-        lane.batches.push_back(Batch {
-            index,
-            count: records.len(),
-            stamp,
-            bytes,
-            nth: lane.batch_count,
-            in_flight_to: None,
-        });
-        lane.batch_count += 1;
+        self.client.enqueue(batch);
     }
 
     /// Creates the record `number` of `place`, with at most `padding_max` bytes of padding.
     fn new_record(&mut self, place: TopicPartition, number: u64, padding_max: usize) -> SentRecord {
         let rng = &mut self.rng;
         let padding = (rng.next_u64() % (self.plan.value_max + 1)) as usize;
-        let mut value = format!("{}.{place}.{number}:", self.number).into_bytes();
+        let mut value = format!("{}.{place}.{number}:", self.client.number).into_bytes();
         let letter = b'a' + (rng.next_u64() % 26) as u8;
         value.resize(value.len() + padding.min(padding_max), letter);
         let header = || ("h".to_owned(), Some(Bytes::from_static(b"\xff\x00")));
         let mut sent = SentRecord {
-            producer: self.number,
+            producer: self.client.number,
             idempotent: self.plan.idempotent,
             acks_all: self.plan.acks_all,
             number,
