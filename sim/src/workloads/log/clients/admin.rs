@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use highwater_sim_runtime::stream;
 use highwater_testbed::ClientError;
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{DeleteTopicsRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use rand_chacha::rand_core::RngCore;
 
-use crate::client::admin::{TOPIC_ALREADY_EXISTS, create};
+use crate::client::admin::create;
 use crate::client::is_retriable;
 use crate::client::route::Router;
 use crate::exec;
@@ -17,8 +18,6 @@ use crate::exemption::Exemption;
 use crate::history::{Failure, Outcome};
 use crate::run::{Phase, Run};
 use crate::workloads::log::history::{TopicChange, TopicRequest};
-
-const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
 
 /// Creates and deletes topics until the faults are over.
 pub(crate) async fn churn(run: Rc<Run>) {
@@ -93,10 +92,13 @@ pub(super) async fn apply(
             let tiering = run.plan.tiering_setting();
             (
                 create(route, name, shape, tiering.as_slice()).await,
-                TOPIC_ALREADY_EXISTS,
+                ResponseError::TopicAlreadyExists.code(),
             )
         }
-        TopicChange::Delete => (delete(route, name).await, UNKNOWN_TOPIC_OR_PARTITION),
+        TopicChange::Delete => (
+            delete(route, name).await,
+            ResponseError::UnknownTopicOrPartition.code(),
+        ),
     };
     let is_done = code == Ok(0) || code == Ok(already);
     if is_done {

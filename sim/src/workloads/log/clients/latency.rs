@@ -12,6 +12,7 @@ use bytes::Bytes;
 use highwater_sim_runtime::stream;
 use highwater_testbed::ClientError;
 use highwater_types::ClusterLevel;
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use rand_chacha::rand_core::RngCore;
 
@@ -31,8 +32,6 @@ const NAME: &str = "latency";
 
 /// This client's producer number, above those of the plan's producers.
 const PRODUCER: u16 = 998;
-
-const OFFSET_OUT_OF_RANGE: i16 = 1;
 
 const FETCH_VERSION: i16 = 11;
 
@@ -266,7 +265,7 @@ impl LatencyProbe {
         let part = parts.next();
         let code = part.map_or(response.error_code, |part| part.error_code);
         let is_empty = part.is_none_or(|part| part.records.as_ref().is_none_or(Bytes::is_empty));
-        let (run, is_deleted) = (&self.run, code == OFFSET_OUT_OF_RANGE);
+        let (run, is_deleted) = (&self.run, code == ResponseError::OffsetOutOfRange.code());
         let may_be_early = code == 0 && run.plan.buggify_permille > 0;
         let is_wrong = is_empty
             && !(is_deleted && run.may_advance_log_start(self.place))
