@@ -16,7 +16,8 @@ pub const ANY_OFFSET: i64 = i64::MAX;
 pub struct Cut {
     /// Why records may be lost.
     pub cause: Exemption,
-    /// All replicas had fsynced the committed records below this offset.
+    /// All replicas had fsynced the committed records below this offset. At the recovery it rises to
+    /// where the log was truncated, if the leader epochs show that.
     pub from_offset: i64,
     /// When the simulator saw the fault or the election that permits the loss.
     pub at: Duration,
@@ -42,6 +43,15 @@ impl Cuts {
                 at,
                 recovered: None,
             }),
+        }
+    }
+
+    /// Records that the open cut of `place`, if there is one, has lost nothing below `offset`.
+    pub fn narrow(&self, place: TopicPartition, offset: i64) {
+        let mut all = self.0.borrow_mut();
+        let last = all.get_mut(&place).and_then(|all| all.last_mut());
+        if let Some(open) = last.filter(|last| last.recovered.is_none()) {
+            open.from_offset = open.from_offset.max(offset);
         }
     }
 

@@ -37,6 +37,11 @@ struct Tracked {
     suspects: BTreeMap<u8, Option<FailedSync>>,
     /// The last unclean election that was observed.
     unclean: LeaderEpoch,
+    /// The last leader epoch in which all replicas were in sync. `None` after a storage fault, which
+    /// can lose records without a new epoch.
+    in_sync_epoch: Option<LeaderEpoch>,
+    /// The lowest offset at which that epoch ends in the log of a later leader.
+    truncated_to: Option<i64>,
 }
 
 /// A failed fsync of a broker that kept running.
@@ -177,8 +182,16 @@ impl LossTracker {
         if let Some(cause) = cause {
             cuts.open(place, cause, tracked.fsynced_end, exec::now());
         }
+        // A compacted or tiered log can lack records below the end of an epoch.
+        if cause.is_some() && topic.compaction.is_none() && !run.plan.is_tiered(topic) {
+            tracked.note_leaders(run, place);
+        }
         tracked.clear_suspects(run, place, &state, &replicas);
         if let Some(fsynced_end) = tracked.fsynced_everywhere(run, &state, &replicas) {
+            if let Some(offset) = tracked.in_sync_epoch.and(tracked.truncated_to.take()) {
+                cuts.narrow(place, offset);
+            }
+            tracked.in_sync_epoch = Some(state.leader_epoch);
             cuts.close(place, exec::now(), state.leader_epoch.0);
             tracked.fsynced_end = match cause {
                 Some(_) => fsynced_end,
@@ -219,6 +232,9 @@ impl Tracked {
             } else if now != before {
                 self.suspects.insert(number, None);
             }
+            if now.disks > before.disks || now.failed_syncs > before.failed_syncs {
+                self.in_sync_epoch = None;
+            }
             if now.disks > before.disks {
                 self.fsynced_end = 0;
             }
@@ -227,6 +243,22 @@ impl Tracked {
                 self.fsynced_end = self.fsynced_end.min(end as i64);
             }
         }
+    }
+
+    /// Lowers `truncated_to` for the current leaders, including deposed ones.
+    fn note_leaders(&mut self, run: &Run, place: TopicPartition) {
+        Replica::for_each(&run.cluster, place, |replica| {
+            if let Some(epoch) = self.in_sync_epoch
+                && replica.leader.is_some()
+                && replica.epoch > epoch
+            {
+                let end = replica.partition.with_log(|log| log.end_offset_for(epoch));
+                // The epochs of deleted records are unknown.
+                let end = end.filter(|it| it.end_offset.0 > replica.offsets.start);
+                let end = end.map_or(0, |it| it.end_offset.wire());
+                self.truncated_to = Some(self.truncated_to.map_or(end, |it| it.min(end)));
+            }
+        });
     }
 
     /// Clears the suspects that are in the ISR with all that the current leader has committed.
