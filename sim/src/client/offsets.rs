@@ -8,8 +8,10 @@ use kafka_protocol::messages::offset_commit_request::{
 use kafka_protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
 };
+use kafka_protocol::messages::offset_fetch_response::OffsetFetchResponsePartition;
 use kafka_protocol::messages::{
-    BrokerId, GroupId, ListOffsetsRequest, OffsetCommitRequest, OffsetFetchRequest, TopicName,
+    BrokerId, GroupId, ListOffsetsRequest, OffsetCommitRequest, OffsetFetchRequest,
+    OffsetFetchResponse, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
 
@@ -121,38 +123,38 @@ async fn fetch_offset(
     let version = route.version::<OffsetFetchRequest>(if require_stable { 7 } else { 6 });
     let request = offset_fetch_request(version, group, place).with_require_stable(require_stable);
     let response = route.call_coordinator(group, version, &request).await?;
-    let (group_code, part) = match response.groups.first() {
-        Some(listed) => {
-            let part = listed
-                .topics
-                .iter()
-                .flat_map(|topic| &topic.partitions)
-                .next();
-            (
-                listed.error_code,
-                part.map(|part| (part.error_code, part.committed_offset)),
-            )
-        }
-        None => {
-            let part = response
-                .topics
-                .iter()
-                .flat_map(|topic| &topic.partitions)
-                .next();
-            (
-                response.error_code,
-                part.map(|part| (part.error_code, part.committed_offset)),
-            )
-        }
-    };
-    let code = part.map_or(0, |(code, _)| code).max(group_code);
+    let fetched = fetched_offset(&response)?;
+    let code = fetched.error_code;
     route.on_coordinator_error(group, code);
     if code != 0 {
         route.log(format!("OffsetFetch of {group} for {place}: error {code}"));
         return Ok(None);
     }
-    let omitted = || ClientError::Malformed("OffsetFetch response omits the partition".to_owned());
-    part.map(|(_, offset)| Some(offset)).ok_or_else(omitted)
+    Ok(Some(fetched.committed_offset))
+}
+
+/// The only partition of a response in any version, with the group's error code if there is one.
+///
+/// # Errors
+/// [`ClientError::Malformed`].
+pub(crate) fn fetched_offset(
+    response: &OffsetFetchResponse,
+) -> Result<OffsetFetchResponsePartition, ClientError> {
+    let group = response.groups.first();
+    let code = group.map_or(response.error_code, |it| it.error_code);
+    if code != 0 {
+        return Ok(OffsetFetchResponsePartition::default().with_error_code(code));
+    }
+    let Some(group) = group else {
+        let parts = response.topics.iter().flat_map(|it| &it.partitions);
+        return wire::only("OffsetFetch", parts).cloned();
+    };
+    let parts = group.topics.iter().flat_map(|it| &it.partitions);
+    let part = wire::only("OffsetFetch", parts)?;
+    Ok(OffsetFetchResponsePartition::default()
+        .with_error_code(part.error_code)
+        .with_committed_offset(part.committed_offset)
+        .with_metadata(part.metadata.clone()))
 }
 
 /// From version 8 on, a request has a list of groups (KIP-709).

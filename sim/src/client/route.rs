@@ -65,6 +65,7 @@ pub(crate) struct Router {
     forwarder: Option<u8>,
     /// The broker that receives all requests, whatever the metadata says.
     pinned: Option<u8>,
+    response_timeout: Duration,
     /// When each request in flight was sent, by broker and correlation id.
     sent_at: BTreeMap<(u8, i32), Duration>,
     /// The broker and send time of the last request that got a response, and of the last call that
@@ -87,6 +88,7 @@ impl Router {
             refreshed_at: Duration::ZERO,
             forwarder: None,
             pinned: None,
+            response_timeout: run.timeouts().1,
             sent_at: BTreeMap::new(),
             answered: (0, Duration::ZERO),
             unanswered: None,
@@ -96,6 +98,11 @@ impl Router {
     /// Sends all further calls to `broker`, as a client with stale metadata does.
     pub fn pin(&mut self, broker: u8) {
         self.pinned = Some(broker);
+    }
+
+    /// Changes how long the client waits for each response.
+    pub fn set_response_timeout(&mut self, timeout: Duration) {
+        self.response_timeout = timeout;
     }
 
     /// The broker that sent the last response, and the time at which its request was sent.
@@ -187,7 +194,7 @@ impl Router {
         request: &R,
     ) -> Result<R::Response, ClientError> {
         let broker = self.any_broker();
-        let (connects, responses) = self.run.timeouts();
+        let connects = self.run.timeouts().0;
         if !self.metadata_clients.contains_key(&broker) {
             let address = format!("10.0.0.{broker}:{PORT}");
             let guide =
@@ -199,7 +206,7 @@ impl Router {
             .get_mut(&broker)
             .expect("inserted above");
         self.run.marks.add(api_event::<R>());
-        let response = guide.call(version, request, responses).await;
+        let response = guide.call(version, request, self.response_timeout).await;
         if response.is_err() {
             self.metadata_clients.remove(&broker);
         }
@@ -317,7 +324,7 @@ impl Router {
         version: i16,
         correlation: i32,
     ) -> Result<R::Response, ClientError> {
-        let limit = self.run.timeouts().1;
+        let limit = self.response_timeout;
         let client = self.clients.get_mut(&broker).ok_or(ClientError::Closed)?;
         let response = client.receive::<R>(version, correlation, limit).await;
         let sent = self.sent_at.remove(&(broker, correlation));
@@ -386,17 +393,6 @@ impl Router {
     ) -> Result<R::Response, ClientError> {
         self.call_to(Coordinator::Group(group), version, request)
             .await
-    }
-
-    /// Like [`Router::call_coordinator`], in the version `usual` or the newest one.
-    pub async fn call_group<R: Request>(
-        &mut self,
-        group: &'static str,
-        usual: i16,
-        request: &R,
-    ) -> Result<R::Response, ClientError> {
-        let version = self.version::<R>(usual);
-        self.call_coordinator(group, version, request).await
     }
 
     /// Sends `request` to the coordinator `to` and returns the response.

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::time::Duration;
 
 use highwater_sim_runtime::{SimRng, chance};
 
 use super::{CheckInput, Judged, Run};
-use crate::history::Failure;
+use crate::history::{Failure, TopicPartition};
 use crate::keys::{Fields, Table};
 use crate::plan::WorkloadPlan;
 
@@ -37,6 +38,17 @@ pub(crate) trait Workload: WorkloadPlan {
     /// step is not a fault, and excuses nothing. Returns whether it is one.
     fn begin_step(&self, _run: &Rc<Run>, _index: usize) -> bool {
         false
+    }
+
+    /// Called for each partition after a restore or `cluster recover`, before the brokers start. Its
+    /// log continues at `log_end`. The internal topics have all writes up to `complete_until`.
+    fn on_recovery(
+        &self,
+        _run: &Run,
+        _place: TopicPartition,
+        _log_end: i64,
+        _complete_until: Duration,
+    ) {
     }
 
     /// Ends the faults that the workload injects itself.

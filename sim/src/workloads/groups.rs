@@ -1,33 +1,39 @@
 //! The group workload: consumer groups of both protocols, and offset commits.
 
-pub(crate) mod check;
 pub(crate) mod clients;
+pub(crate) mod committed_offset;
+mod consumed;
 pub mod history;
 pub(crate) mod plan;
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use highwater_testbed::ClientError;
 
-use self::clients::{commits, consumer_group, group, idle_member, static_members};
+use self::clients::group_client::GroupClient;
+use self::clients::{consumer_group, stable_group, standalone};
+use self::committed_offset::Sender;
 use self::history::GroupsHistory;
 use crate::client::finals;
-use crate::client::offsets::committed;
-use crate::client::route::Router;
-use crate::history::{Failure, History};
+use crate::exec;
+use crate::history::{Failure, History, TopicPartition};
 use crate::run::{CheckInput, Checked, Judged, OptionalClient, Run, Workload};
 
 pub(crate) use plan::{ConsumerGroupPlan, GroupsPlan};
 
 const OPTIONAL: [OptionalClient; 3] = [
     ("commits", 700, |run, name| {
-        run.spawn(name, commits::run(Rc::clone(run)))
+        run.spawn(name, standalone::run(Rc::clone(run)))
     }),
     ("idle-member", 200, |run, name| {
-        run.spawn(name, idle_member::run(Rc::clone(run)))
+        run.spawn(name, stable_group::run(Rc::clone(run), stable_group::IDLE))
     }),
     ("static-members", 200, |run, name| {
-        run.spawn(name, static_members::run(Rc::clone(run)))
+        run.spawn(
+            name,
+            stable_group::run(Rc::clone(run), stable_group::STATIC),
+        )
     }),
 ];
 
@@ -45,45 +51,48 @@ impl Workload for GroupsPlan {
 
     fn start(&self, run: &Rc<Run>) {
         self.optional.start(&OPTIONAL, run);
-        for number in 0..self.members {
-            let member = group::Member::new(Rc::clone(run), number);
-            run.spawn(format!("memb{number}"), member.run());
+        consumer_group::start(run, self);
+    }
+
+    fn on_recovery(
+        &self,
+        run: &Run,
+        place: TopicPartition,
+        log_end: i64,
+        complete_until: Duration,
+    ) {
+        let mut history = run.history.borrow_mut();
+        let all = history.groups_mut().partitions.iter_mut();
+        for (_, partition) in all.filter(|(key, _)| key.1 == place) {
+            partition
+                .committed
+                .recover(complete_until, log_end, exec::now());
+            partition.consumed.recover(log_end);
         }
-        consumer_group::start(run);
     }
 
     fn finish<'a>(&'a self, run: &'a Rc<Run>) -> Checked<'a> {
-        Box::pin(finals::retry(run, async |route| {
-            self.read_offsets(run, route).await
-        }))
+        Box::pin(async move {
+            let all = Vec::from_iter(run.history.borrow().groups().partitions.keys().copied());
+            for of_group in all.chunk_by(|one, next| one.0 == next.0) {
+                let mut client = GroupClient::new(run, "reader", of_group[0].0);
+                for (_, place) in of_group {
+                    finals::retry(run, async |_| {
+                        let fetched = client.fetch_offset(*place, -1, Sender::Standalone).await;
+                        fetched.map(drop).map_err(|_| ClientError::TimedOut)
+                    })
+                    .await?;
+                }
+            }
+            run.first_violation().map_or(Ok(()), Err)
+        })
     }
 
     fn check(&self, _: &Run, input: &CheckInput<'_>) -> Result<Judged, Failure> {
-        check::commits::check(input)?;
-        check::groups::check(input).map(|()| Judged::default())
-    }
-}
-
-impl GroupsPlan {
-    async fn read_offsets(&self, run: &Run, route: &mut Router) -> Result<(), ClientError> {
-        for place in run.plain_partitions() {
-            if self.optional.has("commits") {
-                let offset = committed(route, commits::GROUP, place)
-                    .await?
-                    .ok_or(ClientError::TimedOut)?;
-                run.history
-                    .borrow_mut()
-                    .groups_mut()
-                    .final_commits
-                    .insert((commits::GROUP.to_owned(), place), offset);
-            }
-            if self.members > 0 {
-                group::fetch_offset(run, route, place)
-                    .await?
-                    .ok_or(ClientError::TimedOut)?;
-            }
+        for ((group, place), partition) in &input.history.groups().partitions {
+            partition.consumed.check(input, group, *place)?;
         }
-        Ok(())
+        Ok(Judged::default())
     }
 }
 

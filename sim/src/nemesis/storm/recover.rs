@@ -84,6 +84,14 @@ impl ClusterNemesis {
             let plan = run_command(node, Some(inventories.clone()), false).await?;
             lose_power(run, node, Tear::default());
             check_plan(&plan, &old, &committed)?;
+            for (key, election) in &plan.elections {
+                let topic = plan.metadata.topic_by_id(key.topic);
+                if let Some(place) = topic.and_then(|it| run.plan.place(&it.name, key.partition)) {
+                    for workload in &run.workloads {
+                        workload.on_recovery(run, place, election.end().wire(), exec::now());
+                    }
+                }
+            }
             // The operator has confirmed these elections.
             for place in run.partitions() {
                 let topic = plan.metadata.topic(&place.topic_name());

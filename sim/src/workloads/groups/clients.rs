@@ -1,7 +1,6 @@
-//! The group members, and the clients that commit offsets.
+//! The group members, and the standalone consumer.
 
-pub(crate) mod commits;
 pub(crate) mod consumer_group;
-pub(crate) mod group;
-pub(crate) mod idle_member;
-pub(crate) mod static_members;
+pub(crate) mod group_client;
+pub(crate) mod stable_group;
+pub(crate) mod standalone;

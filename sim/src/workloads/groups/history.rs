@@ -1,4 +1,4 @@
-//! Which member of the consumer protocol group owned which partition, and when.
+//! What each group has consumed and committed, and which member owned which partition.
 //!
 //! A member owns a partition from the response that assigns it until the member revokes it, leaves
 //! or crashes, but only for as long as the coordinator cannot have removed the member. Each
@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use highwater_types::TopicId;
 
-use crate::history::{Outcome, TopicPartition};
+use super::committed_offset::CommittedOffset;
+use super::consumed::Consumed;
+use crate::history::{CONSUMER_GROUP_TOPIC, TopicPartition, topic_name};
 
 /// A partition by topic id and index. A recreated topic has other partitions.
 pub type PartitionId = (TopicId, i32);
@@ -87,81 +89,29 @@ impl Ownerships {
     }
 }
 
-/// An offset commit by a member of a group.
-#[derive(Clone, Debug)]
-pub struct GroupCommit {
-    /// The committed offset, which is unique within the run.
-    pub offset: i64,
-    /// When the request was sent.
-    pub sent: Duration,
-    /// Whether the commit was acknowledged.
-    pub outcome: Outcome,
-    /// The coordinator rejected the commit.
-    pub rejected: bool,
-}
-
-/// An OffsetFetch result for a group with members.
-#[derive(Clone, Copy, Debug)]
-pub struct GroupRead {
-    /// The committed offset; -1 for none.
-    pub offset: i64,
-    /// When the request was sent.
-    pub began: Duration,
-    /// When the response arrived.
-    pub ended: Duration,
-}
-
-/// The history of a group with members.
+/// What one group has done with one partition.
 #[derive(Debug, Default)]
-pub struct GroupHistory {
-    /// Offset commits, in send order.
-    pub commits: BTreeMap<TopicPartition, Vec<GroupCommit>>,
-    /// OffsetFetch results.
-    pub reads: BTreeMap<TopicPartition, Vec<GroupRead>>,
-    /// The assignment number of each generation in which a member completed SyncGroup.
-    pub generations: BTreeMap<i32, u64>,
-    numbers: u64,
-}
-
-impl GroupHistory {
-    /// Returns a new unique number.
-    pub fn next_number(&mut self) -> u64 {
-        self.numbers += 1;
-        self.numbers
-    }
-
-    /// Records that a member received the assignment `number` in `generation`.
-    ///
-    /// # Errors
-    /// The number of another assignment that was seen in the same generation.
-    pub fn synced(&mut self, generation: i32, number: u64) -> Result<(), u64> {
-        let first = *self.generations.entry(generation).or_insert(number);
-        if first == number { Ok(()) } else { Err(first) }
-    }
-
-    /// The newest generation in which a member completed SyncGroup. That generation is durable.
-    pub fn newest(&self) -> i32 {
-        self.generations.keys().next_back().copied().unwrap_or(-1)
-    }
+pub struct GroupPartition {
+    pub committed: CommittedOffset,
+    pub consumed: Consumed,
 }
 
 /// What the clients of all groups sent and observed.
 #[derive(Debug, Default)]
 pub struct GroupsHistory {
-    /// The sequential offset commits of each group, in send order.
-    pub commits: BTreeMap<(String, TopicPartition), Vec<(i64, Outcome)>>,
-    /// The offsets of those commits that got no response from a running broker of a cluster. They
-    /// may be delayed, and take effect after later commits.
-    pub late_commits: std::collections::BTreeSet<i64>,
-    /// The history of the classic group.
-    pub group: GroupHistory,
-    /// The commits and reads of the group that uses the consumer protocol.
-    pub consumer_group: GroupHistory,
-    /// The partitions that the members of that group owned.
-    pub ownerships: Ownerships,
-    /// The offsets of the standalone client after the faults; -1 when there is none.
-    pub final_commits: BTreeMap<(String, TopicPartition), i64>,
+    /// By group and partition.
+    pub partitions: BTreeMap<(&'static str, TopicPartition), GroupPartition>,
 }
+
+/// Like [`TopicPartition::named`], but also knows the topic of the consumer protocol group.
+pub fn partition_named(name: &str, partition: u32) -> Option<TopicPartition> {
+    let own = (name == topic_name(CONSUMER_GROUP_TOPIC)).then_some(TopicPartition {
+        topic: CONSUMER_GROUP_TOPIC,
+        partition: partition as i32,
+    });
+    own.or_else(|| TopicPartition::named(name, partition))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -98,6 +98,35 @@ impl ConsumerGroupPlan {
         group
     }
 
+    /// A group of `count` eager, dynamic members with the classic protocol, which often rejoin.
+    pub fn basic_classic(count: u16) -> Self {
+        let member = MemberPlan {
+            protocol: GroupProtocol::Classic,
+            resubscribes: true,
+            lifetime_max: Some(Duration::from_secs(8)),
+            ..MemberPlan::default()
+        };
+        Self {
+            members: vec![member; count.into()],
+            timeout: Duration::from_millis(1_500),
+            partitions: 0,
+        }
+    }
+
+    /// Whether all members are eager, dynamic and classic, so that each takes part in every generation.
+    pub fn is_basic_classic(&self) -> bool {
+        let mut members = self.members.iter();
+        members
+            .all(|it| it.protocol == GroupProtocol::Classic && !it.is_static && !it.is_cooperative)
+    }
+
+    /// Whether all members always use the consumer protocol.
+    pub fn is_consumer_only(&self) -> bool {
+        self.members
+            .iter()
+            .all(|it| it.protocol == GroupProtocol::Consumer)
+    }
+
     /// The interval between heartbeats.
     pub fn heartbeat_interval(&self) -> Duration {
         Duration::from_millis(self.timeout.as_millis() as u64 / 6)
@@ -118,7 +147,7 @@ pub enum GroupProtocol {
 }
 
 /// The configuration of one member.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct MemberPlan {
     /// The protocol.
     #[serde(default)]

@@ -1,16 +1,15 @@
 //! Inspections of a consumer group (KIP-848) of the inspector's own: its settings and description.
 
+use kafka_protocol::ResponseError::{GroupIdNotFound, UnknownMemberId};
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
 use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, IncrementalAlterConfigsRequest};
 
 use super::{Inspected, Inspector};
-use crate::client::offsets::GROUP_ID_NOT_FOUND;
 use crate::client::route::Coordinator;
 use crate::client::wire::{group, only, text, topic};
 use crate::workloads::groups::clients::consumer_group::describe;
-use crate::workloads::groups::clients::group::UNKNOWN_MEMBER_ID;
 
 const GROUP: &str = "inspector-consumers";
 
@@ -62,7 +61,7 @@ impl Inspector {
         let left = self.call(broker, &heartbeat.with_member_epoch(-1)).await?;
         let expected: &[i16] = match configured {
             Some(_) => &[0],
-            None => &[0, UNKNOWN_MEMBER_ID, GROUP_ID_NOT_FOUND],
+            None => &[0, UnknownMemberId.code(), GroupIdNotFound.code()],
         };
         self.has_code("ConsumerGroupHeartbeat", left.error_code, expected);
         Ok(())

@@ -4,6 +4,9 @@ use std::collections::BTreeSet;
 
 use highwater_sim_runtime::chance;
 use highwater_testbed::ClientError;
+use kafka_protocol::ResponseError::{
+    ConcurrentTransactions, GroupIdNotFound, TransactionalIdNotFound,
+};
 use kafka_protocol::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
@@ -20,10 +23,6 @@ use crate::client::wire::{group, only, text, topic};
 use crate::cluster::OFFSETS_TOPIC;
 use crate::exemption::Exemption;
 use crate::history::TopicPartition;
-
-const GROUP_ID_NOT_FOUND: i16 = 69;
-const CONCURRENT_TRANSACTIONS: i16 = 51;
-const TRANSACTIONAL_ID_NOT_FOUND: i16 = 105;
 
 const TRANSACTIONAL_ID: &str = "inspector-txn";
 
@@ -65,7 +64,7 @@ impl Inspector {
     /// Checks the error `code` of a request for the group, which exists.
     fn is_group_success(&mut self, api: &str, code: i16) -> bool {
         self.route.on_coordinator_error(NAME, code);
-        let is_deleted = code == GROUP_ID_NOT_FOUND && self.may_be_deleted();
+        let is_deleted = code == GroupIdNotFound.code() && self.may_be_deleted();
         !is_deleted && self.has_code(api, code, &[0])
     }
 
@@ -158,7 +157,9 @@ impl Inspector {
             let granted = self.call(broker, &request).await?;
             let code = granted.error_code;
             self.route.on_coordinator_error(TRANSACTIONAL_ID, code);
-            if !self.has_code("InitProducerId", code, &[0, CONCURRENT_TRANSACTIONS]) || code != 0 {
+            if !self.has_code("InitProducerId", code, &[0, ConcurrentTransactions.code()])
+                || code != 0
+            {
                 return Ok(());
             }
             producer = Some((granted.producer_id.0, granted.producer_epoch));
@@ -170,7 +171,7 @@ impl Inspector {
         let request = DescribeTransactionsRequest::default().with_transactional_ids(vec![id]);
         let response = self.call(broker, &request).await?;
         let described = only("DescribeTransactions", &response.transaction_states)?;
-        let expected = producer.map_or(TRANSACTIONAL_ID_NOT_FOUND, |_| 0);
+        let expected = producer.map_or(TransactionalIdNotFound.code(), |_| 0);
         if !self.has_code("DescribeTransactions", described.error_code, &[expected]) {
             return Ok(());
         }

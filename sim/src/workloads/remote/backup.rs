@@ -9,11 +9,11 @@ use highwater_types::{TopicId, TopicIdPartition};
 
 use crate::cluster::{OFFSETS_TOPIC, SESSIONS_TOPIC, TRANSACTIONS_TOPIC};
 use crate::exemption::Exemption;
-use crate::history::{Failure, Outcome, TopicPartition};
+use crate::history::{Failure, TopicPartition};
 use crate::run::CheckInput;
 use crate::run::backup::{Backup, PartitionCopy};
-use crate::workloads::groups::clients::commits;
-use crate::workloads::groups::history::GroupsHistory;
+use crate::workloads::groups::committed_offset::{Allowed, CommitId};
+use crate::workloads::groups::history::{GroupsHistory, partition_named};
 use crate::workloads::keyed::plan::TRANSACTIONAL_IDS;
 
 /// The property of a backup's records.
@@ -124,50 +124,35 @@ impl Backup {
         Ok(())
     }
 
-    /// Only the transactional applications commit real positions. The standalone client commits
-    /// increasing numbers.
+    /// Checks the offsets of the groups that consume records. Other clients commit arbitrary numbers.
     fn check_groups(&self, evidence: &CheckInput<'_>) -> Result<(), Failure> {
         let offsets = BTreeMap::from_iter(
             self.records_of(OFFSETS_TOPIC)
                 .filter_map(|it| committed_offset(&it)),
         );
-        for ((group, place), offset) in &offsets {
-            if let Some(copy) = self
-                .copy_of(*place)
-                .filter(|_| TRANSACTIONAL_IDS.iter().any(|it| it.1 == *group))
-            {
-                self.check_end(evidence, (copy.key, *offset), POSITIONS, group)?;
+        let models = &evidence.history.of::<GroupsHistory>().partitions;
+        for (key @ (group, place), (offset, _)) in &offsets {
+            let consumes =
+                models.contains_key(key) || TRANSACTIONAL_IDS.iter().any(|it| it.1 == *group);
+            if let Some(copy) = self.copy_of(*place).filter(|_| consumes) {
+                self.check_end(
+                    evidence,
+                    (copy.key, *offset),
+                    POSITIONS,
+                    &format!("group {group}"),
+                )?;
             }
         }
-        for ((_, place), all) in evidence
-            .history
-            .of::<GroupsHistory>()
-            .commits
-            .iter()
-            .filter(|it| it.0.0 == commits::GROUP)
-        {
-            let acked = all
-                .iter()
-                .rfind(|it| matches!(it.1, Outcome::Acked(at) if at < self.before.at));
-            let (acked, found) = (
-                acked.map_or(-1, |it| it.0),
-                *offsets.get(&(commits::GROUP, *place)).unwrap_or(&-1),
-            );
-            if found < acked
-                && !evidence.exemptions.excuses(
-                    Exemption::LateRequest,
-                    evidence
-                        .history
-                        .of::<GroupsHistory>()
-                        .late_commits
-                        .contains(&found),
-                )
-            {
-                return Err(self.failure(
-                    COMPLETE,
-                    format!("the committed offset of {place} is {found}, not {acked}"),
-                ));
-            }
+        for (key @ (group, place), model) in models {
+            let id = offsets.get(key).map(|it| it.1).unwrap_or_default();
+            let allowed =
+                model
+                    .committed
+                    .check_backup(id, self.before.at)
+                    .map_err(|(_, what)| {
+                        self.failure(COMPLETE, format!("group {group}, {place}: {what}"))
+                    })?;
+            (evidence.exemptions).excuses(Exemption::LateRequest, allowed == Allowed::Late);
         }
         Ok(())
     }
@@ -194,17 +179,23 @@ fn session_positions(record: &FrameView<'_>) -> Option<Vec<(TopicIdPartition, i6
     (value.get_u32() > 0).then(|| (0..value.get_u32()).map(|_| take_position(value)).collect())
 }
 
-/// The group, partition and offset, if `record` is a commit for a topic of the plan.
-fn committed_offset<'a>(record: &FrameView<'a>) -> Option<((&'a str, TopicPartition), i64)> {
+/// The group and partition, and the offset and commit id, if `record` is a commit for a consumed topic.
+fn committed_offset<'a>(
+    record: &FrameView<'a>,
+) -> Option<((&'a str, TopicPartition), (i64, CommitId))> {
     let key = &mut record.key?.strip_prefix(&[0, 1])?;
-    let (group, place) = (
-        take_text(key)?,
-        TopicPartition::named(take_text(key)?, key.get_u32())?,
-    );
-    Some((
-        (group, place),
-        record.value.map_or(-1, |it| (&it[2..]).get_i64()),
-    ))
+    let group = take_text(key)?;
+    let place = partition_named(take_text(key)?, key.get_u32())?;
+    let Some(mut value) = record.value else {
+        return Some(((group, place), (-1, CommitId::default())));
+    };
+    let _version = value.get_u16();
+    let offset = value.get_i64();
+    let _leader_epoch = value.get_i32();
+    // The length of a commit id fits into one byte of the varint.
+    let len = usize::from(value.get_u8()).checked_sub(1)?;
+    let metadata = std::str::from_utf8(value.get(..len)?).ok()?;
+    Some(((group, place), (offset, CommitId::from_metadata(metadata))))
 }
 
 fn take_text<'a>(input: &mut &'a [u8]) -> Option<&'a str> {

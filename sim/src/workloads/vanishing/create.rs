@@ -22,8 +22,8 @@ use crate::cluster::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use crate::exec;
 use crate::history::{CONSUMER_GROUP_TOPIC, EPOCH_MS, topic_name};
 use crate::workloads::groups::ConsumerGroupPlan;
-use crate::workloads::groups::clients::group::join_request;
-use crate::workloads::groups::plan::{CONSUMER_GROUP, GroupProtocol};
+use crate::workloads::groups::clients::group_client::{OPAQUE_SUBSCRIPTION, join_request};
+use crate::workloads::groups::plan::CONSUMER_GROUP;
 
 /// Creates state of `kind` under a name that no other client uses. Every second member is static.
 pub(super) async fn leave_behind(
@@ -137,7 +137,7 @@ async fn join_classic(
 ) -> Result<(i32, StrBytes), ClientError> {
     // Neither version requires a second request for the member id (KIP-394).
     let version = if instance.is_some() { 5 } else { 3 };
-    let request = join_request("", &StrBytes::default(), SESSION_TIMEOUT)
+    let request = join_request(OPAQUE_SUBSCRIPTION.into(), SESSION_TIMEOUT)
         .with_group_id(GroupId(group.clone()))
         .with_group_instance_id(instance);
     let joined = client
@@ -164,12 +164,7 @@ async fn join_consumer(
     timeout: Duration,
 ) -> Result<Leftover, ClientError> {
     let planned = ConsumerGroupPlan::of(&client.run.plan);
-    let is_shared = planned.is_some_and(|group| {
-        group
-            .members
-            .iter()
-            .all(|it| it.protocol == GroupProtocol::Consumer)
-    });
+    let is_shared = planned.is_some_and(ConsumerGroupPlan::is_consumer_only);
     let (group, subscribed) = if is_shared {
         (text(CONSUMER_GROUP), topic_name(CONSUMER_GROUP_TOPIC))
     } else {

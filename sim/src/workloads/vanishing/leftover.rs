@@ -4,6 +4,9 @@ use std::time::Duration;
 
 use highwater_testbed::{ClientError, KafkaConnection};
 use highwater_types::TopicIdPartition;
+use kafka_protocol::ResponseError::{
+    FetchSessionIdNotFound, GroupIdNotFound, OffsetOutOfRange, TransactionalIdNotFound,
+};
 use kafka_protocol::messages::describe_groups_response::DescribedGroup;
 use kafka_protocol::messages::{
     ApiVersionsRequest, ConsumerGroupDescribeRequest, DescribeGroupsRequest,
@@ -13,15 +16,10 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::plan::Expiring;
 use crate::client::direct::{DirectClient, fetch_request};
-use crate::client::offsets::GROUP_ID_NOT_FOUND;
 use crate::client::records::{ProducerSequence, decode};
 use crate::client::wire::only;
 use crate::cluster::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use crate::history::ReadRecord;
-
-const OFFSET_OUT_OF_RANGE: i16 = 1;
-const FETCH_SESSION_ID_NOT_FOUND: i16 = 70;
-const TRANSACTIONAL_ID_NOT_FOUND: i16 = 105;
 
 /// One instance of an [`Expiring`] kind.
 pub(super) enum Leftover {
@@ -97,7 +95,7 @@ impl Leftover {
                     .call_coordinator((TRANSACTIONS_TOPIC, id), 0, &request)
                     .await?;
                 let code = only("DescribeTransactions", &response.transaction_states)?.error_code;
-                is_found(client, code, TRANSACTIONAL_ID_NOT_FOUND)?
+                is_found(client, code, TransactionalIdNotFound.code())?
             }
             Self::ProducerId {
                 producer,
@@ -114,7 +112,7 @@ impl Leftover {
                     .with_session_id(*id)
                     .with_session_epoch(i32::MAX);
                 client.route.call(*node, 11, &request).await?.error_code
-                    != FETCH_SESSION_ID_NOT_FOUND
+                    != FetchSessionIdNotFound.code()
             }
             Self::Connection(idle) => {
                 let read = idle.receive::<ApiVersionsRequest>(0, 0, Duration::from_millis(1));
@@ -176,8 +174,10 @@ async fn has_consumer(
         .call_coordinator((OFFSETS_TOPIC, group), 0, &request)
         .await?;
     let described = only("ConsumerGroupDescribe", &response.groups)?;
-    Ok(is_found(client, described.error_code, GROUP_ID_NOT_FOUND)?
-        && described.members.iter().any(|it| it.member_id == *member))
+    Ok(
+        is_found(client, described.error_code, GroupIdNotFound.code())?
+            && described.members.iter().any(|it| it.member_id == *member),
+    )
 }
 
 async fn has_record(
@@ -186,7 +186,7 @@ async fn has_record(
     offset: i64,
 ) -> Result<bool, ClientError> {
     let part = client.fetch((topic, 0), offset).await?;
-    if !is_found(client, part.error_code, OFFSET_OUT_OF_RANGE)? {
+    if !is_found(client, part.error_code, OffsetOutOfRange.code())? {
         return Ok(false);
     }
     // The response is empty while a new leader's high watermark lags.

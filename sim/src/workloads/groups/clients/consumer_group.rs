@@ -1,5 +1,5 @@
-//! A group that uses the consumer protocol (KIP-848), and in some runs has classic members too, so
-//! that the coordinator converts it in both directions.
+//! A group whose members come and go. They use the classic protocol, the consumer protocol (KIP-848),
+//! or both, so that the coordinator converts the group in both directions.
 //!
 //! The members check each response. This file checks that the group converges after the faults.
 
@@ -18,25 +18,23 @@ use std::time::Duration;
 use highwater_testbed::ClientError;
 use highwater_timeline::Actor;
 use highwater_types::TopicId;
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ConsumerGroupDescribeRequest;
 use kafka_protocol::messages::consumer_group_describe_response::DescribedGroup;
 
 use self::member::Member;
-use self::subscription::Subscription;
-use crate::client::offsets::GROUP_ID_NOT_FOUND;
+use self::subscription::{PLAIN_TOPICS, SUBSCRIPTIONS, Subscription};
 use crate::client::route::Router;
 use crate::client::wire;
 use crate::client::wire::{newest_version, only};
 use crate::exec;
-use crate::history::{CONSUMER_GROUP_TOPIC, Failure, TopicPartition, topic_name};
+use crate::history::{Failure, TopicPartition};
 use crate::run::{Phase, Run};
-use crate::workloads::groups::ConsumerGroupPlan;
-use crate::workloads::groups::history::PartitionId;
+use crate::workloads::groups::history::{Ownerships, PartitionId, partition_named};
 use crate::workloads::groups::plan::CONSUMER_GROUP;
+use crate::workloads::groups::{ConsumerGroupPlan, GroupsPlan};
 
 pub(crate) use offsets::TRANSACTIONAL_IDS as MEMBER_TRANSACTIONAL_IDS;
-
-const FENCED_INSTANCE_ID: i16 = 82;
 
 /// How long the group may take to converge after the faults. Static members that have crashed, and
 /// rebalances that wait for them, can add up to several session timeouts.
@@ -45,7 +43,16 @@ const CONVERGENCE_LIMIT: Duration = Duration::from_secs(30);
 /// What the members have in common.
 struct Group {
     run: Rc<Run>,
+    name: &'static str,
+    /// A member's name is this prefix and its number.
+    member_prefix: &'static str,
     plan: ConsumerGroupPlan,
+    /// The subscriptions from which the members choose.
+    subscriptions: &'static [Subscription],
+    ownerships: RefCell<Ownerships>,
+    /// In a basic classic group, the id of the assignment in each generation in which a member
+    /// completed SyncGroup. These generations are durable.
+    generations: RefCell<BTreeMap<i32, String>>,
     /// The members that have an assignment, by number.
     joined: RefCell<BTreeMap<usize, Joined>>,
     /// The highest member epoch in any ConsumerGroupHeartbeat response; 0 if the group may be
@@ -64,73 +71,90 @@ struct Joined {
     subscription: &'static Subscription,
 }
 
-/// Starts the members, if the plan has the group.
-pub(crate) fn start(run: &Rc<Run>) {
-    let Some(plan) = ConsumerGroupPlan::of(&run.plan).cloned() else {
-        return;
-    };
-    run.marks.add("workload.consumer-group");
+/// Starts the classic group and the consumer protocol group, if `plan` has them.
+pub(crate) fn start(run: &Rc<Run>, plan: &GroupsPlan) {
+    if plan.members > 0 {
+        let plan = ConsumerGroupPlan::basic_classic(plan.members);
+        start_group(run, "team", "memb", plan, &[PLAIN_TOPICS]);
+    }
+    if let Some(plan) = plan.consumer_group.clone() {
+        run.marks.add("workload.consumer-group");
+        start_group(run, CONSUMER_GROUP, "worker", plan, &SUBSCRIPTIONS);
+    }
+}
+
+fn start_group(
+    run: &Rc<Run>,
+    name: &'static str,
+    member_prefix: &'static str,
+    plan: ConsumerGroupPlan,
+    subscriptions: &'static [Subscription],
+) {
     let group = Rc::new(Group {
         run: Rc::clone(run),
+        name,
+        member_prefix,
         plan,
+        subscriptions,
+        ownerships: RefCell::default(),
+        generations: RefCell::default(),
         joined: RefCell::default(),
         newest_epoch: Cell::new(0),
         is_classic: Cell::new(false),
         is_done: Cell::new(false),
     });
     for number in 0..group.plan.members.len() {
-        run.spawn(member::name(number), Member::new(&group, number).run());
+        run.spawn(group.member_name(number), Member::new(&group, number).run());
     }
-    run.spawn(CONSUMER_GROUP.to_owned(), finish(group));
+    run.spawn(name.to_owned(), finish(group));
 }
 
-/// Waits for the end of the faults, and then until the group has converged and its committed offsets
-/// have been read.
+/// Waits for the end of the faults, and then until the group has converged.
 async fn finish(group: Rc<Group>) {
     let run = &group.run;
     while run.phase.get() == Phase::Faults {
         exec::sleep(Duration::from_millis(200)).await;
     }
-    let mut route = Router::new(run, CONSUMER_GROUP);
+    let mut route = Router::new(run, group.name);
     let deadline = exec::now() + CONVERGENCE_LIMIT;
     while let Err(difference) = group.check_converged(&mut route).await {
         if exec::now() > deadline {
             let property = "group convergence: after the faults, every partition has an owner";
             run.fail(
-                Failure::liveness(property, difference)
-                    .about(Actor::Group(CONSUMER_GROUP.to_owned())),
+                Failure::liveness(property, difference).about(Actor::Group(group.name.to_owned())),
             );
             break;
         }
         exec::sleep(Duration::from_millis(100)).await;
     }
     group.is_done.set(true);
-    let history = || run.history.borrow();
-    let places = Vec::from_iter(history().groups().consumer_group.commits.keys().copied());
-    for place in places {
-        while run.phase.get() == Phase::Drain {
-            match offsets::fetch(run, &mut route, place, None).await {
-                Ok(0) => break,
-                Ok(_) => {}
-                Err(error) => run.log_error(CONSUMER_GROUP, &error),
-            }
-            exec::sleep(Duration::from_millis(100)).await;
-        }
-    }
 }
 
 impl Group {
+    /// The name of the member `number` in the trace, which is also its instance id.
+    fn member_name(&self, number: usize) -> String {
+        format!("{}{number}", self.member_prefix)
+    }
+
+    /// The subscriptions without a regular expression, which come first.
+    fn named_subscriptions(&self) -> &'static [Subscription] {
+        let count = self.subscriptions.partition_point(|it| it.regex.is_empty());
+        &self.subscriptions[..count]
+    }
+
     /// Checks that every subscribed partition is owned by a subscriber, and that the coordinator
     /// describes the same stable group. Returns the first difference.
     async fn check_converged(&self, route: &mut Router) -> Result<(), String> {
         self.check_owners()?;
-        let described = describe(route, CONSUMER_GROUP).await;
+        let described = describe(route, self.name).await;
         let described = described.map_err(|error| format!("ConsumerGroupDescribe: {error}"))?;
         let (owners, joined) = (self.check_owners()?, self.joined.borrow());
         // The group is downgraded when its last member with the consumer protocol is gone.
         let is_classic = joined.values().all(|member| member.is_classic);
         match (described.error_code, described.group_state.as_str()) {
-            (GROUP_ID_NOT_FOUND, _) if is_classic => return Ok(()),
+            (code, _) if is_classic && code == ResponseError::GroupIdNotFound.code() => {
+                return Ok(());
+            }
             (0, "Stable") if !is_classic => {}
             (code, state) => {
                 return Err(format!(
@@ -163,15 +187,15 @@ impl Group {
     fn check_owners(&self) -> Result<BTreeMap<PartitionId, usize>, String> {
         let joined = self.joined.borrow();
         if let Some(number) = (0..self.plan.members.len()).find(|it| !joined.contains_key(it)) {
-            return Err(format!("{} has no assignment", member::name(number)));
+            return Err(format!("{} has no assignment", self.member_name(number)));
         }
-        let owners = (self.run.history.borrow().groups().ownerships).owners(exec::now());
+        let owners = self.ownerships.borrow().owners(exec::now());
         let mut subscribed = BTreeSet::new();
         for (number, member) in joined.iter() {
             let partitions = member.subscription.partitions(&self.run);
             let mut owned = owners.iter().filter(|(_, owner)| *owner == number);
             if let Some((partition, _)) = owned.find(|(it, _)| !partitions.contains(it)) {
-                let (name, partition) = (member::name(*number), self.label(*partition));
+                let (name, partition) = (self.member_name(*number), self.label(*partition));
                 return Err(format!("{name} owns partition {partition} unsubscribed"));
             }
             subscribed.extend(partitions);
@@ -196,9 +220,7 @@ impl Group {
 
     /// Converts `partition`, if its topic exists for the whole run and so keeps committed offsets.
     fn place(&self, (topic, partition): PartitionId) -> Option<TopicPartition> {
-        let (name, topic) = (self.topic_name(topic)?, CONSUMER_GROUP_TOPIC);
-        let own = (name == topic_name(topic)).then_some(TopicPartition { topic, partition });
-        own.or_else(|| self.run.plan.place(&name, partition as u32))
+        partition_named(&self.topic_name(topic)?, partition as u32)
     }
 }
 

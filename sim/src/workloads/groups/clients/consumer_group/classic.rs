@@ -4,23 +4,17 @@
 use std::collections::BTreeSet;
 
 use highwater_sim_runtime::chance;
-use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
-use kafka_protocol::messages::leave_group_request::MemberIdentity;
-use kafka_protocol::messages::{
-    HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, SyncGroupRequest,
+use kafka_protocol::ResponseError::{
+    self, FencedInstanceId, IllegalGeneration, RebalanceInProgress, UnknownMemberId,
 };
+use kafka_protocol::messages::JoinGroupResponse;
 use kafka_protocol::protocol::StrBytes;
 
+use super::embedded;
 use super::member::{Ending, Member};
-use super::subscription::{NAMED_COUNT, SUBSCRIPTIONS};
-use super::{FENCED_INSTANCE_ID, embedded, member};
-use crate::client::wire;
 use crate::exec;
-use crate::workloads::groups::clients::group::{
-    ILLEGAL_GENERATION, MEMBER_ID_REQUIRED, REBALANCE_IN_PROGRESS, UNKNOWN_MEMBER_ID, join_request,
-};
+use crate::workloads::groups::clients::group_client::join_request;
 use crate::workloads::groups::history::PartitionId;
-use crate::workloads::groups::plan::CONSUMER_GROUP;
 
 struct Process<'a> {
     member: &'a mut Member,
@@ -28,8 +22,8 @@ struct Process<'a> {
     version: i16,
     /// Whether the member must join before it sends the next heartbeat.
     must_join: bool,
-    /// The number of JoinGroup requests so far.
-    join_count: u32,
+    /// The user data of the subscription.
+    user_data: u32,
     /// A static member that restarts causes no rebalance in a classic group, as in Kafka, although
     /// its subscription may differ or its predecessor may have owed the group one. The process
     /// therefore rejoins once after the faults.
@@ -45,7 +39,7 @@ pub(super) async fn run(member: &mut Member) {
         // Version 1 has added the owned partitions.
         version: (member.below(4) as i16).max(member.plan.is_cooperative.into()),
         must_join: true,
-        join_count: 0,
+        user_data: 0,
         owes_rebalance: member.plan.is_static,
         assigned_count: None,
         member,
@@ -56,14 +50,14 @@ pub(super) async fn run(member: &mut Member) {
         }
         process.step().await;
     };
-    if ending == Ending::Leave && !process.member.id.is_empty() {
-        process.leave().await;
+    if ending == Ending::Leave && !process.member.client.id.is_empty() {
+        process.member.client.leave().await;
     }
 }
 
 /// The partitions of all topics that a member can name in its subscription.
 fn partition_count(member: &Member) -> usize {
-    let subscriptions = SUBSCRIPTIONS[..NAMED_COUNT].iter();
+    let subscriptions = member.group.named_subscriptions().iter();
     let counts = subscriptions.map(|it| it.partitions(&member.run).len());
     counts.sum()
 }
@@ -78,10 +72,10 @@ impl Process<'_> {
             }
             return;
         }
-        if chance(&mut self.member.rng, 400) {
+        if chance(&mut self.member.rng, 700) {
             self.member.use_offsets().await;
         }
-        exec::sleep((self.member.sent + interval).saturating_sub(exec::now())).await;
+        exec::sleep((self.member.client.sent + interval).saturating_sub(exec::now())).await;
         self.heartbeat().await;
         self.must_join |= self.member.maybe_resubscribe();
         self.must_join |=
@@ -91,21 +85,14 @@ impl Process<'_> {
 
     async fn heartbeat(&mut self) {
         let member = &mut *self.member;
-        let request = HeartbeatRequest::default()
-            .with_group_id(wire::group(CONSUMER_GROUP))
-            .with_generation_id(member.epoch)
-            .with_member_id(member.id.clone())
-            .with_group_instance_id(member.instance_id());
-        let version = member.route.version::<HeartbeatRequest>(3);
-        match member.call(version, &request).await.map(|it| it.error_code) {
-            None => {}
-            Some(0) if member.has_lease() => {
+        match member.client.heartbeat(member.client.epoch).await {
+            Ok(()) if member.has_lease() => {
                 member.renew_lease();
                 member.check_ownership();
             }
             // A loading coordinator accepts any heartbeat, so this one does not prove membership.
-            Some(0) => self.must_join = true,
-            Some(code) => self.on_error("Heartbeat", code),
+            Ok(()) => self.must_join = true,
+            Err(error) => self.on_error("Heartbeat", error),
         }
     }
 
@@ -115,15 +102,19 @@ impl Process<'_> {
             self.revoke_all_but(&BTreeSet::new()).await;
         }
         let reported: BTreeSet<PartitionId> = self.member.owned.keys().copied().collect();
-        let joined = self.join().await?;
-        let assignment = self.sync(&joined).await?;
+        let joined = self.join().await;
+        let joined = joined.map_err(|it| self.on_error("JoinGroup", it)).ok()?;
+        let assignment = self.sync(&joined).await;
+        let assignment = assignment
+            .map_err(|it| self.on_error("SyncGroup", it))
+            .ok()?;
         let member = &mut *self.member;
         if !member.has_lease() {
             // A static member stays in a classic group that rebalances without it, so it may have
             // lost its partitions in between.
             member.lose_membership();
         }
-        member.epoch = joined.generation_id;
+        member.client.epoch = joined.generation_id;
         if reported.is_subset(&assignment) {
             self.must_join = false;
             member.acquire(&assignment);
@@ -144,95 +135,86 @@ impl Process<'_> {
         }
     }
 
-    async fn join(&mut self) -> Option<JoinGroupResponse> {
+    async fn join(&mut self) -> Result<JoinGroupResponse, ResponseError> {
         let member = &mut *self.member;
-        self.join_count += 1;
-        let protocol = JoinGroupRequestProtocol::default()
-            .with_name(StrBytes::from_static_str("roundrobin"))
-            .with_metadata(embedded::subscription(
-                member,
-                self.version,
-                self.join_count,
-            ));
-        let request = join_request(CONSUMER_GROUP, &member.id, member.group.plan.timeout)
-            .with_group_instance_id(member.instance_id())
-            .with_protocols(vec![protocol]);
-        let version = member.route.version::<JoinGroupRequest>(5);
-        let joined = member.call(version, &request).await?;
-        match joined.error_code {
-            0 => {}
-            MEMBER_ID_REQUIRED => {
-                member.id = joined.member_id;
-                return None;
-            }
-            code => {
-                self.on_error("JoinGroup", code);
-                return None;
-            }
+        // As with a sticky assignor, the user data changes, so that the request starts a rebalance.
+        // The followers of a basic classic group need none, and may get the same generation again.
+        if !member.group.plan.is_basic_classic() || self.assigned_count.is_some() {
+            self.user_data += 1;
         }
+        let subscription = embedded::subscription(member, self.version, self.user_data);
+        let request = join_request(subscription, member.group.plan.timeout);
+        let pending = member.client.send_join(request).await?;
+        let joined = member.client.receive_join(pending).await?;
         // A consumer group has no leader.
         let is_classic = !joined.leader.is_empty();
         let was_classic = member.group.is_classic.replace(is_classic);
-        if is_classic && !was_classic && member.epoch > 0 {
+        if is_classic && !was_classic && member.client.epoch > 0 {
             member.run.marks.add("workload.group-downgraded");
         }
-        let kind = if is_classic { "classic" } else { "consumer" };
+        Ok(joined)
+    }
+
+    async fn sync(
+        &mut self,
+        joined: &JoinGroupResponse,
+    ) -> Result<BTreeSet<PartitionId>, ResponseError> {
+        let member = &mut *self.member;
         let generation = joined.generation_id;
-        (member.route).log(format!("joined generation {generation} of a {kind} group"));
-        member.id = joined.member_id.clone();
-        Some(joined)
+        let is_leader = joined.leader == member.client.id;
+        self.assigned_count = is_leader.then(|| partition_count(member));
+        // A group whose assignments have user data cannot be upgraded.
+        let is_labeled = member.group.plan.is_basic_classic();
+        let client = &mut member.client;
+        let mut assignments = Vec::new();
+        if is_leader && !joined.skip_assignment {
+            let id = format!("{} at {:?}", client.name, exec::now());
+            let label = |to: &str| is_labeled.then(|| format!("{generation}|{to}|{id}").into());
+            let assigned = embedded::assign(&member.group, &joined.members, label);
+            assignments = assigned.map_err(|it| client.on_failure(&it))?;
+        }
+        let assignment = client.sync(generation, assignments).await?;
+        let decoded = embedded::assignment(&member.run, assignment);
+        let (partitions, label) = decoded.map_err(|it| client.on_failure(&it))?;
+        if is_labeled {
+            self.check_label(generation, &String::from_utf8_lossy(&label));
+        }
+        Ok(partitions)
     }
 
-    async fn sync(&mut self, joined: &JoinGroupResponse) -> Option<BTreeSet<PartitionId>> {
-        let member = &mut *self.member;
-        let (run, name) = (member.run.clone(), member::name(member.number));
-        let mut request = SyncGroupRequest::default()
-            .with_group_id(wire::group(CONSUMER_GROUP))
-            .with_generation_id(joined.generation_id)
-            .with_member_id(member.id.clone())
-            .with_group_instance_id(member.instance_id());
-        self.assigned_count = (joined.leader == member.id).then(|| partition_count(member));
-        if joined.leader == member.id && !joined.skip_assignment {
-            let assigned = embedded::assign(&member.group, &joined.members);
-            request.assignments = assigned.map_err(|it| run.log_error(&name, &it)).ok()?;
+    /// Checks the user data of an assignment: the generation, the member id and the assignment's id.
+    fn check_label(&self, generation: i32, label: &str) {
+        let Member {
+            run, group, client, ..
+        } = &*self.member;
+        let what = format!("got the assignment {label:?} in generation {generation}");
+        let Some(id) = label.strip_prefix(&format!("{generation}|{}|", client.id)) else {
+            let property = "group assignment: a member gets its own assignment for its generation";
+            return run.fail(client.failure(property, &what));
+        };
+        if let Some(other) = group
+            .generations
+            .borrow_mut()
+            .insert(generation, id.to_owned())
+            && other != id
+        {
+            let property = "group assignment: each generation has exactly one assignment";
+            run.fail(client.failure(property, &format!("{what}, after that of {other}")));
         }
-        let version = member.route.version::<SyncGroupRequest>(3);
-        let synced = member.call(version, &request).await?;
-        if synced.error_code != 0 {
-            self.on_error("SyncGroup", synced.error_code);
-            return None;
-        }
-        let assignment = embedded::assignment(&run, synced.assignment);
-        assignment.map_err(|it| run.log_error(&name, &it)).ok()
     }
 
-    fn on_error(&mut self, api: &str, code: i16) {
+    fn on_error(&mut self, api: &str, error: ResponseError) {
         let member = &mut *self.member;
-        member.route.log(format!("{api}: error {code}"));
-        match code {
-            REBALANCE_IN_PROGRESS => {}
-            ILLEGAL_GENERATION => member.lose_membership(),
-            UNKNOWN_MEMBER_ID | FENCED_INSTANCE_ID => {
-                member.check_removal(api, code);
+        match error {
+            RebalanceInProgress => {}
+            IllegalGeneration => member.lose_membership(),
+            UnknownMemberId | FencedInstanceId => {
+                member.check_removal(api, error);
                 member.lose_membership();
-                member.id = StrBytes::default();
+                member.client.id = StrBytes::default();
             }
-            _ => return member.expect_retriable(api, code),
+            _ => return,
         }
         self.must_join = true;
-    }
-
-    async fn leave(&mut self) {
-        let member = &mut *self.member;
-        let identity = MemberIdentity::default()
-            .with_member_id(member.id.clone())
-            .with_group_instance_id(member.instance_id());
-        let request = LeaveGroupRequest::default()
-            .with_group_id(wire::group(CONSUMER_GROUP))
-            .with_members(vec![identity]);
-        let version = member.route.version::<LeaveGroupRequest>(3);
-        if let Some(response) = member.call(version, &request).await {
-            (member.route).log(format!("left, error {}", response.error_code));
-        }
     }
 }

@@ -20,9 +20,8 @@ use crate::client::wire;
 use crate::run::Run;
 use crate::workloads::groups::history::PartitionId;
 
-/// Encodes the subscription of `member`. As with a sticky assignor, the user data differs in each
-/// request, so that every rejoin starts a rebalance.
-pub(super) fn subscription(member: &Member, version: i16, join_count: u32) -> Bytes {
+/// Encodes the subscription of `member`. A rejoin with other `user_data` starts a rebalance.
+pub(super) fn subscription(member: &Member, version: i16, user_data: u32) -> Bytes {
     let owned = by_topic(&member.group, member.owned.keys().copied().collect());
     let owned = owned.into_iter().map(|(topic, partitions)| {
         consumer_protocol_subscription::TopicPartition::default()
@@ -32,22 +31,23 @@ pub(super) fn subscription(member: &Member, version: i16, join_count: u32) -> By
     let topics = member.subscription.names.iter().map(|it| wire::text(it));
     let mut subscription = ConsumerProtocolSubscription::default()
         .with_topics(topics.collect())
-        .with_user_data(Some(join_count.to_string().into()))
+        .with_user_data(Some(user_data.to_string().into()))
         .with_owned_partitions(owned.collect());
-    if version >= 2 && member.epoch > 0 {
-        subscription.generation_id = member.epoch;
+    if version >= 2 && member.client.epoch > 0 {
+        subscription.generation_id = member.client.epoch;
     }
     encode(&subscription, version)
 }
 
 /// Assigns each topic's partitions to its subscribers in turn. A partition that another member still
-/// owns stays unassigned until the next rebalance (KIP-429).
+/// owns stays unassigned until the next rebalance (KIP-429). `user_data` is called with each member id.
 ///
 /// # Errors
 /// [`ClientError::Malformed`] if a subscription cannot be decoded.
 pub(super) fn assign(
     group: &Group,
     members: &[JoinGroupResponseMember],
+    user_data: impl Fn(&str) -> Option<Bytes>,
 ) -> Result<Vec<SyncGroupRequestAssignment>, ClientError> {
     let mut subscriptions = BTreeMap::new();
     for member in members {
@@ -74,7 +74,7 @@ pub(super) fn assign(
                 .with_topic(topic)
                 .with_partitions(partitions)
         });
-        let message = ConsumerProtocolAssignment::default();
+        let message = ConsumerProtocolAssignment::default().with_user_data(user_data(id));
         SyncGroupRequestAssignment::default()
             .with_member_id(id.clone())
             .with_assignment(encode(
@@ -85,19 +85,24 @@ pub(super) fn assign(
     Ok(encoded.collect())
 }
 
-/// Decodes the assignment in a SyncGroup response, which is empty if the leader sent none.
+/// Decodes the partitions and the user data in a SyncGroup response, which may be empty.
 ///
 /// # Errors
 /// [`ClientError::Malformed`].
-pub(super) fn assignment(run: &Run, bytes: Bytes) -> Result<BTreeSet<PartitionId>, ClientError> {
+pub(super) fn assignment(
+    run: &Run,
+    bytes: Bytes,
+) -> Result<(BTreeSet<PartitionId>, Bytes), ClientError> {
     let mut assignment = BTreeSet::new();
-    if !bytes.is_empty() {
-        for topic in decode::<ConsumerProtocolAssignment>(bytes)?.assigned_partitions {
-            let all = partitions_of(run, &topic.topic).into_iter();
-            assignment.extend(all.filter(|(_, index)| topic.partitions.contains(index)));
-        }
+    if bytes.is_empty() {
+        return Ok((assignment, bytes));
     }
-    Ok(assignment)
+    let decoded: ConsumerProtocolAssignment = decode(bytes)?;
+    for topic in decoded.assigned_partitions {
+        let all = partitions_of(run, &topic.topic).into_iter();
+        assignment.extend(all.filter(|(_, index)| topic.partitions.contains(index)));
+    }
+    Ok((assignment, decoded.user_data.unwrap_or_default()))
 }
 
 /// Groups `partitions`, in which those of a topic are adjacent.

@@ -7,24 +7,21 @@ use std::time::Duration;
 
 use highwater_sim_runtime::chance;
 use highwater_types::TopicId;
+use kafka_protocol::ResponseError::{
+    self, CoordinatorLoadInProgress, FencedInstanceId, FencedMemberEpoch, GroupIdNotFound,
+    UnknownMemberId, UnreleasedInstanceId,
+};
 use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use kafka_protocol::protocol::StrBytes;
 
+use super::describe;
 use super::member::{Ending, Member};
-use super::{FENCED_INSTANCE_ID, describe, member};
-use crate::client::offsets::GROUP_ID_NOT_FOUND;
 use crate::client::wire;
 use crate::exec;
-use crate::workloads::groups::clients::group::UNKNOWN_MEMBER_ID;
 use crate::workloads::groups::history::PartitionId;
-use crate::workloads::groups::plan::{CONSUMER_GROUP, GroupProtocol};
 
 const API: &str = "ConsumerGroupHeartbeat";
-
-const COORDINATOR_LOAD_IN_PROGRESS: i16 = 14;
-const FENCED_MEMBER_EPOCH: i16 = 110;
-const UNRELEASED_INSTANCE_ID: i16 = 111;
 
 const LEAVE_EPOCH: i32 = -1;
 const STATIC_LEAVE_EPOCH: i32 = -2;
@@ -53,7 +50,7 @@ pub(super) async fn run(member: &mut Member, number: u32) {
     // Version 0 has no regular expressions, and lets the coordinator choose the member id.
     let version = i16::from(member.plan.uses_regex || chance(&mut member.rng, 800));
     if version > 0 {
-        member.id = wire::text(&format!("{}.{number}", member::name(member.number)));
+        member.client.id = wire::text(&format!("{}.{number}", member.client.name));
     }
     let mut process = Process {
         member,
@@ -71,7 +68,7 @@ pub(super) async fn run(member: &mut Member, number: u32) {
         }
         process.step().await;
     };
-    if ending == Ending::Leave && !process.member.id.is_empty() {
+    if ending == Ending::Leave && !process.member.client.id.is_empty() {
         process.leave().await;
     }
 }
@@ -96,20 +93,21 @@ impl Process<'_> {
         if chance(&mut self.member.rng, 400) {
             self.member.use_offsets().await;
         }
-        let next = (self.member.sent + interval).min(self.revoked_at.unwrap_or(Duration::MAX));
+        let next =
+            (self.member.client.sent + interval).min(self.revoked_at.unwrap_or(Duration::MAX));
         exec::sleep(next.saturating_sub(exec::now())).await;
     }
 
     fn base_request(&self, epoch: i32) -> ConsumerGroupHeartbeatRequest {
         ConsumerGroupHeartbeatRequest::default()
-            .with_group_id(wire::group(CONSUMER_GROUP))
-            .with_member_id(self.member.id.clone())
+            .with_group_id(wire::group(self.member.group.name))
+            .with_member_id(self.member.client.id.clone())
             .with_member_epoch(epoch)
-            .with_instance_id(self.member.instance_id())
+            .with_instance_id(self.member.client.instance_id())
     }
 
     fn next_request(&mut self) -> ConsumerGroupHeartbeatRequest {
-        let (member, mut request) = (&self.member, self.base_request(self.member.epoch));
+        let (member, mut request) = (&self.member, self.base_request(self.member.client.epoch));
         let is_full = std::mem::take(&mut self.is_full_due);
         if is_full {
             request.rebalance_timeout_ms = member.group.plan.timeout.as_millis() as i32;
@@ -136,25 +134,31 @@ impl Process<'_> {
     /// Sends a heartbeat, and returns whether it succeeded.
     async fn heartbeat(&mut self) -> bool {
         let (request, newest_epoch) = (self.next_request(), self.member.group.newest_epoch.get());
-        let response = self.member.call(self.version, &request).await;
         let member = &mut *self.member;
-        let Some(response) = response else {
-            let was_sent = member.route.unanswered_since(member.sent).is_some();
-            self.unknown_outcomes += u32::from(was_sent);
+        let Ok(pending) = member.client.send(self.version, &request).await else {
             self.on_coordinator_failure();
             return false;
         };
-        let (epoch, code) = (member.epoch, response.error_code);
+        let response = member
+            .client
+            .receive::<ConsumerGroupHeartbeatRequest>(pending);
+        let Ok(response) = response.await else {
+            self.unknown_outcomes += 1;
+            self.on_coordinator_failure();
+            return false;
+        };
+        let (epoch, code) = (member.client.epoch, response.error_code);
         if member.has_faults() && chance(&mut member.rng, 10 * member.plan.lost_percent) {
             member
+                .client
                 .route
                 .log(format!("loses a response in epoch {epoch}"));
             self.unknown_outcomes += 1;
             return false;
         }
-        if code != 0 {
-            (member.route).log(format!("heartbeat in epoch {epoch}: error {code}"));
-            self.on_error(code).await;
+        if let Some(error) = ResponseError::try_from_code(code) {
+            (member.client.route).log(format!("heartbeat in epoch {epoch}: error {code}"));
+            self.on_error(error).await;
             return false;
         }
         // A member that joins gets the epoch of the target assignment.
@@ -173,21 +177,23 @@ impl Process<'_> {
     fn on_success(&mut self, response: ConsumerGroupHeartbeatResponse) {
         let member = &mut *self.member;
         let (group, marks) = (&member.group, &member.run.marks);
-        if member.epoch == 0 {
+        if member.client.epoch == 0 {
             let has_classic = group.joined.borrow().values().any(|it| it.is_classic);
             if group.is_classic.replace(false) && has_classic {
                 marks.add("workload.group-upgraded");
             }
             member
+                .client
                 .route
                 .log(format!("joined in epoch {}", response.member_epoch));
         }
-        member.epoch = response.member_epoch;
-        member.id = response.member_id.unwrap_or_else(|| member.id.clone());
+        member.client.epoch = response.member_epoch;
+        member.client.id = response
+            .member_id
+            .unwrap_or_else(|| member.client.id.clone());
         // A downgrade continues with the generations of a classic group, which may repeat.
-        let mut protocols = group.plan.members.iter().map(|it| it.protocol);
-        if protocols.all(|it| it == GroupProtocol::Consumer) {
-            (group.newest_epoch).set(group.newest_epoch.get().max(member.epoch));
+        if group.plan.is_consumer_only() {
+            (group.newest_epoch).set(group.newest_epoch.get().max(member.client.epoch));
         }
         self.unknown_outcomes = 0;
         if let Some(assignment) = response.assignment {
@@ -212,20 +218,20 @@ impl Process<'_> {
         member.check_ownership();
     }
 
-    async fn on_error(&mut self, code: i16) {
+    async fn on_error(&mut self, error: ResponseError) {
         let member = &mut *self.member;
-        match code {
+        match error {
             // The coordinator keeps the member of a crashed process until its session expires.
-            UNRELEASED_INSTANCE_ID if member.plan.is_static && member.epoch == 0 => return,
-            FENCED_INSTANCE_ID if member.plan.is_static => member.check_removal(API, code),
+            UnreleasedInstanceId if member.plan.is_static && member.client.epoch == 0 => return,
+            FencedInstanceId if member.plan.is_static => member.check_removal(API, error),
             // A group that has been downgraded is not found.
-            UNKNOWN_MEMBER_ID | GROUP_ID_NOT_FOUND if member.epoch > 0 => {
-                member.check_removal(API, code);
+            UnknownMemberId | GroupIdNotFound if member.client.epoch > 0 => {
+                member.check_removal(API, error);
             }
-            FENCED_MEMBER_EPOCH if member.epoch > 0 => self.check_fenced().await,
+            FencedMemberEpoch if member.client.epoch > 0 => self.check_fenced().await,
             _ => {
-                self.unknown_outcomes += u32::from(code != COORDINATOR_LOAD_IN_PROGRESS);
-                member.expect_retriable(API, code);
+                self.unknown_outcomes += u32::from(error != CoordinatorLoadInProgress);
+                member.client.expect_retriable(API, error);
                 return self.on_coordinator_failure();
             }
         }
@@ -244,7 +250,7 @@ impl Process<'_> {
     /// member must have missed two responses, and be behind.
     async fn check_fenced(&mut self) {
         let (member, missed) = (&mut *self.member, self.unknown_outcomes);
-        let epoch = member.epoch;
+        let epoch = member.client.epoch;
         if !member.is_response_current() {
             return;
         }
@@ -254,10 +260,10 @@ impl Process<'_> {
                 format!("was fenced in epoch {epoch}, after missing {missed}"),
             );
         }
-        let Ok(described) = describe(&mut member.route, CONSUMER_GROUP).await else {
+        let Ok(described) = describe(&mut member.client.route, member.group.name).await else {
             return;
         };
-        let own = (described.members.iter()).find(|it| it.member_id == member.id);
+        let own = (described.members.iter()).find(|it| it.member_id == member.client.id);
         if let Some(stored) = own.map(|it| it.member_epoch).filter(|it| *it < epoch) {
             let what = format!("was in epoch {epoch}, and is now described in epoch {stored}");
             member.fail(EPOCHS_INCREASE, what);
@@ -272,13 +278,15 @@ impl Process<'_> {
             LEAVE_EPOCH
         };
         let request = self.base_request(epoch);
-        let Some(response) = self.member.call(self.version, &request).await else {
+        let Ok(response) = self.member.client.call(self.version, &request).await else {
             return;
         };
         let code = response.error_code;
-        (self.member.route).log(format!("left with epoch {epoch}, error {code}"));
-        if ![0, UNKNOWN_MEMBER_ID, GROUP_ID_NOT_FOUND, FENCED_INSTANCE_ID].contains(&code) {
-            self.member.expect_retriable(API, code);
+        (self.member.client.route).log(format!("left with epoch {epoch}, error {code}"));
+        if let Some(error) = ResponseError::try_from_code(code)
+            && !matches!(error, UnknownMemberId | GroupIdNotFound | FencedInstanceId)
+        {
+            self.member.client.expect_retriable(API, error);
         }
     }
 }

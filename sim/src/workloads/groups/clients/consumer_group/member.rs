@@ -9,31 +9,24 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_sim_runtime::{SimRng, chance, stream};
-use highwater_testbed::ClientError;
 use highwater_timeline::Actor;
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ApiKey;
-use kafka_protocol::protocol::{Request, StrBytes};
+use kafka_protocol::protocol::StrBytes;
 use rand_chacha::rand_core::RngCore;
 
-use super::subscription::{NAMED_COUNT, SUBSCRIPTIONS, Subscription};
+use super::subscription::Subscription;
 use super::{Group, Joined, classic, heartbeat};
-use crate::client::route::{Coordinator, Router};
-use crate::client::{is_retriable, wire};
-use crate::cluster::OFFSETS_TOPIC;
 use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::Failure;
 use crate::run::{Phase, Run};
+use crate::workloads::groups::clients::group_client::GroupClient;
 use crate::workloads::groups::history::PartitionId;
-use crate::workloads::groups::plan::{CONSUMER_GROUP, GroupProtocol, MemberPlan};
+use crate::workloads::groups::plan::{GroupProtocol, MemberPlan};
 
 /// The maximum time between the end of a process and the start of the next.
 const DOWNTIME_MAX: Duration = Duration::from_millis(2_500);
-
-/// The name of the member `number` in the trace, which is also its instance id.
-pub(super) fn name(number: usize) -> String {
-    format!("worker{number}")
-}
 
 /// How a process ends.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -58,30 +51,14 @@ pub(super) struct Member {
     pub run: Rc<Run>,
     pub plan: MemberPlan,
     pub number: usize,
-    pub route: Router,
+    pub client: GroupClient,
     pub rng: SimRng,
-    /// Whether the current process uses the classic protocol.
-    pub is_classic: bool,
     pub subscription: &'static Subscription,
-    /// The member id; empty until the coordinator assigns one.
-    pub id: StrBytes,
-    /// The member epoch or the generation; 0 while not a member.
-    pub epoch: i32,
     /// The index in the history of each partition's ownership.
     pub owned: BTreeMap<PartitionId, usize>,
     /// The partition that was revoked last, for a commit with an old epoch.
     pub revoked: Option<Holding>,
-    lease_end: Duration,
-    /// When the last request to the coordinator was sent.
-    pub sent: Duration,
-    /// Whether it was sent to a broker that had not been deposed. Any successor then starts the
-    /// member's session after `sent`.
-    pub is_coordinator_current: bool,
-    /// See [`crate::workloads::groups::history::Ownership::has_late_request`].
-    has_late_request: bool,
-    /// A static member's request to join timed out. If it arrives late, it may replace a later
-    /// process.
-    has_late_join: bool,
+    pub lease_end: Duration,
     /// When the process next leaves, crashes or stalls.
     interrupted_at: Duration,
 }
@@ -89,24 +66,19 @@ pub(super) struct Member {
 impl Member {
     pub fn new(group: &Rc<Group>, number: usize) -> Self {
         let run = Rc::clone(&group.run);
+        let mut client = GroupClient::new(&run, &group.member_name(number), group.name);
+        client.is_static = group.plan.members[number].is_static;
         Self {
             group: Rc::clone(group),
             plan: group.plan.members[number],
             number,
-            route: Router::new(&run, &name(number)),
-            rng: stream(run.plan.seed, &name(number)),
+            rng: stream(run.plan.seed, &client.name),
+            client,
             run,
-            is_classic: false,
-            subscription: &SUBSCRIPTIONS[0],
-            id: StrBytes::default(),
-            epoch: 0,
+            subscription: &group.subscriptions[0],
             owned: BTreeMap::new(),
             revoked: None,
             lease_end: Duration::ZERO,
-            sent: Duration::ZERO,
-            is_coordinator_current: false,
-            has_late_request: false,
-            has_late_join: false,
             interrupted_at: Duration::MAX,
         }
     }
@@ -117,15 +89,15 @@ impl Member {
         let has_duplicates =
             duplicates(ApiKey::JoinGroup) || duplicates(ApiKey::ConsumerGroupHeartbeat);
         for process in 0.. {
-            self.is_classic = match self.plan.protocol {
+            self.client.is_classic = match self.plan.protocol {
                 GroupProtocol::Either => chance(&mut self.rng, 500),
                 protocol => protocol == GroupProtocol::Classic,
             };
-            self.id = StrBytes::default();
-            self.has_late_request = has_duplicates || self.has_late_join;
+            self.client.id = StrBytes::default();
+            self.client.has_late_request = has_duplicates || self.client.has_late_join;
             self.draw_subscription();
             self.draw_interruption();
-            if self.is_classic {
+            if self.client.is_classic {
                 Box::pin(classic::run(&mut self)).await
             } else {
                 Box::pin(heartbeat::run(&mut self, process)).await
@@ -170,12 +142,13 @@ impl Member {
     }
 
     fn draw_subscription(&mut self) {
-        let count = match self.plan.uses_regex && !self.is_classic {
-            true => SUBSCRIPTIONS.len(),
-            false if self.plan.resubscribes => NAMED_COUNT,
+        let count = match self.plan.uses_regex && !self.client.is_classic {
+            true => self.group.subscriptions.len(),
+            false if self.plan.resubscribes => self.group.named_subscriptions().len(),
             false => 1,
         };
-        self.subscription = &SUBSCRIPTIONS[self.below(count)];
+        let nth = self.below(count);
+        self.subscription = &self.group.subscriptions[nth];
     }
 
     /// Sometimes changes the subscription, and returns whether it did.
@@ -195,7 +168,7 @@ impl Member {
             _ if self.is_done() => (Ending::Crash, "stops"),
             None => return None,
             Some(0) => {
-                self.route.log("stalls".to_owned());
+                self.client.route.log("stalls".to_owned());
                 let timeout = self.group.plan.timeout;
                 let longer = self.draw_time(timeout);
                 exec::sleep(timeout + longer).await;
@@ -206,81 +179,33 @@ impl Member {
             Some(1) => (Ending::Crash, "crashes"),
             Some(_) => (Ending::Leave, "leaves"),
         };
-        self.route.log(what.to_owned());
+        self.client.route.log(what.to_owned());
         self.lose_membership();
         Some(ending)
     }
 
-    pub fn instance_id(&self) -> Option<StrBytes> {
-        let id = || wire::text(&name(self.number));
-        self.plan.is_static.then(id)
-    }
-
-    /// Sends a request that may change the membership. Returns `None` if there is no response.
-    pub async fn call<R: Request>(&mut self, version: i16, request: &R) -> Option<R::Response> {
-        let broker = self.prepare_call().await?;
-        let response = self.route.call(broker, version, request).await;
-        response.map_err(|error| self.on_failure(&error)).ok()
-    }
-
-    async fn prepare_call(&mut self) -> Option<u8> {
-        let found = self.route.coordinator(Coordinator::Group(CONSUMER_GROUP));
-        let found = found.await;
-        let cluster = &self.run.cluster;
-        self.sent = exec::now();
-        self.is_coordinator_current = cluster.is_single_node()
-            || cluster.coordinator(OFFSETS_TOPIC, CONSUMER_GROUP) == found.clone().ok();
-        found.map_err(|error| self.on_failure(&error)).ok()
-    }
-
-    fn on_failure(&mut self, error: &ClientError) {
-        self.run.log_error(&name(self.number), error);
-        // A request does not outlive the process that it was sent to, nor a connection reset.
-        let is_up = |broker| self.run.cluster.node(broker).broker().is_some();
-        let unanswered = self.route.unanswered_since(self.sent);
-        if *error == ClientError::TimedOut && unanswered.is_some_and(is_up) {
-            self.has_late_request = true;
-            self.has_late_join |= self.plan.is_static && self.epoch == 0;
-        }
-    }
-
-    /// Handles an error `code` that does not concern the membership, and so must be retriable.
-    pub fn expect_retriable(&mut self, api: &str, code: i16) {
-        self.route.on_coordinator_error(CONSUMER_GROUP, code);
-        if !is_retriable(code) {
-            self.run.fail(
-                Failure::safety(
-                    "error codes: group requests return only expected errors",
-                    format!("{}, {api}: error {code}", name(self.number)),
-                )
-                .about(Actor::Group(CONSUMER_GROUP.to_owned())),
-            );
-        }
-    }
-
     /// Reports a violation by this member's last response, unless a late request explains it.
     pub fn fail(&self, property: &str, what: String) {
-        if !(self.run.exemptions).excuses(Exemption::LateGroupRequest, self.has_late_request) {
-            let what = format!("{} {what}", name(self.number));
-            self.run.fail(
-                Failure::safety(property, what).about(Actor::Group(CONSUMER_GROUP.to_owned())),
-            );
+        if !(self.run.exemptions).excuses(Exemption::LateGroupRequest, self.client.has_late_request)
+        {
+            self.run.fail(self.client.failure(property, &what));
         }
     }
 
     /// Whether the last response must reflect the group's latest state. If not, counts the exemption.
     pub fn is_response_current(&self) -> bool {
-        !(self.run.exemptions).excuses(Exemption::WithinLease, !self.is_coordinator_current)
+        !(self.run.exemptions).excuses(Exemption::WithinLease, !self.client.is_coordinator_current)
     }
 
     pub fn has_lease(&self) -> bool {
         exec::now() < self.lease_end
     }
 
-    /// Judges the error `code`, with which the coordinator has denied that this is a member.
-    pub fn check_removal(&self, api: &str, code: i16) {
+    /// Judges `error`, with which the coordinator has denied that this is a member.
+    pub fn check_removal(&self, api: &str, error: ResponseError) {
         if self.has_lease() && self.is_response_current() {
-            let (epoch, end) = (self.epoch, self.lease_end);
+            let code = error.code();
+            let (epoch, end) = (self.client.epoch, self.lease_end);
             self.fail(
                 "group membership: a member is removed only after its session or rebalance timeout",
                 format!("in epoch {epoch} got error {code} for {api}, but was due at {end:?}"),
@@ -292,17 +217,21 @@ impl Member {
     pub fn acquire(&mut self, assignment: &BTreeSet<PartitionId>) {
         for partition in assignment {
             if !self.owned.contains_key(partition) {
-                let (label, epoch) = (self.group.label(*partition), self.epoch);
-                self.route.log(format!("owns {label} in epoch {epoch}"));
-                let mut history = self.run.history.borrow_mut();
-                let all = &mut history.groups_mut().ownerships;
-                let index = all.begin(*partition, self.number, self.sent, exec::now());
+                let (label, epoch) = (self.group.label(*partition), self.client.epoch);
+                self.client
+                    .route
+                    .log(format!("owns {label} in epoch {epoch}"));
+                let mut all = self.group.ownerships.borrow_mut();
+                let index = all.begin(*partition, self.number, self.client.sent, exec::now());
                 self.owned.insert(*partition, index);
+                if let Some(place) = self.group.place(*partition) {
+                    self.client.seek_to_committed(place);
+                }
             }
         }
         let joined = Joined {
-            id: self.id.to_string(),
-            is_classic: self.is_classic,
+            id: self.client.id.to_string(),
+            is_classic: self.client.is_classic,
             subscription: self.subscription,
         };
         self.group.joined.borrow_mut().insert(self.number, joined);
@@ -317,7 +246,7 @@ impl Member {
             let clocks = self.run.plan.clocks.iter();
             let drift = clocks.map(|clock| clock.seen(timeout).saturating_sub(timeout));
             let margin = drift.max().unwrap_or_default() + Duration::from_millis(3);
-            self.lease_end = self.sent + timeout.saturating_sub(margin);
+            self.lease_end = self.client.sent + timeout.saturating_sub(margin);
         }
     }
 
@@ -326,10 +255,9 @@ impl Member {
     pub fn check_ownership(&self) {
         for (partition, index) in &self.owned {
             let (own, others) = {
-                let mut history = self.run.history.borrow_mut();
-                let all = &mut history.groups_mut().ownerships;
+                let mut all = self.group.ownerships.borrow_mut();
                 let own = all.get_mut(*partition, *index);
-                (own.end, own.has_late_request) = (self.lease_end, self.has_late_request);
+                (own.end, own.has_late_request) = (self.lease_end, self.client.has_late_request);
                 (*own, all.overlapping(*partition, *index))
             };
             for other in others {
@@ -346,14 +274,14 @@ impl Member {
                     "partition {} was assigned to {} at {:.3?}, while {} had owned it since {:.3?} and \
                      had neither revoked it nor timed out",
                     self.group.label(*partition),
-                    name(second.member),
+                    self.group.member_name(second.member),
                     second.start,
-                    name(first.member),
+                    self.group.member_name(first.member),
                     first.start,
                 );
                 let property = "exclusive ownership: no partition has two owners";
                 return self.run.fail(
-                    Failure::safety(property, what).about(Actor::Group(CONSUMER_GROUP.to_owned())),
+                    Failure::safety(property, what).about(Actor::Group(self.group.name.to_owned())),
                 );
             }
         }
@@ -362,10 +290,11 @@ impl Member {
     /// Gives up all partitions except those in `kept`.
     pub fn revoke_all_but(&mut self, kept: &BTreeSet<PartitionId>) {
         for (partition, index) in self.owned.extract_if(.., |it, _| !kept.contains(it)) {
-            let (label, epoch) = (self.group.label(partition), self.epoch);
-            self.route.log(format!("gives up {label} in epoch {epoch}"));
-            let mut history = self.run.history.borrow_mut();
-            let all = &mut history.groups_mut().ownerships;
+            let (label, epoch) = (self.group.label(partition), self.client.epoch);
+            self.client
+                .route
+                .log(format!("gives up {label} in epoch {epoch}"));
+            let mut all = self.group.ownerships.borrow_mut();
             let own = all.get_mut(partition, index);
             own.end = own.end.min(exec::now());
             self.revoked = Some(Holding {
@@ -379,7 +308,7 @@ impl Member {
     /// Gives up all partitions and the epoch.
     pub fn lose_membership(&mut self) {
         self.revoke_all_but(&BTreeSet::new());
-        (self.epoch, self.revoked, self.lease_end) = (0, None, Duration::ZERO);
+        (self.client.epoch, self.revoked, self.lease_end) = (0, None, Duration::ZERO);
         self.group.joined.borrow_mut().remove(&self.number);
     }
 }

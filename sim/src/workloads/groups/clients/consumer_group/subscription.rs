@@ -23,13 +23,13 @@ const fn named(names: &'static [&'static str]) -> Subscription {
     }
 }
 
-/// The number of [`SUBSCRIPTIONS`] without a regular expression, which come first.
-pub(super) const NAMED_COUNT: usize = 4;
+/// The topics without transactions and compaction.
+pub(super) const PLAIN_TOPICS: Subscription = named(&["mqtt.messages", "t0", "t1"]);
 
 pub(super) static SUBSCRIPTIONS: [Subscription; 7] = [
     named(&["jobs", "t0"]),
     named(&["jobs"]),
-    named(&["mqtt.messages", "t0", "t1"]),
+    PLAIN_TOPICS,
     named(&["jobs", "k0", "t1"]),
     Subscription {
         names: &[],
