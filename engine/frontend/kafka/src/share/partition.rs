@@ -222,12 +222,19 @@ impl SharePartition {
                 return Err(AcknowledgeError::NotDelivered);
             }
             for (offsets, state) in self.spans.within(offsets.clone()) {
-                match state {
-                    RecordState::Acquired { count, owner, .. } if owner == member => {
-                        held.push((offsets, count, *kind))
-                    }
-                    _ => return Err(AcknowledgeError::NotAcquired),
+                let RecordState::Acquired {
+                    count,
+                    owner,
+                    deadline,
+                } = state
+                else {
+                    return Err(AcknowledgeError::NotAcquired);
+                };
+                // Expired locks are not released while a write is in flight.
+                if owner != member || deadline <= now {
+                    return Err(AcknowledgeError::NotAcquired);
                 }
+                held.push((offsets, count, *kind));
             }
         }
         let (owner, deadline) = (member, now + self.lock_duration());

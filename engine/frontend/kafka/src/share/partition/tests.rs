@@ -228,6 +228,7 @@ impl Pair {
             self.model
                 .get(at)
                 .and_then(|it: &Record| it.lock)
+                .filter(|it| self.now < it.1)
                 .map(|it| it.0)
         };
         let is_valid = offsets.clone().all(|at| holder(at) == Some(owner));
