@@ -89,6 +89,8 @@ pub enum Exemption {
     ClosedDuringFault,
     /// A record may have reached the delivery limit in ShareFetch responses that were lost.
     UnansweredShareFetch,
+    /// The owner of a record could not acknowledge it, and the leader may have discarded its locks.
+    ShareLocksDiscarded,
 }
 
 impl Exemption {
@@ -128,6 +130,7 @@ impl Exemption {
             Self::SharedMemberGone => "shared-member-gone",
             Self::ClosedDuringFault => "closed-during-fault",
             Self::UnansweredShareFetch => "unanswered-share-fetch",
+            Self::ShareLocksDiscarded => "share-locks-discarded",
         }
     }
 }

@@ -1,22 +1,24 @@
 //! A share group (KIP-932) that consumes all topics of the plan, its operator, and the checks.
 
 mod check;
-mod history;
 mod member;
+mod model;
 mod operator;
 pub(crate) mod plan;
 mod progress;
 mod session;
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, RefCell, RefMut};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_testbed::ClientError;
+use highwater_timeline::{Actor, Subject};
 use highwater_types::TopicId;
+use kafka_protocol::ResponseError;
 
-use self::history::PartitionHistory;
+use self::model::Model;
 use self::plan::SHARE_GROUP;
 use crate::client::is_retriable;
 use crate::history::{Failure, TopicPartition};
@@ -32,9 +34,8 @@ pub(crate) struct ShareGroup {
     stage: Cell<Stage>,
     /// The ids of the running members.
     members: RefCell<BTreeSet<String>>,
-    partitions: RefCell<BTreeMap<TopicPartition, PartitionHistory>>,
-    /// Whether a reset or deletion that got no response may take effect at any time.
-    has_late_reset: Cell<bool>,
+    partitions: RefCell<BTreeMap<TopicPartition, Model>>,
+    session_count: Cell<u64>,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -47,12 +48,6 @@ enum Stage {
     Paused,
 }
 
-impl ShareGroup {
-    fn with<T>(&self, place: TopicPartition, apply: impl FnOnce(&mut PartitionHistory) -> T) -> T {
-        apply(self.partitions.borrow_mut().entry(place).or_default())
-    }
-}
-
 impl Workload for ShareGroupPlan {
     fn coverage() -> &'static [&'static str] {
         &[
@@ -63,6 +58,7 @@ impl Workload for ShareGroupPlan {
             "workload.share-accepted",
             "workload.share-group-deleted",
             "workload.share-member-crashed",
+            "workload.share-non-owner-rejected",
             "workload.share-offsets-deleted",
             "workload.share-offsets-reset",
             "workload.share-rejected",
@@ -86,6 +82,23 @@ fn plan_of(run: &Run) -> &ShareGroupPlan {
     plan.expect("the clients run only if the plan has the group")
 }
 
+fn model_of(run: &Run, place: TopicPartition) -> RefMut<'_, Model> {
+    let plan = plan_of(run);
+    RefMut::map(run.state::<ShareGroup>().partitions.borrow_mut(), |all| {
+        all.entry(place)
+            .or_insert_with(|| Model::new(plan.lock_duration, plan.delivery_limit))
+    })
+}
+
+/// The group, as the subject of a violation.
+fn subject() -> Actor {
+    Actor::Group(SHARE_GROUP.to_owned())
+}
+
+fn fail(run: &Run, failure: Failure) {
+    run.fail(failure.about(subject()));
+}
+
 /// Converts a partition in a response.
 fn place_of(run: &Run, topic: TopicId, index: i32) -> Result<TopicPartition, ClientError> {
     let state = run.cluster.latest_metadata().unwrap_or_default();
@@ -98,13 +111,11 @@ fn place_of(run: &Run, topic: TopicId, index: i32) -> Result<TopicPartition, Cli
 }
 
 /// Reports a violation unless `code` is 0, retriable or `expected`. Returns whether it is 0.
-fn succeeded(run: &Run, what: &str, code: i16, expected: &[i16]) -> bool {
-    if code != 0 && !is_retriable(code) && !expected.contains(&code) {
+fn succeeded(run: &Run, about: Subject, what: &str, code: i16, expected: &[ResponseError]) -> bool {
+    if code != 0 && !is_retriable(code) && expected.iter().all(|it| it.code() != code) {
         let property = "error codes: a share group gets only expected errors";
-        run.fail(Failure::safety(
-            property,
-            format!("{what} failed with error {code}"),
-        ));
+        let what = format!("{what} failed with error {code}");
+        fail(run, Failure::safety(property, what).about(about));
     }
     code == 0
 }

@@ -1,107 +1,271 @@
-//! Compares what the share group gets, and what it skips, with the history of the producers.
+//! Judges the responses with the model, and compares what the group gets and skips with what was produced.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
 
-use super::history::Delivery;
-use super::{ShareGroup, plan_of};
+use kafka_protocol::ResponseError;
+
+use super::model::{Ack, Call, Conflict, LOCKS, Ownership, Rewind};
+use super::{fail, model_of, plan_of, succeeded};
 use crate::client::deposed;
 use crate::exec;
 use crate::exemption::Exemption;
-use crate::history::{Failure, ReadRecord, TopicPartition};
+use crate::history::{EPOCH_MS, Failure, ReadRecord, TopicPartition};
 use crate::plan::counted;
 use crate::run::Run;
 use crate::workloads::keyed::history::{KeyedHistory, TransactionState};
 
-/// Checks an acquired `record`, and adds it to the history.
-pub(super) fn delivery(run: &Run, delivery: &Delivery, record: ReadRecord) {
-    let (place, limit) = (delivery.place, plan_of(run).delivery_limit);
-    if let Err(failure) = run
-        .state::<ShareGroup>()
-        .with(place, |it| it.on_delivery(delivery, limit))
-        && !deposed::excuses(run, delivery.broker, place, delivery.sent)
-    {
-        report(run, place, failure.about(place.at(delivery.offset)));
-    }
-    if !is_keyed(run, place) {
-        run.record_read(place, delivery.sent, record);
-    } else if let Err(failure) = keyed_record(run, delivery, &record) {
-        run.fail(failure.about(place.at(delivery.offset)));
-    }
+const COMPLETENESS: &str =
+    "share completeness: every record is accepted, rejected, deleted or at the delivery limit";
+const NON_OWNER: &str = "share ownership: an acknowledgement without the record's lock fails";
+const OWNER: &str = "share ownership: the member that holds a lock can acknowledge the record";
+
+/// INVALID_REQUEST is for an offset that a new load has not delivered yet.
+const LOCK_ERRORS: [ResponseError; 2] = [
+    ResponseError::InvalidRecordState,
+    ResponseError::InvalidRequest,
+];
+
+/// The part of a member's response that is about one partition.
+pub(super) struct Response<'a> {
+    pub run: &'a Run,
+    pub place: TopicPartition,
+    pub member: usize,
+    pub broker: u8,
+    pub call: Call,
 }
 
-fn keyed_record(run: &Run, delivery: &Delivery, record: &ReadRecord) -> Result<(), Failure> {
-    let history = run.history.borrow();
-    let history = history.of::<KeyedHistory>();
-    let Some(index) = history.identify(delivery.place, record) else {
-        let property = "integrity: a record is read back exactly as it was produced";
-        return Err(Failure::safety(
-            property,
-            format!("{delivery}, but no producer wrote {record}"),
-        ));
-    };
-    if !plan_of(run).is_read_committed
-        || history.may_be_committed(index)
-        || is_rolled_back(run, delivery.place)
-    {
-        return Ok(());
-    }
-    let property =
-        "share isolation: read_committed acquires no record of an open or aborted transaction";
-    Err(Failure::safety(
-        property,
-        format!("{delivery}; it is {}", history.describe(index)),
-    ))
-}
-
-/// Checks the stored `start` offset of `place`, and that the records below it were processed.
-pub(super) fn start_offset(run: &Run, place: TopicPartition, start: i64) {
-    let deleted_end = run.start_max(place);
-    let offsets = run.state::<ShareGroup>().with(place, |it| {
-        it.on_described(place, start, exec::now())?;
-        let passed = it.first.unwrap_or(start).max(deleted_end)..start;
-        Ok((passed.clone(), std::mem::replace(&mut it.checked, passed)))
-    });
-    let checked = offsets.and_then(|(passed, checked)| {
-        let required = if is_keyed(run, place) {
-            Vec::from_iter(
-                lasting_offsets(run, place)
-                    .into_iter()
-                    .filter(|it| passed.contains(it)),
+impl Response<'_> {
+    /// Checks a `record` that was acquired with the delivery count `count`.
+    pub fn acquired(&self, record: ReadRecord, count: i16) {
+        let &Self {
+            run,
+            place,
+            member,
+            broker,
+            ref call,
+        } = self;
+        let offset = record.offset;
+        let what = || {
+            format!(
+                "share{member} acquired offset {offset} of {place} from broker {broker} with delivery count {count}"
             )
-        } else {
-            Vec::from_iter(passed.filter(|it| !checked.contains(it)))
         };
-        required
-            .into_iter()
-            .try_for_each(|offset| processed(run, place, offset, None))
-    });
-    checked.unwrap_or_else(|failure| report(run, place, failure));
+        let conflicts = model_of(run, place).acquire(call, offset, count);
+        for conflict in conflicts {
+            if !(conflict.is_stored && deposed::excuses(run, broker, place, call.time.start)) {
+                report(run, place, offset, &what(), &conflict);
+            }
+        }
+        if !is_keyed(run, place) {
+            let mut history = run.history.borrow_mut();
+            let earlier = history.read.get(&place).and_then(|it| it.get(&offset));
+            let oldest = earlier.unwrap_or(&record).timestamp.min(record.timestamp);
+            let is_durable = history
+                .losses
+                .of_record(place, Some(offset), oldest)
+                .is_none();
+            history.record_read(place, is_durable, record);
+        } else if let Some((property, why)) = wrong_keyed_record(run, place, &record) {
+            fail(
+                run,
+                Failure::safety(property, format!("{}, but {why}", what())).about(place.at(offset)),
+            );
+        }
+    }
+
+    /// Checks the error `code` of `acks`, which `what` describes.
+    pub fn acknowledged(&self, acks: &[Ack], what: &str, code: i16) {
+        let &Self {
+            run,
+            place,
+            member,
+            ref call,
+            ..
+        } = self;
+        let violation = |property, offset: i64, why: &str| {
+            let what = format!("{what} by share{member} got error {code}, but {why}");
+            fail(run, Failure::safety(property, what).about(place.at(offset)));
+        };
+        if let Some(Ack { offset, .. }) = acks.iter().find(|it| it.ownership == Ownership::Revoked)
+        {
+            violation(
+                LOCKS,
+                *offset,
+                &format!(
+                    "offset {offset} was acquired again while this open session held its lock"
+                ),
+            );
+        }
+        let unowned = acks
+            .iter()
+            .rfind(|it| it.ownership == Ownership::Impossible);
+        if succeeded(run, place.at(acks[0].offset), what, code, &LOCK_ERRORS) {
+            for ack in acks {
+                model_of(run, place).succeed(call, *ack);
+            }
+            if let Some(Ack { offset, .. }) = unowned
+                && let Err(skip) = newly_passed(run, place, offset + 1, call.time.start)
+            {
+                violation(
+                    NON_OWNER,
+                    *offset,
+                    &format!("it had no lock on offset {offset}; or else {}", skip.detail),
+                );
+            }
+        } else if LOCK_ERRORS.iter().any(|it| it.code() == code) {
+            for ack in acks {
+                model_of(run, place).reject(call, *ack);
+            }
+            let may_be_discarded = acks.iter().any(|it| !it.has_same_load(call));
+            if unowned.is_some() {
+                run.marks.add("workload.share-non-owner-rejected");
+            } else if acks.iter().all(|it| it.is_in_time(call))
+                && !run
+                    .exemptions
+                    .excuses(Exemption::ShareLocksDiscarded, may_be_discarded)
+            {
+                violation(OWNER, acks[0].offset, "it held all these locks");
+            }
+        }
+    }
 }
 
-/// Checks that the group has processed the records that were produced after `place` had recovered
-/// from a loss. Their offsets may have belonged to records that were accepted before the loss.
-pub(super) fn after_loss(run: &Run, place: TopicPartition) -> Result<(), Failure> {
-    let first = run
-        .state::<ShareGroup>()
-        .with(place, |it| it.first)
+/// Gives the model the cuts of `place` up to now. Call it before a response is judged.
+pub(super) fn apply_cuts(run: &Run, place: TopicPartition) {
+    let cuts = run.cuts(place).into_iter().map(|cut| Rewind {
+        cause: Exemption::LogRolledBack,
+        from_offset: cut.from_offset,
+        skips_below: Some(0),
+        done_by: cut
+            .recovered
+            .filter(|_| !may_reuse_offsets_in_epoch(run, place))
+            .map(|it| it.0),
+    });
+    model_of(run, place).cuts = cuts.collect();
+}
+
+/// Checks the `start` offset of `place` in the response to a request that was `sent` then.
+pub(super) fn start_offset(run: &Run, place: TopicPartition, start: i64, sent: Duration) {
+    apply_cuts(run, place);
+    let conflict = model_of(run, place).describe(start, sent..exec::now());
+    if let Some(conflict) = conflict {
+        report(
+            run,
+            place,
+            start,
+            &format!("{place} has the start offset {start}"),
+            &conflict,
+        );
+    }
+    newly_passed(run, place, start, sent).unwrap_or_else(|failure| fail(run, failure));
+}
+
+/// Checks that the group has processed the records at `offsets`, which its start offset has passed.
+pub(super) fn passed(run: &Run, place: TopicPartition, offsets: Range<i64>) -> Result<(), Failure> {
+    let deleted_end = run.start_max(place);
+    let mut model = model_of(run, place);
+    let (limit, is_keyed) = (model.delivery_limit, is_keyed(run, place));
+    let mut lasting = None;
+    let mut is_lasting = |offset| {
+        lasting
+            .get_or_insert_with(|| lasting_offsets(run, place))
+            .contains(&offset)
+    };
+    for offset in model
+        .first
         .unwrap_or(i64::MAX)
-        .max(run.start_max(place));
-    let is_loss_hidden = may_reuse_offsets_in_epoch(run, place);
-    let history = run.history.borrow();
-    for sent in history.sent.get(&place).into_iter().flatten() {
-        if let Some(offset) = sent.offset.filter(|it| sent.acks_all && *it >= first)
-            && history
-                .losses
-                .of_record(place, sent.offset, sent.timestamp)
-                .is_none()
-            && let Err(failure) = processed(run, place, offset, Some(sent.timestamp))
-            && !has_late_reset(run)
-            && !(is_loss_hidden && is_rolled_back(run, place))
-        {
-            return Err(failure);
+        .max(deleted_end)
+        .max(offsets.start)..offsets.end
+    {
+        // After a cut, only the deliveries of the record that now has the offset count.
+        let cut = model
+            .cuts
+            .iter()
+            .rfind(|it| offset >= it.from_offset)
+            .copied();
+        let since = cut.and_then(|it| it.done_by).filter(|_| is_lasting(offset));
+        let count = model.unprocessed_count(offset, since.unwrap_or_default());
+        let Some(count) = count.filter(|it| *it < limit && (!is_keyed || is_lasting(offset)))
+        else {
+            continue;
+        };
+        let may_be_lost =
+            cut.is_some() && since.is_none() || run.skip_tier_gap(place, offset) > offset;
+        let may_be_at_limit = i64::from(limit - count) <= model.unanswered_fetches
+            && run.marks.count("share-group.delivery-limit") > 0;
+        let cause = may_be_lost
+            .then_some(Exemption::LogRolledBack)
+            .or(may_be_at_limit.then_some(Exemption::UnansweredShareFetch))
+            .or_else(|| model.explain_skip(offset, exec::now()));
+        if !cause.is_some_and(|it| run.exemptions.excuses(it, true)) {
+            let what = format!(
+                "the start offset of {place} has passed offset {offset}, which no owner has accepted or \
+                 rejected; it was delivered {}, and the limit is {limit}",
+                counted(count, "time")
+            );
+            return Err(Failure::safety(COMPLETENESS, what).about(place.at(offset)));
         }
     }
     Ok(())
+}
+
+/// Like [`passed`], for the unchecked offsets below `start`, which a request that was `sent` then has shown.
+fn newly_passed(
+    run: &Run,
+    place: TopicPartition,
+    start: i64,
+    sent: Duration,
+) -> Result<(), Failure> {
+    let mut model = model_of(run, place);
+    let end = model
+        .rewinds_after(sent)
+        .fold(start, |end, it| end.min(it.from_offset));
+    let offsets = model.checked_end..end;
+    model.checked_end = end.max(offsets.start);
+    drop(model);
+    passed(run, place, offsets)
+}
+
+/// Reports that `what` conflicts with the model, unless a cut or a late reset explains it.
+fn report(run: &Run, place: TopicPartition, offset: i64, what: &str, conflict: &Conflict) {
+    let cause = model_of(run, place).explain(conflict, offset, exec::now());
+    if !cause.is_some_and(|it| run.exemptions.excuses(it, true)) {
+        let what = format!(
+            "{what}, but {} in a request sent at {:.3} s",
+            conflict.fact,
+            conflict.since.as_secs_f64()
+        );
+        let failure = Failure::safety(conflict.property, what).since(conflict.since);
+        fail(run, failure.about(place.at(offset)));
+    }
+}
+
+/// The property that the delivery of `record` violates, and why.
+fn wrong_keyed_record(
+    run: &Run,
+    place: TopicPartition,
+    record: &ReadRecord,
+) -> Option<(&'static str, String)> {
+    let history = run.history.borrow();
+    let keyed = history.of::<KeyedHistory>();
+    let Some(index) = keyed.identify(place, record) else {
+        let property = "integrity: a record is read back exactly as it was produced";
+        return Some((property, format!("no producer wrote {record}")));
+    };
+    // A cut at a later offset may have removed the abort marker.
+    let loss = history
+        .losses
+        .of_record(place, None, timestamp(keyed.records[index].created));
+    let is_allowed = !plan_of(run).is_read_committed
+        || keyed.may_be_committed(index)
+        || run
+            .exemptions
+            .excuses(Exemption::LogRolledBack, loss.is_some());
+    let property =
+        "share isolation: read_committed acquires no record of an open or aborted transaction";
+    (!is_allowed).then(|| (property, format!("it is {}", keyed.describe(index))))
 }
 
 /// Whether a storage fault on the only replica, which is outside the fault model, may have truncated
@@ -112,43 +276,16 @@ fn may_reuse_offsets_in_epoch(run: &Run, place: TopicPartition) -> bool {
         || matches!(run.cluster.replicas(place)[..], [only] if has_failed_sync(only))
 }
 
-fn processed(
-    run: &Run,
-    place: TopicPartition,
-    offset: i64,
-    timestamp: Option<i64>,
-) -> Result<(), Failure> {
-    let (count, unanswered) = run.state::<ShareGroup>().with(place, |it| {
-        (
-            it.unprocessed_count(offset, timestamp),
-            it.unanswered_fetches,
-        )
-    });
-    let limit = plan_of(run).delivery_limit;
-    let Some(count) = count.filter(|it| *it < limit) else {
-        return Ok(());
-    };
-    let may_be_at_limit =
-        i64::from(limit - count) <= unanswered && run.marks.count("share-group.delivery-limit") > 0;
-    if run
-        .exemptions
-        .excuses(Exemption::UnansweredShareFetch, may_be_at_limit)
-    {
-        return Ok(());
-    }
-    let property =
-        "share completeness: every record is accepted, rejected, deleted or at the delivery limit";
-    let what = format!(
-        "the start offset of {place} has passed offset {offset}, which no member has accepted or \
-         rejected; it was delivered {}, and the limit is {limit}",
-        counted(count, "time")
-    );
-    Err(Failure::safety(property, what).about(place.at(offset)))
-}
-
-/// The offsets of a keyed partition that the group must get, and that compaction cannot have removed.
-fn lasting_offsets(run: &Run, place: TopicPartition) -> Vec<i64> {
+/// The offsets of the acknowledged records that the group must get: neither a cut nor compaction can
+/// have removed them.
+fn lasting_offsets(run: &Run, place: TopicPartition) -> BTreeSet<i64> {
     let history = run.history.borrow();
+    let survives = |offset, timestamp| history.losses.of_record(place, offset, timestamp).is_none();
+    if !is_keyed(run, place) {
+        let sent = history.sent.get(&place).into_iter().flatten();
+        let lasting = sent.filter(|it| it.acks_all && survives(it.offset, it.timestamp));
+        return lasting.filter_map(|it| it.offset).collect();
+    }
     let history = history.of::<KeyedHistory>();
     let records = || history.records.iter().filter(|it| it.place == place);
     let is_compacted = run.plan.topic(place).compaction.is_some();
@@ -168,26 +305,20 @@ fn lasting_offsets(run: &Run, place: TopicPartition) -> Vec<i64> {
             None => is_committed || !plan_of(run).is_read_committed,
         }
     });
-    lasting.filter_map(|it| it.offset).collect()
+    // A transactional record also needs its marker, whose offset is unknown.
+    lasting
+        .filter(|it| {
+            survives(
+                it.offset.filter(|_| it.transaction.is_none()),
+                timestamp(it.created),
+            )
+        })
+        .filter_map(|it| it.offset)
+        .collect()
 }
 
-/// Reports `failure`, unless the offsets of `place` may have changed without the clients' knowledge.
-fn report(run: &Run, place: TopicPartition, failure: Failure) {
-    if !is_rolled_back(run, place) && !has_late_reset(run) {
-        run.fail(failure.about(place));
-    }
-}
-
-fn is_rolled_back(run: &Run, place: TopicPartition) -> bool {
-    run.exemptions
-        .excuses(Exemption::LogRolledBack, run.may_lose(place))
-}
-
-fn has_late_reset(run: &Run) -> bool {
-    run.exemptions.excuses(
-        Exemption::LateGroupRequest,
-        run.state::<ShareGroup>().has_late_reset.get(),
-    )
+fn timestamp(time: Duration) -> i64 {
+    EPOCH_MS + time.as_millis() as i64
 }
 
 fn is_keyed(run: &Run, place: TopicPartition) -> bool {

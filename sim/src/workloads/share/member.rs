@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
+use highwater_timeline::Subject;
 use highwater_types::TopicId;
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ShareGroupHeartbeatRequest;
 
 use super::plan::{SHARE_GROUP, ShareMemberPlan};
 use super::session::Session;
 use super::{RETRY_BACKOFF, ShareGroup, Stage, place_of, plan_of, succeeded};
-use crate::client::offsets::GROUP_ID_NOT_FOUND;
 use crate::client::route::Router;
 use crate::client::wire;
 use crate::exec;
@@ -23,8 +24,11 @@ use crate::run::{Phase, Run};
 const JOIN_EPOCH: i32 = 0;
 const LEAVE_EPOCH: i32 = -1;
 
-/// UNKNOWN_MEMBER_ID, FENCED_MEMBER_EPOCH, and a group that has expired.
-const REJOIN_ERRORS: [i16; 3] = [25, 110, GROUP_ID_NOT_FOUND];
+const REJOIN_ERRORS: [ResponseError; 3] = [
+    ResponseError::UnknownMemberId,
+    ResponseError::FencedMemberEpoch,
+    ResponseError::GroupIdNotFound,
+];
 
 /// One process of a member.
 pub(super) struct Member {
@@ -36,6 +40,8 @@ pub(super) struct Member {
     pub rng: SimRng,
     /// When it last acquired a record.
     pub acquired_at: Duration,
+    /// The brokers with which it has tried to open a session.
+    pub brokers: BTreeSet<u8>,
     name: String,
     epoch: i32,
     heartbeat_at: Duration,
@@ -60,6 +66,7 @@ pub(super) async fn run(run: Rc<Run>, number: usize) {
                 route: Router::new(&run, &name),
                 rng: stream(run.plan.seed, &id),
                 acquired_at: Duration::ZERO,
+                brokers: BTreeSet::new(),
                 name: name.clone(),
                 epoch: JOIN_EPOCH,
                 heartbeat_at: Duration::ZERO,
@@ -127,7 +134,7 @@ impl Member {
             let mut session = self
                 .sessions
                 .remove(&broker)
-                .unwrap_or_else(|| Session::new(broker));
+                .unwrap_or_else(|| Session::new(self, broker));
             let is_open = if places.is_empty() {
                 session.close(self).await.map(|()| None)
             } else {
@@ -169,11 +176,17 @@ impl Member {
             .call_coordinator(SHARE_GROUP, 1, &request)
             .await?;
         let code = response.error_code;
-        if !succeeded(&self.run, "ShareGroupHeartbeat", code, &REJOIN_ERRORS) {
+        if !succeeded(
+            &self.run,
+            Subject::default(),
+            "ShareGroupHeartbeat",
+            code,
+            &REJOIN_ERRORS,
+        ) {
             self.route
                 .log(format!("heartbeat in epoch {}: error {code}", self.epoch));
             self.route.on_coordinator_error(SHARE_GROUP, code);
-            if REJOIN_ERRORS.contains(&code) {
+            if REJOIN_ERRORS.iter().any(|it| it.code() == code) {
                 (self.epoch, self.assignment) = (JOIN_EPOCH, Vec::new());
             }
             return Ok(());

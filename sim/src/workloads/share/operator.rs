@@ -1,6 +1,5 @@
 //! An operator who configures the share group, watches its offsets, and resets and deletes them.
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -8,6 +7,7 @@ use highwater_metadata::state::MetadataState;
 use highwater_sim_runtime::{SimRng, stream};
 use highwater_testbed::ClientError;
 use highwater_types::ClusterLevel;
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
 };
@@ -16,31 +16,35 @@ use kafka_protocol::messages::{
     AlterShareGroupOffsetsRequest, DeleteGroupsRequest, DeleteShareGroupOffsetsRequest,
 };
 
+use super::model::Rewind;
 use super::plan::SHARE_GROUP;
 use super::progress::{COORDINATOR, describe_offsets};
-use super::{RETRY_BACKOFF, ShareGroup, Stage, member, plan_of, succeeded};
+use super::{RETRY_BACKOFF, ShareGroup, Stage, member, model_of, plan_of, succeeded};
 use crate::client::admin::{GROUP, alter_resource};
 use crate::client::direct::DirectClient;
-use crate::client::offsets::GROUP_ID_NOT_FOUND;
 use crate::client::wire;
 use crate::client::wire::only;
 use crate::exec;
+use crate::exemption::Exemption;
 use crate::history::{TopicPartition, topic_name};
 use crate::plan::{Target, one_of, pick};
 use crate::run::{Phase, Run};
 
 const DESCRIBE_INTERVAL: Duration = Duration::from_millis(300);
 
-/// The response to the deletion of a topic's offsets, if there are none.
-const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
-const NON_EMPTY_GROUP: i16 = 68;
+/// The responses to the deletion of something that does not exist.
+const NOT_FOUND_ERRORS: [ResponseError; 2] = [
+    ResponseError::GroupIdNotFound,
+    ResponseError::UnknownTopicOrPartition,
+];
+
+/// A partition with the bounds of its start offset.
+type Start = (TopicPartition, i64, Option<i64>);
 
 pub(super) struct Operator {
     run: Rc<Run>,
     client: DirectClient,
     rng: SimRng,
-    /// The incarnation of each broker that has not responded to a change.
-    unanswered: BTreeMap<u8, u64>,
 }
 
 #[derive(Clone, Copy)]
@@ -56,7 +60,6 @@ impl Operator {
             run: Rc::clone(run),
             client: DirectClient::new(run, SHARE_GROUP),
             rng: stream(run.plan.seed, SHARE_GROUP),
-            unanswered: BTreeMap::new(),
         }
     }
 
@@ -173,36 +176,59 @@ impl Operator {
             ),
         };
         let starts = self.new_starts(change);
+        self.repeat(change, &starts, &what).await;
+        run.marks.add(event);
+        self.resume(starts);
+    }
+
+    /// Sends `change` until it succeeds. Each request without a response may take effect later.
+    async fn repeat(&mut self, change: Change, starts: &[Start], what: &str) {
+        let run = Rc::clone(&self.run);
+        let process = |node| {
+            let it = run.cluster.node(node);
+            it.is_running().then(|| (node, it.incarnation()))
+        };
+        let mut unanswered = Vec::new();
         while run.phase.get() != Phase::Done {
             let sent = exec::now();
             match self.send(change).await {
                 Ok(code) => {
                     self.client.route.log(format!("{what}: error {code}"));
-                    if succeeded(&run, &what, code, &[NON_EMPTY_GROUP]) {
+                    if succeeded(
+                        &run,
+                        starts[0].0.into(),
+                        what,
+                        code,
+                        &[ResponseError::NonEmptyGroup],
+                    ) {
                         break;
                     }
                 }
                 Err(error) => run.log_error(SHARE_GROUP, &error),
             }
             let silent = self.client.route.unanswered_since(sent);
-            self.unanswered.extend(
-                silent
-                    .filter(|it| cluster.node(*it).is_running())
-                    .map(|it| (it, cluster.node(it).incarnation())),
-            );
+            unanswered.extend(silent.and_then(process));
             exec::sleep(RETRY_BACKOFF).await;
         }
-        if self.unanswered.iter().any(|(node, it)| {
-            cluster.node(*node).is_running() && cluster.node(*node).incarnation() == *it
-        }) {
-            group.has_late_reset.set(true);
+        unanswered.retain(|it| process(it.0) == Some(*it));
+        for &(place, _, start_max) in starts {
+            let reset = Rewind {
+                cause: Exemption::LateGroupRequest,
+                from_offset: match change {
+                    Change::Reset(_, offset) => offset,
+                    Change::DeleteOffsets { .. } | Change::DeleteGroup => -1,
+                },
+                skips_below: start_max,
+                done_by: None,
+            };
+            model_of(&run, place)
+                .late_resets
+                .extend(unanswered.iter().map(|_| reset));
         }
-        run.marks.add(event);
-        self.resume(starts);
     }
 
     /// The bounds of the start offsets after `change`, which has not been sent yet.
-    fn new_starts(&self, change: Change) -> Vec<(TopicPartition, i64, Option<i64>)> {
+    fn new_starts(&self, change: Change) -> Vec<Start> {
         let cluster = &self.run.cluster;
         let starts = self.run.plan.partitions().filter_map(|place| match change {
             Change::Reset(reset, offset) => {
@@ -222,11 +248,9 @@ impl Operator {
         starts.collect()
     }
 
-    fn resume(&self, starts: Vec<(TopicPartition, i64, Option<i64>)>) {
+    fn resume(&self, starts: Vec<Start>) {
         for (place, min, max) in starts {
-            self.run
-                .state::<ShareGroup>()
-                .with(place, |it| it.reset(min, max, exec::now()));
+            model_of(&self.run, place).reset(min, max, exec::now());
         }
         self.run.state::<ShareGroup>().stage.set(Stage::Running);
     }
@@ -284,12 +308,7 @@ impl Operator {
                 only("DeleteGroups", &response.results)?.error_code
             }
         };
-        Ok(
-            if [GROUP_ID_NOT_FOUND, UNKNOWN_TOPIC_OR_PARTITION].contains(&code) {
-                0
-            } else {
-                code
-            },
-        )
+        let is_absent = NOT_FOUND_ERRORS.iter().any(|it| it.code() == code);
+        Ok(if is_absent { 0 } else { code })
     }
 }

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use highwater_protocol_kafka::message::share::DescribeShareGroupOffsetsRequest;
 use highwater_testbed::ClientError;
+use highwater_timeline::Subject;
 use highwater_timeline::text::joined;
 use highwater_types::TopicId;
 use kafka_protocol::messages::ShareGroupDescribeRequest;
 use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 
 use super::plan::SHARE_GROUP;
-use super::{RETRY_BACKOFF, ShareGroup, Stage, check, place_of, succeeded};
+use super::{RETRY_BACKOFF, ShareGroup, Stage, check, place_of, subject, succeeded};
 use crate::client::direct::DirectClient;
 use crate::client::wire;
 use crate::client::wire::only;
@@ -49,7 +50,7 @@ pub(crate) async fn finish(run: &Rc<Run>) -> Result<(), Failure> {
             (highest, deadline) = (sum, exec::now() + STALL_LIMIT);
         }
         if exec::now() > deadline || run.first_violation().is_some() {
-            return Err(failure);
+            return Err(failure.about(subject()));
         }
         exec::sleep(2 * RETRY_BACKOFF).await;
     }
@@ -77,10 +78,7 @@ async fn check_caught_up(client: &mut DirectClient, offsets: &mut Offsets) -> Re
             let what = format!(
                 "{place} has the start offset {start}, the lag {lag} and the high watermark {end}"
             );
-            return Err(Failure::liveness(PROGRESS, what).about(place));
-        }
-        if run.may_lose(place) {
-            check::after_loss(run, place)?;
+            return Err(Failure::liveness(PROGRESS, what).about(place.at(start)));
         }
     }
     let request =
@@ -102,7 +100,12 @@ async fn check_caught_up(client: &mut DirectClient, offsets: &mut Offsets) -> Re
             joined(&described),
             joined(&*running)
         ),
-        "Stable" if is_assigned => return Ok(()),
+        "Stable" if is_assigned => {
+            // Cuts have replaced records, and transactions have ended, since their offsets were checked.
+            return offsets
+                .iter()
+                .try_for_each(|(place, it)| check::passed(run, *place, 0..it.0));
+        }
         "Stable" => "a member has no partition".to_owned(),
         state => format!("the group has the state {state}"),
     };
@@ -126,7 +129,7 @@ pub(super) async fn describe_offsets(
         .call_coordinator(COORDINATOR, version, &request)
         .await?;
     let (run, group) = (&*client.run, only(API, &response.groups)?);
-    succeeded(run, API, group.error_code, &[]);
+    succeeded(run, Subject::default(), API, group.error_code, &[]);
     client.succeeded(group.error_code)?;
     let mut offsets = Offsets::from_iter(run.plan.partitions().map(|it| (it, (-1, -1))));
     for topic in &group.topics {
@@ -136,7 +139,7 @@ pub(super) async fn describe_offsets(
                 TopicId::from_uuid(topic.topic_id),
                 part.partition_index,
             )?;
-            if succeeded(run, API, part.error_code, &[]) {
+            if succeeded(run, place.into(), API, part.error_code, &[]) {
                 offsets.insert(place, (part.start_offset, part.lag));
             } else {
                 offsets.remove(&place);
@@ -147,7 +150,7 @@ pub(super) async fn describe_offsets(
         client
             .route
             .log(format!("{place}: the start offset is {start}"));
-        check::start_offset(run, *place, *start);
+        check::start_offset(run, *place, *start, client.route.last_answered().1);
     }
     Ok(offsets)
 }

@@ -8,17 +8,20 @@ use highwater_protocol_kafka::message::share::{
 };
 use highwater_sim_runtime::chance;
 use highwater_testbed::ClientError;
+use highwater_timeline::Subject;
 use highwater_types::TopicId;
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::share_acknowledge_request::{
     AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch,
 };
 use kafka_protocol::messages::share_fetch_request;
 use kafka_protocol::messages::share_fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
 
-use super::history::{Acknowledgement, Delivery};
+use super::check::{Response, apply_cuts};
 use super::member::Member;
+use super::model::{Ack, AckType, Call, Load};
 use super::plan::SHARE_GROUP;
-use super::{ShareGroup, check, place_of, plan_of, succeeded};
+use super::{ShareGroup, model_of, place_of, plan_of, succeeded};
 use crate::client::records::decode;
 use crate::client::wire;
 use crate::exec;
@@ -28,37 +31,48 @@ use crate::run::Run;
 
 const FINAL_EPOCH: i32 = -1;
 
-/// SHARE_SESSION_NOT_FOUND and INVALID_SHARE_SESSION_EPOCH.
-const SESSION_ERRORS: [i16; 2] = [122, 123];
+const SESSION_ERRORS: [ResponseError; 2] = [
+    ResponseError::ShareSessionNotFound,
+    ResponseError::InvalidShareSessionEpoch,
+];
 
-/// INVALID_RECORD_STATE, and INVALID_REQUEST for an offset that a new load has not delivered yet.
-const LOCK_ERRORS: [i16; 2] = [121, 42];
-
-const LOAD_EVENT: &str = "share-group.loaded";
+/// The events with which a leader loads or discards a share partition within a leader epoch.
+const LOAD_EVENTS: [&str; 4] = [
+    "share-group.loaded",
+    "share-group.failed",
+    "share-group.stale-copy",
+    "share-group.write-fenced",
+];
 
 /// The acknowledgements of one request, in offset order.
-type Acknowledgements = BTreeMap<TopicPartition, Vec<(Held, Acknowledgement)>>;
+type Acknowledgements = BTreeMap<TopicPartition, Vec<Ack>>;
 
 /// After any failure, the member forgets the session with its records, and opens a new one.
 pub(super) struct Session {
     broker: u8,
     epoch: i32,
     partitions: BTreeSet<TopicPartition>,
-    held: BTreeMap<(TopicPartition, i64), Held>,
-}
-
-struct Held {
-    delivery: Delivery,
-    processed_at: Duration,
+    /// For each partition that has delivered records: the offsets held, and when each is processed.
+    held: BTreeMap<TopicPartition, BTreeMap<i64, Duration>>,
+    /// The last request, and the loads when it was sent.
+    call: Call,
+    loads: BTreeMap<TopicPartition, Load>,
 }
 
 impl Session {
-    pub fn new(broker: u8) -> Self {
+    pub fn new(member: &mut Member, broker: u8) -> Self {
+        let count = &member.run.state::<ShareGroup>().session_count;
         Self {
             broker,
             epoch: 0,
             partitions: BTreeSet::new(),
             held: BTreeMap::new(),
+            call: Call {
+                session: count.replace(count.get() + 1),
+                inherits_until: (!member.brokers.insert(broker)).then_some(Duration::ZERO),
+                ..Call::default()
+            },
+            loads: BTreeMap::new(),
         }
     }
 
@@ -69,7 +83,7 @@ impl Session {
         places: BTreeSet<TopicPartition>,
     ) -> Result<bool, ClientError> {
         let is_open = self.fetch(member, places).await?;
-        if !is_open || self.held.is_empty() {
+        if !is_open || self.held.values().all(BTreeMap::is_empty) {
             return Ok(is_open);
         }
         if !member.is_draining() {
@@ -94,16 +108,15 @@ impl Session {
         places: BTreeSet<TopicPartition>,
     ) -> Result<bool, ClientError> {
         let run = &*member.run.clone();
-        let mut acks = self.take_acknowledgements(member);
+        let mut acks = self.begin_request(member);
         let request = self.fetch_request(member, &places, &acks);
         self.partitions = places;
         let count_unanswered = |change| {
             for place in &self.partitions {
-                run.state::<ShareGroup>()
-                    .with(*place, |it| it.unanswered_fetches += change);
+                model_of(run, *place).unanswered_fetches += change;
             }
         };
-        let (sent, load_count) = (exec::now(), run.marks.count(LOAD_EVENT));
+        let sent = exec::now();
         count_unanswered(1);
         let response = member
             .route
@@ -116,7 +129,6 @@ impl Session {
         if !self.continues(member, "ShareFetch", response.error_code) {
             return Ok(false);
         }
-        let load_count = Some(load_count).filter(|it| *it == run.marks.count(LOAD_EVENT));
         for topic in response.responses {
             for part in topic.partitions {
                 let place = place_of(
@@ -129,16 +141,11 @@ impl Session {
                     && !acks.contains_key(&place)
                     && let Some(end) = run.cluster.log_end_as_leader(self.broker, place)
                 {
-                    run.state::<ShareGroup>()
-                        .with(place, |it| it.on_started_by(end));
+                    model_of(run, place).first.get_or_insert(end);
                 }
-                self.on_acknowledged(
-                    member,
-                    &mut acks,
-                    (place, part.acknowledge_error_code),
-                    sent,
-                );
-                self.on_fetched(member, place, &part, (sent, load_count))?;
+                let response = self.response(run, member, place);
+                self.on_acknowledged(member, &response, &mut acks, part.acknowledge_error_code);
+                self.on_fetched(member, &response, &part)?;
             }
         }
         all_answered(&acks).map(|()| true)
@@ -217,7 +224,7 @@ impl Session {
     }
 
     async fn acknowledge(&mut self, member: &mut Member) -> Result<bool, ClientError> {
-        let mut acks = self.take_acknowledgements(member);
+        let mut acks = self.begin_request(member);
         let places = Vec::from_iter(acks.keys().copied());
         let partition = |place: &TopicPartition| {
             AcknowledgePartition::default()
@@ -236,7 +243,6 @@ impl Session {
             is_renew_ack: has_renewal(&acks),
             topics: topics.collect(),
         };
-        let sent = exec::now();
         let response = member
             .route
             .call(self.broker, member.plan.version, &request)
@@ -251,37 +257,103 @@ impl Session {
                     TopicId::from_uuid(topic.topic_id),
                     part.partition_index,
                 )?;
-                self.on_acknowledged(member, &mut acks, (place, part.error_code), sent);
+                let response = self.response(&member.run, member, place);
+                self.on_acknowledged(member, &response, &mut acks, part.error_code);
             }
         }
         all_answered(&acks).map(|()| true)
     }
 
     /// Decides on the records that are processed by now, and sometimes renews the others.
-    fn take_acknowledgements(&mut self, member: &mut Member) -> Acknowledgements {
-        let renews = member.plan.version > 1 && self.epoch > 0 && chance(&mut member.rng, 200);
-        let (now, is_draining) = (exec::now(), member.is_draining());
+    fn begin_request(&mut self, member: &mut Member) -> Acknowledgements {
+        let run = &*member.run.clone();
+        let (now, clock) = (exec::now(), self.clock(run));
+        (self.call.time, self.call.clock) = (now..now, clock..clock);
+        self.loads = run
+            .plan
+            .partitions()
+            .filter_map(|it| Some((it, self.load(run, it)?)))
+            .collect();
+        self.note_late_requests();
+        let is_draining = member.is_draining();
+        let rng = &mut member.rng;
+        let renews = member.plan.version > 1 && self.epoch > 0 && chance(rng, 200);
         let mut acks = Acknowledgements::new();
-        for ((place, _), held) in self
-            .held
-            .extract_if(.., |_, it| is_draining || renews || it.processed_at <= now)
-        {
-            let kind = match () {
-                () if is_draining => Acknowledgement::Accept,
-                () if held.processed_at > now => Acknowledgement::Renew,
-                () if chance(&mut member.rng, 10 * member.plan.release_percent) => {
-                    Acknowledgement::Release
-                }
-                () if chance(&mut member.rng, 50) => Acknowledgement::Reject,
-                () => Acknowledgement::Accept,
-            };
-            member
-                .run
-                .state::<ShareGroup>()
-                .with(place, |it| it.on_acknowledgement_sent(&held.delivery, kind));
-            acks.entry(place).or_default().push((held, kind));
+        for (place, held) in &self.held {
+            let mut model = model_of(run, *place);
+            let mut kinds = BTreeMap::new();
+            for (offset, processed_at) in held {
+                let kind = match () {
+                    () if is_draining => AckType::Accept,
+                    () if *processed_at > now && renews => AckType::Renew,
+                    () if *processed_at > now => continue,
+                    () if chance(rng, 10 * member.plan.release_percent) => AckType::Release,
+                    () if chance(rng, 50) => AckType::Reject,
+                    () => AckType::Accept,
+                };
+                kinds.insert(*offset, kind);
+            }
+            // A record that the member does not hold must fail all acknowledgements of the partition.
+            if !is_draining && chance(rng, if kinds.is_empty() { 150 } else { 20 }) {
+                let others = Vec::from_iter(model.in_flight().filter(|it| !held.contains_key(it)));
+                let kind = one_of(rng, &[AckType::Accept, AckType::Release, AckType::Reject]);
+                kinds.extend((!others.is_empty()).then(|| (one_of(rng, &others), kind)));
+            }
+            for (offset, kind) in kinds {
+                acks.entry(*place)
+                    .or_default()
+                    .push(model.send(&self.call, offset, kind));
+            }
         }
         acks
+    }
+
+    /// Up to epoch 1, a late request of an earlier session can replace this one without an error.
+    fn note_late_requests(&mut self) {
+        if self.epoch <= 1
+            && let Some(until) = &mut self.call.inherits_until
+        {
+            *until = self.call.clock.end;
+        }
+    }
+
+    /// The monotonic clock of the broker's machine.
+    fn clock(&self, run: &Run) -> Duration {
+        let machine = run.cluster.node(self.broker).machine_state();
+        run.plan
+            .clock_of(self.broker)
+            .seen(machine.awake_during(Duration::ZERO..exec::now()))
+    }
+
+    fn load(&self, run: &Run, place: TopicPartition) -> Option<Load> {
+        let node = run.cluster.node(self.broker);
+        let leads =
+            node.is_serving(node.incarnation()) && run.cluster.acts_as_leader(self.broker, place);
+        Some(Load {
+            broker: self.broker,
+            incarnation: node.incarnation(),
+            leader_epoch: run
+                .cluster
+                .epoch_at(self.broker, place)
+                .filter(|_| leads)?
+                .0,
+            change_count: LOAD_EVENTS.iter().map(|it| run.marks.count(it)).sum(),
+        })
+    }
+
+    fn response<'a>(&self, run: &'a Run, member: &Member, place: TopicPartition) -> Response<'a> {
+        apply_cuts(run, place);
+        let mut call = self.call.clone();
+        call.load = self
+            .load(run, place)
+            .filter(|it| self.loads.get(&place) == Some(it));
+        Response {
+            run,
+            place,
+            member: member.number,
+            broker: self.broker,
+            call,
+        }
     }
 
     /// Takes the top-level error `code` of a response, and returns whether the session continues.
@@ -292,29 +364,31 @@ impl Session {
                 self.broker, self.epoch
             ));
         }
+        (self.call.time.end, self.call.clock.end) = (exec::now(), self.clock(&member.run));
+        self.note_late_requests();
         self.epoch += 1;
-        succeeded(&member.run, api, code, &SESSION_ERRORS)
+        succeeded(&member.run, Subject::default(), api, code, &SESSION_ERRORS)
     }
 
-    /// Removes the acknowledgements of `place`, which were `sent` then, and got the error `code`.
+    /// Removes the acknowledgements of the partition of `response`, which got the error `code`.
     fn on_acknowledged(
         &mut self,
         member: &Member,
+        response: &Response<'_>,
         acks: &mut Acknowledgements,
-        (place, code): (TopicPartition, i16),
-        sent: Duration,
+        code: i16,
     ) {
-        let (run, now) = (&*member.run, exec::now());
+        let place = response.place;
         let Some(acks) = acks.remove(&place) else {
             return;
         };
-        let runs = acks.chunk_by(|one, next| one.1 == next.1 && follows(&one.0, &next.0));
+        let runs = acks.chunk_by(|one, next| one.kind == next.kind && follows(one, next));
         let runs = runs.map(|it| {
             format!(
                 "{:?} {}-{}",
-                it[0].1,
-                it[0].0.delivery.offset,
-                it[it.len() - 1].0.delivery.offset
+                it[0].kind,
+                it[0].offset,
+                it[it.len() - 1].offset
             )
         });
         let what = format!(
@@ -323,30 +397,18 @@ impl Session {
             self.broker
         );
         member.route.log(format!("{what}, error {code}"));
-        let is_applied = succeeded(run, &what, code, &LOCK_ERRORS);
-        for (mut held, kind) in acks {
-            let offset = held.delivery.offset;
-            if is_applied {
-                run.state::<ShareGroup>()
-                    .with(place, |it| it.on_acknowledged(&held.delivery, kind, now));
-                run.marks.add(match kind {
-                    Acknowledgement::Accept => "workload.share-accepted",
-                    Acknowledgement::Release => "workload.share-released",
-                    Acknowledgement::Reject => "workload.share-rejected",
-                    Acknowledgement::Renew => "workload.share-renewed",
+        response.acknowledged(&acks, &what, code);
+        for ack in acks {
+            if code == 0 {
+                member.run.marks.add(match ack.kind {
+                    AckType::Accept => "workload.share-accepted",
+                    AckType::Release => "workload.share-released",
+                    AckType::Reject => "workload.share-rejected",
+                    AckType::Renew => "workload.share-renewed",
                 });
             }
-            if is_applied && kind == Acknowledgement::Renew {
-                // A late renewal also succeeds if another member has moved the start offset past it.
-                if now < held.delivery.locked.end {
-                    held.delivery.locked.end = lock_end(run, sent);
-                }
-                self.held.insert((place, offset), held);
-            } else if let Err(failure) = run
-                .state::<ShareGroup>()
-                .with(place, |it| it.on_held(held.delivery, sent))
-            {
-                run.fail(failure.about(place.at(offset)));
+            if code != 0 || ack.kind != AckType::Renew {
+                self.held.entry(place).or_default().remove(&ack.offset);
             }
         }
     }
@@ -354,18 +416,15 @@ impl Session {
     fn on_fetched(
         &mut self,
         member: &mut Member,
-        place: TopicPartition,
+        response: &Response<'_>,
         part: &PartitionData,
-        (sent, load_count): (Duration, Option<u64>),
     ) -> Result<(), ClientError> {
-        let (run, broker, code, now) = (
-            &*member.run.clone(),
-            self.broker,
-            part.error_code,
-            exec::now(),
-        );
+        let &Response {
+            run, place, broker, ..
+        } = response;
+        let (code, now) = (part.error_code, exec::now());
         let what = format!("{place}: ShareFetch on broker {broker}");
-        if !succeeded(run, &what, code, &[]) {
+        if !succeeded(run, place.into(), &what, code, &[]) {
             member.route.log(format!("{what}, error {code}"));
             member.route.on_partition_error(place, code);
             return Ok(());
@@ -394,46 +453,25 @@ impl Session {
                 let record = record.ok_or_else(|| {
                     malformed(format!("the acquired offset {offset} has no record"))
                 })?;
-                let delivery = Delivery {
-                    place,
-                    offset,
-                    timestamp: record.timestamp,
-                    count: range.delivery_count,
-                    member: member.number,
-                    broker,
-                    sent,
-                    locked: now..lock_end(run, sent),
-                    load_count,
-                };
-                check::delivery(run, &delivery, record);
+                response.acquired(record, range.delivery_count);
                 let stalls = chance(&mut member.rng, 10 * member.plan.stall_percent);
                 let processed_at = now + stall * u32::from(stalls);
-                self.held.insert(
-                    (place, offset),
-                    Held {
-                        delivery,
-                        processed_at,
-                    },
-                );
+                self.held
+                    .entry(place)
+                    .or_default()
+                    .insert(offset, processed_at);
             }
         }
         Ok(())
     }
 }
 
-/// The earliest end of a lock whose request was `sent` then. The broker's clock may be 1 % fast.
-fn lock_end(run: &Run, sent: Duration) -> Duration {
-    sent + plan_of(run).lock_duration * 99 / 100
-}
-
-fn follows(one: &Held, next: &Held) -> bool {
-    one.delivery.offset + 1 == next.delivery.offset
+fn follows(one: &Ack, next: &Ack) -> bool {
+    one.offset + 1 == next.offset
 }
 
 fn has_renewal(acks: &Acknowledgements) -> bool {
-    acks.values()
-        .flatten()
-        .any(|it| it.1 == Acknowledgement::Renew)
+    acks.values().flatten().any(|it| it.kind == AckType::Renew)
 }
 
 fn all_answered(remaining: &Acknowledgements) -> Result<(), ClientError> {
@@ -450,15 +488,12 @@ fn batches(
     let runs = acks
         .get(&place)
         .into_iter()
-        .flat_map(|it| it.chunk_by(|one, next| follows(&one.0, &next.0)));
+        .flat_map(|it| it.chunk_by(follows));
     runs.map(|run| {
-        let (first, is_uniform) = (
-            run[0].0.delivery.offset,
-            run.iter().all(|it| it.1 == run[0].1),
-        );
+        let (first, is_uniform) = (run[0].offset, run.iter().all(|it| it.kind == run[0].kind));
         let types = run
             .iter()
-            .map(|it| it.1 as i8)
+            .map(|it| it.kind as i8)
             .take(if is_uniform { 1 } else { run.len() });
         AcknowledgementBatch::default()
             .with_first_offset(first)

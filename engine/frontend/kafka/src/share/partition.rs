@@ -230,6 +230,8 @@ impl SharePartition {
                 else {
                     return Err(AcknowledgeError::NotAcquired);
                 };
+                plant!("share-group-ignores-owner" => let owner = member);
+                plant!("share-group-accepts-expired-lock" => let deadline = Duration::MAX);
                 // Expired locks are not released while a write is in flight.
                 if owner != member || deadline <= now {
                     return Err(AcknowledgeError::NotAcquired);
@@ -238,6 +240,7 @@ impl SharePartition {
             }
         }
         let (owner, deadline) = (member, now + self.lock_duration());
+        plant!("share-group-renewal-ends-lock" => let deadline = now);
         let changes = Vec::from_iter(held.into_iter().map(|(offsets, count, kind)| {
             self.is_dirty |= kind != AcknowledgeType::Renew;
             let (state, total) = match kind {
