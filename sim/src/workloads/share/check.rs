@@ -199,7 +199,7 @@ pub(super) fn passed(run: &Run, place: TopicPartition, offsets: Range<i64>) -> R
             .then_some(Exemption::LogRolledBack)
             .or(may_be_at_limit.then_some(Exemption::UnansweredShareFetch))
             .or_else(|| model.explain_skip(offset, exec::now()));
-        if !cause.is_some_and(|it| run.exemptions.excuses(it, true)) {
+        if !is_excused(run, cause) {
             let what = format!(
                 "the start offset of {place} has passed offset {offset}, which no owner has accepted or \
                  rejected; it was delivered {}, and the limit is {limit}",
@@ -231,7 +231,7 @@ fn newly_passed(
 /// Reports that `what` conflicts with the model, unless a cut or a late reset explains it.
 fn report(run: &Run, place: TopicPartition, offset: i64, what: &str, conflict: &Conflict) {
     let cause = model_of(run, place).explain(conflict, offset, exec::now());
-    if !cause.is_some_and(|it| run.exemptions.excuses(it, true)) {
+    if !is_excused(run, cause) {
         let what = format!(
             "{what}, but {} in a request sent at {:.3} s",
             conflict.fact,
@@ -240,6 +240,13 @@ fn report(run: &Run, place: TopicPartition, offset: i64, what: &str, conflict: &
         let failure = Failure::safety(conflict.property, what).since(conflict.since);
         fail(run, failure.about(place.at(offset)));
     }
+}
+
+fn is_excused(run: &Run, cause: Option<Exemption>) -> bool {
+    if cause == Some(Exemption::LateGroupRequest) {
+        run.marks.add("workload.share-late-reset");
+    }
+    cause.is_some_and(|it| run.exemptions.excuses(it, true))
 }
 
 /// The property that the delivery of `record` violates, and why.
