@@ -1,4 +1,4 @@
-//! The Kafka client that the workloads share. Its codecs are independent of the engine.
+//! The clients that the workloads share. The Kafka codecs are independent of the engine.
 
 pub(crate) mod admin;
 mod codec;
@@ -7,6 +7,7 @@ pub(crate) mod deposed;
 pub(crate) mod direct;
 pub(crate) mod fetch_session;
 pub(crate) mod finals;
+pub(crate) mod mqtt;
 pub(crate) mod offsets;
 pub(crate) mod private_api;
 pub(crate) mod probe;

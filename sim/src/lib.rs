@@ -17,7 +17,7 @@
 //! | 2 | `plan` | Brokers, topics and faults, drawn from a seed |
 //! | 3 | `cluster` | The machines, and a global view of them |
 //! | 4 | `run` | What clients and checkers share; the `Workload` trait |
-//! | 5 | `client` | The Kafka client |
+//! | 5 | `client` | The Kafka and MQTT clients |
 //! | 5 | `watch` | Invariants of the brokers' state |
 //! | 6 | `nemesis` | Injects the faults |
 //! | 7 | `workloads` | Clients and their checkers, one module each |

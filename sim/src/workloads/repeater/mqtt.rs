@@ -3,17 +3,14 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::BytesMut;
-use highwater_protocol_mqtt::{
-    Ack, Connect, Packet, Properties, Publish, QoS, ReasonCode, Sender, Subscribe,
-    SubscribeFilters, SubscriptionOptions, Version,
-};
+use highwater_protocol_mqtt::{Ack, Packet, PacketType, QoS, ReasonCode, Version};
 use highwater_sim_runtime::{SimRng, stream};
-use highwater_testbed::{ClientError, MqttConnection};
+use highwater_testbed::ClientError;
 use highwater_timeline::Subject;
 use rand_chacha::rand_core::RngCore;
 
 use super::{Ledger, PAUSE, REPEAT_COUNT};
+use crate::client::mqtt::{ConnectRequest, MqttSocket};
 use crate::cluster::process::MQTT_PORT;
 use crate::exec;
 use crate::history::Failure;
@@ -30,7 +27,7 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 struct Connection<'a> {
     run: &'a Run,
-    socket: MqttConnection,
+    socket: MqttSocket,
     /// The payload that is being repeated, and how often it was received.
     payload: String,
     received_count: usize,
@@ -56,16 +53,8 @@ async fn publish(run: &Run, ledger: &Ledger, rng: &mut SimRng) -> Result<(), Cli
         let qos = one_of(rng, &[QoS::AtLeastOnce, QoS::ExactlyOnce]);
         for _ in 0..REPEAT_COUNT {
             ledger.update(&payload, |copies| copies.sent += 1);
-            let publish = Publish {
-                dup: false,
-                qos,
-                retain: false,
-                topic: TOPIC,
-                packet_id: 1,
-                properties: Properties::EMPTY,
-                payload: payload.as_bytes(),
-            };
-            connection.call(Packet::Publish(publish)).await?;
+            connection.socket.publish(1, TOPIC, qos, false, &payload);
+            connection.complete(PacketType::Publish).await?;
             run.log(NAME, format!("{payload} acknowledged by broker {node}"));
             ledger.update(&payload, |copies| copies.acked += 1);
             exec::sleep(PAUSE).await;
@@ -78,39 +67,19 @@ async fn publish(run: &Run, ledger: &Ledger, rng: &mut SimRng) -> Result<(), Cli
 impl<'a> Connection<'a> {
     /// Connects and subscribes. MQTT 3.1.1 has no negative acknowledgements to tell apart.
     async fn open(run: &'a Run, node: u64) -> Result<Self, ClientError> {
-        let (address, version) = (format!("10.0.0.{node}:{MQTT_PORT}"), Version::V311);
-        let socket =
-            MqttConnection::connect(&run.connector, &address, version, run.timeouts().0).await?;
         let mut this = Self {
             run,
-            socket,
+            socket: MqttSocket::open(run, node as u8, MQTT_PORT, Version::V311).await?,
             payload: String::new(),
             received_count: 0,
         };
-        let connect = Connect {
-            version,
-            is_bridge: false,
-            clean_start: true,
+        this.socket.connect(ConnectRequest {
             keep_alive_s: 60,
-            properties: Properties::EMPTY,
-            client_id: "",
-            will: None,
-            username: None,
-            password: None,
-        };
-        this.call(Packet::Connect(connect)).await?;
-        let mut filters = BytesMut::new();
-        SubscribeFilters::put(
-            TOPIC,
-            SubscriptionOptions::new(QoS::AtLeastOnce),
-            &mut filters,
-        );
-        let subscribe = Subscribe {
-            packet_id: 1,
-            properties: Properties::EMPTY,
-            filters: SubscribeFilters::from_encoded(&filters),
-        };
-        this.call(Packet::Subscribe(subscribe)).await?;
+            ..ConnectRequest::default()
+        });
+        this.complete(PacketType::Connect).await?;
+        this.socket.subscribe(1, TOPIC, QoS::AtLeastOnce);
+        this.complete(PacketType::Subscribe).await?;
         Ok(this)
     }
 
@@ -122,7 +91,8 @@ impl<'a> Connection<'a> {
                 deadline = exec::now() + DELIVERY_TIMEOUT;
             }
             exec::sleep(PAUSE / 3).await;
-            self.call(Packet::PingReq).await?;
+            self.socket.send(Packet::PingReq);
+            self.complete(PacketType::PingReq).await?;
         }
         self.run.marks.add("workload.message-repeated");
         let (payload, count) = (&self.payload, self.received_count);
@@ -138,30 +108,17 @@ impl<'a> Connection<'a> {
         Ok(())
     }
 
-    /// Sends `request`, and handles deliveries until its exchange is complete.
-    async fn call(&mut self, request: Packet<'_>) -> Result<(), ClientError> {
-        let limit = self.run.timeouts().1;
-        let is_ping = matches!(request, Packet::PingReq);
-        self.socket.send(request);
+    /// Handles deliveries until the exchange of the queued `request` is complete.
+    async fn complete(&mut self, request: PacketType) -> Result<(), ClientError> {
         loop {
-            self.socket.flush(limit).await?;
-            let bytes = match self.socket.next_packet()? {
-                Some(bytes) => bytes,
-                None if self.socket.read(limit).await? => continue,
-                None => return Err(ClientError::TimedOut),
-            };
-            let packet = Packet::decode(&bytes, self.socket.version, Sender::Server);
-            match packet.map_err(|error| ClientError::Malformed(error.to_string()))? {
+            match self.socket.receive().await?.decode()? {
                 Packet::Publish(publish) => {
                     self.received_count += usize::from(publish.payload == self.payload.as_bytes());
-                    self.socket.send(Packet::PubAck(Ack {
-                        packet_id: publish.packet_id,
-                        reason: ReasonCode::SUCCESS,
-                        properties: Properties::EMPTY,
-                    }));
+                    let ack = Ack::new(publish.packet_id, ReasonCode::SUCCESS);
+                    self.socket.send(Packet::PubAck(ack));
                 }
                 Packet::PubRec(ack) => self.socket.send(Packet::PubRel(ack)),
-                Packet::PingResp if !is_ping => {}
+                Packet::PingResp if request != PacketType::PingReq => {}
                 Packet::ConnAck(ack) if ack.reason == ReasonCode::SUCCESS => return Ok(()),
                 Packet::SubAck(ack) if ack.reasons == [1] => return Ok(()),
                 Packet::PubAck(_) | Packet::PubComp(_) | Packet::PingResp => return Ok(()),

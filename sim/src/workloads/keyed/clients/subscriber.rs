@@ -3,22 +3,18 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use highwater_protocol_mqtt::{
-    Connect, Packet, Properties, Publish, Sender, Subscribe, SubscribeFilters, Version,
-};
+use highwater_protocol_mqtt::{Packet, Publish, QoS, Version};
 use highwater_sim_runtime::stream;
-use highwater_testbed::{ClientError, MqttConnection};
+use highwater_testbed::ClientError;
 use highwater_timeline::Subject;
 
 use super::{below, pause};
+use crate::client::mqtt::{ConnectRequest, MqttSocket};
 use crate::cluster::process::MQTT_PORT;
 use crate::exec;
 use crate::history::{Failure, MQTT_TOPIC};
 use crate::run::{Phase, Run};
 use crate::workloads::keyed::history::Subscription;
-
-/// The encoded filter `#` at QoS 0.
-const ALL_TOPICS: &[u8] = b"\x00\x01#\x00";
 
 /// The time without any packet after which the subscriber sends a PINGREQ, and after twice which it
 /// reconnects.
@@ -47,56 +43,34 @@ async fn subscribe(
     node: u64,
     subscription: &mut Option<usize>,
 ) -> Result<(), ClientError> {
-    let (address, limit) = (format!("10.0.0.{node}:{MQTT_PORT}"), run.timeouts().0);
-    let mut socket =
-        MqttConnection::connect(&run.connector, &address, Version::V311, limit).await?;
-    socket.send(Packet::Connect(Connect {
-        version: socket.version,
-        is_bridge: false,
-        clean_start: true,
-        keep_alive_s: 0,
-        properties: Properties::from_encoded(&[]),
+    let mut socket = MqttSocket::open(run, node as u8, MQTT_PORT, Version::V311).await?;
+    socket.timeout = PING_INTERVAL;
+    socket.pings_when_idle = true;
+    socket.connect(ConnectRequest {
         client_id: name,
-        will: None,
-        username: None,
-        password: None,
-    }));
-    socket.send(Packet::Subscribe(Subscribe {
-        packet_id: 1,
-        properties: Properties::from_encoded(&[]),
-        filters: SubscribeFilters::from_encoded(ALL_TOPICS),
-    }));
+        ..ConnectRequest::default()
+    });
+    socket.subscribe(1, "#", QoS::AtMostOnce);
     while run.phase.get() != Phase::Done {
-        socket.flush(limit).await?;
-        if !socket.read(PING_INTERVAL).await? {
-            socket.send(Packet::PingReq);
-            socket.flush(limit).await?;
-            if !socket.read(PING_INTERVAL).await? {
-                return Err(ClientError::TimedOut);
+        match socket.receive().await?.decode()? {
+            Packet::SubAck(ack) if ack.reasons != [0] => return Err(ClientError::Closed),
+            Packet::SubAck(_) => {
+                run.log(name, format!("subscribed at broker {node}"));
+                let mut history = run.history.borrow_mut();
+                let all = &mut history.keyed_mut().subscriptions;
+                *subscription = Some(all.len());
+                all.push(Subscription {
+                    since: exec::now(),
+                    is_open: true,
+                    records: Vec::new(),
+                });
             }
-        }
-        while let Some(bytes) = socket.next_packet()? {
-            let packet = Packet::decode(&bytes, socket.version, Sender::Server);
-            match packet.map_err(|error| ClientError::Malformed(error.to_string()))? {
-                Packet::SubAck(ack) if ack.reasons != [0] => return Err(ClientError::Closed),
-                Packet::SubAck(_) => {
-                    run.log(name, format!("subscribed at broker {node}"));
-                    let mut history = run.history.borrow_mut();
-                    let all = &mut history.keyed_mut().subscriptions;
-                    *subscription = Some(all.len());
-                    all.push(Subscription {
-                        since: exec::now(),
-                        is_open: true,
-                        records: Vec::new(),
-                    });
-                }
-                Packet::Publish(publish) => {
-                    let early = || ClientError::Malformed("PUBLISH before SUBACK".to_owned());
-                    let received = receive(run, subscription.ok_or_else(early)?, &publish);
-                    received.unwrap_or_else(|failure| run.fail(failure));
-                }
-                _ => {}
+            Packet::Publish(publish) => {
+                let early = || ClientError::Malformed("PUBLISH before SUBACK".to_owned());
+                let received = receive(run, subscription.ok_or_else(early)?, &publish);
+                received.unwrap_or_else(|failure| run.fail(failure));
             }
+            _ => {}
         }
     }
     Ok(())

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use highwater_protocol_mqtt::Version;
 use highwater_sim_runtime::{SimRng, stream};
-use highwater_testbed::{ClientError, MqttConnection};
+use highwater_testbed::ClientError;
 use rand_chacha::rand_core::RngCore;
 
 use super::connection::ClientConnection;
 use super::publisher::Publisher;
 use super::subscriber::Subscriber;
+use crate::client::mqtt::MqttSocket;
 use crate::cluster::process::MQTT_PORT;
 use crate::exec;
 use crate::plan::one_of;
@@ -47,7 +48,7 @@ pub(super) struct Context<'a> {
     /// The client's name in the trace and in [`Run::busy`].
     pub name: &'a str,
     pub rng: &'a mut SimRng,
-    pub socket: MqttConnection,
+    pub socket: MqttSocket,
     /// The connection's index in the history.
     pub connection: usize,
     /// When the client leaves for good; `Duration::MAX` for never.
@@ -123,9 +124,7 @@ impl MqttClient {
         let port = MQTT_PORT + (rng.next_u64() % u64::from(hubs)) as u16;
         let version = draw_version(rng);
         let version = self.plan.version.unwrap_or(version);
-        let address = format!("10.0.0.{node}:{port}");
-        let socket =
-            MqttConnection::connect(&run.connector, &address, version, run.timeouts().0).await?;
+        let socket = MqttSocket::open(run, node, port, version).await?;
         // Read after the connect, because the broker may restart during it.
         let incarnation = run.cluster.node(node).disk().incarnation();
         let connection = {
@@ -161,7 +160,7 @@ impl MqttClient {
             vanishes_at: self.vanishes_at,
         };
         cx.log(format!(
-            "connects to {address} as {}, {version:?}",
+            "connects to 10.0.0.{node}:{port} as {}, {version:?}",
             self.plan.client_id
         ));
         ClientConnection::new(&self.plan, &mut self.state, cx)

@@ -6,7 +6,7 @@ mod ending;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use highwater_protocol_mqtt::{Packet, QoS, ReasonCode, Sender};
+use highwater_protocol_mqtt::{Packet, QoS, ReasonCode};
 use highwater_sim_runtime::chance;
 use highwater_testbed::ClientError;
 
@@ -86,11 +86,11 @@ pub(super) struct ClientConnection<'a> {
     subscribe: Barrier,
     next_ping: Duration,
     last_read: Duration,
-    timeout: Duration,
 }
 
 impl<'a> ClientConnection<'a> {
-    pub fn new(plan: &'a MqttClientPlan, state: &'a mut ClientState, cx: Context<'a>) -> Self {
+    pub fn new(plan: &'a MqttClientPlan, state: &'a mut ClientState, mut cx: Context<'a>) -> Self {
+        cx.socket.timeout = one_of(cx.rng, &TIMEOUTS);
         Self {
             plan,
             state,
@@ -98,7 +98,6 @@ impl<'a> ClientConnection<'a> {
             subscribe: Barrier::default(),
             next_ping: Duration::ZERO,
             last_read: exec::now(),
-            timeout: one_of(cx.rng, &TIMEOUTS),
             cx,
         }
     }
@@ -233,7 +232,7 @@ impl<'a> ClientConnection<'a> {
     /// Writes the queued packets, then reads once, at the latest at `until`, and handles the
     /// packets.
     async fn exchange(&mut self, until: Duration) -> Result<(), Stop> {
-        let flushed = self.cx.socket.flush(self.timeout).await;
+        let flushed = self.cx.socket.flush().await;
         // If the broker has closed the connection, its last packets can still be read.
         if flushed == Err(ClientError::TimedOut) {
             return Err(Stop::Ended(End::Client));
@@ -249,13 +248,12 @@ impl<'a> ClientConnection<'a> {
             exec::sleep(self.cx.pause(plan.read_pause_max)).await;
         }
         let timeout = if has_faults {
-            self.timeout
+            self.cx.socket.timeout
         } else {
             TIMEOUTS[1]
         };
         let gives_up = self.last_read + timeout;
-        let limit = until.min(gives_up).saturating_sub(exec::now());
-        if !self.cx.socket.read(limit).await? {
+        if !self.cx.socket.read(until.min(gives_up)).await? {
             return if exec::now() >= gives_up {
                 Err(Stop::Ended(End::Client))
             } else {
@@ -265,9 +263,8 @@ impl<'a> ClientConnection<'a> {
         self.last_read = exec::now();
         // What the packets imply about the log must be in the history by the time of their arrival.
         mqtt::watch::observe(self.cx.run);
-        while let Some(bytes) = self.cx.socket.next_packet()? {
-            let packet = Packet::decode(&bytes, self.cx.socket.version, Sender::Server);
-            let packet = packet.map_err(|error| protocol_violation(error.to_string()))?;
+        while let Some(frame) = self.cx.socket.buffered()? {
+            let packet = frame.decode()?;
             self.check_keep_alive(&packet)?;
             self.handle(packet)?;
         }

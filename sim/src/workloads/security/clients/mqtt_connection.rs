@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::BytesMut;
 use highwater_metadata::acl::Operation;
 use highwater_protocol_mqtt::{
-    Ack, ConnAck, Connect, Packet, Properties, Property, Publish, QoS, Reason, ReasonCode, Sender,
-    SubAck, Subscribe, SubscribeFilters, SubscriptionOptions, Version, Will,
+    Ack, ConnAck, Packet, Properties, Property, Publish, QoS, Reason, ReasonCode, SubAck, Version,
+    Will,
 };
 use highwater_sasl::Mechanism;
 use highwater_testbed::ClientError;
@@ -17,6 +17,7 @@ use super::MQTT_TOPIC;
 use super::acls::{Access, Resource};
 use super::login::{BoundPassword, Login, Recording};
 use super::users::User;
+use crate::client::mqtt::{ConnectRequest, MqttSocket};
 use crate::cluster::process::MQTT_SASL_PORT;
 use crate::exec;
 use crate::workloads::security::check::Checker;
@@ -41,7 +42,7 @@ pub struct MqttConnection {
     /// The name of the client in the trace.
     name: String,
     pub node: u8,
-    socket: highwater_testbed::MqttConnection,
+    socket: MqttSocket,
     /// Starts before CONNECT.
     window: Window,
     /// The login that is in progress.
@@ -80,14 +81,7 @@ impl MqttConnection {
         node: u8,
         version: Version,
     ) -> Result<Self, ClientError> {
-        let (run, address) = (&checker.run, format!("10.0.0.{node}:{MQTT_SASL_PORT}"));
-        let socket = highwater_testbed::MqttConnection::connect(
-            &run.connector,
-            &address,
-            version,
-            run.timeouts().0,
-        )
-        .await?;
+        let socket = MqttSocket::open(&checker.run, node, MQTT_SASL_PORT, version).await?;
         Ok(Self {
             checker: Rc::clone(checker),
             user,
@@ -131,12 +125,10 @@ impl MqttConnection {
             let name = self.checker.messages.borrow()[index].mqtt_name.clone()?;
             Some((name, index.to_string()))
         });
-        self.socket.send(Packet::Connect(Connect {
-            version: self.socket.version,
-            is_bridge: false,
-            clean_start: options.clean_start,
+        self.socket.connect(ConnectRequest {
+            resumes: !options.clean_start,
             keep_alive_s: KEEP_ALIVE_S,
-            properties: Properties::from_encoded(&properties),
+            properties: &properties,
             client_id: options.client_id,
             will: will.as_ref().map(|(topic, payload)| Will {
                 qos: QoS::AtLeastOnce,
@@ -147,7 +139,7 @@ impl MqttConnection {
             }),
             username: is_plain.then_some(login.user.name()),
             password: is_plain.then_some(login.password().as_bytes()),
-        }));
+        });
         self.login = Some(login);
         self.await_responses().await?;
         let (reason, is_present) = self.connack.expect("it has been awaited");
@@ -178,17 +170,8 @@ impl MqttConnection {
     /// Queues a SUBSCRIBE at QoS 1.
     pub fn subscribe(&mut self, filter: &'static str) {
         self.packet_id += 1;
-        let mut filters = BytesMut::new();
-        SubscribeFilters::put(
-            filter,
-            SubscriptionOptions::new(QoS::AtLeastOnce),
-            &mut filters,
-        );
-        self.socket.send(Packet::Subscribe(Subscribe {
-            packet_id: self.packet_id,
-            properties: Properties::EMPTY,
-            filters: SubscribeFilters::from_encoded(&filters),
-        }));
+        self.socket
+            .subscribe(self.packet_id, filter, QoS::AtLeastOnce);
         let window = self.checker.window(self.node);
         self.subscribes.insert(self.packet_id, (filter, window));
     }
@@ -211,28 +194,16 @@ impl MqttConnection {
             }
             self.may_be_closed |= self.socket.version != Version::V5;
         }
-        self.socket.send(Packet::Publish(Publish {
-            dup: false,
-            qos,
-            retain,
-            topic,
-            packet_id,
-            properties: Properties::EMPTY,
-            payload: format!("{index:0len$}", len = self.payload_len).as_bytes(),
-        }));
+        let payload = format!("{index:0len$}", len = self.payload_len);
+        self.socket.publish(packet_id, topic, qos, retain, &payload);
         index
     }
 
     /// Sends the queued packets, and waits for the CONNACK and all PUBACKs.
     pub async fn await_responses(&mut self) -> Result<(), ClientError> {
-        let limit = self.checker.run.timeouts().1;
         while self.connack.is_none() || !self.publishes.is_empty() {
-            self.socket.flush(limit).await?;
-            match self.socket.next_packet()? {
-                Some(packet) => self.on_packet(&packet)?,
-                None if self.socket.read(limit).await? => {}
-                None => return Err(ClientError::TimedOut),
-            }
+            let frame = self.socket.receive().await?;
+            self.on_packet(frame.decode()?)?;
         }
         Ok(())
     }
@@ -240,21 +211,14 @@ impl MqttConnection {
     /// Sends the queued packets, and handles those that arrive during `time`.
     pub async fn exchange(&mut self, time: Duration) -> Result<(), ClientError> {
         let until = exec::now() + time;
-        loop {
-            while let Some(packet) = self.socket.next_packet()? {
-                self.on_packet(&packet)?;
-            }
-            self.socket.flush(self.checker.run.timeouts().1).await?;
-            let left = until.saturating_sub(exec::now());
-            if left.is_zero() || !self.socket.read(left).await? {
-                return Ok(());
-            }
+        while let Some(frame) = self.socket.receive_until(until).await? {
+            self.on_packet(frame.decode()?)?;
         }
+        Ok(())
     }
 
-    fn on_packet(&mut self, bytes: &[u8]) -> Result<(), ClientError> {
-        let packet = Packet::decode(bytes, self.socket.version, Sender::Server);
-        match packet.map_err(|error| ClientError::Malformed(error.to_string()))? {
+    fn on_packet(&mut self, packet: Packet<'_>) -> Result<(), ClientError> {
+        match packet {
             Packet::ConnAck(connack) => self.on_connack(connack),
             Packet::Auth(auth) => self.on_auth(auth),
             Packet::PubAck(ack) => self.on_puback(ack),

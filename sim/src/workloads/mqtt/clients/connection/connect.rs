@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
-use highwater_protocol_mqtt::{Connect, Packet, Properties, Property, Version, Will};
+use highwater_protocol_mqtt::{Properties, Property, Version, Will};
 use highwater_sim_runtime::chance;
 
 use super::{ClientConnection, Stop};
+use crate::client::mqtt::ConnectRequest;
 use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::MQTT_TOPIC;
@@ -75,12 +76,10 @@ impl ClientConnection<'_> {
             Property::TopicAliasMaximum(alias_max).encode(&mut properties);
         }
         self.state.subscriber.on_connect(receive_max);
-        cx.socket.send(Packet::Connect(Connect {
-            version: cx.socket.version,
-            is_bridge: false,
-            clean_start,
+        cx.socket.connect(ConnectRequest {
+            resumes: !clean_start,
             keep_alive_s,
-            properties: Properties::from_encoded(&properties),
+            properties: &properties,
             client_id: &self.plan.client_id,
             will: will.as_ref().map(|(will, properties)| Will {
                 qos: will.qos,
@@ -89,9 +88,8 @@ impl ClientConnection<'_> {
                 topic: will.topic,
                 payload: &will.payload,
             }),
-            username: None,
-            password: None,
-        }));
+            ..ConnectRequest::default()
+        });
     }
 
     /// Whether the broker imposes [`KEEP_ALIVE`], so that the client may ask for a longer one.

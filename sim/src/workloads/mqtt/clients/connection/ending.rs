@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
-use highwater_protocol_mqtt::{Packet, Properties, Property, Reason, ReasonCode, Sender, Version};
+use highwater_protocol_mqtt::{Packet, Properties, Property, Reason, ReasonCode, Version};
 use highwater_sim_runtime::chance;
 use highwater_testbed::ClientError;
 
@@ -70,7 +70,7 @@ impl ClientConnection<'_> {
             WithWill | Abrupt | Abandoned => {}
             Silent => return self.await_keep_alive_expiry().await,
         }
-        self.cx.socket.flush(self.timeout).await?;
+        self.cx.socket.flush().await?;
         Ok(match ending {
             Abandoned => End::Abandoned,
             _ => End::Client,
@@ -81,14 +81,13 @@ impl ClientConnection<'_> {
     async fn await_keep_alive_expiry(&mut self) -> Result<End, Stop> {
         let began = exec::now();
         let until = began + 2 * KEEP_ALIVE;
-        while let Some(left) = until.checked_sub(exec::now()) {
-            if self.cx.socket.read(left).await.is_err() {
+        while exec::now() <= until {
+            if self.cx.socket.read(until).await.is_err() {
                 self.cx.run.marks.add("workload.mqtt-keep-alive-expired");
                 return Ok(End::Client);
             }
-            while let Some(bytes) = self.cx.socket.next_packet()? {
-                let packet = Packet::decode(&bytes, self.cx.socket.version, Sender::Server);
-                packet.map_or(Ok(()), |packet| self.check_keep_alive(&packet))?;
+            while let Some(frame) = self.cx.socket.buffered()? {
+                self.check_keep_alive(&frame.decode()?)?;
             }
         }
         if self.cx.run.history.borrow().is_fault_free(began..until) {
@@ -108,11 +107,11 @@ impl ClientConnection<'_> {
             self.exchange(began + DISCONNECT_TIME_MAX).await?;
         }
         self.send_disconnect(ReasonCode::SUCCESS);
-        self.cx.socket.flush(self.timeout).await?;
+        self.cx.socket.flush().await?;
         let (node, incarnation) = self.cx.with_connection(|one| (one.node, one.incarnation));
         let node = self.cx.run.cluster.node(node);
-        while let Some(left) = (began + DISCONNECT_TIME_MAX).checked_sub(exec::now()) {
-            match self.cx.socket.read(left).await {
+        while exec::now() <= began + DISCONNECT_TIME_MAX {
+            match self.cx.socket.read(began + DISCONNECT_TIME_MAX).await {
                 Ok(_) => {}
                 Err(ClientError::Closed) if node.is_serving(incarnation) => {
                     // A drain may have closed the connection before the DISCONNECT arrived.

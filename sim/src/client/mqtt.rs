@@ -1,0 +1,150 @@
+//! The MQTT connection that the workloads share: CONNECT, framing, timeouts and keep alive.
+
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use highwater_protocol_mqtt::{
+    Connect, Packet, Properties, Publish, QoS, Sender, Subscribe, SubscribeFilters,
+    SubscriptionOptions, Version, Will,
+};
+use highwater_testbed::{ClientError, MqttConnection};
+
+use crate::exec;
+use crate::run::Run;
+
+/// A connection to a broker. After any error it must not be used again.
+pub(crate) struct MqttSocket {
+    pub version: Version,
+    /// The limit for a write, and for [`MqttSocket::receive`].
+    pub timeout: Duration,
+    /// Whether [`MqttSocket::receive`] sends a PINGREQ to a silent broker, and waits once more.
+    pub pings_when_idle: bool,
+    connection: MqttConnection,
+}
+
+/// The fields of a CONNECT. By default, it starts a clean session without a keep alive.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct ConnectRequest<'a> {
+    pub client_id: &'a str,
+    pub resumes: bool,
+    pub keep_alive_s: u16,
+    /// The encoded properties.
+    pub properties: &'a [u8],
+    pub will: Option<Will<'a>>,
+    pub username: Option<&'a str>,
+    pub password: Option<&'a [u8]>,
+}
+
+/// The bytes of one packet from the broker.
+pub(crate) struct Frame(Bytes, Version);
+
+impl Frame {
+    pub fn decode(&self) -> Result<Packet<'_>, ClientError> {
+        Packet::decode(&self.0, self.1, Sender::Server)
+            .map_err(|error| ClientError::Malformed(error.to_string()))
+    }
+}
+
+impl MqttSocket {
+    /// Opens a TCP connection to the broker `node`.
+    pub async fn open(
+        run: &Run,
+        node: u8,
+        port: u16,
+        version: Version,
+    ) -> Result<Self, ClientError> {
+        let address = format!("10.0.0.{node}:{port}");
+        let (limit, timeout) = run.timeouts();
+        Ok(Self {
+            version,
+            timeout,
+            pings_when_idle: false,
+            connection: MqttConnection::connect(&run.connector, &address, version, limit).await?,
+        })
+    }
+
+    /// Queues `packet`.
+    pub fn send(&mut self, packet: Packet<'_>) {
+        self.connection.send(packet);
+    }
+
+    /// Queues a CONNECT.
+    pub fn connect(&mut self, request: ConnectRequest<'_>) {
+        self.send(Packet::Connect(Connect {
+            version: self.version,
+            is_bridge: false,
+            clean_start: !request.resumes,
+            keep_alive_s: request.keep_alive_s,
+            properties: Properties::from_encoded(request.properties),
+            client_id: request.client_id,
+            will: request.will,
+            username: request.username,
+            password: request.password,
+        }));
+    }
+
+    /// Queues a SUBSCRIBE with one filter and the default options.
+    pub fn subscribe(&mut self, packet_id: u16, filter: &str, qos: QoS) {
+        let mut filters = BytesMut::new();
+        SubscribeFilters::put(filter, SubscriptionOptions::new(qos), &mut filters);
+        self.send(Packet::Subscribe(Subscribe {
+            packet_id,
+            properties: Properties::EMPTY,
+            filters: SubscribeFilters::from_encoded(&filters),
+        }));
+    }
+
+    /// Queues a PUBLISH without properties.
+    pub fn publish(&mut self, packet_id: u16, topic: &str, qos: QoS, retain: bool, payload: &str) {
+        self.send(Packet::Publish(Publish {
+            dup: false,
+            qos,
+            retain,
+            topic,
+            packet_id,
+            properties: Properties::EMPTY,
+            payload: payload.as_bytes(),
+        }));
+    }
+
+    /// Writes the queued packets, and waits for the next packet.
+    pub async fn receive(&mut self) -> Result<Frame, ClientError> {
+        self.flush().await?;
+        let mut frame = self.receive_until(exec::now() + self.timeout).await?;
+        if frame.is_none() && self.pings_when_idle {
+            self.send(Packet::PingReq);
+            frame = self.receive_until(exec::now() + self.timeout).await?;
+        }
+        frame.ok_or(ClientError::TimedOut)
+    }
+
+    /// The next packet, if it arrives before `until`. Writes the queued packets before it waits.
+    pub async fn receive_until(&mut self, until: Duration) -> Result<Option<Frame>, ClientError> {
+        loop {
+            if let Some(frame) = self.buffered()? {
+                return Ok(Some(frame));
+            }
+            self.flush().await?;
+            if exec::now() >= until || !self.read(until).await? {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// Writes the queued packets.
+    pub async fn flush(&mut self) -> Result<(), ClientError> {
+        self.connection.flush(self.timeout).await
+    }
+
+    /// Reads once. Returns whether any bytes arrived before `until`.
+    pub async fn read(&mut self, until: Duration) -> Result<bool, ClientError> {
+        let limit = until.saturating_sub(exec::now());
+        self.connection.read(limit).await
+    }
+
+    /// Takes the next packet that has been read completely.
+    pub fn buffered(&mut self) -> Result<Option<Frame>, ClientError> {
+        let bytes = self.connection.next_packet()?;
+        Ok(bytes.map(|bytes| Frame(bytes, self.version)))
+    }
+}
