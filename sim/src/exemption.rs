@@ -87,6 +87,11 @@ pub enum Exemption {
     SharedMemberGone,
     /// An MQTT connection was closed during a fault, without a newer one for its client id.
     ClosedDuringFault,
+    /// A deadline of an MQTT connection or the order of a takeover is not checked, because of a fault
+    /// of a broker that the session depends on.
+    SessionBrokerFault,
+    /// An MQTT message may have been deleted on all replicas before the simulator read it.
+    DeletedUnobserved,
     /// A record may have reached the delivery limit in ShareFetch responses that were lost.
     UnansweredShareFetch,
     /// The owner of a record could not acknowledge it, and the leader may have discarded its locks.
@@ -129,6 +134,8 @@ impl Exemption {
             Self::CommitNotSeen => "commit-not-seen",
             Self::SharedMemberGone => "shared-member-gone",
             Self::ClosedDuringFault => "closed-during-fault",
+            Self::SessionBrokerFault => "session-broker-fault",
+            Self::DeletedUnobserved => "deleted-unobserved",
             Self::UnansweredShareFetch => "unanswered-share-fetch",
             Self::ShareLocksDiscarded => "share-locks-discarded",
         }

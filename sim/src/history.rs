@@ -35,7 +35,7 @@ pub(crate) const MAPPED_TOPIC_NAME: &str = "mqtt.mapped";
 /// The index of `k0`, the first topic of the keyed workload.
 pub const KEYED_TOPIC: u16 = 1_000;
 
-const MQTT_TOPIC_NAME: &str = "mqtt.messages";
+pub(crate) const MQTT_TOPIC_NAME: &str = "mqtt.messages";
 
 /// A partition of one of the plan's topics. Kafka: TopicPartition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -108,6 +108,8 @@ impl Totals {
             "records_exempt": self.judged.exempt,
             "records_deleted": self.judged.deleted,
             "judged_percent": self.judged.percent(),
+            "mqtt_messages": self.judged.mqtt_messages.json(),
+            "mqtt_deliveries": self.judged.mqtt_deliveries.json(),
             "exemptions": exemptions.collect::<serde_json::Map<_, _>>(),
             "faults": self.fault_counts,
             "faults_without_effect": self.faults_without_effect,
@@ -128,6 +130,8 @@ impl Totals {
             deleted,
             judged,
             exempt,
+            mqtt_messages,
+            mqtt_deliveries,
         } = self.judged;
         let mut text = format!(
             "judged: {:.1} % of the acks=all records that were not deleted \
@@ -139,6 +143,12 @@ impl Totals {
         }
         if self.judges_too_few() {
             text += &format!("; a batch of this size requires {JUDGED_PERCENT_MIN} %");
+        }
+        for (name, ratio) in [("messages", mqtt_messages), ("deliveries", mqtt_deliveries)] {
+            let (percent, total) = (ratio.percent(), ratio.total);
+            if total > 0 {
+                text += &format!("\njudged: {percent:.1} % of {total} MQTT {name}");
+            }
         }
         text += "\nexemptions used:";
         if self.exemptions.is_empty() {

@@ -1,7 +1,7 @@
 //! When faults were active, and how many of them changed something.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use highwater_sim_runtime::PendingFailures;
@@ -43,6 +43,8 @@ struct State {
     controller: Option<u8>,
     /// When the controller last changed or was missing.
     controller_changed_at: Option<Duration>,
+    /// When each fault ended.
+    ends: Vec<Duration>,
     injected_count: u64,
     effective: FaultCounts,
     /// The faults that wait for a disk operation, by machine and kind, each with the number of
@@ -58,6 +60,7 @@ impl FaultActivity {
         let mut state = self.0.borrow_mut();
         *state.active.entry(scope).or_default() -= 1;
         state.last_active.insert(scope, exec::now());
+        state.ends.push(exec::now());
         result
     }
 
@@ -85,6 +88,40 @@ impl FaultActivity {
         all.filter(|(scope, _)| matters(*scope))
             .map(|(_, at)| at)
             .max()
+    }
+
+    /// The brokers whose process, disk, links or messages to peers a fault has disturbed since `time`,
+    /// and those that a fault has left fenced.
+    pub fn disturbed_since(&self, world: &SimCluster, time: Duration) -> BTreeSet<u8> {
+        self.observe(world);
+        let state = self.0.borrow();
+        let peers = world.message_faults.peers_until();
+        let is_hit = |node, time| {
+            peers.get(&node) >= Some(&time)
+                || [Scope::Machine(node), Scope::Cluster].iter().any(|scope| {
+                    state.active.get(scope) > Some(&0)
+                        || state.last_active.get(scope) >= Some(&time)
+                })
+        };
+        let nodes = || world.nodes().iter().map(Node::number);
+        let has_cause = nodes().any(|node| is_hit(node, time.saturating_sub(RECOVERY_TIME)));
+        let is_fenced = |node| has_cause && state.last_fenced.get(&node) >= Some(&time);
+        nodes()
+            .filter(|node| is_hit(*node, time) || is_fenced(*node))
+            .collect()
+    }
+
+    /// Whether the controller has changed or was missing since `time`.
+    pub fn had_election_since(&self, time: Duration) -> bool {
+        self.0.borrow().controller_changed_at >= Some(time)
+    }
+
+    /// Whether exactly one fault was active since `time`, and none of the messages between brokers.
+    pub fn is_single_since(&self, world: &SimCluster, time: Duration) -> bool {
+        let state = self.0.borrow();
+        let ended = state.ends.iter().filter(|at| **at >= time).count() as u32;
+        let peers = world.message_faults.peers_until();
+        ended + state.active.values().sum::<u32>() == 1 && peers.values().all(|at| *at < time)
     }
 
     /// Looks for the disturbances that the nemesis does not time itself.

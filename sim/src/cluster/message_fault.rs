@@ -38,6 +38,8 @@ struct State {
     all: Vec<ActiveFault>,
     /// Until when the faults so far may have an effect.
     active_until: BTreeMap<Scope, Duration>,
+    /// The same for the senders and receivers of messages between brokers.
+    peers_until: BTreeMap<u8, Duration>,
     /// The number of rules that have matched a message, by kind.
     effective: FaultCounts,
     /// API keys of in-flight client requests, by connection and correlation id. A response does not
@@ -67,6 +69,7 @@ impl MessageFaults {
             marks: marks.clone(),
             all: Vec::new(),
             active_until: BTreeMap::new(),
+            peers_until: BTreeMap::new(),
             effective: FaultCounts::new(),
             in_flight: BTreeMap::new(),
         })));
@@ -119,6 +122,11 @@ impl MessageFaults {
         self.lock().active_until.clone()
     }
 
+    /// Until when the faults so far may disturb the messages between each broker and its peers.
+    pub fn peers_until(&self) -> BTreeMap<u8, Duration> {
+        self.lock().peers_until.clone()
+    }
+
     /// The number of rules that have changed at least one message, by kind.
     pub fn effective_counts(&self) -> FaultCounts {
         self.lock().effective.clone()
@@ -135,7 +143,7 @@ impl State {
         let Some(kind) = peer_kind::name_of(passing.message) else {
             return Delivery::Normal;
         };
-        match self.fault_for(MessageKind::Peer(kind), passing.from) {
+        match self.fault_for(MessageKind::Peer(kind), passing.from, Some(passing.to)) {
             None => Delivery::Normal,
             Some(MessageFault::Drop) => Delivery::Lost,
             Some(MessageFault::Duplicate) => Delivery::Duplicated,
@@ -173,7 +181,7 @@ impl State {
             };
             (MessageKind::Response(api), passing.from)
         };
-        let outcome = self.fault_for(transport, broker);
+        let outcome = self.fault_for(transport, broker, None);
         if let MessageKind::Request(api) = transport {
             self.in_flight.insert(place, api);
         }
@@ -185,7 +193,12 @@ impl State {
         }
     }
 
-    fn fault_for(&mut self, transport: MessageKind, from: u8) -> Option<MessageFault> {
+    fn fault_for(
+        &mut self,
+        transport: MessageKind,
+        from: u8,
+        peer: Option<u8>,
+    ) -> Option<MessageFault> {
         let meant = |stray: &&mut ActiveFault| {
             stray.message.kind == transport && stray.from.is_none_or(|other| other == from)
         };
@@ -220,6 +233,10 @@ impl State {
         };
         let until = self.active_until.entry(scope).or_default();
         *until = (exec::now() + lasts).max(*until);
+        for node in peer.into_iter().flat_map(|to| [from, to]) {
+            let until = self.peers_until.entry(node).or_default();
+            *until = (exec::now() + lasts).max(*until);
+        }
         self.marks.add(match outcome {
             MessageFault::Drop => "message.lost",
             MessageFault::Duplicate => "message.duplicated",

@@ -27,23 +27,7 @@ impl Workload for MqttPlan {
     }
 
     fn check(&self, _: &Run, input: &CheckInput<'_>) -> Result<Judged, Failure> {
-        check::check(input)?;
-        let mut counts = Judged::default();
-        for message in input
-            .history
-            .mqtt()
-            .messages
-            .iter()
-            .filter(|it| it.is_acked)
-        {
-            let log = input.final_state.logs.get(&message.place);
-            counts.count(
-                message.committed.map(|(offset, _)| offset),
-                log.map_or(0, |it| it.log_start),
-                check::stored::is_judged(input, message.place),
-            );
-        }
-        Ok(counts)
+        check::check(input)
     }
 }
 

@@ -6,38 +6,37 @@ mod cross_protocol;
 mod delivery;
 pub mod expiry;
 mod order;
-pub mod presence;
 pub mod presence_records;
 mod replay;
-mod resends;
 mod retained;
+pub mod session;
 mod shared;
-pub(crate) mod stored;
+mod stored;
 pub mod takeover;
 pub mod wills;
 
 use std::time::Duration;
 
-use crate::history::{Failure, History, TopicPartition};
-use crate::run::{CheckInput, Run};
+use highwater_protocol_mqtt::QoS;
+
+use self::session::Model;
+use crate::exemption::{Exemption, Exemptions};
+use crate::history::Failure;
+use crate::run::{CheckInput, Judged, Run};
 
 /// Runs all MQTT checkers and returns the first violation.
-pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
+pub fn check(evidence: &CheckInput<'_>) -> Result<Judged, Failure> {
     let history = evidence.history;
     stored::check(evidence)?;
     cross_protocol::check(evidence)?;
     bridge::check(evidence)?;
     for session in &history.mqtt().sessions {
-        resends::check_not_replaced(history, session)?;
+        Model::follow(history.mqtt(), evidence.exemptions, session)?;
         if session.has_replay() {
             replay::check(history, evidence.exemptions, session)?;
             continue;
         }
-        // A lost message is not resent.
-        if is_all_exact(history) {
-            resends::check(history, evidence.exemptions, session)?;
-            order::check(history.mqtt(), session)?;
-        }
+        order::check(history.mqtt(), session)?;
         let first_live = delivery::check(history, session)?;
         retained::check(history, evidence.exemptions, session, &first_live)?;
     }
@@ -46,11 +45,41 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
         takeover::check(history, evidence.exemptions, connection)?;
         wills::check(evidence, connection)?;
     }
-    Ok(())
+    Ok(count(evidence))
+}
+
+/// Counts what the checkers have judged, and the exemptions for what they have left out.
+fn count(evidence: &CheckInput<'_>) -> Judged {
+    let (mqtt, exemptions) = (evidence.history.mqtt(), evidence.exemptions);
+    let mut counts = Judged::default();
+    for message in &mqtt.messages {
+        let is_lost = mqtt.excuses_loss(message, exemptions);
+        if message.is_acked {
+            counts.mqtt_messages.count(!is_lost);
+        }
+    }
+    for delivery in mqtt.sessions.iter().flat_map(|it| &it.deliveries) {
+        let message = &mqtt.messages[delivery.message];
+        let may_repeat = delivery.qos == QoS::AtLeastOnce
+            && (mqtt.may_be_unsaved(delivery.arrival())
+                || delivery.is_shared && shared::may_repeat(mqtt, delivery, Duration::MAX));
+        counts
+            .mqtt_deliveries
+            .count(mqtt.is_exact(message) && !may_repeat);
+    }
+    for connection in mqtt.connections.iter().filter(|it| it.end.is_some()) {
+        // The deadlines of its will and its session are unknown.
+        let has_timers = connection.will.is_some() || !connection.expiry.is_zero();
+        exemptions.excuses(
+            Exemption::SessionBrokerFault,
+            has_timers && mqtt.closed_by(connection).is_none(),
+        );
+    }
+    counts
 }
 
 /// Checks that every connected session and shared subscription group has received all that it
-/// must. Of a partition that may have lost records, that is what was sent after `since`.
+/// must. At offsets that may have been lost, that is what was sent after `since`.
 ///
 /// # Errors
 /// A liveness failure that names the first missing message, or a violation in the deliveries.
@@ -65,29 +94,9 @@ pub fn check_caught_up(run: &Run, since: Duration) -> Result<(), Failure> {
             .is_none()
         {
             delivery::check_caught_up(run, session, since)?;
-            if is_all_exact(&history) {
-                resends::check_completed(&history, session)?;
-            }
+            // Only the final check counts exemptions.
+            Model::follow(history.mqtt(), &Exemptions::default(), session)?.check_completed()?;
         }
     }
     shared::check_caught_up(&history)
-}
-
-fn is_all_exact(history: &History) -> bool {
-    history
-        .mqtt()
-        .logs
-        .keys()
-        .all(|place| is_exact(history, *place))
-}
-
-/// Whether the recorded log of `place` is all that was ever committed in it, and no fault may
-/// legitimately have lost any of that.
-fn is_exact(history: &History, place: TopicPartition) -> bool {
-    let logs = &history.mqtt().logs;
-    let is_whole = |place: &TopicPartition| {
-        !history.losses.any(*place) && logs.get(place).is_none_or(|log| !log.has_gap)
-    };
-    // With routing changes, a message that was not recorded may have been in any partition.
-    is_whole(&place) && (!history.mqtt().has_routing_changes || logs.keys().all(is_whole))
 }

@@ -72,7 +72,8 @@ pub(super) fn start(run: &Rc<Run>, plan: &MqttPlan) {
         while run.phase.get() != Phase::Done {
             mqtt::watch::observe(&run);
             check::presence_records::observe(&run);
-            observe_faults(&run);
+            mqtt::watch::observe_cuts(&run);
+            mqtt::watch::faults::observe(&run);
             observe_drains(&run);
             observe_coordinators(&run, &mut epochs);
             exec::sleep(OBSERVE_INTERVAL).await;
@@ -91,17 +92,6 @@ fn observe_coordinators(run: &Run, epochs: &mut Option<u32>) {
         let mut history = run.history.borrow_mut();
         let changes = &mut history.mqtt_mut().coordinator_changes;
         changes.record(exec::now()..exec::now());
-    }
-}
-
-/// Brings the history's disturbances up to date.
-fn observe_faults(run: &Run) {
-    let previous_call = exec::now().saturating_sub(2 * OBSERVE_INTERVAL);
-    let active = run.faults.last_active(&run.cluster, |_| true);
-    if let Some(until) = active.filter(|until| *until >= previous_call) {
-        let mut history = run.history.borrow_mut();
-        let disturbances = &mut history.mqtt_mut().disturbances;
-        disturbances.record(previous_call..until);
     }
 }
 

@@ -3,6 +3,7 @@
 mod bridge;
 mod connection;
 mod disturbances;
+mod lost_range;
 mod session;
 
 use std::collections::BTreeMap;
@@ -18,8 +19,9 @@ use crate::history::{MQTT_TOPIC, ReadRecord, TopicPartition};
 
 pub use bridge::{BridgeHistory, Forwarded};
 pub use connection::{Connection, DRIFT_MAX, End, KEEP_ALIVE};
-pub use disturbances::Disturbances;
-pub use session::{Delivery, Request, Session, Subscription};
+pub use disturbances::{Disturbances, Faults};
+pub use lost_range::LostRange;
+pub use session::{Arrival, Delivery, Request, Session, Subscription};
 
 /// Everything that the MQTT clients of one run sent and observed. Messages, connections and
 /// sessions are identified by their index.
@@ -34,8 +36,10 @@ pub struct MqttHistory {
     pub sessions: Vec<Session>,
     /// What the remote broker of the bridge saw.
     pub bridge: BridgeHistory,
-    /// When faults were active.
-    pub disturbances: Disturbances,
+    /// When faults affected each broker and session.
+    pub faults: Faults,
+    /// The ranges that cannot be judged, by partition and time of the loss.
+    pub lost: BTreeMap<(TopicPartition, Duration), LostRange>,
     /// When a partition of `__mqtt_sessions` got a new leader epoch, with or without a fault.
     pub coordinator_changes: Disturbances,
     /// When a broker of a cluster was drained or stopping, by its number and incarnation.
@@ -124,8 +128,6 @@ pub struct CommittedLog {
     pub timestamps: BTreeMap<i64, i64>,
     /// The offset after the last known record.
     pub end: i64,
-    /// Whether records were deleted on all replicas before the simulator read them.
-    pub has_gap: bool,
     /// Each increase of the highest log start offset of any replica, and when it was seen.
     pub starts: Vec<(i64, Duration)>,
 }

@@ -1,6 +1,8 @@
 //! Records the committed content of `mqtt.messages` from the brokers' disks. MQTT packets have no
 //! offsets and retention deletes records, so the MQTT checkers cannot rely on the final logs.
 
+pub mod faults;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
@@ -8,9 +10,10 @@ use highwater_partition::Partition;
 use highwater_record::StoredBatch;
 use highwater_types::Offset;
 
-use super::history::MqttHistory;
+use super::history::{LostRange, MqttHistory};
 use crate::cluster::{Cursor, Node, read_batches};
 use crate::exec;
+use crate::exemption::Exemption;
 use crate::history::{MAPPED_TOPIC, MQTT_TOPIC, TopicPartition, topic_name};
 use crate::run::Run;
 use crate::run::store::batches;
@@ -66,8 +69,30 @@ pub fn observe(run: &Run) {
     for (place, resume) in resumes {
         let log = history.logs.get_mut(&place).expect("inserted above");
         if resume > log.end {
-            (log.end, log.has_gap) = (resume, true);
+            let now = exec::now();
+            let range = LostRange {
+                cause: Exemption::DeletedUnobserved,
+                offsets: log.end..resume,
+                time: now..now,
+                passed: now,
+            };
+            history.lost.insert((place, now), range);
+            log.end = resume;
             run.marks.add("workload.mqtt-log-gap");
+        }
+    }
+}
+
+/// Brings [`MqttHistory::lost`] up to date with the permitted losses.
+pub fn observe_cuts(run: &Run) {
+    let mut history = run.history.borrow_mut();
+    for place in run.plan.partitions().filter(|it| it.topic == MQTT_TOPIC) {
+        for cut in history.losses.of(place) {
+            if history.mqtt_mut().apply(place, cut, exec::now()) {
+                // The replicas may have truncated their files.
+                let mut cursors = run.state::<RefCell<Cursors>>().borrow_mut();
+                cursors.0.retain(|(_, other), _| *other != place);
+            }
         }
     }
 }

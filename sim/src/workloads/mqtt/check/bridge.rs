@@ -9,7 +9,6 @@ use highwater_timeline::Subject;
 use highwater_timeline::text::joined;
 
 use super::order::is_published_before;
-use super::{is_all_exact, is_exact};
 use crate::exec;
 use crate::history::{Failure, History, MQTT_TOPIC};
 use crate::run::{CheckInput, Run};
@@ -92,10 +91,8 @@ pub fn check_caught_up(run: &Run, since: Duration) -> Result<(), Failure> {
         {
             continue;
         }
-        let is_due = if is_exact(history, place) {
-            message.committed.is_some()
-                && (message.sent > started
-                    || is_all_exact(history) && stays_retained(mqtt, message))
+        let is_due = if mqtt.is_exact(message) {
+            message.committed.is_some() && (message.sent > started || stays_retained(mqtt, message))
         } else {
             message.is_acked
                 && message.sent >= since
@@ -108,7 +105,8 @@ pub fn check_caught_up(run: &Run, since: Duration) -> Result<(), Failure> {
         let passed = mqtt.bridge.forwarded.iter().find(|it| {
             let other = &mqtt.messages[it.message];
             other.topic == message.topic
-                && is_exact(history, place)
+                && mqtt.is_exact(message)
+                && mqtt.is_exact(other)
                 && is_before(mqtt, message, other)
         });
         let at = passed.map_or(exec::now(), |it| it.at);
@@ -153,7 +151,8 @@ fn stays_retained(mqtt: &MqttHistory, message: &Message) -> bool {
         && message
             .committed
             .is_some_and(|(_, seen)| seen <= mqtt.bridge.defined)
-        && rivals.all(|it| it.committed.is_none() || is_before(mqtt, it, message))
+        && rivals
+            .all(|it| mqtt.is_exact(it) && (it.committed.is_none() || is_before(mqtt, it, message)))
 }
 
 /// Whether `older` is certainly before `newer`. Both are committed, and have the same topic.
@@ -173,7 +172,7 @@ fn check_outbound_order(history: &History) -> Result<(), Failure> {
         let message = &mqtt.messages[it.message];
         // One broker may skip a message that has not expired by the clock of the next.
         if arrivals[&it.message] != position
-            || !is_exact(history, message.place)
+            || !mqtt.is_exact(message)
             || mqtt.may_have_expired(message, it.at)
         {
             continue;
@@ -202,8 +201,15 @@ fn check_inbound_durability(history: &History) -> Result<(), Failure> {
     for (index, acked) in &history.mqtt().bridge.acked {
         let message = &history.mqtt().messages[*index];
         // The simulator sees the last commits of a broker that crashes only after the recovery.
-        let is_in_time = |(_, seen)| seen <= *acked || !history.is_fault_free(message.sent..*acked);
-        if is_exact(history, message.place) && !message.committed.is_some_and(is_in_time) {
+        let is_in_time = |(_, seen)| {
+            seen <= *acked
+                || history
+                    .mqtt()
+                    .faults
+                    .any_broker
+                    .may_affect(message.sent..*acked)
+        };
+        if history.mqtt().is_exact(message) && !message.committed.is_some_and(is_in_time) {
             let property = "bridge durability: an inbound message is committed before its PUBACK";
             return Err(Failure::safety(
                 property,
@@ -220,9 +226,10 @@ fn check_inbound_order(history: &History) -> Result<(), Failure> {
     let (mqtt, mut last) = (history.mqtt(), BTreeMap::new());
     for attempts in &mqtt.bridge.inbound {
         let attempts = attempts.iter().map(|it| &mqtt.messages[*it]);
-        let stored: Vec<_> = attempts
-            .filter(|it| it.committed.is_some() && is_exact(history, it.place))
-            .collect();
+        if !attempts.clone().all(|it| mqtt.is_exact(it)) {
+            continue;
+        }
+        let stored: Vec<_> = attempts.filter(|it| it.committed.is_some()).collect();
         let Some(previous) = stored
             .first()
             .and_then(|it| last.insert(it.topic, stored.clone()))

@@ -5,7 +5,6 @@
 
 use highwater_timeline::text::joined;
 
-use super::is_exact;
 use crate::history::record::list_headers;
 use crate::history::{Failure, Header, MQTT_TOPIC, ReadRecord, TopicPartition};
 use crate::run::CheckInput;
@@ -38,7 +37,9 @@ fn check_record(
             .binary_search_by_key(&read.offset, |(offset, _)| *offset);
         at.ok().map(|at| log.messages[at].1)
     });
-    if index != recorded && is_exact(evidence.history, place) {
+    let lost =
+        (history.lost.iter()).find(|(key, it)| key.0 == place && it.offsets.contains(&read.offset));
+    if index != recorded && !evidence.excuses(lost.map(|(_, it)| it.cause)) {
         let recorded = recorded.map(|index| history.messages[index].to_string());
         return Err(Failure::safety(
             "cross-protocol order: Kafka consumers and MQTT subscribers read the same log",

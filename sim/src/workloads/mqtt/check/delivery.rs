@@ -1,6 +1,6 @@
 //! MQTT delivery: a subscriber receives exactly the committed records that match its
 //! subscriptions, in partition order and once on each connection. A resumed session continues where
-//! it was, without the QoS 0 messages of the meantime; `resends.rs` checks what it may get again.
+//! it was, without the QoS 0 messages of the meantime; `session.rs` checks what it may get again.
 //!
 //! A subscription starts somewhere between its SUBSCRIBE and its SUBACK. It therefore *may* cover a
 //! record that was not yet committed at the SUBSCRIBE, and *must* cover one that was sent after the
@@ -12,8 +12,6 @@ use std::time::Duration;
 use highwater_protocol_mqtt::{QoS, topic};
 use highwater_timeline::text::joined;
 
-use super::is_exact;
-use super::resends::may_be_rolled_back;
 use crate::exec;
 use crate::history::{Failure, History, MQTT_TOPIC, TopicPartition};
 use crate::run::Run;
@@ -29,9 +27,7 @@ const ORDER: &str = "MQTT delivery order: messages arrive once and in partition 
 pub fn check(history: &History, session: &Session) -> Result<Vec<usize>, Failure> {
     let mut first_live = vec![usize::MAX; session.subscriptions.len()];
     for place in history.mqtt().logs.keys() {
-        if is_exact(history, *place) {
-            Reader::new(history, session, *place).replay(&mut first_live)?;
-        }
+        Reader::new(history, session, *place).replay(&mut first_live)?;
     }
     Ok(first_live)
 }
@@ -41,16 +37,17 @@ pub fn check_caught_up(run: &Run, session: &Session, since: Duration) -> Result<
     let (history, index) = (run.history.borrow(), session.last_connection());
     for place in history.mqtt().logs.keys() {
         let mut reader = Reader::new(&history, session, *place);
-        let missing = if is_exact(&history, *place) && session.has_replay() {
+        let missing = if session.has_replay() {
             super::replay::first_missing(&history, session, *place)?
-        } else if is_exact(&history, *place) {
+        } else {
             reader.replay(&mut vec![usize::MAX; session.subscriptions.len()])?;
             reader.skip_to(i64::MAX, index, exec::now()).err()
-        } else if place.topic == MQTT_TOPIC && run.may_advance_log_start(*place) {
-            None
-        } else {
-            reader.missing_since(since)
         };
+        let may_be_deleted = place.topic == MQTT_TOPIC && run.may_advance_log_start(*place);
+        let missing = missing.or_else(|| {
+            let recent = Reader::new(&history, session, *place).missing_since(since);
+            recent.filter(|_| !may_be_deleted)
+        });
         if let Some(message) = missing {
             return Err(Failure::liveness(
                 "MQTT progress: subscribers catch up after the faults end",
@@ -121,6 +118,7 @@ impl<'a> Reader<'a> {
             let message = &self.history.mqtt().messages[delivery.message];
             if message.place != self.place
                 || delivery.is_shared
+                || !self.history.mqtt().is_exact(message)
                 || self.session.is_retained(delivery)
             {
                 continue;
@@ -184,10 +182,15 @@ impl<'a> Reader<'a> {
                     && self.may_cover(one, message, delivery.at)
             });
             // So may the position after a message that had expired by another broker's clock only.
-            let (history, first) = (self.history, self.session.connections[0]);
+            let history = self.history.mqtt();
+            let mut earlier = self
+                .session
+                .connections
+                .iter()
+                .filter(|it| **it < delivery.connection);
             let is_restored = is_restored
-                || history.mqtt().may_have_expired(message, delivery.at)
-                    && may_be_rolled_back(history, self.session, first, delivery.connection);
+                || history.may_have_expired(message, delivery.at)
+                    && earlier.any(|it| history.connections[*it].may_be_rolled_back);
             return is_restored.then(Vec::new).ok_or((ORDER, String::new()));
         }
         let must = self.must_cover(message, delivery.connection, delivery.at);
@@ -251,7 +254,8 @@ impl<'a> Reader<'a> {
             .filter(|one| one.0 < offset)
         {
             let message = &self.history.mqtt().messages[*index];
-            if !self.must_cover(message, connection, at).is_empty()
+            if self.history.mqtt().is_exact(message)
+                && !self.must_cover(message, connection, at).is_empty()
                 && *skipped >= log_start
                 && !self.history.mqtt().may_have_expired(message, at)
             {
@@ -262,7 +266,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// An acknowledged message that was sent after `since`, and that the subscriber lacks.
+    /// An acknowledged message in a lost range that was sent after `since`, and that the subscriber lacks.
     fn missing_since(&mut self, since: Duration) -> Option<&'a Message> {
         let (place, deliveries) = (self.place, &self.session.deliveries);
         let messages = self.history.mqtt().messages.iter().enumerate();
@@ -270,6 +274,7 @@ impl<'a> Reader<'a> {
             let is_recent = message.is_acked
                 && message.sent >= since
                 && message.place == place
+                && !self.history.mqtt().is_exact(message)
                 && !self.history.mqtt().may_have_expired(message, exec::now());
             is_recent && deliveries.iter().rev().all(|one| one.message != *index)
         });

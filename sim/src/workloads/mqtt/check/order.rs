@@ -18,7 +18,9 @@ pub fn check(history: &MqttHistory, session: &Session) -> Result<(), Failure> {
             .iter()
             .filter(|it| !it.is_shared && !session.is_retained(it));
         let live = live.map(|it| (it, &history.messages[it.message]));
-        let live: Vec<_> = live.filter(|(_, message)| message.topic == name).collect();
+        let live: Vec<_> = live
+            .filter(|(_, message)| message.topic == name && history.is_exact(message))
+            .collect();
         for (position, (delivery, message)) in live.iter().enumerate() {
             let mut earlier = live[..position]
                 .iter()

@@ -11,8 +11,6 @@ use highwater_protocol_mqtt::{QoS, topic};
 
 use super::delivery::is_local;
 use super::order::is_published_before;
-use super::resends::may_be_rolled_back;
-use super::{is_all_exact, is_exact};
 use crate::exec;
 use crate::exemption::{Exemption, Exemptions};
 use crate::history::{Failure, History, TopicPartition};
@@ -33,10 +31,7 @@ pub fn check(history: &History, exemptions: &Exemptions, session: &Session) -> R
             .filter(|it| is_for(delivery, it));
         let published = history.mqtt().messages[delivery.message].qos;
         let qos = receivers.map(|it| it.options.qos.min(published)).max();
-        if qos != Some(delivery.qos)
-            || delivery.retain
-            || delivery.repeats.is_some() && is_all_exact(history)
-        {
+        if qos != Some(delivery.qos) || delivery.retain {
             return Err(Failure::safety(
                 SCOPE,
                 format!(
@@ -50,17 +45,10 @@ pub fn check(history: &History, exemptions: &Exemptions, session: &Session) -> R
         }
     }
     for subscription in &session.subscriptions {
-        for place in history
-            .mqtt()
-            .logs
-            .keys()
-            .filter(|it| is_exact(history, **it))
-        {
+        for place in history.mqtt().logs.keys() {
             Reader::follow(history, exemptions, (session, subscription), *place)?;
         }
-        if is_all_exact(history) {
-            check_topic_order(history, session, subscription)?;
-        }
+        check_topic_order(history, session, subscription)?;
     }
     Ok(())
 }
@@ -103,6 +91,7 @@ fn check_topic_order(
     {
         let message = &history.mqtt().messages[delivery.message];
         if message.origin != Origin::Kafka
+            && history.mqtt().is_exact(message)
             && let Some(previous) = last.insert((delivery.connection, message.topic), message)
             && is_published_before(history.mqtt(), message, previous)
         {
@@ -138,6 +127,7 @@ struct Reader<'a> {
     history: &'a History,
     session: &'a Session,
     subscription: &'a Subscription,
+    place: TopicPartition,
     log: &'a CommittedLog,
     /// The position in `log.messages` of the first message that was not passed.
     next: usize,
@@ -162,6 +152,7 @@ impl<'a> Reader<'a> {
             history,
             session,
             subscription,
+            place,
             log: &history.mqtt().logs[&place],
             next: 0,
             has_started: false,
@@ -174,9 +165,10 @@ impl<'a> Reader<'a> {
             .iter()
             .filter(|it| is_for(it, subscription))
         {
+            let message = &history.mqtt().messages[delivery.message];
             if delivery.dup {
                 reader.resent.insert(delivery.message);
-            } else if history.mqtt().messages[delivery.message].place == place {
+            } else if message.place == place && history.mqtt().is_exact(message) {
                 reader.deliver(exemptions, delivery)?;
             }
         }
@@ -208,7 +200,7 @@ impl<'a> Reader<'a> {
         }
         if let Some(earlier) = self.received.insert(delivery.message, delivery) {
             let is_rollback = earlier.qos != QoS::ExactlyOnce
-                && may_be_rolled_back(self.history, self.session, earlier.connection, connection);
+                && self.history.mqtt().may_be_unsaved(earlier.arrival());
             if !exemptions.excuses(Exemption::SessionNotSaved, is_rollback) {
                 return fail(ORDER, " again");
             }
@@ -236,7 +228,13 @@ impl<'a> Reader<'a> {
         let mut earlier = self.log.timestamps.range(..=offset).rev();
         seen > subscribe.sent
             || may_start_early
-            || replay_from_ms.is_some_and(|from| earlier.any(|(_, it)| *it >= from))
+// The timestamps in a lost range are unknown.
+|| replay_from_ms.is_some() && self.follows_loss(offset) || replay_from_ms.is_some_and(|from| earlier.any(|(_, it)| *it >= from))
+    }
+
+    fn follows_loss(&self, offset: i64) -> bool {
+        let mut lost = self.history.mqtt().lost.iter();
+        lost.any(|(key, it)| key.0 == self.place && it.offsets.start <= offset)
     }
 
     /// Passes the messages below `end`, as of the time `at` on `connection`.
@@ -254,10 +252,10 @@ impl<'a> Reader<'a> {
         let (mqtt, log_start) = (self.history.mqtt(), self.log.start_at(at));
         while let Some((offset, index)) = self.log.messages.get(self.next).filter(|it| it.0 < end) {
             self.next += 1;
-            if *offset < log_start {
+            let message = &mqtt.messages[*index];
+            if *offset < log_start || !mqtt.is_exact(message) {
                 continue;
             }
-            let message = &mqtt.messages[*index];
             self.has_started |= subscribe.acked.is_some_and(|acked| acked < message.sent)
                 || replay_from_ms.is_some_and(|from| self.log.timestamps[offset] >= from);
             if self.has_started

@@ -8,13 +8,11 @@ use highwater_protocol_mqtt::{QoS, RetainHandling, topic};
 use highwater_timeline::text::joined;
 
 use super::delivery::{is_current_id, is_local};
-use super::is_exact;
 use super::order::is_published_before;
-use super::resends::may_be_rolled_back;
 use crate::exemption::{Exemption, Exemptions};
 use crate::history::{Failure, History};
 use crate::workloads::mqtt::clients::TOPICS;
-use crate::workloads::mqtt::history::{Delivery, Message, Session, Subscription};
+use crate::workloads::mqtt::history::{Delivery, Message, Origin, Session, Subscription};
 
 /// Checks the retained messages that `session` received. `first_live` has the position of
 /// each subscription's first live delivery.
@@ -24,7 +22,7 @@ pub fn check(
     session: &Session,
     first_live: &[usize],
 ) -> Result<(), Failure> {
-    let (first, last) = (session.connections[0], session.last_connection());
+    let first = session.connections[0];
     for name in TOPICS {
         let asks = |(one, _): &(&Subscription, &usize)| {
             topic::matches(one.filter, name) && one.options.retain_handling != RetainHandling::Never
@@ -73,7 +71,9 @@ pub fn check(
         let is_rollback = || {
             exemptions.excuses(
                 Exemption::SessionNotSaved,
-                may_be_rolled_back(history, session, first, last),
+                deliveries
+                    .iter()
+                    .any(|(_, it)| history.mqtt().may_be_unsaved(it.arrival())),
             )
         };
         if qos2_count > asked_count
@@ -92,11 +92,7 @@ pub fn check(
                 (&history.mqtt().messages[last.message], last.at),
             );
         }
-        if !topic
-            .messages
-            .iter()
-            .all(|one| is_exact(history, one.place))
-        {
+        if asking.iter().any(|(it, _)| topic.may_get_lost_message(it)) {
             continue;
         }
         let property = "retained messages: a new subscription gets the last one of each topic";
@@ -141,6 +137,31 @@ struct RetainedTopic<'a> {
 }
 
 impl<'a> RetainedTopic<'a> {
+    /// Whether the retained message for `subscription` may be one in a lost range.
+    fn may_get_lost_message(&self, subscription: &Subscription) -> bool {
+        let history = self.history.mqtt();
+        let last_read = self.session.deliveries.last().map(|it| it.at);
+        let mut lost = self
+            .messages
+            .iter()
+            .filter(|it| !history.is_exact(it) && Some(it.sent) <= last_read);
+        lost.any(|lost| {
+            // Any other message may be stored again at any time.
+            let is_final = matches!(lost.origin, Origin::Publish(_))
+                && !lost.is_resent
+                && !history.has_routing_changes;
+            let replaces = |it: &&Message| {
+                it.place == lost.place
+                    && it.committed > lost.committed
+                    && precedes(it, subscription)
+                    && history
+                        .lost_ranges(lost)
+                        .all(|range| range.passed < it.sent)
+            };
+            !is_final || !self.messages.iter().any(replaces)
+        })
+    }
+
     /// Whether a later message had replaced `message` before `subscription`.
     fn is_replaced(&self, message: &Message, subscription: &Subscription) -> bool {
         let offset = |one: &Message| one.committed.map(|(offset, _)| offset);
@@ -209,17 +230,15 @@ impl<'a> RetainedTopic<'a> {
     /// Whether the only subscription that matches the topic got a message as retained and as live.
     fn is_also_live(&self, retained: &[(usize, &Delivery)]) -> bool {
         retained.iter().any(|(_, delivery)| {
-            let Message {
-                topic: name, place, ..
-            } = self.history.mqtt().messages[delivery.message];
+            let message = &self.history.mqtt().messages[delivery.message];
             // The retained copy outlives a lost record, which its publisher may then send again.
-            if !is_exact(self.history, place) {
+            if !self.history.mqtt().is_exact(message) {
                 return false;
             }
             let subscriptions = self.session.subscriptions.iter();
             let mut all = self.session.deliveries.iter();
             // A repeated SUBSCRIBE asks for the retained message again.
-            let matching = subscriptions.filter(|one| topic::matches(one.filter, name));
+            let matching = subscriptions.filter(|one| topic::matches(one.filter, message.topic));
             matching.map(|one| one.subscribe.attempts).sum::<usize>() == 1
                 && all.any(|one| !one.retain && one.message == delivery.message)
         })

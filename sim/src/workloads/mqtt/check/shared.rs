@@ -8,13 +8,14 @@ use std::time::Duration;
 use highwater_protocol_mqtt::{QoS, topic};
 use highwater_timeline::Actor;
 
-use super::is_exact;
-use super::presence::{AWAITED_EXPIRY_MAX, has_expired};
+use super::session::lifetime::{AWAITED_EXPIRY_MAX, has_expired};
 use crate::exec;
 use crate::exemption::{Exemption, Exemptions};
 use crate::history::{Failure, History};
 use crate::workloads::mqtt::clients::{SHARED_FILTERS, SHARED_TOPICS};
-use crate::workloads::mqtt::history::{Connection, Delivery, Message, Session, Subscription};
+use crate::workloads::mqtt::history::{
+    Connection, Delivery, Message, MqttHistory, Session, Subscription,
+};
 use crate::workloads::mqtt::session_plan::BY_NAME_GROUP;
 
 /// How late the simulator may record a new leader of `__mqtt_sessions`.
@@ -25,7 +26,7 @@ pub fn check(history: &History, exemptions: &Exemptions) -> Result<(), Failure> 
     for group in SHARED_FILTERS.map(|filter| Group::new(history, filter)) {
         for (message, receipts) in &group.receipts {
             let message = &history.mqtt().messages[*message];
-            if is_exact(history, message.place) {
+            if history.mqtt().is_exact(message) {
                 receipts
                     .iter()
                     .try_for_each(|one| group.check_receipt(message, one))?;
@@ -61,6 +62,24 @@ pub fn check_caught_up(history: &History) -> Result<(), Failure> {
         }
     }
     Ok(())
+}
+
+/// Whether the group may have lost track of `delivery` by the time `until`.
+pub fn may_repeat(history: &MqttHistory, delivery: &Delivery, until: Duration) -> bool {
+    let connection = &history.connections[delivery.connection];
+    let sent = history.messages[delivery.message].sent;
+    let subscription = connection
+        .session
+        .and_then(|it| history.sessions[it].shared_subscription());
+    // A group that is not by name hands out QoS 1 messages before it saves them, and its old
+    // dispatcher cannot save once the group has moved.
+    let has_moved = subscription.is_some_and(|it| it.filter != SHARED_FILTERS[BY_NAME_GROUP])
+        && !history
+            .coordinator_changes
+            .is_undisturbed(sent..until.saturating_add(OBSERVATION_DELAY));
+    has_moved
+        || history.may_be_unsaved(delivery.arrival())
+        || !history.faults.of(connection).is_undisturbed(sent..until)
 }
 
 /// A session that has joined a group.
@@ -201,7 +220,7 @@ impl<'a> Group<'a> {
         exemptions: &Exemptions,
     ) -> Result<(), Failure> {
         let times = receipts.iter().map(|one| one.delivery.at);
-        let time = message.sent..times.max().unwrap_or(message.sent);
+        let last = times.max().unwrap_or(message.sent);
         let once_count = receipts
             .iter()
             .filter(|one| one.delivery.qos != QoS::AtLeastOnce)
@@ -216,15 +235,9 @@ impl<'a> Group<'a> {
                 && (last_connection.end.is_some() || subscription.unsubscribe.is_some())
         };
         let returned_count = receipts.iter().filter(is_returned).count();
-        // A group that is not by name hands out QoS 1 messages before it saves them, and its old
-        // dispatcher cannot save once the group has moved.
-        let has_moved = self.filter != SHARED_FILTERS[BY_NAME_GROUP]
-            && !self
-                .history
-                .mqtt()
-                .coordinator_changes
-                .is_undisturbed(time.start..time.end + OBSERVATION_DELAY);
-        let is_disturbed = has_moved || !self.history.mqtt().disturbances.is_undisturbed(time);
+        let is_disturbed = receipts
+            .iter()
+            .any(|it| may_repeat(self.history.mqtt(), it.delivery, last));
         let property = if once_count > 1 {
             "shared at most once: a QoS 0 or QoS 2 message reaches one member, once"
         } else if receipts.len() > 1 + returned_count
@@ -261,7 +274,7 @@ impl<'a> Group<'a> {
                 && message.committed.is_some()
                 && topic::matches(SHARED_TOPICS, message.topic)
                 && (self.receipts.get(index)).is_none_or(|all| all.iter().all(|one| one.is_open))
-                && is_exact(history, message.place)
+                && history.mqtt().is_exact(message)
                 && !history.mqtt().is_deleted(message, exec::now())
                 && !history.mqtt().may_have_expired(message, exec::now())
         });
@@ -298,7 +311,8 @@ impl<'a> Group<'a> {
                                 .unsubscribe
                                 .is_some_and(|one| one.acked.is_none_or(|at| at > message.sent))
                             || !history
-                                .disturbances
+                                .faults
+                                .of(last_connection)
                                 .is_undisturbed(message.sent..Duration::MAX)
                     }
                     QoS::AtLeastOnce => self.is_offline(session),

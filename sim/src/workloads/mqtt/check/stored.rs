@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use highwater_protocol_mqtt::QoS;
 
-use super::{is_exact, wills};
 use crate::exemption::Exemption;
 use crate::history::{Failure, History, MAPPED_TOPIC, MQTT_TOPIC, TopicPartition};
 use crate::run::CheckInput;
@@ -25,19 +24,16 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
     }
     let logs = evidence.final_state.logs.iter();
     for (place, log) in logs.filter(|(place, _)| place.topic == MQTT_TOPIC) {
-        let is_exact = is_exact(evidence.history, *place);
         let recorded = history.logs.get(place).map(|log| &log.messages[..]);
         let deleted = recorded.unwrap_or_default().iter().copied();
-        let deleted = deleted.filter(|(offset, _)| is_exact && *offset < log.log_start);
+        let deleted = deleted.filter(|(offset, it)| {
+            *offset < log.log_start && history.is_exact(&history.messages[*it])
+        });
         let records = log.records.iter();
         let kept =
             records.filter_map(|read| Some((read.offset, history.published_as(*place, read)?)));
         let stored: Vec<(i64, usize)> = deleted.chain(kept).collect();
         check_order(evidence, *place, &stored)?;
-        let is_skipped = !is_judged(evidence, *place);
-        if (evidence.exemptions).excuses(Exemption::LossyPartitionSkipped, is_skipped) {
-            continue;
-        }
         let stored: BTreeSet<usize> = stored.iter().map(|(_, message)| *message).collect();
         // The connections of which a later message is stored.
         let mut continued = BTreeSet::new();
@@ -53,8 +49,9 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
                     continued.extend((!message.is_resent).then_some(stream));
                     continue;
                 }
+                true if may_be_missing(evidence, message, log.log_start) => continue,
                 true => "MQTT durability: an acknowledged message is never lost",
-                false if is_exact && continued.contains(&stream) => {
+                false if history.is_exact(message) && continued.contains(&stream) => {
                     "MQTT ordering: the stored messages of a connection have no gaps"
                 }
                 false => continue,
@@ -69,13 +66,12 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
 
 /// Checks that no MQTT client's message is committed twice so far.
 pub fn check_unique(history: &History) -> Result<(), Failure> {
-    let logs = history.mqtt().logs.iter();
-    for (place, log) in logs.filter(|(place, _)| is_exact(history, **place)) {
+    for (place, log) in &history.mqtt().logs {
         for (offset, index) in &log.messages {
             let message = &history.mqtt().messages[*index];
             let is_first = message.committed.is_some_and(|(first, _)| first == *offset)
                 && (message.place == *place || !history.mqtt().has_routing_changes);
-            if !is_first && message.origin != Origin::Kafka {
+            if !is_first && message.origin != Origin::Kafka && history.mqtt().is_exact(message) {
                 let what = format!("{message} is also at offset {offset} of {place}");
                 return Err(Failure::safety(UNIQUE, what)
                     .about(message)
@@ -86,14 +82,14 @@ pub fn check_unique(history: &History) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Whether a missing message of `place` is a violation.
-pub fn is_judged(evidence: &CheckInput<'_>, place: TopicPartition) -> bool {
-    if place.topic == MAPPED_TOPIC {
-        return is_exact(evidence.history, place);
-    }
-    let is_whole = evidence.final_state.logs[&place].log_start == 0
-        && !evidence.history.mqtt().has_routing_changes;
-    (is_whole || is_exact(evidence.history, place)) && !evidence.is_loss_reported(place)
+/// Whether `message` may have been lost, or deleted from an offset that the simulator has not read.
+fn may_be_missing(evidence: &CheckInput<'_>, message: &Message, log_start: i64) -> bool {
+    let history = evidence.history.mqtt();
+    history.lost_ranges(message).any(|it| {
+        history.has_routing_changes
+            || it.offsets.start < log_start
+            || message.sent <= it.time.end && evidence.is_loss_reported(message.place)
+    })
 }
 
 /// Checks the offsets and messages in `stored`, which are in offset order.
@@ -105,12 +101,6 @@ fn check_order(
     let history = evidence.history.mqtt();
     // The last stored message of each connection, and the last QoS 2 message of each session.
     let (mut last, mut last_qos2) = (BTreeMap::new(), BTreeMap::new());
-    let mut places = evidence
-        .final_state
-        .logs
-        .keys()
-        .filter(|it| **it == place || history.has_routing_changes && it.topic == MQTT_TOPIC);
-    let may_have_lost = places.any(|it| evidence.is_loss_reported(*it));
     let (mut seen, mut wills) = (BTreeSet::new(), BTreeMap::new());
     for (offset, index) in stored {
         let message = &history.messages[*index];
@@ -126,7 +116,7 @@ fn check_order(
         } else if message.origin == Origin::Will(connection) {
             wills.insert(connection, message);
             continue;
-        } else if message.is_resent && may_have_lost {
+        } else if message.is_resent && !history.is_exact(message) {
             // A client may repeat a QoS 2 PUBLISH after later ones. If the first copy was lost, the
             // repetition is stored where it was sent.
             continue;
@@ -165,8 +155,11 @@ fn ordered_topic(history: &MqttHistory, message: &Message) -> Option<&'static st
 fn may_overtake(evidence: &CheckInput<'_>, index: usize, will: &Message) -> bool {
     let history = evidence.history;
     let published = will.committed.map_or(Duration::MAX, |(_, seen)| seen);
-    let applies = history.died_since(history.mqtt().connections[index].opened)
-        || wills::may_be_fenced(history, index, published);
+    let connection = &history.mqtt().connections[index];
+    let own = history.mqtt().faults.of_broker(connection.node);
+    let applies = history.died_since(connection.opened)
+        && own.may_affect(connection.opened..published)
+        || history.mqtt().may_be_fenced(index, published);
     evidence
         .exemptions
         .excuses(Exemption::OwnerUnreachable, applies)

@@ -17,8 +17,18 @@ const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
 /// Checks connection `index` against the others with its client id.
 pub fn check(history: &History, exemptions: &Exemptions, index: usize) -> Result<(), Failure> {
     let connection = &history.mqtt().connections[index];
+    let faults = &history.mqtt().faults;
     for (other, newer) in history.mqtt().rivals(index) {
-        if took_over_at(history, connection, newer).is_some_and(|at| at < connection.served) {
+        let may_be_missed = |at| {
+            connection.node != newer.node
+                && newer.may_have_missed_peer
+                && faults.may_separate(connection, newer, newer.opened..at)
+        };
+        if let Some(at) = newer.accepted
+            && is_before(connection, newer)
+            && at < connection.served
+            && !exemptions.excuses(Exemption::SessionBrokerFault, may_be_missed(at))
+        {
             return Err(Failure::safety(
                 "MQTT takeover: a connection is closed before its client id is accepted again",
                 format!(
@@ -34,7 +44,7 @@ pub fn check(history: &History, exemptions: &Exemptions, index: usize) -> Result
         return Ok(());
     };
     let is_taken_over = reason == Some(ReasonCode::SESSION_TAKEN_OVER);
-    if !history.is_fault_free(connection.opened..ended) {
+    if faults.of(connection).may_affect(connection.opened..ended) {
         let is_alone = history.mqtt().rivals(index).next().is_none();
         if !(is_taken_over && is_alone) {
             let is_unexplained = successors(history, index).next().is_none();
@@ -58,8 +68,9 @@ pub fn check(history: &History, exemptions: &Exemptions, index: usize) -> Result
     }
     // Of two concurrent connections, exactly one must survive.
     let is_mutual = |other: usize| {
-        let is_closed = matches!(history.mqtt().connections[other].end, Some((End::Broker(_), at))
-            if history.is_fault_free(connection.opened..at));
+        let rival = &history.mqtt().connections[other];
+        let is_closed = matches!(rival.end, Some((End::Broker(_), at))
+            if !faults.may_separate(connection, rival, connection.opened..at));
         is_closed && !is_drained(other) && successors(history, other).eq([index])
     };
     if successors(history, index).all(is_mutual) {
@@ -95,15 +106,6 @@ pub fn check_settled(history: &History) -> Result<(), Failure> {
     Ok(())
 }
 
-/// When the CONNACK of `newer` arrived, if `older` had to be closed by then.
-fn took_over_at(history: &History, older: &Connection, newer: &Connection) -> Option<Duration> {
-    let accepted = newer.accepted.filter(|_| is_before(older, newer))?;
-    let is_reachable = older.node == newer.node
-        || !newer.may_have_missed_peer
-        || history.is_fault_free(newer.opened..accepted);
-    is_reachable.then_some(accepted)
-}
-
 /// The connections that may have taken over connection `index` before it ended.
 pub fn successors(history: &History, index: usize) -> impl Iterator<Item = usize> {
     let connection = &history.mqtt().connections[index];
@@ -114,7 +116,12 @@ pub fn successors(history: &History, index: usize) -> impl Iterator<Item = usize
             .map_or(Duration::MAX, |(_, at)| at + CLOSE_TIME_MAX);
         let is_older = is_before(other, connection) || closed < connection.opened;
         // A fault can delay a CONNECT or a takeover notice for any time.
-        other.opened <= ended && !(is_older && history.is_fault_free(other.opened..ended))
+        other.opened <= ended
+            && (!is_older
+                || history
+                    .mqtt()
+                    .faults
+                    .may_separate(connection, other, other.opened..ended))
     };
     history
         .mqtt()

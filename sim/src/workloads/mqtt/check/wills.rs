@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use highwater_protocol_mqtt::ReasonCode;
 
-use super::{is_exact, takeover};
+use super::takeover;
 use crate::exemption::Exemption;
 use crate::history::{Failure, History, RECOVERY_TIME};
 use crate::run::{CheckInput, Run};
@@ -33,14 +33,16 @@ pub fn check(evidence: &CheckInput<'_>, index: usize) -> Result<(), Failure> {
         && takeover::successors(history, index).next().is_none();
     // The release of the session is lost only if its broker dies, or is fenced or cut off for long.
     let mut deaths = history.deaths.iter().chain(&history.power_losses);
+    let own = history.mqtt().faults.of_broker(connection.node);
     let is_unsaved = history.mqtt().closed_by(connection).is_none()
-        && (deaths.any(|death| (connection.served..=published).contains(death))
-            || may_be_fenced(history, index, published)
+        && (deaths.any(|death| {
+            (connection.served..=published).contains(death) && !own.is_undisturbed(*death..*death)
+        }) || history.mqtt().may_be_fenced(index, published)
             || published > connection.served + RECOVERY_TIME);
     let property = if published < connection.served
         && !exemptions.excuses(
             Exemption::OwnerUnreachable,
-            may_be_fenced(history, index, published),
+            history.mqtt().may_be_fenced(index, published),
         ) {
         "no early will: a will is not published while its connection is served"
     } else if is_early(history, index, published) {
@@ -49,7 +51,7 @@ pub fn check(evidence: &CheckInput<'_>, index: usize) -> Result<(), Failure> {
         "will grace period: a drain publishes no will before its client can reconnect"
     } else if is_discarded && !exemptions.excuses(Exemption::SessionNotSaved, is_unsaved) {
         "discarded will: a will is not published after a normal DISCONNECT"
-    } else if !is_exact(history, will.place) {
+    } else if !history.mqtt().is_exact(will) {
         return Ok(());
     } else if follows_successor(evidence, index, will) {
         "will before takeover: a will is committed before the next CONNACK, or never"
@@ -80,7 +82,7 @@ pub fn check_published(run: &Run) -> Result<(), Failure> {
         if connection.accepted.is_some()
             && !connection.sent_disconnect
             && will.committed.is_none()
-            && is_exact(history, will.place)
+            && history.mqtt().is_exact(will)
             && !may_be_cancelled(history, index)
             && !may_be_superseded(history, connection, will, skips_superseded)
         {
@@ -106,8 +108,8 @@ fn may_be_superseded(
 ) -> bool {
     let mqtt = history.mqtt();
     let supersedes = |message: &Message| {
-        let Some((_, committed)) = message.committed else {
-            return false;
+        let Some((_, committed)) = message.committed.filter(|_| mqtt.is_exact(message)) else {
+            return !mqtt.is_exact(message);
         };
         // A Kafka producer chooses its timestamps.
         mqtt.sender(message).is_none_or(|sender| {
@@ -134,11 +136,12 @@ pub fn check_restarts(run: &Run) -> Result<(), Failure> {
     if !mqtt.is_single_node || run.marks.count("mqtt.wills-not-recovered") > 0 {
         return Ok(());
     }
-    for (_, log) in mqtt.logs.iter().filter(|(it, _)| is_exact(history, **it)) {
+    for log in mqtt.logs.values() {
         // The last connection that has published so far.
         let mut newest = 0;
         for message in log.messages.iter().map(|(_, it)| &mqtt.messages[*it]) {
             match message.origin {
+                _ if !mqtt.is_exact(message) => {}
                 Origin::Publish(index) => newest = newest.max(index),
                 Origin::Will(index) if index < newest => {
                     let (own, other) = (&mqtt.connections[index], &mqtt.connections[newest]);
@@ -158,18 +161,6 @@ pub fn check_restarts(run: &Run) -> Result<(), Failure> {
         }
     }
     Ok(())
-}
-
-/// Whether the coordinator may have ended connection `index` by the time `at` without the consent
-/// of its broker, which the takeover by another connection did not reach.
-pub fn may_be_fenced(history: &History, index: usize, at: Duration) -> bool {
-    let opened = history.mqtt().connections[index].opened;
-    history.mqtt().rivals(index).any(|(_, rival)| {
-        rival.may_have_missed_peer
-            && rival.opened < at
-            && history.mqtt().may_connect_after(rival, opened)
-            && !history.is_fault_free(rival.opened..at)
-    })
 }
 
 /// The connections that may have taken the session of connection `index` over.
@@ -200,7 +191,7 @@ fn is_in_grace_period(history: &History, index: usize, at: Duration) -> bool {
         connection.end,
         Some((End::Broker(Some(ReasonCode::USE_ANOTHER_SERVER)), _))
     ) && history.mqtt().closed_by(connection).is_some()
-        && !may_be_fenced(history, index, at)
+        && !history.mqtt().may_be_fenced(index, at)
         && at + DRIFT_MAX < connection.last_served() + history.mqtt().will_grace
 }
 
@@ -218,18 +209,21 @@ fn due_by(history: &History, connection: &Connection) -> Option<Duration> {
 fn is_overdue(evidence: &CheckInput<'_>, connection: &Connection, published: Duration) -> bool {
     let (history, commit_time) = (evidence.history, evidence.plan.commit_time_max());
     let limit = due_by(history, connection).map(|due| due + commit_time);
-    let is_late = limit
-        .is_some_and(|limit| limit < published && history.is_fault_free(connection.opened..limit));
+    let faults = history.mqtt().faults.of(connection);
+    let is_late = limit.is_some_and(|limit| {
+        limit < published
+            && !evidence.exemptions.excuses(
+                Exemption::SessionBrokerFault,
+                faults.may_affect(connection.opened..limit),
+            )
+    });
     // After a fault, the cluster must recover, the keep alive expire, and the delay pass.
     let delay = delay_max(history, connection);
     let length = RECOVERY_TIME + 2 * KEEP_ALIVE + delay + commit_time;
     let has_waited = connection.accepted.is_some()
-        && connection.end.is_some_and(|(_, ended)| {
-            history
-                .mqtt()
-                .disturbances
-                .has_pause(ended + length..published, length)
-        });
+        && connection
+            .end
+            .is_some_and(|(_, ended)| faults.has_pause(ended + length..published, length));
     // A higher `min.insync.replicas` can block the partition without any fault.
     !OperatorsPlan::has(evidence.plan, operators::ALTER_MIN_ISR) && (is_late || has_waited)
 }

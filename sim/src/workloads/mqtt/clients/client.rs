@@ -145,6 +145,7 @@ impl MqttClient {
                 may_have_missed_peer: true,
                 served: Duration::ZERO,
                 end: None,
+                may_be_rolled_back: false,
                 will: None,
                 will_delay: Duration::ZERO,
                 sent_disconnect: false,

@@ -13,7 +13,8 @@ use highwater_testbed::ClientError;
 use super::client::{ClientState, Context};
 use super::protocol_violation;
 use crate::exec;
-use crate::history::{Failure, MQTT_TOPIC};
+use crate::exemption::Exemption;
+use crate::history::{Failure, RECOVERY_TIME};
 use crate::plan::{Qos2Step, one_of};
 use crate::run::Phase;
 use crate::run::qos2_traps::TRAP_INTERVAL;
@@ -169,6 +170,7 @@ impl<'a> ClientConnection<'a> {
         } else {
             Duration::MAX
         };
+        let mut stays_since = None;
         loop {
             let phase = self.cx.run.phase.get();
             if phase == Phase::Done {
@@ -192,28 +194,24 @@ impl<'a> ClientConnection<'a> {
             {
                 next = next.min(self.state.publisher.poll(plan, &mut self.cx));
             }
-            if exec::now() >= self.next_ping {
+            if stays && stays_since.is_none() {
+                stays_since = Some(exec::now());
+                self.ping();
+            } else if exec::now() >= self.next_ping {
                 self.ping();
             }
             let has_published =
                 self.plan.publish.is_none() || self.state.publisher.is_drained(&self.cx);
-            if stays && has_published && self.is_responsive() {
+            if has_published && stays_since.is_some_and(|it| self.has_responded(it)) {
                 self.cx.run.busy.borrow_mut().remove(self.cx.name);
             }
             self.exchange(next.min(self.next_ping)).await?;
         }
     }
 
-    /// Whether the broker has answered a request that was sent after the last fault.
-    fn is_responsive(&self) -> bool {
-        let served = self.cx.with_connection(|connection| connection.served);
-        let history = self.cx.run.history.borrow();
-        let mut faults = history.faults.iter();
-        let is_earlier = |fault: &std::ops::Range<Duration>| match fault.end {
-            Duration::MAX => fault.start < served,
-            end => end < served,
-        };
-        !self.state.subscriber.is_pending() && faults.all(is_earlier)
+    /// Whether the broker has answered all requests that were sent until `time`.
+    fn has_responded(&self, time: Duration) -> bool {
+        !self.state.subscriber.is_pending() && self.cx.with_connection(|it| it.served >= time)
     }
 
     fn barrier(&self) -> Barrier {
@@ -291,10 +289,19 @@ impl<'a> ClientConnection<'a> {
         };
         let run = cx.run;
         // A broker disconnects its subscribers when it finds that the log has lost records.
+        let opened = cx.with_connection(|connection| connection.opened);
         let is_after_loss = |reason| {
-            let mut all = run.plan.partitions();
-            reason == ReasonCode::UNSPECIFIED_ERROR
-                && all.any(|place| place.topic == MQTT_TOPIC && run.may_lose(place))
+            reason == ReasonCode::UNSPECIFIED_ERROR && {
+                run.observe_logs();
+                mqtt::watch::observe_cuts(run);
+                let history = run.history.borrow();
+                let lost = history.mqtt().lost.values();
+                let mut lost = lost.filter(|it| it.cause != Exemption::DeletedUnobserved);
+                lost.any(|it| {
+                    run.exemptions
+                        .excuses(it.cause, opened.saturating_sub(RECOVERY_TIME) <= it.passed)
+                })
+            }
         };
         let index = cx.connection;
         let is_drained = |reason| {
@@ -332,7 +339,7 @@ impl<'a> ClientConnection<'a> {
             }
             Packet::PubComp(ack) => {
                 reach(Qos2Step::InboundPubComp, cx)?;
-                self.state.publisher.on_complete(ack)?;
+                self.state.publisher.on_complete(ack, cx.socket.version)?;
             }
             Packet::Publish(_) if self.plan.subscribe.is_none() => return Err(unexpected()),
             Packet::Publish(publish) if publish.qos == QoS::ExactlyOnce => {

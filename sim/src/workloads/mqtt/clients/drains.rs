@@ -108,7 +108,12 @@ fn drained(run: &Run) -> Vec<u8> {
 /// Checks the connections of `node`, which has been drained from `since` until now.
 fn check(run: &Run, node: u8, since: Duration) {
     let history = run.history.borrow();
-    if !history.is_fault_free(since..exec::now()) {
+    if history
+        .mqtt()
+        .faults
+        .any_broker
+        .may_affect(since..exec::now())
+    {
         return;
     }
     let own = history

@@ -20,6 +20,9 @@ use crate::run::Phase;
 use crate::workloads::mqtt::history::{Message, MessageProperties, Origin};
 use crate::workloads::mqtt::plan::PublishPlan;
 
+/// A packet id that no PUBLISH has. Its PUBREL must not succeed.
+const UNUSED_ID: u16 = u16::MAX;
+
 /// The state of a session's publishes.
 #[derive(Default)]
 pub(super) struct Publisher {
@@ -45,6 +48,9 @@ impl Publisher {
     pub fn poll(&mut self, plan: PublishPlan, cx: &mut Context<'_>) -> Duration {
         if cx.run.phase.get() != Phase::Faults {
             if !std::mem::replace(&mut self.is_draining, true) {
+                if !self.is_released(UNUSED_ID) {
+                    self.release(UNUSED_ID, cx);
+                }
                 for topic in TOPICS {
                     self.publish(topic, plan, cx);
                 }
@@ -226,12 +232,16 @@ impl Publisher {
     /// Handles a PUBCOMP.
     ///
     /// # Errors
-    /// The packet is an error, or no PUBREL has its packet id.
-    pub fn on_complete(&mut self, ack: Ack<'_>) -> Result<(), Failure> {
+    /// The reason code is wrong, or no PUBREL has its packet id.
+    pub fn on_complete(&mut self, ack: Ack<'_>, version: Version) -> Result<(), Failure> {
         let id = ack.packet_id;
         let may_be_unknown = self.released_again.remove(&id);
         let is_unknown = ack.reason == ReasonCode::PACKET_IDENTIFIER_NOT_FOUND;
-        if !self.is_released(id) || ack.reason.is_error() && !(is_unknown && may_be_unknown) {
+        let is_allowed = match id {
+            UNUSED_ID if version == Version::V5 => is_unknown,
+            _ => !ack.reason.is_error() || is_unknown && may_be_unknown,
+        };
+        if !self.is_released(id) || !is_allowed {
             return Err(protocol_violation(format!("PUBCOMP {id}, {}", ack.reason)));
         }
         self.released.retain(|other| *other != id);

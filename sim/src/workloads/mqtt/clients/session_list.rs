@@ -13,7 +13,7 @@ use crate::exec;
 use crate::history::Failure;
 use crate::run::Run;
 use crate::workloads::mqtt::MqttPlan;
-use crate::workloads::mqtt::check::presence;
+use crate::workloads::mqtt::check::session::lifetime;
 
 const LIST_INTERVAL: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -41,7 +41,7 @@ pub(super) async fn await_expiry(run: &Run) -> Result<(), Failure> {
                 let history = history.mqtt();
                 let id = &client.client_id;
                 let is_listed = sessions.iter().any(|one| one.client_id == *id);
-                presence::check_listed(history, id, is_listed, sent..exec::now())
+                lifetime::check_listed(history, id, is_listed, sent..exec::now())
             }),
             _ => Err(Failure::liveness(
                 "MQTT progress: the sessions can be listed after the faults end",

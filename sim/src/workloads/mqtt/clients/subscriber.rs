@@ -22,7 +22,9 @@ use crate::plan::one_of;
 use crate::run::Phase;
 use crate::workloads::mqtt;
 use crate::workloads::mqtt::check::expiry;
-use crate::workloads::mqtt::history::{Delivery, MessageProperties, Origin, Request, Subscription};
+use crate::workloads::mqtt::history::{
+    Arrival, Delivery, MessageProperties, Origin, Request, Subscription,
+};
 use crate::workloads::mqtt::plan::SubscribePlan;
 
 /// The topic alias maximum that subscribers announce. It is below the number of topics.
@@ -374,17 +376,20 @@ impl Subscriber {
     /// Handles a PUBREL.
     ///
     /// # Errors
-    /// No delivery of the session has its packet id.
+    /// The packet is an error.
     pub fn on_release(&mut self, release: Ack<'_>, cx: &mut Context<'_>) -> Result<(), Failure> {
         let id = release.packet_id;
-        let (is_known, is_resumed) = cx.with_session(|session| {
-            (
-                session.unreleased.remove(&id).is_some(),
-                session.connections.len() > 1,
-            )
+        let arrival = Arrival {
+            connection: cx.connection,
+            at: exec::now(),
+            packet_id: id,
+            is_acked: !self.withholds_acks,
+        };
+        let is_known = cx.with_session(|session| {
+            session.releases.push((session.deliveries.len(), arrival));
+            session.unreleased.remove(&id).is_some()
         });
-        // After a resume, the broker repeats a PUBREL whose PUBCOMP it has not seen or not saved.
-        if release.reason.is_error() || !is_known && !is_resumed {
+        if release.reason.is_error() {
             return Err(protocol_violation(format!(
                 "an unexpected PUBREL for packet id {}: {}",
                 release.packet_id, release.reason

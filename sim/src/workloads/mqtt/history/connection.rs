@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use highwater_protocol_mqtt::{ReasonCode, Version};
 
-use super::MqttHistory;
+use super::{Arrival, MqttHistory};
 use crate::history::{RECOVERY_TIME, TopicPartition};
 
 /// The keep alive of all clients. It is not 0, so that a broker notices every lost connection.
@@ -14,6 +14,9 @@ pub const KEEP_ALIVE: Duration = Duration::from_secs(3);
 
 /// How long a healthy broker may take to notice that a connection has ended and save its session.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// How long a healthy broker may take to save the progress of a connected session.
+const SAVE_TIME_MAX: Duration = Duration::from_secs(4);
 
 /// How late a healthy coordinator may expire a session or publish a delayed will.
 const TIMER_DELAY_MAX: Duration = Duration::from_secs(1);
@@ -53,6 +56,8 @@ pub struct Connection {
     pub served: Duration,
     /// How and when the connection ended.
     pub end: Option<(End, Duration)>,
+    /// Whether the next connection may have resumed the session without its last changes.
+    pub may_be_rolled_back: bool,
     /// The will.
     pub will: Option<usize>,
     /// The will delay interval.
@@ -111,7 +116,10 @@ impl MqttHistory {
             (_, at) => at + CLOSE_TIME_MAX,
         };
         let time = connection.last_served()..closed;
-        self.disturbances.is_undisturbed(time).then_some(closed)
+        self.faults
+            .of(connection)
+            .is_undisturbed(time)
+            .then_some(closed)
     }
 
     /// Whether a drained or stopping broker may have closed `connection`. Not every client learns
@@ -144,7 +152,7 @@ impl MqttHistory {
             return Some(closed);
         }
         let length = interval.saturating_add(TIMER_DELAY_MAX);
-        Some(self.disturbances.undisturbed_for(
+        Some(self.faults.of(connection).undisturbed_for(
             &self.coordinator_changes,
             closed,
             length,
@@ -163,20 +171,48 @@ impl MqttHistory {
             (None, Some((End::Broker(Some(_)), ended))) if self.is_single_node => ended > at,
             (None, Some((_, ended))) => {
                 let time = ended + CLOSE_TIME_MAX..at;
-                !self.disturbances.has_pause(time, RECOVERY_TIME)
+                !self.faults.of(connection).has_pause(time, RECOVERY_TIME)
             }
         }
     }
 
-    /// Whether the broker of connection `older` may have failed to save the session before
-    /// connection `newer` resumed it.
-    pub fn may_be_unsaved(&self, older: &Connection, newer: &Connection) -> bool {
-        match (self.closed_by(older), newer.accepted) {
-            (Some(closed), _) => newer.may_have_missed_peer && newer.opened < closed,
-            (None, accepted) => {
-                let time = older.last_served()..accepted.unwrap_or(Duration::MAX);
-                newer.may_have_missed_peer || !self.disturbances.is_undisturbed(time)
-            }
-        }
+    /// Whether the broker of connection `index` may have failed to save the session before the time
+    /// `resumed`. A takeover that reaches the broker waits for that, however long the coordinator takes.
+    pub fn may_miss_last_save(&self, index: usize, resumed: Duration) -> bool {
+        let older = &self.connections[index];
+        let saved = self.closed_by(older).map_or(resumed, |at| at.min(resumed));
+        let own = self.faults.of_broker(older.node);
+        !own.is_undisturbed(older.last_served()..saved)
+            || self
+                .fencing_rivals(index, saved)
+                .any(|it| it.node != older.node)
+    }
+
+    /// Whether the coordinator may have ended connection `index` by the time `at` without the consent
+    /// of its broker, which the takeover by another connection did not reach.
+    pub fn may_be_fenced(&self, index: usize, at: Duration) -> bool {
+        self.fencing_rivals(index, at).next().is_some()
+    }
+
+    fn fencing_rivals(&self, index: usize, at: Duration) -> impl Iterator<Item = &Connection> {
+        let connection = &self.connections[index];
+        let rivals = self.rivals(index).map(|(_, rival)| rival);
+        rivals.filter(move |rival| {
+            rival.may_have_missed_peer
+                && rival.opened < at
+                && self.may_connect_after(rival, connection.opened)
+                && self
+                    .faults
+                    .may_separate(connection, rival, rival.opened..at)
+        })
+    }
+
+    /// Whether the session may have been resumed in a state from before `arrival` or its response.
+    pub fn may_be_unsaved(&self, arrival: Arrival) -> bool {
+        let connection = &self.connections[arrival.connection];
+        let saved = arrival.at + SAVE_TIME_MAX;
+        connection.may_be_rolled_back
+            && (connection.served < saved
+                || self.faults.of(connection).may_affect(arrival.at..saved))
     }
 }

@@ -1,10 +1,55 @@
-//! When faults affected the cluster, as `FaultActivity::last_active` reported it over time.
+//! When faults affected each broker and session, as `watch/faults.rs` records it.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use super::Connection;
+use crate::history::RECOVERY_TIME;
+
+static NONE: Disturbances = Disturbances(Vec::new());
+
 /// How long after a fault a session coordinator may still be unavailable.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
+
+/// The faults of a run, by what they affect.
+#[derive(Debug, Default)]
+pub struct Faults {
+    /// By broker.
+    pub brokers: BTreeMap<u8, Disturbances>,
+    /// By client id, and by the broker of its connection.
+    pub sessions: BTreeMap<String, BTreeMap<u8, Disturbances>>,
+    /// For a CONNECT, which waits for its takeover on every broker.
+    pub any_broker: Disturbances,
+}
+
+impl Faults {
+    /// The faults of the broker `node`.
+    pub fn of_broker(&self, node: u8) -> &Disturbances {
+        self.brokers.get(&node).unwrap_or(&NONE)
+    }
+
+    /// The faults of the brokers that `connection` depends on.
+    pub fn of(&self, connection: &Connection) -> &Disturbances {
+        match connection
+            .accepted
+            .and(self.sessions.get(&connection.client_id))
+        {
+            Some(by_broker) => by_broker.get(&connection.node).unwrap_or(&NONE),
+            None => &self.any_broker,
+        }
+    }
+
+    /// Whether a fault in `time` may have delayed a takeover between two connections.
+    pub fn may_separate(
+        &self,
+        one: &Connection,
+        other: &Connection,
+        time: Range<Duration>,
+    ) -> bool {
+        self.of(one).may_affect(time.clone()) || self.of(other).may_affect(time)
+    }
+}
 
 /// Disjoint intervals in ascending order.
 #[derive(Debug, Default)]
@@ -22,6 +67,11 @@ impl Disturbances {
     /// Whether no fault was active during `time` or shortly before it.
     pub fn is_undisturbed(&self, time: Range<Duration>) -> bool {
         self.is_free(time.start.saturating_sub(SETTLE_TIME)..time.end)
+    }
+
+    /// Whether a fault was active during `time` or within [`RECOVERY_TIME`] before it.
+    pub fn may_affect(&self, time: Range<Duration>) -> bool {
+        !self.is_free(time.start.saturating_sub(RECOVERY_TIME)..time.end)
     }
 
     /// Whether at some moment of `time` no fault had been active for `length`.

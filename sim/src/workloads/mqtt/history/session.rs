@@ -18,6 +18,18 @@ pub struct Session {
     /// The packet id of each QoS 2 delivery that awaits its PUBREL, with its position in
     /// `deliveries`.
     pub unreleased: BTreeMap<u16, usize>,
+    /// The PUBREL packets that the client received, each with the number of deliveries before it.
+    pub releases: Vec<(usize, Arrival)>,
+}
+
+/// A PUBLISH or PUBREL that a subscriber read.
+#[derive(Clone, Copy, Debug)]
+pub struct Arrival {
+    pub connection: usize,
+    pub at: Duration,
+    pub packet_id: u16,
+    /// Whether the client responded.
+    pub is_acked: bool,
 }
 
 /// One filter of a SUBSCRIBE.
@@ -79,6 +91,18 @@ pub struct Delivery {
     /// The position of the QoS 2 delivery that had this packet id and was not released yet. A
     /// client discards a QoS 2 packet in that case.
     pub repeats: Option<usize>,
+}
+
+impl Delivery {
+    /// What a PUBLISH has in common with a PUBREL.
+    pub fn arrival(&self) -> Arrival {
+        Arrival {
+            connection: self.connection,
+            at: self.at,
+            packet_id: self.packet_id,
+            is_acked: self.is_acked,
+        }
+    }
 }
 
 impl Subscription {

@@ -9,7 +9,6 @@ use highwater_timeline::Actor;
 
 use super::{Group, Receipt};
 use crate::history::Failure;
-use crate::workloads::mqtt::check::is_exact;
 use crate::workloads::mqtt::check::order::is_published_before;
 use crate::workloads::mqtt::history::{Connection, Message};
 
@@ -28,7 +27,7 @@ pub(super) fn check(group: &Group<'_>) -> Result<(), Failure> {
         let message = &group.history.mqtt().messages[*message];
         let first = receipts.iter().min_by_key(|one| one.delivery.at);
         if let Some(first) =
-            first.filter(|it| is_exact(group.history, message.place) && !is_returned(it))
+            first.filter(|it| group.history.mqtt().is_exact(message) && !is_returned(it))
         {
             names
                 .entry((message.topic, message.place))
@@ -115,7 +114,8 @@ fn is_member_during(group: &Group<'_>, receipt: &Receipt<'_>, time: &Range<Durat
             && group
                 .history
                 .mqtt()
-                .disturbances
+                .faults
+                .of(connection)
                 .is_undisturbed(time.clone())
 }
 
@@ -126,7 +126,7 @@ fn has_same_members(group: &Group<'_>, time: &Range<Duration>) -> bool {
         let left = history.closed_by(one).map(|at| at..at + LEAVE_TIME_MAX);
         time.end < one.opened
             || left.is_some_and(|left| {
-                left.end < time.start && history.disturbances.is_undisturbed(left)
+                left.end < time.start && history.faults.of(one).is_undisturbed(left)
             })
     };
     let is_present = |one: &Connection| {
@@ -135,7 +135,7 @@ fn has_same_members(group: &Group<'_>, time: &Range<Duration>) -> bool {
             .subscribe
             .acked?
             .max(one.accepted? + JOIN_TIME_MAX);
-        let is_undisturbed = |until| history.disturbances.is_undisturbed(one.opened..until);
+        let is_undisturbed = |until| history.faults.of(one).is_undisturbed(one.opened..until);
         let stays = one.end.is_none() || time.end < one.served && is_undisturbed(time.end);
         Some(
             joined < time.start

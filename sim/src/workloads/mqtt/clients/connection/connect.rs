@@ -3,24 +3,25 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
-use highwater_protocol_mqtt::{Properties, Property, Version, Will};
+use highwater_protocol_mqtt::{Properties, Property, ReasonCode, Version, Will};
 use highwater_sim_runtime::chance;
 
 use super::{ClientConnection, Stop};
 use crate::client::mqtt::ConnectRequest;
 use crate::exec;
 use crate::exemption::Exemption;
-use crate::history::MQTT_TOPIC;
+use crate::history::{MQTT_TOPIC, RECOVERY_TIME};
 use crate::plan::one_of;
 use crate::run::Phase;
-use crate::workloads::mqtt::check::presence;
+use crate::workloads::mqtt::check::session::lifetime;
 use crate::workloads::mqtt::clients::client::ClientState;
 use crate::workloads::mqtt::clients::message::TOPICS;
+use crate::workloads::mqtt::clients::protocol_violation;
 use crate::workloads::mqtt::clients::publisher::draw_message;
 use crate::workloads::mqtt::clients::subscriber::TOPIC_ALIAS_MAX;
-use crate::workloads::mqtt::clients::{observe_faults, protocol_violation};
 use crate::workloads::mqtt::history::{End, KEEP_ALIVE, Message, Origin, Session};
 use crate::workloads::mqtt::plan::KEEP_ALIVE_LIMIT;
+use crate::workloads::mqtt::watch::faults;
 
 /// The session expiry interval that stands for `expiry`.
 pub(super) fn expiry_interval(expiry: Duration) -> u32 {
@@ -41,7 +42,27 @@ impl ClientConnection<'_> {
         self.cx.with_connection(|connection| {
             connection.may_have_missed_peer = has_missed || connection.accepted.is_none();
         });
+        self.record_rollback();
         result
+    }
+
+    /// Records whether the session that this connection has resumed may lack its last changes.
+    fn record_rollback(&self) {
+        let run = self.cx.run;
+        let mut history = run.history.borrow_mut();
+        let history = history.mqtt_mut();
+        let session = history.connections[self.cx.connection].session;
+        let Some(&[.., index, _]) = session.map(|it| &history.sessions[it].connections[..]) else {
+            return;
+        };
+        let older = &history.connections[index];
+        // A broker that shuts down saves its sessions, unless there is a second fault.
+        let since = older.last_served().saturating_sub(RECOVERY_TIME);
+        let stopped = End::Broker(Some(ReasonCode::SERVER_SHUTTING_DOWN));
+        let is_clean_stop = older.end.is_some_and(|(end, _)| end == stopped)
+            && run.faults.is_single_since(&run.cluster, since);
+        history.connections[index].may_be_rolled_back =
+            !is_clean_stop && history.may_miss_last_save(index, exec::now());
     }
 
     fn send_connect(&mut self) {
@@ -161,7 +182,7 @@ impl ClientConnection<'_> {
         let (run, index) = (self.cx.run, self.cx.connection);
         self.cx
             .log(format!("is accepted, session present {is_present}"));
-        observe_faults(run);
+        faults::observe(run);
         let places = run
             .plan
             .partitions()
@@ -171,7 +192,7 @@ impl ClientConnection<'_> {
             (connection.accepted, connection.log_ends) = (Some(exec::now()), ends.collect());
         });
         let mut history = run.history.borrow_mut();
-        let may_be_another = presence::check(history.mqtt(), index, is_present)?;
+        let may_be_another = lifetime::check(history.mqtt(), index, is_present)?;
         let resumed = self.state.session.filter(|_| is_present);
         let is_ambiguous = resumed.is_some() && may_be_another;
         if run

@@ -10,6 +10,7 @@ use highwater_testbed::ClientError;
 use super::connect::expiry_interval;
 use super::{ClientConnection, Stop};
 use crate::exec;
+use crate::exemption::Exemption;
 use crate::history::Failure;
 use crate::plan::one_of;
 use crate::run::Phase;
@@ -90,7 +91,14 @@ impl ClientConnection<'_> {
                 self.check_keep_alive(&frame.decode()?)?;
             }
         }
-        if self.cx.run.history.borrow().is_fault_free(began..until) {
+        let run = self.cx.run;
+        let history = run.history.borrow();
+        let mqtt = history.mqtt();
+        let faults = mqtt.faults.of(&mqtt.connections[self.cx.connection]);
+        if !run.exemptions.excuses(
+            Exemption::SessionBrokerFault,
+            faults.may_affect(began..until),
+        ) {
             let property = "MQTT keep alive: a broker closes a silent connection";
             return Err(Failure::liveness(property, format!("silent since {began:?}")).into());
         }

@@ -125,7 +125,7 @@ impl<'a> PastConnections<'a> {
 }
 
 /// Whether the session of `connection` has certainly ended by the time `at`.
-pub(super) fn has_expired(history: &MqttHistory, connection: &Connection, at: Duration) -> bool {
+pub fn has_expired(history: &MqttHistory, connection: &Connection, at: Duration) -> bool {
     let is_received = matches!(connection.end, Some((End::Disconnected, _)))
         && history.closed_by(connection).is_some();
     let expiry = connection.disconnect_expiry.filter(|_| is_received);
