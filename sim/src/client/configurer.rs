@@ -20,10 +20,6 @@ const NAME: &str = "operator";
 /// About 20 rolls a second during the wait for a full ISR.
 const MANY_SEGMENTS: usize = 600;
 
-const INVALID_PARTITIONS: i16 = 37;
-
-const INVALID_REPLICATION_FACTOR: i16 = 38;
-
 /// How many partitions the client adds in a run, at most.
 const ADDED_PARTITIONS_MAX: usize = 3;
 
@@ -137,7 +133,10 @@ impl Configurer {
         let code = wire::only("CreatePartitions", &response.results)?.error_code;
         self.added_partition_count += usize::from(code == 0);
         // An earlier request took effect late, or too few brokers are up.
-        if ![INVALID_PARTITIONS, INVALID_REPLICATION_FACTOR].contains(&code) {
+        if !matches!(
+            ResponseError::try_from_code(code),
+            Some(ResponseError::InvalidPartitions | ResponseError::InvalidReplicationFactor)
+        ) {
             self.check(
                 &format!("{name} to {count} partitions"),
                 code,

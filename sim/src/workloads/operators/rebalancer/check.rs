@@ -35,8 +35,7 @@ impl RebalanceChecker {
         };
         self.is_disturbed |= factors(&previous).ne(factors(state))
             || state.brokers().any(|it| previous.broker(it.id).is_none())
-            || OperatorsPlan::has(&run.plan, operators::REASSIGN)
-                && run.busy.borrow().contains("moves");
+            || run.busy.borrow().contains(operators::REASSIGN);
         let now = state.rebalance().filter(|it| it.id == running.id);
         match now.map(|it| it.phase) {
             Some(RebalancePhase::Completed) if !self.is_disturbed => {
