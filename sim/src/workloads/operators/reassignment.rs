@@ -1,10 +1,13 @@
 //! A client that starts partition reassignments and cancels some of them.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use highwater_metadata::MetadataState;
 use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
@@ -14,30 +17,104 @@ use rand_chacha::rand_core::RngCore;
 
 use crate::client::is_retriable;
 use crate::client::route::Router;
+use crate::cluster::replica::describe_partition;
 use crate::exec;
+use crate::exemption::Exemption;
 use crate::history::{Failure, TopicPartition};
-use crate::plan::Durability;
+use crate::plan::{Durability, one_of, pick_ms};
 use crate::run::{Phase, Run};
 
-const INVALID_REPLICA_ASSIGNMENT: i16 = 39;
-const NO_REASSIGNMENT_IN_PROGRESS: i16 = 85;
+const NAME: &str = "moves";
+
+struct Operator {
+    run: Rc<Run>,
+    route: Router,
+    /// The partitions for which a request with an unknown outcome may still take effect.
+    unanswered: BTreeSet<TopicPartition>,
+}
 
 /// Reassigns partitions until the faults end.
 pub(crate) async fn run(run: Rc<Run>) {
-    let mut rng = stream(run.plan.seed, "moves");
-    let mut route = Router::new(&run, "moves");
+    let rng = &mut stream(run.plan.seed, NAME);
+    let mut operator = Operator {
+        run: Rc::clone(&run),
+        route: Router::new(&run, NAME),
+        unanswered: BTreeSet::new(),
+    };
     let places = run.partitions();
     while run.phase.get() == Phase::Faults && !run.reassignments_stopped.get() {
         exec::sleep(Duration::from_millis(rng.next_u64() % 1_200)).await;
-        let place = places[(rng.next_u64() % places.len() as u64) as usize];
-        let target = if chance(&mut rng, 300) {
-            None
-        } else {
-            Some(target(&run, place, &mut rng))
+        let place = one_of(rng, &places);
+        let target = chance(rng, 850).then(|| target(&run, place, rng));
+        let before = run.cluster.latest_metadata().unwrap_or_default();
+        if operator.reassign(place, target).await && chance(rng, 500) {
+            exec::sleep(pick_ms(rng, 1, 200)).await;
+            if operator.reassign(place, None).await {
+                operator.check_cancelled(place, &before);
+            }
+        }
+    }
+}
+
+impl Operator {
+    /// Starts a reassignment, or cancels it if `target` is `None`. Returns whether that succeeded.
+    async fn reassign(&mut self, place: TopicPartition, target: Option<Vec<i32>>) -> bool {
+        let run = &self.run;
+        let code = send(&mut self.route, place, target.clone()).await;
+        let code = code.unwrap_or_else(|error| {
+            run.log_error(NAME, &error);
+            ResponseError::RequestTimedOut.code()
+        });
+        let what = format!("{place} to {target:?}: error {code}");
+        run.log(NAME, what.clone());
+        match ResponseError::try_from_code(code) {
+            None => _ = run.marks.add("workload.reassigned"),
+            Some(ResponseError::NoReassignmentInProgress) if target.is_none() => {}
+            Some(ResponseError::InvalidReplicaAssignment) if run.setup.decommissions => {}
+            Some(_) if is_retriable(code) => _ = self.unanswered.insert(place),
+            Some(_) => {
+                let property =
+                    "error codes: AlterPartitionReassignments returns only expected errors";
+                run.fail(Failure::safety(property, what).about(place));
+            }
+        }
+        code == 0
+    }
+
+    /// Checks that `place` returns to the replicas that it had `before` its reassignment. As in Kafka,
+    /// their order may differ.
+    fn check_cancelled(&self, place: TopicPartition, before: &MetadataState) {
+        let run = &self.run;
+        let after = run.cluster.latest_metadata().unwrap_or_default();
+        let states = [before, &after].map(|it| {
+            it.topic(&place.topic_name())?
+                .partitions
+                .get(place.partition as usize)
+        });
+        let [Some(old), Some(new)] = states else {
+            return;
         };
-        if let Err(error) = reassign(&run, &mut route, place, target).await {
-            run.log_error("moves", &error);
-            exec::sleep(Duration::from_millis(100)).await;
+        let has_other_change = old.is_reassigning()
+            || before.running_rebalance().is_some()
+            || before.rebalance().map(|it| it.id) != after.rebalance().map(|it| it.id)
+            || before.recovery_id() != after.recovery_id();
+        if BTreeSet::from_iter(old.target_replicas()) == BTreeSet::from_iter(new.target_replicas())
+        {
+            run.marks.add("workload.reassignment-cancelled");
+        } else if !run
+            .exemptions
+            .excuses(Exemption::StateChanged, has_other_change)
+            && !run
+                .exemptions
+                .excuses(Exemption::LateRequest, self.unanswered.contains(&place))
+        {
+            let what = format!(
+                "{place} had {}, and now has {}",
+                describe_partition(old),
+                describe_partition(new)
+            );
+            let property = "cancelled reassignment: the original replicas return";
+            run.fail(Failure::safety(property, what).about(place));
         }
     }
 }
@@ -62,14 +139,13 @@ fn target(run: &Run, place: TopicPartition, rng: &mut SimRng) -> Vec<i32> {
     brokers
 }
 
-async fn reassign(
-    run: &Run,
+/// Returns the error code.
+async fn send(
     route: &mut Router,
     place: TopicPartition,
     target: Option<Vec<i32>>,
-) -> Result<(), ClientError> {
-    let replicas = target.clone();
-    let replicas = replicas.map(|ids| ids.into_iter().map(BrokerId).collect());
+) -> Result<i16, ClientError> {
+    let replicas = target.map(|ids| ids.into_iter().map(BrokerId).collect());
     let part = ReassignablePartition::default()
         .with_partition_index(place.partition)
         .with_replicas(replicas);
@@ -84,19 +160,5 @@ async fn reassign(
         .responses
         .first()
         .and_then(|topic| topic.partitions.first());
-    let code = part.map_or(response.error_code, |part| part.error_code);
-    run.log("moves", format!("{place} to {target:?}: error {code}"));
-    let fits = code == 0
-        || is_retriable(code)
-        || code == NO_REASSIGNMENT_IN_PROGRESS && target.is_none()
-        || code == INVALID_REPLICA_ASSIGNMENT && run.setup.decommissions;
-    if code == 0 {
-        run.marks.add("workload.reassigned");
-    }
-    if !fits {
-        let what = format!("{place} to {target:?}, error {code}");
-        let property = "error codes: AlterPartitionReassignments returns only expected errors";
-        run.fail(Failure::safety(property, what).about(place));
-    }
-    Ok(())
+    Ok(part.map_or(response.error_code, |part| part.error_code))
 }
