@@ -36,6 +36,9 @@ const WALL_LIMIT_MAX: Duration = Duration::from_secs(600);
 /// Virtual time for clients to finish their pending work after the faults end.
 const DRAIN_LIMIT: Duration = Duration::from_secs(60);
 
+/// About 20 rolls a second during the wait for a full ISR.
+const MANY_SEGMENTS: usize = 600;
+
 /// The property that a run violates if it hangs.
 pub(crate) const TERMINATION: &str = "termination: the run finishes";
 
@@ -359,7 +362,8 @@ async fn heal_and_check(run: &Rc<Run>) -> Result<Judged, Failure> {
         }
         probe::run(run).await?;
         let mut recovered = converge::await_full_isr(run).await;
-        if recovered.is_err() && (raise_low_throttles(run).await | raise_small_segments(run).await)
+        if recovered.is_err()
+            && (raise_low_throttles(run).await | raise_small_segments(run, MANY_SEGMENTS).await)
         {
             recovered = converge::await_full_isr(run).await;
         }

@@ -17,9 +17,6 @@ use crate::run::Run;
 
 const NAME: &str = "operator";
 
-/// About 20 rolls a second during the wait for a full ISR.
-const MANY_SEGMENTS: usize = 600;
-
 /// How many partitions the client adds in a run, at most.
 const ADDED_PARTITIONS_MAX: usize = 3;
 
@@ -58,12 +55,13 @@ pub(crate) async fn raise_low_throttles(run: &Rc<Run>) -> bool {
 }
 
 /// Raises `segment.bytes` to its minimum outside the simulator, for the topics that roll so often that
-/// a follower, which copies one segment per fetch, may never catch up. Returns whether there were any.
-pub(crate) async fn raise_small_segments(run: &Rc<Run>) -> bool {
+/// a follower, which copies one segment per fetch, may never catch up: those with more than `count_max`
+/// segments in a partition. Returns whether there were any.
+pub(crate) async fn raise_small_segments(run: &Rc<Run>, count_max: usize) -> bool {
     let mut topics = BTreeSet::new();
     for (_, broker) in run.cluster.brokers() {
         for partition in broker.catalog().partitions() {
-            if partition.with_log(|log| log.segments().count()) > MANY_SEGMENTS {
+            if partition.with_log(|log| log.segments().count()) > count_max {
                 topics.insert(partition.name().topic.to_string());
             }
         }

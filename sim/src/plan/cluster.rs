@@ -107,7 +107,7 @@ impl Plan {
     /// Turns the single node into a cluster, usually of three brokers.
     fn add_brokers(&mut self) {
         let rng = &mut stream(self.seed, "plan.cluster");
-        self.brokers = one_of(rng, &[3, 3, 3, 3, 3, 3, 3, 4, 5, 2]);
+        self.brokers = one_of(rng, &[3, 3, 3, 3, 3, 3, 4, 4, 5, 2]);
         let session = pick_ms(rng, 300, 2_000);
         self.timeouts = Timeouts {
             session,
@@ -118,7 +118,9 @@ impl Plan {
         for topic in &mut self.topics {
             topic.replicate(self.brokers, rng);
         }
-        self.safety = pick_ms(rng, 5_000, 20_000);
+        // Larger clusters cost more CPU time per second, and most of them rebalance after the faults.
+        let safety_ms_max = if self.brokers > 3 { 12_000 } else { 20_000 };
+        self.safety = pick_ms(rng, 5_000, safety_ms_max);
         self.forwards = chance(rng, 150);
         self.racks = self.fetch_version >= 11 && chance(rng, 250);
         self.minority_fails = self.brokers > 2 && chance(rng, 110);

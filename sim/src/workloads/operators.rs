@@ -27,7 +27,7 @@ const OPTIONAL: [OptionalClient; 4] = [
     (REBALANCER, 100, |run, name| {
         run.spawn(name, rebalancer::run(Rc::clone(run)))
     }),
-    (DECOMMISSIONER, 600, |run, name| {
+    (DECOMMISSIONER, 750, |run, name| {
         run.spawn(name, rebalancer::run(Rc::clone(run)))
     }),
 ];

@@ -15,7 +15,7 @@ use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_types::BrokerId;
 
 use self::check::RebalanceChecker;
-use crate::client::configurer::raise_low_throttles;
+use crate::client::configurer::{raise_low_throttles, raise_small_segments};
 use crate::client::private_api;
 use crate::cluster::{Damage, Scope, id_of};
 use crate::history::Failure;
@@ -24,10 +24,16 @@ use crate::run::{Phase, Run};
 use crate::{exec, nemesis};
 
 const NAME: &str = "rebalancer";
+const DECOMMISSIONED: &str = "workload.decommissioned";
 const OBSERVE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The time after the faults for the running rebalance and a last one.
 const FINISH_LIMIT: Duration = Duration::from_secs(90);
+
+/// How long the operator waits before it looks for settings that keep a new replica from catching up.
+const SLOW_AFTER: Duration = Duration::from_secs(5);
+/// About 20 rolls a second in that time.
+const MANY_SEGMENTS: usize = 100;
 
 struct Operator {
     run: Rc<Run>,
@@ -93,7 +99,7 @@ impl Operator {
             2 if is_running => _ = self.call(DescribeRebalance {}).await,
             _ => {
                 let mut decommission = self.candidates.clone();
-                decommission.retain(|_| chance(&mut self.rng, 500));
+                decommission.retain(|_| chance(&mut self.rng, 700));
                 let throttle = Some([0, 0, 2_000, 500_000][pick(&mut self.rng, 0, 3) as usize]);
                 self.call(StartRebalance {
                     decommission,
@@ -104,18 +110,22 @@ impl Operator {
         }
     }
 
-    /// Lifts the throttles, and then rebalances once more with all brokers.
+    /// Lifts the throttles, decommissions a broker if the faults have prevented that, and then
+    /// rebalances once more with all brokers.
     async fn finish(&mut self) {
         let run = Rc::clone(&self.run);
         let unthrottled = StartRebalance {
             decommission: Vec::new(),
             throttle: Some(0),
         };
-        let (mut last, slow_at) = (None, exec::now() + FINISH_LIMIT / 3);
+        let mut last = None;
+        let mut slow_at = exec::now() + SLOW_AFTER;
         while run.phase.get() == Phase::Faults {
             exec::sleep(Duration::from_millis(200)).await;
             if exec::now() >= slow_at {
                 raise_low_throttles(&run).await;
+                raise_small_segments(&run, MANY_SEGMENTS).await;
+                slow_at = exec::now() + SLOW_AFTER;
             }
             let Some(state) = run.cluster.latest_metadata() else {
                 continue;
@@ -124,6 +134,19 @@ impl Operator {
             match state.running_rebalance() {
                 Some(running) if running.goal.throttle.is_some() => {
                     self.call(unthrottled.clone()).await;
+                }
+                None if is_whole
+                    && !self.candidates.is_empty()
+                    && run.marks.count(DECOMMISSIONED) == 0 =>
+                {
+                    // Only once: it is rejected if a topic has a replica on every broker.
+                    let decommission = vec![self.candidates[0]];
+                    self.candidates.clear();
+                    self.call(StartRebalance {
+                        decommission,
+                        throttle: Some(0),
+                    })
+                    .await;
                 }
                 None if is_whole && last.is_none() => last = self.call(unthrottled.clone()).await,
                 None if is_whole && state.rebalance().map(|it| it.id) >= last => return,
@@ -167,7 +190,7 @@ async fn observe(run: Rc<Run>) {
                 && world.allows(number, Damage::Disk)
                 && world.try_charge(number, Damage::Disk)
             {
-                run.marks.add("workload.decommissioned");
+                run.marks.add(DECOMMISSIONED);
                 replaced.push(id);
                 let index = run.history.borrow_mut().begin_fault(exec::now());
                 let restart = async {
