@@ -15,6 +15,8 @@ pub enum Draw {
     OneOf(&'static [&'static str]),
     /// Like `OneOf`, but only on the repeater's topics: the checks of other topics depend on it.
     ForRepeater(&'static [&'static str]),
+    /// This value, in the seeds with small limits. Reaching it may delay a client, but must not fail it.
+    Small(&'static str),
     /// The value follows from the topics, clients and timeouts of the plan.
     Planned,
     /// The value is never varied, for this reason.
@@ -56,6 +58,14 @@ impl Plan {
         if let Some(mib) = [64, 256].get(pick(rng, 0, 5) as usize) {
             self.settings
                 .insert("memory.limit", (mib << 20).to_string());
+        }
+        let has_small_limits = chance(rng, 100);
+        for (name, draw) in settings_of(BROKER_SETTINGS).filter(|_| has_small_limits) {
+            if let Draw::Small(value) = draw
+                && chance(rng, 700)
+            {
+                self.settings.insert(name, value.to_owned());
+            }
         }
     }
 }

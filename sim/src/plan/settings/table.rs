@@ -1,6 +1,6 @@
 //! Every setting that has an effect, with the values that the swarm draws or why it draws none.
 
-use super::Draw::{self, ForRepeater, Not, OneOf, Planned};
+use super::Draw::{self, ForRepeater, Not, OneOf, Planned, Small};
 use super::SettingsRow;
 
 const BOOL: Draw = OneOf(&["true", "false"]);
@@ -120,7 +120,7 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
          mqtt.max.subscriptions mqtt.max.topic.bytes mqtt.receive.maximum offset.metadata.max.bytes
          sasl.enabled.mechanisms sasl.server.max.receive.size socket.request.max.bytes
          mqtt.max.retained.bytes
-         queued.max.request.bytes queued.max.response.bytes transaction.max.timeout.ms",
+         transaction.max.timeout.ms",
         REJECTS,
     ),
     (
@@ -149,10 +149,14 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
     ),
     ("memory.limit", Planned),
     (
-        "memory.audit.bytes memory.block.cache.bytes memory.buffer.cache.bytes
-         memory.compressed.cache.bytes memory.fetch.sessions.bytes memory.forwarded.bytes
-         memory.http.bytes memory.journal.bytes memory.key.index.cache.bytes memory.logins.bytes
-         memory.mqtt.cache.bytes memory.mqtt.publish.bytes memory.read.cache.bytes
+        "memory.block.cache.bytes memory.buffer.cache.bytes memory.compressed.cache.bytes
+         memory.fetch.sessions.bytes memory.journal.bytes memory.key.index.cache.bytes
+         memory.mqtt.cache.bytes memory.mqtt.publish.bytes memory.read.cache.bytes",
+        Small("65536"),
+    ),
+    ("queued.max.request.bytes queued.max.response.bytes", Small("262144")),
+    (
+        "memory.audit.bytes memory.forwarded.bytes memory.http.bytes memory.logins.bytes
          memory.share.groups.bytes memory.tail.cache.bytes memory.tiered.cache.bytes num.threads
          memory.mqtt.retained.bytes producer.retry.max.entries socket.request.max.elements",
         Not("it follows from memory.limit, which is drawn"),

@@ -95,6 +95,9 @@ impl WorkloadPlan for SecurePlan {
         }
         let mqtt = chance(rng, 600);
         let attacks = &Attack::ALL[..Attack::ALL.len() - usize::from(!mqtt)];
+        for attack in attacks {
+            plan.settings.remove(attack.limit().0);
+        }
         if mqtt {
             // The tenants need a longer keep alive, and their topic would share the budget.
             plan.settings.remove("mqtt.max.keep.alive.seconds");
