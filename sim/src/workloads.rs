@@ -9,6 +9,7 @@ pub(crate) mod keyed;
 mod log;
 pub(crate) mod mqtt;
 mod operators;
+mod quiet;
 mod reconfigurer;
 mod remote;
 mod repeater;
@@ -20,7 +21,7 @@ mod vanishing;
 use highwater_sim_runtime::stream;
 
 use crate::keys::Fields;
-use crate::plan::{Plan, WorkloadPlans};
+use crate::plan::{Plan, Profile, WorkloadPlans};
 use crate::run::Workload;
 
 /// In the order in which they are drawn, started and checked.
@@ -52,8 +53,12 @@ impl Kind {
     const fn of<T: Workload + Clone>() -> Self {
         Self {
             draw: |plan| {
+                let name = WorkloadPlans::name_of::<T>();
+                if Profile::of(plan.seed) == Profile::Quiet && !quiet::WORKLOADS.contains(&name) {
+                    return;
+                }
                 // A stream of its own, so that a new workload leaves the seeds without it as they were.
-                let name = format!("plan.{}", WorkloadPlans::name_of::<T>());
+                let name = format!("plan.{name}");
                 if let Some(drawn) = T::draw(plan, &mut stream(plan.seed, &name)) {
                     plan.workloads.insert(drawn);
                 }
@@ -73,7 +78,11 @@ impl Kind {
 impl Plan {
     /// Generates the plan for `seed`.
     pub fn draw(seed: u64) -> Self {
-        Self::draw_with(seed, |plan| ALL.iter().for_each(|it| (it.draw)(plan)))
+        let mut plan = Self::draw_with(seed, |plan| ALL.iter().for_each(|it| (it.draw)(plan)));
+        if Profile::of(seed) == Profile::Quiet {
+            quiet::lengthen(&mut plan);
+        }
+        plan
     }
 }
 

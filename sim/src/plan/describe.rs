@@ -55,12 +55,13 @@ impl Plan {
         topics.collect()
     }
 
-    /// The names of the plan's workloads, and the kinds of its clients.
+    /// The names of the plan's workloads, the kinds of its clients, and `quiet` for a long run.
     pub fn names(&self) -> impl Iterator<Item = String> {
         self.workloads
             .iter()
             .map(|it| it.0.to_owned())
             .chain(self.client_counts().into_keys())
+            .chain((self.safety > Duration::from_secs(65)).then(|| "quiet".to_owned()))
     }
 
     /// The number of clients of each `kind` in the plan's scenario file.

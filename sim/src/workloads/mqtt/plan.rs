@@ -13,9 +13,9 @@ use crate::cluster::SESSIONS_TOPIC;
 use crate::history::MAPPED_TOPIC_NAME;
 use crate::keys::{Fields, Percent, Seconds, Table, Via, Within, key_names, key_type, ms, number};
 use crate::plan::cluster::{draw_message, draw_target};
-use crate::plan::{Action, Plan, Setup, Target, TopicPlan, WorkloadPlan, pick, pick_ms};
+use crate::plan::{Action, Plan, Profile, Setup, Target, TopicPlan, WorkloadPlan, pick, pick_ms};
 
-/// The share of seeds that have MQTT clients, in permille.
+/// The share of the busy seeds that have MQTT clients, in permille.
 const MQTT_PERMILLE: u32 = 300;
 
 /// The setting that makes a broker announce a Server Keep Alive.
@@ -239,7 +239,13 @@ impl MqttClientPlan {
 
 impl WorkloadPlan for MqttPlan {
     fn draw(plan: &mut Plan, rng: &mut SimRng) -> Option<Self> {
-        if !chance(rng, MQTT_PERMILLE) {
+        let profile = Profile::of(plan.seed);
+        let permille = if profile == Profile::Busy {
+            MQTT_PERMILLE
+        } else {
+            800
+        };
+        if !chance(rng, permille) {
             return None;
         }
         let mut topic = TopicPlan::draw(rng);
