@@ -3,7 +3,7 @@
 //! Each use is counted and appears in the summary of a batch, because an exemption that applies too
 //! often hides bugs. `docs/contributors/simulation.md` explains each of them.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 /// A reason to accept an observation that violates a property in the absence of faults.
@@ -72,8 +72,10 @@ pub enum Exemption {
     /// A response was not compared with the broker's state, which changed during the request.
     StateChanged,
     /// A QoS 1 message was repeated or a discarded will was published, because a fault may have
-    /// kept a broker from saving the session or the shared subscription group.
+    /// kept a broker from saving the session.
     SessionNotSaved,
+    /// A shared subscription group got a QoS 1 message again, after a fault or a move of its dispatcher.
+    SharedRedispatch,
     /// A client discarded a resumed session, because a CONNECT of its own that got no CONNACK may
     /// have replaced it.
     AmbiguousSession,
@@ -99,6 +101,34 @@ pub enum Exemption {
 }
 
 impl Exemption {
+    /// Whether a planned operation or a client itself can cause the case. All others stand for a loss, a will
+    /// or a repeat that only a fault justifies.
+    fn applies_without_fault(self) -> bool {
+        matches!(
+            self,
+            Self::AmbiguousSession
+                | Self::AmbiguousTopicId
+                | Self::ClosedDuringFault
+                | Self::CommitNotSeen
+                | Self::CoordinatorLoading
+                | Self::DeletedAgeUnknown
+                | Self::EarlyFetchInjected
+                | Self::FetchWithoutEpoch
+                | Self::HeartbeatGap
+                | Self::LaggingRead
+                | Self::LateGroupRequest
+                | Self::LateRequest
+                | Self::LogStartReverted
+                | Self::QuorumDiskLost
+                | Self::SharedMemberGone
+                | Self::SharedRedispatch
+                | Self::StateChanged
+                | Self::UnansweredDeleteRecords
+                | Self::UnansweredShareFetch
+                | Self::WithinLease
+        )
+    }
+
     /// The name in a summary.
     pub fn name(self) -> &'static str {
         match self {
@@ -129,6 +159,7 @@ impl Exemption {
             Self::LateGroupRequest => "late-group-request",
             Self::StateChanged => "state-changed",
             Self::SessionNotSaved => "session-not-saved",
+            Self::SharedRedispatch => "shared-redispatch",
             Self::AmbiguousSession => "ambiguous-session",
             Self::OwnerUnreachable => "owner-unreachable",
             Self::CommitNotSeen => "commit-not-seen",
@@ -144,16 +175,38 @@ impl Exemption {
 
 /// How often each exemption was used in a run.
 #[derive(Debug, Default)]
-pub struct Exemptions(RefCell<BTreeMap<Exemption, u64>>);
+pub struct Exemptions {
+    counts: RefCell<BTreeMap<Exemption, u64>>,
+    is_strict: Cell<bool>,
+}
 
 impl Exemptions {
     /// Returns `applies`, and counts a use of `exemption` if it is true. Call it only for an
     /// observation that would otherwise be a violation, or that is then left unchecked.
     pub fn excuses(&self, exemption: Exemption, applies: bool) -> bool {
         if applies {
-            *self.0.borrow_mut().entry(exemption).or_default() += 1;
+            *self.counts.borrow_mut().entry(exemption).or_default() += 1;
         }
-        applies
+        applies && !self.is_refused(exemption)
+    }
+
+    /// Makes [`Exemptions::excuses`] return false for the cases that need a fault, so that each checker
+    /// reports its own violation.
+    pub fn refuse_faults(&self) {
+        self.is_strict.set(true);
+    }
+
+    /// An exemption that a checker has asked for, and that was refused.
+    pub fn refused(&self) -> Option<Exemption> {
+        self.counts
+            .borrow()
+            .keys()
+            .copied()
+            .find(|it| self.is_refused(*it))
+    }
+
+    fn is_refused(&self, exemption: Exemption) -> bool {
+        self.is_strict.get() && !exemption.applies_without_fault()
     }
 
     /// Whether there is a `cause`. If so, counts its use.
@@ -163,7 +216,7 @@ impl Exemptions {
 
     /// The number of uses, by name.
     pub fn counts(&self) -> BTreeMap<&'static str, u64> {
-        let counts = self.0.borrow();
+        let counts = self.counts.borrow();
         let named = counts.iter().map(|(one, count)| (one.name(), *count));
         named.collect()
     }

@@ -7,6 +7,7 @@ mod groups;
 mod inspector;
 pub(crate) mod keyed;
 mod log;
+mod maintenance;
 pub(crate) mod mqtt;
 mod operators;
 mod quiet;
@@ -39,6 +40,8 @@ const ALL: &[Kind] = &[
     Kind::of::<upgrade::RollingUpgrade>(),
     Kind::of::<remote::RemoteStorage>(),
     Kind::of::<share::ShareGroupPlan>(),
+    // Last, because it removes the faults that the others have drawn.
+    Kind::of::<maintenance::Maintenance>(),
 ];
 
 /// The associated functions of one workload.

@@ -15,6 +15,7 @@ use crate::cluster::{Node, Scope, Status};
 use crate::exec;
 use crate::plan::{Action, Fault, Step, Target};
 use crate::run::Run;
+use crate::watch::converge;
 
 /// Polling interval for processes that have exited on their own.
 const TICK: Duration = Duration::from_millis(50);
@@ -45,6 +46,19 @@ pub(super) async fn run(run: &Rc<Run>) {
             // Most faults would otherwise find the only machine claimed, and be skipped.
             let is_free = || storm.active.get() == 0 && run.cluster.is_free(1);
             storm.supervise_until(storm.until, is_free).await;
+        }
+        if run.setup.is_maintenance {
+            // As `highwater cluster status --wait` does between two restarts.
+            let is_healthy = || {
+                storm.active.get() == 0
+                    && run
+                        .cluster
+                        .nodes()
+                        .iter()
+                        .all(|it| it.status() == Status::Up)
+                    && converge::missing(run).is_none()
+            };
+            storm.supervise_until(storm.until, is_healthy).await;
         }
         if at.max(exec::now()) >= storm.until || !may_begin_fault(run) {
             break;

@@ -9,8 +9,8 @@ use super::fault::{UNITS, draw_fault};
 use super::step::{MessageFault, MessageKind};
 use super::topic::TopicPlan;
 use super::{
-    Action, CLUSTER_SEEDS, Direction, Fault, MessageRule, Peers, Plan, Target, Timeouts, one_of,
-    pick, pick_ms,
+    Action, CLUSTER_SEEDS, Direction, Fault, MessageRule, Peers, Plan, Profile, Target, Timeouts,
+    one_of, pick, pick_ms,
 };
 use crate::history::TopicPartition;
 use crate::keys::Fields;
@@ -53,14 +53,21 @@ impl Plan {
         if seed >= CLUSTER_SEEDS {
             plan.add_brokers();
         }
-        plan.add_common_faults();
-        plan.add_rare();
-        plan.add_bad_disks();
+        let has_faults = Profile::of(seed) != Profile::Maintenance;
+        if has_faults {
+            plan.add_common_faults();
+            plan.add_rare();
+            plan.add_bad_disks();
+        } else {
+            plan.minority_fails = false;
+        }
         plan.add_settings();
         plan.add_compression();
         add_workloads(&mut plan);
-        plan.add_staged();
-        plan.add_mark_faults();
+        if has_faults {
+            plan.add_staged();
+            plan.add_mark_faults();
+        }
         plan.raise_replication();
         plan.steps.sort_by_key(|step| step.at);
         plan
@@ -108,6 +115,10 @@ impl Plan {
     fn add_brokers(&mut self) {
         let rng = &mut stream(self.seed, "plan.cluster");
         self.brokers = one_of(rng, &[3, 3, 3, 3, 3, 3, 4, 4, 5, 2]);
+        if Profile::of(self.seed) == Profile::Maintenance {
+            // A cluster of two is unavailable while its only voter restarts.
+            self.brokers = self.brokers.max(3);
+        }
         let session = pick_ms(rng, 300, 2_000);
         self.timeouts = Timeouts {
             session,

@@ -2,7 +2,7 @@
 
 use highwater_sim_runtime::stream;
 
-use super::pick;
+use super::{CLUSTER_SEEDS, pick};
 
 /// Selects how the rest of a plan is drawn. A run must not depend on it, because scenarios have seeds too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -11,12 +11,15 @@ pub(crate) enum Profile {
     Busy,
     /// Minutes with slow clients.
     Quiet,
+    /// Planned operations on a cluster, without any fault.
+    Maintenance,
 }
 
 impl Profile {
     pub fn of(seed: u64) -> Self {
         match pick(&mut stream(seed, "plan.profile"), 0, 99) {
             0..3 => Self::Quiet,
+            3..13 if seed >= CLUSTER_SEEDS => Self::Maintenance,
             _ => Self::Busy,
         }
     }

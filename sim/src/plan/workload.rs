@@ -91,6 +91,8 @@ pub(crate) struct Setup {
     pub fills_state: bool,
     /// Whether brokers leave the cluster.
     pub decommissions: bool,
+    /// Whether the run has only planned operations, which must cost the clients nothing.
+    pub is_maintenance: bool,
 }
 
 /// A topic that only one workload uses and checks.

@@ -108,7 +108,8 @@ pub async fn await_health(run: &Run) -> Result<(), Failure> {
     })
 }
 
-fn missing(run: &Run) -> Option<String> {
+/// Describes a broker or a partition that has not recovered, if there is one.
+pub(crate) fn missing(run: &Run) -> Option<String> {
     let world = &run.cluster;
     if world.is_single_node() {
         return None;

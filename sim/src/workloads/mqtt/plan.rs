@@ -23,7 +23,7 @@ pub(super) const KEEP_ALIVE_LIMIT: &str = "mqtt.max.keep.alive.seconds";
 
 /// The settings of a drain.
 pub(super) const DRAIN_RATE: &str = "mqtt.drain.clients.per.second";
-pub(super) const WILL_GRACE: &str = "mqtt.drain.will.grace.seconds";
+pub(crate) const WILL_GRACE: &str = "mqtt.drain.will.grace.seconds";
 
 /// The client id that several clients use.
 pub(super) const CONTESTED_ID: &str = "shared";

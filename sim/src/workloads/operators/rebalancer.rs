@@ -194,6 +194,10 @@ async fn observe(run: Rc<Run>) {
                 replaced.push(id);
                 let index = run.history.borrow_mut().begin_fault(exec::now());
                 let restart = async {
+                    if run.setup.is_maintenance && world.claim(number) {
+                        nemesis::stop(node).await;
+                        world.release(number);
+                    }
                     node.kill();
                     node.replace_disk();
                     nemesis::restart(&run, node);

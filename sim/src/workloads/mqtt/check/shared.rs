@@ -241,7 +241,7 @@ impl<'a> Group<'a> {
         let property = if once_count > 1 {
             "shared at most once: a QoS 0 or QoS 2 message reaches one member, once"
         } else if receipts.len() > 1 + returned_count
-            && !exemptions.excuses(Exemption::SessionNotSaved, is_disturbed)
+            && !exemptions.excuses(Exemption::SharedRedispatch, is_disturbed)
         {
             "no shared repeats: a QoS 1 message is dispatched again only if its member leaves"
         } else {
