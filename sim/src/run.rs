@@ -244,7 +244,9 @@ impl Run {
 
     /// Whether the log start offset of `place` may advance.
     pub fn may_advance_log_start(&self, place: TopicPartition) -> bool {
-        self.plan.topic(place).may_advance_log_start() || self.reported_head_losses(place) > 0
+        self.plan.topic(place).may_advance_log_start()
+            || self.plan.disables_tiering(place.topic)
+            || self.reported_head_losses(place) > 0
     }
 
     /// Whether the replicas of `place` may delete their oldest records, which the tier may still have.

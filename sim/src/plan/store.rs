@@ -19,6 +19,12 @@ pub struct RemotePlan {
     /// The maximum pause of an operator who creates and deletes backups.
     #[serde(rename = "backups")]
     pub backup_pause_max: Option<Duration>,
+    /// When an operator stops the uploads of `t0` for a while, after the start of the clients.
+    #[serde(rename = "stop_uploads_at")]
+    pub uploads_stop_at: Option<Duration>,
+    /// Whether the operator then turns tiering off, instead of resuming the uploads.
+    #[serde(default)]
+    pub disable_tiering: bool,
     /// The maximum duration of a request.
     #[serde(default = "ms::<20>")]
     pub latency: Duration,
@@ -62,7 +68,15 @@ impl Plan {
             .then(|| ("remote.storage.enable", "true".to_owned()))
     }
 
-    /// Whether `topic` is tiered.
+    /// Whether an operator turns off the tiering of the topic with this index.
+    pub(crate) fn disables_tiering(&self, topic: u16) -> bool {
+        topic == 0
+            && self
+                .remote
+                .is_some_and(|it| it.uploads_stop_at.is_some() && it.disable_tiering)
+    }
+
+    /// Whether `topic` is created with tiering.
     pub(crate) fn is_tiered(&self, topic: &TopicPlan) -> bool {
         self.remote.is_some_and(|it| it.tiering) && topic.compaction.is_none()
     }

@@ -4,6 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use highwater_types::TopicIdPartition;
+
 use super::Run;
 use crate::cluster::replica::Replica;
 use crate::exec;
@@ -28,6 +30,8 @@ struct Deletable {
     leaders: BTreeSet<u8>,
     /// The highest observed high watermark.
     committed_end: i64,
+    /// The highest observed end of the tier, up to which replicas may have deleted their segments.
+    tier_end: i64,
     /// The greatest observed size of each segment, by start offset. Truncations and compaction only
     /// shrink a log, so the sum is an upper bound of what retention saw.
     segment_bytes: BTreeMap<i64, u64>,
@@ -93,6 +97,18 @@ impl Retention {
         deletable
             .leaders
             .extend(run.cluster.resolve(Target::Leader(place)));
+        if run.plan.disables_tiering(place.topic)
+            && let Some(state) = run.cluster.latest_metadata()
+            && let Some(topic) = state.topic(&place.topic_name())
+        {
+            let tier = state.tier(TopicIdPartition::new(topic.id, place.partition as u32));
+            deletable.tier_end = deletable
+                .tier_end
+                .max(tier.map_or(0, |it| it.log.end.wire()));
+            if !topic.is_tiered() {
+                deletable.start_max = deletable.start_max.max(deletable.tier_end);
+            }
+        }
         // Followers adopt their leader's log start offset.
         let mut highest = (0, 0, 0);
         Replica::for_each(&run.cluster, place, |replica| {

@@ -19,7 +19,7 @@ use super::Run;
 use super::backup::{Backup, PartitionCopy};
 use crate::exec;
 use crate::exemption::Exemption;
-use crate::history::Failure;
+use crate::history::{Failure, topic_name};
 use crate::plan::store::store_config;
 
 const LOCAL_START: &str =
@@ -158,7 +158,18 @@ impl StoreWatch {
                 &tier.log,
                 self.tiers.insert(key, tier.log.clone()).unwrap_or_default(),
             );
-            if new.start < old.start || new.end < old.end {
+            if truth
+                .topic_by_id(key.topic)
+                .is_some_and(|it| !it.is_tiered())
+            {
+                if !new.is_empty() {
+                    let what = format!("{} still has a tier", truth.partition_name(key));
+                    return Err(Failure::safety(
+                        "disabled tiering: the tier is deleted",
+                        what,
+                    ));
+                }
+            } else if new.start < old.start || new.end < old.end {
                 let what = format!(
                     "the tier of {} went from the offsets {}..{} to {}..{}",
                     truth.partition_name(key),
@@ -398,7 +409,16 @@ fn check_leader(
             .place(&name.topic, name.partition)
             .is_some_and(|it| run.reported_head_losses(it) > 0)
     };
+    // While uploads are stopped, retention continues on disk once the tier has expired. `retention.rs`
+    // judges that log start offset.
+    let may_have_expired = *name.topic == *topic_name(0)
+        && run
+            .plan
+            .remote
+            .is_some_and(|it| it.uploads_stop_at.is_some())
+        && truth.tier(key).is_none_or(|it| it.log.is_empty());
     let property = if local.start > end
+        && !may_have_expired
         && !run
             .exemptions
             .excuses(Exemption::UncleanElection, has_lost_head())

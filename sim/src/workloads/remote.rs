@@ -5,6 +5,7 @@ mod keyed;
 mod operator;
 pub(crate) mod plan;
 mod restore;
+mod tiering;
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -82,6 +83,9 @@ fn start(run: &Rc<Run>) {
             operator::NAME.to_owned(),
             operator::run(Rc::clone(run), pause_max),
         );
+    }
+    if let Some(at) = plan.uploads_stop_at {
+        run.spawn(tiering::NAME.to_owned(), tiering::run(Rc::clone(run), at));
     }
     if let Some(lasts) = plan.outage.filter(|_| plan.outage_at < run.plan.safety) {
         let run = Rc::clone(run);
@@ -187,9 +191,9 @@ fn not_uploaded(run: &Run) -> Option<String> {
             .partitions()
             .filter(|it| it.is_leader())
             .find_map(|partition| {
-                truth
-                    .topic_by_id(partition.key().topic)
-                    .filter(|it| it.is_tiered())?;
+                truth.topic_by_id(partition.key().topic).filter(|it| {
+                    it.is_tiered() && !it.configs.contains_key(tiering::COPY_DISABLE)
+                })?;
                 let end = truth
                     .tier(partition.key())
                     .map(|it| it.log.end)

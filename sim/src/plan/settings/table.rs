@@ -237,7 +237,7 @@ pub const TOPIC_SETTINGS: &[SettingsRow] = &[
     ("remote.storage.enable", Planned),
     (
         "remote.log.copy.disable remote.log.delete.on.disable",
-        Not("the checkers assume that a tiered topic stays tiered"),
+        Planned,
     ),
     ("flush.messages", ForRepeater(&["1"])),
     ("message.timestamp.type", ForRepeater(&["LogAppendTime"])),

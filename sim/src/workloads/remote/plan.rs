@@ -40,8 +40,12 @@ impl WorkloadPlan for RemoteStorage {
             rng,
             &[(true, true), (true, true), (true, false), (false, true)],
         );
+        let operator = &mut stream(plan.seed, "plan.tiering");
         plan.remote = Some(RemotePlan {
             tiering,
+            uploads_stop_at: (tiering && chance(operator, 350))
+                .then(|| plan.safety * pick(operator, 30, 80) as u32 / 100),
+            disable_tiering: chance(operator, 700),
             backup_pause_max: has_backups.then(|| pick_ms(rng, 2_000, 8_000)),
             latency: pick_ms(rng, 2, 200),
             fail_permille: one_of(rng, &[0, 5, 40]),
@@ -84,6 +88,11 @@ impl WorkloadPlan for RemoteStorage {
     }
 
     fn parse(_: &Fields<'_>, plan: &mut Plan) -> Result<Option<Self>, String> {
+        if plan.remote.is_some_and(|it| {
+            it.uploads_stop_at.is_some() && (!it.tiering || plan.topics.is_empty())
+        }) {
+            return Err("stop_uploads_at needs tiering and the topic t0".to_owned());
+        }
         Ok(plan.remote.map(|_| Self))
     }
 
