@@ -119,7 +119,7 @@ mod tests {
             let bridge = plan
                 .get::<crate::workloads::mqtt::MqttPlan>()
                 .and_then(|it| it.bridge);
-            settings.extend(bridge.map(|it| ("mqtt.bridges", it.definition("remote"))));
+            settings.extend(bridge.map(|it| ("mqtt.bridges", it.definition("remote", "both=#"))));
             settings
         }));
         let constant = settings_of(BROKER_SETTINGS).filter(|(name, draw)| {

@@ -29,9 +29,20 @@ pub struct BridgePlan {
     /// Maximum length of an outage of the remote broker.
     #[serde(rename = "outage", default = "ms::<1_000>")]
     pub outage_max: Duration,
+    /// Maximum pause between two edits of the definition, if there are any.
+    #[serde(rename = "edits")]
+    pub edit_pause_max: Option<Duration>,
 }
 
 impl BridgePlan {
+    /// The options that an edit chooses from. All match the same topics, so the whole backlog must be kept.
+    pub(crate) const OPTIONS: [&str; 4] = [
+        "both=#",
+        "both=# max.inflight.messages=5",
+        "in=# out=+/#",
+        "in=# out=+ out=+/+/#",
+    ];
+
     /// Draws a bridge for a share of the seeds.
     pub(super) fn draw(seed: u64) -> Option<Self> {
         let rng = &mut stream(seed, "plan.mqtt.bridge");
@@ -42,6 +53,7 @@ impl BridgePlan {
             has_remote_prefix: chance(rng, 700),
             lifetime_max: pick_ms(rng, 2_000, 15_000),
             outage_max: pick_ms(rng, 200, 5_000),
+            edit_pause_max: chance(rng, 500).then(|| pick_ms(rng, 1_500, 6_000)),
         })
     }
 
@@ -67,10 +79,10 @@ impl BridgePlan {
     }
 
     /// The value of `mqtt.bridges`.
-    pub(crate) fn definition(self, address: &str) -> String {
+    pub(crate) fn definition(self, address: &str, options: &str) -> String {
         let (local, remote) = self.prefixes();
         let version = if self.is_v5 { "5" } else { "3.1.1" };
-        let mut text = format!("cloud mqtt://{address} both=# version={version}");
+        let mut text = format!("cloud mqtt://{address} {options} version={version}");
         for (side, prefix) in [("local", local), ("remote", remote)] {
             if !prefix.is_empty() {
                 text += &format!(" {side}.prefix={prefix}");

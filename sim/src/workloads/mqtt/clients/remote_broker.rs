@@ -16,11 +16,12 @@ use highwater_testbed::MqttConnection;
 
 use self::connection::RemoteConnection;
 use super::client::pause;
+use crate::client::admin::BROKER;
 use crate::client::configurer::Configurer;
 use crate::cluster::CLIENTS;
 use crate::cluster::process::MQTT_PORT;
 use crate::exec;
-use crate::plan::pick_ms;
+use crate::plan::{one_of, pick_ms};
 use crate::run::{Phase, Run};
 use crate::workloads::mqtt;
 use crate::workloads::mqtt::bridge_plan::BridgePlan;
@@ -40,7 +41,7 @@ struct RemoteBroker {
     unacked: RefCell<VecDeque<usize>>,
 }
 
-/// Starts the remote broker, and the admin client that adds the bridge. The broker is busy until the
+/// Starts the remote broker, and the admin client that adds and edits the bridge. The broker is busy until the
 /// bridge has acknowledged a message that was sent after the faults.
 pub(super) fn start(run: &Rc<Run>, plan: BridgePlan) {
     let broker = Rc::new(RemoteBroker {
@@ -65,10 +66,28 @@ async fn add_bridge(run: Rc<Run>, plan: BridgePlan) {
     run.history.borrow_mut().mqtt_mut().bridge.defined = exec::now();
     let mut client = Configurer::new(Rc::clone(&run), ADMIN_NAME);
     while run.marks.count("workload.bridge-added") == 0 && run.phase.get() != Phase::Done {
-        if let Err(error) = client.set_bridges(plan.definition(&address())).await {
+        if let Err(error) = client
+            .set_bridges(plan.definition(&address(), BridgePlan::OPTIONS[0]))
+            .await
+        {
             run.log_error(ADMIN_NAME, &error);
         }
         exec::sleep(Duration::from_millis(200)).await;
+    }
+    let rng = &mut stream(run.plan.seed, ADMIN_NAME);
+    while let Some(pause_max) = plan.edit_pause_max {
+        exec::sleep(pause(rng, pause_max)).await;
+        if run.reassignments_stopped.get() || run.phase.get() != Phase::Faults {
+            return;
+        }
+        let definition = plan.definition(&address(), one_of(rng, &BridgePlan::OPTIONS));
+        let setting = ("mqtt.bridges", Some(definition));
+        if let Err(error) = client
+            .alter((BROKER, ""), setting, "workload.bridge-edited")
+            .await
+        {
+            run.log_error(ADMIN_NAME, &error);
+        }
     }
 }
 
