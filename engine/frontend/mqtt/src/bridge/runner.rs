@@ -192,6 +192,7 @@ impl BridgeRunner {
     /// Lets `filter` start no later than `removed`, so that editing a filter during an outage loses no
     /// message that both match. The session has sent nothing since it was resumed.
     fn inherit_backlog(&self, connection: &Connection, filter: &str, removed: &str) {
+        plant!("bridge-edit-drops-backlog" => return);
         let mut session = connection.session();
         let [kept, removed] = [filter, removed]
             .map(|it| Rc::clone(session.subscriptions().get(it).expect("it is subscribed")));
@@ -203,9 +204,13 @@ impl BridgeRunner {
             filter,
             Subscription::of_log((kept.options, None), &Rc::new(starts.collect())),
         );
-        connection
-            .subscriber
-            .add_to(&mut self.hub.delivery.trie.borrow_mut(), filter, &earlier);
+        let subscriber = &connection.subscriber;
+        subscriber.add_to(&mut self.hub.delivery.trie.borrow_mut(), filter, &earlier);
+        // Retained messages are sent first, so one from the backlog would overtake older messages.
+        plant!("bridge-edit-reorders" => return);
+        let unsent = subscriber.positions(&self.hub.delivery.tailer);
+        let backlog = earlier.starts.raised(&unsent);
+        subscriber.queue.borrow_mut().limit_scans(filter, &backlog);
     }
 
     async fn forward(

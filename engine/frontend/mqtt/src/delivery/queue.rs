@@ -212,6 +212,15 @@ impl DeliveryQueue {
         self.deferred_scans.push(scan);
     }
 
+    /// Limits the pending scans of `filter` to the records below `starts`.
+    pub(crate) fn limit_scans(&mut self, filter: &str, starts: &StartOffsets) {
+        for scan in self.scans.iter_mut().filter(|it| it.filter == filter) {
+            let old = scan.starts.iter();
+            let lowered = old.map(|(partition, it)| (partition, it.min(starts.of(partition))));
+            scan.starts = Rc::new(lowered.collect());
+        }
+    }
+
     fn count_scan(&mut self, scan: &RetainedScan) {
         self.scan_cost += filter_cost(&scan.filter);
         self.scan_text_len += scan.filter.len();
