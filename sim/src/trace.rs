@@ -264,12 +264,19 @@ pub(crate) fn add_event(recording: &mut Recording, at: Duration, event: &Event) 
     match event {
         Event::Fault(what) if what.starts_with(VIOLATION) => recording.set_violated(at),
         Event::Fault(what) if &**what == HEALING => recording.set_healed(at),
-        Event::Fault(_) | Event::Disk { ok: true, .. } | Event::Mark { .. } => {}
+        Event::Fault(_) | Event::Mark { .. } => {}
+        Event::Disk {
+            node,
+            op,
+            path,
+            at: start,
+            len,
+            ok: true,
+        } => recording.add_disk_operation(at, *node, op, path, *start..start + len),
         Event::Disk { node, op, path, .. } => {
             let text = format!("Disk of broker {node}: {op} of {path} fails");
             recording.add_line(at, EventKind::Log, Some(*node), text);
         }
-        Event::Broker { what, .. } if what.starts_with("DEBUG") => {}
         Event::Broker { node, what } => recording.add_log(at, *node, &plain(what)),
         Event::Client { client, what } if &**client == "network" => {
             recording.add_line(at, EventKind::Fault, None, format!("Network: {what}"));

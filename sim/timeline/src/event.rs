@@ -2,6 +2,7 @@
 
 use std::ops::{Not, Range};
 
+use highwater_types::ShareState;
 use serde::Serialize;
 
 use crate::series::Micros;
@@ -54,6 +55,16 @@ pub struct Event {
     /// The contents of the records, in order, if they are known.
     #[serde(skip)]
     pub(crate) values: Vec<ValueHash>,
+    #[serde(skip)]
+    pub(crate) stored: Option<Box<StoredState>>,
+}
+
+/// The durable state of a share partition when its coordinator responds to a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct StoredState {
+    pub state: Option<ShareState>,
+    /// Whether the request is a successful write, which concerns only the records that it changes.
+    pub is_write: bool,
 }
 
 /// The category of an [`Event`].
@@ -100,6 +111,14 @@ pub enum EventKind {
     Transaction,
     /// An MQTT connection, session or subscription changed.
     Session,
+    /// Records of a share group were acquired or acknowledged, or its stored state was accessed.
+    ShareGroup,
+    /// A journal was needed, replayed or reused, or a segment that it may refer to was replaced.
+    Journal,
+    /// Records were uploaded to a tier, or deleted from it.
+    Tier,
+    /// A backup began, copied records, waited or ended.
+    Backup,
     /// Any other line of the trace.
     Trace,
     /// A checker detected the violation.
@@ -124,6 +143,7 @@ impl Event {
             peer: None,
             records: Vec::new(),
             values: Vec::new(),
+            stored: None,
         }
     }
 

@@ -10,6 +10,7 @@ use crate::faults::InjectedFault;
 use crate::recorder::{PartitionRecording, Process, Recording, ReplicaRecording, Role};
 use crate::series::seconds;
 use crate::spans::{id_list, truncations};
+use crate::subject::Actor;
 
 /// All events except the violation, unsorted. `names` are those of the recorded partitions.
 pub(crate) fn all(recording: &Recording, faults: &[InjectedFault], names: &[String]) -> Vec<Event> {
@@ -30,6 +31,11 @@ pub(crate) fn all(recording: &Recording, faults: &[InjectedFault], names: &[Stri
     for mut event in recording.log.events.iter().cloned() {
         if matches!(event.kind, EventKind::Log | EventKind::Trace) {
             event.partition = partition_in(&event.text, names).map(|index| names[index].clone());
+            if event.broker.is_some() && event.text.contains("the journal") {
+                event.in_lane(&Actor::Journal);
+            } else if event.text.contains("object store: upload of") {
+                event.in_lane(&Actor::Tier);
+            }
         } else if let Some(survival) = event
             .partition
             .as_ref()

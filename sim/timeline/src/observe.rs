@@ -2,8 +2,12 @@
 
 mod groups;
 mod isr;
+pub(crate) mod journal;
 mod kafka;
+mod remote;
 mod sessions;
+mod share_sessions;
+mod share_states;
 mod shares;
 mod transactions;
 
@@ -42,6 +46,9 @@ pub(crate) struct EventLog {
 #[derive(Default)]
 pub(crate) struct Observers {
     pub isr: isr::IsrObserver,
+    pub journal: journal::JournalObserver,
+    pub remote: remote::RemoteObserver,
+    share_states: share_states::ShareStateObserver,
     kafka: kafka::KafkaObserver,
     groups: groups::GroupObserver,
     transactions: transactions::TransactionObserver,
@@ -57,6 +64,7 @@ impl Observers {
                 log.topics
                     .extend(state.topics().map(|it| (it.id, it.name.to_string())));
                 self.isr.metadata(log, state);
+                self.remote.metadata(log, state);
             }
             Observation::AlterIsr(change, step) => self.isr.step(log, change, step),
             Observation::Appended {
@@ -73,6 +81,7 @@ impl Observers {
             Observation::CoordinatorInput(shard, event) => {
                 if let Some(event) = event.downcast_ref() {
                     self.groups.input(log, shard, event, &self.transactions);
+                    self.share_states.input(log, shard, event);
                 } else if let Some(event) = event.downcast_ref() {
                     self.transactions.input(log, shard, event);
                 } else if let Some(event) = event.downcast_ref() {
@@ -81,8 +90,9 @@ impl Observers {
             }
             Observation::CoordinatorOutput(shard, machine, effects) => {
                 if let Some(machine) = machine.downcast_ref() {
-                    self.groups
-                        .output(log, shard, machine, cast::<Vec<groups::Effect>>(effects));
+                    let effects = cast::<Vec<groups::Effect>>(effects);
+                    self.groups.output(log, shard, machine, effects);
+                    self.share_states.output(log, shard, machine, effects);
                 } else if let Some(machine) = machine.downcast_ref() {
                     self.transactions.output(
                         log,
@@ -172,6 +182,9 @@ impl EventLog {
             Actor::Client(_) | Actor::Group(_) => EventKind::Group,
             Actor::Transaction(_) => EventKind::Transaction,
             Actor::Share(_) | Actor::Session(_) => EventKind::Session,
+            Actor::Journal => EventKind::Journal,
+            Actor::Tier => EventKind::Tier,
+            Actor::Backup(_) => EventKind::Backup,
         };
         self.add(kind, label, text).in_lane(actor)
     }
@@ -280,5 +293,6 @@ fn noun(actor: &Actor) -> String {
         Actor::Transaction(id) => format!("the transactional id {id}"),
         Actor::Group(id) => format!("the group {id}"),
         Actor::Session(id) => format!("the session of {id}"),
+        Actor::Journal | Actor::Tier | Actor::Backup(_) => actor.to_string(),
     }
 }

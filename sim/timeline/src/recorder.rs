@@ -4,6 +4,7 @@
 //! these would change the run.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -12,11 +13,12 @@ use highwater_log::Log;
 use highwater_metadata::{MetadataState, PartitionState};
 use highwater_partition::{Partition, Status as PartitionStatus};
 use highwater_runtime::Observation;
-use highwater_types::{TopicId, TopicPartition};
+use highwater_types::{Offset, TopicId, TopicPartition};
 
 use crate::event::{Event, EventKind};
 use crate::faults::InjectedFault;
 use crate::model::Offsets;
+use crate::observe::journal::Journaled;
 use crate::observe::{EventLog, Observers, cast};
 use crate::series::{Micros, Series, micros};
 use crate::text::without_fields;
@@ -84,6 +86,9 @@ pub(crate) struct ReplicaRecording {
     pub offsets: Series<Option<Offsets>>,
     pub epochs: Series<Vec<(u32, u64)>>,
     pub topic_ids: Series<TopicId>,
+    pub journaled: Journaled,
+    /// How far the log cleaner has read.
+    compacted: Offset,
     /// The number of the last sample that found the replica.
     sampled: u64,
 }
@@ -135,6 +140,13 @@ impl Recording {
 
     /// Adds a log line of `broker`, which begins with its level.
     pub fn add_log(&mut self, at: Duration, broker: u8, line: &str) {
+        if let Some(line) = line.strip_prefix("DEBUG ") {
+            if self.advance(at) {
+                self.log.broker = broker;
+                self.observers.remote.debug_line(&mut self.log, line);
+            }
+            return;
+        }
         let is_problem = line.starts_with("WARN ") || line.starts_with("ERROR ");
         let kind = if is_problem {
             EventKind::Log
@@ -147,6 +159,21 @@ impl Recording {
             Some(broker),
             format!("Broker {broker}: {}", without_fields(line)),
         );
+    }
+
+    /// Adds a successful operation of the disk of `broker` on the `bytes` of the file `path`.
+    pub fn add_disk_operation(
+        &mut self,
+        at: Duration,
+        broker: u8,
+        op: &str,
+        path: &str,
+        bytes: Range<u64>,
+    ) {
+        if self.advance(at) {
+            self.log.broker = broker;
+            self.observers.journal.disk(&mut self.log, op, path, bytes);
+        }
     }
 
     /// Adds any other event, such as a line of a client. A long `text` is shortened.
@@ -225,18 +252,22 @@ impl Recording {
             if applied > self.applied {
                 self.observe(at, id, Observation::Metadata(applied, &*metadata.state()));
             }
+            self.log.broker = id;
             for partition in broker.catalog().partitions() {
                 let recording = self.partitions.entry(partition.name().clone()).or_default();
                 let replica = recording.replicas.entry(id).or_default();
                 replica.sampled = self.sample_count;
-                replica.sample(now, partition);
+                replica.sample(&mut self.log, &mut self.observers, partition);
             }
         }
-        let partitions = self.partitions.values_mut();
-        for replica in partitions.flat_map(|partition| partition.replicas.values_mut()) {
-            if replica.sampled + 1 == self.sample_count {
-                replica.roles.set(now, None);
-                replica.offsets.set(now, None);
+        for (name, partition) in &mut self.partitions {
+            for (id, replica) in &mut partition.replicas {
+                if replica.sampled + 1 == self.sample_count {
+                    replica.roles.set(now, None);
+                    replica.offsets.set(now, None);
+                    self.log.broker = *id;
+                    replica.journaled.close(&mut self.log, name);
+                }
             }
         }
     }
@@ -260,7 +291,8 @@ impl Recording {
 }
 
 impl ReplicaRecording {
-    fn sample(&mut self, now: Micros, partition: &Partition) {
+    fn sample(&mut self, events: &mut EventLog, observers: &mut Observers, partition: &Partition) {
+        let now = events.now;
         let role = match partition.status() {
             PartitionStatus::Offline(_) => Role::Offline,
             _ if partition.is_leader() => Role::Leader,
@@ -272,6 +304,17 @@ impl ReplicaRecording {
         self.roles.set(now, Some((role, partition.epoch().0)));
         let visible = partition.offsets();
         partition.with_log(|log| {
+            if role == Role::Offline {
+                self.journaled.close(events, log.name());
+            } else {
+                observers.journal.sample(events, &mut self.journaled, log);
+            }
+            let compacted = log.pending_compaction().end();
+            if std::mem::replace(&mut self.compacted, compacted) < compacted && role == Role::Leader
+            {
+                observers.remote.compacted(events, log);
+            }
+
             let offsets = Offsets {
                 start: visible.start.0,
                 last_stable: visible.last_stable.0,

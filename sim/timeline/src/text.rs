@@ -43,7 +43,7 @@ pub fn joined(items: impl IntoIterator<Item = impl ToString>) -> String {
 }
 
 /// `offset 4` or `offsets 4 to 7`.
-pub(crate) fn offsets(range: &Range<u64>) -> String {
+pub fn offsets(range: &Range<u64>) -> String {
     match (range.start, range.end.saturating_sub(1)) {
         (first, last) if first < last => format!("offsets {first} to {last}"),
         (first, _) => format!("offset {first}"),

@@ -1,4 +1,4 @@
-//! Groups of both protocols: their states, their members' requests, and offset commits.
+//! Groups of all protocols: their states, their members' requests, and offset commits.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -145,24 +145,28 @@ impl GroupObserver {
         machine: &Coordinator,
         Listed { group, state, .. }: &Listed,
     ) {
-        let (epoch, members): (_, Vec<_>) =
-            match (machine.describe(group), machine.describe_consumer(group)) {
-                (Some(it), _) => (
-                    format!("generation {}", it.generation),
-                    it.members
-                        .into_iter()
-                        .map(|it| (it.id, it.client_id))
-                        .collect(),
-                ),
-                (_, Ok(it)) => (
-                    format!("epoch {}", it.group_epoch),
-                    it.members
-                        .into_iter()
-                        .map(|it| (it.id, it.client_id))
-                        .collect(),
-                ),
-                _ => return,
-            };
+        let (epoch, members): (_, Vec<_>) = match (
+            machine.describe(group),
+            machine
+                .describe_consumer(group)
+                .or_else(|_| machine.describe_share(group)),
+        ) {
+            (Some(it), _) => (
+                format!("generation {}", it.generation),
+                it.members
+                    .into_iter()
+                    .map(|it| (it.id, it.client_id))
+                    .collect(),
+            ),
+            (_, Ok(it)) => (
+                format!("epoch {}", it.group_epoch),
+                it.members
+                    .into_iter()
+                    .map(|it| (it.id, it.client_id))
+                    .collect(),
+            ),
+            _ => return,
+        };
         let style = match state {
             GroupState::Stable => Style::Active,
             GroupState::Empty => Style::Normal,

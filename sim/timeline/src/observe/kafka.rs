@@ -6,16 +6,17 @@ use std::collections::BTreeMap;
 use bytes::{Buf, Bytes};
 use highwater_log::AbortedTransaction;
 use highwater_protocol_kafka::message::messages::{OffsetFetchResponse, ProduceResponse};
+use highwater_protocol_kafka::message::share::{ShareAcknowledgeResponse, ShareFetchResponse};
 use highwater_protocol_kafka::message::{Request, RequestHeader};
 use highwater_types::{TopicId, TopicIdPartition};
+use kafka_protocol::ResponseError;
 
 use super::EventLog;
+use super::share_sessions::SessionRequest;
 use crate::event::{EventKind, Records};
 use crate::series::Micros;
 use crate::subject::Actor;
 use crate::text::{error_name, joined, offsets};
-
-const DUPLICATE_SEQUENCE_NUMBER: i16 = 46;
 
 #[derive(Default)]
 pub(super) struct KafkaObserver {
@@ -26,10 +27,12 @@ pub(super) struct KafkaObserver {
 enum Pending {
     Produce { at: Micros, acks: i16 },
     OffsetFetch { group: String, require_stable: bool },
+    Share(SessionRequest),
 }
 
 impl KafkaObserver {
-    pub fn request(&mut self, log: &EventLog, header: &RequestHeader, request: &Request) {
+    pub fn request(&mut self, log: &mut EventLog, header: &RequestHeader, request: &Request) {
+        let key = key(log, header);
         let pending = match request {
             Request::Produce(it) if it.acks != 0 => Pending::Produce {
                 at: log.now,
@@ -39,9 +42,12 @@ impl KafkaObserver {
                 group: it.group_id.to_string(),
                 require_stable: it.require_stable,
             },
-            _ => return,
+            _ => match SessionRequest::receive(log, &key.1, request) {
+                Some(request) => Pending::Share(request),
+                None => return,
+            },
         };
-        self.pending.insert(key(log, header), pending);
+        self.pending.insert(key, pending);
     }
 
     pub fn response(&mut self, log: &mut EventLog, header: &RequestHeader, body: &dyn Any) {
@@ -67,6 +73,10 @@ impl KafkaObserver {
                 &group,
                 response,
             );
+        } else if (body.is::<ShareFetchResponse>() || body.is::<ShareAcknowledgeResponse>())
+            && let Some(Pending::Share(request)) = self.pending.remove(&key)
+        {
+            request.respond(log, body);
         }
     }
 }
@@ -102,7 +112,7 @@ fn produced(
                 (&topic.name, TopicId::from_uuid(topic.topic_id)),
                 result.index,
             );
-            if ![0, DUPLICATE_SEQUENCE_NUMBER].contains(&result.error_code) {
+            if ![0, ResponseError::DuplicateSequenceNumber.code()].contains(&result.error_code) {
                 let text = format!(
                     "Broker {broker} fails a write of {client} ({acks}) with {}",
                     error_name(result.error_code)

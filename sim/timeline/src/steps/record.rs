@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use crate::event::{Event, EventKind};
 use crate::model::Offsets;
 use crate::recorder::{PartitionRecording, Recording, Role};
+use crate::series::Micros;
 use crate::subject::Subject;
 
 /// The most copies of one value that are followed.
@@ -31,10 +32,10 @@ pub(crate) fn follow(
         .or_else(|| Some(appended().find(|it| is_copy(it.0, it.1))?.2));
     for (name, partition) in &recording.partitions {
         for (name, offset) in copies.iter().filter(|it| it.0 == name.to_string()) {
-            events.extend(replica_events(name, partition, *offset));
+            events.extend(replica_events(recording, name, partition, *offset));
         }
     }
-    for event in events {
+    for event in events.iter_mut() {
         let mut records = event.records.iter();
         let has_offset = records.any(|(name, offsets)| {
             copies
@@ -46,11 +47,19 @@ pub(crate) fn follow(
             && (subject.value.is_some() || event.records.is_empty());
         event.has_record = has_offset || has_value;
     }
+    for (name, offset) in &copies {
+        super::components::follow(recording, &subject.actors, name, *offset, events);
+    }
     copies
 }
 
 /// The moments at which the offsets of the replicas passed `offset`.
-fn replica_events(name: &str, partition: &PartitionRecording, offset: u64) -> Vec<Event> {
+fn replica_events(
+    recording: &Recording,
+    name: &str,
+    partition: &PartitionRecording,
+    offset: u64,
+) -> Vec<Event> {
     let mut events = Vec::new();
     for (broker, replica) in &partition.replicas {
         for (at, before, after) in replica.offsets.transitions() {
@@ -60,7 +69,19 @@ fn replica_events(name: &str, partition: &PartitionRecording, offset: u64) -> Ve
             let passes =
                 |which: fn(&Offsets) -> u64| (which(before)..which(after)).contains(&offset);
             let is_leader = matches!(replica.roles.at(at), Some(Some((Role::Leader, _))));
-            let (label, text) = if passes(|it| it.start) {
+            let is_tiered = || recording.observers.remote.is_tiered(name, offset, at);
+            let (label, text) = if passes(|it| it.start) && is_tiered() {
+                if !is_leader {
+                    continue;
+                }
+                (
+                    "only in tier",
+                    format!(
+                        "Leader {broker} deletes its local copy of offset {offset}, which the tier has: its local log starts at {}",
+                        after.start
+                    ),
+                )
+            } else if passes(|it| it.start) {
                 (
                     "deleted",
                     format!(
@@ -75,10 +96,7 @@ fn replica_events(name: &str, partition: &PartitionRecording, offset: u64) -> Ve
                     format!("Follower {broker} appends offset {offset} of epoch {epoch}"),
                 )
             } else if is_leader && passes(|it| it.high_watermark) {
-                let replicas = partition.replicas.iter();
-                let synced = replicas
-                    .filter(|(_, it)| it.last_offsets(at).is_some_and(|it| it.synced > offset));
-                let synced = crate::spans::list(synced.map(|(broker, _)| *broker));
+                let synced = fsynced(partition, offset, at);
                 let offsets = if passes(|it| it.last_stable) {
                     "high watermark and LSO"
                 } else {
@@ -87,7 +105,7 @@ fn replica_events(name: &str, partition: &PartitionRecording, offset: u64) -> Ve
                 (
                     "committed",
                     format!(
-                        "Leader {broker} moves its {offsets} past offset {offset}, which is fsynced on [{synced}]"
+                        "Leader {broker} moves its {offsets} past offset {offset}, which is fsynced {synced}"
                     ),
                 )
             } else if is_leader && passes(|it| it.last_stable) {
@@ -106,4 +124,20 @@ fn replica_events(name: &str, partition: &PartitionRecording, offset: u64) -> Ve
         }
     }
     events
+}
+
+/// Where `offset` is fsynced at the time `at`.
+fn fsynced(partition: &PartitionRecording, offset: u64, at: Micros) -> String {
+    let [journal, segment] = [true, false].map(|is_journaled| {
+        let synced = partition.replicas.iter().filter(|(_, it)| {
+            it.last_offsets(at).is_some_and(|it| it.synced > offset)
+                && it.journaled.has(offset, at) == is_journaled
+        });
+        crate::spans::list(synced.map(|(broker, _)| *broker))
+    });
+    match (&*journal, &*segment) {
+        ("", _) => format!("on [{segment}]"),
+        (_, "") => format!("only in the journal on [{journal}]"),
+        _ => format!("in its segment on [{segment}] and only in the journal on [{journal}]"),
+    }
 }
