@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use highwater_metadata::MetadataState;
 use highwater_record::{BatchKind, Flags, FrameView, TransactionOutcome};
+use highwater_timeline::Actor;
 use highwater_types::{LogCopy, ObjectName, TopicIdPartition};
 
 use super::store::{Watermarks, batches};
@@ -86,6 +87,8 @@ impl Backup {
 
     /// A violation in this backup.
     pub fn failure(&self, property: &str, what: String) -> Failure {
-        Failure::safety(property, format!("backup {}: {what}", self.id)).since(self.before.at)
+        Failure::safety(property, format!("backup {}: {what}", self.id))
+            .about(Actor::Backup(self.id))
+            .since(self.before.at)
     }
 }

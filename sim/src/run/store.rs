@@ -1,5 +1,7 @@
 //! The invariants of the object store and of the tiers, checked during the run.
 
+mod progress;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
@@ -13,6 +15,7 @@ use highwater_record::{BatchKind, CrcSeed, StoredBatch};
 use highwater_remote::{CONTENTS_DIR, ClusterStore, FIRST_SALVAGE_ID, ObjectId};
 use highwater_runtime::ObjectError;
 use highwater_sim_runtime::TestRuntime;
+use highwater_timeline::Actor;
 use highwater_types::{Extent, ObjectKind, Offset, Position, RemoteLog, TopicIdPartition};
 
 use super::Run;
@@ -49,6 +52,8 @@ pub(crate) struct StoreWatch {
     runtime: Option<TestRuntime>,
     /// The batches of the chunks that were verified and still exist, by URL.
     chunks: BTreeMap<String, Bytes>,
+    /// Every object that a tier or a backup has referred to, by URL.
+    extents: BTreeMap<String, (TopicIdPartition, Extent)>,
     tiers: BTreeMap<TopicIdPartition, RemoteLog>,
     /// The ends of the tiers before a cluster recovery, and the recovery count then, until the takeover.
     before_recovery: Option<(BTreeMap<TopicIdPartition, Offset>, u32)>,
@@ -92,7 +97,7 @@ impl StoreWatch {
         }
         let mut lost = std::mem::take(ends);
         self.before_recovery = None;
-        self.read_backups(false).map_err(unreadable)?;
+        self.read_backups(truth, false)?;
         let salvaged = self
             .backups
             .range(FIRST_SALVAGE_ID..)
@@ -109,7 +114,8 @@ impl StoreWatch {
                     "no backup has {} up to offset {end}",
                     truth.partition_name(key)
                 ),
-            ))
+            )
+            .about(Actor::Tier))
         })
     }
 
@@ -127,8 +133,9 @@ impl StoreWatch {
         if let Some(url) = rewritten.into_iter().find(|it| !may_repeat(it)) {
             return Err(Failure::safety(
                 "immutable objects: no key is written twice with other bytes",
-                url,
-            ));
+                url.clone(),
+            )
+            .about(self.subject_of(&truth, &url)));
         }
         if let Some(found) = truth.verification().filter(|it| !it.damage.is_empty()) {
             let property = "backup verification: an intact backup is not reported as damaged";
@@ -150,6 +157,7 @@ impl StoreWatch {
             self.chunks.remove(url);
         }
         let store = self.store(run);
+        self.record(run, &truth, &deleted);
         if self.awaits_takeover(&store, &truth)? {
             return Ok(());
         }
@@ -181,14 +189,15 @@ impl StoreWatch {
                 return Err(Failure::safety(
                     "tier monotonicity: its start and its end never decrease",
                     what,
-                ));
+                )
+                .about(Actor::Tier));
             }
             if *new != old || !deleted.is_empty() {
                 self.read(&store, key, new, Offset::ZERO)
-                    .map_err(unreadable)?;
+                    .map_err(|it| self.damaged(&truth, it))?;
             }
         }
-        self.read_backups(!deleted.is_empty()).map_err(unreadable)
+        self.read_backups(&truth, !deleted.is_empty())
     }
 
     /// The chunks of the tier of `key` that end after `from`. [`StoreWatch::check`] reports errors.
@@ -230,11 +239,10 @@ impl StoreWatch {
     /// level 1 (ADR 49).
     pub fn delete_unknown_tiers(&mut self, run: &Run) {
         let store = self.store(run);
-        let is_idle = run
-            .cluster
-            .latest_metadata()
-            .is_some_and(|it| it.backups().running.is_none());
-        if is_idle && self.read_backups(false).is_ok() {
+        if let Some(truth) = run.cluster.latest_metadata()
+            && truth.backups().running.is_none()
+            && self.read_backups(&truth, false).is_ok()
+        {
             for url in self.unreferenced_in(run, &store, Cleanup::ByOperator) {
                 run.marks.add("workload.unknown-tier-deleted");
                 run.cluster.objects().remove(&url);
@@ -296,38 +304,55 @@ impl StoreWatch {
     }
 
     /// Reads the new backups, or with `rereads` all that are listed, each from its own store alone.
-    fn read_backups(&mut self, rereads: bool) -> Result<(), ObjectError> {
+    fn read_backups(&mut self, truth: &MetadataState, rereads: bool) -> Result<(), Failure> {
         let mut listed = Vec::new();
         for store in &self.stores {
             listed.extend(
-                ready(store.backup_ids())?
+                ready(store.backup_ids())
+                    .map_err(unreadable)?
                     .into_iter()
                     .map(|id| (id, store.clone())),
             );
         }
         let known = std::mem::replace(&mut self.listed, listed.iter().map(|it| it.0).collect());
         for &(id, ref store) in listed.iter().filter(|it| rereads || !known.contains(&it.0)) {
-            let summary = ready(store.backup_summary(id))?;
-            let (contents, mut partitions) =
-                (ready(store.backup_contents(&summary))?, BTreeMap::new());
-            for (key, copy) in contents.partitions {
-                let mut chunks = self.read(store, key, &copy.tiered, Offset::ZERO)?;
-                chunks.extend(self.read(store, key, &copy.log, Offset::ZERO)?);
-                partitions.insert(key, PartitionCopy { key, copy, chunks });
-            }
-            self.backups.entry(id).or_insert_with(|| Backup {
-                id,
-                contents: summary.contents,
-                partitions,
-                metadata: MetadataState::from_snapshot(&contents.metadata)
-                    .expect("a backup has a valid snapshot"),
-                before: self
-                    .before_backups
-                    .get(id as usize - 1)
-                    .cloned()
-                    .unwrap_or_default(),
-            });
+            self.read_backup(store, id).map_err(|it| {
+                let mut failure = self.damaged(truth, it);
+                failure.detail = format!(
+                    "backup {id} is listed as complete, but a restore {}",
+                    failure.detail
+                );
+                failure.about(Actor::Backup(id))
+            })?;
         }
+        Ok(())
+    }
+
+    fn damaged(&self, truth: &MetadataState, error: ObjectError) -> Failure {
+        let subject = self.subject_of(truth, &error.url);
+        unreadable(error).about(subject)
+    }
+
+    fn read_backup(&mut self, store: &ClusterStore, id: u64) -> Result<(), ObjectError> {
+        let summary = ready(store.backup_summary(id))?;
+        let (contents, mut partitions) = (ready(store.backup_contents(&summary))?, BTreeMap::new());
+        for (key, copy) in contents.partitions {
+            let mut chunks = self.read(store, key, &copy.tiered, Offset::ZERO)?;
+            chunks.extend(self.read(store, key, &copy.log, Offset::ZERO)?);
+            partitions.insert(key, PartitionCopy { key, copy, chunks });
+        }
+        self.backups.entry(id).or_insert_with(|| Backup {
+            id,
+            contents: summary.contents,
+            partitions,
+            metadata: MetadataState::from_snapshot(&contents.metadata)
+                .expect("a backup has a valid snapshot"),
+            before: self
+                .before_backups
+                .get(id as usize - 1)
+                .cloned()
+                .unwrap_or_default(),
+        });
         Ok(())
     }
 
@@ -339,7 +364,12 @@ impl StoreWatch {
         log: &RemoteLog,
         from: Offset,
     ) -> Result<Vec<Bytes>, ObjectError> {
-        let extents = ready(store.extents(key, log.root, |it| it.end > from))?.into_iter();
+        let is_wanted = |it: &Extent| {
+            self.extents
+                .insert(store.url_of(&ObjectId(key, it.object).path()), (key, *it));
+            it.end > from
+        };
+        let extents = ready(store.extents(key, log.root, is_wanted))?.into_iter();
         extents
             .filter(|it| it.object.kind == ObjectKind::Chunk)
             .map(|it| self.chunk(store, key, it))
@@ -437,7 +467,7 @@ fn check_leader(
             "{name} on broker {node} has the offsets {}..{}; the tier ends at {end} in epoch {epoch:?}",
             local.start, local.end
         ),
-    ))
+    ).about(Actor::Tier))
 }
 
 fn unreadable(error: ObjectError) -> Failure {

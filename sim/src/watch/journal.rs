@@ -2,6 +2,8 @@
 //!
 //! A broker that reports a loss leaves the ISR, so in a cluster no other check would notice one.
 
+use highwater_timeline::Actor;
+
 use crate::history::Failure;
 use crate::run::Run;
 
@@ -14,6 +16,6 @@ pub fn check(run: &Run) -> Result<(), Failure> {
     let found = events.find(|event| run.marks.count(event) > 0);
     found.map_or(Ok(()), |event| {
         let property = "journal integrity: only a storage fault makes a replay incomplete";
-        Err(Failure::safety(property, format!("the event {event}")))
+        Err(Failure::safety(property, format!("the event {event}")).about(Actor::Journal))
     })
 }

@@ -13,6 +13,8 @@ use std::time::Duration;
 
 use highwater_remote::FIRST_SALVAGE_ID;
 use highwater_sim_runtime::ObjectFaults;
+use highwater_timeline::Actor;
+use highwater_timeline::text::joined;
 
 use crate::exec;
 use crate::history::Failure;
@@ -121,43 +123,31 @@ fn heal(run: &Run) -> Vec<String> {
 /// # Errors
 /// A liveness failure, or a violation that occurred meanwhile.
 async fn await_settled(run: &Run, urls: Vec<String>) -> Result<(), Failure> {
-    let wait = async |property, wrong: &dyn Fn() -> Option<String>| {
+    let wait = async |wrong: &dyn Fn() -> Option<String>| {
         let wrong = exec::wait(LIMIT, || run.first_violation().map_or_else(wrong, |_| None)).await;
-        let failure = wrong.map(|what| Failure::liveness(property, what));
-        run.first_violation().or(failure).map_or(Ok(()), Err)
+        run.first_violation().map_or(Ok(wrong), Err)
     };
-    let running = || {
-        Some(
-            run.cluster
-                .latest_metadata()?
-                .backups()
-                .running
-                .as_ref()?
-                .id,
-        )
-    };
-    let awaited = running();
-    wait(
-        "backup progress: a backup completes after the faults end",
-        &|| {
-            awaited
-                .filter(|id| running() == Some(*id))
-                .map(|id| format!("backup {id} is still running"))
-        },
-    )
-    .await?;
-    wait(
-        "upload progress: all sealed segments are uploaded after the faults end",
-        &|| not_uploaded(run),
-    )
-    .await?;
+    let truth = || run.cluster.latest_metadata().unwrap_or_default();
+    let running = || truth().backups().running.as_ref().map(|it| it.id);
+    if let Some(id) = running()
+        && let Some(what) =
+            wait(&|| (running() == Some(id)).then(|| format!("backup {id} is still running")))
+                .await?
+    {
+        let property = "backup progress: a backup completes after the faults end";
+        let lacking = joined(run.remote.borrow().not_copied(&truth(), id));
+        let what = format!("{what}; partitions with records that it has yet to copy: {lacking}");
+        return Err(Failure::liveness(property, what).about(Actor::Backup(id)));
+    }
+    if let Some(what) = wait(&|| not_uploaded(run)).await? {
+        let property = "upload progress: all sealed segments are uploaded after the faults end";
+        return Err(Failure::liveness(property, what).about(Actor::Tier));
+    }
     let unreferenced = |urls: &[String]| run.remote.borrow_mut().unreferenced(run, urls);
     let urls = unreferenced(&urls);
-    wait(
-        "object cleanup: objects that nothing refers to are deleted",
-        &|| unreferenced(&urls).pop(),
-    )
-    .await
+    let property = "object cleanup: objects that nothing refers to are deleted";
+    let left = wait(&|| unreferenced(&urls).pop()).await?;
+    left.map_or(Ok(()), |url| Err(Failure::liveness(property, url)))
 }
 
 /// Checks every backup that was ever listed, and restores one.
@@ -183,29 +173,27 @@ fn check(run: &Run, evidence: &CheckInput<'_>) -> Result<(), Failure> {
     })
 }
 
+/// Describes every partition with sealed segments that its tier lacks.
 fn not_uploaded(run: &Run) -> Option<String> {
     let truth = run.cluster.latest_metadata()?;
-    run.cluster.brokers().find_map(|(_, broker)| {
-        broker
-            .catalog()
-            .partitions()
-            .filter(|it| it.is_leader())
-            .find_map(|partition| {
-                truth.topic_by_id(partition.key().topic).filter(|it| {
-                    it.is_tiered() && !it.configs.contains_key(tiering::COPY_DISABLE)
-                })?;
-                let end = truth
-                    .tier(partition.key())
-                    .map(|it| it.log.end)
-                    .unwrap_or_default();
-                let (start, active) =
-                    partition.with_log(|log| (log.start(), log.active_segment().start));
-                (end.max(start) < active).then(|| {
-                    format!(
-                        "{}: the tier ends at {end}, the sealed segments at {active}",
-                        partition.name()
-                    )
-                })
-            })
-    })
+    let mut found = Vec::new();
+    for (node, broker) in run.cluster.brokers() {
+        for partition in broker.catalog().partitions().filter(|it| it.is_leader()) {
+            let key = partition.key();
+            let is_tiered = truth
+                .topic_by_id(key.topic)
+                .is_some_and(|it| it.is_tiered() && !it.configs.contains_key(tiering::COPY_DISABLE));
+            let end = truth.tier(key).map(|it| it.log.end).unwrap_or_default();
+            let (start, active) =
+                partition.with_log(|log| (log.start(), log.active_segment().start));
+            if is_tiered && end.max(start) < active {
+                found.push(format!(
+                    "{} on broker {}: the tier ends at {end}, the sealed segments at {active}",
+                    partition.name(),
+                    node.number()
+                ));
+            }
+        }
+    }
+    (!found.is_empty()).then(|| found.join("; "))
 }

@@ -41,6 +41,35 @@ fn events(timeline: &Timeline, kind: EventKind) -> impl Iterator<Item = &Event> 
     timeline.events.iter().filter(move |one| one.kind == kind)
 }
 
+/// Asserts that in some schedule of `scenario`, the report of `bug` has the `expected` phrases in
+/// order. A report has steps only if recording has not changed the trace.
+fn assert_reported(scenario: &str, bug: &str, expected: &[&str]) {
+    let scenario = Scenario::parse(scenario).expect("it is valid");
+    let mutant = Mutant::named(bug);
+    let mut report = String::new();
+    let is_reported = (1..=10).any(|seed| {
+        let plan = scenario.plan(seed);
+        let outcome = run_plan(
+            plan.clone(),
+            Options {
+                mutant,
+                ..Options::default()
+            },
+        );
+        let origin = Origin {
+            file: None,
+            seed,
+            mutant,
+        };
+        report = RunReport::new(&origin, &plan, &outcome).to_string();
+        let mut lines = report.lines().skip_while(|it| !it.starts_with("Events"));
+        expected
+            .iter()
+            .all(|phrase| lines.any(|it| it.contains(phrase)))
+    });
+    assert!(is_reported, "{report}");
+}
+
 #[test]
 fn recording_does_not_change_the_trace() {
     let crashes = include_str!("../../../scenarios/elections/leader-and-controller-fail.toml");
@@ -213,6 +242,53 @@ fn a_report_has_every_isr_change_and_no_struct_dump() {
         &outcome.failure.expect("it failed").detail
     ));
     assert!(!timeline.events.iter().any(|it| has_struct_dump(&it.text)));
+}
+
+#[test]
+fn a_report_shows_that_the_journal_did_not_replay_its_records() {
+    assert_reported(
+        include_str!("../../../scenarios/journal/segment-fsync-fails.toml"),
+        "journal-drops-failed-run",
+        &[
+            "The journal of broker 1 has the only fsynced copy",
+            "The journal of broker 1 has replayed nothing",
+        ],
+    );
+}
+
+#[test]
+fn a_report_follows_a_record_through_the_tier() {
+    assert_reported(
+        include_str!("../../../scenarios/remote/retention-across-failovers.toml"),
+        "tier-bytes-counted-twice",
+        &[
+            "commits the upload of",
+            "from the tier, which then starts at",
+        ],
+    );
+}
+
+#[test]
+fn a_report_shows_the_order_in_which_a_backup_copies() {
+    assert_reported(
+        include_str!("../../../scenarios/remote/backup-of-sessions.toml"),
+        "backup-cuts-data-first",
+        &[" begins", "has copied mqtt.", "has copied __mqtt_"],
+    );
+}
+
+#[test]
+fn a_report_follows_a_record_through_a_share_group() {
+    assert_reported(
+        include_str!("../../../scenarios/share-groups/lock-timeouts.toml"),
+        "share-group-late-lock-timeout",
+        &[
+            " acquires offset",
+            "completes state write",
+            " confirms the ",
+            " acquires offset",
+        ],
+    );
 }
 
 #[test]

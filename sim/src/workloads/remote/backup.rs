@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Buf;
 use highwater_record::FrameView;
+use highwater_timeline::Subject;
 use highwater_types::{TopicId, TopicIdPartition};
 
 use crate::cluster::{OFFSETS_TOPIC, SESSIONS_TOPIC, TRANSACTIONS_TOPIC};
@@ -82,13 +83,19 @@ impl Backup {
         if offset <= end || evidence.excuses(exemption()) {
             return Ok(());
         }
-        Err(self.failure(
-            property,
-            format!(
-                "{}-{} ends at offset {end}, but {holder} was at {offset}",
-                topic.name, key.partition
-            ),
-        ))
+        Err(self
+            .failure(
+                property,
+                format!(
+                    "{}-{} ends at offset {end}, but {holder} was at {offset}",
+                    topic.name, key.partition
+                ),
+            )
+            .about(
+                Subject::default()
+                    .partition(self.metadata.partition_name(key))
+                    .offset(end),
+            ))
     }
 
     /// Compares the copy of a partition without transactions with what consumers have read.
@@ -118,7 +125,9 @@ impl Backup {
             if found != Some((read.key.as_deref(), read.value.as_deref(), read.timestamp))
                 && !evidence.excuses(evidence.offset_exemption(place, read.offset))
             {
-                return Err(self.failure(COMPLETE, format!("{place} lacks {read}")));
+                return Err(self
+                    .failure(COMPLETE, format!("{place} lacks {read}"))
+                    .about(place.at(read.offset)));
             }
         }
         Ok(())

@@ -30,7 +30,9 @@ pub(crate) fn check(evidence: &CheckInput<'_>, backup: &Backup) -> Result<(), Fa
                 && !uncertain.any(|it| is_found(it) && committed.excuses(*it))
             {
                 let property = "backup integrity: it has only records that were committed";
-                return Err(backup.failure(property, format!("{place} at offset {offset}")));
+                return Err(backup
+                    .failure(property, format!("{place} at offset {offset}"))
+                    .about(place.at(*offset)));
             }
         }
         let began_at = backup.before.ends.get(&copy.key).map_or(0, |it| it.wire());
@@ -55,7 +57,7 @@ pub(crate) fn check(evidence: &CheckInput<'_>, backup: &Backup) -> Result<(), Fa
                 return Err(backup.failure(
                     COMPLETE,
                     format!("offsets {offsets:?} lack {}", history.describe(index)),
-                ));
+).about(place.at(offset)));
             }
         }
     }
