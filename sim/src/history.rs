@@ -174,7 +174,7 @@ pub struct ReadRecord {
 }
 
 /// A property violation.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Failure {
     /// The violated property: its name and the statement that should hold.
     pub property: String,
@@ -186,6 +186,7 @@ pub struct Failure {
     /// record. A report starts there, because the violation may be detected much later.
     pub since: Option<Duration>,
     /// The partition, record, group, transaction or session that the report and the timeline follow.
+    #[serde(skip)]
     pub subject: Box<Subject>,
 }
 

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::sync::Mutex;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -9,6 +10,7 @@ use crate::mutant::{Detector, Mutant, ScenarioFile};
 use crate::output::{Format, Output};
 use crate::plan::{CLUSTER_SEEDS, Plan, counted};
 use crate::scenario::Scenario;
+use crate::search::{Search, Strategy};
 use crate::simulation;
 use crate::simulation::Options;
 use crate::swarm::for_each;
@@ -16,7 +18,7 @@ use crate::trace::has_struct_dump;
 
 /// How to search for planted bugs.
 #[derive(Clone, Copy, Debug)]
-pub struct Search {
+pub struct Hunt {
     /// The number of random seeds to try. With `None`, the bug's own detector runs.
     pub swarm: Option<u64>,
     /// Whether to skip the check that the failing seed passes without the bug.
@@ -37,14 +39,14 @@ struct Row {
 }
 
 /// Searches for each of `mutants`, prints a table and returns the exit code.
-pub fn mutants(mutants: &[Mutant], search: Search, format: Format) -> u8 {
+pub fn mutants(mutants: &[Mutant], hunt: Hunt, format: Format) -> u8 {
     let count = mutants.len() as u64;
     let output = Output::with_progress(format, count, "planted bugs");
     let rows = Mutex::new(Vec::new());
-    for_each(0..count, search.jobs, |nth| {
+    for_each(0..count, hunt.jobs, |nth| {
         let mutant = mutants[nth as usize];
         output.bar().set_message(mutant.name());
-        let row = detect(mutant, search);
+        let row = detect(mutant, hunt);
         rows.lock().expect("adding never panics").push((nth, row));
         output.bar().inc(1);
         true
@@ -60,6 +62,51 @@ pub fn mutants(mutants: &[Mutant], search: Search, format: Format) -> u8 {
     let (planted, caught) = (counted(count, "planted bug"), rows.len() - missed);
     output.text(&format!("{planted}: {caught} caught, {missed} missed"));
     u8::from(missed > 0)
+}
+
+/// Prints the CPU time that the swarm and `search` need for each of `mutants`, without scenarios.
+///
+/// # Errors
+/// A process cannot be started.
+pub(crate) fn compare(
+    mutants: &[Mutant],
+    mut search: Search,
+    format: Format,
+) -> Result<(), String> {
+    let output = Output::with_progress(format, mutants.len() as u64, "planted bugs");
+    let print = |name: &str, [swarm, guided]: [String; 2]| {
+        output.text(&format!("{name:<48} {swarm:>12} {guided:>12}"));
+    };
+    let seconds = |time: Duration| format!("{:.1}", time.as_secs_f64());
+    print(
+        "PLANTED BUG",
+        ["SWARM CPU S", "SEARCH CPU S"].map(str::to_owned),
+    );
+    let mut totals = [Duration::ZERO; 2];
+    let mut rows = Vec::new();
+    for mutant in mutants {
+        search.mutant = Some(*mutant);
+        let times = [
+            search.time_to_find(Strategy::Swarm)?,
+            search.time_to_find(Strategy::Guided)?,
+        ];
+        print(
+            mutant.name(),
+            times.map(|it| it.map_or("missed".to_owned(), seconds)),
+        );
+        for (total, time) in totals.iter_mut().zip(times) {
+            *total += time.unwrap_or(search.budget);
+        }
+        let [swarm, guided] = times.map(|it| it.as_ref().map(Duration::as_secs_f64));
+        rows.push(json!({ "mutant": mutant.name(), "swarm_cpu_s": swarm, "search_cpu_s": guided }));
+        output.bar().inc(1);
+    }
+    output.finish(&rows.into());
+    print(
+        &format!("total, with {} for a miss", seconds(search.budget)),
+        totals.map(seconds),
+    );
+    Ok(())
 }
 
 /// Prints the name, detector and description of every planted bug.
@@ -84,8 +131,8 @@ pub fn list(format: Format) {
 }
 
 /// Tries seeds until one fails with `mutant`.
-fn detect(mutant: Mutant, search: Search) -> Row {
-    let (file, seeds) = match (mutant.detector(), search.swarm) {
+fn detect(mutant: Mutant, hunt: Hunt) -> Row {
+    let (file, seeds) = match (mutant.detector(), hunt.swarm) {
         (Detector::Scenario(file), None) => (Some(file), 0..0),
         (Detector::Swarm(seeds), None) => (None, seeds),
         (Detector::Swarm(seeds), Some(count)) => (None, seeds.start..seeds.start + count),
@@ -110,7 +157,7 @@ fn detect(mutant: Mutant, search: Search) -> Row {
         (seeds.clone()).filter_map(|seed| Some((seed, failure(seed, Some(mutant))?)));
     let caught = match failures.next() {
         None => Err("every seed passes".to_owned()),
-        Some((seed, _)) if !search.quick && failure(seed, None).is_some() => {
+        Some((seed, _)) if !hunt.quick && failure(seed, None).is_some() => {
             Err(format!("seed {seed} also fails without the bug"))
         }
         Some((_, failure))

@@ -29,10 +29,11 @@
 //! | 10 | `report` | Reports and totals |
 //! | 11 | `replay` | Repeats one run |
 //! | 11 | `swarm` | Runs batches |
-//! | 12 | `hunt` | Looks for the planted bugs |
 //! | 12 | `shrink` | Reduces a failure |
 //! | 13 | `explain` | Finds when a failure became certain |
-//! | 14 | `cli` | The command line |
+//! | 13 | `search` | Varies the plans that reach rare marks |
+//! | 14 | `hunt` | Looks for the planted bugs |
+//! | 15 | `cli` | The command line |
 
 #![forbid(unsafe_code)]
 
@@ -62,6 +63,7 @@ mod replay;
 pub mod report;
 mod run;
 pub mod scenario;
+mod search;
 mod shrink;
 pub mod simulation;
 pub mod story;

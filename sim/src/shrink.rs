@@ -194,14 +194,12 @@ impl ShrunkFile<'_> {
 
     fn write(&self, plan: &Plan) -> Result<(), String> {
         let text = format!(
-            "# Shrunk from {}. To repeat the failure:\n#   {}\n\
-             title = {}\nfirst_schedule = {}\n{}{}",
+            "# Shrunk from {}. To repeat the failure:\n#   {}\n{}",
             self.origin,
             self.origin_of(plan).command("run"),
-            toml::Value::from(self.failure.property.as_str()),
-            plan.seed,
-            Document::of(plan).without_defaults(),
-            String::from_iter(plan.reseeds.iter().map(|reseed| reseed.to_toml())),
+            Document::of(plan)
+                .without_defaults()
+                .to_file(&self.failure.property, plan),
         );
         std::fs::write(self.path, text).map_err(|error| format!("{}: {error}", self.path))
     }

@@ -35,5 +35,5 @@ pub use faults::{
 pub use kv::SimKv;
 pub use net::{Delivery, Framing, InFlightMessage, Interceptor, NetFaults, SimNet, VirtualClock};
 pub use objects::{ObjectCounts, ObjectFaults, SimObjects};
-pub use rng::{SimRng, between, chance, reseed_streams, stream};
+pub use rng::{SimRng, StreamSeeds, between, chance, reseed_streams, stream, with_stream_seeds};
 pub use test_runtime::TestRuntime;

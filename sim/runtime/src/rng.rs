@@ -1,6 +1,7 @@
 //! Named random streams. Drawing from one stream never affects another.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
@@ -8,7 +9,13 @@ use rand_chacha::rand_core::{RngCore, SeedableRng};
 thread_local! {
     /// The ChaCha nonce of all streams on this thread.
     static NONCE: Cell<u64> = const { Cell::new(0) };
+
+    /// See [`with_stream_seeds`].
+    static SEEDS: RefCell<Option<StreamSeeds>> = const { RefCell::new(None) };
 }
+
+/// The seeds of streams, by name.
+pub type StreamSeeds = BTreeMap<String, u64>;
 
 /// A random stream; see [`stream`].
 #[derive(Clone, Debug)]
@@ -43,8 +50,20 @@ pub fn reseed_streams(seed: u64) {
     NONCE.set(seed);
 }
 
+/// Calls `draw`. Each stream that it creates takes its seed from `seeds`, or else is added there.
+pub fn with_stream_seeds<T>(seeds: &mut StreamSeeds, draw: impl FnOnce() -> T) -> T {
+    SEEDS.set(Some(std::mem::take(seeds)));
+    let drawn = draw();
+    *seeds = SEEDS.take().expect("the calls are not nested");
+    drawn
+}
+
 /// Returns the stream `name` for the run `seed`.
 pub fn stream(seed: u64, name: &str) -> SimRng {
+    let seed = SEEDS.with_borrow_mut(|seeds| match seeds {
+        Some(seeds) => *seeds.entry(name.to_owned()).or_insert(seed),
+        None => seed,
+    });
     let mut key = [0; 32];
     for (part, chunk) in key.chunks_exact_mut(8).enumerate() {
         let mut hash =

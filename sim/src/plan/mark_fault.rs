@@ -43,7 +43,7 @@ impl MarkFault {
         }
     }
 
-    fn draw(rng: &mut SimRng) -> Self {
+    pub(crate) fn draw(rng: &mut SimRng) -> Self {
         let (down, count) = (pick_ms(rng, 10, 1_000), 1);
         let fault = match pick(rng, 0, 10) {
             0..3 => Fault::Kill { down },

@@ -30,6 +30,16 @@ impl Document {
         Ok(Scenario::parse(&format!("title = \"\"\n{self}"))?.plan(seed))
     }
 
+    /// The text of a scenario file whose first schedule is that of `plan`.
+    pub fn to_file(&self, title: &str, plan: &Plan) -> String {
+        let title = toml::Value::from(title);
+        let reseeds = String::from_iter(plan.reseeds.iter().map(|reseed| reseed.to_toml()));
+        format!(
+            "title = {title}\nfirst_schedule = {}\n{self}{reseeds}",
+            plan.seed
+        )
+    }
+
     /// Removes every key whose removal does not change the plan.
     #[must_use]
     pub fn without_defaults(mut self) -> Self {
