@@ -243,6 +243,7 @@ pub fn scenarios(
             "result": result.to_lowercase(),
             "remark": remark,
             "failure": failure,
+            "trace_hashes": Vec::from_iter(outcomes.iter().map(|it| format!("{:016x}", it.hash))),
         }));
         worst = worst.max(code);
     }
