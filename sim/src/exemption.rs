@@ -40,9 +40,6 @@ pub enum Exemption {
     OperatorElection,
     /// A single node is restarted, because read errors made it give up on a segment.
     RestartAfterReadErrors,
-    /// A partition is left out of the final checks for MQTT, transactions or compaction, because it
-    /// may have lost records.
-    LossyPartitionSkipped,
     /// A broker responded as the leader or coordinator after it was deposed, within its lease.
     WithinLease,
     /// A quorum node forgot its term or its vote, because its disk was replaced or restored.
@@ -112,6 +109,7 @@ impl Exemption {
                 | Self::CommitNotSeen
                 | Self::CoordinatorLoading
                 | Self::DeletedAgeUnknown
+                | Self::DeletedUnobserved
                 | Self::EarlyFetchInjected
                 | Self::FetchWithoutEpoch
                 | Self::HeartbeatGap
@@ -120,6 +118,8 @@ impl Exemption {
                 | Self::LateRequest
                 | Self::LogStartReverted
                 | Self::QuorumDiskLost
+                | Self::SessionBrokerFault
+                | Self::ShareLocksDiscarded
                 | Self::SharedMemberGone
                 | Self::SharedRedispatch
                 | Self::StateChanged
@@ -144,7 +144,6 @@ impl Exemption {
             Self::ActiveSegmentUnread => "active-segment-unread",
             Self::OperatorElection => "operator-election",
             Self::RestartAfterReadErrors => "restart-after-read-errors",
-            Self::LossyPartitionSkipped => "lossy-partition-skipped",
             Self::WithinLease => "within-lease",
             Self::QuorumDiskLost => "quorum-disk-lost",
             Self::LateRequest => "late-request",

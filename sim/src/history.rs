@@ -265,8 +265,6 @@ pub struct History {
     pub other_acked: BTreeMap<TopicPartition, Vec<(i64, i64)>>,
     /// The workloads' own parts.
     parts: Extensions,
-    /// When each fault was active. The end is `Duration::MAX` until it is known.
-    pub faults: Vec<Range<Duration>>,
     /// Property violations detected during the run.
     pub failures: Vec<Failure>,
     /// Number of records acknowledged.
@@ -289,24 +287,6 @@ impl History {
     /// Whether a broker process exited at or after `at`.
     pub fn died_since(&self, at: Duration) -> bool {
         self.deaths.iter().any(|died| *died >= at)
-    }
-
-    /// Records that a fault begins at `at`, and returns its index in [`History::faults`].
-    pub fn begin_fault(&mut self, at: Duration) -> usize {
-        self.faults.push(at..Duration::MAX);
-        self.faults.len() - 1
-    }
-
-    /// Whether no fault was active during `time` or within [`RECOVERY_TIME`] before it.
-    pub fn is_fault_free(&self, time: Range<Duration>) -> bool {
-        self.fault_count(time) == 0
-    }
-
-    /// Number of faults that were active during `time` or within [`RECOVERY_TIME`] before it.
-    pub fn fault_count(&self, time: Range<Duration>) -> usize {
-        let from = time.start.saturating_sub(RECOVERY_TIME);
-        let overlaps = |fault: &&Range<Duration>| fault.start <= time.end && from <= fault.end;
-        self.faults.iter().filter(overlaps).count()
     }
 
     /// Records that leader epoch `epoch` of `place` starts at offset `at`.

@@ -232,9 +232,6 @@ pub async fn heal(run: &Rc<Run>) -> Result<(), Failure> {
     trace_fault(run, HEALING.to_owned());
     run.faults.disarm(&run.cluster);
     run.cluster.heal_net();
-    for fault in &mut run.history.borrow_mut().faults {
-        fault.end = fault.end.min(exec::now());
-    }
     for node in run.cluster.nodes() {
         node.machine_state().disable_buggify();
         node.device().heal(run.plan.sync_mean);

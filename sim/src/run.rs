@@ -197,11 +197,6 @@ impl Run {
         self.history.borrow().losses.of(place)
     }
 
-    /// Whether a fault so far may legitimately have lost acknowledged records of `place`.
-    pub fn may_lose(&self, place: TopicPartition) -> bool {
-        !self.cuts(place).is_empty()
-    }
-
     /// The highest log start offset of `place` that DeleteRecords and retention justify now.
     pub fn start_max(&self, place: TopicPartition) -> i64 {
         self.observe_log(place);

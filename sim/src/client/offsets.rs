@@ -180,5 +180,3 @@ pub(crate) fn offset_fetch_request(
         .with_topics(Some(vec![topic]));
     OffsetFetchRequest::default().with_groups(vec![group])
 }
-
-pub(crate) const GROUP_ID_NOT_FOUND: i16 = 69;

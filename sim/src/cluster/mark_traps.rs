@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, MutexGuard};
-use std::time::Duration;
 
 use highwater_runtime::Lock;
 use highwater_runtime::task::oneshot;
@@ -34,18 +33,18 @@ struct Trap {
     rng: SimRng,
     /// How often each mark has occurred while the fault waited.
     passed: BTreeMap<&'static str, u64>,
-    on_hit: oneshot::Sender<(MarkHit, Duration)>,
+    on_hit: oneshot::Sender<MarkHit>,
 }
 
 impl MarkTraps {
-    /// Makes `plan`, the fault `index` of the run, wait on `nodes`. Resolves to where and when it began.
+    /// Makes `plan`, the fault `index` of the run, wait on `nodes`. Resolves to where it began.
     pub(crate) fn arm(
         &self,
         seed: u64,
         index: usize,
         plan: &MarkFault,
         nodes: &[Node],
-    ) -> oneshot::Receiver<(MarkHit, Duration)> {
+    ) -> oneshot::Receiver<MarkHit> {
         let (on_hit, hit) = oneshot::channel();
         self.lock().waiting.push(Trap {
             index,
@@ -66,7 +65,7 @@ impl MarkTraps {
         let found = traps.find_map(|(at, trap)| Some((at, trap.try_hit(node, mark, nth)?)));
         if let Some((at, hit)) = found {
             state.hits.push(hit);
-            let _ = state.waiting.remove(at).on_hit.send((hit, exec::now()));
+            let _ = state.waiting.remove(at).on_hit.send(hit);
         }
     }
 

@@ -73,11 +73,6 @@ impl Cuts {
         self.0.borrow().get(&place).cloned().unwrap_or_default()
     }
 
-    /// Whether `place` may have lost any record so far.
-    pub fn any(&self, place: TopicPartition) -> bool {
-        self.count(place) > 0
-    }
-
     /// The number of cuts of `place` so far.
     pub fn count(&self, place: TopicPartition) -> usize {
         self.0.borrow().get(&place).map_or(0, Vec::len)

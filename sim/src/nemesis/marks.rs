@@ -18,18 +18,15 @@ pub(super) fn arm(run: &Rc<Run>, index: usize, plan: &MarkFault, nodes: &[Node])
     let hit = run.marks.traps.arm(run.plan.seed, index, plan, nodes);
     let (run, mut plan) = (Rc::clone(run), plan.clone());
     exec::spawn(async move {
-        let Ok((MarkHit { node, mark, .. }, began)) = hit.await else {
+        let Ok(MarkHit { node, mark, .. }) = hit.await else {
             return;
         };
         plan.mark = Some(mark.to_owned());
         trace_fault(&run, format!("broker {node}: {plan}"));
         (run.trace).record(|recording| labels::add_machine_fault(recording, node, &plan.fault));
         run.faults.count_effective(plan.kind());
-        // Clients may have seen their connections close before this task runs.
-        let index = run.history.borrow_mut().begin_fault(began);
         let rest = complete(&run, run.cluster.node(node), &plan.fault);
         run.faults.during(Scope::Machine(node), rest).await;
-        run.history.borrow_mut().faults[index].end = exec::now();
     });
 }
 

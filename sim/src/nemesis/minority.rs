@@ -35,7 +35,6 @@ pub(super) async fn fail_permanently(run: &Run) {
     };
     trace_fault(run, format!("brokers {group:?} fail permanently"));
     run.marks.add("workload.minority-gone");
-    run.history.borrow_mut().begin_fault(exec::now());
     for node in &group {
         let tear = Tear::default();
         lose_power(run, world.node(*node), tear);

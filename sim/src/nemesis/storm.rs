@@ -83,13 +83,7 @@ pub(super) async fn run(run: &Rc<Run>) {
         let (storm, step) = (Rc::clone(&storm), step.clone());
         storm.active.set(storm.active.get() + 1);
         exec::spawn(async move {
-            let history = &storm.run.history;
-            let index = history.borrow_mut().begin_fault(exec::now());
             storm.run_step(&step).await;
-            // A message fault stays active until its messages are sent.
-            if !matches!(step.action, Action::Messages(_)) {
-                history.borrow_mut().faults[index].end = exec::now();
-            }
             storm.active.set(storm.active.get() - 1);
         });
     }

@@ -40,7 +40,6 @@ pub async fn replace_corrupt_leaders(run: &Rc<Run>) {
             "operator",
             format!("{place}: unclean election without broker {number}"),
         );
-        let index = run.history.borrow_mut().begin_fault(exec::now());
         let node = run.cluster.node(number);
         if run.plan.brokers == 2 {
             replace_voter(run, number, 3 - number).await;
@@ -56,7 +55,6 @@ pub async fn replace_corrupt_leaders(run: &Rc<Run>) {
         }
         nemesis::restart(run, node);
         node.wait_until_up(STEP_TIMEOUT).await;
-        run.history.borrow_mut().faults[index].end = exec::now();
     }
 }
 

@@ -180,9 +180,9 @@ fn not_uploaded(run: &Run) -> Option<String> {
     for (node, broker) in run.cluster.brokers() {
         for partition in broker.catalog().partitions().filter(|it| it.is_leader()) {
             let key = partition.key();
-            let is_tiered = truth
-                .topic_by_id(key.topic)
-                .is_some_and(|it| it.is_tiered() && !it.configs.contains_key(tiering::COPY_DISABLE));
+            let is_tiered = truth.topic_by_id(key.topic).is_some_and(|it| {
+                it.is_tiered() && !it.configs.contains_key(tiering::COPY_DISABLE)
+            });
             let end = truth.tier(key).map(|it| it.log.end).unwrap_or_default();
             let (start, active) =
                 partition.with_log(|log| (log.start(), log.active_segment().start));

@@ -192,7 +192,6 @@ async fn observe(run: Rc<Run>) {
             {
                 run.marks.add(DECOMMISSIONED);
                 replaced.push(id);
-                let index = run.history.borrow_mut().begin_fault(exec::now());
                 let restart = async {
                     if run.setup.is_maintenance && world.claim(number) {
                         nemesis::stop(node).await;
@@ -203,7 +202,6 @@ async fn observe(run: Rc<Run>) {
                     nemesis::restart(&run, node);
                 };
                 run.faults.during(Scope::Machine(number), restart).await;
-                run.history.borrow_mut().faults[index].end = exec::now();
             }
         }
     }

@@ -54,10 +54,12 @@ pub(crate) fn check(evidence: &CheckInput<'_>, backup: &Backup) -> Result<(), Fa
             // A marker that a cut has removed is written again, perhaps beyond the end.
             let last = record.transaction.map_or(offset, |_| offsets.end);
             if !is_compacted && !committed.excuses_read(place, last, backup.before.at) {
-                return Err(backup.failure(
-                    COMPLETE,
-                    format!("offsets {offsets:?} lack {}", history.describe(index)),
-).about(place.at(offset)));
+                return Err(backup
+                    .failure(
+                        COMPLETE,
+                        format!("offsets {offsets:?} lack {}", history.describe(index)),
+                    )
+                    .about(place.at(offset)));
             }
         }
     }

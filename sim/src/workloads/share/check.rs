@@ -59,14 +59,7 @@ impl Response<'_> {
             }
         }
         if !is_keyed(run, place) {
-            let mut history = run.history.borrow_mut();
-            let earlier = history.read.get(&place).and_then(|it| it.get(&offset));
-            let oldest = earlier.unwrap_or(&record).timestamp.min(record.timestamp);
-            let is_durable = history
-                .losses
-                .of_record(place, Some(offset), oldest)
-                .is_none();
-            history.record_read(place, is_durable, record);
+            run.record_read(place, self.call.time.start, record);
         } else if let Some((property, why)) = wrong_keyed_record(run, place, &record) {
             fail(
                 run,
