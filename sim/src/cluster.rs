@@ -18,7 +18,7 @@ pub(crate) mod replica;
 pub(crate) mod runtime;
 mod storage;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -85,6 +85,7 @@ pub struct SimCluster {
     marks: Marks,
     /// Brokers that have failed permanently.
     gone: RefCell<BTreeSet<u8>>,
+    restores: Cell<u32>,
 }
 
 impl SimCluster {
@@ -116,7 +117,23 @@ impl SimCluster {
             budget: RefCell::default(),
             marks: marks.clone(),
             gone: RefCell::default(),
+            restores: Cell::new(0),
         }
+    }
+
+    /// Forgets the old cluster. All machines are down, and one has a restored backup.
+    pub fn on_restore(&self) {
+        self.restores.update(|it| it + 1);
+        self.newest.take();
+        self.changes.take();
+        self.budget.take();
+        self.corruptions.take();
+        self.quorum.leader_term.set(0);
+    }
+
+    /// How often a restored cluster has replaced the previous one. Checkers of the brokers' state then start over.
+    pub fn restores(&self) -> u32 {
+        self.restores.get()
     }
 
     /// Every machine, by number.

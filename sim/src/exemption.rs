@@ -16,6 +16,8 @@ pub enum Exemption {
     PageCacheLost,
     /// A record is missing or has moved after an unclean election that the topic allows.
     UncleanElection,
+    /// A record is missing or has moved, because it is newer than the backup that was restored.
+    AfterBackup,
     /// The metadata records a possible loss because a broker could not verify its log.
     UnverifiableLog,
     /// An ISR member lacks records after a failed fsync, and has not left the ISR yet.
@@ -134,6 +136,7 @@ impl Exemption {
         match self {
             Self::AcksOneLost => "acks-1-lost",
             Self::PageCacheLost => "page-cache-lost",
+            Self::AfterBackup => "after-backup",
             Self::UncleanElection => "unclean-election",
             Self::UnverifiableLog => "unverifiable-log",
             Self::FailedFsyncInIsr => "failed-fsync-in-isr",

@@ -224,20 +224,28 @@ async fn inject(run: &Run, node: &Node, fault: &Fault) -> Option<&'static str> {
     has_effect.then_some(fault.kind())
 }
 
+/// Ends the faults that outlast their steps: those that wait for a mark, a message or a disk operation.
+fn end_pending_faults(run: &Run) {
+    run.marks.traps.disarm();
+    run.faults.disarm(&run.cluster);
+    run.cluster.heal_net();
+    for node in run.cluster.nodes() {
+        node.device().heal(run.plan.sync_mean);
+        let disk = node.disk();
+        disk.end_failures();
+        disk.set_faults(|faults| faults.capacity = u64::MAX);
+    }
+}
+
 /// Ends all faults and waits until every broker is up.
 ///
 /// # Errors
 /// A liveness failure if a broker does not start in time.
 pub async fn heal(run: &Rc<Run>) -> Result<(), Failure> {
     trace_fault(run, HEALING.to_owned());
-    run.faults.disarm(&run.cluster);
-    run.cluster.heal_net();
+    end_pending_faults(run);
     for node in run.cluster.nodes() {
         node.machine_state().disable_buggify();
-        node.device().heal(run.plan.sync_mean);
-        let disk = node.disk();
-        disk.end_failures();
-        disk.set_faults(|faults| faults.capacity = u64::MAX);
     }
     let until = exec::now() + START_LIMIT;
     loop {

@@ -42,6 +42,7 @@ const LAG_CHECK_EVERY: u64 = 4;
 
 /// The state that the checkers keep between rounds.
 struct Checkers {
+    restores: u32,
     rounds: u64,
     limits: resources::Limits,
     commits: commits::Commits,
@@ -57,7 +58,8 @@ struct Checkers {
 
 /// Checks the invariants periodically until the run ends or one is violated.
 pub async fn run(run: Rc<Run>) {
-    let mut memory = Checkers {
+    let new = || Checkers {
+        restores: run.cluster.restores(),
         rounds: 0,
         limits: resources::Limits::of(&run.plan),
         commits: commits::Commits::default(),
@@ -69,8 +71,12 @@ pub async fn run(run: Rc<Run>) {
         metadata_history: canon::MetadataHistory::default(),
         cut_counts: BTreeMap::new(),
     };
+    let mut memory = new();
     let has_bad_disks = !run.plan.preserves_durable_data();
     while run.phase.get() != Phase::Done {
+        if memory.restores != run.cluster.restores() {
+            memory = new();
+        }
         run.faults.observe(&run.cluster);
         run.observe_logs();
         if has_bad_disks {

@@ -3,6 +3,7 @@
 //! To add one, implement [`WorkloadPlan`] and [`Workload`] in a new module here, and list the type in [`ALL`].
 //! A workload may use others, but not in a cycle, and no lower layer knows any of them.
 
+mod disaster;
 mod groups;
 mod inspector;
 pub(crate) mod keyed;
@@ -40,6 +41,7 @@ const ALL: &[Kind] = &[
     Kind::of::<upgrade::RollingUpgrade>(),
     Kind::of::<remote::RemoteStorage>(),
     Kind::of::<share::ShareGroupPlan>(),
+    Kind::of::<disaster::Disaster>(),
     // Last, because it removes the faults that the others have drawn.
     Kind::of::<maintenance::Maintenance>(),
 ];

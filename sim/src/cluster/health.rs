@@ -75,6 +75,32 @@ impl SimCluster {
         })
     }
 
+    /// The fewest brokers that together have the metadata and all committed records, if they are not all.
+    pub fn sufficient_survivors(&self) -> Option<Vec<u8>> {
+        let truth = self
+            .latest_metadata()
+            .filter(|_| self.is_metadata_committed() && self.is_metadata_propagated())?;
+        let count = self.nodes.len() as u8;
+        let members =
+            |bits: u32| Vec::from_iter((1..=count).filter(|it| bits >> (it - 1) & 1 == 1));
+        let suffices = |group: &Vec<u8>| {
+            let is_kept = |state: &PartitionState| {
+                state
+                    .in_sync
+                    .iter()
+                    .any(|id| group.contains(&(id.0 as u8)) && state.is_verified(*id))
+            };
+            group
+                .iter()
+                .all(|it| self.is_healthy(*it, &truth) && !self.has_bad_disk(*it))
+                && truth.topics().flat_map(|it| &it.partitions).all(is_kept)
+        };
+        (1..(1 << count) - 1)
+            .map(members)
+            .filter(suffices)
+            .min_by_key(Vec::len)
+    }
+
     /// Whether the other brokers can operate without `group`: they are a healthy majority without
     /// a bad disk, and each partition keeps an ISR member and at least `min.insync.replicas`
     /// replicas.

@@ -4,6 +4,7 @@ mod election;
 mod links;
 mod outage;
 mod recover;
+mod restore;
 mod second_cluster;
 
 use std::cell::Cell;
@@ -29,6 +30,8 @@ struct ClusterNemesis {
     until: Duration,
     /// Number of active faults.
     active: Cell<usize>,
+    /// Whether an operator is recovering or restoring the cluster. The next fault waits for that.
+    is_reserved: Cell<bool>,
 }
 
 /// Injects the plan's faults until the safety phase is over and every fault has ended.
@@ -38,10 +41,14 @@ pub(super) async fn run(run: &Rc<Run>) {
         run: Rc::clone(run),
         until: began + run.plan.safety,
         active: Cell::new(0),
+        is_reserved: Cell::new(false),
     });
     for (index, step) in run.plan.steps.iter().enumerate() {
         let at = began + step.at;
         storm.supervise_until(at.min(storm.until), || false).await;
+        storm
+            .supervise_until(storm.until, || !storm.is_reserved.get())
+            .await;
         if run.cluster.is_single_node() {
             // Most faults would otherwise find the only machine claimed, and be skipped.
             let is_free = || storm.active.get() == 0 && run.cluster.is_free(1);
@@ -182,6 +189,7 @@ impl ClusterNemesis {
                 tear,
             } => self.outage(step, *down, *stagger, *tear).await,
             Action::Recover { group, crashes } => self.recover(step, group, *crashes).await,
+            Action::Restore { .. } => self.restore(step, machine()).await,
             Action::SecondCluster { from, lasts } => self.second_cluster(step, *from, *lasts).await,
             Action::ColdStart { disk, ahead, .. } => {
                 self.cold_start(step, machine(), disk, *ahead).await

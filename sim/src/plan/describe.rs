@@ -192,6 +192,7 @@ impl Action {
             | Self::Bridge { target, .. }
             | Self::SlowLinks { target, .. }
             | Self::Hang { target, .. }
+            | Self::Restore { target }
             | Self::ColdStart { target, .. }
             | Self::Blackout { target, .. } => Some(*target),
             Self::Messages(rule) => rule.from,
@@ -256,6 +257,7 @@ impl fmt::Display for Action {
             }
             Self::Roll { down } => format!("rolling restart, each down for {}", time(down)),
             Self::Recover { .. } => "the only survivors of a power loss, recovered".to_owned(),
+            Self::Restore { .. } => "gets a backup after the loss of all disks".to_owned(),
             Self::SecondCluster { from, lasts } => {
                 format!("a second cluster from a {from:?} for {}", time(lasts)).to_lowercase()
             }

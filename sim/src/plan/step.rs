@@ -211,11 +211,17 @@ pub enum Action {
     /// All machines lose power, and an operator runs `highwater cluster recover` on `group`. The
     /// other brokers return with their old disks, and then with empty ones.
     Recover {
-        /// The survivors.
+        /// The survivors. If empty, the fewest brokers that together are in every ISR.
         group: Vec<Target>,
         /// How often a crash may interrupt the command on each of them.
         #[serde(default)]
         crashes: u32,
+    },
+    /// All disks are lost. An operator restores the newest backup on one machine, and starts the others empty.
+    Restore {
+        /// The machine that gets the backup.
+        #[serde(rename = "node")]
+        target: Target,
     },
     /// An operator starts a second cluster by mistake, and stops it again.
     SecondCluster {
@@ -365,6 +371,7 @@ impl Action {
             | Self::Bridge { target, .. }
             | Self::SlowLinks { target, .. }
             | Self::Hang { target, .. }
+            | Self::Restore { target }
             | Self::ColdStart { target, .. }
             | Self::Blackout { target, .. } => vec![target],
             Self::Split { group, .. } | Self::Recover { group, .. } => group.iter_mut().collect(),
@@ -403,6 +410,7 @@ impl Action {
             Self::Roll { .. } => "rolling-restart",
             Self::Outage { .. } => "outage",
             Self::Recover { .. } => "recover",
+            Self::Restore { .. } => "restore",
             Self::SecondCluster { .. } => "second-cluster",
             Self::AtMark(fault) => fault.kind(),
             Self::ColdStart { .. } => "cold-start",

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use highwater_metadata::settings::{BACKUP_STORE_KEYS, ENCRYPTION_KEY};
+use highwater_recovery::RestoreOptions;
 use highwater_runtime::ObjectsConfig;
+use highwater_types::{BrokerId, LevelRange};
 use serde::{Deserialize, Serialize};
 
 use super::Plan;
@@ -52,6 +54,22 @@ pub(crate) fn store_config() -> ObjectsConfig {
 }
 
 impl Plan {
+    /// How an operator restores the newest backup on broker 1.
+    pub(crate) fn restore_options(&self) -> RestoreOptions {
+        RestoreOptions {
+            store: self.backup_store(),
+            tier_store: self.seed.is_multiple_of(2).then(store_config),
+            cluster_id: None,
+            backup: None,
+            topics: Vec::new(),
+            node_id: BrokerId(1),
+            is_drill: false,
+            salvages: false,
+            checks_space: true,
+            supported: LevelRange::RELEASED,
+        }
+    }
+
     /// The store to which the brokers write backups.
     pub(crate) fn backup_store(&self) -> ObjectsConfig {
         let value = |key: &str| self.settings.get(key).cloned();

@@ -63,6 +63,49 @@ struct Progress {
 }
 
 impl Run {
+    /// Cuts every partition at its end in the backup `id`, from which a new cluster is about to start.
+    pub fn on_restore(&self, id: u64) {
+        let backup = self
+            .remote
+            .take()
+            .backups
+            .remove(&id)
+            .expect("it is listed");
+        self.cluster.on_restore();
+        for place in self.plan.partitions() {
+            let end = backup.copy_of(place).map_or(0, |it| it.offsets().end);
+            // The backup must have everything that was committed before it began.
+            let promised = backup
+                .copy_of(place)
+                .and_then(|it| backup.before.ends.get(&it.key));
+            let kept = end.max(promised.map_or(0, |it| it.wire()));
+            let has_cuts = self.history.borrow().losses.count(place) > 0;
+            let fsynced_end = if has_cuts { end } else { kept };
+            let seen = self
+                .cluster
+                .nodes()
+                .iter()
+                .map(|it| (it.number(), it.data_losses()))
+                .collect();
+            self.losses.borrow_mut().0.insert(
+                place,
+                Tracked {
+                    fsynced_end,
+                    seen,
+                    ..Tracked::default()
+                },
+            );
+            for workload in &self.workloads {
+                workload.on_recovery(self, place, end, backup.before.at);
+            }
+            let mut history = self.history.borrow_mut();
+            history
+                .losses
+                .open(place, Exemption::AfterBackup, fsynced_end, exec::now());
+            history.declared_unclean.insert(place, 0);
+        }
+    }
+
     /// Whether a cut covers `offset` of `place`, as written or read by a request `sent` at that time.
     pub fn is_cut(&self, place: TopicPartition, offset: i64, sent: Duration) -> bool {
         self.losses.borrow_mut().observe(self, place);
@@ -155,7 +198,8 @@ impl LossTracker {
     pub fn observe(&mut self, run: &Run, place: TopicPartition) {
         let (topic, world) = (run.plan.topic(place), &run.cluster);
         let is_replicated = topic.durability == Durability::Replicated;
-        if !is_replicated && !topic.unclean {
+        if !is_replicated && !topic.unclean && run.history.borrow().losses.open_cut(place).is_none()
+        {
             return;
         }
         let Some(state) = world.partition(&place.topic_name(), place.partition) else {

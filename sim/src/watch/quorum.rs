@@ -11,12 +11,14 @@ use crate::run::Run;
 
 /// Checks each message right after it was sent, until the inbox is closed.
 pub async fn run(run: Rc<Run>) {
-    let (cluster, mut invariants) = (&run.cluster, Invariants::default());
+    let cluster = &run.cluster;
+    let mut by_cluster = std::collections::BTreeMap::<u32, Invariants>::new();
     let observer = cluster.quorum();
     while let Some((from, to, message)) = observer.inbox().next().await {
         if run.first_violation().is_some() {
             continue;
         }
+        let invariants = by_cluster.entry(cluster.restores()).or_default();
         let term = message.term;
         let event = match message.content {
             Content::VoteRequest => Some(format!("asks node {to} for its vote in term {term}")),

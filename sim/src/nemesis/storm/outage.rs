@@ -104,7 +104,7 @@ impl ClusterNemesis {
         claimed.into_iter().for_each(|node| world.release(node));
     }
 
-    fn inject_at(&self, step: &Step, node: &Node) {
+    pub(super) fn inject_at(&self, step: &Step, node: &Node) {
         let target = step.action.target().expect("the fault has a target");
         self.inject(step, &target.describe(node.number()));
     }

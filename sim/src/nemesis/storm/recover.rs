@@ -35,8 +35,17 @@ const CRASH_OPERATIONS_MAX: u64 = 30;
 impl ClusterNemesis {
     pub(super) async fn recover(&self, step: &Step, group: &[Target], crashes: u32) {
         let world = &self.run.cluster;
-        self.with_all(async {
-            let group = Vec::from_iter(group.iter().filter_map(|it| world.resolve(*it)));
+        let recover = async {
+            if group.is_empty() {
+                exec::wait(LIMIT / 5, || {
+                    world.sufficient_survivors().is_none().then_some(())
+                })
+                .await;
+            }
+            let group = match group {
+                [] => world.sufficient_survivors().unwrap_or_default(),
+                _ => Vec::from_iter(group.iter().filter_map(|it| world.resolve(*it))),
+            };
             let (survivors, lost): (Vec<_>, Vec<_>) = world
                 .nodes()
                 .iter()
@@ -52,8 +61,19 @@ impl ClusterNemesis {
             if let Err(failure) = recovered.await {
                 self.run.fail(failure);
             }
-        })
-        .await;
+        };
+        self.is_reserved.set(true);
+        if group.is_empty() {
+            self.await_other_faults().await;
+        }
+        self.with_all(recover).await;
+        self.is_reserved.set(false);
+    }
+
+    /// Waits until no other fault is active. The operator would otherwise have to repeat the command.
+    pub(super) async fn await_other_faults(&self) {
+        exec::wait(LIMIT, || (self.active.get() > 1).then_some(())).await;
+        crate::nemesis::end_pending_faults(&self.run);
     }
 
     async fn recover_directories(&self, survivors: &[&Node], crashes: u32) -> Result<(), Failure> {
@@ -143,31 +163,46 @@ fn status_of(node: &Node) -> String {
     format!("broker {}: {:?}", node.number(), node.status())
 }
 
-/// Runs the command in a process of its own: with the inventories `with`, or else to export one.
+/// Runs the command with the inventories `with`, or else to export one.
 async fn run_command(
     node: &Node,
     with: Option<Vec<Inventory>>,
     crashes: bool,
 ) -> Result<Plan, Failure> {
+    let tool = move |node: Node| async move {
+        command(node.new_process(), with, crashes.then_some(&node)).await
+    };
+    run_tool(node, tool)
+        .await
+        .map_err(|why| Failure::liveness(COMPLETES, why))
+}
+
+/// Runs an offline tool on the stopped `node`, in a process of its own.
+pub(super) async fn run_tool<
+    T: Send + 'static,
+    E: ToString,
+    F: Future<Output = Result<T, E>> + 'static,
+>(
+    node: &Node,
+    tool: impl FnOnce(Node) -> F + Clone + Send + Sync + 'static,
+) -> Result<T, String> {
     let result = Arc::new(Lock::new(None));
-    let input = (node.clone(), with, Arc::clone(&result));
-    let process = Machine::start("recover", move || {
-        let (node, with, result) = input.clone();
+    let input = (node.clone(), tool, Arc::clone(&result));
+    let process = Machine::start("tool", move || {
+        let (node, tool, result) = input.clone();
         async move {
-            let plan = command(node.new_process(), with, crashes.then_some(&node)).await;
-            *result.lock() = Some(plan);
+            let ended = tool(node).await.map_err(|error| error.to_string());
+            *result.lock() = Some(ended);
         }
     });
-    exec::wait(LIMIT, || result.lock().is_none().then_some(())).await;
+    exec::wait(2 * LIMIT, || result.lock().is_none().then_some(())).await;
     process.kill();
     node.disk().kill();
-    let failure =
-        |why: String| Failure::liveness(COMPLETES, format!("broker {}: {why}", node.number()));
     let result = result
         .lock()
         .take()
-        .ok_or_else(|| failure("timed out".to_owned()))?;
-    result.map_err(|error| failure(error.to_string()))
+        .unwrap_or_else(|| Err("timed out".to_owned()));
+    result.map_err(|why| format!("broker {}: {why}", node.number()))
 }
 
 async fn command(

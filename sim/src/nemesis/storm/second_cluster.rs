@@ -158,16 +158,9 @@ async fn prepare_and_start(
         }
         Origin::Restore => {
             let options = RestoreOptions {
-                store: node.plan().backup_store(),
-                tier_store: None,
-                cluster_id: None,
-                backup: None,
-                topics: Vec::new(),
                 node_id: BrokerId(node.number().into()),
                 is_drill: true,
-                salvages: false,
-                checks_space: true,
-                supported: LevelRange::RELEASED,
+                ..node.plan().restore_options()
             };
             restore(&runtime, &options, &|_, _| true).await?;
         }

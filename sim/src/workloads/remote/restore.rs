@@ -8,14 +8,14 @@ use highwater_protocol_mqtt::{Connect, Packet, Properties, Version};
 use highwater_recovery::{RestoreOptions, restore};
 use highwater_runtime::task::timeout;
 use highwater_testbed::{KafkaClient, MqttClient, NodeConfig, TestBroker, TestRuntime};
-use highwater_types::{BrokerId, ClusterLevel, LevelRange};
+use highwater_types::{ClusterLevel, LevelRange};
 use kafka_protocol::messages::{ApiKey, FetchResponse};
 
 use crate::client::records::decode_batches;
 use crate::client::request::{FetchPosition, fetch_request};
 use crate::history::{Failure, ReadRecord, TopicPartition};
 use crate::plan::release;
-use crate::plan::store::{URL, store_config};
+use crate::plan::store::URL;
 use crate::run::backup::{Backup, PartitionCopy};
 use crate::run::{CheckInput, Run};
 use crate::workloads::keyed::clients::fetch::{READ_COMMITTED, committed_records};
@@ -37,15 +37,8 @@ pub(super) fn check(run: &Run, evidence: &CheckInput<'_>, backup: &Backup) -> Re
     let level = known_level(run);
     let options = RestoreOptions {
         supported: LevelRange::up_to(level),
-        store: run.plan.backup_store(),
-        tier_store: run.plan.seed.is_multiple_of(2).then(store_config),
-        cluster_id: None,
         backup: Some(backup.id),
-        topics: Vec::new(),
-        node_id: BrokerId(1),
-        is_drill: false,
-        salvages: false,
-        checks_space: true,
+        ..run.plan.restore_options()
     };
     let restored = machine.block_on(restore(&machine, &options, &|_, _| true));
     let mut machine = machine.power_loss(Default::default());

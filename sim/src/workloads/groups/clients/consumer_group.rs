@@ -51,8 +51,8 @@ struct Group {
     subscriptions: &'static [Subscription],
     ownerships: RefCell<Ownerships>,
     /// In a basic classic group, the id of the assignment in each generation in which a member
-    /// completed SyncGroup. These generations are durable.
-    generations: RefCell<BTreeMap<i32, String>>,
+    /// completed SyncGroup. These generations are durable, so the key has the number of restores first.
+    generations: RefCell<BTreeMap<(u32, i32), String>>,
     /// The members that have an assignment, by number.
     joined: RefCell<BTreeMap<usize, Joined>>,
     /// The highest member epoch in any ConsumerGroupHeartbeat response; 0 if the group may be

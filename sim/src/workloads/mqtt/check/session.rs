@@ -109,10 +109,11 @@ impl<'a> Model<'a> {
             let may_be_skipped = !is_subscribed
                 || it.is_shared
                 || history.may_have_expired(&history.messages[it.message], exec::now());
+            let is_excused = || may_be_skipped && history.may_be_unsaved(it.arrival());
             it.qos == QoS::AtLeastOnce
                 && !it.is_acked
                 && !self.is_gone(it, exec::now())
-                && !(may_be_skipped && history.may_be_unsaved(it.arrival()))
+                && !is_excused()
         });
         let qos2 = self
             .packet_ids

@@ -77,7 +77,9 @@ impl Member {
         let successor = (group.ownerships.borrow()).successor(holding.partition, holding.index);
         // A downgrade changes the generation of a classic member without a rebalance.
         let knows_epoch = !self.client.is_classic || group.plan.is_basic_classic();
-        if group.generations.borrow().keys().next_back() > Some(&holding.epoch) {
+        if group.generations.borrow().keys().next_back()
+            > Some(&(group.run.cluster.restores(), holding.epoch))
+        {
             Sender::Fenced
         } else if successor.is_some() {
             Sender::FormerOwner

@@ -1,0 +1,103 @@
+//! The loss of most or all disks, after which an operator recovers the cluster or restores a backup.
+//!
+//! The nemesis runs the commands. The other workloads continue on the new cluster, under their usual checks.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use highwater_sim_runtime::{SimRng, chance};
+
+use crate::keys::{Fields, Table};
+use crate::plan::{Action, Plan, Profile, Target, WorkloadPlan, pick, pick_ms};
+use crate::run::{Run, Workload};
+use crate::workloads::groups::GroupsPlan;
+use crate::workloads::log::LogPlan;
+use crate::workloads::operators::OperatorsPlan;
+
+#[derive(Clone, Debug)]
+pub(super) struct Disaster;
+
+impl WorkloadPlan for Disaster {
+    fn draw(plan: &mut Plan, rng: &mut SimRng) -> Option<Self> {
+        // The lost replicas return through reassignments, which no operator may cancel or replace.
+        if plan.brokers < 3
+            || plan.minority_fails
+            || plan.upgrades()
+            || plan.get::<OperatorsPlan>().is_some()
+            || Profile::of(plan.seed) != Profile::Busy
+        {
+            return None;
+        }
+        let has_backups = plan.remote.is_some_and(|it| it.backup_pause_max.is_some());
+        let action = if has_backups && chance(rng, 600) {
+            keep_restorable_clients(plan);
+            Action::Restore {
+                target: Target::Node(pick(rng, 1, plan.brokers.into()) as u8),
+            }
+        } else if chance(rng, 300) {
+            Action::Recover {
+                group: Vec::new(),
+                crashes: pick(rng, 0, 2) as u32,
+            }
+        } else {
+            return None;
+        };
+        plan.add_step(pick_ms(rng, 3_000, plan.safety.as_millis() as u64), action);
+        plan.safety += Duration::from_secs(8);
+        Some(Self)
+    }
+
+    fn parse(_: &Fields<'_>, plan: &mut Plan) -> Result<Option<Self>, String> {
+        Ok(plan
+            .steps
+            .iter()
+            .any(|it| is_disaster(&it.action))
+            .then_some(Self))
+    }
+
+    fn write(&self) -> Vec<Table> {
+        Vec::new()
+    }
+
+    fn on_removed(&self, plan: &mut Plan) {
+        plan.steps.retain(|it| !is_disaster(&it.action));
+    }
+}
+
+impl Workload for Disaster {
+    fn start(&self, _: &Rc<Run>) {}
+}
+
+fn is_disaster(action: &Action) -> bool {
+    matches!(action, Action::Recover { .. } | Action::Restore { .. })
+}
+
+/// Keeps the producers, the consumers and the classic group. The checks of the other clients do not allow
+/// for metadata, sessions and transactions that return to an earlier state.
+fn keep_restorable_clients(plan: &mut Plan) {
+    let names = Vec::from_iter(plan.workloads.iter().map(|it| it.0));
+    for name in names
+        .into_iter()
+        .filter(|it| !["log", "remote"].contains(it))
+    {
+        *plan = plan.without_workload(name).expect("the plan has it");
+    }
+    // Vanishing clients may have shortened these.
+    plan.settings
+        .retain(|key, _| !["offsets.retention.minutes", "connections.max.idle.ms"].contains(key));
+    let mut log: LogPlan = plan.workloads.take().expect("every run has it");
+    log.optional.0.clear();
+    plan.workloads.insert(log);
+    plan.workloads.insert(GroupsPlan {
+        members: 2,
+        consumer_group: None,
+        optional: Default::default(),
+    });
+    let mut steps = std::mem::take(&mut plan.steps);
+    steps.retain(|it| {
+        it.action
+            .target()
+            .is_none_or(|target| plan.check_target(target).is_ok())
+    });
+    plan.steps = steps;
+}
