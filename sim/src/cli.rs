@@ -118,7 +118,7 @@ enum Command {
     #[command(
         verbatim_doc_comment,
         after_help = "Examples:
-  ./simulate explain --seed 1000002 --mutant truncates-to-high-watermark
+  ./simulate explain --seed 1000007 --mutant truncates-to-high-watermark
   ./simulate explain small.toml --runs 40 -o small.svg"
     )]
     Explain {

@@ -78,7 +78,7 @@ fn the_planted_bug_of_the_readme_is_found_by_its_seed() {
     // If a change to the random draws breaks this, choose a new seed for README.md and
     // docs/contributors/simulation.md, and update the output that they quote.
     let (print, mutant) = (false, Mutant::named("truncates-to-high-watermark"));
-    let failure = run(1_000_002, Options { print, mutant }).failure;
+    let failure = run(1_000_007, Options { print, mutant }).failure;
     let property = failure.map(|failure| failure.property).unwrap_or_default();
     assert!(property.starts_with("ISR completeness"), "{property:?}");
 }
