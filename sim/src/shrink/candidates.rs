@@ -99,7 +99,9 @@ pub(super) fn without_workload(plan: &Plan, name: &str) -> Option<Plan> {
 
 fn without_topic(plan: &Plan, index: usize) -> Option<Plan> {
     let mut plan = plan.clone();
-    if plan.topics.is_empty() || plan.topics.len() == 1 && plan.mqtt_topic.is_none() {
+    let needs_one =
+        plan.mqtt_topic.is_none() || plan.remote.is_some_and(|it| it.uploads_stop_at.is_some());
+    if plan.topics.len() <= usize::from(needs_one) {
         return None;
     }
     plan.topics.remove(index);

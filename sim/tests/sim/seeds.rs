@@ -165,9 +165,9 @@ fn explain_finds_the_decisive_fault_among_harmless_ones() {
         cluster = { brokers = 1 }
         client = [{ kind = "producer" }]
         at = [
-            { after = "200ms", do = "pause", for = "50ms" },
-            { after = "300ms", do = "power-loss", down = "50ms" },
-            { after = "300ms", do = "pause", for = "50ms" },
+            { t = "200ms", do = "pause", for = "50ms" },
+            { t = "550ms", do = "power-loss", down = "50ms" },
+            { t = "900ms", do = "pause", for = "50ms" },
         ]"#;
     std::fs::write(&file, scenario).expect("the directory exists");
     let image = format!("{file}.svg");
