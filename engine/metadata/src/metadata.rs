@@ -12,6 +12,7 @@ use highwater_types::{BrokerId, plant};
 use thiserror::Error;
 
 use crate::changes::{ChangeQueue, Changes};
+use crate::held_proposals::LeaderTransfers;
 use crate::settings::{BrokerSettings, StaticSettings, TopicSettings};
 use crate::state::{Limits, MetadataRecord, MetadataState, Topic};
 use crate::state_machine::{
@@ -210,21 +211,22 @@ impl Metadata {
             ..
         } = &*self.shared;
         let deadline = runtime.mono() + COMMIT_LIMIT;
-        let (term, ran) = loop {
+        let (term, is_proposed, ran) = loop {
             let update = {
                 let mut inner = state_machine.lock();
                 match inner.availability() {
                     Availability::Leader(term) => {
                         let room = |bytes| self.check_space(bytes);
                         let ran = inner.run(term, !validate_only, room, command);
-                        let ran = ran.map_err(CommitError::Full)?;
-                        if let Some((ticket, payload)) = &ran.proposal {
-                            // Proposed under the lock, so that proposals reach the quorum in ticket
-                            // order.
-                            let quorum = &self.shared.quorum;
-                            quorum.propose(term, *ticket, payload.clone());
+                        let mut ran = ran.map_err(CommitError::Full)?;
+                        let is_proposed = ran.proposal.is_some();
+                        // Under the lock, so that proposals reach the quorum in ticket order.
+                        match ran.proposal.take().map(|it| inner.held.hold(it)) {
+                            Some(Some(it)) => self.quorum().propose(it.term, it.ticket, it.payload),
+                            Some(None) => inner.wake(),
+                            None => {}
                         }
-                        break (term, ran);
+                        break (term, is_proposed, ran);
                     }
                     Availability::NotLeader(Some(leader)) => {
                         return Err(CommitError::NotController(Some(leader)));
@@ -241,8 +243,8 @@ impl Metadata {
         let CommandOutput {
             result: response,
             records,
-            proposal,
             outcome: fate,
+            ..
         } = ran;
         if let Some(fate) = fate {
             let left = deadline.saturating_sub(runtime.mono());
@@ -256,12 +258,35 @@ impl Metadata {
         }
         // The commit of an earlier proposal proves nothing: a majority may have acknowledged it
         // before this node was deposed.
-        if proposal.is_none() && !self.confirm_leadership(term, deadline).await {
+        if !is_proposed && !self.confirm_leadership(term, deadline).await {
             return Err(CommitError::NotController(None));
         }
         match response {
             Ok(response) => Ok((response, records)),
             Err(rejected) => Err(CommitError::Rejected(rejected)),
+        }
+    }
+
+    /// From now on, a change that deposes a healthy partition leader is proposed only after `prepare`
+    /// has returned for it. Later changes wait too. Never returns, and must not be cancelled.
+    pub async fn hold_transfers(&self, prepare: impl AsyncFn(LeaderTransfers)) {
+        let state_machine = &self.shared.state_machine;
+        state_machine.lock().held.is_enabled = true;
+        loop {
+            let next = {
+                let mut inner = state_machine.lock();
+                let transfers = inner.held.first().map(|it| it.transfers.clone());
+                transfers.ok_or_else(|| inner.wait())
+            };
+            match next {
+                Ok(transfers) => {
+                    prepare(transfers).await;
+                    for it in state_machine.lock().held.release() {
+                        self.quorum().propose(it.term, it.ticket, it.payload);
+                    }
+                }
+                Err(event) => _ = event.await,
+            }
         }
     }
 

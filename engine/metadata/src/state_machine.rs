@@ -23,6 +23,7 @@ use highwater_types::{
 
 use crate::changes::{ChangeQueue, Commit};
 use crate::codec;
+use crate::held_proposals::{HeldProposals, LeaderTransfers, Submission};
 use crate::metadata::Applied;
 use crate::state::{
     MetadataRecord, MetadataState, NO_INCARNATION, ResponsiveBrokers, lacks_incarnation,
@@ -74,6 +75,7 @@ pub(crate) struct Inner {
     role: Option<Role>,
     /// Pending proposals, in order.
     queue: VecDeque<Proposal>,
+    pub held: HeldProposals,
     last_ticket: u64,
     applied: u64,
     /// The index of the last commit that took a partition leadership from each broker, among those
@@ -102,6 +104,7 @@ pub struct Draft<'a> {
     state: &'a mut MetadataState,
     responsive: &'a ResponsiveBrokers,
     records: Vec<MetadataRecord>,
+    transfers: LeaderTransfers,
 }
 
 impl Draft<'_> {
@@ -122,6 +125,17 @@ impl Draft<'_> {
     /// # Panics
     /// If the record is inconsistent with the state.
     pub fn add(&mut self, record: MetadataRecord) {
+        if let Some(leader) = deposed_by(&record, self.state)
+            && let MetadataRecord::PartitionChanged {
+                id,
+                partition,
+                state,
+            } = &record
+            && state.leader.is_some()
+        {
+            let transfer = (TopicIdPartition::new(*id, *partition), state.leader_epoch);
+            self.transfers.entry(leader).or_default().push(transfer);
+        }
         self.state
             .apply(&record)
             .expect("a command's records are consistent with the state they came from");
@@ -133,8 +147,8 @@ impl Draft<'_> {
 pub(crate) struct CommandOutput<T, E> {
     pub result: Result<T, E>,
     pub records: Applied,
-    /// The proposal's ticket and payload; `None` if there is nothing to propose.
-    pub proposal: Option<(u64, Bytes)>,
+    /// `None` if there is nothing to propose.
+    pub proposal: Option<Submission>,
     /// The outcome of the latest proposal that the result depends on; `None` if all are committed.
     pub outcome: Option<oneshot::Receiver<ProposalOutcome>>,
 }
@@ -151,6 +165,7 @@ impl MetadataStateMachine {
             pending: None,
             role: None,
             queue: VecDeque::new(),
+            held: HeldProposals::default(),
             last_ticket: 0,
             applied: 0,
             deposed_at: BTreeMap::new(),
@@ -277,7 +292,13 @@ impl Inner {
 
     /// See [`crate::Metadata::is_deposed_after`].
     pub(crate) fn is_deposed_after(&self, broker: BrokerId, index: u64) -> bool {
-        let mut pending = self.queue.iter().flat_map(|one| one.records.iter());
+        let held = self.held.first().map(|it| (it.term, it.ticket));
+        let is_proposed = |it: &&Proposal| held.is_none_or(|held| (it.term, it.ticket) < held);
+        let mut pending = self
+            .queue
+            .iter()
+            .filter(is_proposed)
+            .flat_map(|one| one.records.iter());
         self.deposed_at.get(&broker).is_some_and(|at| *at > index)
             || pending.any(|record| deposed_by(record, &self.visible) == Some(broker))
     }
@@ -326,10 +347,16 @@ impl Inner {
             state,
             responsive: &self.responsive,
             records: Vec::new(),
+            transfers: LeaderTransfers::new(),
         };
         let response = command(&mut draft);
         // A proposal that raises the level precedes this one in the log, so it is committed first.
         let level = draft.state.level();
+        // A failover does not wait for the broker that has failed.
+        let mut transfers = draft.transfers;
+        transfers.retain(|id, _| {
+            draft.state.is_unfenced(*id) && draft.state.disk_problem(*id).is_none()
+        });
         let records: Applied = draft.records.into();
         if response.is_err() && keep && !records.is_empty() {
             self.rebuild();
@@ -363,7 +390,12 @@ impl Inner {
         Ok(CommandOutput {
             result: response,
             records,
-            proposal: Some((self.last_ticket, payload)),
+            proposal: Some(Submission {
+                term,
+                ticket: self.last_ticket,
+                payload,
+                transfers,
+            }),
             outcome: fate,
         })
     }

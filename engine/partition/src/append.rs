@@ -88,7 +88,10 @@ impl Partition {
     ) -> Result<Appended, ProduceError> {
         let mut state = self.lock();
         state.may_append(acks)?;
-        if !is_admitted(&state.log) {
+        let is_transferring = state
+            .transfer
+            .rejects(acks, state.epoch, || self.runtime.mono());
+        if is_transferring || !is_admitted(&state.log) {
             return Err(ProduceError::NotLeader);
         }
         self.check_verified(&state, batch.facts())?;
@@ -103,6 +106,8 @@ impl Partition {
         if !appended.duplicate {
             state.append_counts.count(batch);
         }
+        let log_end = state.log.end();
+        state.transfer.on_append(acks, log_end);
         let end_offset = appended.end;
         let is_append_time = batch.facts().attributes & TIMESTAMP_TYPE != 0;
         // A duplicate is acknowledged only once its original is committed.

@@ -22,6 +22,7 @@ mod follower;
 mod followers;
 mod group_commit;
 mod leader;
+mod leader_transfer;
 mod lifecycle;
 mod lost_ranges;
 mod metrics;

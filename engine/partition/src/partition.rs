@@ -15,6 +15,7 @@ use crate::compaction::Cleaning;
 use crate::delayed_fetch::DelayedFetches;
 use crate::delayed_produce::DelayedProduces;
 use crate::followers::Followers;
+use crate::leader_transfer::LeaderTransfer;
 use crate::lifecycle::{Lifecycle, Status};
 use crate::lost_ranges::LostRanges;
 use crate::packing_pressure::{PackerSignal, PackingState};
@@ -99,6 +100,7 @@ pub(crate) struct State {
     /// The ready sets to notify whenever this partition changes.
     pub(crate) subscribers: Subscribers,
     pub(crate) followers: Followers,
+    pub(crate) transfer: LeaderTransfer,
     pub(crate) tail: TailCache,
     pub(crate) cleaning: Cleaning,
     pub(crate) packing: PackingState,
@@ -149,6 +151,7 @@ impl Partition {
             delayed_fetches: DelayedFetches::default(),
             subscribers: Subscribers::default(),
             followers: Followers::default(),
+            transfer: LeaderTransfer::default(),
             tail: TailCache::new(&config.tails),
             verifications: Verifications::default(),
             cleaning: Cleaning::default(),

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use highwater_frontend_kafka::peer::*;
 use highwater_protocol_admin::*;
-use highwater_protocol_peer::{ProbeDisk, ReportDisk};
+use highwater_protocol_peer::{PrepareTransfer, ProbeDisk, ReportDisk};
 use highwater_server::peer::*;
 use highwater_types::*;
 
@@ -35,7 +35,7 @@ fn every_message_has_its_golden_bytes() {
         command_line(),
         clients(),
         remote::all(),
-        disks(),
+        leaderships(),
     ]
     .concat()
     .concat();
@@ -305,10 +305,11 @@ fn health_checks() -> Vec<Vec<Sample>> {
     ]
 }
 
-fn disks() -> Vec<Vec<Sample>> {
+fn leaderships() -> Vec<Vec<Sample>> {
     let mut samples = vec![
         exchange(ReportDisk(Some(DiskProblem::Full)), [()]),
         exchange(ProbeDisk {}, [Some(7)]),
+        exchange(PrepareTransfer(vec![(PARTITION, LeaderEpoch(5))]), [true]),
     ];
     for sample in samples.iter_mut().flatten() {
         sample.level = ClusterLevel::DISK_PROBLEMS;

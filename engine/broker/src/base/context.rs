@@ -9,9 +9,9 @@ use highwater_metadata::Metadata;
 use highwater_metadata::rebalance::Rebalance;
 use highwater_metadata::settings::BrokerSettings;
 use highwater_metadata::settings::TierSettings;
-use highwater_protocol_peer::{Handlers, Join, Pending, Request, Response};
+use highwater_protocol_peer::{Handlers, Join, PeerRejection, Pending, Request, Response};
 use highwater_runtime::{Kv, Lock, Runtime, ShareMonitor};
-use highwater_types::{ClusterLevel, Endpoint, TopicIdPartition, UnsupportedLevel};
+use highwater_types::{BrokerId, ClusterLevel, Endpoint, TopicIdPartition, UnsupportedLevel};
 
 use crate::base::catalog::Catalog;
 use crate::base::config::BrokerConfig;
@@ -193,6 +193,23 @@ impl BrokerContext {
     /// Handles a request of this node to itself.
     pub(crate) fn call_local<R: Request>(&self, request: R) -> Pending<Response<R>> {
         self.handlers().call(self.local_caller(), request)
+    }
+
+    /// Sends `request` to the broker `to`, which may be this one. Another broker that does not respond
+    /// within `limit` gives [`PeerRejection::Unavailable`].
+    pub(crate) async fn call<R: Request>(
+        &self,
+        to: BrokerId,
+        request: R,
+        limit: Duration,
+    ) -> Response<R> {
+        match self.peers.as_ref().filter(|_| to != self.metadata.broker()) {
+            Some(peers) => peers
+                .call(to, request, limit)
+                .await
+                .map_err(PeerRejection::unavailable)?,
+            None => self.call_local(request).await,
+        }
     }
 
     /// The [`Caller`] for requests that this node sends to itself.

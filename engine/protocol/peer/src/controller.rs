@@ -2,8 +2,8 @@
 
 use highwater_codec::{encoded, tagged};
 use highwater_types::{
-    BrokerId, DiskProblem, Endpoint, IsrChange, LevelRange, LogEndReport, Release, SealedReport,
-    TopicIdPartition,
+    BrokerId, DiskProblem, Endpoint, IsrChange, LeaderEpoch, LevelRange, LogEndReport, Release,
+    SealedReport, TopicIdPartition,
 };
 
 use crate::message;
@@ -100,6 +100,11 @@ message! {
     /// Makes any broker measure an fsync. The response does not wait for that: it is the latency
     /// known so far in microseconds, if any. Level 2.
     key 13, version 1: ProbeDisk {} -> Option<u64>;
+
+    /// Tells a partition leader that it is about to lose these partitions, in the given leader
+    /// epochs. The response is whether their ISRs have all acks=1 records; if not, repeat the
+    /// request. Release 0.1.0 does not support it.
+    key 14, version 1: PrepareTransfer(pub Vec<(TopicIdPartition, LeaderEpoch)>) -> bool;
 }
 
 encoded! {

@@ -272,15 +272,7 @@ impl<'a> Attempt<'a> {
                 .leader
         };
         let to = leader().ok_or_else(|| PeerRejection::unavailable("it has no leader"))?;
-        let mut response = Box::pin(async {
-            match ctx.peers.as_ref().filter(|_| to != ctx.metadata.broker()) {
-                Some(peers) => peers
-                    .call(to, request, STEP_TIMEOUT)
-                    .await
-                    .map_err(PeerRejection::unavailable)?,
-                None => ctx.call_local(request).await,
-            }
-        });
+        let mut response = Box::pin(ctx.call(to, request, STEP_TIMEOUT));
         while leader() == Some(to) && self.is_current() {
             if let Some(response) = timeout(&ctx.runtime, RETRY_BACKOFF, &mut response).await {
                 return response;

@@ -85,6 +85,7 @@ impl Controller {
         if let Err(error) = ensure_member(ctx, asked.node).await {
             return Err(membership_rejection(&error));
         }
+        let _urgent = self.transfers.expedite();
         match ctx.metadata.register(&registration).await {
             Ok(index) => {
                 let now = ctx.runtime.mono();
@@ -147,6 +148,7 @@ impl Controller {
         } else if known.fenced && !fenced {
             log_status("is unfenced");
         }
+        let urgent = self.transfers.expedite();
         let changed = if known.fenced != fenced || known.leaving != leaving {
             ctx.metadata
                 .change_broker(heartbeat.node, fenced, leaving)
@@ -157,6 +159,7 @@ impl Controller {
         } else {
             Ok(())
         };
+        drop(urgent);
         if let Err(error) = changed {
             // Elections may still be pending. Treat the next heartbeat as the first one, so that it
             // retries them.

@@ -23,6 +23,7 @@ use crate::base::context::BrokerContext;
 use crate::base::peer::Probe;
 use crate::control::controller::sessions::Sessions;
 use crate::control::controller::watchdog::{ApplyProgress, ControllerPresence, PresenceChange};
+use crate::control::leader_transfer::TransferPreparer;
 use crate::control::publisher::MetadataPublisher;
 use crate::replicas::leadership::Leadership;
 
@@ -56,6 +57,7 @@ pub(crate) struct Controller {
     ctx: Arc<BrokerContext>,
     publisher: Arc<MetadataPublisher>,
     leadership: Arc<Leadership>,
+    pub(super) transfers: Arc<TransferPreparer>,
     sessions: Lock<Sessions>,
     /// The tasks that wait for the next heartbeat. Locked after `sessions`.
     propagation_waiters: Lock<Vec<oneshot::Sender<()>>>,
@@ -73,6 +75,7 @@ impl Controller {
             ctx: Arc::clone(ctx),
             publisher: Arc::clone(publisher),
             leadership: Arc::clone(leadership),
+            transfers: TransferPreparer::new(ctx),
             sessions: Lock::default(),
             propagation_waiters: Lock::default(),
             capacity_log: LogLimiter::default(),
@@ -87,6 +90,8 @@ impl Controller {
     /// its disk.
     pub(crate) async fn run(self: Arc<Self>) {
         let ctx = &self.ctx;
+        ctx.runtime
+            .spawn("leader-transfers", Arc::clone(&self.transfers).run());
         let mut fail_produces_at = Duration::ZERO;
         let mut progress = ApplyProgress::default();
         let mut presence = ControllerPresence::default();
@@ -210,6 +215,7 @@ impl Controller {
     /// Fences `broker`, which moves its partition leaderships to other replicas. It can be unfenced
     /// once it has applied that change.
     async fn fence(&self, broker: BrokerId) {
+        let _urgent = self.transfers.expedite();
         self.sessions.lock().begin_fencing(broker);
         self.mark_unresponsive_brokers();
         // Fails while no majority is reachable. [`Controller::run`] retries if the session

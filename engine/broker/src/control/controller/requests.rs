@@ -20,6 +20,7 @@ use crate::control::controller::voters::add_member;
 impl Controller {
     /// Adds the handlers of the controller. On another node they respond with `NotController`.
     pub(crate) fn add_handlers(self: &Arc<Self>, handlers: &mut Handlers) {
+        self.transfers.add_handlers(handlers);
         handlers.add(self, async |this, from, join: Join| {
             this.check_active()
                 .inspect_err(|_| this.learn_peer_address(join.node, &join.address))?;

@@ -276,6 +276,7 @@ impl Membership {
         if ctx.is_single_node() {
             return;
         }
+        self.controller.transfers.prepare_shutdown().await;
         self.leadership.leave();
         let deadline = ctx.runtime.mono() + SHUTDOWN_TIMEOUT;
         while ctx.runtime.mono() < deadline {
