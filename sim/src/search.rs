@@ -3,6 +3,7 @@
 mod candidate;
 mod corpus;
 mod marks;
+mod pairwise;
 pub(crate) mod worker;
 
 use std::ops::ControlFlow;
@@ -15,6 +16,7 @@ use serde_json::{Value, json};
 use self::candidate::Candidate;
 use self::corpus::Corpus;
 use self::marks::MarkReport;
+use self::pairwise::PairCounts;
 use self::worker::Response;
 use crate::history::Failure;
 use crate::mutant::Mutant;
@@ -31,7 +33,10 @@ use crate::trace::plain;
 const INITIAL_RUNS: u64 = 16;
 
 /// The share of the later runs that are variations, in permille. The others are new seeds.
-const VARIATION_PERMILLE: u32 = 750;
+const VARIATION_PERMILLE: u32 = 500;
+
+/// The search runs the best of this many new seeds.
+const SEED_CHOICES: u64 = 32;
 
 /// One new seed in this many simulates a single node.
 const SINGLE_NODE_EVERY: u64 = 4;
@@ -58,7 +63,7 @@ pub(crate) struct SearchArgs {
 pub(crate) enum Strategy {
     /// Always from a new seed.
     Swarm,
-    /// Mostly by varying a plan of the corpus.
+    /// From a selected seed, or by varying a plan of the corpus.
     Guided,
 }
 
@@ -76,6 +81,7 @@ pub(crate) struct Search {
 #[derive(Default)]
 struct Progress {
     corpus: Corpus,
+    options: PairCounts,
     seed_count: u64,
     run_count: u64,
     cpu: Duration,
@@ -235,7 +241,7 @@ impl Search {
 }
 
 impl Progress {
-    /// The candidate for the `nth` run. Both strategies get the same sequence of new seeds.
+    /// The candidate for the `nth` run.
     fn choose(&mut self, strategy: Strategy, first: u64, nth: u64) -> Candidate {
         let rng = &mut stream(first, &format!("search.{nth}"));
         if strategy == Strategy::Guided
@@ -245,11 +251,16 @@ impl Progress {
         {
             return varied;
         }
-        let number = first + self.seed_count;
+        let nth = self.seed_count;
         self.seed_count += 1;
-        Candidate::of_seed(match number % SINGLE_NODE_EVERY {
-            0 => number % CLUSTER_SEEDS,
-            _ => number + CLUSTER_SEEDS,
+        let seed = |number: u64| match (first + nth) % SINGLE_NODE_EVERY {
+            0 => (first + number) % CLUSTER_SEEDS,
+            _ => first + number + CLUSTER_SEEDS,
+        };
+        let choices = nth * SEED_CHOICES..(nth + 1) * SEED_CHOICES;
+        Candidate::of_seed(match strategy {
+            Strategy::Swarm => seed(nth),
+            Strategy::Guided => self.options.choose(choices.map(seed)),
         })
     }
 }
