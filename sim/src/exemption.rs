@@ -53,7 +53,7 @@ pub enum Exemption {
     /// A read of the recreated topic during the faults ended before an acknowledged record.
     LaggingRead,
     /// A partition that may have lost records lacks a producer's state, a transaction marker or an
-    /// acks=0 record, or reports that a consumer has diverged.
+    /// acks=0 record, lowers its high watermark, or reports that a consumer has diverged.
     LogRolledBack,
     /// A consumer saw the log start offset decrease, after a crash or a failed DeleteRecords.
     LogStartReverted,
@@ -81,16 +81,19 @@ pub enum Exemption {
     /// A will was published while its connection still worked, on a broker that the coordinator or
     /// a takeover could not reach, or before the last messages of a broker that died.
     OwnerUnreachable,
-    /// The simulator saw the commit of a will only after the next CONNACK, because a broker died.
+    /// The simulator saw the commit of a will only after the next CONNACK, or that of a bridged message
+    /// only after its PUBACK, because a broker failed.
     CommitNotSeen,
     /// No member of a shared subscription group has a message that may have been sent to a member
     /// that left, or that had QoS 0 during a fault.
     SharedMemberGone,
-    /// An MQTT connection was closed during a fault, without a newer one for its client id.
+    /// A connection was closed during a fault, and neither a takeover nor its login explains that.
     ClosedDuringFault,
-    /// A deadline of an MQTT connection or the order of a takeover is not checked, because of a fault
-    /// of a broker that the session depends on.
+    /// A deadline of an MQTT connection, the order of a takeover or the owner of a topic name in a shared
+    /// subscription is not checked, because of a fault of a broker that the session depends on.
     SessionBrokerFault,
+    /// An ISR shrink, a health report or a drain is late during a fault of a broker that it may need.
+    DelayedByFault,
     /// An MQTT message may have been deleted on all replicas before the simulator read it.
     DeletedUnobserved,
     /// A record may have reached the delivery limit in ShareFetch responses that were lost.
@@ -110,6 +113,7 @@ impl Exemption {
                 | Self::ClosedDuringFault
                 | Self::CommitNotSeen
                 | Self::CoordinatorLoading
+                | Self::DelayedByFault
                 | Self::DeletedAgeUnknown
                 | Self::DeletedUnobserved
                 | Self::EarlyFetchInjected
@@ -168,6 +172,7 @@ impl Exemption {
             Self::SharedMemberGone => "shared-member-gone",
             Self::ClosedDuringFault => "closed-during-fault",
             Self::SessionBrokerFault => "session-broker-fault",
+            Self::DelayedByFault => "delayed-by-fault",
             Self::DeletedUnobserved => "deleted-unobserved",
             Self::UnansweredShareFetch => "unanswered-share-fetch",
             Self::ShareLocksDiscarded => "share-locks-discarded",

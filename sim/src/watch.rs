@@ -157,7 +157,7 @@ impl Checkers {
                 let key = TopicIdPartition::new(topic.id, place.partition as u32);
                 self.commits.forget(key);
                 self.epochs.forget(key);
-                self.leaders.forget_high_watermarks(key);
+                self.leaders.allow_decrease(key);
             }
         }
     }

@@ -9,6 +9,7 @@ use highwater_server::health::POLL_INTERVAL;
 
 use crate::cluster::{Node, Scope, SimBroker, Status, id_of};
 use crate::exec;
+use crate::exemption::Exemption;
 use crate::history::Failure;
 use crate::run::Run;
 
@@ -30,9 +31,17 @@ enum Problem {
     DiskFull(u8),
 }
 
-/// Since when each broker has reported `ok` despite a problem.
+/// The time during which a broker has reported `ok` despite a problem.
+#[derive(Clone, Copy)]
+struct Delay {
+    since: Duration,
+    /// Whether its exemption has been counted.
+    is_excused: bool,
+}
+
+/// The problems that each broker has yet to report.
 #[derive(Default)]
-pub struct Unreported(BTreeMap<(u8, Problem), Duration>);
+pub struct Unreported(BTreeMap<(u8, Problem), Delay>);
 
 impl Unreported {
     /// Checks every broker that is up.
@@ -48,9 +57,11 @@ impl Unreported {
             }
             for problem in problems {
                 let key = (node.number(), problem);
-                let since = before.get(&key).copied().unwrap_or(now);
-                self.0.insert(key, since);
-                judge(run, node, problem, since)?;
+                let delay = before.get(&key).copied().unwrap_or(Delay {
+                    since: now,
+                    is_excused: false,
+                });
+                judge(run, node, problem, self.0.entry(key).or_insert(delay))?;
             }
         }
         Ok(())
@@ -84,17 +95,17 @@ fn problems(run: &Run, node: &Node, broker: &SimBroker) -> Vec<Problem> {
     problems
 }
 
-fn judge(run: &Run, node: &Node, problem: Problem, since: Duration) -> Result<(), Failure> {
+fn judge(run: &Run, node: &Node, problem: Problem, delay: &mut Delay) -> Result<(), Failure> {
     let (now, plan) = (exec::now(), &run.plan);
     // A suspended machine cannot know that time has passed.
-    let lasted = node.machine_state().awake_during(since..now);
+    let lasted = node.machine_state().awake_during(delay.since..now);
     let (property, cause) = match problem {
         Problem::Isolated if lasted > plan.timeouts.session + MARGIN => (
             "health: an isolated broker does not report ok",
             "it is isolated".to_owned(),
         ),
         Problem::Down(other) | Problem::DiskFull(other) => {
-            let (property, state, delay) = match problem {
+            let (property, state, poll_time) = match problem {
                 Problem::Down(_) => (
                     "health: no broker reports ok while another one is down",
                     "is down",
@@ -107,13 +118,19 @@ fn judge(run: &Run, node: &Node, problem: Problem, since: Duration) -> Result<()
                 ),
             };
             // A new controller first gives every broker a whole session.
-            let limit = 2 * plan.timeouts.session + plan.commit_time_max() + MARGIN + delay;
+            let limit = 2 * plan.timeouts.session + plan.commit_time_max() + MARGIN + poll_time;
             let is_disturbed = || {
                 let matters = |scope| ![Scope::Machine(other), Scope::Replication].contains(&scope);
                 let last = run.faults.last_active(&run.cluster, matters);
                 last.is_some_and(|last| now < last + RECOVERY_TIME + limit)
             };
-            if lasted <= limit || is_disturbed() {
+            if lasted <= limit {
+                return Ok(());
+            }
+            if is_disturbed() {
+                delay.is_excused |= run
+                    .exemptions
+                    .excuses(Exemption::DelayedByFault, !delay.is_excused);
                 return Ok(());
             }
             (property, format!("broker {other} {state}"))
@@ -126,5 +143,5 @@ fn judge(run: &Run, node: &Node, problem: Problem, since: Duration) -> Result<()
         lasted.as_millis(),
         plan.timeouts.session.as_millis(),
     );
-    Err(Failure::liveness(property, what).since(since))
+    Err(Failure::liveness(property, what).since(delay.since))
 }

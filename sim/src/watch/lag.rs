@@ -11,6 +11,7 @@ use highwater_types::{BrokerId, LeaderEpoch};
 use crate::cluster::Scope;
 use crate::cluster::replica::Replica;
 use crate::exec;
+use crate::exemption::Exemption;
 use crate::history::{Failure, TopicPartition};
 use crate::plan::{Durability, Plan, lag_limit};
 use crate::run::Run;
@@ -24,6 +25,8 @@ struct Milestone {
     epoch: LeaderEpoch,
     end: u64,
     at: Duration,
+    /// Whether the exemption for a late removal has been counted.
+    is_excused: bool,
 }
 
 /// The followers that lag.
@@ -82,14 +85,26 @@ impl Lags {
                 let (epoch, at) = (state.leader_epoch, now);
                 let pending = before.get(&(place, node)).copied();
                 let pending = pending.filter(|old| old.epoch == epoch && reached < old.end);
-                let milestone = pending.unwrap_or(Milestone { epoch, end, at });
-                self.milestones.insert((place, node), milestone);
+                let mut milestone = pending.unwrap_or(Milestone {
+                    epoch,
+                    end,
+                    at,
+                    is_excused: false,
+                });
                 let lag = now - milestone.at;
                 if is_needed(run, truth, place, &state.in_sync, node) {
                     self.needed_at.insert((place, node), now);
                 }
                 let limit = self.limit(&run.plan, place, node);
-                if lag <= run.plan.timeouts.lag_max / 2 || !self.can_shrink(run, node, limit) {
+                let is_judged =
+                    lag > run.plan.timeouts.lag_max / 2 && self.can_shrink(run, node, limit);
+                if !is_judged && !milestone.is_excused {
+                    milestone.is_excused = run
+                        .exemptions
+                        .excuses(Exemption::DelayedByFault, lag > limit);
+                }
+                self.milestones.insert((place, node), milestone);
+                if !is_judged {
                     continue;
                 }
                 run.marks.add("workload.slow-follower-judged");

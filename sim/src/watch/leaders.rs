@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use highwater_types::{TopicId, TopicIdPartition};
 
 use crate::cluster::replica::Replica;
+use crate::exemption::Exemption;
 use crate::history::Failure;
 use crate::run::Run;
 
@@ -15,6 +16,8 @@ struct EpochLeader {
     /// The broker's incarnation. A restarted broker must never lead in the same epoch.
     incarnation: u64,
     high_watermark: u64,
+    /// Whether a cut was open at the last check, or has been since.
+    may_decrease: bool,
 }
 
 /// The leader of every observed epoch, by topic, partition and epoch.
@@ -22,14 +25,11 @@ struct EpochLeader {
 pub struct Leaders(BTreeMap<(TopicId, u32, u32), EpochLeader>);
 
 impl Leaders {
-    /// Discards the high watermarks of a partition that may have lost records. A sole replica keeps
-    /// its epoch when a failed fsync loses some.
-    pub fn forget_high_watermarks(
-        &mut self,
-        TopicIdPartition { topic, partition }: TopicIdPartition,
-    ) {
+    /// Lets the high watermarks of a partition that may have lost records decrease once. A sole replica
+    /// keeps its epoch when a failed fsync loses some.
+    pub fn allow_decrease(&mut self, TopicIdPartition { topic, partition }: TopicIdPartition) {
         let epochs = (topic, partition, 0)..=(topic, partition, u32::MAX);
-        (self.0.range_mut(epochs)).for_each(|(_, known)| known.high_watermark = 0);
+        (self.0.range_mut(epochs)).for_each(|(_, known)| known.may_decrease = true);
     }
 
     /// Checks `replica` if it is the leader.
@@ -57,6 +57,7 @@ impl Leaders {
                 node,
                 incarnation,
                 high_watermark: 0,
+                may_decrease: false,
             });
         if (known.node, known.incarnation) != (node, incarnation) {
             let (other, start) = (known.node, known.incarnation);
@@ -71,7 +72,11 @@ impl Leaders {
         }
         let is_losing = |place| !super::must_be_durable(run, place);
         let is_losing = replica.topic_partition.is_some_and(is_losing);
-        if high_watermark < known.high_watermark && !is_losing {
+        if high_watermark < known.high_watermark
+            && !run
+                .exemptions
+                .excuses(Exemption::LogRolledBack, is_losing || known.may_decrease)
+        {
             let (before, now) = (known.high_watermark, high_watermark);
             return Err(Failure::safety(
                 "high watermark monotonicity: it never decreases on a leader within an epoch",
@@ -80,7 +85,8 @@ impl Leaders {
             .about(replica));
         }
         // The loss may show only when the log is reopened, after the fault has ended.
-        known.high_watermark = if is_losing { 0 } else { high_watermark };
+        known.may_decrease = is_losing;
+        known.high_watermark = high_watermark;
         let newest = replica.partition.with_log(|log| log.epoch_newest());
         if newest != Some(epoch) && replica.is_online {
             return Err(Failure::safety(

@@ -10,6 +10,7 @@ use highwater_timeline::text::joined;
 
 use super::order::is_published_before;
 use crate::exec;
+use crate::exemption::{Exemption, Exemptions};
 use crate::history::{Failure, History, MQTT_TOPIC};
 use crate::run::{CheckInput, Run};
 use crate::workloads::mqtt::MqttPlan;
@@ -66,7 +67,7 @@ pub fn identify(
 /// Checks both directions at the end of a run.
 pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
     check_outbound_order(evidence.history)?;
-    check_inbound_durability(evidence.history)?;
+    check_inbound_durability(evidence.history, evidence.exemptions)?;
     check_inbound_order(evidence.history)
 }
 
@@ -197,17 +198,14 @@ fn check_outbound_order(history: &History) -> Result<(), Failure> {
     Ok(())
 }
 
-fn check_inbound_durability(history: &History) -> Result<(), Failure> {
+fn check_inbound_durability(history: &History, exemptions: &Exemptions) -> Result<(), Failure> {
     for (index, acked) in &history.mqtt().bridge.acked {
         let message = &history.mqtt().messages[*index];
         // The simulator sees the last commits of a broker that crashes only after the recovery.
+        let faults = &history.mqtt().faults.any_broker;
+        let may_be_unseen = faults.may_affect(message.sent..*acked);
         let is_in_time = |(_, seen)| {
-            seen <= *acked
-                || history
-                    .mqtt()
-                    .faults
-                    .any_broker
-                    .may_affect(message.sent..*acked)
+            seen <= *acked || exemptions.excuses(Exemption::CommitNotSeen, may_be_unseen)
         };
         if history.mqtt().is_exact(message) && !message.committed.is_some_and(is_in_time) {
             let property = "bridge durability: an inbound message is committed before its PUBACK";

@@ -34,7 +34,7 @@ pub fn check(history: &History, exemptions: &Exemptions) -> Result<(), Failure> 
             }
         }
         if group.filter == SHARED_FILTERS[BY_NAME_GROUP] {
-            by_name::check(&group)?;
+            by_name::check(&group, exemptions)?;
         }
         for message in group.missing() {
             exemptions.excuses(Exemption::SharedMemberGone, group.may_be_lost(message));

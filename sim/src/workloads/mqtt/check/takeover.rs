@@ -9,7 +9,7 @@ use highwater_protocol_mqtt::ReasonCode;
 
 use crate::exemption::{Exemption, Exemptions};
 use crate::history::{Failure, History};
-use crate::workloads::mqtt::history::{Connection, End};
+use crate::workloads::mqtt::history::{Connection, End, Faults};
 
 /// How long a broker may take to notice that a client has closed its connection.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
@@ -47,7 +47,9 @@ pub fn check(history: &History, exemptions: &Exemptions, index: usize) -> Result
     if faults.of(connection).may_affect(connection.opened..ended) {
         let is_alone = history.mqtt().rivals(index).next().is_none();
         if !(is_taken_over && is_alone) {
-            let is_unexplained = successors(history, index).next().is_none();
+            let is_unexplained = successors_with(history, &Faults::default(), index)
+                .next()
+                .is_none();
             exemptions.excuses(Exemption::ClosedDuringFault, is_unexplained);
             return Ok(());
         }
@@ -108,6 +110,14 @@ pub fn check_settled(history: &History) -> Result<(), Failure> {
 
 /// The connections that may have taken over connection `index` before it ended.
 pub fn successors(history: &History, index: usize) -> impl Iterator<Item = usize> {
+    successors_with(history, &history.mqtt().faults, index)
+}
+
+fn successors_with(
+    history: &History,
+    faults: &Faults,
+    index: usize,
+) -> impl Iterator<Item = usize> {
     let connection = &history.mqtt().connections[index];
     let ended = connection.end.map_or(Duration::MAX, |(_, at)| at);
     let may_be_newer = move |(_, other): &(usize, &Connection)| {
@@ -117,11 +127,7 @@ pub fn successors(history: &History, index: usize) -> impl Iterator<Item = usize
         let is_older = is_before(other, connection) || closed < connection.opened;
         // A fault can delay a CONNECT or a takeover notice for any time.
         other.opened <= ended
-            && (!is_older
-                || history
-                    .mqtt()
-                    .faults
-                    .may_separate(connection, other, other.opened..ended))
+            && (!is_older || faults.may_separate(connection, other, other.opened..ended))
     };
     history
         .mqtt()

@@ -13,6 +13,7 @@ use super::client::pause;
 use crate::client::configurer::Configurer;
 use crate::cluster::id_of;
 use crate::exec;
+use crate::exemption::Exemption;
 use crate::history::Failure;
 use crate::run::{Phase, Run};
 use crate::workloads::mqtt::plan::DRAIN_RATE;
@@ -108,14 +109,6 @@ fn drained(run: &Run) -> Vec<u8> {
 /// Checks the connections of `node`, which has been drained from `since` until now.
 fn check(run: &Run, node: u8, since: Duration) {
     let history = run.history.borrow();
-    if history
-        .mqtt()
-        .faults
-        .any_broker
-        .may_affect(since..exec::now())
-    {
-        return;
-    }
     let own = history
         .mqtt()
         .connections
@@ -139,8 +132,15 @@ fn check(run: &Run, node: u8, since: Duration) {
             Subject::from(it),
         )
     });
+    // A CONNECT waits for every broker, and a drain pauses while all other brokers are fenced.
+    let faults = &history.mqtt().faults.any_broker;
+    let is_disturbed = faults.may_affect(since..exec::now());
     drop(history);
-    if let Some((what, subject)) = what {
+    if let Some((what, subject)) = what
+        && !run
+            .exemptions
+            .excuses(Exemption::DelayedByFault, is_disturbed)
+    {
         let property = "drain: a drained broker rejects and disconnects MQTT clients";
         run.fail(Failure::safety(property, what).about(subject).since(since));
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use highwater_protocol_mqtt::{ReasonCode, Version};
 
-use super::{Arrival, MqttHistory};
+use super::{Arrival, Faults, MqttHistory};
 use crate::history::{RECOVERY_TIME, TopicPartition};
 
 /// The keep alive of all clients. It is not 0, so that a broker notices every lost connection.
@@ -87,6 +87,16 @@ impl Connection {
         self.served.max(self.opened)
     }
 
+    /// Like [`MqttHistory::closed_by`], in a run with these `faults`.
+    pub fn closed_by(&self, faults: &Faults) -> Option<Duration> {
+        let closed = match self.end? {
+            (End::Abandoned, at) => at + KEEP_ALIVE * 3 / 2 + CLOSE_TIME_MAX,
+            (_, at) => at + CLOSE_TIME_MAX,
+        };
+        let time = self.last_served()..closed;
+        faults.of(self).is_undisturbed(time).then_some(closed)
+    }
+
     /// The shortest session expiry that may be in effect: a DISCONNECT can get lost.
     pub fn expiry_min(&self) -> Duration {
         self.expiry
@@ -111,15 +121,7 @@ impl MqttHistory {
     /// The time by which the broker has noticed the end of `connection` and saved its session.
     /// `None` if the connection is open, or a fault may have prevented that.
     pub fn closed_by(&self, connection: &Connection) -> Option<Duration> {
-        let closed = match connection.end? {
-            (End::Abandoned, at) => at + KEEP_ALIVE * 3 / 2 + CLOSE_TIME_MAX,
-            (_, at) => at + CLOSE_TIME_MAX,
-        };
-        let time = connection.last_served()..closed;
-        self.faults
-            .of(connection)
-            .is_undisturbed(time)
-            .then_some(closed)
+        connection.closed_by(&self.faults)
     }
 
     /// Whether a drained or stopping broker may have closed `connection`. Not every client learns

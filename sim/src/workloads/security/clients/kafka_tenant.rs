@@ -23,6 +23,7 @@ use super::{KAFKA_TOPIC, MQTT_TOPIC, any_broker, leader_of, pause};
 use crate::client::is_retriable;
 use crate::client::records::ProducerSequence;
 use crate::exec;
+use crate::exemption::Exemption;
 use crate::run::Phase;
 use crate::workloads::security::SecurePlan;
 use crate::workloads::security::check::Checker;
@@ -238,12 +239,14 @@ impl KafkaTenant {
         // A fault just before may have delayed the response to the login.
         let is_healthy = last_fault.is_none_or(|at| at + (valid.end - valid.start) < valid.start);
         if result == Err(ClientError::Closed)
-            && is_healthy
             && exec::now() < valid.end
             && !connection
                 .password
                 .iter()
                 .any(|it| it.may_be_revoked(&self.checker))
+            && !run
+                .exemptions
+                .excuses(Exemption::ClosedDuringFault, !is_healthy)
         {
             let property = "no early expiry: a login is valid for connections.max.reauth.ms";
             let detail = format!("broker {} disconnected {}", connection.node, self.name);

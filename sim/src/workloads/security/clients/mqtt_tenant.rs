@@ -18,6 +18,7 @@ use super::mqtt_connection::{ConnectOptions, MqttConnection};
 use super::users::User;
 use super::{MQTT_TOPIC, any_broker, pause};
 use crate::exec;
+use crate::exemption::Exemption;
 use crate::plan::one_of;
 use crate::run::Phase;
 use crate::workloads::mqtt::history::MqttHistory;
@@ -214,11 +215,13 @@ impl MqttTenant {
             .borrow()
             .of::<MqttHistory>()
             .was_drained(process, began..exec::now());
-        if fault.is_some_and(|until| until + RECOVERY_TIME > began)
-            || was_drained
-            || connection.may_be_closed
-            || connection.may_be_revoked()
-        {
+        if was_drained || connection.may_be_closed || connection.may_be_revoked() {
+            return result;
+        }
+        if fault.is_some_and(|until| until + RECOVERY_TIME > began) {
+            let is_closed = result == Err(ClientError::Closed);
+            run.exemptions
+                .excuses(Exemption::ClosedDuringFault, is_closed);
             return result;
         }
         match (&result, will) {
