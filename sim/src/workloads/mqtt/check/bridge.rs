@@ -202,7 +202,7 @@ fn check_inbound_durability(history: &History, exemptions: &Exemptions) -> Resul
     for (index, acked) in &history.mqtt().bridge.acked {
         let message = &history.mqtt().messages[*index];
         // The simulator sees the last commits of a broker that crashes only after the recovery.
-        let faults = &history.mqtt().faults.any_broker;
+        let faults = &history.mqtt().faults.message_replicas;
         let may_be_unseen = faults.may_affect(message.sent..*acked);
         let is_in_time = |(_, seen)| {
             seen <= *acked || exemptions.excuses(Exemption::CommitNotSeen, may_be_unseen)

@@ -256,8 +256,9 @@ fn follows_successor(evidence: &CheckInput<'_>, index: usize, will: &Message) ->
     // The death of a leader hides its last commits from the simulator for a while. A death is
     // recorded at the restart.
     let mut deaths = history.deaths.iter().chain(&history.power_losses);
-    let has_death =
-        deaths.any(|death| (connection.opened..published + RECOVERY_TIME).contains(death));
+    let time = connection.opened..published + RECOVERY_TIME;
+    let has_death = deaths.any(|death| time.contains(death))
+        && history.mqtt().faults.of(connection).may_affect(time);
     history.mqtt().rivals(index).any(|(_, newer)| {
         let may_be_appended = newer
             .log_ends

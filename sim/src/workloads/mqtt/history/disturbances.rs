@@ -19,6 +19,8 @@ pub struct Faults {
     pub brokers: BTreeMap<u8, Disturbances>,
     /// By client id, and by the broker of its connection.
     pub sessions: BTreeMap<String, BTreeMap<u8, Disturbances>>,
+    /// Of the brokers that commit MQTT messages.
+    pub message_replicas: Disturbances,
     /// For a CONNECT, which waits for its takeover on every broker.
     pub any_broker: Disturbances,
 }

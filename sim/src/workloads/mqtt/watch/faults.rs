@@ -57,6 +57,9 @@ pub fn observe(run: &Run) {
     let faults = &mut history.mqtt_mut().faults;
     faults.any_broker.record(time.clone());
     for node in &disturbed {
+        if state.roles.contains_key(&(*node, Role::Messages)) {
+            faults.message_replicas.record(time.clone());
+        }
         faults
             .brokers
             .entry(*node)
