@@ -55,6 +55,8 @@ pub enum Exemption {
     /// A partition that may have lost records lacks a producer's state, a transaction marker or an
     /// acks=0 record, lowers its high watermark, or reports that a consumer has diverged.
     LogRolledBack,
+    /// A cut covers committed records, so the replicas are no longer compared with them.
+    ReplicasNotCompared,
     /// A consumer saw the log start offset decrease, after a crash or a failed DeleteRecords.
     LogStartReverted,
     /// A consumer saw the high watermark decrease with a Fetch version that has no leader epoch.
@@ -157,6 +159,7 @@ impl Exemption {
             Self::AmbiguousTopicId => "ambiguous-topic-id",
             Self::LaggingRead => "lagging-read",
             Self::LogRolledBack => "log-rolled-back",
+            Self::ReplicasNotCompared => "replicas-not-compared",
             Self::LogStartReverted => "log-start-reverted",
             Self::FetchWithoutEpoch => "fetch-without-epoch",
             Self::EarlyFetchInjected => "early-fetch-injected",

@@ -27,6 +27,8 @@ use highwater_types::TopicIdPartition;
 
 use crate::cluster::replica::Replica;
 use crate::exec;
+use crate::exemption::Exemption;
+use crate::history::losses::Cut;
 use crate::history::{Failure, TopicPartition};
 use crate::run::{Phase, Run};
 
@@ -52,8 +54,8 @@ struct Checkers {
     unreported: health::Unreported,
     epochs: epochs::Epochs,
     metadata_history: canon::MetadataHistory,
-    /// The number of cuts of each partition in the last round.
-    cut_counts: BTreeMap<TopicPartition, usize>,
+    /// The cuts of each partition in the last round.
+    cuts: BTreeMap<TopicPartition, Vec<Cut>>,
 }
 
 /// Checks the invariants periodically until the run ends or one is violated.
@@ -69,7 +71,7 @@ pub async fn run(run: Rc<Run>) {
         unreported: health::Unreported::default(),
         epochs: epochs::Epochs::default(),
         metadata_history: canon::MetadataHistory::default(),
-        cut_counts: BTreeMap::new(),
+        cuts: BTreeMap::new(),
     };
     let mut memory = new();
     let has_bad_disks = !run.plan.preserves_durable_data();
@@ -126,15 +128,10 @@ impl Checkers {
                 let is_deleted = |place| {
                     !replica.is_online && !run.cluster.replicas(place).contains(&node.number())
                 };
-                if replica
-                    .topic_partition
-                    .is_some_and(|place| !must_be_durable(run, place) || is_deleted(place))
-                {
+                if replica.topic_partition.is_some_and(is_deleted) {
                     continue;
                 }
-                let batches = self
-                    .commits
-                    .check(&replica, is_compacted(run, &replica.partition.name().topic))?;
+                let batches = self.commits.check(run, &replica)?;
                 self.epochs.check_batches(&replica, &batches)?;
                 self.in_sync.observe(&replica);
             }
@@ -146,16 +143,22 @@ impl Checkers {
         self.in_sync.check(run, &truth, &self.commits)
     }
 
-    /// Discards what is known about the partitions that may have lost records since the last round.
-    /// Their checks start over when they have recovered.
+    /// Discards what is known about the offsets that may have been lost since the last round. They are
+    /// checked again when their partition has recovered.
     fn forget_lost(&mut self, run: &Run, truth: &MetadataState) {
         for place in run.plan.partitions() {
-            let count = run.history.borrow().losses.count(place);
-            if self.cut_counts.insert(place, count).unwrap_or(0) != count
+            let cuts = run.history.borrow().losses.of(place);
+            let before = self.cuts.insert(place, cuts.clone()).unwrap_or_default();
+            let changed = cuts.iter().filter(|it| !before.contains(it));
+            if let Some(offset) = changed.map(|it| it.from_offset as u64).min()
                 && let Some(topic) = truth.topic(&place.topic_name())
             {
                 let key = TopicIdPartition::new(topic.id, place.partition as u32);
-                self.commits.forget(key);
+                run.exemptions.excuses(
+                    Exemption::ReplicasNotCompared,
+                    offset < self.commits.end(key),
+                );
+                self.commits.truncate_to(key, offset);
                 self.epochs.forget(key);
                 self.leaders.allow_decrease(key);
             }
@@ -172,8 +175,10 @@ pub fn is_compacted(run: &Run, topic: &str) -> bool {
         || place.is_some_and(|place| plan.topic(place).compaction.is_some())
 }
 
-/// Whether `place` must retain the records that it commits now.
-fn must_be_durable(run: &Run, place: TopicPartition) -> bool {
-    run.plan.all_topics().any(|(topic, _)| topic == place.topic)
-        && (run.history.borrow().losses.open_cut(place)).is_none()
+/// The cut from which the partition of `replica` has yet to recover.
+fn open_cut(run: &Run, replica: &Replica<'_>) -> Option<Cut> {
+    run.history
+        .borrow()
+        .losses
+        .open_cut(replica.topic_partition?)
 }

@@ -10,6 +10,7 @@ use highwater_types::TopicIdPartition;
 use crate::cluster::replica::Replica;
 use crate::cluster::{Batch, Cursor, RecordSummary, read_batches};
 use crate::history::Failure;
+use crate::run::Run;
 
 /// Every committed batch, as it was first observed.
 #[derive(Default)]
@@ -29,15 +30,11 @@ pub struct Commits {
 
 impl Commits {
     /// Compares the batches that `replica` has committed since the last check with the known ones,
-    /// and returns them in order.
+    /// and returns them in order. Stops where an open cut begins.
     ///
     /// # Errors
     /// A committed batch differs from the one observed earlier at that offset.
-    pub fn check(
-        &mut self,
-        replica: &Replica<'_>,
-        is_compacted: bool,
-    ) -> Result<Vec<Batch>, Failure> {
+    pub fn check(&mut self, run: &Run, replica: &Replica<'_>) -> Result<Vec<Batch>, Failure> {
         let (node, key) = (replica.node.number(), replica.key);
         let start = replica.incarnation;
         let reported = (replica.partition).with_log(|log| log.pending_compaction().end().0);
@@ -51,7 +48,10 @@ impl Commits {
         }
         let cursor = &mut cursor.1;
         cursor.offset = cursor.offset.max(replica.offsets.start);
-        if cursor.offset >= replica.offsets.high_watermark {
+        let durable_end =
+            super::open_cut(run, replica).map_or(u64::MAX, |it| it.from_offset as u64);
+        let to = replica.offsets.high_watermark.min(durable_end);
+        if cursor.offset >= to {
             return Ok(Vec::new());
         }
         let known = self.known.entry(key).or_default();
@@ -59,7 +59,7 @@ impl Commits {
         let mut conflict = None;
         let segments: Vec<_> = replica.partition.with_log(|log| log.segments().collect());
         let (disk, dir) = (replica.node.disk(), replica.partition.name().to_string());
-        let to = replica.offsets.high_watermark;
+        let is_compacted = super::is_compacted(run, &replica.partition.name().topic);
         let mut batches = Vec::new();
         let seed = replica.partition.with_log(|log| log.crc_seed());
         read_batches(&disk, &dir, &segments, seed, cursor, to, |batch, stored| {
@@ -108,11 +108,13 @@ impl Commits {
         self.ends.get(&key).copied().unwrap_or(0)
     }
 
-    /// Discards the partition's committed batches, because a fault may legitimately have lost them.
-    pub fn forget(&mut self, key: TopicIdPartition) {
-        self.known.remove(&key);
-        self.records.remove(&key);
-        self.ends.remove(&key);
+    /// Discards the batches from `offset` on, because a fault may legitimately have lost them.
+    pub fn truncate_to(&mut self, key: TopicIdPartition, offset: u64) {
+        let known = self.known.entry(key).or_default();
+        known.retain(|end, _| *end <= offset);
+        let records = self.records.entry(key).or_default();
+        records.retain(|at, _| *at < offset);
+        self.ends.insert(key, self.end(key).min(offset));
         self.cursors.retain(|(_, other), _| *other != key);
     }
 }

@@ -10,7 +10,7 @@ use highwater_types::{BrokerId, TopicId, TopicIdPartition};
 use super::commits::Commits;
 use crate::cluster::replica::Replica;
 use crate::exemption::Exemption;
-use crate::history::{Failure, TopicPartition};
+use crate::history::Failure;
 use crate::plan::Durability;
 use crate::run::Run;
 
@@ -70,10 +70,6 @@ impl InSync {
         for topic in truth.topics() {
             for (state, partition) in topic.partitions.iter().zip(0..) {
                 let place = run.plan.place(&topic.name, partition);
-                let is_lossy = |place: TopicPartition| !super::must_be_durable(run, place);
-                if place.is_some_and(is_lossy) {
-                    continue;
-                }
                 let from_memory =
                     place.is_some_and(|place| run.durability(place) == Durability::Replicated);
                 let committed = commits.end(TopicIdPartition::new(topic.id, partition));

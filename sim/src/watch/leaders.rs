@@ -70,8 +70,7 @@ impl Leaders {
             )
             .about(replica));
         }
-        let is_losing = |place| !super::must_be_durable(run, place);
-        let is_losing = replica.topic_partition.is_some_and(is_losing);
+        let is_losing = super::open_cut(run, replica).is_some();
         if high_watermark < known.high_watermark
             && !run
                 .exemptions
