@@ -8,6 +8,7 @@ use clap::{Args, Parser};
 use highwater_timeline::text::joined;
 
 use crate::explain::ExplainArgs;
+use crate::keys::parse_time;
 use crate::mutant::Mutant;
 use crate::output::Format;
 use crate::plan::{CLUSTER_SEEDS, Plan};
@@ -147,7 +148,7 @@ enum Command {
         #[arg(short, long, value_name = "FILE")]
         output: Option<String>,
         /// The CPU time to spend, in seconds.
-        #[arg(long, value_name = "TIME", default_value = "120", value_parser = replay::parse_time)]
+        #[arg(long, value_name = "TIME", default_value = "120", value_parser = parse_time)]
         budget: Duration,
         /// Print the result as JSON; `-o json` does the same.
         #[arg(long)]
@@ -214,7 +215,7 @@ enum Command {
         #[arg(long, value_name = "N")]
         swarm: Option<u64>,
         /// Measure the CPU time that random seeds and `search` need for each bug, up to this limit.
-        #[arg(long, value_name = "CPU_SECONDS", value_parser = replay::parse_time, conflicts_with_all = ["list", "swarm", "quick"])]
+        #[arg(long, value_name = "CPU_SECONDS", value_parser = parse_time, conflicts_with_all = ["list", "swarm", "quick"])]
         compare: Option<Duration>,
         /// The first seed of --compare, as in `search`.
         #[arg(long, value_name = "N", default_value = "1", requires = "compare")]

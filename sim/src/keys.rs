@@ -16,6 +16,18 @@ pub(crate) use reader::{read, variant_names};
 pub(crate) use table::Table;
 pub use table::Value;
 
+/// Parses a number of seconds, with an optional unit `s` or `ms`.
+pub(crate) fn parse_time(text: &str) -> Result<Duration, &'static str> {
+    let seconds = match text.strip_suffix("ms") {
+        Some(ms) => ms.trim().parse::<f64>().map(|ms| ms / 1_000.0),
+        None => text.trim_end_matches('s').trim().parse(),
+    };
+    let time = seconds
+        .ok()
+        .and_then(|s| Duration::try_from_secs_f64(s).ok());
+    time.ok_or("expected a time such as 7.5, 7.5s or 7500ms")
+}
+
 /// A default duration.
 pub(crate) fn ms<const MS: u64>() -> Duration {
     Duration::from_millis(MS)

@@ -216,6 +216,11 @@ pub(crate) fn pick_ms(rng: &mut SimRng, low: u64, high: u64) -> Duration {
     Duration::from_micros((low as f64 * 1_000.0 * factor) as u64)
 }
 
+/// Draws a duration of at most `max`, uniformly.
+pub(crate) fn up_to(rng: &mut SimRng, max: Duration) -> Duration {
+    Duration::from_micros(pick(rng, 0, max.as_micros() as u64))
+}
+
 /// Picks one of `items`.
 pub(crate) fn one_of<T: Copy>(rng: &mut SimRng, items: &[T]) -> T {
     items[(rng.next_u64() % items.len() as u64) as usize]

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use highwater_timeline::EventKind;
 
+use crate::keys::parse_time;
 use crate::output::{Format, Output};
 use crate::plan::Plan;
 use crate::report::{Entry, Origin, RunReport};
@@ -50,18 +51,6 @@ impl Filter {
         entries.sort_by_key(|entry| entry.at);
         entries
     }
-}
-
-/// Parses a number of seconds, with an optional unit `s` or `ms`.
-pub fn parse_time(text: &str) -> Result<Duration, String> {
-    let seconds = match text.strip_suffix("ms") {
-        Some(ms) => ms.parse::<f64>().map(|ms| ms / 1_000.0),
-        None => text.trim_end_matches('s').parse(),
-    };
-    let time = seconds
-        .ok()
-        .and_then(|s| Duration::try_from_secs_f64(s).ok());
-    time.ok_or_else(|| "expected a time such as 7.5, 7.5s or 7500ms".to_owned())
 }
 
 /// Runs `plan` and returns the exit code. With `print`, every event is printed as it happens.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use highwater_broker::{BrokerConfig, ClusterConfig, StartError};
 use highwater_metadata::StaticSettings;
+use highwater_metadata::settings::broker_key;
 use highwater_metadata::settings::{Address, NamedAddress, Protocol, SettingsLimits};
 use highwater_runtime::Runtime;
 use highwater_server::{Server, unless_rejected};
@@ -214,6 +215,15 @@ pub fn settings(plan: &Plan, node: u8) -> BTreeMap<&'static str, String> {
     }
     pairs.extend(plan.settings.clone());
     pairs.into_iter().collect()
+}
+
+/// The value with which the brokers start for the numeric setting `name`.
+pub fn setting(plan: &Plan, name: &str) -> u64 {
+    let settings = settings(plan, 1);
+    let value = settings.get(name).map(String::as_str);
+    let value = value.or_else(|| broker_key(name).ok()?.default);
+    let number = value.and_then(|it| it.parse().ok());
+    number.expect("the setting is a number")
 }
 
 fn cluster(plan: &Plan, me: u8) -> ClusterConfig {

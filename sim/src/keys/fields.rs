@@ -121,15 +121,9 @@ impl<'a> Fields<'a> {
         let Some(text) = self.text(key)? else {
             return Ok(None);
         };
-        let seconds = match text.strip_suffix("ms") {
-            Some(ms) => ms.trim().parse::<f64>().map(|ms| ms / 1_000.0),
-            None => text.trim_end_matches('s').trim().parse(),
-        };
-        let time = seconds
-            .ok()
-            .and_then(|s| Duration::try_from_secs_f64(s).ok());
-        time.map(Some)
-            .ok_or_else(|| self.type_error(key, "a duration such as \"250ms\" or \"2.5s\""))
+        super::parse_time(&text)
+            .map(Some)
+            .map_err(|_| self.type_error(key, "a duration such as \"250ms\" or \"2.5s\""))
     }
 
     pub fn table(&self, key: &'static str) -> Result<Option<Self>, String> {

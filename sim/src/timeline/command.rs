@@ -129,13 +129,6 @@ impl TimelineArgs {
 }
 
 /// Parses a time such as `7.5s`, `7500ms` or `7.5`.
-fn parse_time(text: &str) -> Result<Micros, String> {
-    let (number, unit) = match text.strip_suffix("ms") {
-        Some(number) => (number, 1e3),
-        None => (text.strip_suffix('s').unwrap_or(text), 1e6),
-    };
-    match number.parse::<f64>() {
-        Ok(number) if number >= 0.0 => Ok((number * unit).round() as Micros),
-        _ => Err("expected a time such as 7.5s or 250ms".to_owned()),
-    }
+fn parse_time(text: &str) -> Result<Micros, &'static str> {
+    crate::keys::parse_time(text).map(|it| it.as_micros() as Micros)
 }

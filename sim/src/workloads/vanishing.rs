@@ -14,13 +14,14 @@ mod plan;
 use std::rc::Rc;
 use std::time::Duration;
 
-use highwater_metadata::settings::{SettingsLimits, broker_key};
+use highwater_metadata::settings::SettingsLimits;
 use highwater_sim_runtime::stream;
 use rand_chacha::rand_core::RngCore;
 
 use self::leftover::Leftover;
 use self::plan::Expiring;
 use crate::client::direct::DirectClient;
+use crate::cluster::process::setting;
 use crate::exec;
 use crate::history::Failure;
 use crate::plan::Plan;
@@ -105,15 +106,6 @@ fn lifetime(plan: &Plan, kind: Expiring) -> Duration {
         Expiring::FetchSession => 2 * minute_ms,
         _ => 1_000 + stream(plan.seed, kind.name()).next_u64() % 3_000,
     })
-}
-
-fn setting(plan: &Plan, name: &str) -> u64 {
-    let settings = crate::cluster::process::settings(plan, 1);
-    let value = settings.get(name).map(String::as_str);
-    let value = value.or_else(|| broker_key(name).ok()?.default);
-    value
-        .and_then(|value| value.parse().ok())
-        .expect("the setting is a number")
 }
 
 async fn run(run: Rc<Run>, kind: Expiring) {

@@ -83,12 +83,3 @@ fn plan_of(run: &Run) -> &KeyedPlan {
 fn below(rng: &mut SimRng, end: u64) -> u64 {
     rng.next_u64() % end
 }
-
-/// Sleeps for at most `max`.
-async fn pause(rng: &mut SimRng, max: Duration) {
-    exec::sleep(Duration::from_micros(below(
-        rng,
-        max.as_micros() as u64 + 1,
-    )))
-    .await;
-}

@@ -20,6 +20,7 @@ use self::client::MqttClient;
 use super::plan::{MqttClientPlan, PublishPlan, SubscribePlan};
 use super::{MqttPlan, check};
 use crate::cluster::SESSIONS_TOPIC;
+use crate::cluster::process::setting;
 use crate::exec;
 use crate::history::Failure;
 use crate::run::{Phase, Run};
@@ -43,7 +44,7 @@ pub(super) fn start(run: &Rc<Run>, plan: &MqttPlan) {
         // Kafka producers set deadlines by the virtual time.
         let (behind_ms, ahead_ms) = run.plan.clock_errors_ms();
         history.clock_error = Duration::from_millis((behind_ms.max(0) + ahead_ms.max(0)) as u64);
-        history.will_grace = Duration::from_secs(drains::setting(run, mqtt::plan::WILL_GRACE));
+        history.will_grace = Duration::from_secs(setting(&run.plan, mqtt::plan::WILL_GRACE));
         history.message_expiry_s = plan.message_expiry_s;
         history.has_routing_changes = plan.routing_pause_max.is_some();
         history.is_single_node = run.cluster.is_single_node();

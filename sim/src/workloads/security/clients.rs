@@ -301,9 +301,3 @@ fn leader_of(run: &Run, topic: &str) -> Option<u8> {
 fn any_broker(run: &Run, rng: &mut SimRng) -> u8 {
     1 + (rng.next_u64() % u64::from(run.plan.brokers)) as u8
 }
-
-/// Sleeps for a random time of at most `max`.
-async fn pause(rng: &mut SimRng, max: Duration) {
-    let micros = rng.next_u64() % (max.as_micros() as u64 + 1);
-    exec::sleep(Duration::from_micros(micros)).await;
-}

@@ -18,7 +18,7 @@ use crate::client::route::Router;
 use crate::client::wire;
 use crate::exec;
 use crate::history::{TopicPartition, topic_name};
-use crate::plan::pick;
+use crate::plan::up_to;
 use crate::run::{Phase, Run};
 
 const JOIN_EPOCH: i32 = 0;
@@ -89,7 +89,7 @@ impl Member {
 
     /// Draws a duration of at most `max`.
     pub fn up_to(&mut self, max: Duration) -> Duration {
-        Duration::from_micros(pick(&mut self.rng, 0, max.as_micros() as u64))
+        up_to(&mut self.rng, max)
     }
 
     async fn run(mut self) {

@@ -10,12 +10,13 @@ use std::time::Duration;
 use highwater_sim_runtime::{SimRng, chance, stream};
 use kafka_protocol::messages::EndTxnRequest;
 
-use super::{Interrupted, KeyedProducer, TransactionalProducer, below, fetch, pause, plan_of};
+use super::{Interrupted, KeyedProducer, TransactionalProducer, below, fetch, plan_of};
 use crate::client::offsets::stable_offset;
 use crate::client::producer::Batch;
 use crate::client::{CODECS, deposed};
 use crate::exec;
 use crate::history::TopicPartition;
+use crate::plan::up_to;
 use crate::run::{Phase, Run};
 use crate::workloads::keyed::plan::{
     TransactionPlan, TransactionVersion, WriterPlan, input_partition,
@@ -82,7 +83,7 @@ impl Application {
             if producer.flush().await.is_err() {
                 producer.client.set_id(None);
             }
-            pause(&mut self.rng, self.plan.pause_max).await;
+            exec::sleep(up_to(&mut self.rng, self.plan.pause_max)).await;
         }
     }
 
@@ -97,7 +98,7 @@ impl Application {
         self.restart(&mut client, plan);
         while self.has_faults() {
             self.run_transaction(&mut client, plan).await;
-            pause(&mut self.rng, self.plan.pause_max).await;
+            exec::sleep(up_to(&mut self.rng, self.plan.pause_max)).await;
         }
         let is_running = |run: &Run| is_first && run.phase.get() == Phase::Drain;
         while is_running(&self.run) && !self.run_transaction(&mut client, plan).await {}
@@ -128,14 +129,14 @@ impl Application {
         }
         if client.begin().await.is_err() {
             marks.add("workload.producer-fenced");
-            pause(&mut self.rng, RESTART_MAX).await;
+            exec::sleep(up_to(&mut self.rng, RESTART_MAX)).await;
             self.restart(client, plan);
             return false;
         }
         let written = self.write(client, plan).await;
-        pause(&mut self.rng, plan.open_max).await;
+        exec::sleep(up_to(&mut self.rng, plan.open_max)).await;
         if self.has_faults() && chance(&mut self.rng, plan.crash_permille) {
-            pause(&mut self.rng, plan.timeout * 2).await;
+            exec::sleep(up_to(&mut self.rng, plan.timeout * 2)).await;
             if chance(&mut self.rng, 500) {
                 marks.add("workload.transaction-abandoned");
                 self.restart(client, plan);

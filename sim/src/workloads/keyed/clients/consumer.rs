@@ -11,13 +11,14 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::FetchRequest;
 
 use super::fetch::READ_COMMITTED;
-use super::{below, fetch, pause};
+use super::{below, fetch};
 use crate::client::fetch_session::FetchSession;
 use crate::client::offsets::log_start;
 use crate::client::request::{FetchPosition, fetch_request};
 use crate::client::route::Router;
 use crate::exec;
 use crate::history::TopicPartition;
+use crate::plan::up_to;
 use crate::run::{Phase, Run};
 use crate::workloads::keyed::plan::ReaderPlan;
 
@@ -75,7 +76,7 @@ impl CommittedConsumer {
                     }
                 }
             }
-            pause(&mut self.rng, Duration::from_millis(100)).await;
+            exec::sleep(up_to(&mut self.rng, Duration::from_millis(100))).await;
         }
     }
 

@@ -8,11 +8,12 @@ use highwater_sim_runtime::stream;
 use highwater_testbed::ClientError;
 use highwater_timeline::Subject;
 
-use super::{below, pause};
+use super::below;
 use crate::client::mqtt::{ConnectRequest, MqttSocket};
 use crate::cluster::process::MQTT_PORT;
 use crate::exec;
 use crate::history::{Failure, MQTT_TOPIC};
+use crate::plan::up_to;
 use crate::run::{Phase, Run};
 use crate::workloads::keyed::history::Subscription;
 
@@ -32,7 +33,7 @@ pub(super) async fn run(run: Rc<Run>, name: String) {
         if let Some(index) = subscription {
             run.history.borrow_mut().keyed_mut().subscriptions[index].is_open = false;
         }
-        pause(&mut rng, Duration::from_millis(500)).await;
+        exec::sleep(up_to(&mut rng, Duration::from_millis(500))).await;
     }
 }
 

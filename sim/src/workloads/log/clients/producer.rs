@@ -13,6 +13,7 @@ use rand_chacha::rand_core::RngCore;
 use crate::client::producer::{Acks, Batch, Delivery, ProduceOptions, Producer};
 use crate::exec;
 use crate::history::TopicPartition;
+use crate::plan::up_to;
 use crate::run::{Phase, Run};
 use crate::workloads::log::plan::ProducerPlan;
 
@@ -86,11 +87,6 @@ impl LogProducer {
         }
     }
 
-    async fn pause(&mut self, most: Duration) {
-        let us = self.rng.next_u64() % (most.as_micros() as u64 + 1);
-        exec::sleep(Duration::from_micros(us)).await;
-    }
-
     /// Creates batches, sends the queued ones and handles all responses.
     async fn round(&mut self) {
         let mut has_failed = false;
@@ -123,7 +119,7 @@ impl LogProducer {
         } else {
             self.plan.pause_max
         };
-        self.pause(pause).await;
+        exec::sleep(up_to(&mut self.rng, pause)).await;
     }
 
     fn on_ack(&mut self, batch: &Batch, base_offset: Option<i64>) {

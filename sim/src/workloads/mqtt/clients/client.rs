@@ -15,7 +15,7 @@ use super::subscriber::Subscriber;
 use crate::client::mqtt::MqttSocket;
 use crate::cluster::process::MQTT_PORT;
 use crate::exec;
-use crate::plan::one_of;
+use crate::plan::{one_of, up_to};
 use crate::run::{Phase, Run};
 use crate::workloads::mqtt::MqttPlan;
 use crate::workloads::mqtt::history::{Connection, Session};
@@ -92,7 +92,7 @@ impl MqttClient {
                 Phase::Faults => self.plan.reconnect_max,
                 Phase::Drain | Phase::Done => Duration::from_millis(200),
             };
-            exec::sleep(pause(&mut self.rng, pause_max)).await;
+            exec::sleep(up_to(&mut self.rng, pause_max)).await;
         }
         self.run.busy.borrow_mut().remove(&self.name);
     }
@@ -194,14 +194,10 @@ impl Context<'_> {
 
     /// Draws a duration of at most `max`.
     pub fn pause(&mut self, max: Duration) -> Duration {
-        pause(self.rng, max)
+        up_to(self.rng, max)
     }
 }
 
 fn draw_version(rng: &mut SimRng) -> Version {
     one_of(rng, &[Version::V311, Version::V5, Version::V5])
-}
-
-pub(super) fn pause(rng: &mut SimRng, max: Duration) -> Duration {
-    Duration::from_micros(rng.next_u64() % (max.as_micros() as u64 + 1))
 }

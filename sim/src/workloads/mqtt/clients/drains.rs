@@ -3,18 +3,18 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use highwater_metadata::settings::broker_key;
 use highwater_sim_runtime::stream;
 use highwater_timeline::Subject;
 use rand_chacha::rand_core::RngCore;
 
 use super::OBSERVE_INTERVAL;
-use super::client::pause;
 use crate::client::configurer::Configurer;
 use crate::cluster::id_of;
+use crate::cluster::process::setting;
 use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::Failure;
+use crate::plan::up_to;
 use crate::run::{Phase, Run};
 use crate::workloads::mqtt::plan::DRAIN_RATE;
 
@@ -28,14 +28,14 @@ pub(super) async fn run(run: Rc<Run>, time_max: Duration) {
     let mut admin = Configurer::new(Rc::clone(&run), NAME);
     let rng = &mut stream(run.plan.seed, NAME);
     while run.phase.get() == Phase::Faults {
-        exec::sleep(pause(rng, time_max)).await;
+        exec::sleep(up_to(rng, time_max)).await;
         if !run.reassignments_stopped.get() {
             let node = 1 + (rng.next_u64() % u64::from(run.plan.brokers)) as u8;
             if let Err(error) = admin.set_drained(node, true).await {
                 run.log_error(NAME, &error);
             }
             let (since, is_drained) = (exec::now(), drained(&run) == [node]);
-            let until = since + pause(rng, time_max);
+            let until = since + up_to(rng, time_max);
             while exec::now() < until && !run.reassignments_stopped.get() {
                 exec::sleep(OBSERVE_INTERVAL).await;
             }
@@ -82,15 +82,6 @@ pub(crate) fn observe_drains(run: &Run) {
     }
 }
 
-/// The value of the numeric broker setting `name` in this run.
-pub(super) fn setting(run: &Run, name: &str) -> u64 {
-    let planned = run.plan.settings.get(name).map(String::as_str);
-    let value = planned.or_else(|| broker_key(name).ok()?.default);
-    value
-        .and_then(|it| it.parse().ok())
-        .expect("it has a numeric default")
-}
-
 fn drained(run: &Run) -> Vec<u8> {
     let Some(state) = run.cluster.latest_metadata() else {
         return Vec::new();
@@ -118,7 +109,8 @@ fn check(run: &Run, node: u8, since: Duration) {
     let open = own
         .clone()
         .filter(|it| history.mqtt().closed_by(it).is_none_or(|at| at > since));
-    let length = Duration::from_millis(open.count() as u64 * 1_000 / setting(run, DRAIN_RATE));
+    let length =
+        Duration::from_millis(open.count() as u64 * 1_000 / setting(&run.plan, DRAIN_RATE));
     let limit = since + REACTION_TIME;
     let late = own
         .clone()

@@ -15,13 +15,12 @@ use highwater_sim_runtime::stream;
 use highwater_testbed::MqttConnection;
 
 use self::connection::RemoteConnection;
-use super::client::pause;
 use crate::client::admin::BROKER;
 use crate::client::configurer::Configurer;
 use crate::cluster::CLIENTS;
 use crate::cluster::process::MQTT_PORT;
 use crate::exec;
-use crate::plan::{one_of, pick_ms};
+use crate::plan::{one_of, pick_ms, up_to};
 use crate::run::{Phase, Run};
 use crate::workloads::mqtt;
 use crate::workloads::mqtt::bridge_plan::BridgePlan;
@@ -76,7 +75,7 @@ async fn add_bridge(run: Rc<Run>, plan: BridgePlan) {
     }
     let rng = &mut stream(run.plan.seed, ADMIN_NAME);
     while let Some(pause_max) = plan.edit_pause_max {
-        exec::sleep(pause(rng, pause_max)).await;
+        exec::sleep(up_to(rng, pause_max)).await;
         if run.reassignments_stopped.get() || run.phase.get() != Phase::Faults {
             return;
         }
@@ -107,7 +106,7 @@ impl RemoteBroker {
             self.owner.set(None);
             run.log(NAME, "goes down".to_owned());
             run.marks.add("workload.bridge-remote-down");
-            exec::sleep(pause(rng, self.plan.outage_max)).await;
+            exec::sleep(up_to(rng, self.plan.outage_max)).await;
         }
     }
 

@@ -23,14 +23,14 @@ use rand_chacha::rand_core::RngCore;
 
 use super::acls::{ACLS, FIRST_CHANGING};
 use super::users::{ITERATIONS, PASSWORD_COUNT, PASSWORD_WITH_GRACE, User};
-use super::{any_broker, check_address, pause};
+use super::{any_broker, check_address};
 use crate::client::is_retriable;
 use crate::client::route::Router;
 use crate::client::wire::{newest_version, only, text};
 use crate::cluster::id_of;
 use crate::cluster::process::PORT;
 use crate::exec;
-use crate::plan::one_of;
+use crate::plan::{one_of, up_to};
 use crate::run::Phase;
 use crate::workloads::security::check::Checker;
 use crate::workloads::security::model::{Change, Entry, Outcome, PRESENT, QUOTA_KEYS, Value, View};
@@ -69,7 +69,7 @@ impl Admin {
     pub async fn run(mut self, pause_max: Duration) {
         let run = Rc::clone(&self.checker.run);
         while run.phase.get() == Phase::Faults {
-            pause(&mut self.rng, pause_max).await;
+            exec::sleep(up_to(&mut self.rng, pause_max)).await;
             let (entry, value) = self.draw_change();
             if !self.change(entry, value).await {
                 exec::sleep(Duration::from_millis(100)).await;

@@ -19,11 +19,12 @@ use super::acls::{Access, Resource};
 use super::connection::{Connection, LoginResult, fetch_request, fetched_partition, take_records};
 use super::login::{Login, Recording};
 use super::users::User;
-use super::{KAFKA_TOPIC, MQTT_TOPIC, any_broker, leader_of, pause};
+use super::{KAFKA_TOPIC, MQTT_TOPIC, any_broker, leader_of};
 use crate::client::is_retriable;
 use crate::client::records::ProducerSequence;
 use crate::exec;
 use crate::exemption::Exemption;
+use crate::plan::up_to;
 use crate::run::Phase;
 use crate::workloads::security::SecurePlan;
 use crate::workloads::security::check::Checker;
@@ -90,7 +91,7 @@ impl KafkaTenant {
             if let Err(error) = self.use_connection().await {
                 run.log_error(&self.name, &error);
             }
-            pause(&mut self.rng, 4 * PAUSE_MAX).await;
+            exec::sleep(up_to(&mut self.rng, 4 * PAUSE_MAX)).await;
         }
     }
 
@@ -131,7 +132,7 @@ impl KafkaTenant {
             }
         }
         for _ in 0..self.rng.next_u64() % REQUESTS_MAX {
-            pause(&mut self.rng, PAUSE_MAX).await;
+            exec::sleep(up_to(&mut self.rng, PAUSE_MAX)).await;
             if run.phase.get() != Phase::Faults || !self.renew(connection, is_scram).await? {
                 break;
             }

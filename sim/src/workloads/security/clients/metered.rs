@@ -17,8 +17,9 @@ use super::connection::{Connection, LoginResult, fetch_request, fetched_partitio
 use super::login::Login;
 use super::mqtt_connection::{ConnectOptions, MqttConnection};
 use super::users::User;
-use super::{QUOTA_TOPIC, leader_of, pause};
+use super::{QUOTA_TOPIC, leader_of};
 use crate::exec;
+use crate::plan::up_to;
 use crate::run::Phase;
 use crate::workloads::security::SecurePlan;
 use crate::workloads::security::check::Checker;
@@ -160,7 +161,7 @@ impl MeteredClient {
 
     /// Pauses, and returns whether to send another request on the connection.
     async fn continues(&mut self) -> bool {
-        pause(&mut self.rng, PAUSE_MAX).await;
+        exec::sleep(up_to(&mut self.rng, PAUSE_MAX)).await;
         let is_running = self.checker.run.phase.get() == Phase::Faults;
         is_running && !chance(&mut self.rng, RECONNECT_PERMILLE)
     }

@@ -16,10 +16,10 @@ use super::acls::{Access, Resource};
 use super::login::{Login, Recording};
 use super::mqtt_connection::{ConnectOptions, MqttConnection};
 use super::users::User;
-use super::{MQTT_TOPIC, any_broker, pause};
+use super::{MQTT_TOPIC, any_broker};
 use crate::exec;
 use crate::exemption::Exemption;
-use crate::plan::one_of;
+use crate::plan::{one_of, up_to};
 use crate::run::Phase;
 use crate::workloads::mqtt::history::MqttHistory;
 use crate::workloads::security::check::Checker;
@@ -81,7 +81,7 @@ impl MqttTenant {
             if let Err(error) = result {
                 run.log_error(&self.name, &error);
             }
-            pause(&mut self.rng, 3 * PAUSE_MAX).await;
+            exec::sleep(up_to(&mut self.rng, 3 * PAUSE_MAX)).await;
         }
     }
 

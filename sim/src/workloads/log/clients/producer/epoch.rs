@@ -16,6 +16,7 @@ use crate::client::records::ProducerSequence;
 use crate::client::{deposed, is_retriable};
 use crate::exec;
 use crate::history::{Failure, History, SentRecord, TopicPartition};
+use crate::plan::up_to;
 use crate::run::Phase;
 use crate::workloads::log::history::Expected;
 
@@ -96,7 +97,7 @@ impl LogProducer {
 
     pub(super) async fn init_id(&mut self) {
         if !self.client.init_id().await {
-            self.pause(Duration::from_millis(200)).await;
+            exec::sleep(up_to(&mut self.rng, Duration::from_millis(200))).await;
         }
     }
 

@@ -15,12 +15,11 @@ use highwater_testbed::{ClientError, MqttConnection};
 use super::{NAME, RemoteBroker};
 use crate::exec;
 use crate::history::{Failure, TopicPartition};
-use crate::plan::{one_of, pick, pick_ms};
+use crate::plan::{one_of, pick, pick_ms, up_to};
 use crate::run::Phase;
 use crate::workloads::mqtt;
 use crate::workloads::mqtt::check::bridge;
 use crate::workloads::mqtt::check::bridge::NO_LOOPS;
-use crate::workloads::mqtt::clients::client::pause;
 use crate::workloads::mqtt::clients::{TOPICS, protocol_violation};
 use crate::workloads::mqtt::history::{Forwarded, KEEP_ALIVE, Message, MessageProperties, Origin};
 
@@ -85,7 +84,7 @@ impl RemoteConnection {
     }
 
     async fn serve(&mut self) -> Result<(), ClientError> {
-        let fails_at = exec::now() + pause(&mut self.rng, self.broker.plan.lifetime_max);
+        let fails_at = exec::now() + up_to(&mut self.rng, self.broker.plan.lifetime_max);
         loop {
             let has_input = self.socket.read(READ_TIMEOUT).await?;
             if self.must_close() {
