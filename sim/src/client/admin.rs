@@ -8,10 +8,11 @@ use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableT
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
-use kafka_protocol::messages::{CreateTopicsRequest, IncrementalAlterConfigsRequest, TopicName};
+use kafka_protocol::messages::{CreateTopicsRequest, IncrementalAlterConfigsRequest};
 use kafka_protocol::protocol::StrBytes;
 
 use super::route::Router;
+use super::wire;
 use crate::exec;
 use crate::history::{Failure, topic_name};
 use crate::mutant::Mutant;
@@ -108,7 +109,7 @@ pub(crate) async fn create(
             .with_value(Some(StrBytes::from_string(value.clone())))
     });
     let topic = CreatableTopic::default()
-        .with_name(TopicName(StrBytes::from_string(name.to_owned())))
+        .with_name(wire::topic(name))
         .with_num_partitions(partitions)
         .with_replication_factor(replicas)
         .with_configs(configs.collect());
@@ -145,18 +146,29 @@ pub(crate) async fn alter_resource(
     key: &'static str,
     value: Option<String>,
 ) -> Result<i16, ClientError> {
-    let config = AlterableConfig::default()
-        .with_name(StrBytes::from_static_str(key))
-        .with_config_operation(value.is_none().into())
-        .with_value(value.map(StrBytes::from_string));
-    let resource = AlterConfigsResource::default()
-        .with_resource_type(kind)
-        .with_resource_name(StrBytes::from_string(name.to_owned()))
-        .with_configs(vec![config]);
-    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+    let request = alter_request(kind, name, &[(key, value.as_deref())]);
     let response = match name.parse() {
         Ok(node) if kind == BROKER => route.call(node, 0, &request).await?,
         _ => route.call_any(0, &request).await?,
     };
     Ok(response.responses.first().map_or(-1, |one| one.error_code))
+}
+
+/// Builds a request that sets or deletes `settings` of the resource with this type and name.
+pub(crate) fn alter_request(
+    kind: i8,
+    name: &str,
+    settings: &[(&str, Option<&str>)],
+) -> IncrementalAlterConfigsRequest {
+    let configs = settings.iter().map(|(key, value)| {
+        AlterableConfig::default()
+            .with_name(wire::text(key))
+            .with_config_operation(value.is_none().into())
+            .with_value(value.map(wire::text))
+    });
+    let resource = AlterConfigsResource::default()
+        .with_resource_type(kind)
+        .with_resource_name(wire::text(name))
+        .with_configs(configs.collect());
+    IncrementalAlterConfigsRequest::default().with_resources(vec![resource])
 }

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::ForgottenTopic;
-use kafka_protocol::messages::{FetchRequest, TopicName};
-use kafka_protocol::protocol::StrBytes;
 
 use super::request::{FetchPosition, fetch_request};
+use super::wire;
 use crate::history::{TopicPartition, topic_name};
 
 /// The client's side of a session.
@@ -47,7 +47,7 @@ impl FetchSession {
         }
         let forgotten = forgotten.into_iter().map(|(topic, partitions)| {
             ForgottenTopic::default()
-                .with_topic(TopicName(StrBytes::from_string(topic_name(topic))))
+                .with_topic(wire::topic(&topic_name(topic)))
                 .with_partitions(partitions)
         });
         self.held = wanted;

@@ -8,7 +8,7 @@ use kafka_protocol::messages::{MetadataRequest, TopicName};
 
 use super::offsets::log_start;
 use super::records::decode;
-use super::request::{FetchPosition, fetch_request};
+use super::request::{FetchPosition, fetch_request, fetched_partition};
 use super::route::Router;
 use crate::exec;
 use crate::history::{Failure, TopicPartition};
@@ -104,12 +104,8 @@ async fn read_log(
         let version = run.plan.fetch_version;
         let request = run.with_topic_ids(version, request);
         let (_, response) = route.call_leader(place, version, &request).await?;
-        let part = response
-            .responses
-            .first()
-            .and_then(|topic| topic.partitions.first());
-        let part =
-            part.ok_or_else(|| ClientError::Malformed(format!("Fetch response omits {place}")))?;
+        let part = fetched_partition(&response)
+            .ok_or_else(|| ClientError::Malformed(format!("Fetch response omits {place}")))?;
         if part.error_code != 0 {
             let code = part.error_code;
             route.on_partition_error(place, code);

@@ -11,7 +11,7 @@ use kafka_protocol::messages::offset_fetch_request::{
 use kafka_protocol::messages::offset_fetch_response::OffsetFetchResponsePartition;
 use kafka_protocol::messages::{
     BrokerId, GroupId, ListOffsetsRequest, OffsetCommitRequest, OffsetFetchRequest,
-    OffsetFetchResponse, TopicName,
+    OffsetFetchResponse,
 };
 use kafka_protocol::protocol::StrBytes;
 
@@ -36,7 +36,7 @@ pub(crate) async fn list_offset(
         .with_current_leader_epoch(-1)
         .with_timestamp(timestamp);
     let topic = ListOffsetsTopic::default()
-        .with_name(TopicName(StrBytes::from_string(place.topic_name())))
+        .with_name(wire::topic(&place.topic_name()))
         .with_partitions(vec![part]);
     let request = ListOffsetsRequest::default()
         .with_replica_id(BrokerId(-1))
@@ -80,7 +80,7 @@ pub(crate) fn commit_request(
         .with_committed_leader_epoch(-1)
         .with_committed_metadata(None);
     let topic = OffsetCommitRequestTopic::default()
-        .with_name(TopicName(StrBytes::from_string(place.topic_name())))
+        .with_name(wire::topic(&place.topic_name()))
         .with_partitions(vec![part]);
     OffsetCommitRequest::default()
         .with_group_id(GroupId(StrBytes::from_static_str(group)))

@@ -1,11 +1,12 @@
-//! Builds Fetch requests.
+//! Builds Fetch requests and reads their responses.
 
 use std::collections::BTreeMap;
 
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use kafka_protocol::messages::{BrokerId, FetchRequest, TopicName};
-use kafka_protocol::protocol::StrBytes;
+use kafka_protocol::messages::fetch_response::PartitionData;
+use kafka_protocol::messages::{BrokerId, FetchRequest, FetchResponse};
 
+use super::wire;
 use crate::history::{TopicPartition, topic_name};
 
 /// Builds a sessionless Fetch request.
@@ -23,15 +24,20 @@ pub(crate) fn fetch_request(parts: &[FetchPosition], bytes_max: i32, wait_ms: i3
     of_topics(topics.collect(), bytes_max, wait_ms)
 }
 
-/// Builds a sessionless Fetch request for one partition of `topic`.
-pub(crate) fn fetch_topic(
-    topic: &str,
-    part: FetchPosition,
-    bytes_max: i32,
-    wait_ms: i32,
-) -> FetchRequest {
+/// Builds a sessionless Fetch request for partition 0 of `topic`.
+pub(crate) fn fetch_topic(topic: &str, offset: i64, bytes_max: i32, wait_ms: i32) -> FetchRequest {
+    let part = FetchPosition {
+        topic_partition: TopicPartition::RECREATED,
+        offset,
+        epoch: -1,
+    };
     let topic = topic_to_fetch(topic, &[part], bytes_max);
     of_topics(vec![topic], bytes_max, wait_ms)
+}
+
+/// The only partition of `response`. An incremental response may have none.
+pub(crate) fn fetched_partition(response: &FetchResponse) -> Option<&PartitionData> {
+    response.responses.first()?.partitions.first()
 }
 
 fn topic_to_fetch(topic: &str, parts: &[FetchPosition], bytes_max: i32) -> FetchTopic {
@@ -44,7 +50,7 @@ fn topic_to_fetch(topic: &str, parts: &[FetchPosition], bytes_max: i32) -> Fetch
             .with_partition_max_bytes(bytes_max)
     });
     FetchTopic::default()
-        .with_topic(TopicName(StrBytes::from_string(topic.to_owned())))
+        .with_topic(wire::topic(topic))
         .with_partitions(parts.collect())
 }
 

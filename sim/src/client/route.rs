@@ -194,11 +194,8 @@ impl Router {
         request: &R,
     ) -> Result<R::Response, ClientError> {
         let broker = self.any_broker();
-        let connects = self.run.timeouts().0;
         if !self.metadata_clients.contains_key(&broker) {
-            let address = format!("10.0.0.{broker}:{PORT}");
-            let guide =
-                KafkaConnection::connect(&self.run.connector, &address, &self.name, connects);
+            let guide = connect(&self.run, broker, PORT, &self.name);
             self.metadata_clients.insert(broker, guide.await?);
         }
         let guide = self
@@ -276,11 +273,7 @@ impl Router {
 
     async fn client(&mut self, broker: u8) -> Result<&mut KafkaConnection, ClientError> {
         if !self.clients.contains_key(&broker) {
-            let address = format!("10.0.0.{broker}:{PORT}");
-            let limit = self.run.timeouts().0;
-            let client =
-                KafkaConnection::connect(&self.run.connector, &address, &self.name, limit).await;
-            match client {
+            match connect(&self.run, broker, PORT, &self.name).await {
                 Ok(client) => drop(self.clients.insert(broker, client)),
                 Err(error) => {
                     self.disconnect(broker);
@@ -446,4 +439,15 @@ impl Router {
             _ => Err(ClientError::NoLeader),
         }
     }
+}
+
+/// Opens a connection to `port` of `broker`, with the client id `name`.
+pub(crate) async fn connect(
+    run: &Run,
+    broker: u8,
+    port: u16,
+    name: &str,
+) -> Result<KafkaConnection, ClientError> {
+    let address = format!("10.0.0.{broker}:{port}");
+    KafkaConnection::connect(&run.connector, &address, name, run.timeouts().0).await
 }

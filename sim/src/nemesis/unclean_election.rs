@@ -8,12 +8,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
-use kafka_protocol::messages::{
-    AddRaftVoterRequest, ElectLeadersRequest, RemoveRaftVoterRequest, TopicName,
-};
-use kafka_protocol::protocol::StrBytes;
+use kafka_protocol::messages::{AddRaftVoterRequest, ElectLeadersRequest, RemoveRaftVoterRequest};
 
 use crate::client::route::Router;
+use crate::client::wire;
 use crate::exemption::Exemption;
 use crate::history::TopicPartition;
 use crate::history::losses::ANY_OFFSET;
@@ -96,7 +94,7 @@ fn corrupt_last_member(run: &Run, place: TopicPartition) -> Option<u8> {
 
 fn election(place: TopicPartition) -> ElectLeadersRequest {
     let partition = TopicPartitions::default()
-        .with_topic(TopicName(StrBytes::from_string(place.topic_name())))
+        .with_topic(wire::topic(&place.topic_name()))
         .with_partitions(vec![place.partition]);
     ElectLeadersRequest::default()
         .with_election_type(UNCLEAN_ELECTION)

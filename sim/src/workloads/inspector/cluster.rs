@@ -11,15 +11,13 @@ use kafka_protocol::messages::{
 };
 
 use super::{Inspected, Inspector, NAME};
+use crate::client::admin::TOPIC;
 use crate::client::wire::{only, text, topic};
 use crate::plan::release::NEW;
 
 const INVALID_REQUEST: i16 = 42;
 const BROKER_ID_NOT_REGISTERED: i16 = 102;
 const VOTER_NOT_FOUND: i16 = 127;
-
-/// The type of a topic as a config resource.
-pub(super) const TOPIC_RESOURCE: i8 = 2;
 
 /// A node id that no cluster has.
 const UNKNOWN_NODE: i32 = 99;
@@ -117,8 +115,7 @@ impl Inspector {
     }
 
     pub(super) async fn list_config_resources(&mut self) -> Inspected {
-        let request =
-            ListConfigResourcesRequest::default().with_resource_types(vec![TOPIC_RESOURCE]);
+        let request = ListConfigResourcesRequest::default().with_resource_types(vec![TOPIC]);
         let broker = self.any_broker();
         if let Some((response, state)) = self.call_with_metadata(broker, &request).await?
             && self.has_code("ListConfigResources", response.error_code, &[0])

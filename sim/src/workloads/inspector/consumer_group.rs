@@ -1,19 +1,15 @@
 //! Inspections of a consumer group (KIP-848) of the inspector's own: its settings and description.
 
 use kafka_protocol::ResponseError::{GroupIdNotFound, UnknownMemberId};
-use kafka_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
-use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, IncrementalAlterConfigsRequest};
+use kafka_protocol::messages::ConsumerGroupHeartbeatRequest;
 
 use super::{Inspected, Inspector};
+use crate::client::admin;
 use crate::client::route::Coordinator;
 use crate::client::wire::{group, only, text, topic};
 use crate::workloads::groups::clients::consumer_group::describe;
 
 const GROUP: &str = "inspector-consumers";
-
-const GROUP_RESOURCE: i8 = 32;
 
 const SETTING: &str = "consumer.heartbeat.interval.ms";
 
@@ -68,19 +64,12 @@ impl Inspector {
     }
 
     async fn alter_group_settings(&mut self, interval_ms: u64) -> Inspected {
+        let interval = interval_ms.to_string();
         let settings = [
-            (SETTING, &*interval_ms.to_string()),
-            ("consumer.session.timeout.ms", SESSION_TIMEOUT_MS),
-        ]
-        .map(|(key, value)| {
-            let config = AlterableConfig::default().with_name(text(key));
-            config.with_value(Some(text(value)))
-        });
-        let resource = AlterConfigsResource::default()
-            .with_resource_type(GROUP_RESOURCE)
-            .with_resource_name(text(GROUP))
-            .with_configs(settings.into());
-        let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+            (SETTING, Some(&*interval)),
+            ("consumer.session.timeout.ms", Some(SESSION_TIMEOUT_MS)),
+        ];
+        let request = admin::alter_request(admin::GROUP, GROUP, &settings);
         let broker = self.any_broker();
         let response = self.call(broker, &request).await?;
         let code = only("IncrementalAlterConfigs", &response.responses)?.error_code;

@@ -18,14 +18,12 @@ use kafka_protocol::messages::{
     InitProducerIdRequest, ProducerId, WriteTxnMarkersRequest,
 };
 
-use super::cluster::TOPIC_RESOURCE;
 use super::{Inspected, Inspector, NAME};
-use crate::client::admin::create;
+use crate::client::admin::{TOPIC, TOPIC_ALREADY_EXISTS, create};
 use crate::client::wire::{only, text, topic};
 use crate::exec;
 use crate::history::RECOVERY_TIME;
 
-const TOPIC_ALREADY_EXISTS: i16 = 36;
 const INVALID_PARTITIONS: i16 = 37;
 const INVALID_PRODUCER_EPOCH: i16 = 47;
 const PREFERRED_LEADER_NOT_AVAILABLE: i16 = 80;
@@ -122,7 +120,7 @@ impl Inspector {
             config.with_value(Some(text(value)))
         });
         let resource = AlterConfigsResource::default()
-            .with_resource_type(TOPIC_RESOURCE)
+            .with_resource_type(TOPIC)
             .with_resource_name(text(NAME))
             .with_configs(configs.into());
         let request = AlterConfigsRequest::default().with_resources(vec![resource]);
@@ -145,7 +143,7 @@ impl Inspector {
 
     async fn describe_configs(&mut self) -> Inspected {
         let resource = DescribeConfigsResource::default()
-            .with_resource_type(TOPIC_RESOURCE)
+            .with_resource_type(TOPIC)
             .with_resource_name(text(NAME))
             .with_configuration_keys(Some(vec![text(SETTING)]));
         let request = DescribeConfigsRequest::default().with_resources(vec![resource]);

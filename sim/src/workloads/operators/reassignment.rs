@@ -11,12 +11,11 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
-use kafka_protocol::messages::{AlterPartitionReassignmentsRequest, BrokerId, TopicName};
-use kafka_protocol::protocol::StrBytes;
+use kafka_protocol::messages::{AlterPartitionReassignmentsRequest, BrokerId};
 use rand_chacha::rand_core::RngCore;
 
-use crate::client::is_retriable;
 use crate::client::route::Router;
+use crate::client::{is_retriable, wire};
 use crate::cluster::replica::describe_partition;
 use crate::exec;
 use crate::exemption::Exemption;
@@ -150,7 +149,7 @@ async fn send(
         .with_partition_index(place.partition)
         .with_replicas(replicas);
     let topic = ReassignableTopic::default()
-        .with_name(TopicName(StrBytes::from_string(place.topic_name())))
+        .with_name(wire::topic(&place.topic_name()))
         .with_partitions(vec![part]);
     let request = AlterPartitionReassignmentsRequest::default()
         .with_timeout_ms(5_000)

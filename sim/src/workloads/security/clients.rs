@@ -26,7 +26,7 @@ use highwater_testbed::ClientError;
 use rand_chacha::rand_core::RngCore;
 
 use self::admin::Admin;
-use self::connection::{VERSION_WITH_NAMES, fetch_request, fetched_partition, take_records};
+use self::connection::{VERSION_WITH_NAMES, take_records};
 use self::greedy::GreedyUser;
 use self::kafka_tenant::KafkaTenant;
 use self::metered::MeteredClient;
@@ -37,6 +37,7 @@ use super::check::Checker;
 use super::model::{QUOTA_KEYS, View};
 use super::plan::Attack;
 use crate::client::admin::create;
+use crate::client::request::{fetch_topic, fetched_partition};
 use crate::client::route::Router;
 use crate::exec;
 use crate::history::Failure;
@@ -266,7 +267,7 @@ async fn audit(checker: Rc<Checker>, topic: &'static str) {
     let (mut route, mut offset) = (Router::new(run, NAME), 0);
     while run.phase.get() != Phase::Done {
         let leader = leader_of(run, topic).unwrap_or(1);
-        let request = fetch_request(topic, offset, 1 << 16, 0);
+        let request = fetch_topic(topic, offset, 1 << 16, 0);
         let response = route.call(leader, VERSION_WITH_NAMES, &request).await;
         let records = response.and_then(|response| match fetched_partition(&response) {
             Some(partition) => take_records(partition, &mut offset),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use highwater_testbed::{ClientError, KafkaConnection};
+use highwater_testbed::ClientError;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::{
     AddPartitionsToTxnRequest, ApiVersionsRequest, ConsumerGroupHeartbeatRequest, GroupId,
@@ -16,6 +16,7 @@ use super::plan::Expiring;
 use crate::client::direct::{DirectClient, record};
 use crate::client::offsets::commit_request;
 use crate::client::records::ProducerSequence;
+use crate::client::route::connect;
 use crate::client::wire::{only, text, topic};
 use crate::cluster::process::PORT;
 use crate::cluster::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
@@ -84,10 +85,8 @@ pub(super) async fn leave_behind(
             id => Leftover::FetchSession { node, id },
         },
         Expiring::Connection => {
-            let (address, limits) = (format!("10.0.0.{node}:{PORT}"), client.run.timeouts());
-            let mut idle =
-                KafkaConnection::connect(&client.run.connector, &address, &name, limits.0).await?;
-            idle.call(0, &ApiVersionsRequest::default(), limits.1)
+            let mut idle = connect(&client.run, node, PORT, &name).await?;
+            idle.call(0, &ApiVersionsRequest::default(), client.run.timeouts().1)
                 .await?;
             Leftover::Connection(idle)
         }

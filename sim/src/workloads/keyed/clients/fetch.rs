@@ -11,7 +11,7 @@ use kafka_protocol::messages::fetch_response::PartitionData;
 
 use crate::client::is_retriable;
 use crate::client::records::{WireBatch, decode_batches};
-use crate::client::request::{FetchPosition, fetch_request};
+use crate::client::request::{FetchPosition, fetch_request, fetched_partition};
 use crate::client::route::Router;
 use crate::exec;
 use crate::history::{Failure, ReadRecord, TopicPartition};
@@ -63,12 +63,8 @@ pub(super) async fn once(
     let response = route
         .receive::<FetchRequest>(broker, 12, correlation)
         .await?;
-    let mut parts = response
-        .responses
-        .iter()
-        .flat_map(|topic| &topic.partitions);
     let omitted = || ClientError::Malformed(format!("Fetch response omits {place}"));
-    let part = parts.next().ok_or_else(omitted)?;
+    let part = fetched_partition(&response).ok_or_else(omitted)?;
     take(run, route, (broker, sent), position, part)
 }
 

@@ -6,13 +6,12 @@ use std::time::Duration;
 use highwater_sim_runtime::stream;
 use highwater_testbed::ClientError;
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::{DeleteTopicsRequest, TopicName};
-use kafka_protocol::protocol::StrBytes;
+use kafka_protocol::messages::DeleteTopicsRequest;
 use rand_chacha::rand_core::RngCore;
 
 use crate::client::admin::create;
-use crate::client::is_retriable;
 use crate::client::route::Router;
+use crate::client::{is_retriable, wire};
 use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::{Failure, Outcome};
@@ -174,7 +173,7 @@ async fn was_ever_true(
 
 /// Deletes a topic; returns the error code.
 async fn delete(route: &mut Router, name: &str) -> Result<i16, ClientError> {
-    let name = TopicName(StrBytes::from_string(name.to_owned()));
+    let name = wire::topic(name);
     let request = DeleteTopicsRequest::default()
         .with_topic_names(vec![name])
         .with_timeout_ms(5_000);

@@ -9,12 +9,11 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
-use kafka_protocol::messages::{ApiKey, DeleteRecordsRequest, TopicName};
-use kafka_protocol::protocol::StrBytes;
+use kafka_protocol::messages::{ApiKey, DeleteRecordsRequest};
 use rand_chacha::rand_core::RngCore;
 
-use crate::client::is_retriable;
 use crate::client::route::Router;
+use crate::client::{is_retriable, wire};
 use crate::exec;
 use crate::history::{Failure, Outcome, TopicPartition};
 use crate::run::{Phase, Run};
@@ -80,7 +79,7 @@ async fn delete_records(
         .with_partition_index(place.partition)
         .with_offset(to);
     let topic = DeleteRecordsTopic::default()
-        .with_name(TopicName(StrBytes::from_string(place.topic_name())))
+        .with_name(wire::topic(&place.topic_name()))
         .with_partitions(vec![part]);
     let request = DeleteRecordsRequest::default()
         .with_topics(vec![topic])

@@ -14,7 +14,7 @@ use rand_chacha::rand_core::RngCore;
 use crate::client::is_retriable;
 use crate::client::offsets::log_start;
 use crate::client::records::decode;
-use crate::client::request::{FetchPosition, fetch_request};
+use crate::client::request::{FetchPosition, fetch_request, fetched_partition};
 use crate::client::route::Router;
 use crate::exec;
 use crate::exemption::Exemption;
@@ -166,9 +166,8 @@ impl MinBytesConsumer {
             .cluster
             .is_only_tiered(leader.broker, place, offset);
         let response = self.route.call(leader.broker, version, &request).await?;
-        let mut parts = (response.responses.iter()).flat_map(|topic| &topic.partitions);
         let omitted = || ClientError::Malformed(format!("Fetch response omits {place}"));
-        let part = parts.next().ok_or_else(omitted)?;
+        let part = fetched_partition(&response).ok_or_else(omitted)?;
         if part.error_code != 0 {
             self.on_error(offset, part.error_code).await?;
             return Ok(None);

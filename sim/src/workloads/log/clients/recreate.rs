@@ -16,7 +16,7 @@ use rand_chacha::rand_core::RngCore;
 
 use super::admin;
 use crate::client::records::{ProducerSequence, decode};
-use crate::client::request::{FetchPosition, fetch_topic};
+use crate::client::request::{fetch_topic, fetched_partition};
 use crate::client::route::Router;
 use crate::client::{Producer, is_retriable};
 use crate::exec;
@@ -210,17 +210,9 @@ async fn read_all(run: &Run, route: &mut Router) -> Result<Option<Read>, ClientE
     let mut values = Vec::new();
     loop {
         let next = values.len() as i64;
-        let requested = FetchPosition {
-            topic_partition: place,
-            offset: next,
-            epoch: -1,
-        };
-        let request = fetch_topic(TOPIC, requested, 1 << 20, 50);
+        let request = fetch_topic(TOPIC, next, 1 << 20, 50);
         let (_, response) = route.call_leader(place, 10, &request).await?;
-        let part = response
-            .responses
-            .first()
-            .and_then(|topic| topic.partitions.first());
+        let part = fetched_partition(&response);
         let Some(part) = part.filter(|part| part.error_code == 0) else {
             route.on_partition_error(place, part.map_or(0, |part| part.error_code));
             return Ok(None);

@@ -9,9 +9,10 @@ use highwater_timeline::text::joined;
 
 use super::acls::ACLS;
 use super::admin::Admin;
-use super::connection::{VERSION_WITH_NAMES, fetch_request, fetched_partition, take_records};
+use super::connection::{VERSION_WITH_NAMES, take_records};
 use super::users::User;
 use super::{LIMIT, leader_of, retry};
+use crate::client::request::{fetch_topic, fetched_partition};
 use crate::client::route::Router;
 use crate::exec;
 use crate::history::Failure;
@@ -124,7 +125,7 @@ pub(super) async fn check_topic(checker: &Checker, admin: &mut Admin) -> Result<
     let (mut route, mut offset) = (Router::new(run, "audit-log"), 0);
     let read = async || {
         let leader = leader_of(run, AUDIT_TOPIC).unwrap_or(1);
-        let request = fetch_request(AUDIT_TOPIC, offset, 1 << 16, 0);
+        let request = fetch_topic(AUDIT_TOPIC, offset, 1 << 16, 0);
         let response = route.call(leader, VERSION_WITH_NAMES, &request).await?;
         let Some(partition) = fetched_partition(&response) else {
             return Ok(false);

@@ -16,11 +16,11 @@ use kafka_protocol::records::Compression;
 use super::login::{BoundPassword, Login, Recording};
 use crate::client::producer::ProduceOptions;
 use crate::client::records::{ProducerSequence, decode, encode};
-use crate::client::request::{FetchPosition, fetch_topic};
+use crate::client::route::connect;
 use crate::client::wire::{api_event, newest_version, only, text};
 use crate::cluster::process::{SASL_PORT, sasl_host};
 use crate::exec;
-use crate::history::{ReadRecord, SentRecord, TopicPartition};
+use crate::history::{ReadRecord, SentRecord};
 use crate::workloads::security::check::Checker;
 
 const SASL_AUTHENTICATION_FAILED: i16 = 58;
@@ -50,9 +50,7 @@ pub struct Connection {
 impl Connection {
     /// Connects to the broker `node` with the client id `name`.
     pub async fn open(checker: &Rc<Checker>, node: u8, name: &str) -> Result<Self, ClientError> {
-        let (run, address) = (&checker.run, format!("10.0.0.{node}:{SASL_PORT}"));
-        let client =
-            KafkaConnection::connect(&run.connector, &address, name, run.timeouts().0).await?;
+        let client = connect(&checker.run, node, SASL_PORT, name).await?;
         Ok(Self {
             checker: Rc::clone(checker),
             client,
@@ -168,21 +166,6 @@ impl Connection {
             (&sasl_host(node), SASL_PORT),
         );
     }
-}
-
-/// A sessionless Fetch request for partition 0 of `name`.
-pub fn fetch_request(name: &str, offset: i64, bytes_max: i32, wait_ms: i32) -> FetchRequest {
-    let position = FetchPosition {
-        topic_partition: TopicPartition::RECREATED,
-        offset,
-        epoch: -1,
-    };
-    fetch_topic(name, position, bytes_max, wait_ms)
-}
-
-/// The only partition of `response`. An incremental response may have none.
-pub fn fetched_partition(response: &FetchResponse) -> Option<&PartitionData> {
-    response.responses.first()?.partitions.first()
 }
 
 /// The records of `partition`. Advances `offset` past them.

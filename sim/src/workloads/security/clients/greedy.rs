@@ -18,13 +18,12 @@ use kafka_protocol::messages::offset_commit_request::{
 };
 use kafka_protocol::messages::{GroupId, JoinGroupRequest, OffsetCommitRequest};
 
-use super::connection::{
-    Connection, LoginResult, VERSION_WITH_NAMES, fetch_request, fetched_partition,
-};
+use super::connection::{Connection, LoginResult, VERSION_WITH_NAMES};
 use super::leader_of;
 use super::login::Login;
 use super::mqtt_connection::{ConnectOptions, MqttConnection};
 use super::users::User;
+use crate::client::request::{fetch_topic, fetched_partition};
 use crate::client::route::{Coordinator, Router};
 use crate::client::wire::{only, text, topic};
 use crate::exec;
@@ -159,7 +158,7 @@ impl GreedyUser {
             } else {
                 // Enough responses to fill the socket's buffer.
                 for _ in 0..3 {
-                    let request = fetch_request(TOPIC, 0, 1 << 20, 0);
+                    let request = fetch_topic(TOPIC, 0, 1 << 20, 0);
                     socket
                         .send(VERSION_WITH_NAMES, &request, WRITE_TIME)
                         .await?;
@@ -301,9 +300,7 @@ async fn produce(connection: &mut Connection) -> Result<(), ClientError> {
 
 /// Returns the size of the records from the start of the topic.
 async fn fetch(connection: &mut Connection) -> Result<usize, ClientError> {
-    let response = connection
-        .fetch(&fetch_request(TOPIC, 0, 1 << 20, 0))
-        .await?;
+    let response = connection.fetch(&fetch_topic(TOPIC, 0, 1 << 20, 0)).await?;
     let partition = fetched_partition(&response).filter(|it| it.error_code == 0);
     let records = &partition.ok_or(ClientError::NoLeader)?.records;
     Ok(records.as_ref().map_or(0, Bytes::len))

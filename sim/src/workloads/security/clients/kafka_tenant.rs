@@ -16,12 +16,13 @@ use kafka_protocol::messages::MetadataRequest;
 use rand_chacha::rand_core::RngCore;
 
 use super::acls::{Access, Resource};
-use super::connection::{Connection, LoginResult, fetch_request, fetched_partition, take_records};
+use super::connection::{Connection, LoginResult, take_records};
 use super::login::{Login, Recording};
 use super::users::User;
 use super::{KAFKA_TOPIC, MQTT_TOPIC, any_broker, leader_of};
 use crate::client::is_retriable;
 use crate::client::records::ProducerSequence;
+use crate::client::request::{fetch_topic, fetched_partition};
 use crate::exec;
 use crate::exemption::Exemption;
 use crate::plan::up_to;
@@ -366,7 +367,7 @@ impl KafkaTenant {
     ) -> Result<bool, ClientError> {
         let (name, node) = (session.topic, connection.node);
         let mut offset = self.offsets.get(name).copied().unwrap_or(0);
-        let mut request = fetch_request(name, offset, 4_096, 50)
+        let mut request = fetch_topic(name, offset, 4_096, 50)
             .with_session_id(session.id)
             .with_session_epoch(session.epoch);
         if session.offset.replace(offset) == Some(offset) {

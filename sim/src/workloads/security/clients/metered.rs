@@ -13,11 +13,12 @@ use highwater_protocol_mqtt::{QoS, ReasonCode, Version};
 use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
 
-use super::connection::{Connection, LoginResult, fetch_request, fetched_partition};
+use super::connection::{Connection, LoginResult};
 use super::login::Login;
 use super::mqtt_connection::{ConnectOptions, MqttConnection};
 use super::users::User;
 use super::{QUOTA_TOPIC, leader_of};
+use crate::client::request::{fetch_topic, fetched_partition};
 use crate::exec;
 use crate::plan::up_to;
 use crate::run::Phase;
@@ -175,7 +176,7 @@ impl MeteredClient {
         } else {
             // With a limit of 1 byte, the response has just the first batch.
             let response = connection
-                .fetch(&fetch_request(QUOTA_TOPIC, 0, 1, 100))
+                .fetch(&fetch_topic(QUOTA_TOPIC, 0, 1, 100))
                 .await?;
             let partition = fetched_partition(&response);
             let records = partition.and_then(|it| it.records.as_ref());

@@ -3,18 +3,16 @@
 use highwater_metadata::acl::Operation;
 use highwater_sim_runtime::chance;
 use highwater_testbed::ClientError;
-use kafka_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{
     CreateDelegationTokenRequest, DeleteAclsRequest, DescribeClusterRequest,
     DescribeDelegationTokenRequest, ExpireDelegationTokenRequest, FindCoordinatorRequest,
-    IncrementalAlterConfigsRequest, MetadataRequest, RenewDelegationTokenRequest,
+    MetadataRequest, RenewDelegationTokenRequest,
 };
 use rand_chacha::rand_core::RngCore;
 
 use super::KafkaTenant;
+use crate::client::admin::{TOPIC, alter_request};
 use crate::client::wire::{only, text, topic};
 use crate::exec;
 use crate::workloads::security::clients::acls::Resource;
@@ -22,9 +20,6 @@ use crate::workloads::security::clients::connection::Connection;
 use crate::workloads::security::clients::{GROUP, KAFKA_TOPIC, admin};
 
 const DELEGATION_TOKEN_AUTH_DISABLED: i16 = 61;
-
-/// The resource type of a topic in IncrementalAlterConfigs.
-const TOPIC: i8 = 2;
 
 impl KafkaTenant {
     pub(super) async fn metadata(
@@ -84,14 +79,7 @@ impl KafkaTenant {
             let code = only("DeleteAcls", &response.filter_results)?.error_code;
             ("DeleteAcls", (Operation::Alter, Resource::Cluster), code)
         } else {
-            let config = AlterableConfig::default()
-                .with_name(text("retention.ms"))
-                .with_value(Some(text("-1")));
-            let resource = AlterConfigsResource::default()
-                .with_resource_type(TOPIC)
-                .with_resource_name(text(KAFKA_TOPIC))
-                .with_configs(vec![config]);
-            let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+            let request = alter_request(TOPIC, KAFKA_TOPIC, &[("retention.ms", Some("-1"))]);
             let (api, response) = ("IncrementalAlterConfigs", connection.call(&request).await?);
             let needs = (Operation::AlterConfigs, Resource::Topic(KAFKA_TOPIC));
             (api, needs, only(api, &response.responses)?.error_code)
