@@ -16,13 +16,16 @@ use kafka_protocol::messages::MetadataRequest;
 use rand_chacha::rand_core::RngCore;
 
 use super::acls::{Access, Resource};
-use super::connection::{Connection, LoginResult, fetch_request, fetched_partition, take_records};
+use super::connection::{Connection, LoginResult, take_records};
 use super::login::{Login, Recording};
 use super::users::User;
-use super::{KAFKA_TOPIC, MQTT_TOPIC, any_broker, leader_of, pause};
+use super::{KAFKA_TOPIC, MQTT_TOPIC, any_broker, leader_of};
 use crate::client::is_retriable;
 use crate::client::records::ProducerSequence;
+use crate::client::request::{fetch_topic, fetched_partition};
 use crate::exec;
+use crate::exemption::Exemption;
+use crate::plan::up_to;
 use crate::run::Phase;
 use crate::workloads::security::SecurePlan;
 use crate::workloads::security::check::Checker;
@@ -89,7 +92,7 @@ impl KafkaTenant {
             if let Err(error) = self.use_connection().await {
                 run.log_error(&self.name, &error);
             }
-            pause(&mut self.rng, 4 * PAUSE_MAX).await;
+            exec::sleep(up_to(&mut self.rng, 4 * PAUSE_MAX)).await;
         }
     }
 
@@ -130,7 +133,7 @@ impl KafkaTenant {
             }
         }
         for _ in 0..self.rng.next_u64() % REQUESTS_MAX {
-            pause(&mut self.rng, PAUSE_MAX).await;
+            exec::sleep(up_to(&mut self.rng, PAUSE_MAX)).await;
             if run.phase.get() != Phase::Faults || !self.renew(connection, is_scram).await? {
                 break;
             }
@@ -238,12 +241,14 @@ impl KafkaTenant {
         // A fault just before may have delayed the response to the login.
         let is_healthy = last_fault.is_none_or(|at| at + (valid.end - valid.start) < valid.start);
         if result == Err(ClientError::Closed)
-            && is_healthy
             && exec::now() < valid.end
             && !connection
                 .password
                 .iter()
                 .any(|it| it.may_be_revoked(&self.checker))
+            && !run
+                .exemptions
+                .excuses(Exemption::ClosedDuringFault, !is_healthy)
         {
             let property = "no early expiry: a login is valid for connections.max.reauth.ms";
             let detail = format!("broker {} disconnected {}", connection.node, self.name);
@@ -362,7 +367,7 @@ impl KafkaTenant {
     ) -> Result<bool, ClientError> {
         let (name, node) = (session.topic, connection.node);
         let mut offset = self.offsets.get(name).copied().unwrap_or(0);
-        let mut request = fetch_request(name, offset, 4_096, 50)
+        let mut request = fetch_topic(name, offset, 4_096, 50)
             .with_session_id(session.id)
             .with_session_epoch(session.epoch);
         if session.offset.replace(offset) == Some(offset) {

@@ -13,12 +13,14 @@ use highwater_protocol_mqtt::{QoS, ReasonCode, Version};
 use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
 
-use super::connection::{Connection, LoginResult, fetch_request, fetched_partition};
+use super::connection::{Connection, LoginResult};
 use super::login::Login;
 use super::mqtt_connection::{ConnectOptions, MqttConnection};
 use super::users::User;
-use super::{QUOTA_TOPIC, leader_of, pause};
+use super::{QUOTA_TOPIC, leader_of};
+use crate::client::request::{fetch_topic, fetched_partition};
 use crate::exec;
+use crate::plan::up_to;
 use crate::run::Phase;
 use crate::workloads::security::SecurePlan;
 use crate::workloads::security::check::Checker;
@@ -160,7 +162,7 @@ impl MeteredClient {
 
     /// Pauses, and returns whether to send another request on the connection.
     async fn continues(&mut self) -> bool {
-        pause(&mut self.rng, PAUSE_MAX).await;
+        exec::sleep(up_to(&mut self.rng, PAUSE_MAX)).await;
         let is_running = self.checker.run.phase.get() == Phase::Faults;
         is_running && !chance(&mut self.rng, RECONNECT_PERMILLE)
     }
@@ -174,7 +176,7 @@ impl MeteredClient {
         } else {
             // With a limit of 1 byte, the response has just the first batch.
             let response = connection
-                .fetch(&fetch_request(QUOTA_TOPIC, 0, 1, 100))
+                .fetch(&fetch_topic(QUOTA_TOPIC, 0, 1, 100))
                 .await?;
             let partition = fetched_partition(&response);
             let records = partition.and_then(|it| it.records.as_ref());

@@ -16,9 +16,10 @@ use super::acls::{Access, Resource};
 use super::login::{Login, Recording};
 use super::mqtt_connection::{ConnectOptions, MqttConnection};
 use super::users::User;
-use super::{MQTT_TOPIC, any_broker, pause};
+use super::{MQTT_TOPIC, any_broker};
 use crate::exec;
-use crate::plan::one_of;
+use crate::exemption::Exemption;
+use crate::plan::{one_of, up_to};
 use crate::run::Phase;
 use crate::workloads::mqtt::history::MqttHistory;
 use crate::workloads::security::check::Checker;
@@ -80,7 +81,7 @@ impl MqttTenant {
             if let Err(error) = result {
                 run.log_error(&self.name, &error);
             }
-            pause(&mut self.rng, 3 * PAUSE_MAX).await;
+            exec::sleep(up_to(&mut self.rng, 3 * PAUSE_MAX)).await;
         }
     }
 
@@ -214,11 +215,13 @@ impl MqttTenant {
             .borrow()
             .of::<MqttHistory>()
             .was_drained(process, began..exec::now());
-        if fault.is_some_and(|until| until + RECOVERY_TIME > began)
-            || was_drained
-            || connection.may_be_closed
-            || connection.may_be_revoked()
-        {
+        if was_drained || connection.may_be_closed || connection.may_be_revoked() {
+            return result;
+        }
+        if fault.is_some_and(|until| until + RECOVERY_TIME > began) {
+            let is_closed = result == Err(ClientError::Closed);
+            run.exemptions
+                .excuses(Exemption::ClosedDuringFault, is_closed);
             return result;
         }
         match (&result, will) {
