@@ -53,7 +53,7 @@ impl Partition {
             return true;
         };
         let end = state.transfer.end.min(state.log.end());
-        // The high watermark alone does not tell: it stands still under min ISR.
+        // The high watermark alone does not tell: it does not advance under min ISR.
         let has_all =
             |id| id == self.me.0 || leader.follower_offsets(id).is_some_and(|it| it.end >= end);
         end <= state.offsets.high_watermark

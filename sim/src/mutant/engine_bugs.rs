@@ -374,7 +374,7 @@ pub(super) const ENGINE_BUGS: &[(&str, Detector, &str)] = &[
         "KAFKA-15351: a new leader takes its local start offset for the log start offset."),
     ("transactional-ids-stay", scenario!("clients/everything-expires"),
         "Transactional ids never expire."),
-    ("transfer-ignores-followers", scenario!("admin/shutdown-keeps-acks-1"),
+    ("transfer-ignores-followers", scenario!("admin/transfers-keep-acks-1"),
         "A planned change of a leader does not wait for the replication of acks=1 records."),
     ("truncates-to-high-watermark", scenario!("power-loss/all-brokers"),
         "KAFKA-1211, KIP-101: a follower truncates to its high watermark."),

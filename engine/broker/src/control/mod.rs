@@ -2,6 +2,5 @@
 
 pub(crate) mod controller;
 pub(crate) mod controller_client;
-mod leader_transfer;
 pub(crate) mod membership;
 pub(crate) mod publisher;

@@ -6,6 +6,7 @@
 //! connection is fenced immediately.
 
 mod heartbeats;
+mod leader_transfer;
 pub(crate) mod quorum_change;
 pub(crate) mod requests;
 mod sessions;
@@ -21,9 +22,9 @@ use highwater_types::{BrokerId, DiskProblem};
 
 use crate::base::context::BrokerContext;
 use crate::base::peer::Probe;
+use crate::control::controller::leader_transfer::TransferPreparer;
 use crate::control::controller::sessions::Sessions;
 use crate::control::controller::watchdog::{ApplyProgress, ControllerPresence, PresenceChange};
-use crate::control::leader_transfer::TransferPreparer;
 use crate::control::publisher::MetadataPublisher;
 use crate::replicas::leadership::Leadership;
 
