@@ -4,6 +4,7 @@
 //! A workload may use others, but not in a cycle, and no lower layer knows any of them.
 
 mod disaster;
+mod exposer;
 mod groups;
 mod inspector;
 pub(crate) mod keyed;
@@ -34,6 +35,7 @@ const ALL: &[Kind] = &[
     Kind::of::<inspector::InspectorPlan>(),
     Kind::of::<reconfigurer::ReconfigurerPlan>(),
     Kind::of::<repeater::RepeaterPlan>(),
+    Kind::of::<exposer::ExposerPlan>(),
     Kind::of::<mqtt::MqttPlan>(),
     Kind::of::<keyed::KeyedPlan>(),
     Kind::of::<security::SecurePlan>(),
