@@ -12,6 +12,7 @@ use highwater_sim_runtime::{SimRng, chance, stream};
 use kafka_protocol::ResponseError::{
     self, FencedInstanceId, NetworkException, RebalanceInProgress, UnknownMemberId,
 };
+use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{ApiKey, JoinGroupResponse};
 use kafka_protocol::protocol::StrBytes;
@@ -51,6 +52,9 @@ pub(crate) const STATIC: Options = Options {
     session: Duration::from_secs(600),
     property: "static membership: the newest incarnation keeps its assignment without a rebalance",
 };
+
+/// The protocols of each member, in the order of its preference.
+const PROTOCOLS: [&[&str]; 2] = [&["sticky", "range", "roundrobin"], &["roundrobin", "range"]];
 
 const REBALANCE_TIMEOUT: Duration = Duration::from_millis(700);
 
@@ -107,6 +111,13 @@ fn assignment(member: &GroupClient, generation: i32) -> Bytes {
     format!("{} in generation {generation}", member.name).into()
 }
 
+/// The metadata of the member `nth` for `protocol`, which is too short to be a subscription.
+fn metadata(nth: usize, protocol: &str) -> Bytes {
+    [OPAQUE_SUBSCRIPTION, &[nth as u8, protocol.len() as u8]]
+        .concat()
+        .into()
+}
+
 impl StableGroup {
     /// Makes one attempt to bring exactly these members into a stable generation.
     async fn rebalance(&mut self) -> Option<i32> {
@@ -149,7 +160,13 @@ impl StableGroup {
     }
 
     async fn send_join(&mut self, nth: usize) -> Result<Pending, ResponseError> {
-        let request = join_request(OPAQUE_SUBSCRIPTION.into(), REBALANCE_TIMEOUT)
+        let protocols = PROTOCOLS[nth].iter().map(|name| {
+            JoinGroupRequestProtocol::default()
+                .with_name(StrBytes::from_static_str(name))
+                .with_metadata(metadata(nth, name))
+        });
+        let request = join_request(Bytes::new(), REBALANCE_TIMEOUT)
+            .with_protocols(protocols.collect())
             .with_session_timeout_ms(self.options.session.as_millis() as i32);
         self.members[nth].send_join(request).await
     }
@@ -163,9 +180,30 @@ impl StableGroup {
         match joined {
             Err(NetworkException) => self.has_late_join = true,
             Err(UnknownMemberId | FencedInstanceId) => self.members[nth].id = StrBytes::default(),
+            Ok(ref response) if !response.members.is_empty() => self.check_protocol(nth, response),
             _ => {}
         }
         joined
+    }
+
+    /// Checks the response to the `leader`. It breaks ties, so its vote decides between two members.
+    fn check_protocol(&self, leader: usize, joined: &JoinGroupResponse) {
+        let members = Vec::from_iter(joined.members.iter().map(|it| {
+            let is_second = it.group_instance_id.as_deref() == Some(STATIC.members[1]);
+            (usize::from(is_second), &it.metadata)
+        }));
+        let is_common = |name: &&str| {
+            members
+                .iter()
+                .all(|(nth, _)| PROTOCOLS[*nth].contains(name))
+        };
+        let expected = PROTOCOLS[leader].iter().copied().find(is_common);
+        let got = joined.protocol_name.as_deref().unwrap_or_default();
+        if Some(got) != expected || members.iter().any(|(nth, it)| **it != metadata(*nth, got)) {
+            let property = "group protocol: the leader gets the elected protocol and its metadata";
+            let what = format!("got {got:?} with {members:?}, expected {expected:?}");
+            self.run.fail(self.members[leader].failure(property, &what));
+        }
     }
 
     /// Joins, and sends heartbeats until the coordinator may have missed one.
