@@ -116,6 +116,7 @@ impl Checkers {
                 .check(now, || broker.metadata().state())?;
             if self.rounds % RESOURCE_CHECK_EVERY == 0 {
                 self.limits.check(node, &broker)?;
+                self.limits.check_coordinators(run, node, &broker)?;
             }
             let catalog = broker.catalog();
             for partition in catalog.partitions() {

@@ -5,13 +5,25 @@
 //! them within seconds.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use highwater_broker::Usage;
 use highwater_log::Log;
+use highwater_metadata::state::{OFFSETS_TOPIC, SESSIONS_TOPIC, TRANSACTIONS_TOPIC};
 
 use crate::cluster::{Node, SimBroker};
-use crate::history::Failure;
+use crate::exec;
+use crate::history::{Failure, RECOVERY_TIME};
 use crate::plan::Plan;
+use crate::run::Run;
+
+/// The internal topics, and the settings that limit the memory of their coordinators.
+const COORDINATOR_LIMITS: [(&str, &str); 4] = [
+    (OFFSETS_TOPIC, "group.coordinator.max.bytes"),
+    (OFFSETS_TOPIC, "group.coordinator.offsets.max.bytes"),
+    (SESSIONS_TOPIC, "mqtt.max.session.bytes"),
+    (TRANSACTIONS_TOPIC, "transaction.coordinator.max.bytes"),
+];
 
 /// The resource limits of a broker in one run.
 #[derive(Clone, Debug)]
@@ -23,6 +35,8 @@ pub struct Limits {
     files: usize,
     /// The peak segment count of each node. Files of deleted segments remain for a while.
     segments: BTreeMap<u8, usize>,
+    /// Since when each node has used one of [`COORDINATOR_LIMITS`] without being a coordinator.
+    unreleased: BTreeMap<(u8, &'static str), Duration>,
 }
 
 impl Limits {
@@ -44,7 +58,42 @@ impl Limits {
             views: 20,
             files: 20 * partitions,
             segments: BTreeMap::new(),
+            unreleased: BTreeMap::new(),
         }
+    }
+
+    /// Checks that a broker releases the memory of the coordinators that have moved away.
+    ///
+    /// # Errors
+    /// It has not done so within [`RECOVERY_TIME`] without a fault.
+    pub fn check_coordinators(
+        &mut self,
+        run: &Run,
+        node: &Node,
+        broker: &SimBroker,
+    ) -> Result<(), Failure> {
+        let state = broker.metadata().state();
+        for (topic, setting) in COORDINATOR_LIMITS {
+            let key = (node.number(), setting);
+            let used = broker.share_monitor().used(setting);
+            let mut partitions = state.topic(topic).into_iter().flat_map(|it| &it.partitions);
+            if used == 0 || partitions.any(|it| it.leader == Some(broker.metadata().broker())) {
+                self.unreleased.remove(&key);
+                continue;
+            }
+            let since = *self.unreleased.entry(key).or_insert(exec::now());
+            let disturbed = run.faults.last_active(&run.cluster, |_| true);
+            if exec::now() > since.max(disturbed.unwrap_or_default()) + RECOVERY_TIME {
+                return Err(Failure::safety(
+                    "no resource leaks: an unloaded coordinator releases its memory",
+                    format!(
+                        "broker {} leads no partition of {topic}, but uses {used} of {setting}",
+                        node.number()
+                    ),
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Compares the resource usage of `broker` on `node` with the limits.
