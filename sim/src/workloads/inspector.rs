@@ -8,6 +8,7 @@ mod consumer_group;
 mod coordinators;
 mod own_topic;
 mod partitions;
+mod validation;
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -33,7 +34,7 @@ use crate::run::{Phase, Run, Workload};
 const NAME: &str = "inspector";
 
 /// The number of inspections in [`Inspector::inspect`].
-const INSPECTIONS: u64 = 18;
+const INSPECTIONS: u64 = 20;
 
 type Inspected = Result<(), ClientError>;
 
@@ -87,6 +88,8 @@ impl Inspector {
             14 => self.write_markers().await,
             15 => self.create_and_delete_group().await,
             16 => self.join_consumer_group().await,
+            17 => self.validate_settings().await,
+            18 => self.validate_topics().await,
             _ => self.describe_transactions().await,
         }
     }
