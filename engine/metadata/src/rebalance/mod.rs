@@ -8,6 +8,8 @@ mod operation;
 mod plan;
 mod planner;
 mod targets;
+#[cfg(test)]
+mod tests;
 
 pub(crate) use growth::BATCH_MAX;
 pub use operation::{Amount, Move, Rebalance, RebalanceGoal};

@@ -5,6 +5,7 @@ use highwater_types::Principal;
 
 use super::cluster::*;
 use super::world::*;
+use crate::groups::usage::Size;
 use crate::groups::*;
 
 /// Makes a request as a user for a new group, and returns whether it was accepted.
@@ -183,4 +184,22 @@ fn offsets_count_before_they_are_durable() {
         world.request(|token| Event::Commit(token, request));
     }
     assert!((10..400).contains(&world.log.len()), "{}", world.log.len());
+}
+
+#[test]
+fn update_usage_releases_the_expired_members_of_a_full_table() {
+    let mut world = small();
+    world.coordinator.config.all_offsets_bytes_max = 1 << 30;
+    fill(&mut world, classic_member);
+    world.pass(20_000);
+    let config = Config {
+        all_members_bytes_max: 100_000,
+        ..Config::default()
+    };
+    world.coordinator.update_usage(&config, world.now);
+    let all = Size {
+        members: config.all_members_bytes_max,
+        offsets: 0,
+    };
+    assert!(!world.coordinator.usage.needs_count(all, &config, world.now));
 }
