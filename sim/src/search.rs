@@ -96,6 +96,7 @@ impl SearchArgs {
         let read = |path: &String| Scenario::read(path).map(|it| it.plan(it.first_schedule));
         let scenarios = self.files.iter().map(read).collect::<Result<Vec<_>, _>>()?;
         let mut marks = MarkReport::new()?;
+        self.check_directory()?;
         let output = Output::with_progress(format, self.budget.as_secs(), "CPU s");
         let search = Search {
             budget: self.budget,
@@ -141,6 +142,18 @@ impl SearchArgs {
         })
     }
 
+    /// Fails now, and not at the first finding, if no file can be written.
+    fn check_directory(&self) -> Result<(), String> {
+        let directory = &self.directory;
+        let probe = format!("{directory}/.probe-{}", std::process::id());
+        std::fs::create_dir_all(directory)
+            .and_then(|()| std::fs::write(&probe, ""))
+            .and_then(|()| std::fs::remove_file(&probe))
+            .map_err(|error| {
+                format!("cannot write findings to {directory}: {error}; choose another --directory")
+            })
+    }
+
     /// Writes the scenario file of a failed run, prints the violation, and returns it as JSON.
     fn write_finding(
         &self,
@@ -170,12 +183,12 @@ impl SearchArgs {
             mutant,
         };
         let replay = origin.command("replay");
-        std::fs::create_dir_all(&self.directory)
-            .and_then(|()| std::fs::write(&path, format!("# {replay}\n{text}")))
+        let shrink = origin.command("shrink");
+        std::fs::write(&path, format!("# {replay}\n{text}"))
             .map_err(|error| format!("{path}: {error}"))?;
         let detail = plain(&failure.detail);
         output.text(&format!(
-            "Property: {property}.\nObserved: {detail}.\nReplay: {replay}\n"
+            "Property: {property}.\nObserved: {detail}.\nReplay: {replay}\nShrink: {shrink}\n"
         ));
         Ok(json!({ "file": path, "property": property, "detail": detail, "replay": replay }))
     }

@@ -9,6 +9,9 @@ use serde::Serialize;
 
 use super::corpus::Coverage;
 
+/// A longer list would push the findings off the screen.
+const LISTED_MAX: usize = 30;
+
 /// All marks of the engine.
 #[derive(Default, Serialize)]
 pub struct MarkReport {
@@ -79,7 +82,10 @@ impl fmt::Display for MarkReport {
             ("not reached", &self.not_reached),
         ];
         let mut lists = lists.into_iter().filter(|(_, marks)| !marks.is_empty());
-        lists.try_for_each(|(title, marks)| write!(f, "\n{title}: {}", joined(marks)))
+        lists.try_for_each(|(title, marks)| match marks.len() {
+            ..=LISTED_MAX => write!(f, "\n{title}: {}", joined(marks)),
+            count => write!(f, "\n{title}: {count} marks, which `-o json` lists"),
+        })
     }
 }
 

@@ -35,8 +35,11 @@ impl Consumer {
             .cursors
             .get_mut(&place)
             .expect("every partition has a cursor");
-        let what = format!("{name}, {place}: offset {}, log start {start}", cursor.next);
-        self.run.log(name, format!("out of range: {what}"));
+        let what = format!(
+            "{name}, {place}: OFFSET_OUT_OF_RANGE at offset {}, and the log starts at {start}",
+            cursor.next
+        );
+        self.run.log(name, what.clone());
         self.run.marks.add("workload.consumer-out-of-range");
         // A cut may have removed the last record read, or reverted the log start offset since the fetch.
         let is_cut = || {
