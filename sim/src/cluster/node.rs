@@ -378,6 +378,11 @@ impl Node {
         self.set(Status::Up);
     }
 
+    /// Counts a coverage event of the simulator.
+    pub(super) fn mark(&self, event: &'static str) {
+        self.inner.marks.add(event);
+    }
+
     /// Adds a line about the process or its machine to the trace.
     pub fn log(&self, line: String) {
         self.trace_line(line);

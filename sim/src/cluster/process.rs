@@ -106,7 +106,16 @@ pub async fn run(node: &Node, plan: &Plan, runtime: Runtime) -> String {
         return exit(node, "rejected", &error);
     }
     match server.stop().await {
-        Ok(()) => "stopped cleanly".to_owned(),
+        Ok(()) => {
+            let catalog = server.broker().catalog();
+            if catalog
+                .partitions()
+                .any(|it| !it.with_log(|log| log.checkpoint().clean))
+            {
+                node.mark("workload.unclean-log-at-shutdown");
+            }
+            "stopped cleanly".to_owned()
+        }
         Err(error) => format!("stopped: {error}"),
     }
 }
