@@ -21,11 +21,13 @@ use kafka_protocol::messages::{
 use super::{Inspected, Inspector, NAME};
 use crate::client::admin::{TOPIC, TOPIC_ALREADY_EXISTS, create};
 use crate::client::wire::{only, text, topic};
+use crate::cluster::process::setting;
 use crate::exec;
 use crate::history::RECOVERY_TIME;
 
 const INVALID_PARTITIONS: i16 = 37;
 const INVALID_PRODUCER_EPOCH: i16 = 47;
+const TRANSACTION_COORDINATOR_FENCED: i16 = 52;
 const PREFERRED_LEADER_NOT_AVAILABLE: i16 = 80;
 const ELECTION_NOT_NEEDED: i16 = 84;
 
@@ -199,7 +201,7 @@ impl Inspector {
     }
 
     /// Aborts a new producer's transaction, as an operator does with a hanging one (KIP-664). The
-    /// marker must fence the older epochs of that producer.
+    /// marker must fence the older epochs of that producer and of its coordinator.
     pub(super) async fn write_markers(&mut self) -> Inspected {
         let own = self.own_topic().await?;
         let Some(leader) = own.and_then(|one| one.partitions[0].leader) else {
@@ -209,10 +211,16 @@ impl Inspector {
         let init = InitProducerIdRequest::default().with_transactional_id(None);
         let granted = self.call(broker, &init).await?;
         if self.has_code("InitProducerId", granted.error_code, &[0]) {
-            let code = self.write_marker(broker, granted.producer_id, 1).await?;
+            let code = self.write_marker(broker, granted.producer_id, 1, 1).await?;
             if self.has_code("WriteTxnMarkers", code, &[0]) {
-                let code = self.write_marker(broker, granted.producer_id, 0).await?;
+                let code = self.write_marker(broker, granted.producer_id, 0, 1).await?;
                 self.has_code("WriteTxnMarkers", code, &[INVALID_PRODUCER_EPOCH]);
+                if setting(&self.run.plan, "producer.id.expiration.ms") < 60_000 {
+                    // The producer's state may expire before the next marker arrives.
+                    return Ok(());
+                }
+                let code = self.write_marker(broker, granted.producer_id, 1, 0).await?;
+                self.has_code("WriteTxnMarkers", code, &[TRANSACTION_COORDINATOR_FENCED]);
             }
         }
         Ok(())
@@ -223,6 +231,7 @@ impl Inspector {
         broker: u8,
         id: ProducerId,
         epoch: i16,
+        coordinator_epoch: i32,
     ) -> Result<i16, ClientError> {
         let partition = WritableTxnMarkerTopic::default()
             .with_name(topic(NAME))
@@ -230,6 +239,7 @@ impl Inspector {
         let marker = WritableTxnMarker::default()
             .with_producer_id(id)
             .with_producer_epoch(epoch)
+            .with_coordinator_epoch(coordinator_epoch)
             .with_topics(vec![partition]);
         let request = WriteTxnMarkersRequest::default().with_markers(vec![marker]);
         let response = self.call(broker, &request).await?;
