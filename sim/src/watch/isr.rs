@@ -3,16 +3,19 @@
 
 use std::collections::BTreeMap;
 
-use highwater_metadata::MetadataState;
+use highwater_metadata::state::SKIPPED_EPOCHS;
+use highwater_metadata::{MetadataState, PartitionState};
 use highwater_timeline::Subject;
 use highwater_types::{BrokerId, TopicId, TopicIdPartition};
 
 use super::commits::Commits;
 use crate::cluster::replica::Replica;
 use crate::exemption::Exemption;
-use crate::history::Failure;
+use crate::history::{Failure, TopicPartition};
 use crate::plan::Durability;
 use crate::run::Run;
+
+const PROPERTY: &str = "ISR completeness: ISR and ELR members hold all committed records";
 
 /// The progress of one replica.
 #[derive(Clone, Copy)]
@@ -73,6 +76,9 @@ impl InSync {
                 let from_memory =
                     place.is_some_and(|place| run.durability(place) == Durability::Replicated);
                 let committed = commits.end(TopicIdPartition::new(topic.id, partition));
+                if let Some(place) = place.filter(|_| committed > 0) {
+                    check_lost_disks(truth, place, state)?;
+                }
                 for member in state.in_sync.iter().chain(&state.eligible) {
                     // It cannot be elected, and is checked as soon as it can.
                     if !state.is_verified(*member) {
@@ -101,7 +107,7 @@ impl InSync {
                         let ReplicaProgress { end, synced, .. } = *reached;
                         let BrokerId(member) = *member;
                         return Err(Failure::safety(
-                            "ISR completeness: ISR and ELR members hold all committed records",
+                            PROPERTY,
                             format!(
                                 "{}-{partition} is committed up to offset {committed}, but the log \
                                  of broker {member} ends at {end} and is fsynced up to {synced}; \
@@ -117,5 +123,24 @@ impl InSync {
             }
         }
         Ok(())
+    }
+}
+
+/// A broker has incarnation 0 from the commit that records the loss of its disk until it registers.
+/// Meanwhile it is not in the ELR, even as an unverified member, unless the last complete replica was lost.
+fn check_lost_disks(
+    truth: &MetadataState,
+    place: TopicPartition,
+    state: &PartitionState,
+) -> Result<(), Failure> {
+    let has_lost_disk = |id: &&BrokerId| truth.broker(**id).is_some_and(|it| it.incarnation == 0);
+    match state.eligible.iter().find(has_lost_disk) {
+        // A recovery or restore of the cluster also resets the incarnations of intact brokers.
+        Some(id) if state.unclean.0 == 0 && state.leader_epoch.0 < SKIPPED_EPOCHS => {
+            let what =
+                format!("broker {id} is known to have lost its disk, but is in the ELR of {place}");
+            Err(Failure::safety(PROPERTY, what).about(place))
+        }
+        _ => Ok(()),
     }
 }
