@@ -324,6 +324,7 @@ async fn phases(run: &Rc<Run>) -> Result<Judged, Failure> {
         Some(seen) => Err(seen),
         None => {
             let judged = heal_and_check(run).await?;
+            watch::stored::check(run)?;
             // Last, because it may wait, which must not change what the other checks see.
             converge::await_health(run).await?;
             Ok(judged)

@@ -16,6 +16,7 @@ mod leaders;
 mod offsets;
 pub(crate) mod quorum;
 mod resources;
+pub(crate) mod stored;
 mod unclean;
 
 use std::collections::BTreeMap;
