@@ -232,9 +232,9 @@ impl Log {
 
     /// Like [`Log::repair_read`], for a replica that may not know the outcome of the transactions
     /// below `resolve_below`: there, aborted batches become placeholders and committed ones lose
-    /// their transactional flag. Such batches are returned only below `stable`, the last stable
-    /// offset, so the result may be empty. Also returns the compaction state of the result;
-    /// `committed` is the high watermark.
+    /// their transactional flag. Batches beyond `stable`, the last stable offset, are returned
+    /// unchanged, but only once the high watermark `committed` has reached `resolve_below`. So the
+    /// result may be empty. Also returns the compaction state of the result.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -251,7 +251,10 @@ impl Log {
             rest = &rest[batch.bytes.len()..];
             let (base, end) = (batch.head.base_offset(), batch.head.end_offset());
             let producer = batch.head.facts.transactional_producer();
-            let Some(producer) = producer.filter(|_| base < resolve_below) else {
+            // No replica can have resolved this batch with the markers below `resolve_below`. Waiting
+            // could deadlock: a coordinator writes no marker until it has loaded the corrupt segment.
+            let is_unresolved = end > stable && committed >= resolve_below;
+            let Some(producer) = producer.filter(|_| base < resolve_below && !is_unresolved) else {
                 out.extend_from_slice(batch.bytes);
                 continue;
             };

@@ -270,6 +270,25 @@ fn an_unclean_election_resets_the_replicas_that_compacted_with_lost_records() {
 }
 
 #[test]
+fn a_repair_does_not_wait_for_an_open_transaction() {
+    for (commit, expected) in [(true, "0:a=1 2:b=1 3:c=1"), (false, "0:a=1 3:c=1")] {
+        let mut world = World::new(1, 2, 1 << 20);
+        world.write(Some(100), "a=1");
+        world.end_transaction(100, true);
+        world.roll();
+        world.write(Some(101), "b=1");
+        write_segment(&mut world, &["c=1"]);
+        world.catch_up(1);
+        world.clean(0);
+        assert_eq!(world.at(0).with_log(Log::compaction).end(), Offset(4));
+        assert!(world.repair(0, SegmentNo(1), 1));
+        world.end_transaction(101, commit);
+        world.catch_up(1);
+        assert_eq!(world.text(0), expected);
+    }
+}
+
+#[test]
 fn a_repair_from_an_uncompacted_replica_brings_no_aborted_record() {
     let mut world = World::new(1, 3, 1 << 20);
     world.write(Some(100), "a=aborted");
