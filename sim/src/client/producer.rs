@@ -28,7 +28,7 @@ use crate::mutant::Mutant;
 use crate::run::Run;
 
 pub(crate) use options::{Acks, ProduceOptions};
-pub(crate) use pipeline::{Delivery, IN_FLIGHT_MAX, is_fencing};
+pub(crate) use pipeline::{Delivery, IN_FLIGHT_MAX};
 
 /// An encoded batch.
 #[derive(Clone)]

@@ -447,7 +447,17 @@ fn check_leader(
             .remote
             .is_some_and(|it| it.uploads_stop_at.is_some())
         && truth.tier(key).is_none_or(|it| it.log.is_empty());
+    // A restore creates no tier for a partition whose tiered records were all deleted.
+    let is_restored_start = truth.tier(key).is_none()
+        && run
+            .plan
+            .place(&name.topic, name.partition)
+            .is_some_and(|place| {
+                let cuts = run.history.borrow().losses.of(place);
+                !cuts.is_empty() && local.start.wire() <= run.retention.borrow().start_max(place)
+            });
     let property = if local.start > end
+        && !is_restored_start
         && !may_have_expired
         && !run
             .exemptions

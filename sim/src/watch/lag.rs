@@ -36,21 +36,17 @@ pub struct Lags {
     milestones: BTreeMap<(TopicPartition, u8), Milestone>,
     /// When the writes of the partition last depended on the follower, despite its disk problem.
     needed_at: BTreeMap<(TopicPartition, u8), Duration>,
+    /// The highest `min.insync.replicas` in each leader epoch, which a leader may remember.
+    min_isr: BTreeMap<(TopicPartition, LeaderEpoch), u8>,
     /// The last time at which a fault disturbed a node that the quorum needed then.
     quorum_disturbed_at: Option<Duration>,
 }
 
 /// Whether `node` has a disk problem, and too few members of `isr` have none.
-fn is_needed(
-    run: &Run,
-    truth: &MetadataState,
-    partition: TopicPartition,
-    isr: &[BrokerId],
-    node: u8,
-) -> bool {
+fn is_needed(truth: &MetadataState, isr: &[BrokerId], min_isr: u8, node: u8) -> bool {
     let healthy = isr.iter().filter(|id| truth.disk_problem(**id).is_none());
     truth.disk_problem(crate::cluster::id_of(node)).is_some()
-        && healthy.count() < usize::from(run.cluster.min_in_sync(&partition.topic_name()))
+        && healthy.count() < usize::from(min_isr)
 }
 
 impl Lags {
@@ -68,6 +64,7 @@ impl Lags {
             let Some(state) = state.filter(|state| state.in_sync.len() > 1) else {
                 continue;
             };
+            let min_isr = self.observe_min_isr(run, truth, place, state.leader_epoch);
             let by_sync = run.durability(place) == Durability::Fsync;
             let (mut leader, mut reached) = (None, Vec::new());
             Replica::for_each(&run.cluster, place, |replica| {
@@ -92,7 +89,7 @@ impl Lags {
                     is_excused: false,
                 });
                 let lag = now - milestone.at;
-                if is_needed(run, truth, place, &state.in_sync, node) {
+                if is_needed(truth, &state.in_sync, min_isr, node) {
                     self.needed_at.insert((place, node), now);
                 }
                 let limit = self.limit(&run.plan, place, node);
@@ -124,6 +121,25 @@ impl Lags {
             }
         }
         Ok(())
+    }
+
+    fn observe_min_isr(
+        &mut self,
+        run: &Run,
+        truth: &MetadataState,
+        place: TopicPartition,
+        epoch: LeaderEpoch,
+    ) -> u8 {
+        let name = place.topic_name();
+        let altered = truth
+            .topic(&name)
+            .and_then(|it| it.configs.get("min.insync.replicas")?.parse().ok());
+        let highest = self
+            .min_isr
+            .entry((place, epoch))
+            .or_insert(run.cluster.min_in_sync(&name));
+        *highest = altered.unwrap_or(0).max(*highest);
+        *highest
     }
 
     /// How long the follower `node` may lag. Its removal takes some time after it was last needed.

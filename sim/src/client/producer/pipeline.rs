@@ -40,6 +40,8 @@ pub(super) struct InFlightRequest {
     broker: u8,
     correlation: i32,
     batches: Vec<Batch>,
+    /// The partitions whose earlier batches another broker may still have been forwarding.
+    overtaken: Vec<TopicPartition>,
 }
 
 impl Producer {
@@ -109,11 +111,20 @@ impl Producer {
                 // Without idempotence, a retry could be a duplicate.
                 batches.iter().for_each(|it| self.dequeue(it));
             }
+            let forwarded = self
+                .in_flight
+                .iter()
+                .filter(|it| self.run.plan.forwards && it.broker != broker);
+            let overtaken = forwarded
+                .flat_map(|it| &it.batches)
+                .map(|it| it.place)
+                .collect();
             match self.send(broker, &batches).await {
                 Ok(correlation) => self.in_flight.push_back(InFlightRequest {
                     broker,
                     correlation,
                     batches,
+                    overtaken,
                 }),
                 Err(error) => {
                     self.on_disconnect(broker, &error);
@@ -143,6 +154,13 @@ impl Producer {
                     self.dequeue(&batch);
                     Delivery::Acked(batch, base_offset)
                 }
+                // Responses are read in the order of the requests, so the predecessor may count as acknowledged.
+                Err(ResponseError::OutOfOrderSequenceNumber)
+                    if request.overtaken.contains(&batch.place) =>
+                {
+                    self.run.marks.add("workload.out-of-order-in-flight");
+                    Delivery::Failed
+                }
                 Err(error) if self.is_fatal(&batch, error) => {
                     Delivery::Rejected(batch.place, error)
                 }
@@ -170,7 +188,7 @@ impl Producer {
         let (property, subject) = match error {
             _ if is_retriable(error.code()) => return false,
             ResponseError::ConcurrentTransactions if is_transactional => return false,
-            _ if is_transactional && is_fencing(error) => return true,
+            _ if is_transactional && self.is_fenced_by(error) => return true,
             ResponseError::OutOfOrderSequenceNumber if self.id.is_some() => {
                 let queue = &self.partitions[&place];
                 if queue.batches[0].1.records != batch.records {
@@ -213,13 +231,21 @@ impl Producer {
             .fail(Failure::safety(property, what).about(subject));
         true
     }
-}
 
-/// Whether a transactional producer needs a new epoch after `error`.
-pub(crate) fn is_fencing(error: ResponseError) -> bool {
-    use ResponseError as E;
-    matches!(
-        error,
-        E::InvalidProducerEpoch | E::InvalidTxnState | E::ProducerFenced | E::TransactionAbortable
-    )
+    /// Whether a transactional producer needs a new epoch after `error`.
+    pub fn is_fenced_by(&self, error: ResponseError) -> bool {
+        use ResponseError as E;
+        match error {
+            E::InvalidProducerEpoch
+            | E::InvalidTxnState
+            | E::ProducerFenced
+            | E::TransactionAbortable => true,
+            // Each `cluster recover` skips 2^32 producer ids, and a successor then gets a new one.
+            E::InvalidProducerIdMapping => self
+                .id
+                .zip(self.run.cluster.latest_metadata())
+                .is_some_and(|((id, _), state)| id >> 32 < i64::from(state.recovery_id().count)),
+            _ => false,
+        }
+    }
 }

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_broker::RECOVERY_PENDING_FILE;
-use highwater_metadata::MetadataState;
+use highwater_metadata::{MetadataState, read_state_prefix};
 use highwater_recovery::{Inventory, Plan, RecoveryError, Survivor, plan_recovery, recover};
-use highwater_runtime::{Lock, Runtime};
+use highwater_runtime::{Disk, Lock, Runtime};
 use highwater_sim_runtime::Tear;
 use highwater_types::{LevelRange, Offset, TopicIdPartition};
 
@@ -136,7 +136,12 @@ impl ClusterNemesis {
         }
         // The clients use the survivors alone for a while.
         exec::sleep(Duration::from_secs(2)).await;
-        self.expect_exit(lost, "recovered without this node")
+        // A node whose disk was replaced, and that has not joined since, is a new node.
+        let mut members = lost.to_vec();
+        members.retain(|it| {
+            read_state_prefix(&Disk::new(it.disk()), LevelRange::RELEASED).has_cluster_id()
+        });
+        self.expect_exit(&members, "recovered without this node")
             .await?;
         for node in lost {
             node.replace_disk();

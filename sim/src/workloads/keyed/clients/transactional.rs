@@ -22,7 +22,6 @@ use kafka_protocol::protocol::{Request, StrBytes};
 
 use super::{Interrupted, KeyedProducer, below};
 use crate::client::is_retriable;
-use crate::client::producer::is_fencing;
 use crate::client::route::Coordinator;
 use crate::exec;
 use crate::history::TopicPartition;
@@ -314,7 +313,7 @@ impl TransactionalProducer {
                         Some(ResponseError::ConcurrentTransactions) => {}
                         _ if is_retriable(code) => self.is_ambiguous = true,
                         Some(error) => {
-                            if !is_fencing(error) {
+                            if !producer.client.is_fenced_by(error) {
                                 producer.unexpected(api, code);
                             }
                             return Err(Interrupted::Rejected(code));

@@ -2,9 +2,30 @@
 //! records are stored in send order.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
-use crate::history::{Failure, SentRecord};
+use crate::exemption::Exemption;
+use crate::history::{Failure, SentRecord, TopicPartition};
 use crate::run::CheckInput;
+
+/// Whether the backup has one copy of `sent`, and a retry has stored the other after the restore.
+/// Exactly-once delivery does not span a restore (`guarantees.md`).
+fn spans_restore(
+    evidence: &CheckInput<'_>,
+    place: TopicPartition,
+    sent: &SentRecord,
+    copies: Range<i64>,
+) -> bool {
+    let cause = |offset| {
+        evidence
+            .history
+            .losses
+            .of_record(place, Some(offset), sent.timestamp)
+    };
+    let is_restore =
+        |it: &Exemption| *it == Exemption::AfterBackup && cause(copies.start).is_none();
+    evidence.excuses(cause(copies.end).filter(is_restore))
+}
 
 /// Checks the order of each producer's records in each final log.
 ///
@@ -31,6 +52,9 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
                 producer, number, ..
             } = **sent;
             if let Some(first) = seen.insert((producer, number), read.offset) {
+                if spans_restore(evidence, *place, sent, first..read.offset) {
+                    continue;
+                }
                 return Err(Failure::safety(
                     "no duplicates: a record sent once, or idempotently, is stored once",
                     format!(

@@ -66,7 +66,11 @@ pub fn identify(
 
 /// Checks both directions at the end of a run.
 pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
-    check_outbound_order(evidence.history)?;
+    let bridge = evidence.plan.get::<MqttPlan>().and_then(|it| it.bridge);
+    check_outbound_order(
+        evidence.history,
+        bridge.is_some_and(|it| it.edit_pause_max.is_some()),
+    )?;
     check_inbound_durability(evidence.history, evidence.exemptions)?;
     check_inbound_order(evidence.history)
 }
@@ -165,7 +169,7 @@ fn is_before(mqtt: &MqttHistory, older: &Message, newer: &Message) -> bool {
     }
 }
 
-fn check_outbound_order(history: &History) -> Result<(), Failure> {
+fn check_outbound_order(history: &History, has_edits: bool) -> Result<(), Failure> {
     let (mqtt, arrivals) = (history.mqtt(), first_arrivals(history.mqtt()));
     // The last first arrival of each topic from each partition.
     let mut last = BTreeMap::<_, BTreeMap<_, &Message>>::new();
@@ -183,6 +187,10 @@ fn check_outbound_order(history: &History) -> Result<(), Failure> {
             return Err(Failure::safety(property, message.to_string())
                 .about(message)
                 .since(it.at));
+        }
+        // Retention has overtaken the bridge. An edited filter then starts with the retained copy.
+        if has_edits && message.retain && mqtt.is_deleted(message, it.at) {
+            continue;
         }
         let last = last.entry(message.topic).or_default();
         if let Some(newer) = last.values().find(|other| is_before(mqtt, message, other)) {
