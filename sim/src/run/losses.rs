@@ -227,7 +227,8 @@ impl LossTracker {
             cuts.open(place, cause, tracked.fsynced_end, exec::now());
         }
         // A compacted or tiered log can lack records below the end of an epoch.
-        if cause.is_some() && topic.compaction.is_none() && !run.plan.is_tiered(topic) {
+        // Leaders before the cut count too: an unclean election can bring back what they truncated.
+        if topic.compaction.is_none() && !run.plan.is_tiered(topic) {
             tracked.note_leaders(run, place);
         }
         tracked.clear_suspects(run, place, &state, &replicas);
