@@ -220,6 +220,7 @@ mod tests {
         let code = [
             "engine",
             "sim/src/client",
+            "sim/src/cluster",
             "sim/src/nemesis",
             "sim/src/workloads",
         ]
