@@ -193,7 +193,8 @@ impl StoreWatch {
                 .about(Actor::Tier));
             }
             if *new != old || !deleted.is_empty() {
-                self.read(&store, key, new, Offset::ZERO)
+                // A manifest may list chunks before the log start, which a restore does not copy.
+                self.read(&store, key, new, new.start)
                     .map_err(|it| self.damaged(&truth, it))?;
             }
         }
@@ -337,7 +338,7 @@ impl StoreWatch {
         let summary = ready(store.backup_summary(id))?;
         let (contents, mut partitions) = (ready(store.backup_contents(&summary))?, BTreeMap::new());
         for (key, copy) in contents.partitions {
-            let mut chunks = self.read(store, key, &copy.tiered, Offset::ZERO)?;
+            let mut chunks = self.read(store, key, &copy.tiered, copy.tiered.start)?;
             chunks.extend(self.read(store, key, &copy.log, Offset::ZERO)?);
             partitions.insert(key, PartitionCopy { key, copy, chunks });
         }
