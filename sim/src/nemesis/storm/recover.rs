@@ -9,7 +9,7 @@ use std::time::Duration;
 use highwater_broker::RECOVERY_PENDING_FILE;
 use highwater_metadata::{MetadataState, read_state_prefix};
 use highwater_recovery::{Inventory, Plan, RecoveryError, Survivor, plan_recovery, recover};
-use highwater_runtime::{Disk, Lock, Runtime};
+use highwater_runtime::{Lock, Runtime};
 use highwater_sim_runtime::Tear;
 use highwater_types::{LevelRange, Offset, TopicIdPartition};
 
@@ -139,10 +139,16 @@ impl ClusterNemesis {
         // A node whose disk was replaced, and that has not joined since, is a new node.
         let mut members = lost.to_vec();
         members.retain(|it| {
-            read_state_prefix(&Disk::new(it.disk()), LevelRange::RELEASED).has_cluster_id()
+            // The disk handle of the process that lost power reads nothing.
+            let state = read_state_prefix(it.new_process().disk(), LevelRange::RELEASED);
+            it.disk().kill();
+            state.has_cluster_id()
         });
         self.expect_exit(&members, "recovered without this node")
             .await?;
+        if !members.is_empty() {
+            self.run.marks.add("workload.old-voter-rejected");
+        }
         for node in lost {
             node.replace_disk();
             restart(&self.run, node);
