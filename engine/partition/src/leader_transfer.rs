@@ -41,6 +41,19 @@ impl LeaderTransfer {
 }
 
 impl Partition {
+    /// Whether this leader has to remove a follower from the ISR, which no transfer may delay.
+    pub fn has_lagging_follower(&self) -> bool {
+        let state = self.lock();
+        let Role::Leading(leader) = &state.role else {
+            return false;
+        };
+        leader.has_lagging_follower(
+            state.local_offsets(),
+            state.config.lag_max,
+            self.runtime.mono(),
+        )
+    }
+
     /// Rejects acks=1 batches until the leader epoch `next` begins, but at most for `limit`. Returns
     /// whether all earlier ones are acknowledged and on every ISR member; if not, call it again.
     pub fn prepare_transfer(&self, next: LeaderEpoch, limit: Duration) -> bool {

@@ -388,6 +388,23 @@ impl LeaderState {
         }
     }
 
+    /// Whether a member of the maximal ISR is behind `own`, and has lagged for over `lag_max`.
+    #[must_use]
+    pub fn has_lagging_follower(
+        &self,
+        own: ReplicaOffsets,
+        lag_max: Duration,
+        now: Duration,
+    ) -> bool {
+        let is_behind = |id| {
+            self.followers
+                .get(&id)
+                .is_none_or(|it| it.offsets.counted(self.by_sync) < own.end)
+        };
+        self.maximal_isr()
+            .any(|id| id != self.me && is_behind(id) && self.should_shrink_isr(id, lag_max, now))
+    }
+
     /// ISR expand: whether the log of `broker` qualifies it, as [`Self::propose_isr`] lists.
     fn should_expand_isr(
         &self,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use highwater_partition::{AlterIsrOutcome, Partition, ReadySet, Status};
 use highwater_protocol_peer::{AlterIsr, AlterIsrErrorCode};
-use highwater_runtime::task::timeout;
+use highwater_runtime::task::{Either, select_biased, timeout};
 use highwater_runtime::{AlterIsrStep, Observation};
 use highwater_types::{BrokerId, IsrChange, TopicIdPartition, plant};
 
@@ -263,6 +263,22 @@ impl IsrUpdater {
         Some(responses)
     }
 
+    /// Runs while a request is pending, which may wait for a leader transfer. No follower can be
+    /// removed meanwhile, so an empty request tells the controller when that is due.
+    async fn report_blocked_shrinks(&self) {
+        loop {
+            self.ctx.runtime.sleep(INTERVAL).await;
+            if self
+                .ctx
+                .catalog()
+                .partitions()
+                .any(|it| it.has_lagging_follower())
+            {
+                self.send_alter_isr(Vec::new()).await;
+            }
+        }
+    }
+
     async fn submit_isr_changes(&self, proposals: Vec<(Arc<Partition>, IsrChange)>) {
         let ctx = &self.ctx;
         let changes: Vec<IsrChange> = proposals.iter().map(|(_, change)| change.clone()).collect();
@@ -273,7 +289,8 @@ impl IsrUpdater {
             }
             changes
         });
-        let Some(responses) = self.send_alter_isr(changes).await else {
+        let sent = select_biased(self.send_alter_isr(changes), self.report_blocked_shrinks());
+        let Either::First(Some(responses)) = sent.await else {
             ctx.runtime.mark("isr.no-response");
             for (partition, change) in proposals {
                 partition.on_alter_isr_outcome(change.leader_epoch, AlterIsrOutcome::NoResponse);

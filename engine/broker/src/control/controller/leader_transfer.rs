@@ -70,6 +70,12 @@ impl TransferPreparer {
         Arc::clone(&self.urgent_changes)
     }
 
+    /// Expedites the transfer in progress, if any, for a change that already waits behind it.
+    pub(crate) async fn expedite_pending(&self) {
+        let _urgent = self.expedite();
+        self.ctx.runtime.sleep(self.ctx.session_timeout() / 4).await;
+    }
+
     /// Prepares this broker's own partitions. The heartbeat that requests the shutdown cannot wait long.
     pub(crate) async fn prepare_shutdown(&self) {
         let metadata = &self.ctx.metadata;
@@ -104,6 +110,7 @@ impl TransferPreparer {
             while runtime.mono() < deadline && !is_overdue() {
                 runtime.sleep(POLL_INTERVAL).await;
             }
+            runtime.mark("transfer.overdue");
             let leaders = Vec::from_iter(transfers.keys().map(|id| id.0));
             warn!(
                 runtime,
