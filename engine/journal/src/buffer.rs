@@ -16,6 +16,8 @@ const APPEND_BYTES_MAX: usize = 32 << 10;
 pub struct AppendBuffer {
     journal: Journal,
     bytes: Vec<u8>,
+    /// The length of the previous entry, which the next is likely to have too.
+    last_len: usize,
     /// Whether an append was not copied since the last [`AppendBuffer::clear`].
     is_incomplete: bool,
 }
@@ -27,6 +29,7 @@ impl AppendBuffer {
         Self {
             journal,
             bytes: Vec::new(),
+            last_len: 0,
             is_incomplete: false,
         }
     }
@@ -47,6 +50,10 @@ impl AppendBuffer {
             && self.journal.has_buffer_room()
         {
             total.fetch_add(bytes.len(), Ordering::Relaxed);
+            if self.bytes.is_empty() {
+                // Only the length is counted, so the capacity must not be far larger.
+                self.bytes.reserve(self.last_len.min(4 * bytes.len()));
+            }
             self.bytes.extend_from_slice(bytes);
         } else {
             self.clear();
@@ -62,8 +69,10 @@ impl AppendBuffer {
 
     /// Empties the buffer, when a sync begins.
     pub fn clear(&mut self) {
-        let len = std::mem::take(&mut self.bytes).len();
-        self.journal.buffered().fetch_sub(len, Ordering::Relaxed);
+        self.last_len = std::mem::take(&mut self.bytes).len();
+        self.journal
+            .buffered()
+            .fetch_sub(self.last_len, Ordering::Relaxed);
         self.is_incomplete = false;
     }
 }

@@ -3,7 +3,8 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use highwater_runtime::{BLOCK_BYTES, DiskError};
+use bytes::BytesMut;
+use highwater_runtime::{BLOCK_BYTES, DiskError, block_buffer};
 
 use crate::Journal;
 use crate::files::Active;
@@ -15,7 +16,7 @@ pub struct Commit {
     journal: Journal,
     /// `None` if the journal has no file to write to.
     active: Option<Active>,
-    frame: Vec<u8>,
+    frame: BytesMut,
     began: Duration,
 }
 
@@ -49,7 +50,7 @@ impl Journal {
         if inner.state.request_spare(len as u64, began) {
             self.start_store(inner);
         }
-        let mut frame = Vec::with_capacity(len);
+        let mut frame = block_buffer(len);
         frame.resize(HEADER_BYTES, 0);
         Commit {
             journal: self.clone(),
@@ -109,6 +110,7 @@ impl Commit {
                 let mut inner = journal.lock();
                 inner.state.on_commit(len, self.began);
                 inner.counts.commits += 1;
+                inner.last_commit_len = len;
             }
         }
         journal.lock().is_committing = false;

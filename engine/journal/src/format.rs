@@ -9,7 +9,7 @@
 //! header and the body. A file gets a new random `salt` whenever it is reused, so neither its earlier
 //! commits nor a client's payload can pass for a commit.
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use highwater_runtime::BLOCK_BYTES;
 use highwater_types::plant;
 
@@ -37,7 +37,8 @@ pub(crate) struct Place {
 
 impl Place {
     /// Fills in the first [`HEADER_BYTES`] of `frame`, and pads it to whole blocks.
-    pub(crate) fn finish(self, mut frame: Vec<u8>) -> Bytes {
+    pub(crate) fn finish(self, frame: impl Into<Bytes>) -> Bytes {
+        let mut frame = BytesMut::from(frame.into());
         let len = frame.len();
         assert!(len <= FRAME_BYTES_MAX, "a frame has {len} bytes");
         let mut header = &mut frame[4..HEADER_BYTES];
@@ -78,7 +79,7 @@ pub(crate) struct Entry<'a> {
 impl<'a> Entry<'a> {
     pub(crate) const FIXED_BYTES: usize = 22;
 
-    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, out: &mut impl BufMut) {
         out.put_u64(self.run.0);
         out.put_u64(self.position);
         out.put_u16(u16::try_from(self.path.len()).expect("a path has two file names"));

@@ -40,6 +40,7 @@ pub(crate) struct Inner {
     pub(crate) store: Option<Store>,
     pub(crate) counts: JournalSample,
     pub(crate) is_committing: bool,
+    pub(crate) last_commit_len: u64,
     pub(crate) last_replay: LastReplay,
     error_log: LogLimiter,
 }
@@ -70,6 +71,7 @@ impl Journal {
                 store: Some(store),
                 counts: JournalSample::default(),
                 is_committing: false,
+                last_commit_len: 0,
                 last_replay: LastReplay::default(),
                 error_log: LogLimiter::default(),
             }),

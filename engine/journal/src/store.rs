@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use highwater_runtime::{Disk, DiskError, DiskErrorKind, debug};
+use highwater_runtime::{Disk, DiskError, DiskErrorKind, block_buffer, debug};
 
 use crate::Journal;
 use crate::files::JournalFile;
@@ -11,8 +10,10 @@ use crate::format::{DIR, MANIFEST, file_path};
 use crate::manifest::ManifestFile;
 use crate::state::Step;
 
-/// A new file is filled in writes of this size. Commits share the device with them.
-const FILL_BYTES: u64 = 1 << 20;
+/// The bounds of the writes that fill a new file. They alternate with commits, which wait for them.
+/// With three times the bytes of a commit, the file is ready before the active one is full.
+const FILL_BYTES_MIN: u64 = 512 << 10;
+const FILL_BYTES_MAX: u64 = 8 << 20;
 /// No file is created unless this much space stays free, which is more than Produce needs.
 const FREE_BYTES_MIN: u64 = 128 << 20;
 /// After this many failed attempts in a row, those who wait for the manifest get the error.
@@ -87,7 +88,7 @@ impl Store {
                 self.remove(disk).await?;
                 journal.lock().state.finish_step(change);
             }
-            Step::Create(len) => match self.fill(disk, len).await {
+            Step::Create(len) => match self.fill(journal, len).await {
                 Ok(None) => {}
                 Ok(Some(file)) => journal.lock().state.files.add_spare(file),
                 Err(error) => {
@@ -121,15 +122,21 @@ impl Store {
     }
 
     /// Writes the next part of a new file, and returns the file once it and a manifest are durable.
-    async fn fill(&mut self, disk: &Disk, len: u64) -> Result<Option<JournalFile>, DiskError> {
+    async fn fill(
+        &mut self,
+        journal: &Journal,
+        len: u64,
+    ) -> Result<Option<JournalFile>, DiskError> {
+        let disk = journal.runtime().disk();
         let (file, written) = match self.filling.take() {
             Some(filling) => filling,
             None => (self.create(disk, len)?, 0),
         };
-        let part = FILL_BYTES.min(file.len - written);
-        file.handle
-            .write(written, Bytes::from(vec![0; part as usize]))
-            .await?;
+        let part = (3 * journal.lock().last_commit_len).clamp(FILL_BYTES_MIN, FILL_BYTES_MAX);
+        let part = part.min(file.len - written);
+        let mut zeros = block_buffer(part as usize);
+        zeros.resize(part as usize, 0);
+        file.handle.write(written, zeros.freeze()).await?;
         if written + part < file.len {
             self.filling = Some((file, written + part));
             return Ok(None);

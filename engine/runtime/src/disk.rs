@@ -14,7 +14,7 @@
 
 use std::fmt;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes, BytesMut};
 
 use crate::handle::handle;
 use crate::task::LocalBoxFuture;
@@ -36,6 +36,16 @@ handle! {
 
 /// Positions and lengths in a [`DirectFile`] are multiples of this.
 pub const BLOCK_BYTES: usize = 4096;
+
+/// An empty buffer for `capacity` bytes that starts at a block boundary in memory. A [`DirectFile`]
+/// must copy any other before it writes it.
+#[must_use]
+pub fn block_buffer(capacity: usize) -> BytesMut {
+    let mut buffer = BytesMut::with_capacity(capacity + BLOCK_BYTES);
+    buffer.resize(buffer.as_ptr().addr().wrapping_neg() % BLOCK_BYTES, 0);
+    buffer.advance(buffer.len());
+    buffer
+}
 
 /// A disk operation that waits for the device.
 pub type DiskFuture = LocalBoxFuture<'static, Result<(), DiskError>>;

@@ -30,7 +30,7 @@ pub mod task;
 
 pub use disk::{
     BLOCK_BYTES, DirEntry, DirectFile, DirectFileBackend, Disk, DiskBackend, DiskError,
-    DiskErrorKind, DiskFuture, File, FileBackend,
+    DiskErrorKind, DiskFuture, File, FileBackend, block_buffer,
 };
 pub use kv::{Kv, KvBackend, KvError, KvOp};
 pub use limits::{ProcessLimit, ResourceLimits};

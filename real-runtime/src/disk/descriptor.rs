@@ -79,6 +79,11 @@ impl Descriptor {
         descriptor
     }
 
+    /// A number that counts the files that this process has opened.
+    pub(super) fn id(&self) -> u64 {
+        self.id
+    }
+
     /// Returns the file, reopening it if necessary. Fails with `NotFound` if it was closed and its
     /// path no longer leads to it.
     pub(super) fn get(self: &Arc<Self>) -> io::Result<Arc<File>> {

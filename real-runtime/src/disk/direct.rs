@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use bytes::Bytes;
-use highwater_runtime::{BLOCK_BYTES, DirectFileBackend, DiskError, DiskFuture};
+use highwater_runtime::{BLOCK_BYTES, DirectFileBackend, DiskError, DiskFuture, block_buffer};
 
 use super::error::disk_error;
 use super::{RealDisk, lost_job};
@@ -37,10 +37,7 @@ impl DirectFileBackend for RealDirectFile {
     fn write(&self, position: u64, blocks: Bytes) -> DiskFuture {
         let inner = Arc::clone(&self.0);
         let done = self.0.disk.inner.direct.run(move || {
-            let mut buffer = aligned_end(blocks.len());
-            let start = buffer.len();
-            buffer.extend_from_slice(&blocks);
-            let written = os::write_durably(&inner.file, &buffer[start..], position);
+            let written = os::write_durably(&inner.file, &aligned(blocks), position);
             written.map_err(|error| disk_error("write", &inner.path, &error))
         });
         Box::pin(async move {
@@ -50,26 +47,28 @@ impl DirectFileBackend for RealDirectFile {
     }
 
     fn read(&self, position: u64, len: usize) -> Result<Bytes, DiskError> {
-        let mut buffer = aligned_end(len);
-        let (start, mut filled) = (buffer.len(), 0);
-        buffer.resize(start + len, 0);
+        let mut buffer = block_buffer(len);
+        let mut filled = 0;
+        buffer.resize(len, 0);
         // A partial block is the end of the file.
         while filled < len && filled.is_multiple_of(BLOCK_BYTES) {
-            match (self.0.file).read_at(&mut buffer[start + filled..], position + filled as u64) {
+            match (self.0.file).read_at(&mut buffer[filled..], position + filled as u64) {
                 Ok(0) => break,
                 Ok(count) => filled += count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(disk_error("read", &self.0.path, &error)),
             }
         }
-        Ok(Bytes::from(buffer).slice(start..start + filled))
+        Ok(buffer.freeze().slice(..filled))
     }
 }
 
-/// A vector that ends at a block boundary in memory, as `O_DIRECT` requires of a buffer's start,
-/// and that takes `len` more bytes without moving. The alignment is the device's, not the page size.
-fn aligned_end(len: usize) -> Vec<u8> {
-    let mut buffer = Vec::<u8>::with_capacity(len + BLOCK_BYTES);
-    buffer.resize(buffer.as_ptr().align_offset(BLOCK_BYTES), 0);
-    buffer
+/// Copies `blocks` unless they start at a block boundary in memory, as `O_DIRECT` requires.
+fn aligned(blocks: Bytes) -> Bytes {
+    if blocks.as_ptr().addr().is_multiple_of(BLOCK_BYTES) {
+        return blocks;
+    }
+    let mut buffer = block_buffer(blocks.len());
+    buffer.extend_from_slice(&blocks);
+    buffer.freeze()
 }

@@ -10,6 +10,8 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
+use highwater_log::PAGE_CACHE_TRUST_FILE;
+
 use super::file::FileInner;
 use crate::blocking::Blocking;
 use crate::budget::BUDGET;
@@ -72,8 +74,8 @@ impl OpenFiles {
 /// The number of removed files that wait for a closer thread, each holding a descriptor.
 static CLOSING: AtomicU64 = AtomicU64::new(0);
 
-/// An unlinked file that may still be open. The last close frees its blocks, which is slow for a
-/// large file, so it runs on a dedicated thread.
+/// An unlinked file that may still be open. The last close frees its blocks, which may wait for the
+/// device, so it runs on a dedicated thread.
 pub(super) struct Removed {
     file: Option<Arc<fs::File>>,
     closer: Blocking,
@@ -101,6 +103,13 @@ impl Drop for Removed {
             CLOSING.fetch_sub(1, Ordering::Relaxed);
         }));
     }
+}
+
+/// Fsyncs the directory `dir` of the data directory `root`.
+pub(super) fn sync_dir(root: &Path, dir: io::Result<fs::File>) -> io::Result<()> {
+    let synced = dir.and_then(|dir| dir.sync_all());
+    // As in `File::sync`: the process may be killed before the caller sees the failure.
+    synced.inspect_err(|_| drop(fs::remove_file(root.join(PAGE_CACHE_TRUST_FILE))))
 }
 
 /// The bytes available to this user on the file system that contains `path`.

@@ -5,15 +5,21 @@
 //! requested range, which is below the committed length and immutable: the log is append-only and
 //! never truncates bytes that a view covers.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
+use std::ops::{Deref, Range};
+use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use highwater_runtime::Lock;
 use memmap2::{MmapOptions, MmapRaw};
 
 use super::descriptor::Descriptor;
+use super::files::Inode;
 use crate::os::{self, page_bytes};
 
 /// The minimum map size for a growing file. Untouched pages cost only address space.
@@ -22,10 +28,13 @@ const GROWING_BYTES_MIN: u64 = 16 * 1024 * 1024;
 /// Pages that one call of `mincore` reports on.
 const RESIDENT_PAGES: usize = 512;
 
+/// How long a range counts as cached after a check. One response reads each of its bytes in four calls.
+const RESIDENT_TIME: Duration = Duration::from_millis(10);
+
 /// A map of a prefix of a file. Clones share it.
 #[derive(Clone)]
 pub(super) struct Map {
-    raw: Arc<MmapRaw>,
+    raw: Arc<Mapping>,
     prefers_huge_pages: Arc<AtomicBool>,
 }
 
@@ -40,7 +49,7 @@ impl Map {
         let bytes = usize::try_from(bytes).map_err(|_| io::ErrorKind::FileTooLarge)?;
         let raw = MmapOptions::new().len(bytes).map_raw_read_only(file)?;
         Ok(Self {
-            raw: Arc::new(raw),
+            raw: Arc::new(Mapping::new(raw, file)?),
             prefers_huge_pages: Arc::default(),
         })
     }
@@ -65,6 +74,22 @@ impl Map {
     /// `mincore` fails: a view then blocks on the device, as it would without this check.
     pub(super) fn is_resident(&self, start: u64, len: usize) -> bool {
         let start = self.checked(start, len);
+        if let Some((range, at)) = &*self.raw.resident.lock()
+            && range.start <= start
+            && start + len <= range.end
+            && at.elapsed() < RESIDENT_TIME
+        {
+            return true;
+        }
+        let is_resident = self.mincore(start, len);
+        // The probe for readahead must not displace the range that is being read.
+        if is_resident && len > page_bytes() {
+            *self.raw.resident.lock() = Some((start..start + len, Instant::now()));
+        }
+        is_resident
+    }
+
+    fn mincore(&self, start: usize, len: usize) -> bool {
         let page_bytes = page_bytes();
         let first = start / page_bytes;
         let pages = (start + len).div_ceil(page_bytes) - first;
@@ -122,8 +147,55 @@ impl Map {
     }
 }
 
+/// The file and the address of every map of this process.
+static MAPPED: Lock<BTreeSet<(Inode, usize)>> = Lock::new(BTreeSet::new());
+
+/// Whether this process has a map of the file, or a view. On overlayfs the kernel does not tell.
+pub(super) fn is_mapped(inode: Inode) -> bool {
+    MAPPED
+        .lock()
+        .range((inode, 0)..=(inode, usize::MAX))
+        .next()
+        .is_some()
+}
+
+/// A map that is listed in [`MAPPED`].
+struct Mapping {
+    raw: MmapRaw,
+    inode: Inode,
+    /// The last range that was found in the page cache, and when.
+    resident: Lock<Option<(Range<usize>, Instant)>>,
+}
+
+impl Mapping {
+    fn new(raw: MmapRaw, file: &File) -> io::Result<Self> {
+        let facts = file.metadata()?;
+        let inode = (facts.dev(), facts.ino());
+        MAPPED.lock().insert((inode, raw.as_ptr().addr()));
+        Ok(Self {
+            raw,
+            inode,
+            resident: Lock::default(),
+        })
+    }
+}
+
+impl Deref for Mapping {
+    type Target = MmapRaw;
+
+    fn deref(&self) -> &MmapRaw {
+        &self.raw
+    }
+}
+
+impl Drop for Mapping {
+    fn drop(&mut self) {
+        MAPPED.lock().remove(&(self.inode, self.as_ptr().addr()));
+    }
+}
+
 struct View {
-    raw: Arc<MmapRaw>,
+    raw: Arc<Mapping>,
     start: usize,
     len: usize,
 }

@@ -12,6 +12,7 @@ mod lock;
 mod map;
 mod permissions;
 mod publish;
+mod trash;
 mod writeback;
 
 use std::os::unix::fs::DirBuilderExt;
@@ -40,6 +41,7 @@ use file::FileInner;
 use files::{OpenFiles, Removed};
 use lock::DirectoryLock;
 use publish::Publishing;
+use trash::Trash;
 use writeback::Writeback;
 
 /// The file that marks a directory as the data directory of one broker.
@@ -70,13 +72,14 @@ struct Inner {
     quorum: Blocking,
     /// Runs the writes of direct files.
     direct: Blocking,
-    /// Frees the blocks of removed files.
+    /// Closes removed files.
     closer: Blocking,
     writeback: Writeback,
     /// Runs prefetches. Acknowledgements wait for fsyncs, so fsyncs must not queue behind reads.
     readers: Blocking,
     publishing: Arc<Publishing>,
-    /// `None` if the directory was opened read-only.
+    /// `None` if the directory was opened read-only, as is the lock, which is dropped after it.
+    trash: Option<Trash>,
     lock: Option<DirectoryLock>,
 }
 
@@ -134,6 +137,7 @@ impl RealDisk {
             writeback: Writeback::new(),
             readers: Blocking::with_threads(READERS_MAX),
             publishing: Arc::new(Publishing::default()),
+            trash: lock.is_some().then(|| Trash::open(root)),
             lock,
         };
         Self {
@@ -244,25 +248,18 @@ impl RealDisk {
         file.descriptor.is_at(absolute).then_some(file)
     }
 
+    fn trash(&self) -> &Trash {
+        self.inner.trash.as_ref().expect("the disk is writable")
+    }
+
     /// Runs `unlink`, which removes or replaces the file at `absolute`. A handle to that file stays
-    /// usable if its descriptor is open, or if `reopen` is set.
-    fn unlink(
-        &self,
-        absolute: &Path,
-        reopen: bool,
-        unlink: impl FnOnce() -> io::Result<()>,
-    ) -> io::Result<()> {
+    /// usable.
+    fn unlink(&self, absolute: &Path, unlink: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         let known = self.file_at(absolute);
-        let pinned = known.as_ref().and_then(|known| {
-            if reopen {
-                known.descriptor.get().ok()
-            } else {
-                known.descriptor.get_if_open()
-            }
-        });
+        let pinned = known.as_ref().and_then(|known| known.descriptor.get().ok());
         let is_pinned = pinned.is_some();
         let file = pinned.or_else(|| fs::File::open(absolute).ok().map(Arc::new));
-        unlink()?;
+        self.trash().remove_file(absolute, unlink)?;
         let removed = file.map(|file| Removed::new(file, &self.inner.closer));
         if let Some(known) = known {
             known.set_removed(removed.filter(|_| is_pinned));
@@ -305,7 +302,7 @@ impl DiskBackend for RealDisk {
                 // The name is not UTF-8: the file is not ours, and the engine cannot refer to it.
                 continue;
             };
-            if path.is_empty() && name == lock::NAME {
+            if path.is_empty() && (name == lock::NAME || name.starts_with(trash::PREFIX)) {
                 continue;
             }
             match entry.metadata() {
@@ -333,7 +330,7 @@ impl DiskBackend for RealDisk {
     fn remove(&self, path: &str) -> Result<(), DiskError> {
         self.check_writable("remove", path)?;
         let absolute = self.absolute(path);
-        let removed = self.unlink(&absolute, true, || fs::remove_file(&absolute));
+        let removed = self.unlink(&absolute, || fs::remove_file(&absolute));
         removed.map_err(|error| disk_error("remove", path, &error))
     }
 
@@ -347,16 +344,7 @@ impl DiskBackend for RealDisk {
                 kind,
             });
         }
-        // Remove files one by one, so that another thread frees their blocks (see `Removed`).
-        // `remove_dir_all` reports any that cannot be removed. Closed files are not reopened:
-        // a partition may have more segments than the process has descriptors.
-        for entry in self.list(path).unwrap_or_default() {
-            if !entry.is_dir {
-                let file = self.absolute(path).join(&entry.name);
-                let _ = self.unlink(&file, false, || fs::remove_file(&file));
-            }
-        }
-        let removed = fs::remove_dir_all(self.absolute(path));
+        let removed = self.trash().remove_dir(&self.absolute(path));
         removed.map_err(|error| disk_error("remove_dir", path, &error))
     }
 
@@ -378,7 +366,7 @@ impl DiskBackend for RealDisk {
         let moved = self.file_at(&absolute);
         // Keeps the file open until its new path is recorded.
         let _pinned = moved.as_ref().map(|moved| moved.descriptor.get());
-        let renamed = self.unlink(&target, true, || fs::rename(&absolute, &target));
+        let renamed = self.unlink(&target, || fs::rename(&absolute, &target));
         renamed.map_err(|error| disk_error("rename", from, &error))?;
         if let Some(moved) = &moved {
             moved.descriptor.set_path(Some(target));
@@ -388,14 +376,10 @@ impl DiskBackend for RealDisk {
 
     fn sync_dir(&self, path: &str) -> DiskFuture {
         let (absolute, path) = (self.absolute(path), path.to_owned());
-        let trust = self.absolute(PAGE_CACHE_TRUST_FILE);
+        let root = self.inner.root.clone();
         let done = self.sync_pool_for(&format!("{path}/")).run(move || {
-            let synced = fs::File::open(&absolute).and_then(|dir| dir.sync_all());
-            synced.map_err(|error| {
-                // As in `File::sync`: the process may be killed before the caller sees the failure.
-                let _ = fs::remove_file(trust);
-                disk_error("sync_dir", &path, &error)
-            })
+            let synced = files::sync_dir(&root, fs::File::open(&absolute));
+            synced.map_err(|error| disk_error("sync_dir", &path, &error))
         });
         Box::pin(async move {
             done.await

@@ -1,24 +1,29 @@
 //! Writes appended data to the device early and evenly, so that an fsync finds little to write.
 //!
-//! The device queue is kept short. To allocate blocks, ext4 may read a block bitmap while it holds a
-//! lock that appends to the same file need. Behind 32 MiB of queued writes, that read stalls a core
-//! for 20 ms.
+//! A commit of the journal waits for all writes in the device's queue, so that queue is kept short.
+//! One thread works in rounds: it submits what was appended during the last round, and waits for it.
+//! Producers that wait for their commits thus get rounds of about the size of a commit (ADR 31).
 
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+
+use highwater_runtime::Lock;
 
 use super::descriptor::Descriptor;
 use crate::blocking::Blocking;
+use crate::os::page_bytes;
 
-/// Writeback starts for each completed range of this size. A multiple of the largest page cache
-/// folio: an append never touches a page under writeback, which could block.
-const RANGE_BYTES: u64 = 4 * 1024 * 1024;
+/// A file is written back whenever it has grown by this much.
+const STEP_BYTES: u64 = 256 << 10;
 
-/// One range is in flight, and one more for this many that wait. A device that needs a deeper queue
-/// to keep up thus gets it.
-const WAITING_PER_SLOT: usize = 4;
+/// Steps end at page boundaries, because an append to a page under writeback can block.
+const STEP_ALIGNMENT: u64 = 16 << 10;
+
+/// A round has at most this many bytes, or a quarter of the backlog. A device that needs a deeper
+/// queue to keep up thus gets it.
+const ROUND_BYTES: u64 = 2 << 20;
 
 /// A range of a file. A file that nothing else uses any more needs no writeback.
 type Write = (Weak<Descriptor>, Range<u64>);
@@ -26,15 +31,15 @@ type Write = (Weak<Descriptor>, Range<u64>);
 /// The writeback thread of one data directory. It makes nothing durable.
 pub(super) struct Writeback {
     thread: Blocking,
-    shared: Arc<Shared>,
+    backlog: Arc<Lock<Backlog>>,
 }
 
+/// The ranges that have not been submitted, oldest first.
 #[derive(Default)]
-struct Shared {
-    /// The number of ranges that have not been submitted.
-    waiting: AtomicUsize,
-    /// The submitted ranges that are not known to be written, oldest first. Only the thread uses it.
-    in_flight: Mutex<VecDeque<Write>>,
+struct Backlog {
+    writes: VecDeque<Write>,
+    bytes: u64,
+    is_running: bool,
 }
 
 impl Writeback {
@@ -42,57 +47,113 @@ impl Writeback {
     pub(super) fn new() -> Self {
         Self {
             thread: Blocking::named("wb", 1),
-            shared: Arc::default(),
+            backlog: Arc::default(),
         }
     }
 
-    /// Queues the ranges of `file` that the append of `appended` has completed.
-    pub(super) fn on_append(&self, file: &Arc<Descriptor>, appended: Range<u64>) {
-        let [start, end] = [appended.start, appended.end].map(|at| at - at % RANGE_BYTES);
-        if start < end {
-            let (shared, write) = (Arc::clone(&self.shared), (Arc::downgrade(file), start..end));
-            shared.waiting.fetch_add(1, Ordering::Relaxed);
-            drop(self.thread.run(move || shared.submit(write)));
+    /// Queues the completed steps of `file`, which has grown to `len`. `clean_end` is the end of the
+    /// bytes that a step or an fsync has covered, and is advanced.
+    pub(super) fn on_append(&self, file: &Arc<Descriptor>, clean_end: &AtomicU64, len: u64) {
+        let Some(range) = completed_steps(file.id(), clean_end.load(Ordering::Relaxed)..len) else {
+            return;
+        };
+        clean_end.store(range.end, Ordering::Relaxed);
+        let mut backlog = self.backlog.lock();
+        backlog.bytes += range.end - range.start;
+        backlog.writes.push_back((Arc::downgrade(file), range));
+        if !backlog.is_running {
+            drop(backlog);
+            let backlog = Arc::clone(&self.backlog);
+            drop(self.thread.run(move || run(&backlog)));
         }
     }
 }
 
-impl Shared {
-    fn submit(&self, write: Write) {
-        let mut in_flight = (self.in_flight.lock()).unwrap_or_else(PoisonError::into_inner);
-        while in_flight.len() > self.waiting.load(Ordering::Relaxed) / WAITING_PER_SLOT
-            && let Some((file, range)) = in_flight.pop_front()
-        {
-            if let Some(file) = file.upgrade() {
-                file.await_writeback(range);
+/// The steps of each file begin at other positions. Otherwise partitions that grow at the same rate
+/// would all be due at once.
+fn completed_steps(file_id: u64, dirty: Range<u64>) -> Option<Range<u64>> {
+    let shift = file_id * 7 * STEP_ALIGNMENT.max(page_bytes() as u64) % STEP_BYTES;
+    let end = dirty.end.saturating_sub((dirty.end + shift) % STEP_BYTES);
+    (end >= dirty.start + STEP_BYTES).then_some(dirty.start..end)
+}
+
+fn run(backlog: &Lock<Backlog>) {
+    loop {
+        let round = backlog.lock().next_round();
+        if round.is_empty() {
+            return;
+        }
+        for step in [Descriptor::start_writeback, Descriptor::await_writeback] {
+            for (file, range) in &round {
+                if let Some(file) = file.upgrade() {
+                    step(&file, range.clone());
+                }
             }
         }
-        self.waiting.fetch_sub(1, Ordering::Relaxed);
-        if let Some(file) = write.0.upgrade() {
-            file.start_writeback(write.1.clone());
-            in_flight.push_back(write);
+    }
+}
+
+impl Backlog {
+    /// Takes the oldest ranges, and merges those that are adjacent.
+    fn next_round(&mut self) -> Vec<Write> {
+        let left = self.bytes.saturating_sub(ROUND_BYTES.max(self.bytes / 4));
+        let mut round = Vec::new();
+        while self.bytes > left {
+            let (file, range) = self.writes.pop_front().expect("it has bytes");
+            self.bytes -= range.end - range.start;
+            round.push((file, range));
         }
+        round.sort_by_key(|(file, _)| file.as_ptr());
+        round.dedup_by(|(file, range), (earlier_file, earlier)| {
+            let is_adjacent = file.ptr_eq(earlier_file) && earlier.end == range.start;
+            if is_adjacent {
+                earlier.end = range.end;
+            }
+            is_adjacent
+        });
+        self.is_running = !round.is_empty();
+        round
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::path::PathBuf;
-
-    use super::super::descriptor::DescriptorCache;
     use super::*;
 
     #[test]
-    fn the_ranges_in_flight_grow_only_with_the_backlog() {
-        let file = (tempfile::tempfile().expect("a file"), (0, 0));
-        let file = Descriptor::new(&DescriptorCache::new(1), file, PathBuf::new(), None);
-        let shared = Shared::default();
-        let in_flight_after = |waiting| {
-            shared.waiting.store(waiting, Ordering::Relaxed);
-            shared.submit((Arc::downgrade(&file), 0..RANGE_BYTES));
-            shared.in_flight.lock().expect("no panic").len()
-        };
-        let counts = [1, 3, 3, 12, 12, 12, 12, 4, 1].map(in_flight_after);
-        assert_eq!(counts, [1, 1, 1, 2, 3, 4, 4, 2, 1]);
+    fn a_step_is_due_only_if_no_fsync_has_covered_a_part_of_it() {
+        assert_eq!(completed_steps(0, 0..STEP_BYTES + 9), Some(0..STEP_BYTES));
+        assert_eq!(completed_steps(0, 5..STEP_BYTES + 9), None);
+        assert_eq!(
+            completed_steps(0, 5..2 * STEP_BYTES),
+            Some(5..2 * STEP_BYTES)
+        );
+    }
+
+    #[test]
+    fn files_of_the_same_length_have_different_steps() {
+        let dirty = 0..4 * STEP_BYTES;
+        assert_ne!(completed_steps(1, dirty.clone()), completed_steps(2, dirty));
+    }
+
+    #[test]
+    fn a_round_merges_adjacent_steps_and_grows_only_with_a_large_backlog() {
+        for (bytes, expected) in [
+            (STEP_BYTES, STEP_BYTES),
+            (3 * ROUND_BYTES, ROUND_BYTES),
+            (8 * ROUND_BYTES, 2 * ROUND_BYTES),
+        ] {
+            let starts = (0..bytes).step_by(STEP_BYTES as usize);
+            let writes = starts
+                .map(|at| (Weak::new(), at..at + STEP_BYTES))
+                .collect();
+            let round = Backlog {
+                writes,
+                bytes,
+                is_running: false,
+            }
+            .next_round();
+            assert_eq!((round.len(), &round[0].1), (1, &(0..expected)));
+        }
     }
 }

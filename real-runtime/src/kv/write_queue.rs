@@ -4,11 +4,15 @@
 //! store with nine fsyncs. None of this may hold up a core.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use highwater_runtime::{KvError, KvOp};
 
 use super::Store;
 use crate::blocking::Blocking;
+
+/// Batches that arrive within this time share one write and one wake-up. Reads do not wait for it.
+const LINGER: Duration = Duration::from_millis(20);
 
 /// The queued writes of one store. Dropping the queue applies them.
 pub(super) struct WriteQueue {
@@ -46,7 +50,10 @@ impl WriteQueue {
         drop(queued);
         if !has_job {
             let shared = Arc::clone(&self.shared);
-            drop(self.thread.run(move || shared.apply()));
+            drop(self.thread.run(move || {
+                std::thread::sleep(LINGER);
+                shared.apply();
+            }));
         }
     }
 

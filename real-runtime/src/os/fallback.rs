@@ -40,6 +40,15 @@ pub(crate) fn await_writeback(_: &File, _: Range<u64>) -> io::Result<()> {
     Ok(())
 }
 
+pub(crate) fn sync_file_system(_: &File) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+/// Unknown, so a removed file is freed in one step.
+pub(crate) fn is_open_elsewhere(_: &File) -> io::Result<bool> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 /// The reads of [`populate`] trigger the kernel's own readahead.
 pub(crate) fn read_ahead(_: &File, _: Range<u64>) {}
 

@@ -67,6 +67,35 @@ fn sync_range(file: &File, range: Range<u64>, flags: libc::c_uint) -> io::Result
     }
 }
 
+/// Makes all changes to the file system of `file` durable.
+pub(crate) fn sync_file_system(file: &File) -> io::Result<()> {
+    // SAFETY: a plain system call on a descriptor that `file` keeps open.
+    match unsafe { libc::syncfs(file.as_raw_fd()) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
+
+/// Whether any process has opened `file` too. Only then is a write lease denied. Source: fcntl(2).
+pub(crate) fn is_open_elsewhere(file: &File) -> io::Result<bool> {
+    const F_SETSIG: libc::c_int = 10;
+
+    // SAFETY: these commands take an integer, and `file` keeps the descriptor open.
+    let set = |command, value: libc::c_int| match unsafe {
+        libc::fcntl(file.as_raw_fd(), command, value)
+    } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    };
+    // An open during the lease sends a signal. SIGURG is ignored, whereas SIGIO ends the process.
+    set(F_SETSIG, libc::SIGURG)?;
+    match set(libc::F_SETLEASE, libc::F_WRLCK) {
+        Ok(()) => set(libc::F_SETLEASE, libc::F_UNLCK).map(|()| false),
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(true),
+        Err(error) => Err(error),
+    }
+}
+
 /// Starts to read `range` into the page cache. Errors are ignored.
 pub(crate) fn read_ahead(file: &File, range: Range<u64>) {
     /// The kernel caps each request at the device's window, whose default is at least this.

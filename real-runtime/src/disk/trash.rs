@@ -1,0 +1,334 @@
+//! Frees the space of removed files in paced steps, so that fsyncs do not wait for it (ADR 31).
+//!
+//! A removed directory or large file keeps a name in the data directory, `~trash-N`, until one
+//! thread has freed it. It holds no descriptor meanwhile. The next startup continues after a crash.
+
+use std::collections::VecDeque;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use super::{files, map};
+use crate::blocking::Blocking;
+use crate::os;
+
+/// The start of the names, which are hidden from the engine. No topic name has a `~`.
+pub(super) const PREFIX: &str = "~trash-";
+
+/// A smaller file is freed as soon as it is closed.
+const FILE_BYTES_MIN: u64 = 256 << 10;
+
+/// Discarding this much takes a device about 10 ms.
+const STEP_BYTES: u64 = 8 << 20;
+
+/// The disk is nearly full below this much free space, or below a twentieth of its size.
+const FREE_BYTES_MIN: u64 = 1 << 30;
+
+/// How long a file may stay open or mapped. After that it is unlinked, and its last user frees it.
+const IN_USE_MAX: Duration = Duration::from_secs(60);
+const IN_USE_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The removed files of one data directory. Dropping it frees all of them at once.
+pub(super) struct Trash {
+    shared: Arc<Shared>,
+    thread: Blocking,
+    next_no: AtomicU64,
+}
+
+struct Shared {
+    root: PathBuf,
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    queue: VecDeque<Entry>,
+    is_running: bool,
+    is_closed: bool,
+}
+
+/// A file or directory in the trash.
+struct Entry {
+    path: PathBuf,
+    removal: Removal,
+    since: Instant,
+}
+
+/// Whether a power loss can restore the former name, under which the engine expects a whole file.
+enum Removal {
+    /// It can, until this directory is fsynced.
+    From(PathBuf),
+    /// An earlier process has removed it from an unknown directory.
+    Inherited,
+    Durable,
+}
+
+impl Trash {
+    /// Starts to free what an earlier process has left in the locked data directory `root`.
+    pub(super) fn open(root: &Path) -> Self {
+        let trash = Self {
+            shared: Arc::new(Shared {
+                root: root.to_owned(),
+                state: Mutex::default(),
+                changed: Condvar::new(),
+            }),
+            thread: Blocking::named("trash", 1),
+            next_no: AtomicU64::new(0),
+        };
+        for entry in fs::read_dir(root).into_iter().flatten().flatten() {
+            let number = |name: &str| name.strip_prefix(PREFIX)?.parse::<u64>().ok();
+            if let Some(no) = entry.file_name().to_str().and_then(number) {
+                trash
+                    .next_no
+                    .fetch_max(no.wrapping_add(1), Ordering::Relaxed);
+                trash.push(entry.path(), Removal::Inherited);
+            }
+        }
+        trash
+    }
+
+    /// Runs `unlink`, which removes or replaces the file at `path`.
+    pub(super) fn remove_file(
+        &self,
+        path: &Path,
+        unlink: impl FnOnce() -> io::Result<()>,
+    ) -> io::Result<()> {
+        let is_large = fs::symlink_metadata(path).is_ok_and(|it| it.len() >= FILE_BYTES_MIN);
+        let link = is_large.then(|| self.next_path());
+        let link = link.filter(|link| fs::hard_link(path, link).is_ok());
+        let unlinked = unlink();
+        // After an error the file has two names, and so is not shortened.
+        if let Some(link) = link {
+            self.push(link, Removal::of(path));
+        }
+        unlinked
+    }
+
+    /// Removes the directory at `path` recursively.
+    pub(super) fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        let target = self.next_path();
+        if !path.is_dir() || fs::rename(path, &target).is_err() {
+            // A full disk may have no room for another name.
+            return fs::remove_dir_all(path);
+        }
+        self.push(target, Removal::of(path));
+        Ok(())
+    }
+
+    fn next_path(&self) -> PathBuf {
+        let no = self.next_no.fetch_add(1, Ordering::Relaxed);
+        self.shared.root.join(format!("{PREFIX}{no}"))
+    }
+
+    fn push(&self, path: PathBuf, removal: Removal) {
+        let since = Instant::now();
+        let mut state = self.shared.lock();
+        state.queue.push_back(Entry {
+            path,
+            removal,
+            since,
+        });
+        if !state.is_running {
+            let shared = Arc::clone(&self.shared);
+            drop(self.thread.run(move || shared.run()));
+        }
+    }
+}
+
+impl Drop for Trash {
+    fn drop(&mut self) {
+        self.shared.lock().is_closed = true;
+        self.shared.changed.notify_all();
+        self.shared.run();
+    }
+}
+
+impl Removal {
+    fn of(path: &Path) -> Self {
+        Self::From(path.parent().expect("it is in a directory").to_owned())
+    }
+
+    fn make_durable(&mut self, root: &Path) -> io::Result<()> {
+        match self {
+            Self::From(dir) => {
+                // The directory itself may have been removed since, or replaced.
+                match File::open(dir) {
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                    opened => files::sync_dir(root, Ok(opened?))?,
+                }
+                files::sync_dir(root, Ok(File::open(root)?))?;
+            }
+            Self::Inherited => os::sync_file_system(&File::open(root)?)?,
+            Self::Durable => {}
+        }
+        *self = Self::Durable;
+        Ok(())
+    }
+}
+
+impl Shared {
+    /// Frees entries until none is left.
+    fn run(&self) {
+        let idle = self.changed.wait_while(self.lock(), |it| it.is_running);
+        let mut state = idle.unwrap_or_else(PoisonError::into_inner);
+        state.is_running = true;
+        let mut pass = Pass::new(self);
+        while !state.queue.is_empty() {
+            let mut entries = std::mem::take(&mut state.queue);
+            drop(state);
+            entries.retain_mut(|entry| !pass.free_entry(entry));
+            if !entries.is_empty() {
+                self.pause(IN_USE_POLL_INTERVAL);
+            }
+            state = self.lock();
+            state.queue.extend(entries);
+        }
+        state.is_running = false;
+        self.changed.notify_all();
+    }
+
+    fn pause(&self, duration: Duration) {
+        drop(
+            self.changed
+                .wait_timeout_while(self.lock(), duration, |it| !it.is_closed),
+        );
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// How fast space is freed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Pace {
+    StepsWithPauses,
+    /// Writers take space faster than it is freed.
+    Steps,
+    WholeFiles,
+}
+
+impl Pace {
+    /// `free_before` is the free space when the trash was last empty. All are in bytes.
+    fn of(free: u64, free_before: u64, total: u64) -> Self {
+        if free < FREE_BYTES_MIN.max(total / 20) {
+            Self::WholeFiles
+        } else if free < free_before.saturating_sub(FREE_BYTES_MIN) {
+            Self::Steps
+        } else {
+            Self::StepsWithPauses
+        }
+    }
+}
+
+/// The work of the thread until the trash is empty again.
+struct Pass<'a> {
+    shared: &'a Shared,
+    free_before: Option<u64>,
+}
+
+impl<'a> Pass<'a> {
+    fn new(shared: &'a Shared) -> Self {
+        Self {
+            shared,
+            free_before: None,
+        }
+    }
+
+    /// Returns false if a file is still in use.
+    fn free_entry(&mut self, entry: &mut Entry) -> bool {
+        self.free(&entry.path.clone(), entry).unwrap_or_else(|error| {
+            if error.kind() != io::ErrorKind::NotFound {
+                tracing::warn!(
+                    "cannot remove {}: {error}. It holds only deleted data; remove it, or restart \
+                     the broker to retry",
+                    entry.path.display()
+                );
+            }
+            true
+        })
+    }
+
+    fn free(&mut self, path: &Path, entry: &mut Entry) -> io::Result<bool> {
+        let facts = fs::symlink_metadata(path)?;
+        if facts.is_dir() {
+            let mut is_empty = true;
+            for child in fs::read_dir(path)? {
+                is_empty &= self.free(&child?.path(), entry)?;
+            }
+            return if is_empty {
+                fs::remove_dir(path).map(|()| true)
+            } else {
+                Ok(false)
+            };
+        }
+        let is_paced = facts.is_file() && facts.nlink() == 1 && self.pace() != Pace::WholeFiles;
+        let opened = is_paced.then(|| File::options().write(true).open(path).ok());
+        let Some(file) = opened.flatten() else {
+            return fs::remove_file(path).map(|()| true);
+        };
+        if matches!(is_in_use(&file), Ok(true)) && entry.since.elapsed() < IN_USE_MAX {
+            return Ok(false);
+        }
+        fs::remove_file(path)?;
+        // After an error, closing frees the rest.
+        let _ = self.shorten(&file, &mut entry.removal);
+        let began = Instant::now();
+        drop(file);
+        self.pause_after(began, facts.len().min(STEP_BYTES));
+        Ok(true)
+    }
+
+    /// Truncates `file` to at most one step, unless it can still be read. It has been unlinked, so
+    /// it cannot get another user or name.
+    fn shorten(&mut self, file: &File, removal: &mut Removal) -> io::Result<()> {
+        let facts = file.metadata()?;
+        let mut len = facts.len();
+        if facts.nlink() > 0 || is_in_use(file)? {
+            return Ok(());
+        }
+        while len > STEP_BYTES && self.pace() != Pace::WholeFiles {
+            removal.make_durable(&self.shared.root)?;
+            let began = Instant::now();
+            len -= STEP_BYTES;
+            file.set_len(len)?;
+            // A file system with a journal would discard the blocks of many steps at its next commit.
+            file.sync_data()?;
+            self.pause_after(began, STEP_BYTES);
+        }
+        Ok(())
+    }
+
+    /// Leaves the device to others for as long as the step took. Blocks may also be discarded in
+    /// the background, so the rate is at most 1 GB/s.
+    fn pause_after(&mut self, began: Instant, freed_bytes: u64) {
+        if self.pace() == Pace::StepsWithPauses {
+            self.shared
+                .pause(began.elapsed().max(Duration::from_nanos(freed_bytes)));
+        }
+    }
+
+    fn pace(&mut self) -> Pace {
+        let root = &self.shared.root;
+        match (files::free_bytes(root), files::space(root)) {
+            (Ok(free), Ok([_, total, _])) if !self.shared.lock().is_closed => {
+                Pace::of(free, *self.free_before.get_or_insert(free), total)
+            }
+            _ => Pace::WholeFiles,
+        }
+    }
+}
+
+/// Whether any process has `file` mapped, or open through another descriptor. Fails if unknown.
+fn is_in_use(file: &File) -> io::Result<bool> {
+    let facts = file.metadata()?;
+    Ok(map::is_mapped((facts.dev(), facts.ino())) || os::is_open_elsewhere(file)?)
+}
+
+#[cfg(test)]
+mod tests;
