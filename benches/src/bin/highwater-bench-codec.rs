@@ -139,6 +139,7 @@ const LIMITS: Limits = Limits {
     },
     zstd: true,
     stores_compressed_len: true,
+    stores_records_crc: true,
 };
 
 /// Produce path: decodes a wire batch into frames, reusing buffers.

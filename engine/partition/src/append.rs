@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use highwater_log::{Log, LogError};
-use highwater_record::{BatchFacts, Producer, StagedBatch};
+use highwater_record::{Producer, StagedBatch};
 use highwater_runtime::task::oneshot;
 use highwater_runtime::{DiskError, DiskErrorKind, Observation};
 use highwater_types::{Offset, plant};
@@ -162,9 +162,7 @@ impl Partition {
         if appended.duplicate {
             self.runtime.mark("produce.duplicate");
         } else {
-            let is_compressed = batch.facts().attributes & BatchFacts::CODEC != 0;
-            if let Some(original) = original.filter(|it| state.tail.admits(it.len(), is_compressed))
-            {
+            if let Some(original) = original {
                 state
                     .tail
                     .push(appended.base, appended.end, epoch, original);

@@ -12,8 +12,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use highwater_types::{LeaderEpoch, Offset};
 
-/// See [`TailCache::admits`].
-const LARGE_BATCH_BYTES: usize = 16 << 10;
+use crate::Partition;
+
+/// A cache without readers takes this many bytes more, for a consumer that is about to start.
+const UNREAD_BYTES_MAX: usize = 256 << 10;
 
 /// A record batch as the producer sent it.
 #[derive(Clone, Debug)]
@@ -81,6 +83,16 @@ pub(crate) struct TailCache {
     used: bool,
     /// A consumer has looked for a batch since the last [`TailCache::release_idle`].
     has_readers: bool,
+    /// The bytes that were added since a consumer last looked.
+    unread_bytes: usize,
+}
+
+impl Partition {
+    /// Whether a consumer is likely to read the next batch from the tail cache. If not, an
+    /// uncompressed batch is not worth copying into it, because the log yields the same bytes.
+    pub fn expects_tail_reads(&self) -> bool {
+        self.lock().tail.expects_reads()
+    }
 }
 
 impl TailCache {
@@ -90,14 +102,12 @@ impl TailCache {
             budget: Arc::clone(budget),
             used: false,
             has_readers: false,
+            unread_bytes: 0,
         }
     }
 
-    /// Whether a batch of `wire_len` bytes is worth caching. The log yields the same bytes for an
-    /// uncompressed batch, so a large one is cached only while consumers read. Otherwise its buffer
-    /// is freed, and the next request is received into memory that is still in the CPU's cache.
-    pub(crate) fn admits(&self, wire_len: usize, is_compressed: bool) -> bool {
-        is_compressed || wire_len < LARGE_BATCH_BYTES || self.has_readers
+    fn expects_reads(&self) -> bool {
+        self.has_readers || self.unread_bytes < UNREAD_BYTES_MAX
     }
 
     /// Caches the batch that was just appended, evicting this partition's oldest batches if the
@@ -105,6 +115,7 @@ impl TailCache {
     /// has no gaps.
     pub(crate) fn push(&mut self, base: Offset, end: Offset, epoch: LeaderEpoch, wire: Bytes) {
         self.used = true;
+        self.unread_bytes += wire.len();
         if self
             .batches
             .back()
@@ -144,6 +155,7 @@ impl TailCache {
         at_least_one: bool,
     ) -> Vec<TailBatch> {
         (self.used, self.has_readers) = (true, true);
+        self.unread_bytes = 0;
         let mut found = Vec::new();
         let at = self
             .batches
@@ -257,14 +269,19 @@ mod tests {
     }
 
     #[test]
-    fn large_uncompressed_batches_are_admitted_only_while_consumers_read() {
-        let mut cache = cache_of(&[], 100);
-        assert!(cache.admits(LARGE_BATCH_BYTES, true) && cache.admits(100, false));
-        assert!(!cache.admits(LARGE_BATCH_BYTES, false));
+    fn a_cache_expects_no_reads_once_it_has_many_unread_bytes_and_no_recent_reader() {
+        let mut cache = cache_of(&[(0, 1)], 100);
+        assert!(cache.expects_reads());
         bases(&mut cache, 0, 1, 100);
-        assert!(cache.admits(LARGE_BATCH_BYTES, false));
+        cache.push(
+            Offset(1),
+            Offset(2),
+            LeaderEpoch(0),
+            vec![0; UNREAD_BYTES_MAX].into(),
+        );
+        assert!(cache.expects_reads());
         cache.release_idle();
-        assert!(!cache.admits(LARGE_BATCH_BYTES, false));
+        assert!(!cache.expects_reads());
     }
 
     #[test]

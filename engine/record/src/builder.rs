@@ -4,6 +4,7 @@
 use bytes::BytesMut;
 use highwater_types::{LeaderEpoch, Offset};
 
+use crate::facts::FACTS_BYTES_MAX;
 use crate::new_frame::NewFrame;
 use crate::{BatchFacts, BatchKind, Flags, MqttFields, Producer, StagedBatch, crc, wire_len};
 
@@ -69,6 +70,15 @@ impl BatchBuilder {
         self.facts.compressed_len = Some(len);
     }
 
+    /// Sets [`BatchFacts::records_crc`], which needs cluster level 2.
+    ///
+    /// # Panics
+    /// If a record was pushed: its frame has no space for the field.
+    pub fn set_records_crc(&mut self, crc: u32) {
+        assert!(self.is_empty(), "the first frame is written already");
+        self.facts.records_crc = Some(crc);
+    }
+
     /// Appends one record with offset delta `record_count` (deltas are contiguous from 0). Returns
     /// the CRC-32C of its value, for reuse by the caller.
     ///
@@ -109,7 +119,8 @@ impl BatchBuilder {
             self.protocol_data.clear();
             if is_first {
                 // Only reserves space: `assign` overwrites it with the final batch facts.
-                self.protocol_data.extend_from_slice(&self.facts.encoded());
+                self.protocol_data.reserve(FACTS_BYTES_MAX);
+                self.facts.put(&mut self.protocol_data);
                 self.base_timestamp = record.timestamp;
             }
             if let Some(fields) = mqtt {
@@ -180,5 +191,6 @@ pub(crate) fn empty_facts(kind: BatchKind) -> BatchFacts {
         delete_horizon: None,
         marker: None,
         compressed_len: None,
+        records_crc: None,
     }
 }

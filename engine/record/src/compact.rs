@@ -80,6 +80,7 @@ impl BatchRewriter {
         if facts.record_count < head.facts.record_count {
             // The survivors may compress far better than the removed records.
             facts.compressed_len = None;
+            facts.records_crc = None;
         }
 
         // The facts hold the total length, which includes their own.

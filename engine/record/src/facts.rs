@@ -7,6 +7,7 @@
 //!   | delete_horizon i64                                       (if bit 1 of present)
 //!   | outcome u8, coordinator_epoch i32                        (if bit 2 of present)
 //!   | compressed_len u32                                       (if bit 3 of present)
+//!   | records_crc u32                                          (if bit 4 of present)
 //!   | kind-specific data
 //! ```
 //!
@@ -24,7 +25,7 @@ pub(crate) const FACTS_VERSION: u8 = 1;
 pub(crate) const FACTS_FIXED_BYTES: usize = 37;
 
 /// The size with all optional fields, in bytes.
-const FACTS_BYTES_MAX: usize = FACTS_FIXED_BYTES + 14 + 8 + 5 + 4;
+pub(crate) const FACTS_BYTES_MAX: usize = FACTS_FIXED_BYTES + 14 + 8 + 5 + 4 + 4;
 
 /// Bit of `present`: a producer follows.
 const HAS_PRODUCER: u8 = 1 << 0;
@@ -34,6 +35,9 @@ const HAS_DELETE_HORIZON: u8 = 1 << 1;
 const HAS_MARKER: u8 = 1 << 2;
 /// Bit of `present`: the compressed size follows. Written from cluster level 2 on.
 const HAS_COMPRESSED_LEN: u8 = 1 << 3;
+/// Bit of `present`: the CRC of the v2 records follows. Written from cluster level 2 on.
+const HAS_RECORDS_CRC: u8 = 1 << 4;
+const KNOWN_FIELDS: u8 = (HAS_RECORDS_CRC << 1) - 1;
 
 /// The header fields of one stored batch. They survive compaction: the first remaining frame
 /// carries them.
@@ -68,6 +72,9 @@ pub struct BatchFacts {
     /// The size in bytes of the compressed v2 batch that the producer sent. `None` if the batch was
     /// uncompressed, imported or compacted, if the topic has a codec of its own, and at cluster level 1.
     pub compressed_len: Option<u32>,
+    /// The CRC-32C of the records of the uncompressed v2 batch that the producer sent. A reader that
+    /// encodes records with this CRC need not verify their frames; with another CRC it must.
+    pub records_crc: Option<u32>,
 }
 
 /// The end of a transaction in one partition. Kafka: `EndTransactionMarker`.
@@ -211,6 +218,9 @@ impl BatchFacts {
         if self.compressed_len.is_some() {
             present |= HAS_COMPRESSED_LEN;
         }
+        if self.records_crc.is_some() {
+            present |= HAS_RECORDS_CRC;
+        }
         out.put_slice(&[self.kind.code(), FACTS_VERSION, present]);
         out.put_u32(self.base_delta);
         out.put_u32(self.last_delta);
@@ -235,6 +245,9 @@ impl BatchFacts {
         if let Some(len) = self.compressed_len {
             out.put_u32(len);
         }
+        if let Some(crc) = self.records_crc {
+            out.put_u32(crc);
+        }
     }
 
     /// Decodes the batch facts at the start of `protocol_data`; also returns the kind-specific
@@ -246,9 +259,7 @@ impl BatchFacts {
         let mut rest = protocol_data;
         let [kind, version, present] = take(&mut rest)?;
         let kind = BatchKind::from_code(kind).ok_or(CorruptReason::UnknownFormat)?;
-        if version != FACTS_VERSION
-            || present & !(HAS_PRODUCER | HAS_DELETE_HORIZON | HAS_MARKER | HAS_COMPRESSED_LEN) != 0
-        {
+        if version != FACTS_VERSION || present & !KNOWN_FIELDS != 0 {
             return Err(CorruptReason::UnknownFormat);
         }
         let mut facts = Self {
@@ -265,6 +276,7 @@ impl BatchFacts {
             delete_horizon: None,
             marker: None,
             compressed_len: None,
+            records_crc: None,
         };
         if present & HAS_PRODUCER != 0 {
             facts.producer = Some(Producer {
@@ -289,6 +301,9 @@ impl BatchFacts {
         }
         if present & HAS_COMPRESSED_LEN != 0 {
             facts.compressed_len = Some(u32::from_be_bytes(take(&mut rest)?));
+        }
+        if present & HAS_RECORDS_CRC != 0 {
+            facts.records_crc = Some(u32::from_be_bytes(take(&mut rest)?));
         }
         facts.check(first_offset)?;
         Ok((facts, rest))
@@ -331,6 +346,7 @@ pub(crate) fn skip(protocol_data: &[u8]) -> &[u8] {
         (HAS_DELETE_HORIZON, 8),
         (HAS_MARKER, 5),
         (HAS_COMPRESSED_LEN, 4),
+        (HAS_RECORDS_CRC, 4),
     ];
     let lens = optional.map(|(bit, len)| if present & bit != 0 { len } else { 0 });
     let len = FACTS_FIXED_BYTES + lens.iter().sum::<usize>();

@@ -16,7 +16,7 @@
 
 use highwater_types::{LeaderEpoch, Offset, Position};
 
-use crate::{Corrupt, CorruptReason, CrcSeed, crc};
+use crate::{Corrupt, CorruptReason, CrcSeed, NewRecord, crc};
 
 /// The size of a frame excluding its three sections, in bytes.
 pub const FIXED_BYTES: usize = 24;
@@ -223,6 +223,27 @@ impl<'a> FrameView<'a> {
             frame_len: frame.len(),
         })
     }
+}
+
+/// Returns the record and the length of the frame at the start of `input`. Checks only bounds.
+#[inline(always)]
+pub(crate) fn unverified_record(input: &[u8]) -> Option<(NewRecord<'_>, usize)> {
+    let fixed = input.first_chunk::<{ at::KEY }>()?;
+    let flags = Flags(u16::from_be_bytes([fixed[at::FLAGS], fixed[at::FLAGS + 1]]));
+    let frame = input.get(..FIXED_BYTES + u32_at(fixed, at::TOTAL_LEN) as usize)?;
+    let metadata_end = at::METADATA + u32_at(fixed, at::METADATA_LEN) as usize;
+    let data = frame.get(metadata_end + 8 + read_u32(frame, metadata_end)? as usize..)?;
+    let key_len = u32_at(fixed, at::KEY_LEN) as usize;
+    let (key, headers) = frame
+        .get(at::KEY..metadata_end)?
+        .split_at_checked(key_len)?;
+    let record = NewRecord {
+        timestamp: i64_at(fixed, at::TIMESTAMP),
+        key: (!flags.has(Flags::NULL_KEY)).then_some(key),
+        value: (!flags.has(Flags::NULL_VALUE)).then_some(data),
+        headers,
+    };
+    Some((record, frame.len()))
 }
 
 /// The partition and leader epoch for which a frame must have been written.

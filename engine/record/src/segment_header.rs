@@ -78,6 +78,7 @@ impl SegmentHeader {
             delete_horizon: None,
             marker: None,
             compressed_len: None,
+            records_crc: None,
         };
         let mut staged = StagedBatch::of_one_frame(facts, &extra);
         staged.assign(CrcSeed::SEGMENT_HEADER, self.start_offset, LeaderEpoch(0));

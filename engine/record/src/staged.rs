@@ -95,6 +95,7 @@ impl StagedBatch {
                 base_delta,
                 marker: None,
                 compressed_len: None,
+                records_crc: None,
                 ..facts.clone()
             },
             &[],
@@ -275,9 +276,8 @@ pub(crate) fn seal_first_frame(
     offset: Offset,
 ) -> usize {
     frames[..at::TOTAL_LEN].copy_from_slice(&offset.0.to_be_bytes());
-    let facts = facts.encoded();
     let facts_at = at::METADATA + read_u32(frames, at::METADATA_LEN) as usize + 4;
-    frames[facts_at..facts_at + facts.len()].copy_from_slice(&facts);
+    facts.put(&mut &mut frames[facts_at..]);
     let (frame_len, data_at) = frame_lens(frames);
     let frame_crc = frame::frame_crc(&frames[..data_at]) ^ seed.mask(offset, None);
     frames[at::FRAME_CRC..at::KEY_LEN].copy_from_slice(&frame_crc.to_be_bytes());

@@ -2,8 +2,10 @@
 
 use highwater_types::{LeaderEpoch, Offset, Position};
 
-use crate::frame::{Expected, Head};
-use crate::{BatchFacts, BatchKind, Check, Corrupt, CorruptReason, CrcSeed, Flags, FrameView};
+use crate::frame::{Expected, Head, unverified_record};
+use crate::{
+    BatchFacts, BatchKind, Check, Corrupt, CorruptReason, CrcSeed, Flags, FrameView, NewRecord,
+};
 
 /// The header of a stored batch, read from its first frame. Sufficient to skip to the next batch
 /// without reading the records.
@@ -166,6 +168,22 @@ impl<'a> StoredBatch<'a> {
             rest: self.bytes,
             at: self.at,
         }
+    }
+
+    /// Iterates over the records without any check but that of bounds, at which it ends. Serve them
+    /// only if their encoding has the [`BatchFacts::records_crc`].
+    #[inline(always)]
+    pub fn unverified_records(&self) -> impl Iterator<Item = NewRecord<'a>> {
+        let mut rest = self.bytes;
+        std::iter::from_fn(
+            #[inline(always)]
+            move || {
+                let (record, frame_len) = unverified_record(rest)?;
+                prefetch_after(rest, frame_len);
+                rest = &rest[frame_len..];
+                Some(record)
+            },
+        )
     }
 
     /// Iterates over the frames, verifying each as [`StoredBatch::verify`] does. The yielded frames

@@ -28,6 +28,8 @@ impl ClusterLevel {
     pub const SHARE_GROUPS: Self = Self(2);
     /// The level from which a stored batch has its compressed size (ADR 48).
     pub const COMPRESSED_LEN: Self = Self(2);
+    /// The level from which a stored batch may have the CRC of its v2 records (ADR 30).
+    pub const RECORDS_CRC: Self = Self(2);
     /// The level from which the metadata has the object store's token (ADR 49).
     pub const STORE_TOKEN: Self = Self(2);
     /// The level from which the metadata has the replication factors of a restore or an import.

@@ -18,7 +18,7 @@ use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::{Poll, Waker};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -250,6 +250,7 @@ impl Connection {
 
     /// Sends the responses that are ready, then waits for the next response or request frame.
     async fn step(&mut self) -> Result<(), Closed> {
+        poll_fn(|context| Poll::Ready(self.complete_following(context))).await?;
         self.send_ready().await?;
         if !self.mute_time().is_zero() {
             Box::pin(self.stay_muted()).await?;
@@ -514,6 +515,30 @@ impl Connection {
             None => {
                 self.caller.memory.sub(received.2);
                 self.responses.pop_front();
+            }
+        }
+        Ok(())
+    }
+
+    /// Completes the responses that are ready behind a ready one. Requests that shared a commit then
+    /// share a write.
+    fn complete_following(&mut self, context: &mut Context<'_>) -> Result<(), Closed> {
+        for at in 0..self.responses.len() {
+            let (QueuedResponse::Waiting(pending), received) = &mut self.responses[at] else {
+                continue;
+            };
+            let received = *received;
+            match (at > 0).then(|| pending.as_mut().poll(context)) {
+                Some(Poll::Ready(reply @ Reply::Now(..))) => {
+                    self.responses[at].0 =
+                        self.to_queued(reply, received)?.expect("it has a response");
+                }
+                Some(Poll::Ready(reply)) => {
+                    // It takes effect after the earlier responses are sent.
+                    *pending = Box::pin(std::future::ready(reply));
+                    break;
+                }
+                Some(Poll::Pending) | None => break,
             }
         }
         Ok(())

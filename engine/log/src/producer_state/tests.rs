@@ -27,6 +27,7 @@ fn head(id: i64, epoch: i16, sequence: i32, base: u64, count: u32) -> BatchHead 
         delete_horizon: None,
         marker: None,
         compressed_len: None,
+        records_crc: None,
     };
     BatchHead {
         first_offset: Offset(base),

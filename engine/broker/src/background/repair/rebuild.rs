@@ -159,6 +159,7 @@ fn placeholder(from: Offset, next: &[u8], seed: CrcSeed) -> Option<Bytes> {
         delete_horizon: None,
         marker: None,
         compressed_len: None,
+        records_crc: None,
     });
     batch.assign(seed, from, next.facts.leader_epoch);
     Some(batch.into_bytes().freeze())

@@ -24,6 +24,8 @@ pub struct Limits {
     pub zstd: bool,
     /// Whether a compressed batch stores its size, which needs cluster level 2.
     pub stores_compressed_len: bool,
+    /// Whether an uncompressed batch may store the CRC of its records, which needs cluster level 2.
+    pub stores_records_crc: bool,
 }
 
 impl Limits {
@@ -266,7 +268,7 @@ fn reserve(header: &BatchHeader, payload_len: usize, codec: Codec) -> usize {
     let extra = (header.record_count as usize).saturating_mul(FRAME_EXTRA_BYTES);
     match codec {
         Codec::None => payload_len + extra + 2 * FRAME_EXTRA_BYTES,
-        _ => (4 * payload_len)
+        _ => (8 * payload_len)
             .saturating_add(extra)
             .min(16 * payload_len),
     }
@@ -302,6 +304,9 @@ fn decode_large(wire: &[u8], header: &BatchHeader, limits: &Limits) -> Result<De
     records.finish(header, codec, wire.len())
 }
 
+/// With fewer records, verifying their frames is a small part of the cost of fetching the batch.
+const RECORDS_CRC_COUNT_MIN: i32 = 8;
+
 /// Converts the records of one batch to frames.
 struct Records {
     builder: BatchBuilder,
@@ -330,8 +335,19 @@ impl Records {
             base_sequence: header.base_sequence,
         });
         let attributes = header.attributes & attribute::DEFINED & !attribute::APPEND_TIME;
+        let mut builder = BatchBuilder::new(flags, attributes, producer, reserve);
+        if limits.stores_records_crc
+            && header.record_count >= RECORDS_CRC_COUNT_MIN
+            && attributes & attribute::CODEC == 0
+            && limits.timestamps != Timestamps::Append
+        {
+            // Combining is an XOR, so doing it again takes the header out of the batch's CRC.
+            let header_crc = crc::crc32c(&header.encoded()[at::ATTRIBUTES..]);
+            let records_len = header.wire_len() - HEADER_BYTES;
+            builder.set_records_crc(crc::combine(header_crc, header.crc, records_len));
+        }
         Self {
-            builder: BatchBuilder::new(flags, attributes, producer, reserve),
+            builder,
             base_timestamp: header.base_timestamp,
             timestamps: limits.timestamps,
             count: header.record_count as u32,

@@ -31,8 +31,8 @@ pub struct Encoded {
 /// has the sequence numbers of its own records. A placeholder becomes an empty batch, which
 /// consumers skip. A segment header produces no output.
 ///
-/// Bytes corrupted on disk never get a new, valid CRC: every frame that is written is verified as
-/// [`StoredBatch::verify`] does, in the same pass.
+/// Bytes corrupted on disk never get a new, valid CRC: the records have the producer's CRC, or else
+/// every frame is verified as [`StoredBatch::verify`] does, in the same pass.
 ///
 /// # Errors
 /// [`Corrupt`]: the log must not be served from that position on. `out` is unchanged.
@@ -83,6 +83,10 @@ fn encode_pieces(
     }
 
     let start = out.len();
+    if write_with_records_crc(batch, out).is_some() {
+        return Ok(whole);
+    }
+    out.truncate(start);
     let mut frames = batch.verified_frames();
     let mut base = batch.head.base_offset();
     loop {
@@ -110,6 +114,46 @@ fn encode_pieces(
             });
         }
     }
+}
+
+/// Fast path, with one CRC for the batch instead of two for each frame. After `None`, which need not
+/// mean that the batch is corrupt, the caller must discard what was written.
+#[inline(never)]
+fn write_with_records_crc(batch: &StoredBatch<'_>, out: &mut BytesMut) -> Option<()> {
+    let facts = &batch.head.facts;
+    let expected = facts
+        .records_crc
+        .filter(|_| batch.bytes.len() <= PIECE_BYTES_MAX)?;
+    let base = batch.head.base_offset();
+    // Parsing the batch has verified the first frame's timestamp and the facts, and so the header.
+    let first = batch.frames().next()?.ok()?;
+    out.reserve(batch.bytes.len() + HEADER_BYTES);
+    let mut piece = Piece::start(facts, base, base, Some(&first), out);
+    for (offset_delta, record) in (0..).zip(batch.unverified_records()) {
+        let record = OutgoingRecord {
+            timestamp_delta: record.timestamp.wrapping_sub(piece.header.base_timestamp),
+            offset_delta,
+            key: record.key,
+            value: record.value,
+            headers: record.headers,
+        };
+        match (record.key, record.value, record.headers) {
+            // The same call with constants, for which the compiler omits many checks.
+            (None, Some(value), []) => OutgoingRecord {
+                key: None,
+                value: Some(value),
+                headers: &[],
+                ..record
+            }
+            .put(out),
+            _ => record.put(out),
+        };
+    }
+    piece.crc = crc::crc32c(&out[piece.crc_end..]);
+    piece.crc_end = out.len();
+    piece.header.record_count = facts.record_count as i32;
+    (piece.crc == expected && out.len() - piece.at == facts.wire_len as usize)
+        .then(|| piece.seal(batch.head.last_offset(), Some(facts.max_timestamp), out))
 }
 
 /// Writes a transaction marker. The key and value of its control record come from the batch facts.

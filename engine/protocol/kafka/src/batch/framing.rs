@@ -52,7 +52,7 @@ fn check_snappy_block(block: &[u8]) -> Option<()> {
 }
 
 /// Source: LZ4 Frame Format Description 1.6.
-mod lz4 {
+pub(super) mod lz4 {
     pub(super) const MAGIC: &[u8] = &[0x04, 0x22, 0x4d, 0x18];
     /// FLG: version 1 with independent blocks.
     pub(super) const INDEPENDENT_V1: u8 = 0x60;
@@ -63,7 +63,7 @@ mod lz4 {
     /// BD: a maximum block size of 64 KiB, 256 KiB, 1 MiB or 4 MiB.
     pub(super) const BLOCK_SIZES: [u8; 4] = [0x40, 0x50, 0x60, 0x70];
     /// The bit of a block's length that marks the block as uncompressed.
-    pub(super) const UNCOMPRESSED: u32 = 1 << 31;
+    pub(crate) const UNCOMPRESSED: u32 = 1 << 31;
 }
 
 /// Allows exactly one frame of independent, non-empty blocks, with an end mark, and without a

@@ -7,6 +7,7 @@ use flate2::bufread::{GzDecoder, MultiGzDecoder};
 use lz4_flex::frame::FrameDecoder;
 use zstd::zstd_safe::DCtx;
 
+use super::framing::lz4;
 use super::{BatchError, Codec, InflateError};
 
 /// Initial buffer size. The buffer grows if a record needs more.
@@ -99,7 +100,10 @@ impl Scratch {
             Codec::None => Source::Raw(compressed),
             Codec::Gzip => Source::Gzip(Box::new(GzDecoder::new(compressed))),
             Codec::Snappy => Source::Snappy(Snappy::new(compressed)),
-            Codec::Lz4 => Source::Lz4(Box::new(FrameDecoder::new(compressed))),
+            Codec::Lz4 => match compressed.strip_prefix(LZ4_USUAL_HEADER) {
+                Some(blocks) => Source::Lz4Blocks(blocks),
+                None => Source::Lz4(Box::new(FrameDecoder::new(compressed))),
+            },
             Codec::Zstd => {
                 let context = self.zstd.get_or_insert_with(DCtx::create);
                 // A truncated batch leaves the context in the middle of a frame.
@@ -130,6 +134,8 @@ enum Source<'a> {
     GzipRest(Box<MultiGzDecoder<&'a [u8]>>),
     Snappy(Snappy<'a>),
     Lz4(Box<FrameDecoder<&'a [u8]>>),
+    /// What follows [`LZ4_USUAL_HEADER`]. A `FrameDecoder` would allocate and fill two more buffers.
+    Lz4Blocks(&'a [u8]),
     Zstd(zstd::stream::read::Decoder<'a, &'a [u8]>),
 }
 
@@ -164,6 +170,7 @@ impl Inflate<'_> {
         match &self.source {
             Source::GzipRest(_) => false,
             Source::Lz4(source) => source.get_ref().is_empty(),
+            Source::Lz4Blocks(rest) => rest.is_empty(),
             Source::Raw(_) | Source::Gzip(_) | Source::Snappy(_) | Source::Zstd(_) => true,
         }
     }
@@ -206,6 +213,10 @@ impl Inflate<'_> {
             let len = (self.end * 2).min(self.max.saturating_add(1));
             self.buffer.resize(len.max(BUFFER_BYTES), 0);
         }
+        if matches!(self.source, Source::Lz4Blocks(_)) {
+            self.buffer
+                .resize(self.buffer.len().max(self.end + LZ4_BLOCK_BYTES), 0);
+        }
         let room = &mut self.buffer[self.end..];
         let read = match &mut self.source {
             Source::Raw(source) => source.read(room),
@@ -218,6 +229,7 @@ impl Inflate<'_> {
             },
             Source::GzipRest(source) => source.read(room),
             Source::Lz4(source) => source.read(room),
+            Source::Lz4Blocks(rest) => read_lz4_block(rest, &mut room[..LZ4_BLOCK_BYTES]),
             Source::Zstd(source) => source.read(room),
             Source::Snappy(_) => unreachable!("handled above"),
         };
@@ -238,6 +250,30 @@ impl Inflate<'_> {
         }
         Ok(added > 0)
     }
+}
+
+/// The frame header of the Java client and librdkafka: independent blocks of 64 KiB, no checksums.
+pub(super) const LZ4_USUAL_HEADER: &[u8] = &[0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82];
+const LZ4_BLOCK_BYTES: usize = 64 << 10;
+
+/// Decompresses the next block into `room`, and returns its length, or 0 at the end.
+fn read_lz4_block(rest: &mut &[u8], room: &mut [u8]) -> io::Result<usize> {
+    let Some((word, after)) = std::mem::take(rest).split_first_chunk() else {
+        return Ok(0);
+    };
+    let word = u32::from_le_bytes(*word);
+    let len = (word & !lz4::UNCOMPRESSED) as usize;
+    if len > room.len() {
+        return Err(io::ErrorKind::InvalidData.into());
+    }
+    let (mut block, after) = after
+        .split_at_checked(len)
+        .ok_or(io::ErrorKind::UnexpectedEof)?;
+    *rest = after;
+    if len == 0 || word & lz4::UNCOMPRESSED != 0 {
+        return block.read(room);
+    }
+    lz4_flex::block::decompress_into(block, room).map_err(io::Error::other)
 }
 
 /// A Snappy stream, raw or in xerial framing: a magic, two versions, then length-prefixed blocks.

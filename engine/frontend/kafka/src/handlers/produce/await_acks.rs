@@ -63,14 +63,18 @@ pub(super) async fn await_acks(
             );
         }
     }
+    // Batches are mostly committed in order. Waiting for the last one first takes one timer and one
+    // wake-up for the whole request.
     for PendingAck {
         topic,
         partition,
-        ack,
-    } in undecided.acks
+        mut ack,
+    } in undecided.acks.into_iter().rev()
     {
-        let left = deadline.saturating_sub(runtime.mono());
-        let ack = timeout(runtime, left, ack).await;
+        let ack = match ack.try_recv().transpose() {
+            None => timeout(runtime, deadline.saturating_sub(runtime.mono()), ack).await,
+            completed => completed,
+        };
         let answer = &response.responses[topic];
         let index = answer.partition_responses[partition].index;
         let (error, message) = match ack {

@@ -197,7 +197,10 @@ impl Shared<'_> {
         }
         let codec = codec_of(topic.settings.compression);
         let is_servable = decoded.is_original && codec.is_none_or(|codec| codec == decoded.codec);
-        let original = (is_servable && self.broker.has_tail_cache()).then(|| {
+        let is_cached = is_servable
+            && self.broker.has_tail_cache()
+            && (decoded.codec != batch::Codec::None || partition.expects_tail_reads());
+        let original = is_cached.then(|| {
             let wire = wire.slice(..decoded.wire_len);
             if wire.len() <= COPY_BYTES_MAX || wire.len() < self.bytes / 2 {
                 Bytes::copy_from_slice(&wire)
@@ -294,6 +297,7 @@ fn limits(version: i16, level: ClusterLevel, settings: &TopicSettings, now_ms: i
             TimestampType::LogAppendTime => Timestamps::Append,
         },
         zstd: version >= 7,
+        stores_records_crc: level >= ClusterLevel::RECORDS_CRC,
         // Kafka counts the size in the topic's codec, for which the packed size stands in.
         stores_compressed_len: level >= ClusterLevel::COMPRESSED_LEN
             && codec_of(settings.compression).is_none_or(|it| it == batch::Codec::None),

@@ -96,3 +96,28 @@ fn a_corrupt_value_gets_no_new_crc() {
     assert!(matches!(result, Err(BatchError::Crc { .. })), "{result:?}");
     assert_eq!(read(&out).expect("valid").len(), 1, "the intact batch");
 }
+
+#[test]
+fn lz4_blocks_after_the_usual_header_are_read_as_the_frame_decoder_reads_them() {
+    let mut frame = super::super::inflate::LZ4_USUAL_HEADER.to_vec();
+    let header_len = frame.len();
+    let block = lz4_flex::block::compress(&b"abcdefgh".repeat(8 << 10));
+    frame.extend((block.len() as u32).to_le_bytes());
+    frame.extend(block);
+    frame.extend(b"\x03\0\0\x80raw\0\0\0\0");
+    for at in header_len..frame.len() {
+        let mut flipped = frame.clone();
+        flipped[at] ^= 1 << (at % 8);
+        for input in [&frame[..=at], &flipped] {
+            let mut expected = Vec::new();
+            let read = std::io::copy(
+                &mut lz4_flex::frame::FrameDecoder::new(input),
+                &mut expected,
+            );
+            let mut scratch = Scratch::new();
+            let got = scratch.inflate_all(Codec::Lz4, input, 1 << 20);
+            assert_eq!(got.is_ok(), read.is_ok(), "at {at}");
+            assert!(got.is_err() || scratch.inflated() == expected, "at {at}");
+        }
+    }
+}

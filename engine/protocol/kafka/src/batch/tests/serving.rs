@@ -218,6 +218,41 @@ fn no_corrupt_byte_gets_a_valid_crc() {
 }
 
 #[test]
+fn with_the_records_crc_a_flipped_bit_is_an_error_or_does_not_change_the_response() {
+    let mut random = ChaCha8Rng::seed_from_u64(22);
+    let batch = WireBatch::of((0..9).map(|_| any_record(&mut random, 40)).collect());
+    let bytes = stored(decoded(&write(&batch, Codec::None)).expect("accepted"), 100);
+    let response = |bytes: &[u8]| {
+        let batch = StoredBatch::parse(bytes, Position(0), crc_seed()).ok()??;
+        let mut out = BytesMut::new();
+        encode(&batch, Offset(0), usize::MAX, &mut out).ok()?;
+        Some(out)
+    };
+    assert_eq!(served(&bytes)[0].records, expected_at(&batch, 100));
+    let mut served_count = 0;
+    for bit in 0..bytes.len() * 8 {
+        let mut flipped = bytes.clone();
+        flipped[bit / 8] ^= 1 << (bit % 8);
+        if let Some(out) = response(&flipped) {
+            assert_eq!(Some(out), response(&bytes), "bit {bit}");
+            served_count += 1;
+        }
+    }
+    assert!(served_count > 0, "the frames' own CRCs were verified");
+}
+
+#[test]
+fn a_batch_whose_encoding_no_longer_has_the_records_crc_is_served() {
+    let records = (0..9).map(|at| WireRecord::new(at, None, None));
+    let mut batch =
+        decoded(&write(&WireBatch::of(records.collect()), Codec::None)).expect("accepted");
+    batch.batch.stamp_append_time(77);
+    assert!(batch.batch.facts().records_crc.is_some());
+    let served = served(&stored(batch, 0));
+    assert!(served[0].records.iter().map(|it| it.timestamp).eq([77; 9]));
+}
+
+#[test]
 fn mqtt_fields_are_served_as_headers_after_forwarding_append_time_and_compaction() {
     let producer = |base_sequence| Producer {
         id: ProducerId(7),
