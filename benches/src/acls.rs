@@ -1,10 +1,13 @@
 //! Creates many ACLs, among which the authorizer must find the one that allows the load.
 
+use std::time::Instant;
+
+use highwater_client::kafka::ClientError;
 use kafka_protocol::messages::CreateAclsRequest;
 use kafka_protocol::messages::create_acls_request::AclCreation;
 
-use crate::LoadError;
 use crate::client::{connect, resolve};
+use crate::{LoadError, Report, Target};
 
 const ACLS_PER_REQUEST: usize = 1_000;
 
@@ -18,16 +21,24 @@ const ALL: i8 = 2;
 const DENY: i8 = 2;
 const ALLOW: i8 = 3;
 
+#[derive(clap::Args, Debug)]
+pub struct AclArguments {
+    #[command(flatten)]
+    target: Target,
+    /// Number of ACLs
+    #[arg(long, default_value_t = 1)]
+    count: usize,
+}
+
 /// Creates `count` ACLs, of which the last allows the load generator to use `topic`.
 ///
 /// The others are, in equal shares: other users' rights on `topic`, other users' rights on
 /// prefixes, the generator's rights on other topics, and prefixes that the generator is denied.
 /// All names start with `topic`, so that an index by prefix cannot discard them early.
-///
-/// # Errors
-/// [`LoadError::Refused`] with the first error, or a connection error.
-pub fn create(bootstrap: &str, topic: &str, count: usize) -> Result<(), LoadError> {
-    let unrelated = (1..count).map(|number| {
+pub fn run(load: &AclArguments) -> Result<Report, LoadError> {
+    let Target { bootstrap, topic } = &load.target;
+    let start = Instant::now();
+    let unrelated = (1..load.count).map(|number| {
         let (user, name) = (format!("User:user-{number}"), format!("{topic}-{number}"));
         match number % 4 {
             0 => acl(&user, ALLOW, LITERAL, topic),
@@ -41,10 +52,12 @@ pub fn create(bootstrap: &str, topic: &str, count: usize) -> Result<(), LoadErro
     for some in acls.chunks(ACLS_PER_REQUEST) {
         let request = CreateAclsRequest::default().with_creations(some.to_vec());
         for result in client.call_in_version(&request, 3)?.results {
-            LoadError::check("create ACLs", result.error_code)?;
+            ClientError::check("create ACLs", result.error_code, None)?;
         }
     }
-    Ok(())
+    let mut report = Report::new("create-acls");
+    report.number("seconds", start.elapsed().as_secs_f64(), "s");
+    Ok(report)
 }
 
 fn acl(principal: &str, permission: i8, pattern: i8, name: &str) -> AclCreation {

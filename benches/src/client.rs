@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
-use highwater_client::kafka::Connection;
+use highwater_client::kafka::{ClientError, Connection};
 use kafka_protocol::error::ResponseError;
 
 use crate::LoadError;
@@ -81,7 +81,8 @@ pub(crate) fn retry<T>(
             )
         );
         if !is_transient || began.elapsed() > SILENCE_LIMIT {
-            return LoadError::check(during, code).map(|()| (response, retries));
+            ClientError::check(during, code, None)?;
+            return Ok((response, retries));
         }
         retries += 1;
         std::thread::sleep(BACKOFF);

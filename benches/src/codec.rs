@@ -1,8 +1,14 @@
 //! Producer-side compression codecs for Kafka batches.
+//!
+//! The broker's compressor is not used, so that a change to it does not change the measured load.
 
 use std::io::{self, Write};
 
-/// How the records of a batch are compressed.
+use bytes::BytesMut;
+use highwater_client::load::batch::set_compressed;
+use highwater_protocol_kafka::batch::{self, HEADER_BYTES};
+
+/// How the records of a batch are compressed, in the order of the codec ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Codec {
     /// No compression.
@@ -18,23 +24,14 @@ pub enum Codec {
 }
 
 impl Codec {
-    /// Returns the codec id used in the batch attributes.
-    #[must_use]
-    pub fn attribute(self) -> i16 {
-        match self {
-            Self::None => 0,
-            Self::Gzip => 1,
-            Self::Snappy => 2,
-            Self::Lz4 => 3,
-            Self::Zstd => 4,
-        }
+    /// Compresses the records of the uncompressed `batch`.
+    pub fn compress_batch(self, batch: &mut BytesMut) -> io::Result<()> {
+        let compressed = self.compress(&batch[HEADER_BYTES..])?;
+        set_compressed(batch, batch::Codec::ALL[self as usize], &compressed);
+        Ok(())
     }
 
-    /// Compresses `plain`.
-    ///
-    /// # Errors
-    /// The compressor's error; none is expected for in-memory data.
-    pub fn compress(self, plain: &[u8]) -> io::Result<Vec<u8>> {
+    fn compress(self, plain: &[u8]) -> io::Result<Vec<u8>> {
         match self {
             Self::None => Ok(plain.to_vec()),
             Self::Gzip => {
@@ -47,7 +44,10 @@ impl Codec {
                 .compress_vec(plain)
                 .map_err(io::Error::other),
             Self::Lz4 => {
-                let mut encoder = lz4_flex::frame::FrameEncoder::new(Vec::new());
+                // The block size of the Java client and librdkafka.
+                let info = lz4_flex::frame::FrameInfo::new()
+                    .block_size(lz4_flex::frame::BlockSize::Max64KB);
+                let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(info, Vec::new());
                 encoder.write_all(plain)?;
                 encoder.finish().map_err(io::Error::other)
             }

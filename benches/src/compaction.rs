@@ -1,19 +1,21 @@
 //! The compaction workload: fills one partition with keyed records, enables compaction, and measures
 //! the broker until the superseded records are gone.
 //!
-//! The records are a function of the plan, so [`fill`] and [`clean`] may run in different
+//! The records are a function of the arguments, so [`fill`] and [`clean`] may run in different
 //! processes, with a restart of the broker between them.
 
 use std::ops::Range;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::client::FrameConnection;
-use crate::cluster::{self, LATEST, Led};
-use crate::codec::Codec;
-use crate::read_back::ReadBack;
-use crate::usage::Usage;
-use crate::{LoadError, batch, wire};
+use bytes::{Bytes, BytesMut};
+use highwater_client::kafka::{Acks, ProducePipeline};
+use highwater_client::load::batch;
+use highwater_client::login::Login;
+
+use crate::consumer::ReadBack;
+use crate::topic::{Topic, set_configs};
+use crate::{LoadError, Report, Target, Usage};
 
 const KEY_BYTES: usize = 16;
 /// A value starts with its record's offset.
@@ -28,33 +30,51 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 const SETTLE: Duration = Duration::from_secs(1);
 const CLEAN_LIMIT: Duration = Duration::from_secs(500);
 
-/// Parameters of the compaction workload.
-#[derive(Clone, Debug)]
-pub struct Plan {
-    /// The address of any broker.
-    pub bootstrap: String,
-    /// The topic. It must have one partition and `cleanup.policy=delete`.
-    pub topic: String,
-    /// The number of records; more than `keys`.
-    pub records: u64,
-    /// The number of distinct keys, of 16 bytes each.
-    pub keys: u64,
-    /// Bytes of a record's value; at least 8.
-    pub record_bytes: usize,
+#[derive(clap::Args, Debug)]
+pub struct CompactionArguments {
+    /// The step to run; both need the same sizes
+    step: Step,
+    #[command(flatten)]
+    target: Target,
+    /// Total size of the record values
+    #[arg(long, default_value_t = 1_000_000_000)]
+    bytes: u64,
+    /// Number of distinct keys
+    #[arg(long, default_value_t = 1_000_000)]
+    keys: u64,
+    /// Record value size in bytes
+    #[arg(long, default_value_t = 100)]
+    record_bytes: usize,
+    /// Process id of a local broker; repeat for each broker
+    #[arg(long = "broker-pid", value_name = "PID")]
+    broker_pids: Vec<u32>,
 }
 
-/// The cost of the cleaning.
-#[derive(Clone, Copy, Debug)]
-pub struct Outcome {
-    /// Seconds from enabling compaction until the superseded records were gone.
-    pub seconds: f64,
-    /// The brokers' CPU seconds; `None` without a process id.
-    pub cpu_seconds: Option<f64>,
-    /// The brokers' peak `RssAnon` minus its value before the cleaning, in MiB.
-    pub extra_anon_mib: Option<f64>,
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum Step {
+    /// Write keyed records to an empty topic with one partition and cleanup.policy=delete
+    Fill,
+    /// Set cleanup.policy=compact, measure the cleaning and verify its result
+    Clean,
 }
 
-impl Plan {
+pub fn run(load: &CompactionArguments) -> Result<Report, LoadError> {
+    let mut report = Report::new("compaction");
+    report
+        .count("records", load.records())
+        .count("keys", load.keys);
+    match load.step {
+        Step::Fill => fill(load)?,
+        Step::Clean => clean(load, &mut report)?,
+    }
+    Ok(report)
+}
+
+impl CompactionArguments {
+    fn records(&self) -> u64 {
+        self.bytes / self.record_bytes.max(1) as u64
+    }
+
     /// Every key is written once, and the later records update keys at random (SplitMix64).
     fn key_at(&self, offset: u64) -> u64 {
         if offset < self.keys {
@@ -77,73 +97,75 @@ impl Plan {
     /// Returns the offsets of the latest record of each key, in ascending order.
     fn survivors(&self) -> Vec<u64> {
         let mut latest = vec![0; self.keys as usize];
-        for offset in 0..self.records {
+        for offset in 0..self.records() {
             latest[self.key_at(offset) as usize] = offset;
         }
         latest.sort_unstable();
         latest
     }
 
-    /// Validates the plan, and returns the partition if its end offset is `end`.
-    fn partition(&self, end: u64) -> Result<Led, LoadError> {
-        if self.keys == 0 || self.records <= self.keys || self.record_bytes < STAMP_BYTES {
+    /// Validates the arguments, and returns the topic if its end offset is `end`.
+    fn topic(&self, end: u64) -> Result<Topic, LoadError> {
+        if self.keys == 0 || self.records() <= self.keys || self.record_bytes < STAMP_BYTES {
             let what = "there must be more records than keys, and a record needs at least 8 bytes";
             return Err(LoadError::Usage(what.to_owned()));
         }
-        let led = cluster::leaders(&self.bootstrap, &self.topic)?;
-        let ends = cluster::offsets(&led, &self.topic, LATEST)?;
+        let (topic, ends) = Topic::wait(&self.target.bootstrap, &self.target.topic)?;
         if !ends.values().eq([&(end as i64)]) {
             return Err(LoadError::Usage(format!(
                 "the topic must have one partition with end offset {end}, but has {ends:?}"
             )));
         }
-        Ok(led[0])
+        Ok(topic)
     }
 }
 
 /// Writes the records to an empty topic, and rolls the last segment: the active one is not cleaned.
 ///
 /// # Errors
-/// [`LoadError::Usage`] if the plan or the topic is unsuitable, or a request's failure.
-pub fn fill(plan: &Plan) -> Result<(), LoadError> {
-    let mut client = FrameConnection::connect(plan.partition(0)?.leader)?;
-    let mut send = |batch: Vec<u8>| {
-        client.send(&wire::produce_frame(&plan.topic, 0, -1, &batch))?;
-        let mut response = Vec::new();
-        client.receive(&mut response)?;
-        wire::read_produced(&response).map(drop)
+/// [`LoadError::Usage`] if the arguments or the topic are unsuitable, or a request's failure.
+fn fill(load: &CompactionArguments) -> Result<(), LoadError> {
+    let leader = load.topic(0)?.leader(0).to_string();
+    let mut pipeline =
+        ProducePipeline::open(&leader, &Login::default(), &load.target.topic, Acks::All)?;
+    let mut send = |batch: BytesMut| {
+        pipeline.send(0, batch.freeze())?;
+        Ok(pipeline.receive()?)
     };
-    let record_bytes = KEY_BYTES + plan.record_bytes;
+    let record_bytes = KEY_BYTES + load.record_bytes;
     let batch_records = (BATCH_BYTES / record_bytes).max(1);
-    for first in (0..plan.records).step_by(batch_records) {
+    for first in (0..load.records()).step_by(batch_records) {
         let mut bytes = Vec::with_capacity(BATCH_BYTES);
-        for offset in (first..plan.records).take(batch_records) {
-            plan.push_record(&mut bytes, offset);
+        for offset in (first..load.records()).take(batch_records) {
+            load.push_record(&mut bytes, offset);
         }
+        let bytes = Bytes::from(bytes);
         let records = bytes.chunks(record_bytes).map(|record| {
             let (key, value) = record.split_at(KEY_BYTES);
-            (Some(key), value)
+            (Some(bytes.slice_ref(key)), bytes.slice_ref(value))
         });
-        send(batch::encode_records(records, Codec::None)?)?;
+        send(batch::encode(records))?;
     }
     // Kafka rolls only on an append, so one more record follows once `segment.ms` has passed.
     let short = ["segment.ms=1000".to_owned()];
-    cluster::set_configs(&plan.bootstrap, &plan.topic, &short)?;
+    set_configs(&load.target.bootstrap, &load.target.topic, &short)?;
     thread::sleep(Duration::from_secs(2));
-    send(batch::encode_with_key(Some(b"end"), &[b""], Codec::None)?)
+    send(batch::encode([(Some("end".into()), Bytes::new())]))
 }
 
-/// Enables compaction of the topic that [`fill`] wrote, measures the processes `brokers` until it is
+/// Enables compaction of the topic that [`fill`] wrote, measures the brokers until it is
 /// done, and verifies that exactly the latest record of each key remains.
 ///
 /// # Errors
-/// [`LoadError::Usage`] if the topic does not match the plan, [`LoadError::TooLate`],
+/// [`LoadError::Usage`] if the topic does not match the arguments, [`LoadError::TooLate`],
 /// [`LoadError::WrongData`], or a request's failure.
-pub fn clean(plan: &Plan, brokers: &[u32]) -> Result<Outcome, LoadError> {
-    let mut reader = ReadBack::connect(&plan.topic, plan.partition(plan.records + 1)?)?;
-    let survivors = plan.survivors();
+fn clean(load: &CompactionArguments, report: &mut Report) -> Result<(), LoadError> {
+    let brokers = &load.broker_pids;
+    let topic = load.topic(load.records() + 1)?;
+    let mut reader = ReadBack::connect(&topic, 0)?;
+    let survivors = load.survivors();
     // A cleaner works in offset order, so the last superseded record is the last one it removes.
-    let mut offsets = (0..plan.records).rev();
+    let mut offsets = (0..load.records()).rev();
     let last = offsets.find(|offset| survivors.binary_search(offset).is_err());
     let last = last.expect("there are more records than keys") as i64;
     if !has_record(&mut reader, last..last + 1)? {
@@ -162,7 +184,7 @@ pub fn clean(plan: &Plan, brokers: &[u32]) -> Result<Outcome, LoadError> {
     };
     let began = Instant::now();
     let configs = ["cleanup.policy=compact", "min.cleanable.dirty.ratio=0"].map(str::to_owned);
-    cluster::set_configs(&plan.bootstrap, &plan.topic, &configs)?;
+    set_configs(&load.target.bootstrap, &load.target.topic, &configs)?;
     loop {
         sample(PROBE_INTERVAL)?;
         if !has_record(&mut reader, last..last + 1)? {
@@ -175,15 +197,14 @@ pub fn clean(plan: &Plan, brokers: &[u32]) -> Result<Outcome, LoadError> {
             });
         }
     }
-    let seconds = began.elapsed().as_secs_f64();
+    report.number("seconds", began.elapsed().as_secs_f64(), "s");
     sample(SETTLE)?;
-    let used = before.zip(Usage::of_all(brokers)?);
-    verify(plan, &mut reader, &survivors)?;
-    Ok(Outcome {
-        seconds,
-        cpu_seconds: used.map(|(before, after)| after.cpu_seconds - before.cpu_seconds),
-        extra_anon_mib: before.map(|before| peak_mib - before.anon_mib),
-    })
+    if let Some((before, after)) = before.zip(Usage::of_all(brokers)?) {
+        report
+            .number("broker_cpu_s", after.cpu_seconds - before.cpu_seconds, "s")
+            .number("extra_anon_mib", peak_mib - before.anon_mib, "MiB");
+    }
+    verify(load, &mut reader, &survivors)
 }
 
 fn has_record(reader: &mut ReadBack<'_>, offsets: Range<i64>) -> Result<bool, LoadError> {
@@ -195,13 +216,17 @@ fn has_record(reader: &mut ReadBack<'_>, offsets: Range<i64>) -> Result<bool, Lo
     Ok(found)
 }
 
-fn verify(plan: &Plan, reader: &mut ReadBack<'_>, survivors: &[u64]) -> Result<(), LoadError> {
+fn verify(
+    load: &CompactionArguments,
+    reader: &mut ReadBack<'_>,
+    survivors: &[u64],
+) -> Result<(), LoadError> {
     let missing = |offset| LoadError::WrongData(format!("the record at offset {offset} is lost"));
     let (mut survivors, mut expected) = (survivors.iter().copied(), Vec::new());
-    reader.read(0..plan.records as i64, |record| {
+    reader.read(0..load.records() as i64, |record| {
         let offset = record.offset as u64;
         expected.clear();
-        plan.push_record(&mut expected, offset);
+        load.push_record(&mut expected, offset);
         let problem = match survivors.next() {
             Some(next) if next < offset => return Err(missing(next)),
             next if next != Some(offset) => "is superseded, but was not removed",

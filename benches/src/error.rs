@@ -17,17 +17,9 @@ pub enum LoadError {
         #[source]
         source: io::Error,
     },
-    /// A request that kafka-protocol encodes got no valid response.
+    /// A Kafka request was rejected, or got no valid response.
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// The broker rejected a request; see the Kafka protocol guide for the error code.
-    #[error("{during}: the broker returned error code {code}")]
-    Refused {
-        /// The request.
-        during: &'static str,
-        /// The code in the response.
-        code: i16,
-    },
     /// The response violates the protocol.
     #[error("{during}: malformed response at byte {at}")]
     Malformed {
@@ -82,14 +74,6 @@ pub enum LoadError {
 }
 
 impl LoadError {
-    /// Converts the error code in the response to the request `during` into a result.
-    pub(crate) fn check(during: &'static str, code: i16) -> Result<(), Self> {
-        match code {
-            0 => Ok(()),
-            code => Err(Self::Refused { during, code }),
-        }
-    }
-
     /// Returns a function that wraps an I/O error with the operation `during`.
     pub(crate) fn io(during: &'static str) -> impl FnOnce(io::Error) -> Self {
         move |source| Self::Io { during, source }

@@ -1,226 +1,228 @@
-//! The consumer workload: raw Fetch requests, one in flight per connection, as in Kafka's consumer.
+//! The consumer workloads: one Fetch request in flight per connection, as in Kafka's consumer.
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::thread::JoinHandle;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use highwater_client::histogram::Histogram;
+use highwater_client::kafka::{FetchLimits, OffsetSpec};
+use highwater_client::load::{Histogram, Phase};
 
-use crate::cluster::Led;
-use crate::produce::{join_all, receive_answer};
+use crate::arguments::{Span, TlsArguments};
+use crate::consumer::{Consumer, LIMITS, check_crc};
+use crate::produce::{ProduceArguments, Producers};
+use crate::topic::{Offsets, Topic, admin};
 use crate::transport::{self, Tls};
-use crate::window::Progress;
-use crate::wire::{self, FetchLimits, Place};
-use crate::{LoadError, batch};
+use crate::window::{Worker, measure, watch};
+use crate::{LoadError, Report, Target};
 
-/// Parameters of the consumer workload.
-#[derive(Clone, Debug)]
-pub struct Plan {
-    /// The topic.
-    pub topic: String,
-    /// Its partitions.
-    pub led: Vec<Led>,
-    /// The start offset of each partition.
-    pub from: BTreeMap<i32, i64>,
-    /// The end offset of each partition, where consumers stop or restart. `None` follows the tail.
-    pub until: Option<BTreeMap<i32, i64>>,
-    /// Restart from the beginning instead of stopping at the end.
-    pub again: bool,
-    /// Consumers; each reads every partition.
-    pub consumers: usize,
-    /// Divide the partitions among the consumers instead.
-    pub divide: bool,
-    /// Limits of each fetch.
-    pub limits: FetchLimits,
-    /// Check the CRC of every batch, at the generator's cost.
-    pub check: bool,
-    /// Threads that the consumers share.
-    pub threads: usize,
-    /// The listener to use instead of the leader's plaintext listener.
-    pub tls: Option<Tls>,
-}
-
-/// A running consumer workload.
-#[derive(Debug)]
-pub struct Running {
-    threads: Vec<JoinHandle<Result<Histogram, LoadError>>>,
-    /// Progress counters.
-    pub progress: Arc<Progress>,
-}
-
-impl Running {
-    /// The number of threads.
-    #[must_use]
-    pub fn threads(&self) -> u64 {
-        self.threads.len() as u64
-    }
-
-    /// Waits for all consumers to finish and returns the fetch latencies of the window.
-    ///
-    /// # Errors
-    /// The first failure of a consumer.
-    pub fn join(self) -> Result<Histogram, LoadError> {
-        let mut all = Histogram::default();
-        for thread in self.threads {
-            all.merge(&thread.join().expect("a load's thread does not panic")?);
-        }
-        Ok(all)
-    }
-}
-
-/// Starts the load.
-///
-/// # Errors
-/// [`LoadError::Usage`] when the plan is empty.
-pub fn start(plan: &Plan) -> Result<Running, LoadError> {
-    if plan.led.is_empty() || plan.consumers == 0 || plan.threads == 0 {
-        let what = "partitions, consumers and threads must be at least 1";
-        return Err(LoadError::Usage(what.to_owned()));
-    }
-    let progress = Arc::new(Progress::default());
-    let count = plan.threads.min(plan.consumers);
-    let spawn = |thread: usize| {
-        let (plan, progress) = (plan.clone(), Arc::clone(&progress));
-        std::thread::spawn(move || {
-            let result = run_thread(&plan, &progress, thread, count);
-            if result.is_err() {
-                progress.stop.store(true, Ordering::Relaxed);
-            }
-            progress.ended.fetch_add(1, Ordering::Relaxed);
-            result
-        })
-    };
-    let threads = (0..count).map(spawn).collect();
-    Ok(Running { threads, progress })
-}
-
-fn run_thread(
-    plan: &Plan,
-    progress: &Progress,
-    thread: usize,
+#[derive(clap::Args, Debug)]
+pub struct FetchArguments {
+    #[command(flatten)]
+    target: Target,
+    #[command(flatten)]
+    span: Span,
+    #[command(flatten)]
+    limits: LimitArguments,
+    #[command(flatten)]
+    tls: TlsArguments,
+    /// Consumers, each with its own connection
+    #[arg(long, default_value_t = 1)]
+    consumers: usize,
+    /// Divide the partitions among the consumers instead of assigning all to each
+    #[arg(long)]
+    divide: bool,
+    /// Restart from the beginning at the end of the topic, until the time is up
+    #[arg(long)]
+    again: bool,
+    /// Read only this fraction of each partition, from its start
+    #[arg(long, default_value_t = 1.0)]
+    fraction: f64,
+    /// Verify the CRC of every batch (uses load generator CPU)
+    #[arg(long)]
+    check: bool,
+    /// Load generator threads shared by the consumers
+    #[arg(long, default_value_t = 1)]
     threads: usize,
-) -> Result<Histogram, LoadError> {
-    let tokio = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(LoadError::io("start a thread's event loop"))?;
-    let latencies = std::cell::RefCell::new(Histogram::default());
-    let own = (thread..plan.consumers).step_by(threads);
-    let connections = own.flat_map(|number| assignments(plan, number));
-    tokio.block_on(async {
-        let all = connections.map(|(leader, places)| {
-            let mut consumer = Consumer::new(plan, progress, places);
-            let latencies = &latencies;
-            async move { consumer.run(leader, latencies).await }
-        });
-        join_all(all).await
+}
+
+#[derive(clap::Args, Debug)]
+pub struct TailArguments {
+    #[command(flatten)]
+    produce: ProduceArguments,
+    #[command(flatten)]
+    limits: LimitArguments,
+    /// Consumers, each with its own connection
+    #[arg(long, default_value_t = 1)]
+    consumers: usize,
+}
+
+/// Kafka's consumer settings of the same names.
+#[derive(clap::Args, Debug)]
+pub struct LimitArguments {
+    /// Maximum bytes per Fetch response
+    #[arg(long, default_value_t = LIMITS.max_bytes)]
+    max_bytes: i32,
+    /// Maximum bytes per partition in a Fetch response
+    #[arg(long, default_value_t = LIMITS.partition_max_bytes)]
+    partition_max_bytes: i32,
+    /// Minimum bytes the broker waits for before responding
+    #[arg(long, default_value_t = LIMITS.min_bytes)]
+    min_bytes: i32,
+}
+
+/// Reads the topic from its log start.
+pub fn run(load: &FetchArguments) -> Result<Report, LoadError> {
+    let (topic, mut until) = Topic::wait(&load.target.bootstrap, &load.target.topic)?;
+    let from = topic.offsets(&mut admin(&load.target.bootstrap)?, OffsetSpec::Start)?;
+    for (end, start) in until.values_mut().zip(from.values()) {
+        *end = start + ((*end - start) as f64 * load.fraction.clamp(0.0, 1.0)) as i64;
+    }
+    let consumers = Consumers {
+        topic: &topic,
+        from: &from,
+        until: Some(until),
+        again: load.again,
+        count: load.consumers,
+        divide: load.divide,
+        limits: &load.limits,
+        check: load.check,
+        tls: load.tls.listener()?,
+    };
+    measure("fetch", &load.span, consumers.workers(load.threads)?)
+}
+
+/// Reads the end of the log while producers write to it. The window counts what is consumed, and
+/// the broker's CPU time in it covers both sides. Fetch latencies include the long poll.
+pub fn tail(load: &TailArguments) -> Result<Report, LoadError> {
+    let producers = Producers::prepare(&load.produce)?;
+    let consumers = Consumers {
+        topic: &producers.topic,
+        from: &producers.ends,
+        until: None,
+        again: false,
+        count: load.consumers,
+        divide: false,
+        limits: &load.limits,
+        check: false,
+        tls: producers.tls.clone(),
+    };
+    let readers = consumers.workers(load.produce.threads)?;
+    let reading = Phase::after(load.produce.span.warmup());
+    let writing = Phase::after(Duration::ZERO);
+    let (fetches, written) = reading.run(readers, |is_finished| {
+        writing.run(producers.workers(), |_| {
+            let watched = watch(&reading, &load.produce.span, is_finished);
+            writing.stop();
+            watched
+        })
     })?;
-    Ok(latencies.into_inner())
+    let (produces, watched) = written?;
+    let (window, counts) = watched?;
+    let mut report = Report::new("tail");
+    window.report(counts, &mut report);
+    report
+        .count("produced_bytes", writing.counts().bytes)
+        .latencies("", &fetches)
+        .latencies("produce_", &produces);
+    Ok(report)
 }
 
-/// Returns the fetch positions of consumer `number`, grouped by leader (one connection each).
-fn assignments(plan: &Plan, number: usize) -> BTreeMap<SocketAddr, Vec<Place>> {
-    let mut by_leader: BTreeMap<SocketAddr, Vec<Place>> = BTreeMap::new();
-    for (at, Led { partition, leader }) in plan.led.iter().enumerate() {
-        if plan.divide && at % plan.consumers != number {
-            continue;
+/// What all connections share. [`FetchArguments`] describes the options.
+struct Consumers<'a> {
+    topic: &'a Topic,
+    from: &'a Offsets,
+    /// Where consumers stop or restart. `None` follows the tail.
+    until: Option<Offsets>,
+    again: bool,
+    count: usize,
+    divide: bool,
+    limits: &'a LimitArguments,
+    check: bool,
+    tls: Option<Tls>,
+}
+
+impl Consumers<'_> {
+    /// Divides the consumers among `threads`. Each has a connection to each of its leaders.
+    fn workers(&self, threads: usize) -> Result<Vec<Worker<'_>>, LoadError> {
+        if self.count == 0 || threads == 0 {
+            let what = "consumers and threads must be at least 1";
+            return Err(LoadError::Usage(what.to_owned()));
         }
-        let offset = plan.from.get(partition).copied().unwrap_or(0);
-        by_leader.entry(*leader).or_default().push(Place {
-            partition: *partition,
-            offset,
-        });
-    }
-    by_leader
-}
-
-struct Consumer<'a> {
-    plan: &'a Plan,
-    progress: &'a Progress,
-    places: Vec<Place>,
-    first: Vec<Place>,
-}
-
-impl<'a> Consumer<'a> {
-    fn new(plan: &'a Plan, progress: &'a Progress, places: Vec<Place>) -> Self {
-        Self {
-            plan,
-            progress,
-            first: places.clone(),
-            places,
-        }
+        let worker = |thread| -> Worker<'_> {
+            Box::new(move |phase| {
+                let latencies = RefCell::default();
+                let own = (thread..self.count).step_by(threads);
+                let own = own.flat_map(|number| self.assignments(number));
+                transport::run_all(
+                    own.map(|(leader, it)| self.fetch(leader, it, phase, &latencies)),
+                )?;
+                Ok(latencies.into_inner())
+            })
+        };
+        Ok((0..threads.min(self.count)).map(worker).collect())
     }
 
-    async fn run(
-        &mut self,
+    /// Returns the partitions of consumer `number`, grouped by leader.
+    fn assignments(&self, number: usize) -> impl Iterator<Item = (SocketAddr, Consumer)> {
+        self.topic.leaders.iter().filter_map(move |(leader, led)| {
+            let is_own = |index: &&i32| !self.divide || **index as usize % self.count == number;
+            let own = led.iter().filter(is_own);
+            Some((*leader, self.consumer(own.map(|it| (*it, self.from[it])))?))
+        })
+    }
+
+    /// Returns a consumer of those `positions` that are still to be read, if there are any.
+    fn consumer(&self, positions: impl Iterator<Item = (i32, i64)>) -> Option<Consumer> {
+        let left = positions.filter(|(index, at)| self.again || !self.is_at_end(*index, *at));
+        let left: Vec<_> = left.collect();
+        let limits = FetchLimits {
+            min_bytes: self.limits.min_bytes,
+            max_bytes: self.limits.max_bytes,
+            partition_max_bytes: self.limits.partition_max_bytes,
+            ..LIMITS
+        };
+        (!left.is_empty()).then(|| Consumer::new(&self.topic.metadata, left, limits))
+    }
+
+    fn is_at_end(&self, partition: i32, offset: i64) -> bool {
+        matches!(&self.until, Some(until) if offset >= until[&partition])
+    }
+
+    async fn fetch(
+        &self,
         leader: SocketAddr,
-        latencies: &std::cell::RefCell<Histogram>,
+        mut consumer: Consumer,
+        phase: &Phase,
+        latencies: &RefCell<Histogram>,
     ) -> Result<(), LoadError> {
-        let (mut reader, mut writer) = transport::connect(leader, self.plan.tls.as_ref())
+        let (mut reader, mut writer) = transport::connect(leader, self.tls.as_ref())
             .await
             .map_err(LoadError::io("connect"))?;
-        let mut answer = Vec::new();
-        while !self.progress.stopped() {
-            self.drop_finished();
-            if self.places.is_empty() {
-                return Ok(());
-            }
-            let frame = wire::fetch_frame(&self.plan.topic, &self.places, self.plan.limits);
+        let mut response = Vec::new();
+        while !phase.is_stopped() {
+            let request = consumer.request();
             let sent = Instant::now();
-            writer
-                .write_all(&frame)
-                .await
-                .map_err(LoadError::io("send a fetch"))?;
-            receive_answer(&mut reader, &mut answer).await?;
-            if self.progress.measuring.load(Ordering::Relaxed) {
-                latencies.borrow_mut().record(sent.elapsed());
+            let written = writer.write_all(request).await;
+            written.map_err(LoadError::io("send a fetch"))?;
+            reader.receive(&mut response).await?;
+            phase.record_latency(sent, &mut latencies.borrow_mut());
+            let mut records = 0;
+            let bytes = consumer.advance(&response, |batch| {
+                records += batch.count();
+                if self.check { check_crc(batch) } else { Ok(()) }
+            })?;
+            phase.count(records, bytes);
+            let is_at_end = |(index, at): &(i32, &mut i64)| self.is_at_end(*index, **at);
+            if self.again {
+                for (index, at) in consumer.positions().filter(is_at_end) {
+                    *at = self.from[&index];
+                }
+            } else if consumer.positions().any(|it| is_at_end(&it)) {
+                let rest = self.consumer(consumer.positions().map(|(index, at)| (index, *at)));
+                let Some(rest) = rest else { break };
+                consumer = rest;
             }
-            self.take(&answer)?;
         }
         Ok(())
-    }
-
-    /// Counts the records in a response and advances the fetch offsets past them.
-    fn take(&mut self, answer: &[u8]) -> Result<(), LoadError> {
-        let (mut records, mut bytes, mut broken) = (0, 0, None);
-        let (places, check) = (&mut self.places, self.plan.check);
-        wire::read_fetched(answer, |partition, found| {
-            let place = places.iter_mut().find(|place| place.partition == partition);
-            let Some(place) = place else { return };
-            for batch in batch::batches(found) {
-                if check && let Err(error) = batch::check_crc(batch) {
-                    broken = Some(error);
-                }
-                place.offset = batch.next_offset();
-                records += batch.count();
-            }
-            bytes += found.len() as u64;
-        })?;
-        self.progress.count(records, bytes);
-        broken.map_or(Ok(()), |error| Err(LoadError::io("check a batch")(error)))
-    }
-
-    /// Drops or restarts partitions that have been read to the end.
-    fn drop_finished(&mut self) {
-        let Some(until) = &self.plan.until else {
-            return;
-        };
-        let finished = |place: &Place| {
-            until
-                .get(&place.partition)
-                .is_none_or(|end| place.offset >= *end)
-        };
-        if !self.plan.again {
-            self.places.retain(|place| !finished(place));
-            return;
-        }
-        for (place, first) in self.places.iter_mut().zip(&self.first) {
-            if finished(place) {
-                *place = *first;
-            }
-        }
     }
 }

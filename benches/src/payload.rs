@@ -1,7 +1,9 @@
 //! The record batches that the producer workload sends, encoded before timing starts.
 
+use bytes::Bytes;
+use highwater_client::load::batch;
+
 use crate::LoadError;
-use crate::batch;
 use crate::codec::Codec;
 use crate::logs::Logs;
 
@@ -24,7 +26,7 @@ pub enum Values {
 #[derive(Debug)]
 pub struct Payload {
     /// The batch.
-    pub batch: Vec<u8>,
+    pub batch: Bytes,
     /// The number of its records.
     pub records: u64,
     /// Bytes of its values, before compression.
@@ -35,15 +37,16 @@ impl Values {
     /// Encodes at least one batch of about `batch_bytes` before compression; 0 means one record.
     ///
     /// # Errors
-    /// As [`batch::encode`].
+    /// [`LoadError::Io`] if the compressor fails.
     pub fn encode(self, batch_bytes: usize, codec: Codec) -> Result<Vec<Payload>, LoadError> {
-        let encode = |values: Vec<Vec<u8>>| {
-            let keys: Vec<_> = (0..values.len() as u64).map(u64::to_be_bytes).collect();
+        let encode = |values: Vec<Bytes>| {
             let is_keyed = matches!(self, Self::Keyed(_));
-            let pairs = keys.iter().zip(&values);
-            let pairs = pairs.map(|(key, value)| (is_keyed.then_some(&key[..]), &value[..]));
-            batch::encode_records(pairs, codec).map(|batch| Payload {
-                batch,
+            let key = |at: u64| is_keyed.then(|| Bytes::copy_from_slice(&at.to_be_bytes()));
+            let mut batch = batch::encode((0..).map(key).zip(values.iter().cloned()));
+            let compressed = codec.compress_batch(&mut batch);
+            compressed.map_err(LoadError::io("compress a batch"))?;
+            Ok(Payload {
+                batch: batch.freeze(),
                 records: values.len() as u64,
                 value_bytes: values.iter().map(|value| value.len() as u64).sum(),
             })
@@ -56,7 +59,14 @@ impl Values {
                 let mut logs = Logs::default();
                 let count = LOGS_BYTES.div_ceil(batch_bytes.max(512));
                 (0..count)
-                    .map(|_| encode(logs.lines(batch_bytes)))
+                    .map(|_| {
+                        encode(
+                            logs.lines(batch_bytes)
+                                .into_iter()
+                                .map(Bytes::from)
+                                .collect(),
+                        )
+                    })
                     .collect()
             }
         }

@@ -2,172 +2,144 @@
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use highwater_client::histogram::Histogram;
+use highwater_client::load::{Histogram, Phase};
 use tokio::sync::Semaphore;
 
-use crate::client::{SILENCE_LIMIT, answer_len};
-use crate::cluster::Led;
+use crate::arguments::{Acks, Span, TlsArguments};
 use crate::codec::Codec;
-use crate::idempotence::Idempotence;
 use crate::payload::{Payload, Values};
+use crate::producer::{Producer, Request};
+use crate::topic::{self, Offsets, Topic};
 use crate::transport::{self, Reader, Tls, Writer};
-use crate::window::Progress;
-use crate::{LoadError, wire};
+use crate::window::{Worker, measure};
+use crate::{LoadError, Report, Target, wire};
 
-/// Parameters of the producer workload.
-#[derive(Clone, Debug)]
-pub struct Plan {
-    /// The topic.
-    pub topic: String,
-    /// The topic's partitions; each connection writes to its share of them round-robin.
-    pub led: Vec<Led>,
-    /// Connections.
-    pub connections: usize,
-    /// Requests in flight per connection.
-    pub in_flight: usize,
-    /// The values of the records.
-    pub values: Values,
-    /// Bytes of a batch, before compression; 0 sends one record a batch.
-    pub batch_bytes: usize,
-    /// Batches in a request, each for another partition; at most the connection's partitions.
-    pub batches_per_request: usize,
-    /// Whether each connection is an idempotent producer.
-    pub is_idempotent: bool,
-    /// 0, 1 or -1 (all).
-    pub acks: i16,
-    /// The compression.
-    pub codec: Codec,
-    /// Stop after approximately this many value bytes.
-    pub bytes_max: Option<u64>,
-    /// Rate limit over all connections, in value bytes per second; `None` is unlimited.
-    pub bytes_per_second: Option<f64>,
-    /// Threads that the connections share.
+#[derive(clap::Args, Debug)]
+pub struct ProduceArguments {
+    #[command(flatten)]
+    target: Target,
+    #[command(flatten)]
+    pub span: Span,
+    #[command(flatten)]
+    tls: TlsArguments,
+    /// Create the topic with this many partitions if it is missing
+    #[arg(long, value_name = "COUNT")]
+    partitions: Option<i32>,
+    /// Replication factor of the created topic
+    #[arg(long, value_name = "COUNT", default_value_t = 1)]
+    replicas: i16,
+    /// Config of the created topic
+    #[arg(long = "config", value_name = "KEY=VALUE")]
+    configs: Vec<String>,
+    /// Number of connections
+    #[arg(long, default_value_t = 4)]
+    connections: usize,
+    /// Requests in flight per connection
+    #[arg(long, default_value_t = 5)]
+    in_flight: usize,
+    /// Record value size in bytes
+    #[arg(long, default_value_t = 1024)]
+    record_bytes: usize,
+    /// Send JSON log lines of about 450 bytes, all distinct within 32 MiB
+    #[arg(long, conflicts_with = "record_bytes")]
+    logs: bool,
+    /// Batch size in bytes before compression; 0 sends one record per batch
+    #[arg(long, default_value_t = 65_536)]
+    batch_bytes: usize,
+    /// Give each record a key, and each request batches for up to this many partitions
+    #[arg(long, value_name = "BATCHES", conflicts_with = "logs")]
+    keyed: Option<usize>,
+    /// Make each connection an idempotent producer
+    #[arg(long)]
+    idempotent: bool,
+    /// Required acknowledgements
+    #[arg(long, default_value = "1")]
+    acks: Acks,
+    /// Compression of the batches
+    #[arg(long, default_value = "none")]
+    codec: Codec,
+    /// Stop after this many value bytes, or after --seconds, whichever comes first
+    #[arg(long, value_name = "BYTES")]
+    bytes: Option<u64>,
+    /// Limit the rate to this many MB/s of values
+    #[arg(long, value_name = "MB")]
+    mb_per_second: Option<f64>,
+    /// Load generator threads shared by the connections
+    #[arg(long, default_value_t = 1)]
     pub threads: usize,
-    /// The listener to use instead of the leader's plaintext listener.
+}
+
+pub fn run(load: &ProduceArguments) -> Result<Report, LoadError> {
+    measure("produce", &load.span, Producers::prepare(load)?.workers())
+}
+
+/// What all connections share.
+pub struct Producers<'a> {
+    load: &'a ProduceArguments,
+    pub topic: Topic,
+    /// The end offsets before the load.
+    pub ends: Offsets,
     pub tls: Option<Tls>,
+    payloads: Vec<Payload>,
+    /// The bytes of values that may still be sent.
+    budget: AtomicI64,
 }
 
-/// A running producer workload.
-#[derive(Debug)]
-pub struct Running {
-    threads: Vec<JoinHandle<Result<Histogram, LoadError>>>,
-    /// Progress counters.
-    pub progress: Arc<Progress>,
-}
-
-impl Running {
-    /// The number of threads.
-    #[must_use]
-    pub fn threads(&self) -> u64 {
-        self.threads.len() as u64
-    }
-
-    /// Waits for all responses and returns the latencies of the window.
-    ///
-    /// # Errors
-    /// The first failure of a connection.
-    pub fn join(self) -> Result<Histogram, LoadError> {
-        let mut all = Histogram::default();
-        for thread in self.threads {
-            all.merge(&thread.join().expect("a load's thread does not panic")?);
+impl<'a> Producers<'a> {
+    /// Creates the topic if requested, looks up its leaders and encodes the batches.
+    pub fn prepare(load: &'a ProduceArguments) -> Result<Self, LoadError> {
+        if load.connections == 0 || load.in_flight == 0 || load.threads == 0 {
+            let what = "connections, threads and requests in flight must be at least 1";
+            return Err(LoadError::Usage(what.to_owned()));
         }
-        Ok(all)
-    }
-}
-
-/// Starts the load.
-///
-/// # Errors
-/// [`LoadError::Usage`] when the plan is empty.
-pub fn start(plan: &Plan) -> Result<Running, LoadError> {
-    if plan.led.is_empty() || plan.connections == 0 || plan.in_flight == 0 || plan.threads == 0 {
-        let what = "partitions, connections, threads and requests in flight must be at least 1";
-        return Err(LoadError::Usage(what.to_owned()));
-    }
-    let payloads = Arc::new(plan.values.encode(plan.batch_bytes, plan.codec)?);
-    let left = plan
-        .bytes_max
-        .map_or(i64::MAX, |max| i64::try_from(max).unwrap_or(i64::MAX));
-    let budget = Arc::new(AtomicI64::new(left));
-    let progress = Arc::new(Progress::default());
-    let threads = plan.threads.min(plan.connections);
-    let spawn = |thread: usize| {
-        let (plan, payloads) = (plan.clone(), Arc::clone(&payloads));
-        let (budget, progress) = (Arc::clone(&budget), Arc::clone(&progress));
-        std::thread::spawn(move || {
-            let result = run_thread(&plan, &payloads, &budget, &progress, thread, threads);
-            if result.is_err() {
-                progress.stop.store(true, Ordering::Relaxed);
-            }
-            progress.ended.fetch_add(1, Ordering::Relaxed);
-            result
+        let Target { bootstrap, topic } = &load.target;
+        if let Some(partitions) = load.partitions {
+            let names = std::slice::from_ref(topic);
+            topic::create(bootstrap, names, (partitions, load.replicas), &load.configs)?;
+        }
+        let (topic, ends) = Topic::wait(bootstrap, topic)?;
+        let values = match load.keyed {
+            Some(_) => Values::Keyed(load.record_bytes),
+            None if load.logs => Values::Logs,
+            None => Values::Fixed(load.record_bytes),
+        };
+        let budget = load.bytes.and_then(|bytes| bytes.try_into().ok());
+        Ok(Self {
+            load,
+            topic,
+            ends,
+            tls: load.tls.listener()?,
+            payloads: values.encode(load.batch_bytes, load.codec)?,
+            budget: AtomicI64::new(budget.unwrap_or(i64::MAX)),
         })
-    };
-    let threads = (0..threads).map(spawn).collect();
-    Ok(Running { threads, progress })
-}
+    }
 
-/// Runs connections `thread`, `thread + threads`, ... on the current thread.
-fn run_thread(
-    plan: &Plan,
-    payloads: &[Payload],
-    budget: &AtomicI64,
-    progress: &Progress,
-    thread: usize,
-    threads: usize,
-) -> Result<Histogram, LoadError> {
-    let tokio = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(LoadError::io("start a thread's event loop"))?;
-    let latencies = RefCell::new(Histogram::default());
-    let own = (thread..plan.connections).step_by(threads);
-    tokio.block_on(async {
-        let connections = own.map(|number| {
-            Connection {
-                plan,
-                payloads,
-                budget,
-                progress,
-                latencies: &latencies,
-                number,
-            }
-            .run()
-        });
-        join_all(connections).await
-    })?;
-    Ok(latencies.into_inner())
-}
-
-/// Runs `futures` concurrently until all finish or one fails.
-pub(crate) async fn join_all<F>(futures: impl Iterator<Item = F>) -> Result<(), LoadError>
-where
-    F: Future<Output = Result<(), LoadError>>,
-{
-    // The futures share one task. With tokio's budget per task, the first would starve the others.
-    let futures = futures.map(tokio::task::unconstrained);
-    let mut running: Vec<_> = futures.map(Box::pin).collect();
-    std::future::poll_fn(move |context| {
-        let mut at = 0;
-        while at < running.len() {
-            match running[at].as_mut().poll(context) {
-                std::task::Poll::Ready(Ok(())) => drop(running.swap_remove(at)),
-                std::task::Poll::Ready(Err(error)) => return std::task::Poll::Ready(Err(error)),
-                std::task::Poll::Pending => at += 1,
-            }
-        }
-        if running.is_empty() {
-            std::task::Poll::Ready(Ok(()))
-        } else {
-            std::task::Poll::Pending
-        }
-    })
-    .await
+    /// Divides the connections among the threads.
+    pub fn workers(&self) -> Vec<Worker<'_>> {
+        let load = self.load;
+        let worker = |thread| -> Worker<'_> {
+            Box::new(move |phase| {
+                let latencies = RefCell::default();
+                let own = (thread..load.connections).step_by(load.threads);
+                let own = own.map(|number| Connection {
+                    load,
+                    shared: self,
+                    phase,
+                    latencies: &latencies,
+                    number,
+                });
+                transport::run_all(own.map(Connection::run))?;
+                Ok(latencies.into_inner())
+            })
+        };
+        (0..load.threads.min(load.connections))
+            .map(worker)
+            .collect()
+    }
 }
 
 /// Flow control state shared by the sending and receiving halves of a connection.
@@ -183,10 +155,9 @@ struct Flow<'a> {
 }
 
 struct Connection<'a> {
-    plan: &'a Plan,
-    payloads: &'a [Payload],
-    budget: &'a AtomicI64,
-    progress: &'a Progress,
+    load: &'a ProduceArguments,
+    shared: &'a Producers<'a>,
+    phase: &'a Phase,
     latencies: &'a RefCell<Histogram>,
     number: usize,
 }
@@ -194,56 +165,46 @@ struct Connection<'a> {
 impl<'a> Connection<'a> {
     /// Returns this connection's partitions: at least one, all with the same leader. Given enough
     /// connections, every leader has its own and each partition belongs to one of them.
-    fn share(&self) -> Vec<Led> {
-        let mut leaders: Vec<_> = self.plan.led.iter().map(|led| led.leader).collect();
-        leaders.sort_unstable();
-        leaders.dedup();
-        let leader = leaders[self.number % leaders.len()];
-        let led = self.plan.led.iter().filter(|led| led.leader == leader);
-        let led: Vec<Led> = led.copied().collect();
+    fn share(&self) -> (SocketAddr, Vec<i32>) {
+        let leaders = &self.shared.topic.leaders;
+        let (leader, led) = &leaders[self.number % leaders.len()];
         // Connections are assigned to leaders by connection number modulo the leader count.
         let connections =
-            (self.number % leaders.len()..self.plan.connections).step_by(leaders.len());
+            (self.number % leaders.len()..self.load.connections).step_by(leaders.len());
         let stride = connections.len().clamp(1, led.len());
         let at = self.number / leaders.len() % stride;
-        led.into_iter().skip(at).step_by(stride).collect()
+        (*leader, led[at..].iter().copied().step_by(stride).collect())
     }
 
     async fn run(self) -> Result<(), LoadError> {
-        let own = self.share();
-        // This blocks, but the thread's other connections are not yet sending either.
-        let idempotence = self
-            .plan
-            .is_idempotent
-            .then(|| Idempotence::init(own[0].leader));
-        let idempotence = idempotence.transpose()?;
-        let partitions = vec![0; self.plan.batches_per_request.clamp(1, own.len())];
-        let (reader, writer) = transport::connect(own[0].leader, self.plan.tls.as_ref())
+        let load = self.load;
+        let (leader, own) = self.share();
+        let mut producer = Producer::new(&own);
+        if load.idempotent {
+            // This blocks, but the thread's other connections are not yet sending either.
+            producer.enable_idempotence(leader)?;
+        }
+        let batch_count = load.keyed.unwrap_or(1).clamp(1, own.len());
+        let (reader, writer) = transport::connect(leader, self.shared.tls.as_ref())
             .await
             .map_err(LoadError::io("connect"))?;
-        let Plan {
-            topic,
-            acks,
-            in_flight,
-            ..
-        } = self.plan;
         // Connections send different batches if there are enough.
-        let payloads = self.payloads.iter().skip(self.number % self.payloads.len());
-        let frames = payloads.step_by(self.plan.connections).map(|payload| {
-            (
-                wire::produce_frame_to(topic, &partitions, *acks, &payload.batch),
-                payload,
-            )
-        });
-        let frames: Vec<_> = frames.collect();
+        let payloads = &self.shared.payloads;
+        let payloads = payloads.iter().skip(self.number % payloads.len());
+        let request =
+            |batch| Request::new(&load.target.topic, load.acks.into(), batch, batch_count);
+        let requests = payloads
+            .step_by(load.connections)
+            .map(|payload| (request(&payload.batch), payload));
+        let requests: Vec<_> = requests.collect();
         let flow = Flow {
-            permits: Semaphore::new(*in_flight),
+            permits: Semaphore::new(load.in_flight),
             open: Semaphore::new(0),
-            sent: RefCell::new(VecDeque::with_capacity(*in_flight)),
-            batch_count: partitions.len() as u64,
+            sent: RefCell::new(VecDeque::with_capacity(load.in_flight)),
+            batch_count: batch_count as u64,
         };
-        let send = self.send(writer, &own, idempotence, frames, &flow);
-        if *acks == 0 {
+        let send = self.send(writer, producer, requests, &flow);
+        if load.acks == Acks::None {
             return send.await.map(drop);
         }
         let receive = self.receive(reader, &flow);
@@ -254,52 +215,43 @@ impl<'a> Connection<'a> {
     async fn send(
         &self,
         mut writer: Writer,
-        own: &[Led],
-        mut idempotence: Option<Idempotence>,
-        mut frames: Vec<(Vec<u8>, &'a Payload)>,
+        mut producer: Producer,
+        mut requests: Vec<(Request, &'a Payload)>,
         flow: &Flow<'a>,
     ) -> Result<Writer, LoadError> {
         let mut next_at = tokio::time::Instant::now();
-        let mut turns = own.iter().cycle();
         for number in 0.. {
-            let at = number % frames.len();
-            let (frame, payload) = &mut frames[at];
+            let at = number % requests.len();
+            let (request, payload) = &mut requests[at];
             let value_bytes = payload.value_bytes * flow.batch_count;
-            if let Some(rate) = self.plan.bytes_per_second {
+            if let Some(rate) = self.load.mb_per_second.map(|mb| mb * 1e6) {
                 tokio::time::sleep_until(next_at).await;
-                let connections = self.plan.connections as f64;
+                let connections = self.load.connections as f64;
                 next_at += Duration::from_secs_f64(value_bytes as f64 * connections / rate);
             }
-            if self.plan.acks != 0 {
+            if self.load.acks != Acks::None {
                 flow.permits
                     .acquire()
                     .await
                     .expect("the semaphore is never closed")
                     .forget();
             }
-            let left = self.budget.fetch_sub(value_bytes as i64, Ordering::Relaxed);
-            if left <= 0 || self.progress.stopped() {
+            let budget = &self.shared.budget;
+            let left = budget.fetch_sub(value_bytes as i64, Ordering::Relaxed);
+            if left <= 0 || self.phase.is_stopped() {
                 break;
             }
-            wire::set_correlation(frame, number as i32);
-            let entries =
-                wire::partitions_mut(frame, flow.batch_count as usize, payload.batch.len());
-            for ((index, batch), led) in entries.zip(&mut turns) {
-                index.copy_from_slice(&led.partition.to_be_bytes());
-                if let Some(idempotence) = &mut idempotence {
-                    idempotence.assign(led.partition, batch, payload.records);
-                }
-            }
-            if self.plan.acks != 0 {
+            producer.assign(request, payload.records);
+            if self.load.acks != Acks::None {
                 flow.sent.borrow_mut().push_back((Instant::now(), *payload));
                 flow.open.add_permits(1);
             }
             writer
-                .write_all(frame)
+                .write_all(&request.frame)
                 .await
                 .map_err(LoadError::io("send a batch"))?;
-            if self.plan.acks == 0 {
-                self.progress
+            if self.load.acks == Acks::None {
+                self.phase
                     .count(payload.records * flow.batch_count, value_bytes);
             }
         }
@@ -319,7 +271,7 @@ impl<'a> Connection<'a> {
             if flow.sent.borrow().is_empty() {
                 break;
             }
-            receive_answer(&mut reader, &mut answer).await?;
+            reader.receive(&mut answer).await?;
             if wire::read_produced(&answer)? != expected {
                 return Err(LoadError::Malformed {
                     during: "produce, response order",
@@ -331,10 +283,9 @@ impl<'a> Connection<'a> {
                 .borrow_mut()
                 .pop_front()
                 .expect("a response follows a request");
-            if self.progress.measuring.load(Ordering::Relaxed) {
-                self.latencies.borrow_mut().record(at.elapsed());
-            }
-            self.progress.count(
+            self.phase
+                .record_latency(at, &mut self.latencies.borrow_mut());
+            self.phase.count(
                 payload.records * flow.batch_count,
                 payload.value_bytes * flow.batch_count,
             );
@@ -342,32 +293,4 @@ impl<'a> Connection<'a> {
         }
         Ok(())
     }
-}
-
-/// Reads one response frame, without its length prefix.
-pub(crate) async fn receive_answer(
-    reader: &mut Reader,
-    answer: &mut Vec<u8>,
-) -> Result<(), LoadError> {
-    let read = async {
-        let mut len = [0; 4];
-        reader
-            .read_exact(&mut len)
-            .await
-            .map_err(LoadError::io("receive a response"))?;
-        answer.resize(answer_len(len)?, 0);
-        reader
-            .read_exact(answer)
-            .await
-            .map_err(LoadError::io("receive a response"))?;
-        Ok(())
-    };
-    let seconds = SILENCE_LIMIT.as_secs();
-    let silent = LoadError::TooLate {
-        during: "a response",
-        seconds,
-    };
-    tokio::time::timeout(SILENCE_LIMIT, read)
-        .await
-        .map_err(|_| silent)?
 }

@@ -1,12 +1,13 @@
 //! Formats a result as a human-readable line or as JSON.
 
+use highwater_client::load::Histogram;
 use serde_json::{Map, Value};
 
 /// Named metrics in display order.
 #[derive(Clone, Debug)]
 pub struct Report {
     title: &'static str,
-    figures: Vec<(&'static str, Value, &'static str)>,
+    figures: Vec<(String, Value, &'static str)>,
 }
 
 impl Report {
@@ -21,15 +22,29 @@ impl Report {
 
     /// Adds a number, rounded to four significant digits or to an integer. `unit` appears in the
     /// text line; `key` is the JSON key.
-    pub fn number(&mut self, key: &'static str, value: f64, unit: &'static str) -> &mut Self {
+    pub fn number(&mut self, key: &str, value: f64, unit: &'static str) -> &mut Self {
         let value = if value.is_finite() { value } else { 0.0 };
-        self.figures.push((key, Value::from(rounded(value)), unit));
+        self.figures.push((key.into(), rounded(value).into(), unit));
         self
     }
 
     /// Adds a count, exact.
-    pub fn count(&mut self, key: &'static str, value: u64) -> &mut Self {
-        self.figures.push((key, Value::from(value), ""));
+    pub fn count(&mut self, key: &str, value: u64) -> &mut Self {
+        self.figures.push((key.into(), Value::from(value), ""));
+        self
+    }
+
+    /// Adds the percentiles of all `histograms` together, with keys that start with `prefix`.
+    pub fn latencies<'a>(
+        &mut self,
+        prefix: &str,
+        histograms: impl IntoIterator<Item = &'a Histogram>,
+    ) -> &mut Self {
+        let mut all = Histogram::default();
+        histograms.into_iter().for_each(|it| all.merge(it));
+        for (name, ms) in all.summary_ms() {
+            self.number(&format!("{prefix}{name}_ms"), ms, "ms");
+        }
         self
     }
 
@@ -49,7 +64,7 @@ impl Report {
         let mut object = Map::new();
         object.insert("load".to_owned(), Value::from(self.title));
         for (key, value, _) in &self.figures {
-            object.insert((*key).to_owned(), value.clone());
+            object.insert(key.clone(), value.clone());
         }
         Value::Object(object).to_string()
     }

@@ -1,54 +1,88 @@
 //! Measures the time from broker startup to the first acknowledged record, and until every
 //! partition responds.
 
-use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::client::{FrameConnection, connect, resolve};
-use crate::cluster::{LATEST, Led, leaders_now, offsets};
-use crate::codec::Codec;
-use crate::{LoadError, batch, wire};
+use highwater_client::kafka::{Acks, OffsetSpec, ProducePipeline};
+use highwater_client::load::batch;
+use highwater_client::login::Login;
+
+use crate::client::{open, resolve};
+use crate::topic::{Topic, admin};
+use crate::{LoadError, Report, Target};
 
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// Parameters of the startup measurement.
-#[derive(Clone, Debug)]
-pub struct Plan {
-    /// Where the broker will listen.
-    pub bootstrap: String,
-    /// The topic that one record is written to; auto-created if missing.
-    pub topic: String,
-    /// Also wait until every partition of the topic returns its end offset.
-    pub all_partitions: bool,
-    /// Timeout.
-    pub limit: Duration,
+#[derive(clap::Args, Debug)]
+pub struct StartArguments {
+    #[command(flatten)]
+    target: Target,
+    /// Wait until every partition of the topic returns its end offset
+    #[arg(long)]
+    all_partitions: bool,
+    /// Timeout
+    #[arg(long, default_value_t = 300, value_name = "SECONDS")]
+    limit_seconds: u64,
+    /// Command that starts the broker; if omitted, wait for a broker started elsewhere
+    #[arg(last = true)]
+    command: Vec<String>,
 }
 
-/// Startup milestones, measured from the start of the broker.
-#[derive(Clone, Copy, Debug)]
-pub struct Outcome {
-    /// The port was open.
-    pub connected: Duration,
-    /// The first record was acknowledged.
-    pub acknowledged: Duration,
-    /// Every partition of the topic had responded.
-    pub answered: Duration,
-    /// Partitions of the topic.
-    pub partitions: usize,
-    /// The end offset of the first partition before this load wrote to it.
-    pub records: i64,
-}
-
-/// Starts `command` in the background, its output to this process's standard error.
-///
-/// # Errors
-/// [`LoadError::Io`] when it cannot be run.
-pub fn spawn(command: &[String]) -> Result<Child, LoadError> {
-    let Some((program, arguments)) = command.split_first() else {
-        return Err(LoadError::Usage("a command to start is missing".to_owned()));
+pub fn run(load: &StartArguments) -> Result<Report, LoadError> {
+    let bootstrap = &load.target.bootstrap;
+    let start = Instant::now();
+    let elapsed_ms = || start.elapsed().as_secs_f64() * 1e3;
+    let child = match &load.command[..] {
+        [program, arguments @ ..] => Some(spawn(program, arguments)?),
+        [] => None,
     };
+    let address = resolve(bootstrap)?;
+    load.retry(start, "an open port", || open(address))?;
+    let connected_ms = elapsed_ms();
+    let topic = load.retry(start, "a first acknowledged record", || {
+        write_one(&load.target)
+    })?;
+    let acknowledged_ms = elapsed_ms();
+    if load.all_partitions {
+        load.retry(start, "a response from every partition", || {
+            Ok(topic.offsets(&mut admin(bootstrap)?, OffsetSpec::End)?)
+        })?;
+    }
+    let mut report = Report::new("start");
+    report
+        .number("connected_ms", connected_ms, "ms")
+        .number("acknowledged_ms", acknowledged_ms, "ms")
+        .number("answered_ms", elapsed_ms(), "ms")
+        .count("partitions", topic.metadata.partitions.len() as u64);
+    // The broker outlives this program, so the report names its process id.
+    if let Some(child) = child {
+        report.count("pid", u64::from(child.id()));
+    }
+    Ok(report)
+}
+
+impl StartArguments {
+    /// Repeats `attempt` until it succeeds, or the limit has passed since `start`.
+    fn retry<T>(
+        &self,
+        start: Instant,
+        during: &'static str,
+        attempt: impl Fn() -> Result<T, LoadError>,
+    ) -> Result<T, LoadError> {
+        let seconds = self.limit_seconds;
+        loop {
+            match attempt() {
+                Err(_) if start.elapsed().as_secs() < seconds => std::thread::sleep(PAUSE),
+                result => return result.map_err(|_| LoadError::TooLate { during, seconds }),
+            }
+        }
+    }
+}
+
+/// Starts `program` in the background, with this process's standard error.
+fn spawn(program: &str, arguments: &[String]) -> Result<Child, LoadError> {
     let spawned = Command::new(program)
         .args(arguments)
         .stdin(Stdio::null())
@@ -58,68 +92,12 @@ pub fn spawn(command: &[String]) -> Result<Child, LoadError> {
     spawned.map_err(LoadError::io("start the broker"))
 }
 
-/// Waits for the broker; time counts from `start`.
-///
-/// # Errors
-/// [`LoadError::TooLate`] after the limit.
-pub fn wait(plan: &Plan, start: Instant) -> Result<Outcome, LoadError> {
-    let address = resolve(&plan.bootstrap)?;
-    let deadline = start + plan.limit;
-    let until = |during: &'static str, attempt: &mut dyn FnMut() -> bool| loop {
-        if attempt() {
-            return Ok(start.elapsed());
-        }
-        if Instant::now() > deadline {
-            return Err(LoadError::TooLate {
-                during,
-                seconds: plan.limit.as_secs(),
-            });
-        }
-        std::thread::sleep(PAUSE);
-    };
-    let connected = until("an open port", &mut || {
-        FrameConnection::connect(address).is_ok()
-    })?;
-    let mut led = Vec::new();
-    let mut records = 0;
-    let acknowledged = until("a first acknowledged record", &mut || {
-        let Ok(found) = write_one(address, &plan.topic, &mut records) else {
-            return false;
-        };
-        led = found;
-        true
-    })?;
-    let answered = if plan.all_partitions {
-        until("a response from every partition", &mut || {
-            offsets(&led, &plan.topic, LATEST).is_ok_and(|all| all.len() == led.len())
-        })?
-    } else {
-        acknowledged
-    };
-    Ok(Outcome {
-        connected,
-        acknowledged,
-        answered,
-        partitions: led.len(),
-        records,
-    })
-}
-
 /// Sends one record to the topic's first partition and waits for its acknowledgement.
-fn write_one(address: SocketAddr, topic: &str, records: &mut i64) -> Result<Vec<Led>, LoadError> {
-    let mut client = connect(address)?;
-    let led = leaders_now(&mut client, topic)?;
-    let led = led.ok_or(LoadError::TooLate {
-        during: "leaders",
-        seconds: 0,
-    })?;
-    *records = offsets(&led[..1], topic, LATEST)?.values().sum();
-    let batch = batch::encode(&[b"first"], Codec::None)?;
-    let frame = wire::produce_frame(topic, led[0].partition, -1, &batch);
-    let mut client = FrameConnection::connect(led[0].leader)?;
-    client.send(&frame)?;
-    let mut answer = Vec::new();
-    client.receive(&mut answer)?;
-    wire::read_produced(&answer)?;
-    Ok(led)
+fn write_one(target: &Target) -> Result<Topic, LoadError> {
+    let topic = Topic::find(&mut admin(&target.bootstrap)?, &target.topic)?;
+    let leader = topic.leader(0).to_string();
+    let mut pipeline = ProducePipeline::open(&leader, &Login::default(), &target.topic, Acks::All)?;
+    pipeline.send(0, batch::encode([(None, "first".into())]).freeze())?;
+    pipeline.receive()?;
+    Ok(topic)
 }

@@ -16,6 +16,7 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
 use crate::LoadError;
+use crate::client::{SILENCE_LIMIT, answer_len};
 
 /// The most bytes of ciphertext that one read takes from the socket.
 const READ_BYTES: usize = 256 << 10;
@@ -56,6 +57,35 @@ fn client_config(ca: &Path) -> Result<ClientConfig, Box<dyn std::error::Error + 
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_root_certificates(roots)
         .with_no_client_auth())
+}
+
+/// Runs `futures` on an event loop on this thread, until all finish or one fails.
+pub fn run_all<F>(futures: impl Iterator<Item = F>) -> Result<(), LoadError>
+where
+    F: Future<Output = Result<(), LoadError>>,
+{
+    let tokio = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(LoadError::io("start a thread's event loop"))?;
+    // The futures share one task. With tokio's budget per task, the first would starve the others.
+    let futures = futures.map(tokio::task::unconstrained);
+    let mut running: Vec<_> = futures.map(Box::pin).collect();
+    tokio.block_on(std::future::poll_fn(move |context| {
+        let mut at = 0;
+        while at < running.len() {
+            match running[at].as_mut().poll(context) {
+                std::task::Poll::Ready(Ok(())) => drop(running.swap_remove(at)),
+                std::task::Poll::Ready(Err(error)) => return std::task::Poll::Ready(Err(error)),
+                std::task::Poll::Pending => at += 1,
+            }
+        }
+        if running.is_empty() {
+            std::task::Poll::Ready(Ok(()))
+        } else {
+            std::task::Poll::Pending
+        }
+    }))
 }
 
 type Session = Rc<RefCell<ClientConnection>>;
@@ -110,8 +140,31 @@ pub(crate) async fn connect(leader: SocketAddr, tls: Option<&Tls>) -> io::Result
 }
 
 impl Reader {
+    /// Reads one response frame, without its length prefix.
+    pub(crate) async fn receive(&mut self, answer: &mut Vec<u8>) -> Result<(), LoadError> {
+        let read = async {
+            let mut len = [0; 4];
+            self.read_exact(&mut len)
+                .await
+                .map_err(LoadError::io("receive a response"))?;
+            answer.resize(answer_len(len)?, 0);
+            self.read_exact(answer)
+                .await
+                .map_err(LoadError::io("receive a response"))?;
+            Ok(())
+        };
+        let seconds = SILENCE_LIMIT.as_secs();
+        let silent = LoadError::TooLate {
+            during: "a response",
+            seconds,
+        };
+        tokio::time::timeout(SILENCE_LIMIT, read)
+            .await
+            .map_err(|_| silent)?
+    }
+
     /// Fills `into`.
-    pub(crate) async fn read_exact(&mut self, mut into: &mut [u8]) -> io::Result<()> {
+    async fn read_exact(&mut self, mut into: &mut [u8]) -> io::Result<()> {
         let Some(session) = self.session.clone() else {
             return self.socket.read_exact(into).await.map(drop);
         };

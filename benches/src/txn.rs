@@ -3,17 +3,16 @@
 
 mod producer;
 
-use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
-use std::thread;
 use std::time::Instant;
 
-use highwater_client::histogram::Histogram;
+use bytes::Bytes;
+use highwater_client::load::{Histogram, Phase};
 
-use crate::LoadError;
-use crate::cluster::{self, LATEST, Led};
-use crate::read_back::ReadBack;
-use crate::window::{Progress, Span, Window, watch};
+use crate::arguments::Span;
+use crate::consumer::ReadBack;
+use crate::topic::{Offsets, Topic, set_configs};
+use crate::window::watch;
+use crate::{LoadError, Report, Target};
 use producer::Producer;
 
 /// The topic that holds the transaction coordinators' state.
@@ -22,140 +21,117 @@ const STATE_TOPIC: &str = "__transaction_state";
 /// A value starts with its producer's number and its own number in that producer's sequence.
 const STAMP_BYTES: usize = 16;
 
-/// Parameters of the transaction workload.
-#[derive(Clone, Debug)]
-pub struct Plan {
-    /// The address of any broker.
-    pub bootstrap: String,
-    /// The topic. Nothing else may write to it during the run.
-    pub topic: String,
-    /// Producers, each with a thread, a transactional id and one partition.
-    pub producers: usize,
-    /// Records per transaction, sent as one batch.
-    pub records: usize,
-    /// Bytes of a record's value; at least 16.
-    pub record_bytes: usize,
-    /// Settings for `__transaction_state`, as `key=value`. They remain set after the run.
-    pub state_configs: Vec<String>,
-}
-
-/// The result of a run.
-#[derive(Debug)]
-pub struct Outcome {
-    /// The measurement window; its requests are committed transactions.
-    pub window: Window,
-    /// The time from a transaction's Produce request to its EndTxn response.
-    pub latencies: Histogram,
-    /// Requests in the window that were retried after the client's backoff.
-    pub retries: u64,
-    /// Records that were read back, including those of the warm-up.
-    pub verified: u64,
+#[derive(clap::Args, Debug)]
+pub struct TxnArguments {
+    #[command(flatten)]
+    target: Target,
+    #[command(flatten)]
+    span: Span,
+    /// Producers, each with its own transactional id; the partitions are assigned round-robin
+    #[arg(long, default_value_t = 1)]
+    producers: usize,
+    /// Records per transaction
+    #[arg(long, default_value_t = 10)]
+    records: usize,
+    /// Record value size in bytes
+    #[arg(long, default_value_t = 100)]
+    record_bytes: usize,
+    /// Config to set on __transaction_state; it remains set after the run
+    #[arg(long = "state-config", value_name = "KEY=VALUE")]
+    state_configs: Vec<String>,
 }
 
 /// What one producer did.
 #[derive(Default)]
 struct Tally {
     committed_records: u64,
+    /// Requests after the warm-up that were retried.
     retries: u64,
+    /// The time from a transaction's Produce request to its EndTxn response.
     latencies: Histogram,
 }
 
 /// Runs the workload and verifies that exactly the committed records are readable, in order.
+/// Nothing else may write to the topic during the run.
 ///
 /// # Errors
-/// [`LoadError::Usage`] for an empty plan, [`LoadError::WrongData`], or a producer's failure.
-pub fn run(plan: &Plan, span: &Span) -> Result<Outcome, LoadError> {
-    if plan.producers == 0 || plan.records == 0 || plan.record_bytes < STAMP_BYTES {
+/// [`LoadError::Usage`] for an empty load, [`LoadError::WrongData`], or a producer's failure.
+pub fn run(load: &TxnArguments) -> Result<Report, LoadError> {
+    if load.producers == 0 || load.records == 0 || load.record_bytes < STAMP_BYTES {
         let what = "producers and records must be at least 1, and record bytes at least 16";
         return Err(LoadError::Usage(what.to_owned()));
     }
-    producer::check_version(&plan.bootstrap)?;
-    let led = cluster::leaders(&plan.bootstrap, &plan.topic)?;
-    let from = cluster::offsets(&led, &plan.topic, LATEST)?;
-    let init = |number: usize| {
-        let id = format!("highwater-load-{}-{number}", plan.topic);
-        Producer::init(id, &plan.topic, led[number % led.len()])
-    };
-    let producers: Vec<_> = (0..plan.producers).map(init).collect::<Result<_, _>>()?;
-    // The topic exists only after the first FindCoordinator request.
-    cluster::set_configs(&plan.bootstrap, STATE_TOPIC, &plan.state_configs)?;
-    let progress = &Progress::default();
-    let (window, tallies) = thread::scope(|scope| {
-        let spawn = |(number, producer)| {
-            scope.spawn(move || {
-                let result = commit_until_stopped(plan, progress, number, producer);
-                progress.stop.store(true, Ordering::Relaxed);
-                progress.ended.fetch_add(1, Ordering::Relaxed);
-                result
-            })
-        };
-        let threads: Vec<_> = (0..).zip(producers).map(spawn).collect();
-        let window = watch(progress, span, threads.len() as u64);
-        progress.stop.store(true, Ordering::Relaxed);
-        let joined = threads.into_iter().map(thread::ScopedJoinHandle::join);
-        let tallies = joined.map(|result| result.expect("a load's thread does not panic"));
-        (window, tallies.collect::<Result<Vec<_>, _>>())
-    });
-    let tallies = tallies?;
-    let mut latencies = Histogram::default();
-    for tally in &tallies {
-        latencies.merge(&tally.latencies);
+    let bootstrap = &load.target.bootstrap;
+    producer::check_version(bootstrap)?;
+    let (topic, from) = Topic::wait(bootstrap, &load.target.topic)?;
+    let mut workers = Vec::new();
+    for (number, partition) in (0..load.producers as u64).zip(from.keys().cycle()) {
+        let id = format!("highwater-load-{}-{number}", load.target.topic);
+        let producer = Producer::init(id, &topic, *partition)?;
+        workers.push(move |phase: &Phase| commit_until_stopped(load, phase, number, producer));
     }
-    Ok(Outcome {
-        window: window?,
-        latencies,
-        retries: tallies.iter().map(|tally| tally.retries).sum(),
-        verified: verify(plan, &led, &from, &tallies)?,
-    })
+    // The topic exists only after the first FindCoordinator request.
+    set_configs(bootstrap, STATE_TOPIC, &load.state_configs)?;
+    let phase = Phase::after(load.span.warmup());
+    let (tallies, watched) = phase.run(workers, |it| watch(&phase, &load.span, it))?;
+    let (window, counts) = watched?;
+    let count = counts.requests as f64;
+    let mut report = Report::new("txn");
+    report
+        .number("seconds", window.seconds, "s")
+        .count("transactions", counts.requests)
+        .number("transactions_s", count / window.seconds, "transactions/s")
+        .count("retries", tallies.iter().map(|it| it.retries).sum())
+        .count("verified_records", verify(load, &from, &tallies)?);
+    if let Some(cpu) = window.broker_cpu_seconds {
+        report.number("broker_cpu_us", cpu * 1e6 / count, "CPU us/transaction");
+    }
+    report.latencies("", tallies.iter().map(|it| &it.latencies));
+    Ok(report)
 }
 
 fn commit_until_stopped(
-    plan: &Plan,
-    progress: &Progress,
+    load: &TxnArguments,
+    phase: &Phase,
     number: u64,
     mut producer: Producer,
 ) -> Result<Tally, LoadError> {
     let mut tally = Tally::default();
-    let mut values = vec![b'x'; plan.records * plan.record_bytes];
-    while !progress.stopped() {
+    let mut values = vec![b'x'; load.records * load.record_bytes];
+    while !phase.is_stopped() {
         let sequences = tally.committed_records..;
-        for (sequence, value) in sequences.zip(values.chunks_mut(plan.record_bytes)) {
+        for (sequence, value) in sequences.zip(values.chunks_mut(load.record_bytes)) {
             value[..8].copy_from_slice(&number.to_be_bytes());
             value[8..STAMP_BYTES].copy_from_slice(&sequence.to_be_bytes());
         }
-        let slices: Vec<&[u8]> = values.chunks(plan.record_bytes).collect();
+        let shared = Bytes::copy_from_slice(&values);
+        let slices = shared.chunks(load.record_bytes);
         let began = Instant::now();
-        let retries = producer.commit(&slices)?;
-        if progress.measuring.load(Ordering::Relaxed) {
+        let retries = producer.commit(slices.map(|it| shared.slice_ref(it)))?;
+        if Instant::now() >= phase.start {
             tally.latencies.record(began.elapsed());
             tally.retries += retries;
         }
-        tally.committed_records += plan.records as u64;
-        progress.count(plan.records as u64, values.len() as u64);
+        tally.committed_records += load.records as u64;
+        phase.count(load.records as u64, values.len() as u64);
     }
     Ok(tally)
 }
 
 /// Reads the records after `from` and returns their number.
-fn verify(
-    plan: &Plan,
-    led: &[Led],
-    from: &BTreeMap<i32, i64>,
-    tallies: &[Tally],
-) -> Result<u64, LoadError> {
-    let ends = cluster::offsets(led, &plan.topic, LATEST)?;
+fn verify(load: &TxnArguments, from: &Offsets, tallies: &[Tally]) -> Result<u64, LoadError> {
+    let (topic, ends) = Topic::wait(&load.target.bootstrap, &load.target.topic)?;
     let mut counts = vec![0; tallies.len()];
-    for led in led {
-        let offsets = from[&led.partition]..ends[&led.partition];
-        ReadBack::connect(&plan.topic, *led)?.read(offsets, |record| {
+    for (partition, end) in ends {
+        ReadBack::connect(&topic, partition)?.read(from[&partition]..end, |record| {
             let next = stamp(record.value)
-                .filter(|_| record.value.len() == plan.record_bytes)
+                .filter(|_| record.value.len() == load.record_bytes)
                 .and_then(|(producer, sequence)| Some((counts.get_mut(producer)?, sequence)))
                 .filter(|(count, sequence)| **count == *sequence);
             let (count, _) = next.ok_or_else(|| {
                 LoadError::WrongData(format!(
                     "the record at offset {} of partition {} is not its producer's next record",
-                    record.offset, led.partition
+                    record.offset, partition
                 ))
             })?;
             *count += 1;

@@ -3,12 +3,13 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use highwater_benches::LoadError;
-use highwater_benches::batch::HEADER_BYTES;
-use highwater_benches::codec::Codec;
-use highwater_benches::logs::Logs;
-use highwater_benches::payload::Values;
-use highwater_benches::report::Report;
+use highwater_protocol_kafka::batch::HEADER_BYTES;
+
+use crate::LoadError;
+use crate::codec::Codec;
+use crate::logs::Logs;
+use crate::payload::Values;
+use crate::report::Report;
 
 const DURATION: Duration = Duration::from_millis(500);
 const BATCH_BYTES: usize = 64 << 10;

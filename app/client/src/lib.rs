@@ -4,8 +4,8 @@
 #![forbid(unsafe_code)]
 
 pub mod admin;
-pub mod histogram;
 pub mod kafka;
+pub mod load;
 pub mod login;
 pub mod mqtt;
 pub mod units;

@@ -3,88 +3,96 @@
 use std::net::SocketAddr;
 use std::time::Instant;
 
-use super::{AwaitAck, Receiver, Sender};
-use crate::client::FrameConnection;
-use crate::cluster::{LATEST, Led, offsets};
-use crate::codec::Codec;
-use crate::idempotence::Idempotence;
-use crate::wire::{self, FetchLimits, Place};
-use crate::{LoadError, batch};
+use bytes::Bytes;
+use highwater_client::load::batch;
 
-const LIMITS: FetchLimits = FetchLimits {
-    max_wait_ms: 500,
-    min_bytes: 1,
-    max_bytes: 50 << 20,
-    partition_max_bytes: 1 << 20,
-};
+use super::{AwaitAck, Plan, Receiver, Sender};
+use crate::arguments::{Acks, Span};
+use crate::client::FrameConnection;
+use crate::consumer::{Consumer, LIMITS};
+use crate::producer::{Producer, Request};
+use crate::topic::{Offsets, Topic};
+use crate::{LoadError, Report, Target, wire};
+
+#[derive(clap::Args, Debug)]
+pub struct E2eArguments {
+    #[command(flatten)]
+    target: Target,
+    #[command(flatten)]
+    span: Span,
+    /// Messages per second
+    #[arg(long, default_value_t = 1_000.0)]
+    rate: f64,
+    /// Messages that are due at the same time and share a request, each for another partition
+    #[arg(long, default_value_t = 1, value_name = "MESSAGES")]
+    per_request: usize,
+    /// Record value size in bytes
+    #[arg(long, default_value_t = 100)]
+    record_bytes: usize,
+    /// Required acknowledgements
+    #[arg(long, default_value = "1")]
+    acks: Acks,
+    /// Send as an idempotent producer
+    #[arg(long)]
+    idempotent: bool,
+}
+
+pub fn run(load: &E2eArguments) -> Result<Report, LoadError> {
+    let (topic, ends) = Topic::wait(&load.target.bootstrap, &load.target.topic)?;
+    let plan = Plan {
+        title: "e2e",
+        rate: load.rate,
+        copies: load.per_request.clamp(1, ends.len()) as u64,
+        record_bytes: load.record_bytes,
+        span: &load.span,
+    };
+    let mut sender = KafkaSender::connect(&plan, &topic, None, load.acks)?;
+    if load.idempotent {
+        sender.producer.enable_idempotence(topic.leader(0))?;
+    }
+    let mut receiver = KafkaReceiver::connect(&plan, &topic, ends)?;
+    super::run(&plan, &mut sender, &mut receiver)
+}
 
 /// Sends one message in each request, to the partitions in turn.
-#[derive(Debug)]
-pub struct Producer {
+pub struct KafkaSender {
     client: FrameConnection,
-    topic: String,
-    led: Vec<Led>,
-    key: Option<&'static str>,
-    acks: i16,
-    /// The partitions that get a record for each message; 1 by default, at most all.
-    pub copies: usize,
-    idempotence: Option<Idempotence>,
-    frame: Vec<u8>,
+    producer: Producer,
+    key: Option<Bytes>,
+    request: Request,
 }
 
-impl Producer {
-    /// Connects to the leader of the partitions `led`. `acks` is 1 or -1 (all).
-    ///
-    /// # Errors
-    /// [`LoadError::Usage`] unless one broker leads all partitions; a connection error.
+impl KafkaSender {
+    /// Connects to the topic's only leader. `acks` is 1 or all.
     pub fn connect(
-        topic: &str,
-        led: &[Led],
-        key: Option<&'static str>,
-        acks: i16,
+        plan: &Plan<'_>,
+        topic: &Topic,
+        key: Option<Bytes>,
+        acks: Acks,
     ) -> Result<Self, LoadError> {
+        let (leader, partitions) = only_leader(topic)?;
+        let name = &topic.metadata.name;
+        let batch = batch::encode([(key.clone(), vec![0; plan.record_bytes].into())]);
         Ok(Self {
-            client: FrameConnection::connect(only_leader(led)?)?,
-            topic: topic.to_owned(),
-            led: led.to_vec(),
+            client: FrameConnection::connect(*leader)?,
+            producer: Producer::new(partitions),
             key,
-            acks,
-            copies: 1,
-            idempotence: None,
-            frame: Vec::new(),
+            request: Request::new(name, acks.into(), &batch.freeze(), plan.copies as usize),
         })
     }
-
-    /// Obtains a producer id, which all later batches carry.
-    ///
-    /// # Errors
-    /// As [`Idempotence::init`].
-    pub fn enable_idempotence(&mut self) -> Result<(), LoadError> {
-        self.idempotence = Some(Idempotence::init(only_leader(&self.led)?)?);
-        Ok(())
-    }
 }
 
-impl Sender for Producer {
-    fn encode(&mut self, number: u64, value: &[u8]) -> Result<(), LoadError> {
-        let turns = (number as usize * self.copies..).take(self.copies);
-        let partitions: Vec<_> = turns
-            .map(|turn| self.led[turn % self.led.len()].partition)
-            .collect();
-        let batch = batch::encode_with_key(self.key.map(str::as_bytes), &[value], Codec::None)?;
-        self.frame = wire::produce_frame_to(&self.topic, &partitions, self.acks, &batch);
-        if let Some(idempotence) = &mut self.idempotence {
-            let entries = wire::partitions_mut(&mut self.frame, self.copies, batch.len());
-            for ((_, batch), partition) in entries.zip(partitions) {
-                idempotence.assign(partition, batch, 1);
-            }
+impl Sender for KafkaSender {
+    fn encode(&mut self, _number: u64, value: &[u8]) {
+        let batch = batch::encode([(self.key.clone(), Bytes::copy_from_slice(value))]);
+        for (_, previous) in self.request.partitions_mut() {
+            previous.copy_from_slice(&batch);
         }
-        wire::set_correlation(&mut self.frame, number as i32);
-        Ok(())
+        self.producer.assign(&mut self.request, 1);
     }
 
     fn send(&mut self) -> Result<(), LoadError> {
-        self.client.send(&self.frame)
+        self.client.send(&self.request.frame)
     }
 
     fn acks(&self) -> Result<AwaitAck, LoadError> {
@@ -96,63 +104,46 @@ impl Sender for Producer {
     }
 }
 
-/// Long-polls all partitions, from their end offsets at the time it connects.
-#[derive(Debug)]
-pub struct Consumer {
+/// Long-polls all partitions.
+pub struct KafkaReceiver {
     client: FrameConnection,
-    topic: String,
-    places: Vec<Place>,
+    consumer: Consumer,
     response: Vec<u8>,
-    /// As [`Producer::copies`].
-    pub copies: usize,
+    copies: u64,
 }
 
-impl Consumer {
-    /// Connects to the leader of the partitions `led`.
-    ///
-    /// # Errors
-    /// As [`Producer::connect`].
-    pub fn connect(topic: &str, led: &[Led]) -> Result<Self, LoadError> {
-        let place = |(partition, offset)| Place { partition, offset };
-        let ends = offsets(led, topic, LATEST)?;
+impl KafkaReceiver {
+    /// Connects to the topic's only leader.
+    pub fn connect(plan: &Plan<'_>, topic: &Topic, from: Offsets) -> Result<Self, LoadError> {
         Ok(Self {
-            client: FrameConnection::connect(only_leader(led)?)?,
-            topic: topic.to_owned(),
-            places: ends.into_iter().map(place).collect(),
+            client: FrameConnection::connect(only_leader(topic)?.0)?,
+            consumer: Consumer::new(&topic.metadata, from.into_iter().collect(), LIMITS),
             response: Vec::new(),
-            copies: 1,
+            copies: plan.copies,
         })
     }
 }
 
-impl Receiver for Consumer {
+impl Receiver for KafkaReceiver {
     fn copies(&self) -> u64 {
-        self.copies as u64
+        self.copies
     }
 
     fn receive(&mut self, see: &mut dyn FnMut(Instant, &[u8])) -> Result<(), LoadError> {
-        let frame = wire::fetch_frame(&self.topic, &self.places, LIMITS);
-        self.client.send(&frame)?;
+        self.client.send(self.consumer.request())?;
         self.client.receive(&mut self.response)?;
         let now = Instant::now();
-        wire::read_fetched(&self.response, |partition, records| {
-            let mut places = self.places.iter_mut();
-            let Some(place) = places.find(|place| place.partition == partition) else {
-                return;
-            };
-            for batch in batch::batches(records) {
-                place.offset = batch.next_offset();
-                batch.records().for_each(|record| see(now, record.value));
-            }
-        })
+        self.consumer.advance(&self.response, |batch| {
+            batch.records().for_each(|record| see(now, record.value));
+            Ok(())
+        })?;
+        Ok(())
     }
 }
 
-fn only_leader(led: &[Led]) -> Result<SocketAddr, LoadError> {
-    match led.split_first() {
-        Some((first, rest)) if rest.iter().all(|led| led.leader == first.leader) => {
-            Ok(first.leader)
-        }
+fn only_leader(topic: &Topic) -> Result<&(SocketAddr, Vec<i32>), LoadError> {
+    match &topic.leaders[..] {
+        [only] => Ok(only),
         _ => Err(LoadError::Usage(
             "end to end needs a topic whose partitions are all led by one broker".to_owned(),
         )),

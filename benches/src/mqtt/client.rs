@@ -5,9 +5,10 @@ use std::net::{SocketAddr, TcpStream};
 use std::os::fd::{AsRawFd, RawFd};
 
 use bytes::BytesMut;
+use highwater_client::mqtt::{packet_id, publish_packet};
 use highwater_protocol_mqtt::{
-    Ack, Connect, FixedHeader, Packet, PacketType, Properties, Publish, QoS, ReasonCode, Sender,
-    Subscribe, SubscribeFilters, SubscriptionOptions, Version,
+    Ack, Connect, FixedHeader, Packet, PacketType, Properties, QoS, ReasonCode, Sender, Subscribe,
+    SubscribeFilters, SubscriptionOptions, Version,
 };
 
 use crate::LoadError;
@@ -28,29 +29,14 @@ const INPUT_BYTES: usize = 4_096;
 
 /// Appends a PUBLISH to `out`. At QoS 1, its packet identifier is [`packet_id`] of `number`.
 pub fn encode_publish(topic: &str, qos: QoS, number: u64, payload: &[u8], out: &mut BytesMut) {
-    Packet::Publish(publish(topic, qos, number, payload)).encode(VERSION, out);
+    Packet::Publish(publish_packet(topic, qos, number, payload)).encode(VERSION, out);
 }
 
 /// As [`encode_publish`], with the retain flag.
 pub fn encode_retained(topic: &str, qos: QoS, number: u64, payload: &[u8], out: &mut BytesMut) {
-    let mut retained = publish(topic, qos, number, payload);
+    let mut retained = publish_packet(topic, qos, number, payload);
     retained.retain = true;
     Packet::Publish(retained).encode(VERSION, out);
-}
-
-fn publish<'a>(topic: &'a str, qos: QoS, number: u64, payload: &'a [u8]) -> Publish<'a> {
-    Publish {
-        dup: false,
-        qos,
-        retain: false,
-        topic,
-        packet_id: match qos {
-            QoS::AtMostOnce => 0,
-            _ => packet_id(number),
-        },
-        properties: Properties::EMPTY,
-        payload,
-    }
 }
 
 /// Appends the PUBACK for `packet` to `out`.
@@ -66,11 +52,6 @@ pub fn encode_puback(packet: Packet<'_>, out: &mut BytesMut) -> Result<(), LoadE
         }
         other => Err(unexpected(PacketType::Publish, other)),
     }
-}
-
-/// Returns the packet identifier of a connection's message `number`: 1 to 65,535, then 1 again.
-fn packet_id(number: u64) -> u16 {
-    (number % u64::from(u16::MAX)) as u16 + 1
 }
 
 /// Checks that `packet` acknowledges the connection's message `number`.
@@ -337,15 +318,5 @@ fn accepted(request: PacketType, reason: ReasonCode) -> Result<(), LoadError> {
         Err(LoadError::Rejected { request, reason })
     } else {
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn packet_identifiers_wrap_around_without_zero() {
-        assert_eq!([0, 65_534, 65_535].map(packet_id), [1, 65_535, 1]);
     }
 }

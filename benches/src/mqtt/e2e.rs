@@ -6,11 +6,15 @@ use std::time::Instant;
 use bytes::BytesMut;
 use highwater_protocol_mqtt::QoS;
 
+use super::Common;
 use super::client::{Client, check_puback, encode_publish, payload};
 use super::poll::Poll;
-use crate::LoadError;
+use crate::arguments::{Acks, Span};
 use crate::client::SILENCE_LIMIT;
-use crate::e2e::{AwaitAck, Receiver, Sender};
+use crate::e2e::kafka::{KafkaReceiver, KafkaSender};
+use crate::e2e::{self, AwaitAck, Receiver, Sender};
+use crate::topic::Topic;
+use crate::{LoadError, Report};
 
 /// The MQTT topic of the measured messages, and the key of their Kafka records.
 pub const TOPIC: &str = "load/e2e";
@@ -20,6 +24,74 @@ const BACKLOG_TOPIC: &str = "load/backlog";
 /// The backlog is 16 MiB, four times Linux's default limit for a socket's send buffer.
 const BACKLOG_MESSAGES: u64 = 64;
 const BACKLOG_PAYLOAD_BYTES: usize = 256 << 10;
+
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum Protocol {
+    Mqtt,
+    Kafka,
+}
+
+#[derive(clap::Args, Debug)]
+pub struct E2eArguments {
+    #[command(flatten)]
+    span: Span,
+    /// Protocol of the sender: MQTT at QoS 1, or Kafka with acks=all
+    #[arg(long, default_value = "mqtt")]
+    from: Protocol,
+    /// Protocol of the receivers
+    #[arg(long, default_value = "mqtt")]
+    to: Protocol,
+    /// Address of the Kafka listener
+    #[arg(long, default_value = "127.0.0.1:9092", value_name = "HOST:PORT")]
+    bootstrap: String,
+    /// Kafka topic that holds the MQTT messages
+    #[arg(long, default_value = "mqtt.messages")]
+    topic: String,
+    /// Messages per second
+    #[arg(long, default_value_t = 200.0)]
+    rate: f64,
+    /// Number of MQTT subscribers that read
+    #[arg(long, default_value_t = 1)]
+    subscribers: usize,
+    /// Add this many subscribers (0 or 1) that do not read, and first publish 16 MiB to fill their
+    /// socket buffers; 0 is the baseline for 1
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u8).range(..=1))]
+    stalled: Option<u8>,
+}
+
+pub fn run(load: &E2eArguments, common: Common) -> Result<Report, LoadError> {
+    let address = common.address;
+    let stalled = (load.stalled == Some(1)).then(|| StalledSubscriber::connect(address));
+    let stalled = stalled.transpose()?;
+    if load.stalled.is_some() {
+        publish_backlog(address)?;
+    }
+    let plan = e2e::Plan {
+        title: "mqtt e2e",
+        rate: load.rate,
+        copies: 1,
+        record_bytes: common.payload_bytes,
+        span: &load.span,
+    };
+    let mut sender: Box<dyn Sender> = match load.from {
+        Protocol::Mqtt => Box::new(Publisher::connect(address)?),
+        Protocol::Kafka => {
+            let (topic, _) = Topic::wait(&load.bootstrap, &load.topic)?;
+            let key = Some(TOPIC.into());
+            Box::new(KafkaSender::connect(&plan, &topic, key, Acks::All)?)
+        }
+    };
+    let mut receiver: Box<dyn Receiver> = match load.to {
+        Protocol::Mqtt => Box::new(Subscribers::connect(address, load.subscribers)?),
+        Protocol::Kafka => {
+            let (topic, ends) = Topic::wait(&load.bootstrap, &load.topic)?;
+            Box::new(KafkaReceiver::connect(&plan, &topic, ends)?)
+        }
+    };
+    let report = e2e::run(&plan, &mut *sender, &mut *receiver)?;
+    stalled.map(StalledSubscriber::resume).transpose()?;
+    Ok(report)
+}
 
 /// Publishes to [`TOPIC`] at QoS 1.
 #[derive(Debug)]
@@ -42,10 +114,9 @@ impl Publisher {
 }
 
 impl Sender for Publisher {
-    fn encode(&mut self, number: u64, value: &[u8]) -> Result<(), LoadError> {
+    fn encode(&mut self, number: u64, value: &[u8]) {
         self.packet.clear();
         encode_publish(TOPIC, QoS::AtLeastOnce, number, value, &mut self.packet);
-        Ok(())
     }
 
     fn send(&mut self) -> Result<(), LoadError> {

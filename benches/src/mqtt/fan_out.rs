@@ -7,17 +7,17 @@
 //! and checks their order. All packets have the same length, so the others count bytes, without
 //! copying them, and are read about once for every `in_flight / 2` messages.
 
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use highwater_protocol_mqtt::QoS;
 
+use super::Common;
 use super::client::{Client, encode_publish, payload};
 use super::poll::Poll;
-use crate::LoadError;
-use crate::throughput::{Meter, Throughput};
-use crate::window::Span;
+use crate::arguments::Span;
+use crate::window::Meter;
+use crate::{LoadError, Report};
 
 const TOPIC: &str = "load/fan-out";
 
@@ -30,51 +30,44 @@ const PAUSE: Duration = Duration::from_micros(500);
 /// Bytes of a payload that hold its sequence number; the rest is padding.
 const NUMBER_BYTES: usize = 8;
 
-/// Parameters of the fan-out workload.
-#[derive(Clone, Debug)]
-pub struct Plan {
-    /// The broker's MQTT listener.
-    pub address: SocketAddr,
-    /// Number of subscribers, at least 1.
-    pub subscribers: usize,
-    /// Maximum messages published but not yet received by every subscriber, at least 2.
-    pub in_flight: u64,
-    /// Bytes of a payload, at least 8.
-    pub payload_bytes: usize,
+#[derive(clap::Args, Debug)]
+pub struct FanOutArguments {
+    #[command(flatten)]
+    span: Span,
+    /// Number of subscribers
+    #[arg(long, default_value_t = 500)]
+    subscribers: usize,
+    /// Maximum messages that the publisher is ahead of the slowest subscriber
+    #[arg(long, default_value_t = 500)]
+    in_flight: u64,
 }
 
-/// Results of the measurement, which lasts from its first publish to its last delivery.
-#[derive(Debug)]
-pub struct Outcome {
-    /// Messages received, summed over the subscribers.
-    pub deliveries: Throughput,
-    /// Deliveries that did not arrive. If not 0, the rate includes the wait for them.
-    pub lost: u64,
-}
-
-/// Runs the load to its end.
+/// Counts the deliveries to all subscribers, from the first publish to the last delivery. If some
+/// are lost, the rate includes the wait for them.
 ///
 /// # Errors
 /// The first failure of a connection; [`LoadError::OutOfOrder`] for a duplicate or reordered
 /// message; [`LoadError::TooLate`] if a message of the warm-up is lost.
-pub fn run(plan: &Plan, span: &Span) -> Result<Outcome, LoadError> {
-    if plan.subscribers == 0 || plan.in_flight < 2 || plan.payload_bytes < NUMBER_BYTES {
+pub fn run(load: &FanOutArguments, common: Common) -> Result<Report, LoadError> {
+    if load.subscribers == 0 || load.in_flight < 2 || common.payload_bytes < NUMBER_BYTES {
         let what = "fan-out needs a subscriber, 2 messages in flight and payloads of 8 bytes";
         return Err(LoadError::Usage(what.to_owned()));
     }
-    let mut load = FanOut::connect(plan)?;
-    load.publish_for(span.warmup)?;
-    let warm = load.count_deliveries()?;
-    let meter = Meter::start(&span.brokers)?;
-    match load.publish_for(span.measured) {
+    let mut fan_out = FanOut::connect(load, common)?;
+    fan_out.publish_for(load.span.warmup())?;
+    let warm = fan_out.count_deliveries()?;
+    let meter = Meter::start(&load.span.broker_pids)?;
+    match fan_out.publish_for(load.span.measured()) {
         Ok(()) | Err(LoadError::TooLate { .. }) => {}
         Err(error) => return Err(error),
     }
-    let delivered = load.count_deliveries()?;
-    Ok(Outcome {
-        deliveries: meter.stop(delivered - warm)?,
-        lost: load.published * plan.subscribers as u64 - delivered,
-    })
+    let delivered = fan_out.count_deliveries()?;
+    let mut report = meter
+        .stop()?
+        .message_report("mqtt fan-out", delivered - warm);
+    let expected = fan_out.published * load.subscribers as u64;
+    report.count("lost", expected - delivered);
+    Ok(report)
 }
 
 struct FanOut {
@@ -88,20 +81,20 @@ struct FanOut {
 }
 
 impl FanOut {
-    fn connect(plan: &Plan) -> Result<Self, LoadError> {
+    fn connect(load: &FanOutArguments, common: Common) -> Result<Self, LoadError> {
         let subscriber = |number: usize| {
-            let mut client = Client::connect(plan.address, &format!("subscriber-{number}"))?;
+            let mut client = Client::connect(common.address, &format!("subscriber-{number}"))?;
             client.subscribe(TOPIC).map(|()| client)
         };
         let first = subscriber(0)?;
-        let others = (1..plan.subscribers)
+        let others = (1..load.subscribers)
             .map(|number| subscriber(number).map(|client| CountingSubscriber { client, bytes: 0 }));
-        let payload = vec![b'.'; plan.payload_bytes];
+        let payload = vec![b'.'; common.payload_bytes];
         let mut packet = BytesMut::new();
         encode_publish(TOPIC, QoS::AtMostOnce, 0, &payload, &mut packet);
         Ok(Self {
-            in_flight: plan.in_flight,
-            publisher: Client::connect(plan.address, "publisher")?,
+            in_flight: load.in_flight,
+            publisher: Client::connect(common.address, "publisher")?,
             payload,
             packet_len: packet.len() as u64,
             published: 0,

@@ -7,9 +7,10 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::time::Duration;
 
+use super::Common;
 use super::client::Client;
-use crate::LoadError;
 use crate::usage::Usage;
+use crate::{LoadError, Report};
 
 /// Clients that connect and subscribe before the baseline is taken, so that the broker's one-time
 /// allocations are not counted. They stay connected, so that their memory is not reused.
@@ -18,52 +19,42 @@ const WARMUP_CLIENTS: usize = 200;
 /// Time for the broker to finish its work before its memory is read.
 const SETTLE: Duration = Duration::from_millis(200);
 
-/// Parameters of the idle workload.
-#[derive(Clone, Debug)]
-pub struct Plan {
-    /// The broker's MQTT listener.
-    pub address: SocketAddr,
-    /// Number of measured connections; both processes need as many file descriptors.
-    pub clients: usize,
-    /// The broker's process.
-    pub broker: u32,
+#[derive(clap::Args, Debug)]
+pub struct IdleArguments {
+    /// Process id of the broker
+    #[arg(long, value_name = "PID")]
+    broker_pid: u32,
+    /// Number of connections
+    #[arg(long, default_value_t = 5_000)]
+    clients: usize,
 }
 
-/// The broker's cost for one client.
-#[derive(Clone, Copy, Debug)]
-pub struct Outcome {
-    /// KiB for a connection.
-    pub connected_kib: f64,
-    /// KiB for a connection with a subscription to a topic of its own.
-    pub subscribed_kib: f64,
-    /// CPU seconds to connect and subscribe.
-    pub cpu_seconds: f64,
-}
-
-/// Connects the clients one after the other, then subscribes each.
+/// Connects the clients one after the other, then subscribes each to a topic of its own.
 ///
 /// # Errors
 /// The first failure of a connection, including one that the broker closed while it was idle.
-pub fn run(plan: &Plan) -> Result<Outcome, LoadError> {
+pub fn run(load: &IdleArguments, common: Common) -> Result<Report, LoadError> {
     let usage = || {
         std::thread::sleep(SETTLE);
-        Usage::of(plan.broker)
+        Usage::of(load.broker_pid)
     };
-    let mut warm = connect(plan.address, plan.clients..plan.clients + WARMUP_CLIENTS)?;
-    subscribe(&mut warm, plan.clients)?;
+    let mut warm = connect(common.address, load.clients..load.clients + WARMUP_CLIENTS)?;
+    subscribe(&mut warm, load.clients)?;
     let baseline = usage()?;
-    let mut clients = connect(plan.address, 0..plan.clients)?;
+    let mut clients = connect(common.address, 0..load.clients)?;
     let connected = usage()?;
     subscribe(&mut clients, 0)?;
     let subscribed = usage()?;
     clients.iter_mut().try_for_each(Client::ping)?;
-    let count = plan.clients as f64;
+    let count = load.clients as f64;
     let kib_each = |usage: Usage| (usage.anon_mib - baseline.anon_mib) * 1024.0 / count;
-    Ok(Outcome {
-        connected_kib: kib_each(connected),
-        subscribed_kib: kib_each(subscribed),
-        cpu_seconds: (subscribed.cpu_seconds - baseline.cpu_seconds) / count,
-    })
+    let cpu_seconds = (subscribed.cpu_seconds - baseline.cpu_seconds) / count;
+    let mut report = Report::new("mqtt idle");
+    report
+        .number("connected_kib", kib_each(connected), "KiB")
+        .number("subscribed_kib", kib_each(subscribed), "KiB")
+        .number("broker_cpu_us", cpu_seconds * 1e6, "us a client");
+    Ok(report)
 }
 
 fn connect(address: SocketAddr, numbers: Range<usize>) -> Result<Vec<Client>, LoadError> {

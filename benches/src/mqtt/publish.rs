@@ -1,61 +1,52 @@
 //! QoS 1 publishers in a closed loop: each PUBACK allows one more PUBLISH. No client subscribes.
 
 use std::collections::VecDeque;
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use highwater_client::histogram::Histogram;
+use highwater_client::load::Histogram;
 use highwater_protocol_mqtt::QoS;
 
+use super::Common;
 use super::client::{Client, check_puback, encode_publish};
 use super::poll::Poll;
-use crate::LoadError;
+use crate::arguments::Span;
 use crate::client::SILENCE_LIMIT;
-use crate::throughput::{Meter, Throughput};
-use crate::window::Span;
+use crate::window::Meter;
+use crate::{LoadError, Report};
 
-/// Parameters of the publish workload.
-#[derive(Clone, Debug)]
-pub struct Plan {
-    /// The broker's MQTT listener.
-    pub address: SocketAddr,
-    /// Number of publishers, at least 1; each has its own connection and topic.
-    pub publishers: usize,
-    /// Unacknowledged messages of each publisher, at least 1.
-    pub in_flight: usize,
-    /// Bytes of a payload.
-    pub payload_bytes: usize,
-}
-
-/// Results of the measurement window.
-#[derive(Debug)]
-pub struct Outcome {
-    /// Messages acknowledged.
-    pub acknowledged: Throughput,
-    /// Time from a PUBLISH to its PUBACK.
-    pub latencies: Histogram,
+#[derive(clap::Args, Debug)]
+pub struct PublishArguments {
+    #[command(flatten)]
+    span: Span,
+    /// Number of publishers
+    #[arg(long, default_value_t = 50)]
+    publishers: usize,
+    /// Unacknowledged messages per publisher
+    #[arg(long, default_value_t = 20)]
+    in_flight: usize,
 }
 
 /// Runs the load to its end.
 ///
 /// # Errors
 /// The first failure of a connection; [`LoadError::OutOfOrder`] for a PUBACK out of order.
-pub fn run(plan: &Plan, span: &Span) -> Result<Outcome, LoadError> {
-    if plan.publishers == 0 || plan.in_flight == 0 {
+pub fn run(load: &PublishArguments, common: Common) -> Result<Report, LoadError> {
+    if load.publishers == 0 || load.in_flight == 0 {
         let what = "publishing needs a publisher and a message in flight";
         return Err(LoadError::Usage(what.to_owned()));
     }
-    let publishers = (0..plan.publishers).map(|number| Publisher::connect(plan, number));
+    let publishers = (0..load.publishers).map(|number| Publisher::connect(load, common, number));
     let mut publishers = publishers.collect::<Result<Vec<_>, _>>()?;
     publishers.iter_mut().try_for_each(Publisher::fill_window)?;
-    publish_for(&mut publishers, span.warmup)?;
-    let meter = Meter::start(&span.brokers)?;
-    let latencies = publish_for(&mut publishers, span.measured)?;
-    Ok(Outcome {
-        acknowledged: meter.stop(latencies.count())?,
-        latencies,
-    })
+    publish_for(&mut publishers, load.span.warmup())?;
+    let meter = Meter::start(&load.span.broker_pids)?;
+    let latencies = publish_for(&mut publishers, load.span.measured())?;
+    let mut report = meter
+        .stop()?
+        .message_report("mqtt publish", latencies.count());
+    report.latencies("", [&latencies]);
+    Ok(report)
 }
 
 fn publish_for(publishers: &mut [Publisher], duration: Duration) -> Result<Histogram, LoadError> {
@@ -83,12 +74,12 @@ struct Publisher {
 }
 
 impl Publisher {
-    fn connect(plan: &Plan, number: usize) -> Result<Self, LoadError> {
+    fn connect(load: &PublishArguments, common: Common, number: usize) -> Result<Self, LoadError> {
         Ok(Self {
-            client: Client::connect(plan.address, &format!("publisher-{number}"))?,
+            client: Client::connect(common.address, &format!("publisher-{number}"))?,
             topic: format!("load/publish/{number}"),
-            payload: vec![b'.'; plan.payload_bytes],
-            in_flight: plan.in_flight,
+            payload: vec![b'.'; common.payload_bytes],
+            in_flight: load.in_flight,
             out: BytesMut::new(),
             acknowledged: 0,
             sent: VecDeque::new(),

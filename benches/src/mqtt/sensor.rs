@@ -1,51 +1,48 @@
 //! One message a second to one subscriber: the load of the benchmark that counts device writes.
 
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use highwater_protocol_mqtt::QoS;
 
+use super::Common;
 use super::client::{
     Client, check_puback, encode_puback, encode_publish, encode_retained, payload,
 };
-use crate::LoadError;
+use crate::{LoadError, Report};
 
 const TOPIC: &str = "load/sensor";
 
-/// Parameters of the sensor workload.
-#[derive(Clone, Debug)]
-pub struct Plan {
-    /// The MQTT listener.
-    pub address: SocketAddr,
-    /// The number of messages, and so of seconds.
-    pub messages: u64,
-    /// Retained QoS 1 to a new stored session, instead of QoS 0 to a clean session.
-    pub is_retained: bool,
-    /// Bytes of a payload.
-    pub payload_bytes: usize,
+#[derive(clap::Args, Debug)]
+pub struct SensorArguments {
+    /// Number of messages
+    #[arg(long, default_value_t = 60)]
+    messages: u64,
+    /// Send retained QoS 1 messages to a stored session in an empty broker, instead of QoS 0
+    #[arg(long)]
+    retained: bool,
 }
 
 /// Publishes the messages, and waits for the delivery of each.
 ///
 /// # Errors
 /// The first failure of a connection.
-pub fn run(plan: &Plan) -> Result<(), LoadError> {
-    let (mut subscriber, qos) = if plan.is_retained {
-        let client = Client::connect_stored(plan.address, "subscriber", false)?;
+pub fn run(load: &SensorArguments, common: Common) -> Result<Report, LoadError> {
+    let (mut subscriber, qos) = if load.retained {
+        let client = Client::connect_stored(common.address, "subscriber", false)?;
         (client, QoS::AtLeastOnce)
     } else {
-        let client = Client::connect(plan.address, "subscriber")?;
+        let client = Client::connect(common.address, "subscriber")?;
         (client, QoS::AtMostOnce)
     };
     subscriber.subscribe_at(TOPIC, qos)?;
-    let mut publisher = Client::connect(plan.address, "sensor")?;
+    let mut publisher = Client::connect(common.address, "sensor")?;
     let (start, mut out) = (Instant::now(), BytesMut::new());
-    for number in 0..plan.messages {
+    for number in 0..load.messages {
         let due = start + Duration::from_secs(number);
         std::thread::sleep(due.saturating_duration_since(Instant::now()));
-        let value = vec![number as u8; plan.payload_bytes];
-        if plan.is_retained {
+        let value = vec![number as u8; common.payload_bytes];
+        if load.retained {
             encode_retained(TOPIC, qos, number, &value, &mut out);
             publisher.send(&out.split())?;
             check_puback(publisher.receive()?, number)?;
@@ -57,5 +54,7 @@ pub fn run(plan: &Plan) -> Result<(), LoadError> {
             payload(subscriber.receive()?)?;
         }
     }
-    Ok(())
+    let mut report = Report::new("mqtt sensor");
+    report.count("messages", load.messages);
+    Ok(report)
 }

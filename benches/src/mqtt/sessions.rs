@@ -2,16 +2,16 @@
 //!
 //! The two are separate runs, so that the broker can be measured or restarted between them.
 
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
 use bytes::BytesMut;
 use highwater_protocol_mqtt::QoS;
 
+use super::Common;
 use super::client::{Client, check_puback, encode_puback, encode_publish, payload};
-use crate::LoadError;
-use crate::throughput::{Meter, Throughput};
+use crate::window::Meter;
+use crate::{LoadError, Report};
 
 /// Number of topics that all sessions share.
 const COMMON_TOPICS: u64 = 10;
@@ -19,79 +19,84 @@ const COMMON_TOPICS: u64 = 10;
 /// Messages that the publisher sends before it waits for their PUBACKs.
 const PUBLISH_WINDOW: usize = 1_000;
 
-/// Parameters of both runs.
-#[derive(Clone, Debug)]
-pub struct Plan {
-    /// The broker's MQTT listener.
-    pub address: SocketAddr,
-    /// Number of sessions.
-    pub sessions: u64,
-    /// QoS 1 messages in the backlog of each session.
-    pub messages: u64,
-    /// Whether all sessions get the same messages. Otherwise each has a topic of its own, and these
-    /// topics are published to in turn.
-    pub has_common_topics: bool,
-    /// Clients that are connected at a time, at least 1; each is a thread.
-    pub concurrency: usize,
-    /// Bytes of a payload, at least 8: it starts with the message's position in the backlog.
-    pub payload_bytes: usize,
+#[derive(clap::Args, Debug)]
+pub struct SessionArguments {
+    /// Number of sessions
+    #[arg(long, default_value_t = 2_000)]
+    sessions: u64,
+    /// QoS 1 messages for each session
+    #[arg(long, default_value_t = 100)]
+    messages: u64,
+    /// Give all sessions the same messages, instead of a topic of their own
+    #[arg(long)]
+    common_topics: bool,
+    /// Clients that are connected at a time
+    #[arg(long, default_value_t = 64)]
+    concurrency: usize,
+    /// Process id of a local broker; repeat for each broker
+    #[arg(long = "broker-pid", value_name = "PID")]
+    broker_pids: Vec<u32>,
 }
 
-/// Creates the sessions, each with one subscription, and then publishes their backlog. The outcome
+/// Creates the sessions, each with one subscription, and then publishes their backlog. The report
 /// counts sessions, and covers their creation only.
 ///
 /// # Errors
 /// The first failure of a connection; [`LoadError::WrongData`] if a session exists already.
-pub fn store(plan: &Plan, brokers: &[u32]) -> Result<Throughput, LoadError> {
-    let meter = Meter::start(brokers)?;
-    for_each_session(plan, false, |number, client| {
-        let filter = if plan.has_common_topics {
+pub fn store(load: &SessionArguments, common: Common) -> Result<Report, LoadError> {
+    let meter = Meter::start(&load.broker_pids)?;
+    for_each_session(load, common, false, |number, client| {
+        let filter = if load.common_topics {
             "load/common/+".to_owned()
         } else {
             own_topic(number)
         };
         client.subscribe_at(&filter, QoS::AtLeastOnce)
     })?;
-    let created = meter.stop(plan.sessions)?;
-    publish_backlog(plan)?;
+    let created = meter.stop()?.message_report("mqtt store", load.sessions);
+    publish_backlog(load, common)?;
     Ok(created)
 }
 
-/// Resumes every session and acknowledges its backlog. The outcome counts messages, and includes
+/// Resumes every session and acknowledges its backlog. The report counts messages, and includes
 /// connecting and disconnecting.
 ///
 /// # Errors
 /// The first failure of a connection; [`LoadError::WrongData`] if a session is not present;
 /// [`LoadError::OutOfOrder`] if a message is skipped, repeated or reordered.
-pub fn resume(plan: &Plan, brokers: &[u32]) -> Result<Throughput, LoadError> {
-    let meter = Meter::start(brokers)?;
-    for_each_session(plan, true, |_, client| read_backlog(client, plan.messages))?;
-    meter.stop(plan.sessions * plan.messages)
+pub fn resume(load: &SessionArguments, common: Common) -> Result<Report, LoadError> {
+    let meter = Meter::start(&load.broker_pids)?;
+    for_each_session(load, common, true, |_, client| {
+        read_backlog(client, load.messages)
+    })?;
+    let messages = load.sessions * load.messages;
+    Ok(meter.stop()?.message_report("mqtt resume", messages))
 }
 
 /// Connects each session, calls `work` with its number, and disconnects it.
 fn for_each_session(
-    plan: &Plan,
+    load: &SessionArguments,
+    common: Common,
     is_present: bool,
     work: impl Fn(u64, &mut Client) -> Result<(), LoadError> + Sync,
 ) -> Result<(), LoadError> {
-    if plan.concurrency == 0 || plan.payload_bytes < size_of::<u64>() {
+    if load.concurrency == 0 || common.payload_bytes < size_of::<u64>() {
         let what = "sessions need a concurrency of 1 or more, and payloads of 8 bytes or more";
         return Err(LoadError::Usage(what.to_owned()));
     }
     let next = AtomicU64::new(0);
     let run = || loop {
         let number = next.fetch_add(1, Ordering::Relaxed);
-        if number >= plan.sessions {
+        if number >= load.sessions {
             return Ok(());
         }
         let client_id = format!("session-{number}");
-        let mut client = Client::connect_stored(plan.address, &client_id, is_present)?;
+        let mut client = Client::connect_stored(common.address, &client_id, is_present)?;
         work(number, &mut client)?;
         client.disconnect()?;
     };
     thread::scope(|scope| {
-        let threads: Vec<_> = (0..plan.concurrency).map(|_| scope.spawn(run)).collect();
+        let threads: Vec<_> = (0..load.concurrency).map(|_| scope.spawn(run)).collect();
         threads
             .into_iter()
             .try_for_each(|thread| thread.join().expect("a client does not panic"))
@@ -102,21 +107,17 @@ fn own_topic(session: u64) -> String {
     format!("load/device/{session}")
 }
 
-fn publish_backlog(plan: &Plan) -> Result<(), LoadError> {
-    let topics_per_turn = if plan.has_common_topics {
-        1
-    } else {
-        plan.sessions
-    };
-    let count = plan.messages * topics_per_turn;
-    let mut client = Client::connect(plan.address, "backlog")?;
-    let (mut out, mut payload) = (BytesMut::new(), vec![b'.'; plan.payload_bytes]);
+fn publish_backlog(load: &SessionArguments, common: Common) -> Result<(), LoadError> {
+    let topics_per_turn = if load.common_topics { 1 } else { load.sessions };
+    let count = load.messages * topics_per_turn;
+    let mut client = Client::connect(common.address, "backlog")?;
+    let (mut out, mut payload) = (BytesMut::new(), vec![b'.'; common.payload_bytes]);
     for start in (0..count).step_by(PUBLISH_WINDOW) {
         let numbers = start..count.min(start + PUBLISH_WINDOW as u64);
         out.clear();
         for number in numbers.clone() {
             let position = number / topics_per_turn;
-            let topic = if plan.has_common_topics {
+            let topic = if load.common_topics {
                 format!("load/common/{}", position % COMMON_TOPICS)
             } else {
                 own_topic(number % topics_per_turn)

@@ -4,18 +4,17 @@
 //! epoch of the next transaction. Source: KIP-890.
 
 use bytes::Bytes;
-use highwater_client::kafka::Connection;
-use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use highwater_client::kafka::{Acks, Connection, produce_request};
+use highwater_client::load::batch;
 use kafka_protocol::messages::{
-    ApiVersionsRequest, EndTxnRequest, FindCoordinatorRequest, InitProducerIdRequest,
-    ProduceRequest, ProducerId, TopicName, TransactionalId,
+    ApiVersionsRequest, EndTxnRequest, FindCoordinatorRequest, InitProducerIdRequest, ProducerId,
+    TransactionalId,
 };
 use kafka_protocol::protocol::StrBytes;
 
+use crate::LoadError;
 use crate::client::{connect, resolve, retry};
-use crate::cluster::{Led, topic_name};
-use crate::codec::Codec;
-use crate::{LoadError, batch};
+use crate::topic::Topic;
 
 /// The Java client's default `transaction.timeout.ms`.
 const TRANSACTION_TIMEOUT_MS: i32 = 60_000;
@@ -25,7 +24,7 @@ pub(super) struct Producer {
     id: TransactionalId,
     producer_id: ProducerId,
     epoch: i16,
-    topic: TopicName,
+    topic: String,
     partition: i32,
     leader: Connection,
     coordinator: Connection,
@@ -48,9 +47,9 @@ pub(super) fn check_version(bootstrap: &str) -> Result<(), LoadError> {
 
 impl Producer {
     /// Finds the coordinator of `id` and obtains a producer id from it.
-    pub(super) fn init(id: String, topic: &str, led: Led) -> Result<Self, LoadError> {
+    pub(super) fn init(id: String, topic: &Topic, partition: i32) -> Result<Self, LoadError> {
         let id = TransactionalId(StrBytes::from_string(id));
-        let mut leader = connect(led.leader)?;
+        let mut leader = connect(topic.leader(partition))?;
         let find = FindCoordinatorRequest::default()
             .with_key_type(1)
             .with_key(id.0.clone());
@@ -71,29 +70,20 @@ impl Producer {
             id,
             producer_id: granted.producer_id,
             epoch: granted.producer_epoch,
-            topic: topic_name(topic),
-            partition: led.partition,
+            topic: topic.metadata.name.clone(),
+            partition,
             leader,
             coordinator,
         })
     }
 
     /// Writes `values` as one batch and commits them. Returns the number of retried requests.
-    pub(super) fn commit(&mut self, values: &[&[u8]]) -> Result<u64, LoadError> {
-        let mut batch = batch::encode(values, Codec::None)?;
+    pub(super) fn commit(&mut self, values: impl Iterator<Item = Bytes>) -> Result<u64, LoadError> {
+        let mut batch = batch::encode(values.map(|value| (None, value)));
         // Every transaction has a new epoch, so its sequence numbers start at 0.
         batch::set_transactional(&mut batch, *self.producer_id, self.epoch);
-        let partition = PartitionProduceData::default()
-            .with_index(self.partition)
-            .with_records(Some(Bytes::from(batch)));
-        let topic = TopicProduceData::default()
-            .with_name(self.topic.clone())
-            .with_partition_data(vec![partition]);
-        let produce = ProduceRequest::default()
-            .with_transactional_id(Some(self.id.clone()))
-            .with_acks(-1)
-            .with_timeout_ms(30_000)
-            .with_topic_data(vec![topic]);
+        let produce = produce_request(&self.topic, Acks::All, [(self.partition, batch.freeze())])
+            .with_transactional_id(Some(self.id.clone()));
         let ((), produce_retries) = retry("produce", || {
             let response = self.leader.call_in_version(&produce, 12)?;
             let topics = response.responses.iter();

@@ -127,8 +127,8 @@ impl Topic {
     /// # Errors
     /// [`ClientError::Rejected`], whose message lists the existing partitions.
     pub fn partition(&self, index: i32) -> Result<&Partition, ClientError> {
-        let mut known = self.partitions.iter();
-        let known = known.find(|partition| partition.index == index);
+        let at = self.partitions.binary_search_by_key(&index, |it| it.index);
+        let known = at.ok().map(|at| &self.partitions[at]);
         known.ok_or_else(|| ClientError::Rejected {
             what: format!("find partition {index} of {:?}", self.name),
             code: 3,
@@ -151,6 +151,19 @@ impl Cluster {
                 code: 5,
                 message: None,
             })
+    }
+
+    /// Groups the partitions of `topic` by the address of their leader.
+    ///
+    /// # Errors
+    /// As [`Cluster::leader`].
+    pub fn leaders(&self, topic: &Topic) -> Result<BTreeMap<&str, Vec<i32>>, ClientError> {
+        let mut leaders: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
+        for partition in &topic.partitions {
+            let leader = self.leader(&topic.name, partition)?;
+            leaders.entry(leader).or_default().push(partition.index);
+        }
+        Ok(leaders)
     }
 
     /// Groups `partitions` by the address of their leader, and then by topic. Omits those that are

@@ -373,7 +373,10 @@ fn closed(addr: String, login: &Login) -> ClientError {
 }
 
 /// Encodes `request` with its length prefix.
-pub(super) fn encode_request<Q: Request>(
+///
+/// # Errors
+/// The reason why `version` cannot express the request.
+pub fn encode_request<Q: Request>(
     request: &Q,
     version: i16,
     correlation_id: i32,

@@ -157,11 +157,10 @@ pub enum ClientError {
 
 impl ClientError {
     /// Converts a response's error code into a result.
-    pub(super) fn check(
-        what: impl Into<String>,
-        code: i16,
-        message: Option<String>,
-    ) -> Result<(), Self> {
+    ///
+    /// # Errors
+    /// [`ClientError::Rejected`] unless `code` is 0.
+    pub fn check(what: impl Into<String>, code: i16, message: Option<String>) -> Result<(), Self> {
         if code == 0 {
             return Ok(());
         }

@@ -44,6 +44,21 @@ pub enum Isolation {
     ReadCommitted = 1,
 }
 
+/// Limits of one fetch, as in Kafka's consumer settings.
+#[derive(Clone, Copy, Debug)]
+pub struct FetchLimits {
+    /// Which records are visible.
+    pub isolation: Isolation,
+    /// How long the broker may wait for `min_bytes`.
+    pub max_wait_ms: i32,
+    /// The broker responds immediately when it has this many bytes.
+    pub min_bytes: i32,
+    /// Maximum bytes over all partitions.
+    pub max_bytes: i32,
+    /// Maximum bytes per partition.
+    pub partition_max_bytes: i32,
+}
+
 impl Client {
     /// Resolves `spec` in each of `partitions`. A timestamp after the last record resolves to the
     /// end offset.
@@ -62,7 +77,7 @@ impl Client {
             topic.partition(*index)?;
         }
         let began = Instant::now();
-        let mut found = self.look_up(cluster, topic, partitions, spec);
+        let mut found = self.offsets_once(cluster, topic, partitions, spec);
         while let Err(error) = &found
             && (error.is_retriable() || error.is_unreachable())
             && began.elapsed() < RETRY_TIMEOUT
@@ -70,7 +85,7 @@ impl Client {
             // The leader may have changed.
             thread::sleep(RETRY_PAUSE);
             let (cluster, topic) = self.topic(&topic.name, false)?;
-            found = self.look_up(&cluster, &topic, partitions, spec);
+            found = self.offsets_once(&cluster, &topic, partitions, spec);
         }
         found
     }
@@ -87,7 +102,7 @@ impl Client {
     ) -> Result<BTreeMap<i32, i64>, ClientError> {
         let partitions = topic.partitions.iter();
         let all: Vec<i32> = partitions.map(|partition| partition.index).collect();
-        match self.look_up(cluster, topic, &all, spec) {
+        match self.offsets_once(cluster, topic, &all, spec) {
             Err(error) if error.is_retriable() || error.is_unreachable() => {}
             found => return found,
         }
@@ -97,7 +112,7 @@ impl Client {
             if away.contains(&partition.leader) {
                 continue;
             }
-            match self.look_up(cluster, topic, &[partition.index], spec) {
+            match self.offsets_once(cluster, topic, &[partition.index], spec) {
                 Ok(found) => known.extend(found),
                 // Skip this leader's other partitions too.
                 Err(
@@ -115,7 +130,11 @@ impl Client {
         Ok(known)
     }
 
-    fn look_up(
+    /// Like [`Client::offsets`], without retries.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub fn offsets_once(
         &mut self,
         cluster: &Cluster,
         topic: &Topic,
@@ -165,7 +184,7 @@ impl Client {
             .map(|(i, _)| *i)
             .collect();
         if matches!(spec, OffsetSpec::AtTime(_)) && !late.is_empty() {
-            offsets.extend(self.look_up(cluster, topic, &late, OffsetSpec::End)?);
+            offsets.extend(self.offsets_once(cluster, topic, &late, OffsetSpec::End)?);
         }
         Ok(offsets)
     }
@@ -228,29 +247,16 @@ impl Client {
         let mut fetched = Vec::new();
         let leaders = by_leader(cluster, topic, &partitions)?;
         // The leaders are queried sequentially, so the wait is divided among them.
-        let wait_ms = wait_ms / i32::try_from(leaders.len().max(1)).unwrap_or(1);
+        let limits = FetchLimits {
+            isolation,
+            max_wait_ms: wait_ms / i32::try_from(leaders.len().max(1)).unwrap_or(1),
+            min_bytes: 1,
+            max_bytes: 32 << 20,
+            partition_max_bytes: 4 << 20,
+        };
         for (leader, partitions) in leaders {
-            let wanted = |index: &i32| {
-                FetchPartition::default()
-                    .with_partition(*index)
-                    .with_current_leader_epoch(-1)
-                    .with_fetch_offset(positions[index])
-                    .with_last_fetched_epoch(-1)
-                    .with_log_start_offset(-1)
-                    .with_partition_max_bytes(4 << 20)
-            };
-            let requested = FetchTopic::default()
-                .with_topic(TopicName(StrBytes::from_string(topic.name.clone())))
-                .with_topic_id(topic.id)
-                .with_partitions(partitions.iter().map(wanted).collect());
-            let request = FetchRequest::default()
-                .with_replica_id(BrokerId(-1))
-                .with_isolation_level(isolation as i8)
-                .with_max_wait_ms(wait_ms)
-                .with_min_bytes(1)
-                .with_max_bytes(32 << 20)
-                .with_session_epoch(-1)
-                .with_topics(vec![requested]);
+            let positions = partitions.iter().map(|index| (*index, positions[index]));
+            let request = fetch_request(topic, positions, limits);
             let response = self.call_at(&leader, &request, FETCH_MAX);
             let response =
                 response.map_err(|error| cluster.at_leader(topic, partitions[0], error))?;
@@ -261,6 +267,35 @@ impl Client {
         }
         Ok(fetched)
     }
+}
+
+/// A Fetch request without a session. `positions` are partitions with their fetch offsets.
+pub fn fetch_request(
+    topic: &Topic,
+    positions: impl Iterator<Item = (i32, i64)>,
+    limits: FetchLimits,
+) -> FetchRequest {
+    let wanted = |(partition, offset)| {
+        FetchPartition::default()
+            .with_partition(partition)
+            .with_current_leader_epoch(-1)
+            .with_fetch_offset(offset)
+            .with_last_fetched_epoch(-1)
+            .with_log_start_offset(-1)
+            .with_partition_max_bytes(limits.partition_max_bytes)
+    };
+    let requested = FetchTopic::default()
+        .with_topic(TopicName(StrBytes::from_string(topic.name.clone())))
+        .with_topic_id(topic.id)
+        .with_partitions(positions.map(wanted).collect());
+    FetchRequest::default()
+        .with_replica_id(BrokerId(-1))
+        .with_isolation_level(limits.isolation as i8)
+        .with_max_wait_ms(limits.max_wait_ms)
+        .with_min_bytes(limits.min_bytes)
+        .with_max_bytes(limits.max_bytes)
+        .with_session_epoch(-1)
+        .with_topics(vec![requested])
 }
 
 /// Groups `partitions` by the address of their leader.

@@ -252,22 +252,13 @@ impl Producer {
             message: Some(super::cluster::partitions_text(&self.topic)),
         })?;
         let leader = self.cluster.leader(&self.topic.name, known)?.to_owned();
-        let data = PartitionProduceData::default()
-            .with_index(partition)
-            .with_records(Some(wire.clone()));
-        let topic = TopicProduceData::default()
-            .with_name(TopicName(StrBytes::from_string(self.topic.name.clone())))
-            .with_partition_data(vec![data]);
         // Without a producer id a batch is not retried, so it gets a longer timeout.
         let (answer_limit, ack_limit) = match self.identity {
             Some(_) => (RESPONSE_TIMEOUT, ACK_LIMIT_MS),
             None => (TIMEOUT, 2 * ACK_LIMIT_MS),
         };
-        let request = ProduceRequest::default()
-            .with_transactional_id(None)
-            .with_acks(self.acks as i16)
-            .with_timeout_ms(ack_limit)
-            .with_topic_data(vec![topic]);
+        let request = produce_request(&self.topic.name, self.acks, [(partition, wire.clone())])
+            .with_timeout_ms(ack_limit);
         if self.acks == Acks::None {
             let connection = self.client.connection(&leader);
             let connection = connection
@@ -303,6 +294,27 @@ impl Producer {
             base_offset: Some(response.base_offset),
         })
     }
+}
+
+/// A Produce request with encoded `batches`, each for the partition that it is paired with.
+pub fn produce_request(
+    topic: &str,
+    acks: Acks,
+    batches: impl IntoIterator<Item = (i32, bytes::Bytes)>,
+) -> ProduceRequest {
+    let data = |(partition, batch)| {
+        PartitionProduceData::default()
+            .with_index(partition)
+            .with_records(Some(batch))
+    };
+    let topic = TopicProduceData::default()
+        .with_name(TopicName(StrBytes::from_string(topic.to_owned())))
+        .with_partition_data(batches.into_iter().map(data).collect());
+    ProduceRequest::default()
+        .with_transactional_id(None)
+        .with_acks(acks as i16)
+        .with_timeout_ms(TIMEOUT.as_millis() as i32)
+        .with_topic_data(vec![topic])
 }
 
 /// Fails if auto-creation of the topic `name` fails for lack of brokers or at a resource limit.

@@ -9,4 +9,4 @@ mod publisher;
 
 pub use connection::Connection;
 pub use error::{Cause, MqttError};
-pub use publisher::Publisher;
+pub use publisher::{Publisher, packet_id, publish_packet};

@@ -178,8 +178,28 @@ impl<'a> Publisher<'a> {
     }
 }
 
+/// A connection's message `number`, without the retain flag and without properties.
+#[inline]
+#[must_use]
+pub fn publish_packet<'a>(topic: &'a str, qos: QoS, number: u64, payload: &'a [u8]) -> Publish<'a> {
+    Publish {
+        dup: false,
+        qos,
+        retain: false,
+        topic,
+        packet_id: match qos {
+            QoS::AtMostOnce => 0,
+            _ => packet_id(number),
+        },
+        properties: Properties::EMPTY,
+        payload,
+    }
+}
+
 /// The packet identifier of message number `index`; identifiers cycle through 1 to 65,535.
-fn packet_id(index: u64) -> u16 {
+#[inline]
+#[must_use]
+pub fn packet_id(index: u64) -> u16 {
     (index % u64::from(u16::MAX)) as u16 + 1
 }
 

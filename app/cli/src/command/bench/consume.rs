@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use highwater_client::kafka::{Client, ClientError, Cluster, Isolation, Topic};
-use highwater_protocol_kafka::batch::{BatchHeader, WireBatch};
+use highwater_client::load::{Phase, batch, read_due};
 
-use super::phase::{Phase, Tally};
-use super::senders::{RunId, read_stamp};
+use super::phase::Tally;
+use super::senders::RunId;
 use crate::command::failure::Failure;
 
 /// How long a consumer waits for records that should exist, before they count as missing.
@@ -67,11 +67,7 @@ impl Consumer<'_> {
                 let (count, bytes) = skim(&records, position, ends[&found.partition_index]);
                 if *position > before {
                     advanced = Instant::now();
-                    phase.count(
-                        &mut tally,
-                        count,
-                        record_bytes.map_or(bytes, |len| len * count),
-                    );
+                    tally.count(phase, count, record_bytes.map_or(bytes, |len| len * count));
                 }
             }
         }
@@ -84,7 +80,7 @@ impl Consumer<'_> {
         while !phase.is_stopped() {
             if stamps.sender_count.load(Ordering::Acquire) > 0 {
                 active = Instant::now();
-            } else if stamps.received_count.load(Ordering::Relaxed) >= phase.record_count()
+            } else if stamps.received_count.load(Ordering::Relaxed) >= phase.counts().records
                 || active.elapsed() > MISSING_AFTER
             {
                 break;
@@ -94,12 +90,12 @@ impl Consumer<'_> {
             let fetched = self
                 .client
                 .fetch(cluster, topic, &self.positions, isolation, WAIT_MS)?;
-            let (now, before) = (phase.began.elapsed(), tally.record_count);
+            let (now, before) = (phase.start.elapsed(), tally.record_count);
             for found in fetched {
                 self.check(found.partition, found.error)?;
                 self.positions.insert(found.partition, found.next_offset);
                 for value in found.records.iter().filter_map(|it| it.value.as_ref()) {
-                    if let Some(due) = read_stamp(value, stamps.run_id) {
+                    if let Some(due) = value.strip_prefix(&stamps.run_id).and_then(read_due) {
                         tally.latency.record(now.saturating_sub(due));
                         tally.record_count += 1;
                         tally.bytes += value.len() as u64;
@@ -120,22 +116,16 @@ impl Consumer<'_> {
 
 /// Advances `position` over the whole batches in `wire` that start before `end`, and returns their
 /// records and bytes. Transaction markers are not counted.
-fn skim(mut wire: &[u8], position: &mut i64, end: i64) -> (u64, u64) {
+fn skim(wire: &[u8], position: &mut i64, end: i64) -> (u64, u64) {
     let (mut count, mut bytes) = (0, 0);
-    // The last batch may be truncated.
-    while let Ok(header) = BatchHeader::parse(wire)
-        && header.base_offset < end
-    {
-        let records = Vec::new();
-        let batch = WireBatch { header, records };
+    for batch in batch::batches(wire).take_while(|it| it.base_offset() < end) {
         // The first batch may start before the position.
-        let unread = (batch.end_offset().min(end) - *position).max(0);
+        let unread = (batch.next_offset().min(end) - *position).max(0);
         if !batch.is_control() {
-            count += unread.min(header.record_count.max(0).into()).unsigned_abs();
-            bytes += header.wire_len() as u64;
+            count += batch.count().min(unread.unsigned_abs());
+            bytes += batch.wire_len() as u64;
         }
-        *position = batch.end_offset().max(*position);
-        wire = &wire[header.wire_len()..];
+        *position = batch.next_offset().max(*position);
     }
     (count, bytes)
 }

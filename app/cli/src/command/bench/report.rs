@@ -189,10 +189,8 @@ fn per_second(amount: u64, tally: &Tally) -> f64 {
     }
 }
 
-/// The median, the 99th and 99.9th percentiles and the maximum, in ms.
-fn latencies(Tally { latency, .. }: &Tally) -> Option<[f64; 4]> {
-    let [p50, p99, p999] = [0.5, 0.99, 0.999].map(|share| latency.percentile_ms(share));
-    (latency.count() > 0).then_some([p50, p99, p999, latency.max_ms()])
+fn latencies(Tally { latency, .. }: &Tally) -> Option<[(&'static str, f64); 4]> {
+    (latency.count() > 0).then(|| latency.summary_ms())
 }
 
 fn to_row((name, tally): &(&str, Tally)) -> Vec<String> {
@@ -206,15 +204,13 @@ fn to_row((name, tally): &(&str, Tally)) -> Vec<String> {
         latencies(tally)
             .iter()
             .flatten()
-            .map(|ms| format!("{ms:.2}")),
+            .map(|(_, ms)| format!("{ms:.2}")),
     );
     row.resize(HEADER.len(), "-".to_owned());
     row
 }
 
 fn to_json((name, tally): &(&str, Tally)) -> Value {
-    let latency = latencies(tally)
-        .map(|[p50, p99, p999, max]| json!({"p50": p50, "p99": p99, "p999": p999, "max": max}));
     json!({
         "name": name,
         "records": tally.record_count,
@@ -222,6 +218,6 @@ fn to_json((name, tally): &(&str, Tally)) -> Value {
         "seconds": tally.elapsed.as_secs_f64(),
         "records_per_second": per_second(tally.record_count, tally),
         "mb_per_second": per_second(tally.bytes, tally) / 1e6,
-        "latency_ms": latency,
+        "latency_ms": latencies(tally).map(Value::from_iter),
     })
 }

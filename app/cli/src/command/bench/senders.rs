@@ -1,21 +1,21 @@
 //! The Kafka producer and the MQTT publisher of `bench`.
 
 use std::ops::Range;
-use std::time::Duration;
+use std::sync::Arc;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use highwater_client::kafka::{Acks, ProducePipeline};
+use highwater_client::load::{DUE_BYTES, Schedule, batch, write_due};
 use highwater_client::mqtt::Publisher;
-use highwater_protocol_kafka::batch::{self, Codec, WireBatch, WireRecord};
 use highwater_protocol_mqtt::QoS;
 
 use super::Plan;
-use super::load::{Sender, Share};
+use super::load::Sender;
 use crate::command::failure::Failure;
 use crate::command::place::now_ms;
 
 /// The size of a stamp: the id of the run, and when the record was due in nanoseconds.
-pub const STAMP_BYTES: usize = 16;
+pub const STAMP_BYTES: usize = size_of::<RunId>() + DUE_BYTES;
 
 /// Kafka's default `max.in.flight.requests.per.connection`.
 const KAFKA_WINDOW: usize = 5;
@@ -23,32 +23,11 @@ const KAFKA_WINDOW: usize = 5;
 /// The messages in flight on an MQTT connection, unless the broker allows fewer.
 const MQTT_WINDOW: usize = 1_024;
 
-/// The approximate size of a record without its value.
-const RECORD_OVERHEAD_BYTES: u64 = 10;
-
 /// How long an encoded batch, and so its timestamp, is reused.
 const REUSE_MS: i64 = 1_000;
 
 /// Identifies the records of one `bench latency` among others in its topic.
 pub type RunId = [u8; 8];
-
-/// Returns `len` pseudo-random letters.
-pub fn filler(len: u64) -> Bytes {
-    let mut state = 0x9E37_79B9_7F4A_7C15_u64;
-    let letters = (0..len).map(|_| {
-        state = state
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1);
-        b'a' + ((state >> 33) % 26) as u8
-    });
-    letters.collect()
-}
-
-/// When the record with `value` was due; `None` if it is not from the run `id`.
-pub fn read_stamp(value: &[u8], id: RunId) -> Option<Duration> {
-    let nanos = value.strip_prefix(&id)?.first_chunk()?;
-    Some(Duration::from_nanos(u64::from_be_bytes(*nanos)))
-}
 
 /// Produces to the partitions of one leader in turn. It is not idempotent, so it can send the same
 /// encoded batch again and again.
@@ -56,9 +35,8 @@ pub struct KafkaSender {
     pipeline: ProducePipeline,
     partitions: Vec<i32>,
     turn: usize,
-    /// The values of one batch, back to back.
-    values: Bytes,
-    record_bytes: usize,
+    /// The values of one batch.
+    values: Arc<[Bytes]>,
     acks: Acks,
     /// If set, every value starts with a stamp.
     run_id: Option<RunId>,
@@ -67,17 +45,11 @@ pub struct KafkaSender {
 }
 
 impl KafkaSender {
-    /// The size of the `values` that [`KafkaSender::new`] needs.
-    pub fn values_len(plan: &Plan) -> u64 {
-        let count = plan.batch_bytes / (plan.record_bytes + RECORD_OVERHEAD_BYTES);
-        count.max(1) * plan.record_bytes
-    }
-
     /// `turn` is the position in `partitions` to start at.
     pub fn new(
         pipeline: ProducePipeline,
         (partitions, turn): (Vec<i32>, usize),
-        values: Bytes,
+        values: Arc<[Bytes]>,
         plan: &Plan,
         run_id: Option<RunId>,
     ) -> Self {
@@ -86,34 +58,29 @@ impl KafkaSender {
             partitions,
             turn,
             values,
-            record_bytes: plan.record_bytes as usize,
             acks: plan.acks,
             run_id,
             cached: (Bytes::new(), 0, 0),
         }
     }
 
-    fn encode(&self, records: Range<u64>, share: Share, timestamp: i64) -> Bytes {
-        let len = self.record_bytes;
-        let record = |(at, record): (usize, u64)| {
-            let mut value = self.values.slice(at * len..(at + 1) * len);
-            if let Some((id, due)) = self.run_id.zip(share.due(record)) {
-                let mut stamped = BytesMut::with_capacity(len);
-                stamped.put_slice(&id);
-                stamped.put_u64(due.as_nanos() as u64);
-                stamped.put_slice(&value[STAMP_BYTES..]);
-                value = stamped.freeze();
-            }
-            WireRecord::new(timestamp, None, Some(value))
-        };
-        let batch = WireBatch::of(records.enumerate().map(record).collect());
-        batch::write(&batch, Codec::None).freeze()
+    fn encode(&self, records: Range<u64>, schedule: Schedule) -> Bytes {
+        let records = records.zip(&*self.values).map(|(record, value)| {
+            let Some(id) = self.run_id else {
+                return (None, value.clone());
+            };
+            let mut stamped = BytesMut::from(&value[..]);
+            stamped[..id.len()].copy_from_slice(&id);
+            write_due(&mut stamped[id.len()..], schedule.due(record));
+            (None, stamped.freeze())
+        });
+        batch::encode(records).freeze()
     }
 }
 
 impl Sender for KafkaSender {
     fn batch_records_max(&self) -> u64 {
-        (self.values.len() / self.record_bytes) as u64
+        self.values.len() as u64
     }
 
     fn window(&self) -> usize {
@@ -128,11 +95,11 @@ impl Sender for KafkaSender {
         self.acks != Acks::None
     }
 
-    fn send(&mut self, records: Range<u64>, share: Share) -> Result<(), Failure> {
+    fn send(&mut self, records: Range<u64>, schedule: Schedule) -> Result<(), Failure> {
         let (count, now) = (records.end - records.start, now_ms());
         let (_, cached_count, timestamp) = self.cached;
         if self.run_id.is_some() || count != cached_count || now - timestamp > REUSE_MS {
-            self.cached = (self.encode(records, share, now), count, now);
+            self.cached = (self.encode(records, schedule), count, now);
         }
         let partition = self.partitions[self.turn % self.partitions.len()];
         self.turn += 1;
@@ -169,7 +136,7 @@ impl Sender for MqttSender<'_> {
         self.qos != QoS::AtMostOnce
     }
 
-    fn send(&mut self, _records: Range<u64>, _share: Share) -> Result<(), Failure> {
+    fn send(&mut self, _records: Range<u64>, _schedule: Schedule) -> Result<(), Failure> {
         Ok(self.publisher.publish(&self.payload)?)
     }
 

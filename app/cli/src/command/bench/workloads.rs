@@ -1,20 +1,21 @@
 //! The workloads of `bench`, as sequences of measured phases.
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use std::{slice, thread};
 
 use highwater_client::kafka::{Client, ClientError, Cluster, OffsetSpec, ProducePipeline, Topic};
+use highwater_client::load::{Phase, Schedule, batch};
 use highwater_client::login::{Login, random_bytes};
-use highwater_client::mqtt::{Connection, Publisher};
-use highwater_protocol_mqtt::{Properties, Publish, QoS};
+use highwater_client::mqtt::{Connection, Publisher, publish_packet};
+use highwater_protocol_mqtt::QoS;
 
 use super::consume::{Consumer, MISSING_AFTER, Offsets, Stamps};
-use super::load::{Sender, Share, drive};
-use super::phase::{Phase, Tally, Worker};
+use super::load::{Sender, drive};
+use super::phase::{self, Tally, Worker};
 use super::report::Report;
-use super::senders::{KafkaSender, MqttSender, RunId, filler};
+use super::senders::{KafkaSender, MqttSender, RunId};
 use super::{Plan, Workload};
 use crate::command::failure::Failure;
 use crate::command::interrupt;
@@ -51,8 +52,9 @@ impl<'a> Run<'a> {
     pub fn publish(&mut self, addr: &str, scratch: &mut Scratch) -> Result<(), Failure> {
         let names = (0..self.plan.producer_count).map(|at| format!("{}/{at}", scratch.name));
         let names: Vec<String> = names.collect();
-        let (login, payload) = (self.login, filler(self.plan.record_bytes));
+        let (login, payload) = (self.login, batch::value(self.plan.record_bytes as usize, 0));
         let connect = || Connection::open(addr, login.clone(), "", 0);
+        let template = |name, qos| publish_packet(name, qos, 0, &[]);
         let mut probe = Publisher::new(connect()?, template(&names[0], QoS::AtLeastOnce));
         scratch.add_rule(&mut self.client, &self.topic.name, &names)?;
 
@@ -92,11 +94,11 @@ impl<'a> Run<'a> {
         }
         let Plan { size, duration, .. } = *self.plan;
         let is_enough = move |phase: &Phase| {
-            size.is_some_and(|size| phase.bytes() >= size)
-                || duration.is_some_and(|duration| phase.began.elapsed() >= duration)
+            size.is_some_and(|size| phase.counts().bytes >= size)
+                || duration.is_some_and(|duration| phase.start.elapsed() >= duration)
         };
         let workers = self.readers(&starts, &ends, None, &is_enough)?;
-        let tally = Tally::sum(&Phase::run("consume", size, duration, workers)?);
+        let tally = Tally::sum(&phase::run("consume", size, duration, workers)?);
         self.report.add("consume", tally);
         Ok(())
     }
@@ -122,7 +124,7 @@ impl<'a> Run<'a> {
         for consumer in self.consumers(&starts, 1)? {
             workers.push(Box::new(move |phase| consumer.follow(stamps, phase)));
         }
-        let tallies = Phase::run("latency", self.plan.size, self.plan.duration, workers)?;
+        let tallies = phase::run("latency", self.plan.size, self.plan.duration, workers)?;
         let (written, read) = tallies.split_at(sender_count);
         let (written, read) = (Tally::sum(written), Tally::sum(read));
         self.report.verify(written.record_count, read.record_count);
@@ -138,7 +140,7 @@ impl<'a> Run<'a> {
         senders: Vec<Box<dyn Sender + '_>>,
     ) -> Result<u64, Failure> {
         let Plan { size, duration, .. } = *self.plan;
-        let tally = Tally::sum(&Phase::run(
+        let tally = Tally::sum(&phase::run(
             label,
             size,
             duration,
@@ -166,7 +168,7 @@ impl<'a> Run<'a> {
         };
         let record_bytes = self.plan.record_bytes;
         let workers = self.readers(starts, &ends, Some(record_bytes), &|_| false)?;
-        let tally = Tally::sum(&Phase::run(
+        let tally = Tally::sum(&phase::run(
             "consume",
             Some(written * record_bytes),
             None,
@@ -182,20 +184,11 @@ impl<'a> Run<'a> {
         self.client.offsets(self.cluster, self.topic, &all, spec)
     }
 
-    /// The partitions by the address of their leader.
-    fn leaders(&self) -> Result<BTreeMap<&'a str, Vec<i32>>, ClientError> {
-        let mut leaders: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
-        for partition in &self.topic.partitions {
-            let leader = self.cluster.leader(&self.topic.name, partition)?;
-            leaders.entry(leader).or_default().push(partition.index);
-        }
-        Ok(leaders)
-    }
-
     /// Connects each producer to each leader.
     fn kafka_senders(&self, run_id: Option<RunId>) -> Result<Vec<Box<dyn Sender>>, ClientError> {
-        let (plan, leaders) = (self.plan, self.leaders()?);
-        let values = filler(KafkaSender::values_len(plan));
+        let (plan, leaders) = (self.plan, self.cluster.leaders(self.topic)?);
+        let values = batch::values_for(plan.record_bytes as usize, plan.batch_bytes as usize);
+        let values = Arc::<[_]>::from(values);
         let mut senders: Vec<Box<dyn Sender>> = Vec::new();
         for producer in 0..plan.producer_count {
             for (addr, partitions) in &leaders {
@@ -212,7 +205,7 @@ impl<'a> Run<'a> {
     /// Divides the partitions of each leader among up to `per_leader` connections.
     fn consumers(&self, starts: &Offsets, per_leader: usize) -> Result<Vec<Consumer<'a>>, Failure> {
         let mut consumers = Vec::new();
-        for (addr, partitions) in self.leaders()? {
+        for (addr, partitions) in self.cluster.leaders(self.topic)? {
             for chunk in partitions.chunks(partitions.len().div_ceil(per_leader)) {
                 let positions = starts.iter().filter(|(index, _)| chunk.contains(index));
                 consumers.push(Consumer {
@@ -247,21 +240,10 @@ impl<'a> Run<'a> {
 
 /// Divides the load evenly among `senders`.
 fn writers<'a>(plan: &'a Plan, senders: Vec<Box<dyn Sender + 'a>>) -> Vec<Worker<'a>> {
-    let (count, rate) = (senders.len() as u64, plan.rate);
+    let count = senders.len() as u64;
+    let rate = plan.rate.map_or(f64::INFINITY, |rate| rate as f64);
     let writer = |(index, sender)| -> Worker<'a> {
-        Box::new(move |phase| drive(sender, Share { index, count, rate }, plan, phase))
+        Box::new(move |phase| drive(sender, Schedule { index, count, rate }, plan, phase))
     };
     (0..).zip(senders).map(writer).collect()
-}
-
-fn template(topic: &str, qos: QoS) -> Publish<'_> {
-    Publish {
-        dup: false,
-        qos,
-        retain: false,
-        topic,
-        packet_id: 0,
-        properties: Properties::EMPTY,
-        payload: &[],
-    }
 }

@@ -3,13 +3,12 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use kafka_protocol::messages::{ProduceRequest, ProduceResponse, TopicName};
-use kafka_protocol::protocol::{Decodable, HeaderVersion, StrBytes};
+use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
+use kafka_protocol::protocol::{Decodable, HeaderVersion};
 
 use super::Connection;
 use crate::kafka::producer::PRODUCE_MAX;
-use crate::kafka::{Acks, ClientError};
+use crate::kafka::{Acks, ClientError, produce_request};
 use crate::login::Login;
 
 /// The `timeout_ms` of a request. It is below the response timeout, so the broker's error is seen.
@@ -18,7 +17,7 @@ const ACK_TIMEOUT_MS: i32 = 20_000;
 /// Sends encoded batches of one topic to one leader. It neither retries nor follows the leader.
 pub struct ProducePipeline {
     connection: Connection,
-    topic: TopicName,
+    topic: String,
     acks: Acks,
     version: i16,
     /// Requests whose response has not been read.
@@ -36,7 +35,7 @@ impl ProducePipeline {
         Ok(Self {
             version: connection.version::<ProduceRequest>(PRODUCE_MAX)?,
             connection,
-            topic: TopicName(StrBytes::from_string(topic.to_owned())),
+            topic: topic.to_owned(),
             acks,
             in_flight_count: 0,
             is_throttled: false,
@@ -66,17 +65,8 @@ impl ProducePipeline {
         if self.in_flight_count == 0 {
             self.connection.authenticate_if_due()?;
         }
-        let data = PartitionProduceData::default()
-            .with_index(partition)
-            .with_records(Some(batch));
-        let topic = TopicProduceData::default()
-            .with_name(self.topic.clone())
-            .with_partition_data(vec![data]);
-        let request = ProduceRequest::default()
-            .with_transactional_id(None)
-            .with_acks(self.acks as i16)
-            .with_timeout_ms(ACK_TIMEOUT_MS)
-            .with_topic_data(vec![topic]);
+        let request = produce_request(&self.topic, self.acks, [(partition, batch)])
+            .with_timeout_ms(ACK_TIMEOUT_MS);
         self.connection.send(&request, self.version)?;
         self.in_flight_count += i32::from(self.acks != Acks::None);
         Ok(())
@@ -99,7 +89,7 @@ impl ProducePipeline {
         self.is_throttled |= response.throttle_time_ms > 0;
         let results = response.responses.into_iter();
         for result in results.flat_map(|topic| topic.partition_responses) {
-            let what = format!("write to {}-{}", self.topic.as_str(), result.index);
+            let what = format!("write to {}-{}", self.topic, result.index);
             let message = result.error_message.map(|text| text.to_string());
             ClientError::check(what, result.error_code, message)?;
         }

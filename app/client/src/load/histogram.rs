@@ -49,9 +49,19 @@ impl Histogram {
     }
 
     /// The longest duration, exact, in ms.
-    #[must_use]
-    pub fn max_ms(&self) -> f64 {
+    fn max_ms(&self) -> f64 {
         self.max.as_nanos() as f64 / 1e6
+    }
+
+    /// The median, the 99th and 99.9th percentiles and the maximum in ms, with their names.
+    #[must_use]
+    pub fn summary_ms(&self) -> [(&'static str, f64); 4] {
+        [
+            ("p50", self.percentile_ms(0.5)),
+            ("p99", self.percentile_ms(0.99)),
+            ("p999", self.percentile_ms(0.999)),
+            ("max", self.max_ms()),
+        ]
     }
 
     /// Returns the `share` quantile (0 to 1) in ms, or 0 if the histogram is empty.
