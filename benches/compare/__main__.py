@@ -1,9 +1,9 @@
-"""Benchmarks Highwater against Apache Kafka and mosquitto; docs/contributors/benchmarking.md describes the method.
+"""Benchmarks Highwater against Apache Kafka, mosquitto and NATS; docs/contributors/benchmarking.md describes the method.
 
     cargo build --release -p highwater -p highwater-benches
     python3 benches/compare --publish                 # measures, and writes docs/users/benchmarks.md
     python3 benches/compare --publish --from-json     # writes it again from the last results
-    python3 benches/compare --publish --rows installed   # measures some rows, and keeps the others' results
+    python3 benches/compare --publish --rows more     # measures the optional rows, and keeps the others' results
     python3 benches/compare --rows produce,e2e        # some rows, printed as a table
     python3 benches/compare --rows produce,fetch --quick --baseline OLD   # against another build
 
@@ -11,6 +11,7 @@ Maven fetches Kafka on first use.
 """
 
 import argparse
+import contextlib
 import json
 import os
 import pathlib
@@ -21,7 +22,6 @@ import tempfile
 
 import facts
 import fleet
-import installed
 import mqtt
 import publish
 import rows
@@ -30,11 +30,15 @@ from bench import Bench
 from kafka import ROOT
 from run import Run
 
+# Importing `kafka` has put the harness on the path.
+from harness.loop_device import LoopDevice
+
 # Sizes for --smoke.
-SMOKE = {"seconds": 0.3, "burst_mb": 1000, "read_mb": 100, "logs_mb": 40, "restart_mb": 70, "starts": 1,
+SMOKE = {"seconds": 0.3, "burst_mb": 1000, "read_mb": 100, "logs_mb": 40, "restart_mb": 70, "pairs": 1, "deletion_mib": 64,
          "behind_mb": 50, "compaction_mb": 20, "journal_mib": 4, "device_seconds": 5, "fleet_scale": 0.01}
 # Names that stand for several rows.
-GROUPS = {"installed": installed.ROWS, "mqtt": mqtt.ROWS, "fleet": fleet.ROWS}
+GROUPS = {"default": rows.DEFAULT, "more": rows.MORE, "mqtt": mqtt.ROWS, "fleet": fleet.ROWS}
+CLIENTS = pathlib.Path(os.environ.get("HIGHWATER_CLIENTS") or pathlib.Path.home() / ".cache/highwater-clients")
 
 
 def arguments():
@@ -43,7 +47,7 @@ def arguments():
     )
     target = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "release"
     parser.add_argument("--publish", action="store_true",
-                        help="run the published rows that this binary has no results for, or else --rows, and write "
+                        help="run the default rows that this binary has no results for, or else --rows, and write "
                              "the pages; other rows keep their earlier results")
     parser.add_argument("--docs", type=pathlib.Path, default=ROOT / "docs", help="where --publish writes")
     parser.add_argument("--highwater", default=str(target / "highwater"))
@@ -52,14 +56,18 @@ def arguments():
     parser.add_argument("--baseline", help="another Highwater binary to compare with, instead of Kafka")
     parser.add_argument("--mosquitto", default=shutil.which("mosquitto") or shutil.which("/usr/sbin/mosquitto"),
                         help="the broker that the MQTT rows compare with (default: the installed one, if any)")
+    parser.add_argument("--nats", default=shutil.which(CLIENTS / "bin/nats-server"),
+                        help="the NATS server for mqtt_publish (default: that of tests/clients/setup --only nats, if any)")
+    parser.add_argument("--journalled-ext4", action="store_true",
+                        help="run on a new ext4 file system with a journal, on a loop device in --dir; needs root")
     parser.add_argument("--dir", help="data directory for both brokers (default: a temporary directory)")
-    parser.add_argument("--rows", help="comma-separated names; see --list; installed, mqtt and fleet stand for groups of rows")
+    parser.add_argument("--rows", help=f"comma-separated rows (see --list) or groups of rows: {', '.join(GROUPS)}")
     parser.add_argument("--list", action="store_true", help="list the rows and exit")
     parser.add_argument("--quick", action="store_true", help="shorter and fewer bursts")
     parser.add_argument("--smoke", action="store_true", help="tiny sizes and a cold Kafka, to check that rows work")
     parser.add_argument("--seconds", type=float, help="duration of one burst (default: 3, or 1.5 with --quick)")
     parser.add_argument("--burst-mb", type=int, default=8000, help="maximum MB per burst")
-    parser.add_argument("--rounds", type=int, default=1, help="number of A B B A rounds")
+    parser.add_argument("--pairs", type=int, help="measurements of each broker in a row (default: 3, or 2 with --quick)")
     parser.add_argument("--read-mb", type=int, default=1000, help="MB in the topics of the fetch rows")
     parser.add_argument("--logs-mb", type=int, default=200, help="MB of JSON logs in the rows that count bytes")
     parser.add_argument("--restart-mb", type=int, default=1024, help="MB written before the crash restart")
@@ -71,7 +79,7 @@ def arguments():
     parser.add_argument("--device-seconds", type=int, default=300, help="time for which device writes are counted")
     parser.add_argument("--fleet-scale", type=float,
                         help="factor for the sizes of the fleet rows (default: 1, or 0.1 with --quick)")
-    parser.add_argument("--starts", type=int, default=3, help="cold starts per broker")
+    parser.add_argument("--deletion-mib", type=int, default=3072, help="MiB that the deletion row deletes on each node")
     parser.add_argument("--nice", type=int, default=0,
                         help="priority of both brokers and the generator on a shared machine; "
                              "below 0 needs root")
@@ -84,14 +92,15 @@ def arguments():
         parser.set_defaults(quick=True, **SMOKE)
     options = parser.parse_args()
     options.seconds = options.seconds or (1.5 if options.quick else 3.0)
+    options.pairs = options.pairs or (2 if options.quick else 3)
     options.fleet_scale = options.fleet_scale or (0.1 if options.quick else 1)
     options.kafka = options.kafka and not options.baseline
     if options.publish and not options.kafka:
         parser.error("--publish compares with Kafka")
-    if options.publish and not options.from_json and not options.mosquitto:
-        parser.error("--publish compares with mosquitto, which is not installed; run tests/clients/setup")
-    if options.publish and (options.quick or options.fleet_scale != 1) and options.docs == ROOT / "docs":
-        parser.error("a quick run must not replace the published page; name another directory with --docs")
+    if options.publish and not options.from_json and not (options.mosquitto and options.nats):
+        parser.error("--publish compares with mosquitto and NATS; tests/clients/setup --only nats installs both")
+    if options.publish and (options.quick or options.fleet_scale != 1 or options.journalled_ext4) and options.docs == ROOT / "docs":
+        parser.error("a quick run or one on a loop device must not replace the published page; name another directory with --docs")
     if options.publish or options.from_json is True:
         options.json = options.json or options.docs / "users/benchmarks/results.json"
     return options
@@ -113,7 +122,7 @@ def prefer(nice):
 
 
 def row_names(options):
-    names = options.rows.split(",") if options.rows else list(publish.ROWS if options.publish else rows.ROWS)
+    names = (options.rows or "default").split(",")
     names = [one for name in names for one in [row.__name__ for row in GROUPS.get(name, ())] or [name]]
     if unknown := [name for name in names if name not in rows.ROWS]:
         sys.exit(f"unknown rows: {', '.join(unknown)}; --list shows all")
@@ -125,18 +134,16 @@ def measure(options):
     prefer(options.nice)
     # So that the brokers are stopped and their data is removed.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
-    run = Run(facts.gather(options), options.json, resume=options.publish)
-    with tempfile.TemporaryDirectory(dir=options.dir, prefix="compare-") as directory:
-        bench = Bench(options, pathlib.Path(directory))
-        try:
-            for name in names:
-                if options.rows:
-                    run.forget(name)
+    with contextlib.ExitStack() as stack:
+        directory = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(dir=options.dir, prefix="compare-"))).resolve()
+        if options.journalled_ext4:
+            directory = stack.enter_context(LoopDevice(directory, "24G")).path
+        run = Run(facts.gather(options, directory), options.json, resume=options.publish)
+        bench = Bench(options, directory)
+        stack.callback(bench.stop)
+        for name in names:
+            if options.rows or not run.is_done(name):
                 run.step(bench, name)
-            if options.publish and not options.rows and not options.quick:
-                run.repeat(bench, publish.REPEATED, publish.REPEATS_MAX, publish.SECONDS_MAX)
-        finally:
-            bench.stop()
     return run.result()
 
 

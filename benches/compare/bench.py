@@ -20,7 +20,7 @@ WARM_PASSES_MIN = 8
 WARM_SECONDS_MAX = 120
 
 # The figures that a run prints after each measurement.
-SHOWN = {"mb_s", "mb_cpu_s", "broker_cpu_s_mreq", "p90_ms", "gb_day", "journal_mib", "written_mb",
+SHOWN = {"mb_s", "broker_cpu_s_mreq", "p90_ms", "max_ms", "gb_day", "journal_mib", "written_mb",
          "records_s", "requests_s", "broker_cpu_s_gb", "broker_cpu_s_mrec", "p50_ms",
          "p99_ms", "p999_ms", "late_p99_ms", "rss_mib", "cpu_s", "acknowledged_ms", "answered_ms",
          "disk_bytes", "partitions_s", "seconds", "in_sync_s", "anon_mib", "kib_each", "failover_s",
@@ -43,23 +43,20 @@ class Bench:
         elif options.kafka:
             self.sides.append(Kafka(directory / "kafka", self.load))
         self.measurements = []
-        # Total time spent in starting and warming up both brokers.
-        self.warm_seconds = 0
 
     def record(self, row, side, figures):
         """`side` is a broker, or the name of a column."""
         name = getattr(side, "side", side)
         figures = {key: round(value, 6) if isinstance(value, float) else value for key, value in figures.items()}
         self.measurements.append({"row": row, "side": name, **figures})
-        shown = {key: value for key, value in figures.items() if key in SHOWN}
+        shown = {key: value for key, value in figures.items() if key in SHOWN or name == "machine"}
         print(f"   {row} {name}: {shown}", file=sys.stderr, flush=True)
 
     def turns(self, cases=None):
-        """The brokers, or other `cases`, in A B B A order, once per round."""
+        """The brokers, or other `cases`, in the order A B, B A, A B and so on."""
         cases = cases or self.sides
-        for _ in range(self.options.rounds):
-            yield from cases
-            yield from reversed(cases)
+        for pair in range(self.options.pairs):
+            yield from reversed(cases) if pair % 2 else cases
 
     def stop(self):
         for side in self.sides:
@@ -74,7 +71,6 @@ class Bench:
 
     def running(self, sides=None):
         """Makes sure that both brokers, or `sides`, run and are warm."""
-        begun = time.monotonic()
         for side in sides or self.sides:
             if side.pid is None or gone(side.pid):
                 side.discard()
@@ -82,7 +78,6 @@ class Bench:
             if not side.is_warm:
                 self.warm_up(side)
                 side.is_warm = True
-        self.warm_seconds += time.monotonic() - begun
 
     def warm_up(self, side):
         """Runs each kind of load; on Kafka, again and again until the CPU cost of three passes is stable."""

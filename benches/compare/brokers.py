@@ -19,7 +19,7 @@ class Failed(Exception):
 
 # On both brokers. With the default of a minute, a deleted topic would be written back during later bursts.
 PROMPT_DELETION = "log.segment.delete.delay.ms=500"
-DELETE_SECONDS_MAX = 60
+DELETE_SECONDS_MAX = 180
 
 given_ports = set()
 
@@ -69,6 +69,14 @@ def allocated_bytes(directory):
             with contextlib.suppress(FileNotFoundError):
                 total += os.stat(os.path.join(parent, name)).st_blocks * 512
     return total
+
+
+def freed_bytes(directory, wait):
+    """Calls `wait`, and returns how much the file system's free space grew meanwhile. Less than 1 MiB counts as 0."""
+    before = shutil.disk_usage(directory).free
+    wait()
+    freed = shutil.disk_usage(directory).free - before
+    return freed if freed >= 1 << 20 else 0
 
 
 class Load:
@@ -156,7 +164,7 @@ class Broker:
         self.wipe()
 
     def delete(self, topic):
-        """Deletes a topic, and waits until its files are gone and the disk is idle."""
+        """Deletes a topic, and waits until its files are gone, no more space is being freed and the disk is idle."""
         self.run("delete-topic", topic)
         # Highwater renames a deleted partition to ~ID-N, and Kafka to NAME.ID-delete.
         remains = re.compile(rf"{re.escape(topic)}-\d+|~.*|.*-delete")
@@ -164,6 +172,11 @@ class Broker:
         while any(map(remains.fullmatch, os.listdir(self.directory / "data"))) and time.monotonic() < deadline:
             time.sleep(0.05)
         os.sync()
+        # A file without a name can still be freed in steps. A journalled file system may count them only after a sync.
+        while time.monotonic() < deadline:
+            if not freed_bytes(self.directory, lambda: (time.sleep(1), os.sync())):
+                return
+        raise Failed(f"{self.side} did not free the space of {topic} within {DELETE_SECONDS_MAX} s")
 
     def run(self, load, topic, *arguments, **options):
         target = ("--bootstrap", self.bootstrap, "--topic", topic)

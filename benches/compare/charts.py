@@ -64,12 +64,12 @@ def ratios(result, sections, title):
     """One bar per line of `sections`, on a logarithmic axis."""
     bars, y = [], 44
     for heading, lines in sections.items():
-        y += LINE_HEIGHT + 4
-        bars.append(text(16, y + 4, heading, more='font-weight="bold"'))
-        for line in lines:
-            if advantage(line, *both(result, line)):
-                y += LINE_HEIGHT
-                bars += ratio_bar(line, *both(result, line), y)
+        if measured := [line for line in lines if advantage(line, *both(result, line))]:
+            y += LINE_HEIGHT + 4
+            bars.append(text(16, y + 4, heading, more='font-weight="bold"'))
+        for line in measured:
+            y += LINE_HEIGHT
+            bars += ratio_bar(line, *both(result, line), y)
     axis = [text(ratio_x(1) - 8, 22, "Kafka is better", "end", ORANGE, 'font-weight="bold"'),
             text(ratio_x(1) + 8, 22, "Highwater is better", "start", BLUE, 'font-weight="bold"'),
             text(16, 22, title, more='font-weight="bold" font-size="13"'),

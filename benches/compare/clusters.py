@@ -1,5 +1,7 @@
 """Local three-broker clusters and the benchmark rows that compare them."""
 
+import concurrent.futures
+import contextlib
 import json
 import os
 import pathlib
@@ -10,7 +12,7 @@ import sys
 import time
 
 import kafka
-from brokers import Failed, await_end, free_port, gone
+from brokers import DELETE_SECONDS_MAX, PROMPT_DELETION, Failed, Highwater, await_end, free_port, freed_bytes, gone
 
 # Kafka counts as warm when its last bursts differ by less than this from each other.
 FLAT = 0.15
@@ -18,6 +20,12 @@ WARM_SECONDS_MAX = 180
 WARM_E2E_SECONDS = 40
 
 REPLICATED = ("--replicas", 3, "--config", "min.insync.replicas=2")
+
+# One record every 10 ms to each of three leaders, for 2 s.
+PROBE = ("--acks", "all", "--connections", 3, "--batch-bytes", 0, "--record-bytes", 100, "--mb-per-second", 0.03,
+         "--warmup", 0, "--seconds", 2)
+# Longer than ext4's commit interval, after which it discards freed blocks.
+QUIET_SECONDS = 6
 
 
 class Cluster:
@@ -140,6 +148,19 @@ def await_three(side):
             time.sleep(0.2)
 
 
+@contextlib.contextmanager
+def started(side):
+    """Runs the cluster, and removes its data afterwards."""
+    try:
+        side.start()
+        await_three(side)
+        yield side
+    finally:
+        side.stop()
+        shutil.rmtree(side.directory, ignore_errors=True)
+        os.sync()
+
+
 def warm_up(side):
     """Runs bursts until the CPU cost of the last three is stable; three JVMs on two cores warm up slowly."""
     begun, costs = time.monotonic(), []
@@ -167,17 +188,12 @@ def cluster(bench):
     if bench.options.kafka:
         sides.append(KafkaCluster(bench.directory / "kafka-3", bench.load))
     for side in sides:
-        try:
-            side.start()
-            await_three(side)
+        with started(side):
             if not bench.options.smoke:
                 warm_up(side)
-            for turn in range(2 * bench.options.rounds):
+            for turn in range(bench.options.pairs):
                 for words, configs in (("nosync", side.no_sync), ("sync", side.sync)):
                     measure(bench, side, words, turn, REPLICATED + configs)
-        finally:
-            side.stop()
-            shutil.rmtree(side.directory, ignore_errors=True)
 
 
 def measure(bench, side, words, turn, configs):
@@ -202,9 +218,7 @@ def catch_up(bench):
     """Time from startup until a follower that lags by --behind-mb rejoins the ISR. Highwater only."""
     bench.stop()
     side = HighwaterCluster(bench.options.highwater, bench.directory / "behind", bench.load)
-    try:
-        side.start()
-        await_three(side)
+    with started(side):
         side.run("create-topics", "behind", "--partitions", 8, *REPLICATED, *side.no_sync)
         side.seconds_until(all_in_sync)
         side.end_node(3, signal.SIGTERM)
@@ -215,9 +229,6 @@ def catch_up(bench):
         seconds = side.seconds_until(all_in_sync)
         bench.record("catch_up", side, {"seconds": seconds, "mb_s": missed / 1e6 / seconds,
                                         "produced_mb_s": figures["mb_s"]})
-    finally:
-        side.stop()
-        shutil.rmtree(side.directory, ignore_errors=True)
 
 
 def scale(bench):
@@ -225,9 +236,7 @@ def scale(bench):
     bench.stop()
     for count in (1_000, 10_000):
         side = HighwaterCluster(bench.options.highwater, bench.directory / f"many-{count}", bench.load)
-        try:
-            side.start()
-            await_three(side)
+        with started(side):
             side.seconds_until(all_in_sync)
             before = side.usage()
             figures = side.run("create-topics", "many", "--partitions", count, *REPLICATED)
@@ -243,6 +252,35 @@ def scale(bench):
                 "anon_mib": after["anon_mib"],
                 "kib_each": (after["anon_mib"] - before["anon_mib"]) * 1024 / count,
                 "cpu_s": after["cpu_s"] - before["cpu_s"], "failover_s": failover})
-        finally:
-            side.stop()
-            shutil.rmtree(side.directory, ignore_errors=True)
+
+
+def delete_beside_probes(side, size):
+    """Deletes the topic `large`, and produces to `probe` until `size` bytes are free again."""
+    with concurrent.futures.ThreadPoolExecutor(DELETE_SECONDS_MAX) as pool:
+        # The generator runs for a fixed time, so a new one starts every second. They overlap, and miss no stall.
+        probes, freed = [pool.submit(side.run, "produce", "probe", *PROBE)], []
+        deleted = pool.submit(lambda: (time.sleep(0.5), side.run("delete-topic", "large")))
+        while sum(freed) < 0.9 * size or any(freed[-QUIET_SECONDS:]):
+            if len(freed) > DELETE_SECONDS_MAX:
+                raise deleted.exception() or Failed(f"{sum(freed)} of {size} bytes were freed in {DELETE_SECONDS_MAX} s")
+            freed.append(freed_bytes(side.directory, lambda: time.sleep(1)))
+            probes.append(pool.submit(side.run, "produce", "probe", *PROBE))
+        deleted.result()
+        return {"max_ms": max(probe.result()["max_ms"] for probe in probes), "seconds": len(freed) - QUIET_SECONDS}
+
+
+def deletion(bench):
+    """Three nodes on one disk delete 3 GiB each: the longest acknowledgement on another topic. Highwater only."""
+    bench.stop()
+    size = bench.options.deletion_mib << 20
+    for build in bench.turns([side for side in bench.sides if isinstance(side, Highwater)]):
+        with started(HighwaterCluster(build.binary, bench.directory / "deletion", bench.load, [PROMPT_DELETION])) as side:
+            for topic, configs in (("large", side.no_sync), ("probe", ())):
+                side.run("create-topics", topic, "--partitions", 3, *REPLICATED, *configs)
+                side.run("start", topic, "--all-partitions")
+            side.seconds_until(all_in_sync, limit=60)
+            side.run("produce", "large", "--acks", "all", "--connections", 3, "--warmup", 0, "--seconds", 300, "--bytes", size)
+            os.sync()
+            # The first probe is a warm-up.
+            _, before = (side.run("produce", "probe", *PROBE)["max_ms"] for _ in range(2))
+            bench.record("deletion", build, {**delete_beside_probes(side, 3 * size), "before_max_ms": before})

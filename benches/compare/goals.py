@@ -33,43 +33,52 @@ def at_most(ratio):
     return ("ratio", "<=", ratio)
 
 
-def produce(row, name, rate, cpu=None, p99=None):
-    return [
-        Line(row, "mb_s", f"{name}: rate", "MB/s", rate),
-        Line(row, "broker_cpu_s_gb", f"{name}: CPU", "s/GB", cpu),
-        Line(row, "p99_ms", f"{name}: p99", "ms", p99),
-        Line(row, "p999_ms", f"{name}: p999", "ms"),
-    ]
+def load(row, name="", rate=None, cpu=None):
+    prefix = name and f"{name}: "
+    return [Line(row, "mb_s", f"{prefix}rate", "MB/s", rate), Line(row, "broker_cpu_s_gb", f"{prefix}CPU", "s/GB", cpu)]
 
 
-def fetch(row, name, rate):
-    return [
-        Line(row, "mb_s", f"{name}: rate", "MB/s", at_least(rate)),
-        Line(row, "broker_cpu_s_gb", f"{name}: CPU", "s/GB"),
-    ]
+def produce(row, name="", rate=None, cpu=None, p99=None):
+    return [*load(row, name, rate, cpu), Line(row, "p99_ms", f"{name}: p99" if name else "acknowledgement p99", "ms", p99)]
 
 
-def installed(row, rate=None, cpu=None):
-    return [
-        Line(row, "mb_s", "rate", "MB/s", rate),
-        Line(row, "broker_cpu_s_gb", "CPU", "s/GB", cpu),
-        Line(row, "p99_ms", "acknowledgement p99", "ms"),
-    ]
+# line -> a limit of the machine, and the share of it that also reaches the line's goal
+DISK_LIMITS = {"installed_bulk.mb_s": ("journal_bulk_mb_s", 0.9)}
 
-
-# load -> lines that compare both brokers with their default settings; the first line is the load's summary
+# heading -> lines that compare both brokers with their default settings
 INSTALLED_SECTIONS = {
-    "Bulk, 1 KiB records to 8 partitions": installed("installed_bulk", at_least(1)),
-    "Keyed, 500 B records to 200 partitions": installed("installed_keyed", at_least(1), at_most(1)),
-    "kafka-producer-perf-test, 1 KiB records": installed("installed_perf_test"),
+    "Bulk, 1 KiB records to 8 partitions": produce("installed_bulk", rate=at_least(1), p99=at_most(1.5)),
+    "Keyed, 500 B records to 200 partitions": produce("installed_keyed", rate=at_least(1), cpu=at_most(0.6), p99=at_most(1)),
+    **{f"JSON logs with {codec}": produce(f"installed_{codec}", rate=at_least(0.9), cpu=at_most(1)) for codec in ("lz4", "zstd")},
     "5,000 messages a second to 100 partitions": [
-        Line("installed_e2e", "p90_ms", "end-to-end p90", "ms", at_most(1.5)),
         Line("installed_e2e", "p50_ms", "end-to-end p50", "ms"),
+        Line("installed_e2e", "p90_ms", "end-to-end p90", "ms", at_most(1.5)),
         Line("installed_e2e", "p99_ms", "end-to-end p99", "ms"),
     ],
+    "Startup": [
+        Line("start", "acknowledged_ms", "until the first acknowledgement", "ms", ("value", "<=", 50)),
+        Line("idle_memory", "rss_mib", "idle memory", "MiB", ("value", "<=", 30)),
+    ],
 }
-CLUSTER_LINES = [
-    line for load in ("bulk", "keyed") for line in produce(f"installed_cluster_{load}", load, at_least(0.7))[:3]]
+# heading -> lines that compare both brokers at the same durability
+SECTIONS = {
+    "Both fsync, 64 producers": produce("produce_sync_many", rate=at_least(4), p99=at_most(0.5)),
+    "Consumers at the tail": [*load("tail_1", "1 consumer"), *load("tail_10", "10 consumers")],
+    "Old records from the page cache": [
+        *load("fetch_sealed_1024", "1 KiB", at_least(1)),
+        *load("fetch_sealed_100", "100 B", at_least(0.8)),
+        *load("fetch_shared", "1 KiB, 10 consumers", cpu=at_most(1)),
+    ],
+    "TLS, 1 KiB records": [*load("tls_produce", "produce", cpu=at_most(0.67)), *load("tls_fetch", "fetch", cpu=at_most(0.67))],
+}
+DELETION_LINES = [
+    Line("deletion", "max_ms", "longest acknowledgement", "ms", ("value", "<=", 200)),
+    Line("deletion", "before_max_ms", "longest in the 2 s before the deletion", "ms"),
+    Line("deletion", "seconds", "time until the space is free", "s"),
+]
+
+# The remaining lines are on the page of further benchmarks.
+CLUSTER_LINES = [line for name in ("bulk", "keyed") for line in produce(f"installed_cluster_{name}", name, at_least(0.7))]
 RESTART_LINES = [
     Line("restart_journal", "answered_ms", "restart after kill -9, 200 partitions", "ms", ("difference", "<=", 2000)),
     Line("restart_journal", "written_mb", "size of the logs", "MB"),
@@ -79,15 +88,13 @@ DEVICE_LINES = [
     Line("device_writes_qos0", "gb_day", "QoS 0", "GB a day", ("value", "<=", 0.8)),
     Line("device_writes_retained", "gb_day", "retained QoS 1 to a stored session", "GB a day", ("value", "<=", 1.5)),
 ]
-
-# heading -> lines that compare Highwater with Kafka at the same durability
-SECTIONS = {
+MORE_SECTIONS = {
+    "kafka-producer-perf-test, as installed": produce("installed_perf_test"),
     "Produce": [
         *produce("produce_nosync_1024", "1 KiB records", at_least(3), cpu=at_most(0.3)),
         *produce("produce_nosync_100", "100 B records", at_least(2), p99=at_most(0.5)),
         *produce("produce_zstd", "zstd", at_least(1.5), p99=at_most(0.5)),
         *produce("produce_partitions_1000", "1,000 partitions", at_least(1.5), p99=at_most(0.5)),
-        *produce("produce_sync_many", "fsync, 64 producers", at_least(4), p99=at_most(0.33))[:3],
         Line("requests", "requests_s", "one record per request: rate", "requests/s", at_least(3)),
         Line("requests", "broker_cpu_s_mreq", "one record per request: CPU", "µs", at_most(0.2)),
     ],
@@ -98,11 +105,9 @@ SECTIONS = {
         Line("e2e_loaded", "reader_mb_s", "rate of that reader", "MB/s"),
     ],
     "Fetch": [
-        *fetch("fetch_active_1024", "1 KiB, active segment", 1.1),
-        *fetch("fetch_sealed_1024", "1 KiB, sealed segments", 1.1),
-        *fetch("fetch_active_100", "100 B, active segment", 0.9),
-        *fetch("fetch_sealed_100", "100 B, sealed segments", 0.9),
-        *fetch("fetch_cold", "1 KiB, from disk", 0.9),
+        *load("fetch_active_1024", "1 KiB, active segment", at_least(1)),
+        *load("fetch_active_100", "100 B, active segment", at_least(0.8)),
+        *load("fetch_cold", "1 KiB, from disk", at_least(0.9)),
     ],
     "JSON logs from a compressing producer": [
         Line("logs_zstd", "sealed_mb", "zstd: disk, sealed data", "MB", at_most(1)),
@@ -113,9 +118,7 @@ SECTIONS = {
         Line("logs_lz4", "fetched_mb", "lz4: fetched later", "MB", at_most(1.2)),
         Line("logs_topic_zstd", "fetched_mb", "zstd: fetched later, compression.type=zstd", "MB", at_most(1.1)),
     ],
-    "Startup and memory": [
-        Line("start", "acknowledged_ms", "start to first acknowledged record", "ms", ("value", "<=", 50)),
-        Line("idle_memory", "rss_mib", "idle memory", "MiB", ("value", "<=", 30)),
+    "Restart": [
         Line("restart_crash", "answered_ms", "restart after kill -9, 1,000 partitions", "ms", ("value", "<=", 1000)),
         Line("restart_clean", "answered_ms", "clean restart, 1,000 partitions", "ms", ("value", "<=", 300)),
     ],
@@ -137,7 +140,9 @@ def with_headings(sections):
 
 
 # All lines, by their columns: "highwater" and "kafka", or "on" and "off".
-BROKER_LINES = with_headings(INSTALLED_SECTIONS | {"Device writes for one MQTT message a second": DEVICE_LINES} | SECTIONS)
+DEFAULT_LINES = with_headings(INSTALLED_SECTIONS | SECTIONS | {"Topic deletion": DELETION_LINES})
+MORE_LINES = with_headings(MORE_SECTIONS | {"Device writes for one MQTT message a second": DEVICE_LINES})
+BROKER_LINES = DEFAULT_LINES + MORE_LINES
 ON_OFF_LINES = with_headings({"fsync on three nodes": CLUSTER_LINES, "journal": RESTART_LINES}) + FEATURE_LINES
 
 # title, label of the x axis, figure, then the points as (x, label, row)

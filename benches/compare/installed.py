@@ -4,14 +4,13 @@ import concurrent.futures
 import contextlib
 import os
 import re
-import shutil
 import subprocess
 import sys
 import time
 
 from brokers import Failed, Highwater, allocated_bytes
-from clusters import FLAT, REPLICATED, HighwaterCluster, all_in_sync, await_three
-from journal_limits import journal_limits
+from clusters import FLAT, REPLICATED, HighwaterCluster, all_in_sync, started
+from journal_limits import SHAPES, through_journal
 from kafka import apache_kafka
 from mqtt import MqttHighwater
 
@@ -25,6 +24,9 @@ LOADS = {
     "bulk": (8, ("--batch-bytes", 16384)),
     "keyed": (200, ("--record-bytes", 500, "--batch-bytes", 2200, "--keyed", 50)),
     "many": (32, ("--batch-bytes", 16384, "--connections", 64, "--in-flight", 1)),
+    # The Java producer's batch.size of 16 KiB counts compressed bytes, with a margin of 5 %.
+    "lz4": (8, ("--logs", "--codec", "lz4", "--batch-bytes", 63 << 10)),
+    "zstd": (8, ("--logs", "--codec", "zstd", "--batch-bytes", 104 << 10)),
 }
 E2E_PARTITIONS = 100
 # Kafka serves a connection's requests one at a time, and cannot keep up with a request for each message on two cores.
@@ -48,13 +50,12 @@ def burst(side, topic, load, size, seconds=BURST_SECONDS_MAX):
 
 def warm_up(bench, side, run, passes=WARM_PASSES):
     """Calls `run` with a duration: once to grow Highwater's journal, and on Kafka until its CPU cost is stable."""
-    begun, costs = time.monotonic(), []
+    costs = []
     while not bench.options.smoke and len(costs) < passes[-1]:
         costs.append(run(WARM_PASS_SECONDS)["broker_cpu_s_mrec"])
         if side.side != "kafka" or len(costs) in passes and max(costs[-3:]) < (1 + FLAT) * min(costs[-3:]):
             break
     print(f"   warm {side.side}: CPU s/M records {costs}", file=sys.stderr, flush=True)
-    bench.warm_seconds += time.monotonic() - begun
 
 
 def long_bursts(bench, row, load, sync=None):
@@ -67,6 +68,8 @@ def long_bursts(bench, row, load, sync=None):
     for side in bench.turns():
         with bench.topic([side], row, sync=sync, partitions=partitions):
             bench.record(row, side, burst(side, row, load, size))
+        if side.side == "kafka" and load in SHAPES:
+            through_journal(bench, load)
 
 
 def installed_bulk(bench):
@@ -77,6 +80,12 @@ def installed_bulk(bench):
 def installed_keyed(bench):
     """Default settings: 200 partitions, keyed 500 B records, 50 batches of 2 KiB per request."""
     long_bursts(bench, "installed_keyed", "keyed")
+
+
+def installed_compressed(bench):
+    """Default settings: the bulk load with JSON logs, in batches of 16 KiB after compression with lz4 and zstd."""
+    for codec in ("lz4", "zstd"):
+        long_bursts(bench, f"installed_{codec}", codec)
 
 
 def produce_sync_many(bench):
@@ -124,9 +133,7 @@ def installed_cluster(bench):
     size = journal_bytes(bench, SLOW_LOAD_WRAPS)
     for load in ("bulk", "keyed"):
         cluster = HighwaterCluster(bench.options.highwater, bench.directory / "installed-3", bench.load)
-        try:
-            cluster.start()
-            await_three(cluster)
+        with started(cluster):
             for case, configs in (("on", ()), ("off", cluster.no_sync)):
                 cluster.run("create-topics", case, "--partitions", LOADS[load][0], *REPLICATED, *configs)
                 cluster.seconds_until(all_in_sync, limit=60)
@@ -134,10 +141,6 @@ def installed_cluster(bench):
             for case in bench.turns(["on", "off"]):
                 os.sync()
                 bench.record(f"installed_cluster_{load}", case, burst(cluster, case, load, size))
-        finally:
-            cluster.stop()
-            shutil.rmtree(cluster.directory, ignore_errors=True)
-            os.sync()
 
 
 def kill_under_load(bench, side, topic):
@@ -197,8 +200,3 @@ def device_writes(bench):
         for row, load in zip(devices, loads):
             load.result()
             bench.record(row, "highwater", {"gb_day": round(written[row] / seconds * 86_400 / 1e9, 3), "seconds": seconds})
-
-
-# The rows with brokers of their own come first, so that later rows can share the warm Kafka.
-ROWS = (journal_limits, restart_journal, installed_cluster, installed_bulk, installed_keyed, installed_e2e,
-        installed_perf_test, produce_sync_many)

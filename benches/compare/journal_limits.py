@@ -7,7 +7,6 @@ import mmap
 import os
 import shutil
 import statistics
-import sys
 import time
 
 from machine import buffer, repeat
@@ -31,6 +30,7 @@ class Journal:
 
     def __init__(self, path, size):
         self.file, self.size, self.position = os.open(path, os.O_CREAT | os.O_WRONLY | os.O_DIRECT, 0o600), size, 0
+        path.unlink()
         self.data = memoryview(mmap.mmap(-1, 1 << 20))
         self.data[:] = os.urandom(1 << 20)
         for _ in range(size >> 20):
@@ -81,16 +81,19 @@ def wait(futures):
         future.result()
 
 
+def through_journal(bench, name):
+    """Records the disk's limit for the load `name`. The row of that load calls this between its bursts."""
+    with contextlib.closing(Journal(bench.directory / "journal", bench.options.journal_mib << 20)) as journal:
+        mb_s, cpu = durable_appends(bench.directory / "appends", SHAPES[name], 2 * bench.options.seconds, journal)
+    os.sync()
+    bench.record("machine", "machine", {f"journal_{name}_mb_s": mb_s, f"journal_{name}_cpu_s_gb": cpu})
+
+
 def journal_limits(bench):
-    """Limits of the machine: durable appends to many files, with an fsync of each and through a journal."""
-    path, directory, seconds = bench.directory / "journal", bench.directory / "appends", bench.options.seconds
-    with contextlib.closing(Journal(path, bench.options.journal_mib << 20)) as journal:
+    """Limits of the machine: a commit to a journal, and appends to many files with an fsync of each."""
+    seconds = bench.options.seconds
+    with contextlib.closing(Journal(bench.directory / "journal", bench.options.journal_mib << 20)) as journal:
         figures = {"journal_commit_ms": statistics.median(repeat(seconds / 6, lambda: journal.commit(BLOCK_BYTES))) * 1e3}
-        for name, shape in SHAPES.items():
-            figures[f"files_{name}_mb_s"], _ = durable_appends(directory, shape, seconds / 2)
-            figures[f"journal_{name}_mb_s"], figures[f"journal_{name}_cpu_s_gb"] = durable_appends(
-                directory, shape, seconds, journal)
-    path.unlink()
-    figures = {name: float(f"{value:.4g}") for name, value in figures.items()}
-    print(f"   {figures}", file=sys.stderr, flush=True)
+    for name, shape in SHAPES.items():
+        figures[f"files_{name}_mb_s"], _ = durable_appends(bench.directory / "appends", shape, seconds / 2)
     bench.record("machine", "machine", figures)

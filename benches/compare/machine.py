@@ -5,7 +5,6 @@ import mmap
 import os
 import socket
 import statistics
-import sys
 import time
 
 MIB = 1 << 20
@@ -163,6 +162,4 @@ def machine(bench):
     _, durations = synced_appends(path, 1, 4 << 10, seconds / 2)
     figures["fdatasync_p50_ms"] = durations[len(durations) // 2] * 1e3
     figures["fdatasync_p99_ms"] = durations[len(durations) * 99 // 100] * 1e3
-    figures = {name: float(f"{value:.4g}") for name, value in figures.items()} | bench.load("zstd")
-    print(f"   {figures}", file=sys.stderr, flush=True)
-    bench.record("machine", "machine", figures)
+    bench.record("machine", "machine", figures | bench.load("zstd"))

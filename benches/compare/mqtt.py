@@ -1,10 +1,11 @@
-"""The MQTT rows: Highwater with its defaults beside mosquitto, which has persistence in the session rows only.
+"""The MQTT rows: Highwater with its defaults beside mosquitto, which has persistence in the session rows only, and NATS.
 
 Every measurement gets a newly started broker, and the other broker does not run meanwhile.
 """
 
 import contextlib
 import getpass
+import os
 import resource
 import socket
 import subprocess
@@ -45,11 +46,8 @@ class MqttHighwater(Highwater):
         self.more_arguments = ("--mqtt", self.mqtt)
 
 
-class Mosquitto(Broker):
-    """One mosquitto broker. By default it keeps messages in memory only."""
-
-    side = "mosquitto"
-    settle_seconds = 1
+class Peer(Broker):
+    """Another MQTT broker. Subclasses provide the lines of its configuration file."""
 
     def __init__(self, binary, directory, load):
         super().__init__(directory, load)
@@ -57,16 +55,9 @@ class Mosquitto(Broker):
         self.lines = ()
         self.mqtt = f"127.0.0.1:{self.port}"
 
-    def persist(self):
-        """Saves sessions at a clean stop and drops no queued message. The window to a client is Highwater's."""
-        # Started by root, mosquitto would change to a user that cannot write here.
-        self.lines = (f"user {getpass.getuser()}", "persistence true", f"persistence_location {self.directory}/",
-                      "max_queued_messages 1000000", "max_inflight_messages 128", "set_tcp_nodelay true",
-                      "connection_messages false")
-
     def start(self):
-        config = self.directory / "mosquitto.conf"
-        config.write_text("\n".join([f"listener {self.port} 127.0.0.1", "allow_anonymous true", *self.lines, ""]))
+        config = self.directory / "broker.conf"
+        config.write_text("\n".join([*self.configuration(), *self.lines, ""]))
         with open(self.directory / "log", "ab") as log:
             process = subprocess.Popen([self.binary, "-c", config], stdout=log, stderr=log)
         self.pid = process.pid
@@ -75,7 +66,40 @@ class Mosquitto(Broker):
             with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", self.port)):
                 return
             time.sleep(0.01)
-        raise Failed(f"mosquitto did not start: {(self.directory / 'log').read_text()[-400:]}")
+        raise Failed(f"{self.side} did not start: {(self.directory / 'log').read_text()[-400:]}")
+
+
+class Mosquitto(Peer):
+    """One mosquitto broker. By default it keeps messages in memory only."""
+
+    side = "mosquitto"
+    settle_seconds = 1
+
+    def configuration(self):
+        return [f"listener {self.port} 127.0.0.1", "allow_anonymous true"]
+
+    def persist(self):
+        """Saves sessions at a clean stop and drops no queued message. The window to a client is Highwater's."""
+        # Started by root, mosquitto would change to a user that cannot write here.
+        self.lines = (f"user {getpass.getuser()}", "persistence true", f"persistence_location {self.directory}/",
+                      "max_queued_messages 1000000", "max_inflight_messages 128", "set_tcp_nodelay true",
+                      "connection_messages false")
+
+
+class Nats(Peer):
+    """One NATS server with JetStream, which its MQTT listener requires. By default it acknowledges without an fsync."""
+
+    side = "nats"
+    jetstream = ()
+
+    def configuration(self):
+        return ["server_name: compare", f"listen: 127.0.0.1:{self.port + 1}", f'mqtt {{ listen: "{self.mqtt}" }}',
+                "jetstream {", f'store_dir: "{self.directory}"', *self.jetstream, "}"]
+
+
+class NatsWithFsync(Nats):
+    side = "nats_sync"
+    jetstream = ("sync_interval: always",)
 
 
 def brokers(bench, persistent=False, kinds=(MqttHighwater, Mosquitto)):
@@ -122,8 +146,11 @@ def mqtt_fan_out(bench):
 def mqtt_publish(bench):
     """QoS 1 from 50 publishers with 1 and with 20 messages in flight each: PUBACKs a second."""
     sides = brokers(bench)
+    if bench.options.nats:
+        sides += [kind(bench.options.nats, bench.directory / kind.side, bench.load) for kind in (Nats, NatsWithFsync)]
     for window in WINDOWS:
         for side in bench.turns(sides):
+            os.sync()
             with started(side):
                 measure(bench, f"mqtt_publish_{window}", side, "publish", *span(bench),
                         "--publishers", PUBLISHERS, "--in-flight", window)
@@ -190,7 +217,7 @@ def offline(bench, side, count):
 
 def mqtt_offline(bench):
     """100,000 offline sessions beside 16: memory, idle CPU, and the time from a restart until sessions resume."""
-    for side in brokers(bench, persistent=True) * bench.options.rounds:
+    for side in brokers(bench, persistent=True) * max(1, bench.options.pairs // 2):
         few, many = (offline(bench, side, count) for count in (PROBED_SESSIONS, OFFLINE_SESSIONS))
         added = {f"added_{name}": max(0, round(many[name] - few[name], 3))
                  for name in ("rss_mib", "cpu_s", "restart_s", "crash_restart_s")}

@@ -1,4 +1,4 @@
-"""The rows of the published run, and the pages that are written from its results."""
+"""Writes the pages and charts from the results of the published runs."""
 
 import pathlib
 import statistics
@@ -7,25 +7,12 @@ import sys
 import tomllib
 
 import charts
-import fleet
 import fleet_goals
 import goals
-import installed
 import journal_limits
 import machine
 import users_page
-from table import both, cells, fleet_table, is_met, judge, number, render, run_of, run_table, values
-
-# The first rows need brokers of their own; the others share one warm Kafka.
-ROWS = ("machine", "replication", "start", "restart", "device_writes", *(row.__name__ for row in (*fleet.ROWS, *installed.ROWS)),
-        "produce", "requests", "e2e", "e2e_loaded",
-        "fetch", "fetch_cold", "logs", "packing", "sweeps", "produce_partitions")
-# These vary most, so they get further A B B A rounds while time remains.
-REPEATED = ("produce", "e2e_loaded", "fetch_cold", "packing", "e2e", "requests",
-            "produce_partitions", "fetch")
-REPEATS_MAX = 2
-# No repeat starts that would end later than this.
-SECONDS_MAX = 43 * 60
+from table import both, cells, fleet_table, judge, number, render, run_of, run_table, step_table, values
 
 EXPLANATIONS = pathlib.Path(__file__).with_name("explanations.toml")
 LINES = goals.BROKER_LINES + goals.ON_OFF_LINES
@@ -36,7 +23,7 @@ def goal_table(result, lines, *columns):
     rows = []
     for line in lines:
         if line.goal:
-            goal, verdict = judge(line.goal, *both(result, line))
+            goal, verdict = judge(result, line)
             rows.append([line.description, line.unit, *cells(*both(result, line)), goal,
                          f"**{verdict}**" if verdict == "missed" else verdict, run_of(result, line.row)])
     return render(["", "unit", *columns, "ratio", "goal", "", "run"], rows)
@@ -48,41 +35,39 @@ def limits(result):
             if (found := values(result, "machine", "machine", figure))}
 
 
-def explanations(result, missed):
-    """Returns a list item for each explanation of a `missed` line, and one for the lines that have none."""
+def missed_goals(result, lines):
+    """Returns a section in which each of `lines` that misses its goal is in exactly one paragraph."""
     known = {line.name for line in LINES + fleet_goals.LINES}
-    items, unexplained = [], list(missed)
-
-    def names(lines):
-        return "; ".join(line.description for line in lines)
-
+    paragraphs, missed = [], {line.name: line.description for line in lines if judge(result, line)[1] == "missed"}
     for entry in tomllib.loads(EXPLANATIONS.read_text()).get("explanation", []):
         if unknown := set(entry["lines"]) - known:
-            sys.exit(f"{EXPLANATIONS.name}: unknown lines {sorted(unknown)}")
-        if lines := [line for line in missed if line.name in entry["lines"]]:
+            sys.exit(f"{EXPLANATIONS.name}: unknown or repeated lines {sorted(unknown)}")
+        known -= set(entry["lines"])
+        if names := [missed.pop(name) for name in entry["lines"] if name in missed]:
             text = string.Template(" ".join(entry["text"].split())).safe_substitute(limits(result))
-            items.append(f"- **{names(lines)}.** {text}")
-            unexplained = [line for line in unexplained if line not in lines]
-    if unexplained:
-        print(f"{EXPLANATIONS.name} does not explain: {[line.name for line in unexplained]}", file=sys.stderr)
-        items.append(f"- **Not explained yet:** {names(unexplained)}.")
-    return items
+            paragraphs += ["", f"**{'; '.join(names)}.** {text}"]
+    for name, description in missed.items():
+        print(f"{EXPLANATIONS.name} does not explain {name}", file=sys.stderr)
+        paragraphs += ["", f"**{description}.** Not explained yet."]
+    return ["", "## Missed goals", *paragraphs] if paragraphs else []
 
 
 def goals_page(result):
     measured = limits(result)
-    verdicts = {line: is_met(line.goal, *both(result, line)) for line in LINES if line.goal}
-    missed = [line for line, verdict in verdicts.items() if verdict is False]
+    verdicts = [judge(result, line)[1] for line in LINES if line.goal]
     limit_rows = [[name, ", ".join(f"{measured.get(figure, '-')} {unit}" for figure, unit in figures),
                    run_of(result, "machine", figures[0][0])] for name, *figures in LIMIT_LINES]
     return [
         "# Performance goals",
         "",
         "The project's goals for the [published benchmarks](../users/benchmarks.md), and the profiles and attempts for those that are missed.",
-        f"**{sum(verdict is True for verdict in verdicts.values())} of {len(verdicts)} goals are reached.** "
+        f"**{verdicts.count('reached')} of {len(verdicts)} goals are reached.** "
         "The [method](benchmarking.md) describes the rows. The goals of the",
         "[other benchmarks](../users/benchmarks/features.md) are in `benches/compare/table.py`, and are printed with their results.",
-        *goal_table(result, goals.BROKER_LINES, "Highwater", "Kafka"),
+        *goal_table(result, goals.DEFAULT_LINES, "Highwater", "Kafka"),
+        "",
+        "## Further benchmarks",
+        *goal_table(result, goals.MORE_LINES, "Highwater", "Kafka"),
         "",
         "Highwater with a feature on (the default) and off:",
         *goal_table(result, goals.ON_OFF_LINES, "on", "off"),
@@ -90,16 +75,15 @@ def goals_page(result):
         "## Limits of the machine",
         "Measured without a broker.",
         *render(["operation", "limit", "run"], limit_rows),
-        *(["", "## Missed goals", *explanations(result, missed)] if missed else []),
+        *missed_goals(result, LINES),
         "",
         "## Runs",
         *run_table(result),
+        *step_table(result),
     ]
 
 
 def fleet_page(result):
-    missed = [named for line, named in zip(fleet_goals.LINES, goals.with_headings(fleet_goals.SECTIONS))
-              if line.goal and is_met(line.goal, *both(result, line)) is False]
     return [
         "# Benchmarks of an MQTT fleet",
         "",
@@ -111,7 +95,7 @@ def fleet_page(result):
         "",
         "![Broker CPU for a returning device against the length of the log](returning-device.svg)",
         *fleet_table(result),
-        *(["", "## Missed goals", *explanations(result, missed)] if missed else []),
+        *missed_goals(result, goals.with_headings(fleet_goals.SECTIONS)),
     ]
 
 
@@ -123,6 +107,7 @@ def write(result, docs):
     """Writes the pages and the charts below the directory `docs`."""
     files = {
         "users/benchmarks.md": document("users_page.py", users_page.page(result)),
+        "users/benchmarks/more.md": document("users_page.py", users_page.more_page(result)),
         "users/benchmarks/installed.svg": charts.ratios(
             result, goals.INSTALLED_SECTIONS, "Default settings: only Highwater fsyncs"),
         "users/benchmarks/ratios.svg": charts.ratios(result, goals.SECTIONS, "With the same durability"),

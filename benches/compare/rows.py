@@ -8,7 +8,8 @@ import fleet
 import installed
 import mqtt
 from brokers import Failed, allocated_bytes
-from clusters import catch_up, cluster, scale
+from clusters import catch_up, cluster, deletion, scale
+from journal_limits import journal_limits
 from machine import machine
 from monitoring import metrics
 from security import acls, tls
@@ -30,7 +31,7 @@ def start(bench):
     Kafka's directory is formatted beforehand. The record goes to an auto-created topic.
     """
     bench.stop()
-    for side in bench.sides * bench.options.starts:
+    for side in bench.sides * bench.options.pairs:
         os.sync()
         bench.record("start", side, side.start())
         time.sleep(5)
@@ -61,11 +62,6 @@ def produce_partitions(bench):
         for side in bench.turns():
             os.sync()
             bench.record("produce_partitions_1000", side, bench.produce(side, topic))
-
-
-def produce_lz4(bench):
-    """64 KiB batches of 1 KiB records with lz4, without fsync."""
-    bursts(bench, "produce_lz4", "--codec", "lz4")
 
 
 def produce_sync(bench):
@@ -100,13 +96,17 @@ def sweeps(bench):
 def tail(bench):
     """Consumers at the tail of 8 partitions that are written at 40 MB/s."""
     bench.running()
+
+    def consume(side, consumers, seconds):
+        with bench.topic([side], "tail"):
+            return side.measured("tail", "tail", "--warmup", 0.5, "--seconds", seconds,
+                                 "--consumers", consumers, "--mb-per-second", 40)
+
+    for side in bench.sides:
+        installed.warm_up(bench, side, lambda seconds: consume(side, 10, seconds))
     for consumers in (1, 10):
-        row = f"tail_{consumers}"
         for side in bench.turns():
-            with bench.topic([side], row):
-                figures = side.measured("tail", row, "--warmup", 0.5, "--seconds", bench.options.seconds,
-                                        "--consumers", consumers, "--mb-per-second", 40)
-                bench.record(row, side, figures)
+            bench.record(f"tail_{consumers}", side, consume(side, consumers, bench.options.seconds))
 
 
 def fetched(side, topic, record_bytes, *arguments):
@@ -119,17 +119,27 @@ def fetched(side, topic, record_bytes, *arguments):
             "broker_cpu_s_gb": round(figures["broker_cpu_s"] / gb, 4)}
 
 
+def old_records(bench, row, record_bytes, *settings, consumers=1, seconds=None):
+    bench.running()
+    with bench.topic(bench.sides, row, *settings):
+        for side in bench.sides:
+            bench.fill(side, row, bench.options.read_mb, "--record-bytes", record_bytes)
+        for side in bench.turns():
+            bench.record(row, side, fetched(side, row, record_bytes, "--again", *BEYOND_TAIL_CACHE, "--consumers", consumers,
+                                            "--warmup", 0.5, "--seconds", seconds or bench.options.seconds))
+
+
 def fetch(bench):
     """One consumer reads 1 KiB and 100 B records from the page cache, from active and from sealed segments."""
-    bench.running()
     for record_bytes in (1024, 100):
-        for kind, settings in (("active", ()), ("sealed", (f"segment.bytes={SEALED_SEGMENT_BYTES}",))):
-            with bench.topic(bench.sides, f"fetch_{kind}_{record_bytes}", *settings) as row:
-                for side in bench.sides:
-                    bench.fill(side, row, bench.options.read_mb, "--record-bytes", record_bytes)
-                for side in bench.turns():
-                    bench.record(row, side, fetched(side, row, record_bytes, "--again", *BEYOND_TAIL_CACHE,
-                                                    "--warmup", 0.5, "--seconds", bench.options.seconds / 2))
+        old_records(bench, f"fetch_active_{record_bytes}", record_bytes)
+        old_records(bench, f"fetch_sealed_{record_bytes}", record_bytes, f"segment.bytes={SEALED_SEGMENT_BYTES}")
+
+
+def fetch_shared(bench):
+    """Ten consumers read the same 1 KiB records from the page cache."""
+    # Ten responses of 8 MiB complete at about the same time, so a short burst would be imprecise.
+    old_records(bench, "fetch_shared", 1024, consumers=10, seconds=bench.options.seconds + 3)
 
 
 def fetch_cold(bench):
@@ -246,7 +256,7 @@ def restart(bench):
             bench.record("loaded_memory", side, side.usage())
             bench.record("disk", side, {"disk_bytes": allocated_bytes(side.directory)})
             # Kafka's restarts take most of a minute, so they are measured once.
-            for _ in range(1 if side.side == "kafka" else bench.options.starts):
+            for _ in range(1 if side.side == "kafka" else bench.options.pairs):
                 under_load = bench.load.background(
                     "produce", "--bootstrap", side.bootstrap, "--topic", "many", "--seconds", 30)
                 time.sleep(1.0)
@@ -260,7 +270,12 @@ def restart(bench):
             side.discard()
 
 
-ROWS = {row.__name__: row for row in (
-    machine, replication, start, restart, *installed.ROWS, produce, produce_lz4, produce_sync, requests, e2e,
-    e2e_loaded, e2e_sync, tail, fetch, fetch_cold, logs, packing, sweeps, produce_partitions, transactions,
-    compaction, tls, acls, metrics, cluster, catch_up, scale, *mqtt.ROWS, *fleet.ROWS, installed.device_writes)}
+# The rows of the main page and of the README. Those that share one warm Kafka are adjacent.
+DEFAULT = (machine, journal_limits, start, mqtt.mqtt_publish, fleet.fleet_storm, installed.installed_bulk,
+           installed.installed_keyed, installed.installed_compressed, installed.installed_e2e, installed.produce_sync_many,
+           tail, fetch, fetch_shared, tls, deletion)
+# The rows of docs/users/benchmarks/more.md.
+MORE = (replication, restart, installed.device_writes, installed.restart_journal, installed.installed_cluster,
+        installed.installed_perf_test, produce, requests, e2e, e2e_loaded, fetch_cold, logs, packing, sweeps, produce_partitions)
+ROWS = {row.__name__: row for row in (*DEFAULT, *MORE, produce_sync, e2e_sync, transactions, compaction, acls, metrics,
+                                      cluster, catch_up, scale, *mqtt.ROWS, *fleet.ROWS)}

@@ -5,10 +5,11 @@ import sys
 import time
 
 import rows
+from facts import cpu_ticks
 
 
 class Run:
-    """A step is one A B B A pass over one row, named ROW#PASS. With `resume`, the steps of earlier runs are kept
+    """A step is the execution of one row, and has its name. With `resume`, the steps of earlier runs are kept
     until their row is measured again. Each step names its run."""
 
     def __init__(self, facts, path, resume):
@@ -16,7 +17,7 @@ class Run:
         earlier = json.loads(path.read_text()) if resume and path.exists() else {}
         # run -> its commit, date, machine and options
         self.runs = earlier.get("runs", {})
-        # step -> its run, its seconds, and its error if it failed
+        # step -> its run, its seconds and steal time (both with warm-ups), and its error if it failed
         self.steps = earlier.get("steps", {})
         self.measurements = earlier.get("measurements", [])
         self.name = str(max(map(int, self.runs), default=0) + 1)
@@ -28,46 +29,30 @@ class Run:
         return {"runs": {name: facts for name, facts in self.runs.items() if name in used}, "steps": self.steps,
                 "failures": failures, "measurements": self.measurements}
 
-    def forget(self, name):
-        """Removes every pass of the row `name`."""
-        self.steps = {step: state for step, state in self.steps.items() if step.split("#")[0] != name}
-        self.measurements = [one for one in self.measurements if one["step"] in self.steps]
-
     def is_done(self, step):
         """Whether the step has succeeded with this binary on this kind of machine."""
         if step not in self.steps or "error" in self.steps[step]:
             return False
         then, now = self.runs[self.steps[step]["run"]], self.runs[self.name]
-        return all(then[key] == now[key] for key in ("binary_sha256", "cpu", "seconds"))
+        return all(then[key] == now[key] for key in ("binary_sha256", "cpu", "seconds", "pairs"))
 
-    def step(self, bench, name, number=1):
-        """Runs a step unless it is done. A failure is recorded, and does not end the run."""
-        step = f"{name}#{number}"
-        if self.is_done(step):
-            return
-        if number == 1:
-            self.forget(name)
+    def step(self, bench, step):
+        """Runs a row and replaces its earlier results. A failure is recorded, and does not end the run."""
         print(f"== {step}, after {time.monotonic() - self.begun:.0f} s", file=sys.stderr, flush=True)
-        bench.measurements, bench.warm_seconds = [], 0
-        begun, state = time.monotonic(), {}
+        bench.measurements = []
+        begun, ticks, state = time.monotonic(), cpu_ticks(), {}
         try:
-            rows.ROWS[name](bench)
+            rows.ROWS[step](bench)
         except Exception as error:
             state["error"] = f"{type(error).__name__}: {error}"
             print(f"   {step} failed: {state['error']}", file=sys.stderr, flush=True)
             bench.recover()
-        self.steps[step] = {"run": self.name, "seconds": round(time.monotonic() - begun - bench.warm_seconds), **state}
+        stolen, total = (after - before for before, after in zip(ticks, cpu_ticks()))
+        self.steps[step] = {"run": self.name, "seconds": round(time.monotonic() - begun),
+                            "steal_percent": round(100 * stolen / max(total, 1), 1), **state}
         self.measurements = [one for one in self.measurements if one["step"] != step]
         self.measurements += [{"step": step, **one} for one in bench.measurements]
         self.save()
-
-    def repeat(self, bench, names, count, seconds_max):
-        """Repeats the rows `names` up to `count` times, as far as they fit within `seconds_max` of the start."""
-        for number in range(2, count + 2):
-            for name in names:
-                first = f"{name}#1"
-                if self.is_done(first) and time.monotonic() - self.begun + self.steps[first]["seconds"] < seconds_max:
-                    self.step(bench, name, number)
 
     def save(self):
         """Replaces the file atomically. It has one line per measurement."""

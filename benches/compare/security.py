@@ -44,9 +44,11 @@ def tls(bench):
             side.add_tls_listener(ports[side], keystore)
             side.start()
             warm_up(side)
+            side.delete("tls")
         for side in bench.turns():
             for row, figures in zip(("tls_produce", "tls_fetch"), burst(side, bench.options.seconds)):
-                bench.record(row, side, {**figures, "mb_cpu_s": 1000 / figures["broker_cpu_s_gb"]})
+                bench.record(row, side, figures)
+            side.delete("tls")
     finally:
         for side in bench.sides:
             side.settings = ()

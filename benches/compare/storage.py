@@ -1,14 +1,12 @@
 """The rows for compressed producers: bytes on disk and on the network, and the cost of packing segments."""
 
 import contextlib
-import os
 import re
-import shutil
 import subprocess
 import time
 
 from brokers import Failed, Highwater, allocated_bytes
-from clusters import REPLICATED, HighwaterCluster, all_in_sync, await_three
+from clusters import REPLICATED, HighwaterCluster, all_in_sync, started
 
 PACK_AT_ONCE = ("segment.compression.delay.ms=0",)
 PACK_SECONDS_MAX = 60
@@ -102,9 +100,7 @@ def replication(bench):
     """Bytes sent to each follower for zstd JSON logs, by default and with peer.compression=none. Highwater only."""
     for case, settings in bench.turns([("on", ()), ("off", ("peer.compression=none",))]):
         cluster = HighwaterCluster(bench.options.highwater, bench.directory / "replication", bench.load, settings)
-        try:
-            cluster.start()
-            await_three(cluster)
+        with started(cluster):
             cluster.run("create-topics", "logs", *REPLICATED, *cluster.no_sync)
             cluster.run("start", "logs", "--all-partitions")
             cluster.seconds_until(all_in_sync, limit=60)
@@ -112,7 +108,3 @@ def replication(bench):
             figures = cluster.measured("produce", "logs", "--logs", "--codec", "zstd", "--acks", "all", "--warmup", 0,
                                        "--seconds", 120, "--bytes", bench.options.logs_mb * 1_000_000)
             bench.record("replication", case, {**figures, "replicated_mb": (peer_bytes(cluster) - before) / 2 / 1e6})
-        finally:
-            cluster.stop()
-            shutil.rmtree(cluster.directory, ignore_errors=True)
-            os.sync()

@@ -13,14 +13,14 @@ BASELINE_TOLERANCE = 0.05
 # The page for users calls two brokers equal if they differ by less than this factor.
 EQUAL_FACTOR = 1.1
 
-# The lines that docs/users/benchmarks.md does not show (goals.py has the others):
+# The lines that the published pages do not show (goals.py has the others):
 # row, metric, description, unit, whether higher is better
 LINES = [
     ("idle_memory", "cpu_s", "CPU of the start and 5 s of idling", "s", False),
     *[
         (row, figure, f"produce {name}: {label}", unit, more)
         for row, name in (
-            ("produce_lz4", "1 KiB, lz4"), ("produce_sync_100", "100 B, fsync before ack"),
+            ("produce_sync_100", "100 B, fsync before ack"),
             ("produce_sync_1024", "1 KiB, fsync before ack"), ("produce_sync_10240", "10 KiB, fsync before ack"),
         )
         for figure, label, unit, more in (
@@ -32,10 +32,6 @@ LINES = [
     *[(row, figure, f"{title}; {axis}: {label}", "", False)
       for title, axis, figure, points in goals.PLOTS for _, label, row in points],
     ("requests", "p99_ms", "1 record a request, 50 connections: ack p99", "ms", False),
-    ("tail_1", "mb_s", "tail fetch, 1 consumer at 40 MB/s produced: rate", "MB/s", True),
-    ("tail_1", "broker_cpu_s_gb", "the same: broker CPU, both directions", "s/GB", False),
-    ("tail_10", "mb_s", "tail fetch, 10 consumers at 40 MB/s produced: rate", "MB/s", True),
-    ("tail_10", "broker_cpu_s_gb", "the same: broker CPU, both directions", "s/GB", False),
     *[
         (row, figure, f"{name}: {label}", unit, False)
         for row, name in (
@@ -100,14 +96,6 @@ TXN_AND_COMPACTION_LINES = [
 
 SECURITY_LINES = [
     *[
-        (f"tls_{row}", *line)
-        for row, name in (("produce", "produce 1 KiB over TLS, no fsync"), ("fetch", "hot fetch 1 KiB over TLS"))
-        for line in (
-            ("mb_cpu_s", f"{name}: data per broker CPU second", "MB", ("ratio", ">=", 1.5)),
-            ("mb_s", "the same: rate", "MB/s", None),
-        )
-    ],
-    *[
         (f"acls_{count}", *line)
         for count, name in ((0, "no authorizer"), (1, "1 ACL"), (ACL_COUNT, f"{ACL_COUNT:,} ACLs"))
         for line in (
@@ -142,16 +130,8 @@ MQTT_LINES = [
     ("mqtt_fan_out", "lost", "the same: lost", "deliveries", ("value", "<=", 0)),
     ("mqtt_fan_out", "broker_cpu_s_mrec", "the same: broker CPU", "s/M deliveries", None),
     ("mqtt_fan_out", "generator_cpu_s_mrec", "the same: (generator's CPU)", "s/M deliveries", None),
-    *[
-        (f"mqtt_publish_{window}", *line)
-        for window in mqtt.WINDOWS
-        for line in (
-            ("messages_s", f"QoS 1, 50 publishers, {window} in flight each: rate", "messages/s", ("ratio", ">=", 0.5)),
-            ("p99_ms", "the same: PUBACK p99", "ms", None),
-            ("broker_cpu_s_mrec", "the same: broker CPU", "s/M messages", None),
-            ("generator_cpu_s_mrec", "the same: (generator's CPU)", "s/M messages", None),
-        )
-    ],
+    *[(f"mqtt_publish_{window}", "messages_s", f"QoS 1, 50 publishers, {window} in flight each: rate", "messages/s",
+       ("ratio", ">=", 0.5)) for window in mqtt.WINDOWS],
     ("mqtt_idle", "connected_kib", "idle connection: memory (RssAnon)", "KiB", ("value", "<=", 4)),
     ("mqtt_idle", "subscribed_kib", "the same, with one subscription", "KiB", ("value", "<=", 4)),
     ("mqtt_idle", "broker_cpu_us", "the same: broker CPU to connect and subscribe", "us", None),
@@ -246,15 +226,26 @@ def values(result, row, side, figure):
 
 def both(result, line):
     """Returns the values of the two columns of a line of goals.py or fleet_goals.py."""
-    peer = "mosquitto" if line in fleet_goals.LINES else "kafka"
+    peer = "mosquitto" if line.row.startswith("fleet_") else "kafka"
     is_on_off = any(line.name == other.name for other in goals.ON_OFF_LINES)
     return [values(result, line.row, side, line.figure) for side in (("on", "off") if is_on_off else ("highwater", peer))]
 
 
+def steps_of(result, rows, figure=None):
+    """Returns the steps that measured `rows`, or only their `figure`."""
+    return [result["steps"][one["step"]] for one in result["measurements"]
+            if one["row"] in rows and (figure is None or figure in one)]
+
+
 def runs_of(result, rows, figure=None):
-    """Returns the names of the runs that measured `rows`, or only their `figure`."""
-    return sorted({result["steps"][one["step"]]["run"] for one in result["measurements"]
-                   if one["row"] in rows and (figure is None or figure in one)}, key=int)
+    return sorted({step["run"] for step in steps_of(result, rows, figure)}, key=int)
+
+
+def origin(result, rows):
+    """Names the runs that measured `rows`, and their highest steal time."""
+    steal = [step["steal_percent"] for step in steps_of(result, rows) if "steal_percent" in step]
+    runs = ", ".join(runs_of(result, rows))
+    return (f"run {runs}" if runs else "not measured yet") + (f", {max(steal)} % steal" if steal else "")
 
 
 def run_of(result, row, figure=None):
@@ -340,23 +331,39 @@ def is_met(goal, ours, theirs):
     return found >= bound if operator == ">=" else found <= bound
 
 
-def judge(goal, ours, theirs):
-    """Returns the cells for the goal and for whether it is met."""
-    if goal is None:
+def judge(result, line, columns=None):
+    """Returns the cells for the goal of `line` and for whether it is met."""
+    if line.goal is None:
         return ["", ""]
-    subject, operator, bound = goal
-    suffix = {"ratio": "x", "difference": " more", "value": ""}[subject]
-    verdict = {True: "reached", False: "missed", None: "not measured"}[is_met(goal, ours, theirs)]
-    return [f"{operator} {bound}{suffix}", verdict]
+    ours, theirs = columns or both(result, line)
+    subject, operator, bound = line.goal
+    goal = f"{operator} {bound}" + {"ratio": "x", "difference": " more", "value": ""}[subject]
+    is_reached = is_met(line.goal, ours, theirs)
+    if line.name in goals.DISK_LIMITS:
+        figure, share = goals.DISK_LIMITS[line.name]
+        limit = [one[figure] for one in result["measurements"]
+                 if figure in one and result["steps"][one["step"]]["run"] == run_of(result, line.row)]
+        goal += f", or {share} of the disk's limit" + (f" of {cell(limit)}" if limit else "")
+        is_reached = is_met(goals.at_least(share), ours, limit) or is_reached
+    return [goal, {True: "reached", False: "missed", None: "not measured"}[is_reached]]
 
 
 def goal_table(result, lines, peer, subject="Highwater"):
     rows = []
-    for row, figure, words, unit, goal in lines:
-        ours, theirs = (values(result, row, side.lower(), figure) for side in (subject, peer))
-        if ours or theirs:
-            rows.append([words, unit, *cells(ours, theirs), *judge(goal, ours, theirs)])
+    for line in map(goals.Line._make, lines):
+        columns = [values(result, line.row, side.lower(), line.figure) for side in (subject, peer)]
+        if any(columns):
+            rows.append([line.description, line.unit, *cells(*columns), *judge(result, line, columns)])
     return render(["row", "unit", subject, peer, "ratio", "goal", ""], rows)
+
+
+def mqtt_publish_table(result):
+    names = {"highwater": "**Highwater** (fsync)", "mosquitto": "mosquitto", "nats": "NATS",
+             "nats_sync": "NATS with `sync_interval: always` (fsync)"}
+    figures = {"messages_s": "messages/s", "p99_ms": "PUBACK p99, ms", "broker_cpu_s_mrec": "CPU per message, µs"}
+    rows = [[str(window), name, *map(cell, found)] for window in mqtt.WINDOWS for side, name in names.items()
+            if any(found := [values(result, f"mqtt_publish_{window}", side, figure) for figure in figures])]
+    return render(["in flight per publisher", "broker", *figures.values()], rows)
 
 
 def fleet_table(result):
@@ -365,21 +372,22 @@ def fleet_table(result):
         if measured := [line for line in lines if any(both(result, line))]:
             scale = min(result["runs"][name]["fleet_scale"] for name in runs_of(result, {line.row for line in measured}))
             rows.append([f"**{heading}**" + (f", at {scale:g} times the load" if scale != 1 else ""), *[""] * 6])
-            rows += [[line.description, line.unit, *map(cell, both(result, line)), *judge(line.goal, *both(result, line)),
+            rows += [[line.description, line.unit, *map(cell, both(result, line)), *judge(result, line),
                       run_of(result, line.row)] for line in measured]
     return render(["", "unit", "Highwater", "mosquitto", "goal", "", "run"], rows)
 
 
-def failure_table(result):
-    failures = [[failure["row"], " ".join(failure["error"].split())[:200]] for failure in result["failures"]]
-    return render(["not measured", "error"], failures)
+def step_table(result):
+    rows = [[f"`{name}`", step["run"], str(step["seconds"]), str(step.get("steal_percent", "-")),
+             " ".join(step.get("error", "").split())[:200]] for name, step in result["steps"].items()]
+    return render(["row", "run", "seconds", "steal time, %", "error"], rows)
 
 
 def run_table(result):
     rows = []
     for name, facts in result["runs"].items():
         sides = {one["side"] for one in result["measurements"] if result["steps"][one["step"]]["run"] == name}
-        peers = ", ".join(facts.get(peer, peer) for peer in ("kafka", "mosquitto") if peer in sides)
+        peers = ", ".join(facts.get(peer, peer) for peer in ("kafka", "mosquitto", "nats") if peer in sides)
         rows.append([name, facts["date"], facts["commit"], peers or "-",
                      f"{facts['cores']} cores ({facts['cpu']}), {facts['memory_gib']} GiB, {facts['file_system']}, "
                      f"Linux {facts['kernel']}"])
@@ -390,7 +398,7 @@ def markdown(result):
     """Renders the tables and the run details as Markdown."""
     lines = [
         *(f"Run {name}: load average at the start {facts['load_average']}, nice {facts['nice']}. Bursts of {facts['seconds']} s "
-          f"or {facts['burst_mb']} MB, A B B A x {facts['rounds']}; median (least-most)." for name, facts in result["runs"].items()),
+          f"or {facts['burst_mb']} MB, {facts['pairs']} pairs; median (least-most)." for name, facts in result["runs"].items()),
         *run_table(result),
         *goal_table(result, goals.BROKER_LINES if kafka_peer(result) == "Kafka" else [], "Kafka"),
         *goal_table(result, goals.ON_OFF_LINES, "off", "on"),
@@ -399,7 +407,8 @@ def markdown(result):
         *goal_table(result, SECURITY_LINES, kafka_peer(result)),
         *goal_table(result, METRICS_LINES, kafka_peer(result)),
         *goal_table(result, MQTT_LINES, "mosquitto"),
+        *mqtt_publish_table(result),
         *fleet_table(result),
-        *failure_table(result),
+        *step_table(result),
     ]
     return "\n".join(lines) + "\n"

@@ -1,38 +1,29 @@
-"""Writes docs/users/benchmarks.md: what is faster and what is slower than in Kafka."""
+"""The pages for users: docs/users/benchmarks.md for the default rows, and benchmarks/more.md."""
 
 import statistics
 
 import goals
-from table import both, cell, cells, comparison, failure_table, fleet_table, number, render, run_of, run_table, values
+from table import both, cell, cells, comparison, mqtt_publish_table, number, origin, render, run_of, run_table, values
 
 
-def kafka_table(result, sections):
-    rows = []
-    for heading, lines in sections.items():
-        rows.append([f"**{heading}**", *[""] * 5])
-        for line in lines:
-            ours, theirs = both(result, line)
-            rows.append([line.description, line.unit, cell(ours), cell(theirs), comparison(line, ours, theirs),
-                         run_of(result, line.row)])
-    return render(["", "unit", "Highwater", "Kafka", "Highwater is", "run"], rows)
+def line_table(result, heading, lines, columns, compute):
+    """One table, of which `compute` returns the `columns` for a line and its two lists of values."""
+    rows = [[f"{line.description}, {line.unit}", *compute(line, *both(result, line))] for line in lines if any(both(result, line))]
+    return ["", f"**{heading}** ({origin(result, {line.row for line in lines})})", *render(["", *columns], rows)]
 
 
-def feature_table(result, lines, on, off):
-    rows = [[line.description, line.unit, *cells(*both(result, line)), run_of(result, line.row)] for line in lines]
-    return render(["", "unit", on, off, "ratio", "run"], rows)
+def kafka_tables(result, sections):
+    return [text for heading, lines in sections.items() for text in line_table(
+        result, heading, lines, ["Highwater", "Kafka", "Highwater is"],
+        lambda line, ours, theirs: [cell(ours), cell(theirs), comparison(line, ours, theirs)])]
 
 
-def summary(result):
-    """Sorts the loads with default settings by the result of their first line."""
-    items = []
-    for ending, title in (("better", "Faster than Kafka"), ("equal", "About as fast"), ("worse", "Slower than Kafka")):
-        loads = []
-        for heading, (line, *_) in goals.INSTALLED_SECTIONS.items():
-            if comparison(line, *both(result, line)).endswith(ending):
-                ours, theirs = (number(statistics.median(found)) for found in both(result, line))
-                loads.append(f"  - {heading}: {line.description} of {ours} {line.unit} against {theirs}.")
-        items += [f"- **{title}**", *loads] if loads else []
-    return items
+def feature_table(result, heading, lines, off):
+    return line_table(result, heading, lines, ["default", off, "ratio"], lambda _, *columns: cells(*columns))
+
+
+def highwater_table(result, heading, lines):
+    return line_table(result, heading, lines, ["Highwater"], lambda _, ours, theirs: [cell(ours)])
 
 
 def lateness(result, row, percentile, subject):
@@ -45,60 +36,69 @@ def lateness(result, row, percentile, subject):
 
 
 def page(result):
-    device_rows = [[line.description, cell(both(result, line)[0]), run_of(result, line.row)] for line in goals.DEVICE_LINES]
-    logs_mb = result["runs"].get(run_of(result, "logs_zstd"), {}).get("logs_mb", "-")
     return [
         "# Benchmarks",
+        "",
+        "Each broker shares one [machine](#runs) with its clients. Values are the median (min-max), CPU is the broker's own, and a difference below 10 %",
+        "counts as equal. See also the [method](../contributors/benchmarking.md), [further benchmarks](benchmarks/more.md) and [every measurement](benchmarks/results.json).",
         "",
         "## As installed",
         "One node of Highwater and one of Apache Kafka, both with their default settings, and idempotent producers with `acks=all`.",
         "**Highwater fsyncs every record before it acknowledges it, and Kafka does not**, so a power loss can cost Kafka acknowledged records.",
+        "A disk with a slower fsync lowers Highwater's results more than Kafka's. Rates count bytes before compression.",
         "",
         "![Highwater relative to Kafka, both with their default settings](benchmarks/installed.svg)",
-        "",
-        *summary(result),
-        *kafka_table(result, goals.INSTALLED_SECTIONS),
+        *kafka_tables(result, goals.INSTALLED_SECTIONS),
         *lateness(result, "installed_e2e", "p90", "The end-to-end latency"),
         "",
-        "Values are the median (min-max) of the measurements, and a difference below 10 % counts as equal. CPU is the broker's own. The last column",
-        "names the [commit, date and machine](#runs). The clients share that machine with the broker, and a disk with a slower fsync lowers Highwater's",
-        "results more than Kafka's. See also the [method](../contributors/benchmarking.md), [every measurement](benchmarks/results.json) and the",
-        "[results for clusters, transactions, compaction, MQTT and TLS](benchmarks/features.md).",
-        *(["The loads of an [MQTT fleet](benchmarks/mqtt-fleet.md) are compared with mosquitto."] if fleet_table(result) else []),
-        "",
-        "### The cost of fsync on three nodes",
-        "The first two loads with three replicas, against Highwater's own [`durability=replicated`](guarantees.md), which acknowledges before the fsync.",
-        "All three brokers share one machine and one disk.",
-        *feature_table(result, goals.CLUSTER_LINES, "default", "`durability=replicated`"),
-        "",
-        "### Restart after a crash",
-        "The broker is killed under the keyed load, and replays its journal before the partitions respond.",
-        *feature_table(result, goals.RESTART_LINES, "default", "`journal.bytes=0`"),
-        "",
-        "### Flash wear",
-        "Writes to the block device for one MQTT message of 100 B a second, including those of ext4, extrapolated from several minutes.",
-        *render(["", "GB a day", "run"], device_rows),
-        "",
         "## With the same durability",
-        "Neither broker waits for an fsync (`durability=replicated` in Highwater), except in the rows marked fsync, where both do (`flush.messages=1` in Kafka).",
-        "Fetching older records costs Highwater more CPU: it verifies and encodes every record, while Kafka sends its files unchanged.",
-        f"The JSON logs are {logs_mb} MB before compression, in one partition, packed without the default delay.",
+        "In the first table both brokers wait for an fsync (`flush.messages=1` in Kafka). In the others neither does (`durability=replicated` in Highwater).",
+        "At the tail, a producer writes 40 MB/s, and the CPU includes its requests. Highwater verifies and encodes old records, while Kafka sends its files unchanged.",
         "",
-        "![Highwater relative to Kafka in each row of the table below](benchmarks/ratios.svg)",
-        *kafka_table(result, goals.SECTIONS),
-        *lateness(result, "e2e_loaded", "p99", "The end-to-end latency with writes"),
+        "![Highwater relative to Kafka with the same durability](benchmarks/ratios.svg)",
+        *kafka_tables(result, goals.SECTIONS),
         "",
-        "### The cost of compression",
-        "Highwater with a feature on (the default) and off, for JSON logs sent with zstd. At full speed, and with the idle priority that packing had in 0.1.0, few "
-        "segments are packed. For replication, three brokers share the machine.",
-        *feature_table(result, goals.FEATURE_LINES, "on", "off"),
+        "## MQTT",
+        "Highwater stores and fsyncs every message. No client subscribes, so mosquitto stores nothing, and NATS only a sequence number.",
+        "mosquitto has one thread. See also the loads of an [MQTT fleet](benchmarks/mqtt-fleet.md).",
         "",
-        "### Cost against partitions, connections and record size",
-        "![Broker CPU against partitions, connections and record size](benchmarks/costs.svg)",
+        f"**QoS 1 messages of 100 B from 50 publishers** ({origin(result, ['mqtt_publish_1'])})",
+        *mqtt_publish_table(result),
+        "",
+        "## Deleting a large topic",
+        "Three nodes share one disk, and each deletes 3 GiB.",
+        *highwater_table(result, "A producer on another topic", goals.DELETION_LINES),
         "",
         "## Runs",
-        "Both columns of a row come from the same run. The speed of a virtual machine varies, so do not compare values of different runs.",
+        "The speed of a virtual machine varies, so do not compare values of different runs. *Steal* is the share of CPU time that the hypervisor withheld.",
         "The ratios depend on the machine too: latency at a fixed rate rises steeply for a broker that is short of CPU time.",
         *run_table(result),
-        *failure_table(result),
+        *(f"\nThe row `{failure['row']}` failed, so its results are incomplete." for failure in result["failures"]),
+    ]
+
+
+def more_page(result):
+    logs_mb = result["runs"].get(run_of(result, "logs_zstd"), {}).get("logs_mb", "-")
+    return [
+        "# Further benchmarks",
+        "",
+        "These are measured less often than the [main benchmarks](../benchmarks.md), and may be from an older [run](../benchmarks.md#runs).",
+        "There are also results for [clusters, transactions, compaction and MQTT sessions](features.md).",
+        "",
+        "## Against Kafka",
+        "Only Highwater fsyncs in the first table, and neither broker waits for an fsync in the others.",
+        f"The JSON logs are {logs_mb} MB before compression, in one partition, packed without the default delay.",
+        *kafka_tables(result, goals.MORE_SECTIONS),
+        *lateness(result, "e2e_loaded", "p99", "The end-to-end latency with writes"),
+        "",
+        "![Broker CPU against partitions, connections and record size](costs.svg)",
+        "",
+        "## The cost of Highwater's defaults",
+        *feature_table(result, "fsync on three nodes that share one machine and one disk", goals.CLUSTER_LINES, "`durability=replicated`"),
+        *feature_table(result, "Replaying the journal after a crash under the keyed load", goals.RESTART_LINES, "`journal.bytes=0`"),
+        *feature_table(result, "Compression of JSON logs that were sent with zstd", goals.FEATURE_LINES, "off"),
+        "",
+        "## Flash wear",
+        "Writes to the block device, including those of ext4, extrapolated from several minutes.",
+        *highwater_table(result, "One MQTT message of 100 B a second", goals.DEVICE_LINES),
     ]
