@@ -304,12 +304,12 @@ impl<'a> Pass<'a> {
         Ok(())
     }
 
-    /// Leaves the device to others for as long as the step took. Blocks may also be discarded in
-    /// the background, so the rate is at most 1 GB/s.
+    /// Leaves the device to others for three times as long as the step took. Blocks may also be
+    /// discarded in the background, so a step counts as no faster than 1 GB/s.
     fn pause_after(&mut self, began: Instant, freed_bytes: u64) {
         if self.pace() == Pace::StepsWithPauses {
-            self.shared
-                .pause(began.elapsed().max(Duration::from_nanos(freed_bytes)));
+            let step = began.elapsed().max(Duration::from_nanos(freed_bytes));
+            self.shared.pause(3 * step);
         }
     }
 
