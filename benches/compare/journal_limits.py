@@ -7,6 +7,7 @@ import mmap
 import os
 import shutil
 import statistics
+import tempfile
 import time
 
 from machine import buffer, repeat
@@ -19,6 +20,7 @@ BLOCK_BYTES = 4096
 # As in machine.py.
 LINES = [
     ("4 KiB direct write to a preallocated journal, and `fdatasync`", ("journal_commit_ms", "ms (p50)")),
+    ("the same while the kernel frees page cache, but no disk block", ("eviction_commit_ms", "ms (longest)")),
     *[(f"durable appends to {files} files, {count} of {size >> 10} KiB per commit",
        (f"files_{name}_mb_s", "MB/s with an `fdatasync` of each file"), (f"journal_{name}_mb_s", "MB/s through a journal"),
        (f"journal_{name}_cpu_s_gb", "CPU s/GB for the latter")) for name, (files, size, count) in SHAPES.items()],
@@ -97,3 +99,20 @@ def journal_limits(bench):
     for name, shape in SHAPES.items():
         figures[f"files_{name}_mb_s"], _ = durable_appends(bench.directory / "appends", shape, seconds / 2)
     bench.record("machine", "machine", figures)
+
+
+def eviction_limit(bench):
+    """Limit of the machine: the longest commit while as much page cache is freed as in the deletion row."""
+    size, step = 3 * bench.options.deletion_mib << 20, buffer(8 << 20)
+    with (contextlib.closing(Journal(bench.directory / "journal", 8 << 20)) as journal,
+          tempfile.TemporaryFile(dir=bench.directory) as sparse, concurrent.futures.ThreadPoolExecutor(1) as pool):
+        sparse.truncate(size)
+        while sparse.readinto(step):
+            pass
+        # The broker's highest pace on three nodes.
+        seconds = size / 750e6
+        commits = pool.submit(repeat, 1.3 * seconds, lambda: journal.commit(BLOCK_BYTES))
+        for position in range(0, size, len(step)):
+            os.posix_fadvise(sparse.fileno(), position, len(step), os.POSIX_FADV_DONTNEED)
+            time.sleep(seconds * len(step) / size)
+        bench.record("machine", "machine", {"eviction_commit_ms": max(commits.result()) * 1e3})
