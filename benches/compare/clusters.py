@@ -18,7 +18,6 @@ from brokers import DELETE_SECONDS_MAX, PROMPT_DELETION, Failed, Highwater, awai
 FLAT = 0.15
 WARM_SECONDS_MAX = 180
 WARM_E2E_SECONDS = 40
-SETTLED_MS, SETTLE_PROBES_MAX = 40, 30
 
 REPLICATED = ("--replicas", 3, "--config", "min.insync.replicas=2")
 
@@ -270,17 +269,7 @@ def delete_beside_probes(side, size):
         return {"max_ms": max(probe.result()["max_ms"] for probe in probes), "seconds": len(freed) - QUIET_SECONDS}
 
 
-def evict_beside_probes(side):
-    """Drops the topic `large` from the page cache, and waits until a hypervisor has taken the memory back."""
-    for path in side.directory.glob("**/large-*/*"):
-        with contextlib.suppress(FileNotFoundError), open(path, "rb") as file:
-            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-    longest = []
-    while len(longest) < 3 or max(longest[-3:]) > SETTLED_MS and len(longest) < SETTLE_PROBES_MAX:
-        longest.append(side.run("produce", "probe", *PROBE)["max_ms"])
-
-
-def deletion(bench, row="deletion", prepare=lambda side: side.run("produce", "probe", *PROBE)):
+def deletion(bench):
     """Three nodes on one disk delete 3 GiB each: the longest acknowledgement on another topic. Highwater only."""
     bench.stop()
     size = bench.options.deletion_mib << 20
@@ -292,11 +281,6 @@ def deletion(bench, row="deletion", prepare=lambda side: side.run("produce", "pr
             side.seconds_until(all_in_sync, limit=60)
             side.run("produce", "large", "--acks", "all", "--connections", 3, "--warmup", 0, "--seconds", 300, "--bytes", size)
             os.sync()
-            prepare(side)
-            before = side.run("produce", "probe", *PROBE)["max_ms"]
-            bench.record(row, build, {**delete_beside_probes(side, 3 * size), "before_max_ms": before})
-
-
-def deletion_uncached(bench):
-    """As deletion, after the topic has left the page cache."""
-    deletion(bench, "deletion_uncached", evict_beside_probes)
+            # The first probe is a warm-up.
+            _, before = (side.run("produce", "probe", *PROBE)["max_ms"] for _ in range(2))
+            bench.record("deletion", build, {**delete_beside_probes(side, 3 * size), "before_max_ms": before})

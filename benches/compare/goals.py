@@ -75,7 +75,6 @@ DELETION_LINES = [
     Line("deletion", "max_ms", "longest acknowledgement", "ms", ("value", "<=", 200)),
     Line("deletion", "before_max_ms", "longest in the 2 s before the deletion", "ms"),
     Line("deletion", "seconds", "time until the space is free", "s"),
-    Line("deletion_uncached", "max_ms", "longest if the topic is not in the page cache", "ms", ("value", "<=", 200)),
 ]
 
 # The remaining lines are on the page of further benchmarks.

@@ -73,7 +73,7 @@ def goals_page(result):
         *goal_table(result, goals.ON_OFF_LINES, "on", "off"),
         "",
         "## Limits of the machine",
-        "Measured without a broker.",
+        "Measured without a broker. The paragraphs below quote these, which is only an estimate for a row of another run.",
         *render(["operation", "limit", "run"], limit_rows),
         *missed_goals(result, LINES),
         "",

@@ -8,7 +8,7 @@ import fleet
 import installed
 import mqtt
 from brokers import Failed, allocated_bytes
-from clusters import catch_up, cluster, deletion, deletion_uncached, scale
+from clusters import catch_up, cluster, deletion, scale
 from journal_limits import eviction_limit, journal_limits
 from machine import machine
 from monitoring import metrics
@@ -273,7 +273,7 @@ def restart(bench):
 # The rows of the main page and of the README. Those that share one warm Kafka are adjacent.
 DEFAULT = (machine, journal_limits, start, mqtt.mqtt_publish, fleet.fleet_storm, installed.installed_bulk,
            installed.installed_keyed, installed.installed_compressed, installed.installed_e2e, installed.produce_sync_many,
-           tail, fetch, fetch_shared, tls, deletion, deletion_uncached, eviction_limit)
+           tail, fetch, fetch_shared, tls, deletion, eviction_limit)
 # The rows of docs/users/benchmarks/more.md.
 MORE = (replication, restart, installed.device_writes, installed.restart_journal, installed.installed_cluster,
         installed.installed_perf_test, produce, requests, e2e, e2e_loaded, fetch_cold, logs, packing, sweeps, produce_partitions)

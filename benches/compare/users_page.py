@@ -41,6 +41,7 @@ def page(result):
         "",
         "Each broker shares one [machine](#runs) with its clients. Values are the median (min-max), CPU is the broker's own, and a difference below 10 %",
         "counts as equal. See also the [method](../contributors/benchmarking.md), [further benchmarks](benchmarks/more.md) and [every measurement](benchmarks/results.json).",
+        "To measure your own cluster, run `highwater bench`.",
         "",
         "## As installed",
         "One node of Highwater and one of Apache Kafka, both with their default settings, and idempotent producers with `acks=all`.",
