@@ -17,6 +17,7 @@ ARCHIVES = {
     "libbz2-dev": "bzip2-1.0.6",
     "zlib1g-dev": "Zlib",
     "libzstd-dev": "BSD-3-Clause",
+    "libssl-dev": "Apache-2.0",
 }
 NOTICE = re.compile(r"(licen[cs]e|copying|copyright|notice)", re.I)
 

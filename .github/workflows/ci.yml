@@ -50,7 +50,7 @@ jobs:
         with:
           persist-credentials: false
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
-      - run: brew install rocksdb zstd
+      - run: brew install rocksdb zstd openssl@3
       - run: ./test -p highwater-record -p highwater-real-runtime -p highwater-tests -p highwater-node -p highwater-testkit
       - run: ./test -p highwater --test cli end_to_end
       - run: ./run --help

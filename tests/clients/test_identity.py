@@ -123,9 +123,9 @@ def test_devices_keep_their_mosquitto_passwords_and_acls(launcher):
     with pytest.raises(LoginFailed):
         session.authenticate(exchange.final(first))
 
-    rules = "user old\ntopic write site/#\ntopic deny site/key\npattern devices/%u/%c\npattern write dev-%u\n"
-    names = ("site/a", "devices/old/id-old", "site/key", "devices/new/id-old", "dev-old")
-    for text, options, errors, allowed in ((rules + "pattern deny site/x-%c\n", [], [6], ()), (rules, ["--dry-run"], [], ()),
+    rules = "user old\ntopic write site/#\ntopic deny site/key\npattern devices/%u/%c\npattern write %%u\n"
+    names = ("site/a", "devices/old/id-old", "site/key", "devices/new/id-old", "%old")
+    for text, options, errors, allowed in ((rules + "pattern deny site/x-%%c\n", [], [6], ()), (rules, ["--dry-run"], [], ()),
                                            (rules, [], [], names[:2])):
         acls.write_text(text)
         got = highwater(world, "acl", "import", acls, *options, code=1)

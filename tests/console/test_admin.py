@@ -192,6 +192,7 @@ def test_a_change_of_one_rule_or_bridge_keeps_the_others(tab, brokers):
     tab.go("/mqtt/rules")
     tab.enter("#create", filter="plant/+/alarm", topic="alarms", levels="2")
     tab.submit()
+    tab.sees("must now send keys that match plant/+/alarm to alarms", within=".toast")
     tab.enter("#create", kind="expose", filter="kafka", topic="events")
     tab.submit()
     tab.enter("[title='Edit kafka/events/#']", position=1)
@@ -265,3 +266,21 @@ def test_every_operation_needs_a_login_and_an_acl(tab, brokers):
     check("bridges/set", {"definition": "stolen mqtt://127.0.0.1:1 out=#"})
     check("rebalance/start", {})
     check("rebalance/cancel", {})
+
+
+def test_a_producer_id_above_2_to_the_53_is_shown_exactly(tab, brokers):
+    brokers.produce("ids", [{"value": "v"}])
+    tab.go("/topic", name="ids", tab="messages", record="0:0")
+    text = tab.evaluate("""fetch('api/records?topic=ids', {
+        headers: { Authorization: `Bearer ${localStorage.getItem('highwater.token:/')}` } }).then(it => it.text())""")
+    producer_id = json.loads(text)["records"][0]["kafka"]["producer_id"]
+    assert producer_id > 2**53
+    tab.sees(str(producer_id), within=".as-kafka")
+
+
+def test_the_form_warns_of_a_record_that_no_subscriber_gets(tab, brokers):
+    brokers.run("map", "set", "lamps/#", "lamps")
+    tab.go("/topic", name="lamps", tab="messages", publish="kafka")
+    tab.fill("key", "door")
+    tab.activate(".publish [type=submit]")
+    tab.sees("Written to lamps", "Produce it to mqtt.messages", within=".publish")

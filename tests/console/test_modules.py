@@ -99,3 +99,13 @@ def test_an_unknown_number_is_not_formatted_as_zero(tab, brokers):
     results = call(tab, "format", "(format, cases) => cases.map(([name, value]) => format[name](value))", cases)
     assert results == [expected for _, _, expected in cases], results
     assert call(tab, "format", "({ sum }) => sum([1, null], value => value)") is None
+
+
+def test_integers_above_2_to_the_53_are_not_rounded(tab, brokers):
+    big = 2**63 - 1
+    values = [big, -big, 2**53 + 1, 2**53 - 1, 0.12345678901234568, f'"[{big}]\\', {"id": big}]
+    parsed = call(tab, "api", "(it, text) => it.parseJson(text)", json.dumps(values, separators=(",", ":")))
+    assert parsed == [str(big), str(-big), str(2**53 + 1), *values[3:6], {"id": str(big)}]
+    assert call(tab, "api", "(it, n) => it.toJson({ 0: BigInt(n) })", str(big)) == f'{{"0":{big}}}'
+    results = "(it, a, b) => [it.count(a), it.difference(a, b), it.difference(a, 1), it.sum([b, 2], n => n)]"
+    assert call(tab, "format", results, str(big), str(big - 2)) == [f"{big:,}", 2, str(big - 1), str(big)]

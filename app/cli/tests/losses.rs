@@ -189,6 +189,8 @@ fn a_bridge_keeps_its_backlog_until_its_loss_is_confirmed() {
     for options in [
         "out=a/c",
         "out=a/# qos=0",
+        "out=a/# clean.session=both",
+        "out=a/# max.packet.bytes=9",
         "out=a/# local.user=u",
         "out=a/# local.prefix=p/",
     ] {
@@ -197,10 +199,11 @@ fn a_bridge_keeps_its_backlog_until_its_loss_is_confirmed() {
     node.ok(&format!("{replace} out=#"));
     node.asks("bridge remove one", removal);
     node.ok("bridge remove two --yes");
-    assert_eq!(
-        node.ok("bridge list"),
-        "NAME  URL                 BACKLOG  OPTIONS\none   mqtt://127.0.0.1:1  1        out=#\n"
-    );
+    eventually("the offline bridge", || {
+        node.ok("bridge list")
+            == "NAME  URL                 STATE    BACKLOG  OPTIONS\n\
+                one   mqtt://127.0.0.1:1  offline  1        out=#\n"
+    });
 }
 
 #[test]

@@ -61,9 +61,7 @@ impl HostDialer {
         let own = chain
             .as_deref()
             .map(|chain| (chain, key.as_deref().unwrap_or(chain)));
-        TlsClient::new(roots, SETTING, own)
-            .map(Some)
-            .map_err(failed)
+        TlsClient::new(roots, SETTING, own, bridge.tls).map(Some)
     }
 
     /// The content of the password file, without a final line break. MQTT allows 65,535 bytes.

@@ -54,6 +54,7 @@ impl JwksSource {
     pub(crate) fn of(
         settings: &StaticSettings,
         listeners: &[Listener],
+        is_insecure: bool,
     ) -> Result<Option<Self>, NodeError> {
         let Some(url) = settings.value(URL_SETTING) else {
             let has_tokens = |it: &&Listener| {
@@ -77,8 +78,13 @@ impl JwksSource {
         let invalid =
             |why: String| NodeError::usage(format!("cannot use {url} ({URL_SETTING}): {why}."));
         let source = Self::parse(url, settings.value(TRUSTSTORE_SETTING)).ok_or_else(|| {
-            invalid("expected https://HOST/PATH, file:///PATH, or http:// on loopback".to_owned())
+            invalid("expected https://HOST/PATH, http://HOST/PATH or file:///PATH".to_owned())
         })?;
+        if source.is_exposed() && !is_insecure {
+            let why = "anyone on the network path could replace the keys and log in as any user. \
+                       Use https://, or accept the risk with --insecure (setting insecure=true)";
+            return Err(invalid(why.to_owned()));
+        }
         if let Self::File(_) = source {
             let json = source.fetch().map_err(invalid)?;
             Jwks::parse(&json).map_err(|error| invalid(error.to_string()))?;
@@ -116,10 +122,18 @@ impl JwksSource {
             ));
         }
         let url: Uri = url.parse().ok()?;
-        let is_local = members::is_loopback(url.host()?.trim_matches(['[', ']']));
-        let is_safe = matches!((url.scheme_str()?, is_local), ("https", _) | ("http", true));
+        let is_web = matches!(url.scheme_str()?, "https" | "http");
         let truststore = truststore.map(str::to_owned);
-        is_safe.then_some(Self::Web { url, truststore })
+        is_web.then_some(Self::Web { url, truststore })
+    }
+
+    /// Whether the keys cross the network without TLS.
+    fn is_exposed(&self) -> bool {
+        let Self::Web { url, .. } = self else {
+            return false;
+        };
+        let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+        url.scheme_str() == Some("http") && !members::is_loopback(host)
     }
 
     /// Reads the document. Blocks.
@@ -154,7 +168,7 @@ fn get(url: &Uri, truststore: Option<&str>) -> Result<impl Read + use<>, String>
         let tls = tls.unversioned_rustls_crypto_provider(tls::provider());
         config.tls_config(tls.build()).https_only(true)
     } else {
-        // Plain HTTP must not leave this machine.
+        // Plain HTTP goes only to the host that the operator has named.
         config.max_redirects(0).proxy(None)
     };
     let response = config.build().new_agent().get(url).call();
@@ -235,7 +249,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plain_http_is_accepted_on_loopback_only() {
+    fn plain_http_beyond_loopback_needs_insecure() {
+        let accepts = |url: &str, is_insecure| {
+            let settings = StaticSettings::parse([(URL_SETTING, url)], Default::default());
+            JwksSource::of(&settings.expect("any text is valid"), &[], is_insecure).is_ok()
+        };
+        assert!(accepts("http://keycloak:8080/certs", true));
+        assert!(!accepts("ftp://keycloak/certs", true));
         for (url, is_valid) in [
             ("https://issuer.example/keys", true),
             ("http://localhost:8080/keys", true),
@@ -246,7 +266,7 @@ mod tests {
             ("ftp://localhost/keys", false),
             ("/etc/keys", false),
         ] {
-            assert_eq!(JwksSource::parse(url, None).is_some(), is_valid, "{url}");
+            assert_eq!(accepts(url, false), is_valid, "{url}");
         }
         for url in ["file:/etc/keys", "file:///etc/keys"] {
             assert_eq!(

@@ -145,7 +145,7 @@ impl ListenerPlan {
         let inter_broker = known.inter_broker_tls.as_ref().filter(|_| is_in_cluster);
         Ok(Self {
             certificates: Certificates::load(&all, inter_broker)?,
-            jwks: JwksSource::of(settings, &all)?,
+            jwks: JwksSource::of(settings, &all, known.is_insecure)?,
             listeners: known.listeners,
             defaults,
         })
@@ -156,7 +156,7 @@ impl ListenerPlan {
         self.listeners
             .iter()
             .chain(&self.defaults)
-            .any(Listener::authenticates)
+            .any(|it| it.authenticates() || it.security.has_sasl())
     }
 
     /// Whether any listener serves HTTP.
@@ -225,8 +225,8 @@ fn reject_open_access(listener: &Listener) -> Result<(), NodeError> {
     Err(NodeError::usage(format!(
         "listener {name} on {addr} is not limited to loopback and has no authentication: anyone \
          who reaches the port could use the broker. Give it SASL (`highwater secure init` writes \
-         the settings) or ssl.client.auth=required, or accept the risk with --insecure (setting \
-         insecure=true)."
+         the settings) without mqtt.allow.anonymous, or ssl.client.auth=required, or accept the \
+         risk with --insecure (setting insecure=true)."
     )))
 }
 
@@ -263,6 +263,15 @@ mod tests {
         ] {
             assert!(is_accepted(&[("listeners", address)]), "{address}");
         }
+        let anonymous = ("mqtt.allow.anonymous", "true");
+        assert!(is_accepted(&[
+            ("listeners", "SASL_PLAINTEXT://:1"),
+            anonymous
+        ]));
+        assert!(!is_accepted(&[
+            ("mqtt.listeners", "SASL_PLAINTEXT://:1"),
+            anonymous
+        ]));
         for (_, key) in Protocol::SETTINGS {
             for address in [":1", "0.0.0.0:1", "[::]:1", "192.0.2.1:1"] {
                 assert!(!is_accepted(&[(key, address)]), "{key}={address}");

@@ -4,10 +4,10 @@ use bytes::Bytes;
 use highwater_types::{
     AcquireSession, BrokerId, CleanOffsets, CompactionState, ConnectionEnd, ConnectionId,
     DiskProblem, EndTransaction, Endpoint, EpochEnd, FetchResult, IsrChange, LeaderEpoch,
-    LogEndReport, Offset, Principal, ProducerEpoch, ProducerId, ProducerIdAndEpoch, ProducerPage,
-    RebalancePhase, ReplicaPosition, SaveSession, SealedReport, SealedSegment, SegmentBoundary,
-    SegmentNo, SessionInfo, SessionKey, SessionRequest, SessionResponse, SessionWill, TopicId,
-    TopicIdPartition, TransactionSequence,
+    LogEndReport, Offset, OnlineClient, Principal, ProducerEpoch, ProducerId, ProducerIdAndEpoch,
+    ProducerPage, RebalancePhase, ReplicaPosition, SaveSession, SealedReport, SealedSegment,
+    SegmentBoundary, SegmentNo, SessionInfo, SessionKey, SessionRequest, SessionResponse,
+    SessionWill, TopicId, TopicIdPartition, TransactionSequence,
 };
 
 use crate::{converted, fields, tagged};
@@ -53,6 +53,12 @@ fields!(AcquireSession {
     expiry_s: u32,
     will: Option<SessionWill>,
     presence_address: Option<String>,
+});
+
+fields!(OnlineClient {
+    key: SessionKey,
+    address: String,
+    broker: BrokerId,
 });
 
 fields!(SessionWill {
@@ -179,6 +185,8 @@ tagged!(SessionRequest {
     2 Save(save),
     3 Describe,
     4 Find,
+    5 StartPresence { connection, address },
+    6 ListOnline { partition, prefix },
 });
 
 tagged!(SessionResponse {
@@ -192,6 +200,8 @@ tagged!(SessionResponse {
     8 Unavailable,
     9 Ambiguous,
     10 TooManyBytes,
+    11 AcquiredWithoutPresence { epoch, resumed },
+    12 Online { clients, next },
 });
 
 tagged!(ConnectionEnd {

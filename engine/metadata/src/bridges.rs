@@ -8,6 +8,8 @@
 
 use std::str::FromStr;
 
+use highwater_types::ClusterLevel;
+
 use crate::mapping::{filter, unescape};
 
 /// Kafka's protocol limits a setting to 32,767 bytes.
@@ -23,9 +25,31 @@ pub struct BridgeDefinition {
     pub address: String,
     /// Whether the scheme is `mqtts`.
     pub has_tls: bool,
-    /// Whether to use MQTT 5, and not 3.1.1.
-    pub is_v5: bool,
-    /// The highest QoS in both directions: 0 or 1.
+    /// The `HOST:PORT` of further brokers, which are tried in turn.
+    pub fallbacks: Vec<String>,
+    /// Whether the bridge stays with a fallback when `address` is reachable again.
+    pub is_round_robin: bool,
+    /// 3 for MQTT 3.1, 4 for 3.1.1, or 5; `None` negotiates it.
+    pub protocol_level: Option<u8>,
+    /// Whether to try mosquitto's bridge flag before MQTT 5.
+    pub tries_private: bool,
+    /// The sessions that each connection starts clean.
+    pub clean_session: Sides,
+    /// Where the state of the connection is published.
+    pub notifications: Sides,
+    /// The topic name for that; `None` derives it from the client id.
+    pub notification_topic: Option<String>,
+    /// Whether sent messages keep their RETAIN flag.
+    pub sends_retain_flag: bool,
+    /// Whether each connection sends the retained messages that the remote broker may lack.
+    pub resends_retained: bool,
+    /// How many seconds each of the two waits for the remote broker's messages may take before that.
+    pub resync_timeout_s: u16,
+    /// Larger packets are dropped instead of sent.
+    pub packet_bytes_max: usize,
+    /// Whether some topic name is both sent and received.
+    pub has_two_way_names: bool,
+    /// The highest QoS in both directions.
     pub qos: u8,
     /// The keep alive in seconds, at least 1.
     pub keep_alive_s: u16,
@@ -35,9 +59,9 @@ pub struct BridgeDefinition {
     pub outbound: Vec<String>,
     /// The remote filters whose messages are received, with `remote_prefix`.
     pub inbound: Vec<String>,
-    /// Empty, or ends with `/`.
+    /// The start of the local topic names.
     pub local_prefix: String,
-    /// Empty, or ends with `/`.
+    /// What replaces it in the remote ones.
     pub remote_prefix: String,
     /// The user whose ACLs and quotas apply here; `None` is anonymous.
     pub local_user: Option<String>,
@@ -53,6 +77,26 @@ pub struct BridgeDefinition {
     pub cert_file: Option<String>,
     /// Its private key, unless `cert_file` has it.
     pub key_file: Option<String>,
+    /// The `tls.` options.
+    pub tls: BridgeTls,
+}
+
+/// How a bridge verifies the remote broker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct BridgeTls {
+    /// Whether it uses OpenSSL instead of rustls.
+    pub uses_openssl: bool,
+    /// Whether the certificate may name any host. Only with OpenSSL.
+    pub accepts_any_host: bool,
+}
+
+/// The brokers to which an option applies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Sides {
+    /// This cluster.
+    pub local: bool,
+    /// The remote broker.
+    pub remote: bool,
 }
 
 /// A definition that the operator must correct. It repeats no value, which might be a password.
@@ -94,6 +138,34 @@ pub fn parse(text: &str) -> Result<Vec<BridgeDefinition>, BridgeError> {
     Ok(all)
 }
 
+/// The lowest cluster level at which all brokers can parse the valid setting `text`.
+pub(crate) fn level_of(text: &str) -> ClusterLevel {
+    let mut options = text
+        .split(',')
+        .flat_map(str::split_whitespace)
+        .filter_map(|it| it.split_once('='));
+    let has_first_options = options.all(|(key, value)| match key {
+        "out" | "in" | "both" => !value.is_empty(),
+        "local.prefix" | "remote.prefix" => value.ends_with('/'),
+        "qos" => value != "2",
+        "version" => value != "3.1",
+        "client.id" | "user" | "local.user" | "keep.alive.seconds" | "max.inflight.messages" => {
+            true
+        }
+        "password.file" | "ca.file" | "cert.file" | "key.file" => true,
+        _ => false,
+    });
+    let bridges = parse(text).unwrap_or_default();
+    let mut filters = bridges
+        .iter()
+        .flat_map(|it| it.outbound.iter().chain(&it.inbound));
+    if has_first_options && !filters.any(|it| filter::is_reserved(it)) {
+        ClusterLevel::FIRST
+    } else {
+        ClusterLevel::BRIDGE_OPTIONS
+    }
+}
+
 impl FromStr for BridgeDefinition {
     type Err = BridgeError;
 
@@ -115,7 +187,11 @@ impl FromStr for BridgeDefinition {
             name,
             address,
             has_tls,
-            is_v5: true,
+            tries_private: true,
+            sends_retain_flag: true,
+            resends_retained: true,
+            resync_timeout_s: 30,
+            packet_bytes_max: usize::MAX,
             qos: 1,
             keep_alive_s: 30,
             in_flight_max: u16::MAX,
@@ -134,7 +210,7 @@ impl FromStr for BridgeDefinition {
 impl BridgeDefinition {
     fn set(&mut self, key: &str, value: String) -> Result<(), BridgeError> {
         require(
-            !value.is_empty() && !value.contains(char::is_control),
+            (is_filter(key) || !value.is_empty()) && !value.contains(char::is_control),
             key,
             "it needs a printable value",
         )?;
@@ -144,9 +220,9 @@ impl BridgeDefinition {
             key,
             rule,
         )?;
-        let rule = "it must end with /, and contain neither + nor #";
+        let rule = "it must contain neither + nor #";
         require(
-            !key.ends_with(".prefix") || value.ends_with('/') && !value.contains(['+', '#']),
+            !(key.ends_with(".prefix") || key.ends_with(".topic")) || !value.contains(['+', '#']),
             key,
             rule,
         )?;
@@ -162,14 +238,35 @@ impl BridgeDefinition {
             ("max.inflight.messages", _) => self.in_flight_max = number()?,
             ("out" | "in" | "both", _) => {
                 let rule = "in a topic filter, + must be a whole level, and # the whole last level";
-                require(filter::is_valid(&value), key, rule)?;
+                require(value.is_empty() || filter::is_valid(&value), key, rule)?;
                 self.outbound.extend((key != "in").then(|| value.clone()));
                 self.inbound.extend((key != "out").then_some(value));
             }
-            ("qos", "0" | "1") => self.qos = u8::from(value == "1"),
-            ("qos", _) => return Err(error(key, "it must be 0 or 1")),
-            ("version", "5" | "3.1.1") => self.is_v5 = value == "5",
-            ("version", _) => return Err(error(key, "it must be 5 or 3.1.1")),
+            ("resync.timeout.seconds", _) => self.resync_timeout_s = number()?,
+            ("max.packet.bytes", _) => {
+                let len = value.parse().ok().filter(|it| *it > 0);
+                self.packet_bytes_max = len.ok_or_else(|| error(key, "it must be at least 1"))?;
+            }
+            ("qos", "0") => self.qos = 0,
+            ("qos", "1" | "2") => self.qos = number()? as u8,
+            ("qos", _) => return Err(error(key, "it must be 0, 1 or 2")),
+            ("version", "3.1") => self.protocol_level = Some(3),
+            ("version", "3.1.1") => self.protocol_level = Some(4),
+            ("version", "5") => self.protocol_level = Some(5),
+            ("version", _) => return Err(error(key, "it must be 5, 3.1.1 or 3.1")),
+            ("fallback", _) => {
+                let scheme = if self.has_tls { "mqtts" } else { "mqtt" };
+                let url = parse_url(&format!("{scheme}://{value}"));
+                let (address, _) = url.ok_or_else(|| error(key, "it must be HOST:PORT"))?;
+                self.fallbacks.push(address);
+            }
+            ("round.robin", _) => self.is_round_robin = parse_bool(key, &value)?,
+            ("try.private", _) => self.tries_private = parse_bool(key, &value)?,
+            ("outgoing.retain", _) => self.sends_retain_flag = parse_bool(key, &value)?,
+            ("resend.retained", _) => self.resends_retained = parse_bool(key, &value)?,
+            ("clean.session", _) => self.clean_session = parse_sides(key, &value)?,
+            ("notifications", _) => self.notifications = parse_sides(key, &value)?,
+            ("notification.topic", _) => self.notification_topic = Some(value),
             ("local.prefix", _) => self.local_prefix = value,
             ("remote.prefix", _) => self.remote_prefix = value,
             ("local.user", _) => self.local_user = Some(value),
@@ -179,14 +276,31 @@ impl BridgeDefinition {
             ("ca.file", _) => self.ca_file = Some(value),
             ("cert.file", _) => self.cert_file = Some(value),
             ("key.file", _) => self.key_file = Some(value),
+            ("tls.provider", "openssl") => self.tls.uses_openssl = true,
+            ("tls.provider", _) => return Err(error(key, "it must be openssl, or be omitted")),
+            ("tls.verify.hostname", _) => {
+                self.tls.accepts_any_host = !parse_bool(key, &value)?;
+                self.tls.uses_openssl |= self.tls.accepts_any_host;
+            }
             _ => {
-                let rule = "the options are out, in, both, local.prefix, remote.prefix, qos, \
-                            version, client.id, user, password.file, ca.file, cert.file, key.file, \
-                            local.user, keep.alive.seconds and max.inflight.messages";
+                let rule = "there is no such option; docs/users/mqtt-bridge.md lists them";
                 return Err(error(key, rule));
             }
         }
         Ok(())
+    }
+
+    fn check_tls(&self) -> Result<(), BridgeError> {
+        require(
+            self.has_tls || !self.tls.uses_openssl,
+            "the address",
+            "the tls. options need mqtts://",
+        )?;
+        require(
+            self.ca_file.is_some() || !self.tls.accepts_any_host,
+            "tls.verify.hostname",
+            "false needs ca.file, because anyone can get a certificate from the system's CAs",
+        )
     }
 
     /// Checks the combination of the options, and adds the prefixes to the filters.
@@ -197,15 +311,29 @@ impl BridgeDefinition {
             "the definition",
             "it needs out=FILTER, in=FILTER or both=FILTER",
         )?;
-        let is_reserved = |it| {
-            [&self.local_prefix, &self.remote_prefix]
+        for it in &self.outbound {
+            check_filter(it, &self.local_prefix, &self.remote_prefix)?;
+        }
+        for it in &self.inbound {
+            check_filter(it, &self.remote_prefix, &self.local_prefix)?;
+        }
+        let local = |it: &String| format!("{}{it}", self.local_prefix);
+        self.has_two_way_names = self.inbound.iter().map(local).any(|inbound| {
+            self.outbound
                 .iter()
-                .any(|prefix| filter::is_reserved(&format!("{prefix}{it}")))
+                .any(|it| filter::overlaps(&inbound, &local(it)))
+        });
+        let has_valid_topic = match (&self.notification_topic, &self.client_id) {
+            (Some(name), _) => {
+                !filter::is_reserved(name)
+                    || filter::overlaps("$SYS/broker/connection/+/state", name)
+            }
+            (None, id) => id.as_ref().is_none_or(|it| !it.contains(['/', '+', '#'])),
         };
         require(
-            !filters().any(is_reserved),
-            "a filter",
-            "$SYS, $share and $replay cannot be bridged",
+            has_valid_topic || self.notifications == Sides::default(),
+            "notification.topic",
+            "clients must be able to publish to it, and a client.id with /, + or # needs one",
         )?;
         require(
             self.user.is_some() || self.password_file.is_none(),
@@ -222,6 +350,7 @@ impl BridgeDefinition {
             "the address",
             "ca.file and cert.file need mqtts://",
         )?;
+        self.check_tls()?;
         for (filters, prefix) in [
             (&mut self.outbound, &self.local_prefix),
             (&mut self.inbound, &self.remote_prefix),
@@ -230,6 +359,41 @@ impl BridgeDefinition {
         }
         Ok(self)
     }
+}
+
+fn is_filter(key: &str) -> bool {
+    matches!(key, "out" | "in" | "both")
+}
+
+/// Checks a filter with the prefix of the side that sends, and with that of the side that receives.
+fn check_filter(relative: &str, source: &str, target: &str) -> Result<(), BridgeError> {
+    let [source, target] = [source, target].map(|prefix| format!("{prefix}{relative}"));
+    require(
+        filter::is_valid(&source) && filter::is_valid(&target),
+        "a filter",
+        "it must be a topic filter after each of the prefixes",
+    )?;
+    require(
+        !filter::is_reserved(&target)
+            && (!filter::is_reserved(&source) || source.starts_with("$SYS/")),
+        "a filter",
+        "$share and $replay cannot be bridged, and $SYS needs a prefix on the side that receives it",
+    )
+}
+
+fn parse_bool(key: &str, value: &str) -> Result<bool, BridgeError> {
+    value
+        .parse()
+        .map_err(|_| error(key, "it must be true or false"))
+}
+
+fn parse_sides(key: &str, value: &str) -> Result<Sides, BridgeError> {
+    let is_valid = matches!(value, "local" | "remote" | "both");
+    require(is_valid, key, "it must be local, remote or both")?;
+    Ok(Sides {
+        local: value != "remote",
+        remote: value != "local",
+    })
 }
 
 /// Returns `HOST:PORT`, and whether the scheme has TLS.
@@ -280,6 +444,22 @@ mod tests {
     }
 
     #[test]
+    fn what_the_first_release_rejects_needs_level_2() {
+        let level = |options| level_of(&format!("a mqtt://h out=a,b mqtt://h {options}"));
+        assert_eq!(level("in=# qos=0 local.prefix=p/"), ClusterLevel::FIRST);
+        for options in [
+            "in=a qos=2",
+            "in=a version=3.1",
+            "in=a fallback=i",
+            "in=a local.prefix=p",
+            "in=$SYS/# local.prefix=p/",
+            "in= local.prefix=p/ remote.prefix=q/",
+        ] {
+            assert_eq!(level(options), ClusterLevel::BRIDGE_OPTIONS, "{options}");
+        }
+    }
+
+    #[test]
     fn a_bad_definition_names_its_part() {
         for (text, part) in [
             ("mqtt://h out=a", "the name"),
@@ -287,11 +467,22 @@ mod tests {
             ("a http://h out=a", "the address"),
             ("a mqtt://u:secret@h:1 out=a", "the address"),
             ("a mqtt://h out=a ca.file=c", "the address"),
+            ("a mqtt://h out=a tls.provider=openssl", "the address"),
+            (
+                "a mqtts://h out=a tls.verify.hostname=false",
+                "tls.verify.hostname",
+            ),
             ("a mqtt://h", "the definition"),
             ("a mqtt://h out=#/a", "out"),
             ("a mqtt://h in=$SYS/#", "a filter"),
-            ("a mqtt://h out=a qos=2", "qos"),
-            ("a mqtt://h out=a local.prefix=p", "local.prefix"),
+            ("a mqtt://h out=a qos=3", "qos"),
+            ("a mqtt://h out=a local.prefix=+/", "local.prefix"),
+            ("a mqtt://h out=# local.prefix=p", "a filter"),
+            ("a mqtt://h out= local.prefix=p", "a filter"),
+            (
+                "a mqtt://h out=a notifications=both client.id=#",
+                "notification.topic",
+            ),
             ("a mqtt://h out=a password=secret", "password"),
             (
                 "a mqtt://h out=a user=u password.file=../p",

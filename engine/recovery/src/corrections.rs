@@ -8,15 +8,16 @@ use bytes::Bytes;
 use highwater_coordinator::groups::{Committed, Key, SharePartitionValue};
 use highwater_coordinator::machine::{Record, RecordError};
 use highwater_coordinator::transactions::decode_record;
-use highwater_frontend_mqtt::recovery::{RetainedCheckpoints, restore_session, truncate_session};
+use highwater_frontend_mqtt::recovery::{
+    RetainedCheckpoints, batch_of, restore_session, truncate_session,
+};
 use highwater_log::Log;
 use highwater_metadata::MetadataState;
 use highwater_metadata::state::{
     OFFSETS_TOPIC, RETAINED_TOPIC, SESSIONS_TOPIC, TRANSACTIONS_TOPIC,
 };
 use highwater_record::{
-    BatchBuilder, BatchKind, CrcSeed, Flags, FrameView, NewRecord, StagedBatch, StoredBatch,
-    TransactionMarker, TransactionOutcome,
+    BatchKind, CrcSeed, FrameView, StagedBatch, StoredBatch, TransactionMarker, TransactionOutcome,
 };
 use highwater_types::{Offset, Position, ProducerIdAndEpoch, TopicIdPartition};
 
@@ -254,15 +255,4 @@ fn read_committed(
         from = slice.end;
     }
     Ok(())
-}
-
-fn batch_of(record: &Record, now_ms: i64) -> StagedBatch {
-    let mut builder = BatchBuilder::new(Flags(0), 0, None, 0);
-    builder.push(&NewRecord {
-        timestamp: now_ms,
-        key: Some(&record.key),
-        value: record.value.as_deref(),
-        headers: &[],
-    });
-    builder.finish()
 }

@@ -102,6 +102,7 @@ impl Server {
             health.clone(),
         ];
         let report = unless_rejected(&broker, startup.run(&frontends, on_registered)).await?;
+        mqtt.recover(report.was_clean).await;
         security.audit().start(&broker);
         health.start();
         mqtt.activate_rules().await;

@@ -112,8 +112,26 @@ impl World {
             creator: Some(self.admin.owner().clone()),
             ..NewTopic::named(name)
         };
+        // The topic of a rule can be replaced only while the rule is not active.
+        let of_rule = self.controller().state().topic(name).map(|it| it.id);
+        if let Some(id) = of_rule {
+            self.override_rules(Some("out <- exposed")).await;
+            let deleted = self.controller().delete_topics(&[id]).await;
+            deleted.expect("the quorum is available");
+        }
         let created = self.controller().create_topics(&[topic], false).await;
         assert!(created.expect("the quorum is available").0[0].is_ok());
+        self.pass(2_000).await;
+        if of_rule.is_some() {
+            self.override_rules(None).await;
+        }
+    }
+
+    async fn override_rules(&self, rules: Option<&str>) {
+        let config = rules.map(|it| ("mqtt.mapping.rules".to_owned(), Some(it.to_owned())));
+        let change = highwater_metadata::ConfigsChange::Replace(config.as_slice());
+        let changed = self.controller().alter_broker_configs(None, change, false);
+        changed.await.expect("the rules are valid");
         self.pass(2_000).await;
     }
 

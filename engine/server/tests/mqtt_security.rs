@@ -6,6 +6,7 @@ mod deleted_users;
 mod large;
 mod login;
 mod metrics;
+mod mosquitto;
 mod pools;
 mod presence;
 mod sessions;

@@ -197,3 +197,28 @@ fn presence_records_displace_no_message() {
         assert!(start("__mqtt_presence") > 0);
     });
 }
+
+#[test]
+fn a_subscriber_that_misses_deleted_presence_records_is_disconnected_and_then_learns_who_is_online()
+{
+    let runtime = TestRuntime::new(1);
+    runtime.block_on(async {
+        let settings = [LISTENER, BUDGET, ("mqtt.presence.enable", "true")];
+        let cluster = TestCluster::start(&runtime, 1, &settings).await;
+        let mut device = connect(&cluster, b'p').await;
+        publish(&runtime, &mut device, "telemetry", 80).await;
+        let mut reader = connect(&cluster, b'r').await;
+        reader.subscribe(&["$presence/p"], 1).await;
+        assert_eq!(reader.rest().await, ["$presence/p"]);
+        reader.disconnect().await;
+        for _ in 0..500 {
+            connect(&cluster, b'x').await.disconnect().await;
+        }
+        runtime.sleep(2 * PAUSE).await;
+        assert_eq!(
+            connect(&cluster, b'r').await.rest().await,
+            ["$presence/p", "closed"]
+        );
+        assert_eq!(connect(&cluster, b'r').await.rest().await, ["$presence/p"]);
+    });
+}

@@ -28,6 +28,7 @@ fn every_message_has_its_golden_bytes() {
         kafka(),
         share_state(),
         mqtt::sessions(),
+        mqtt::presence(),
         mqtt::others(),
         mqtt::filtered_read(),
         console(),
@@ -250,6 +251,7 @@ fn console() -> Vec<Vec<Sample>> {
             }],
         ),
         exchange(highwater_protocol_peer::TakeOverStore {}, [true]),
+        check_records(),
         exchange(
             highwater_protocol_peer::RecordVerification {
                 verification: Default::default(),
@@ -408,6 +410,19 @@ fn command_line() -> Vec<Vec<Sample>> {
         exchange(query, [authorization]),
         exchange(skip, [Some(Offset(7))]),
     ]
+}
+
+fn check_records() -> Vec<Sample> {
+    let request = CheckRecords {
+        topic: "t".to_owned(),
+        records: vec![(Some("k".into()), true)],
+    };
+    let check = RecordCheck {
+        is_mqtt_topic: true,
+        problem: Some("p".to_owned()),
+        mapped_topic: Some("u".to_owned()),
+    };
+    exchange(request, [check])
 }
 
 fn clients() -> Vec<Vec<Sample>> {

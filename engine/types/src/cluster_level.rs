@@ -40,6 +40,12 @@ impl ClusterLevel {
     pub const USER_DELETIONS: Self = Self(2);
     /// The level from which the metadata has the brokers with a slow or full disk (ADR 51).
     pub const DISK_PROBLEMS: Self = Self(2);
+    /// The level from which `%u` and `%c` may be part of a topic level in an MQTT ACL.
+    pub const PARTIAL_PLACEHOLDERS: Self = Self(2);
+    /// The level from which an MQTT bridge may have the options that release 0.2.0 adds.
+    pub const BRIDGE_OPTIONS: Self = Self(2);
+    /// The level from which MQTT presence can start for an open connection, and lists the clients.
+    pub const DYNAMIC_PRESENCE: Self = Self(2);
     /// The highest released level.
     pub const LATEST: Self = LEVELS[LEVELS.len() - 1].0;
 }

@@ -44,8 +44,8 @@ pub use ids::{
 pub use isr_change::IsrChange;
 pub use log_end::LogEndReport;
 pub use mqtt_session::{
-    AcquireSession, ConnectionEnd, ConnectionId, SaveSession, SessionInfo, SessionRequest,
-    SessionResponse, SessionWill,
+    AcquireSession, ConnectionEnd, ConnectionId, OnlineClient, SaveSession, SessionInfo,
+    SessionRequest, SessionResponse, SessionWill,
 };
 pub use offset::{Offset, Position};
 #[cfg(debug_assertions)]

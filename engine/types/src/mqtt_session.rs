@@ -27,6 +27,21 @@ pub enum SessionRequest {
     Describe,
     /// Returns the session with the key's client id, whoever its user is.
     Find,
+    /// Gives the owner's open connection presence records. Needs cluster level 2.
+    StartPresence {
+        /// The owner.
+        connection: ConnectionId,
+        /// The client's IP address and port.
+        address: String,
+    },
+    /// Returns one page of the open connections that have presence records, from the request's key
+    /// on. Needs cluster level 2.
+    ListOnline {
+        /// The partition of `__mqtt_sessions`.
+        partition: u32,
+        /// The list ends at the first key without this prefix.
+        prefix: String,
+    },
 }
 
 /// The part of a CONNECT that concerns the session. Source: MQTT 5, 3.1.2.4 and 3.1.2.11.2.
@@ -123,6 +138,32 @@ pub enum SessionResponse {
     TooManyBytes,
     /// The coordinator cannot write. The request may still take effect. Retry after a backoff.
     Unavailable,
+    /// Like `Acquired`, but too many presence events are queued. Send
+    /// [`SessionRequest::StartPresence`] later. Needs cluster level 2.
+    AcquiredWithoutPresence {
+        /// As in `Acquired`.
+        epoch: u32,
+        /// As in `Acquired`.
+        resumed: Option<(Bytes, Bytes)>,
+    },
+    /// The response to [`SessionRequest::ListOnline`].
+    Online {
+        /// Ordered by key.
+        clients: Vec<OnlineClient>,
+        /// The first key of the next page; `None` on the last page.
+        next: Option<SessionKey>,
+    },
+}
+
+/// A connection that has a connect event, and no disconnect event yet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OnlineClient {
+    /// The client id and the user.
+    pub key: SessionKey,
+    /// The client's IP address and port.
+    pub address: String,
+    /// The broker of the connection.
+    pub broker: BrokerId,
 }
 
 /// A session as its coordinator has it.

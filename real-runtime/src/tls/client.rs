@@ -3,45 +3,62 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use highwater_metadata::bridges::BridgeTls;
+use highwater_metadata::settings::TlsSettings;
 use highwater_runtime::{NetError, Reader, Writer};
-use rustls::client::UnbufferedClientConnection;
-use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::pki_types::CertificateDer;
+use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, RootCertStore};
 use tokio::net::TcpStream;
 
-use super::context::{VERSIONS, failed};
-use super::pem::PemFile;
-use super::session::{Session, Side};
-use super::{TlsFileError, TlsStream, provider};
+use super::context::{VERSIONS, certified_key, failed};
+use super::openssl_context::OpenSslContext;
+use super::pem::{Identity, PemFile};
+use super::rustls_connection::RustlsConnection;
+use super::session::Session;
+use super::{TlsStream, provider};
 
-/// Connects to servers outside the cluster.
-pub struct TlsClient(Arc<ClientConfig>);
+/// Connects to MQTT brokers outside the cluster.
+pub struct TlsClient(Config);
+
+enum Config {
+    Rustls(Arc<ClientConfig>),
+    OpenSsl(OpenSslContext, BridgeTls),
+}
 
 impl TlsClient {
     /// A client that trusts `roots`. `own` has the paths of its certificate and its key, which
     /// `setting` names. Blocks on the disk.
     ///
     /// # Errors
-    /// [`TlsFileError`].
+    /// [`NetError::Failed`] if a file cannot be used.
     pub fn new(
         roots: Vec<CertificateDer<'static>>,
         setting: &'static str,
         own: Option<(&str, &str)>,
-    ) -> Result<Self, TlsFileError> {
+        options: BridgeTls,
+    ) -> Result<Self, NetError> {
+        let read = |path| PemFile::read(setting, path).map_err(failed);
+        let files = match own {
+            Some((chain, key)) => Some((read(chain)?, read(key)?)),
+            None => None,
+        };
+        let own = files.as_ref().map(|(chain, key)| Identity { chain, key });
+        if options.uses_openssl {
+            let context = OpenSslContext::client(&roots, own)?;
+            return Ok(Self(Config::OpenSsl(context, options)));
+        }
         let mut store = RootCertStore::empty();
         store.add_parsable_certificates(roots);
         let builder = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .expect(VERSIONS)
             .with_root_certificates(store);
-        let Some((chain, key)) = own else {
-            return Ok(Self(Arc::new(builder.with_no_client_auth())));
+        let config = match own.map(certified_key).transpose().map_err(failed)? {
+            Some(own) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))),
+            None => builder.with_no_client_auth(),
         };
-        let (chain, key) = (PemFile::read(setting, chain)?, PemFile::read(setting, key)?);
-        let config = builder.with_client_auth_cert(chain.certificates()?, key.private_key()?);
-        Ok(Self(Arc::new(
-            config.map_err(|error| chain.error(error.to_string()))?,
-        )))
+        Ok(Self(Config::Rustls(Arc::new(config))))
     }
 
     /// Connects to `addr` (`host:port`) within `limit`.
@@ -50,24 +67,33 @@ impl TlsClient {
     /// [`NetError`].
     pub async fn connect(&self, addr: &str, limit: Duration) -> Result<(Reader, Writer), NetError> {
         let opened = async |socket| {
-            handshake(Arc::clone(&self.0), socket, addr)
-                .await
-                .map(crate::net::tls_halves)
+            let session = self.session(host_of(addr))?;
+            handshake(session, socket).await.map(crate::net::tls_halves)
         };
         crate::net::open(addr, limit, opened).await
     }
+
+    fn session(&self, host: &str) -> Result<Session, NetError> {
+        let record_len = Some(TlsSettings::MQTT_RECORD_BYTES);
+        match &self.0 {
+            Config::Rustls(config) => Session::new(
+                RustlsConnection::client(Arc::clone(config), host)?,
+                record_len,
+            ),
+            Config::OpenSsl(context, options) => {
+                Session::new(context.connect(host, options.accepts_any_host)?, record_len)
+            }
+        }
+    }
 }
 
-/// Completes a handshake with `addr`, whose certificate must have that host name or IP address.
-pub(super) async fn handshake(
-    config: Arc<ClientConfig>,
-    socket: TcpStream,
-    addr: &str,
-) -> Result<TlsStream, NetError> {
+/// The host name or IP address in `host:port`.
+pub(super) fn host_of(addr: &str) -> &str {
     let host = addr.rsplit_once(':').map_or(addr, |(host, _)| host);
-    let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
-    let side = UnbufferedClientConnection::new(config, name.map_err(failed)?);
-    let session = Session::new(Side::Client(side.map_err(failed)?))?;
+    host.trim_matches(['[', ']'])
+}
+
+pub(super) async fn handshake(session: Session, socket: TcpStream) -> Result<TlsStream, NetError> {
     let stream = TlsStream::new(socket, session, None);
     stream.handshake(&mut drop).await.map(|_| stream)
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime};
 use highwater_metadata::settings::{ClientAuth, TlsSettings};
 use highwater_runtime::{Lock, LogLimiter, NetError};
 use rustls::client::Resumption;
-use rustls::server::{NoServerSessionStorage, UnbufferedServerConnection, WebPkiClientVerifier};
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tokio::net::TcpStream;
@@ -16,12 +16,16 @@ use x509_cert::der::Decode;
 use x509_cert::time::Validity;
 
 use super::broker_verifier::BrokerVerifier;
+use super::client::{handshake, host_of};
 use super::crl::VerifiedLists;
-use super::pem::{PemFile, TlsFileError};
+use super::explain::{self, USE_OPENSSL};
+use super::openssl_context::OpenSslContext;
+use super::pem::{Identity, PemFile, TlsFileError};
+use super::provider;
 use super::revocation::{Revocations, RevokedSet};
-use super::session::{Session, Side};
+use super::rustls_connection::RustlsConnection;
+use super::session::Session;
 use super::stream::TlsStream;
-use super::{explain, provider};
 use crate::net::Counted;
 
 /// How long before its end a certificate causes a warning, unless that is more than a fifth of its
@@ -65,10 +69,17 @@ struct Files {
     crl: Option<PemFile>,
 }
 
+enum Config {
+    Rustls {
+        server: Arc<ServerConfig>,
+        /// For connections to other brokers; present with a truststore.
+        client: Option<Arc<ClientConfig>>,
+    },
+    OpenSsl(OpenSslContext),
+}
+
 struct Loaded {
-    server: Arc<ServerConfig>,
-    /// For connections to other brokers; present with a truststore.
-    client: Option<Arc<ClientConfig>>,
+    config: Config,
     validity: Option<Validity>,
     lists: VerifiedLists,
     revoked: Arc<RevokedSet>,
@@ -81,7 +92,7 @@ impl TlsContext {
     /// [`TlsFileError`]; the broker must not start.
     pub fn load(settings: &TlsSettings) -> Result<Arc<Self>, TlsFileError> {
         let files = Files::read(settings)?;
-        let loaded = files.parse(settings.client_auth, None)?;
+        let loaded = files.parse(settings, None)?;
         let revocations = settings.crl.is_some().then(Arc::<Revocations>::default);
         revocations
             .iter()
@@ -110,8 +121,7 @@ impl TlsContext {
         last.clone_from(&files);
         if is_due {
             tried.clone_from(&files);
-            let loaded =
-                files.and_then(|it| it.parse(self.settings.client_auth, Some(&self.loaded())));
+            let loaded = files.and_then(|it| it.parse(&self.settings, Some(&self.loaded())));
             (self.has_failed_reload).store(loaded.is_err(), Ordering::Relaxed);
             *self.loaded.lock() = Arc::new(loaded?);
             self.revocations
@@ -163,8 +173,13 @@ impl TlsContext {
         socket: TcpStream,
         counted: Counted,
     ) -> Result<TlsStream, NetError> {
-        let side = UnbufferedServerConnection::new(Arc::clone(&self.loaded().server));
-        let session = Session::new(Side::Server(side.map_err(failed)?))?;
+        let record_len = self.settings.record_bytes_max;
+        let session = match &self.loaded().config {
+            Config::Rustls { server, .. } => {
+                Session::new(RustlsConnection::server(Arc::clone(server))?, record_len)?
+            }
+            Config::OpenSsl(context) => Session::new(context.accept()?, record_len)?,
+        };
         Ok(TlsStream::new(socket, session, Some(counted))
             .with_revocations(self.revocations.clone()))
     }
@@ -176,9 +191,15 @@ impl TlsContext {
         socket: TcpStream,
         addr: &str,
     ) -> Result<TlsStream, NetError> {
-        let config = self.loaded().client.clone();
-        let config = config.ok_or_else(|| failed("there is no truststore"))?;
-        let connected = super::client::handshake(config, socket, addr).await;
+        let connection = match &self.loaded().config {
+            Config::Rustls {
+                client: Some(config),
+                ..
+            } => RustlsConnection::client(Arc::clone(config), host_of(addr))?,
+            _ => return Err(failed("TLS between brokers needs rustls and a truststore")),
+        };
+        let session = Session::new(connection, self.settings.record_bytes_max)?;
+        let connected = handshake(session, socket).await;
         let connected = connected.and_then(|stream| {
             let stream = stream.with_revocations(self.revocations.clone());
             stream.watch_revocation().map(|()| stream)
@@ -215,11 +236,15 @@ impl Files {
     }
 
     /// The revocation lists, which on a reload must be a valid update of the `previous` ones.
-    fn revocation_lists(&self, previous: Option<&Loaded>) -> Result<VerifiedLists, TlsFileError> {
+    fn revocation_lists(
+        &self,
+        settings: &TlsSettings,
+        previous: Option<&Loaded>,
+    ) -> Result<VerifiedLists, TlsFileError> {
         let (Some(file), Some(truststore)) = (&self.crl, &self.truststore) else {
             return Ok(VerifiedLists::default());
         };
-        let lists = VerifiedLists::verify(file, truststore)?;
+        let lists = VerifiedLists::verify(file, truststore, settings)?;
         if let Some(previous) = previous {
             let checked = lists.check_update(&previous.lists, SystemTime::now());
             checked.map_err(|why| file.error(why))?;
@@ -229,15 +254,42 @@ impl Files {
 
     fn parse(
         &self,
-        client_auth: ClientAuth,
+        settings: &TlsSettings,
         previous: Option<&Loaded>,
     ) -> Result<Loaded, TlsFileError> {
-        let lists = self.revocation_lists(previous)?;
+        let lists = self.revocation_lists(settings, previous)?;
         let revoked = RevokedSet::of(&lists);
-        let own = self.certified_key()?;
-        let validity = Certificate::from_der(&own.cert[0]).ok();
-        let validity = validity.map(|parsed| parsed.tbs_certificate.validity);
-        let own = Arc::new(SingleCertAndKey::from(own));
+        let config = match &settings.openssl {
+            Some(openssl) => Config::OpenSsl(OpenSslContext::server(
+                self.identity(),
+                self.truststore.as_ref(),
+                settings.client_auth,
+                openssl,
+            )?),
+            None => self.rustls_config(settings.client_auth, &revoked)?,
+        };
+        let own = Certificate::from_der(&self.keystore.certificates()?[0]).ok();
+        Ok(Loaded {
+            config,
+            validity: own.map(|parsed| parsed.tbs_certificate.validity),
+            lists,
+            revoked,
+        })
+    }
+
+    fn identity(&self) -> Identity<'_> {
+        Identity {
+            chain: &self.keystore,
+            key: self.key.as_ref().unwrap_or(&self.keystore),
+        }
+    }
+
+    fn rustls_config(
+        &self,
+        client_auth: ClientAuth,
+        revoked: &Arc<RevokedSet>,
+    ) -> Result<Config, TlsFileError> {
+        let own = Arc::new(SingleCertAndKey::from(certified_key(self.identity())?));
         let server = ServerConfig::builder_with_provider(provider());
         let server = server
             .with_safe_default_protocol_versions()
@@ -272,34 +324,30 @@ impl Files {
             }
         };
         server.ignore_client_order = true;
-        Ok(Loaded {
+        Ok(Config::Rustls {
             server: Arc::new(server),
             client,
-            validity,
-            lists,
-            revoked,
         })
     }
+}
 
-    fn certified_key(&self) -> Result<CertifiedKey, TlsFileError> {
-        let key_file = self.key.as_ref().unwrap_or(&self.keystore);
-        let (chain, key) = (self.keystore.certificates()?, key_file.private_key()?);
-        CertifiedKey::from_der(chain, key, &provider()).map_err(|error| match error {
-            rustls::Error::InconsistentKeys(_) => self.keystore.error(
-                "its first certificate does not belong to the private key; put the broker's \
-                 certificate first, and check that the key is its own",
-            ),
-            rustls::Error::InvalidCertificate(why) => {
-                let why = explain::certificate(&why);
-                self.keystore
-                    .error(format!("its first certificate is invalid: {why}"))
-            }
-            _ => key_file.error(
-                "its private key is not supported; use RSA with 2048 to 4096 bits, ECDSA with \
-                 P-256 or P-384, or Ed25519",
-            ),
-        })
-    }
+pub(super) fn certified_key(own: Identity<'_>) -> Result<CertifiedKey, TlsFileError> {
+    let (chain, key) = (own.chain.certificates()?, own.key.private_key()?);
+    CertifiedKey::from_der(chain, key, &provider()).map_err(|error| match error {
+        rustls::Error::InconsistentKeys(_) => own.chain.error(
+            "its first certificate does not belong to the private key; put the broker's \
+             certificate first, and check that the key is its own",
+        ),
+        rustls::Error::InvalidCertificate(why) => {
+            let why = explain::certificate(&why);
+            own.chain
+                .error(format!("its first certificate is invalid: {why}"))
+        }
+        _ => own.key.error(format!(
+            "its private key is not supported; use RSA with 2048 to 4096 bits, ECDSA with P-256 \
+             or P-384, or Ed25519, or {USE_OPENSSL}"
+        )),
+    })
 }
 
 fn roots(truststore: &PemFile) -> Result<RootCertStore, TlsFileError> {
@@ -346,6 +394,8 @@ mod tests {
             crl: None,
             client_auth: ClientAuth::None,
             principal_mapping: "DEFAULT".parse().expect("it is valid"),
+            record_bytes_max: None,
+            openssl: None,
         }
     }
 

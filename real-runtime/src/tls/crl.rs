@@ -4,14 +4,15 @@
 
 use std::time::SystemTime;
 
+use highwater_metadata::settings::TlsSettings;
 use rustls::pki_types::CertificateDer;
 use x509_cert::TbsCertificate;
-use x509_cert::crl::{CertificateList, TbsCertList};
+use x509_cert::crl::TbsCertList;
 use x509_cert::der::asn1::{BitStringRef, UintRef};
 use x509_cert::der::oid::db::rfc5280::{
     ID_CE_CRL_NUMBER, ID_CE_DELTA_CRL_INDICATOR, ID_CE_ISSUING_DISTRIBUTION_POINT,
 };
-use x509_cert::der::{self, AnyRef, Decode, Encode, Reader, SliceReader};
+use x509_cert::der::{self, AnyRef, Decode, Encode, Reader, SliceReader, Tag};
 use x509_cert::ext::pkix::{BasicConstraints, KeyUsage};
 
 use super::pem::{PemFile, TlsFileError};
@@ -22,6 +23,8 @@ pub(super) struct VerifiedLists {
     /// The CAs of the truststore, and those in the file that have a chain to one of them.
     authorities: Vec<Authority>,
     lists: Vec<List>,
+    /// Whether OpenSSL verifies the signatures, as it does those of the listener's clients.
+    uses_openssl: bool,
 }
 
 #[derive(Clone)]
@@ -38,10 +41,15 @@ struct List {
 impl VerifiedLists {
     /// Checks the issuer and the signature of each list in `file`. Expired lists are accepted, so
     /// that a broker can always restart with the file that it had.
-    pub(super) fn verify(file: &PemFile, truststore: &PemFile) -> Result<Self, TlsFileError> {
+    pub(super) fn verify(
+        file: &PemFile,
+        truststore: &PemFile,
+        settings: &TlsSettings,
+    ) -> Result<Self, TlsFileError> {
         let mut all = Self {
             authorities: Authority::parse_all(truststore.certificates()?),
             lists: Vec::new(),
+            uses_openssl: settings.openssl.is_some(),
         };
         let mut intermediates = Authority::parse_all(file.certificates().unwrap_or_default());
         while let Some(at) = intermediates.iter().position(|it| all.trusts(it)) {
@@ -121,18 +129,21 @@ impl VerifiedLists {
         let is_ca = matches!(other.fields.get::<BasicConstraints>(), Ok(Some((_, it))) if it.ca);
         self.authorities.iter().any(|it| {
             let is_issuer = is_ca && it.fields.subject == other.fields.issuer;
-            it.is_same(other) || is_issuer && it.has_signed(&other.encoded) == Ok(true)
+            it.is_same(other) || is_issuer && self.is_signed_by(it, &other.encoded)
         })
     }
 
+    fn is_signed_by(&self, signer: &Authority, encoded: &[u8]) -> bool {
+        if self.uses_openssl {
+            super::openssl_context::has_signed(&signer.encoded, encoded)
+        } else {
+            signer.has_signed(encoded) == Ok(true)
+        }
+    }
+
     fn verify_list(&self, encoded: &[u8]) -> Result<List, String> {
-        let list = CertificateList::from_der(encoded).map_err(|error| {
-            format!(
-                "is not a CRL of version 2 ({error}); `openssl ca -gencrl` writes that version if \
-                 its configuration has `crlnumber`"
-            )
-        })?;
-        let fields = list.tbs_cert_list;
+        let fields =
+            parse_list(encoded).map_err(|error| format!("is not a valid CRL ({error})"))?;
         if (fields.crl_extensions.iter().flatten())
             .any(|it| it.extn_id == ID_CE_DELTA_CRL_INDICATOR)
         {
@@ -150,12 +161,11 @@ impl VerifiedLists {
                  or append the certificate of that intermediate CA to this file"
             ));
         }
-        let signer =
-            candidates.find(|it| it.may_sign_lists() && it.has_signed(encoded) == Ok(true));
+        let signer = candidates.find(|it| it.may_sign_lists() && self.is_signed_by(it, encoded));
         let signer = signer.cloned().ok_or_else(|| {
             format!(
                 "has no valid signature of {issuer}; get the list from that CA, which needs the \
-                 key usage cRLSign and must not sign with SHA-1"
+                 key usage cRLSign; SHA-1 and unusual key types need ssl.provider=openssl"
             )
         })?;
         Ok(List { signer, fields })
@@ -226,6 +236,17 @@ impl List {
             self.fields.this_update.to_system_time(),
         )
     }
+}
+
+/// The signed fields of a list. Version 1 omits the version field, which `x509-cert` requires.
+fn parse_list(encoded: &[u8]) -> der::Result<TbsCertList> {
+    let mut reader = SliceReader::new(AnyRef::from_der(encoded)?.value())?;
+    let fields = AnyRef::decode(&mut reader)?;
+    if SliceReader::new(fields.value())?.peek_tag()? == Tag::Integer {
+        return fields.decode_as();
+    }
+    let with_version = [&x509_cert::Version::V1.to_der()?[..], fields.value()].concat();
+    AnyRef::new(Tag::Sequence, &with_version)?.decode_as()
 }
 
 #[cfg(test)]

@@ -2,6 +2,10 @@
 
 use rustls::{AlertDescription as Alert, CertificateError, Error, InvalidMessage};
 
+/// The advice for a certificate or a peer that rustls does not support.
+pub(super) const USE_OPENSSL: &str =
+    "set ssl.provider=openssl on the listener (tls.provider=openssl on a bridge)";
+
 /// A clause about `error`, in which "it" is the other end of the connection.
 pub(super) fn explain(error: &Error) -> String {
     let advice = match error {
@@ -11,16 +15,19 @@ pub(super) fn explain(error: &Error) -> String {
                 .to_owned();
         }
         Error::NoCertificatesPresented => {
-            return "it presented no certificate; give it one that a CA of \
-                    ssl.truststore.location has signed"
-                .to_owned();
+            return format!(
+                "it presented no certificate; give it one that a CA of ssl.truststore.location \
+                 has signed, or for an unusual key type {USE_OPENSSL}"
+            );
         }
         Error::InvalidCertificate(
             CertificateError::UnknownIssuer | CertificateError::BadSignature,
         ) => {
-            return "no CA of ssl.truststore.location has signed its certificate; add the CA, and \
-                    check that it sends its intermediate certificates"
-                .to_owned();
+            return format!(
+                "no CA of ssl.truststore.location has signed its certificate; add the CA, and \
+                 check that it sends its intermediate certificates, or for an unusual key type \
+                 {USE_OPENSSL}"
+            );
         }
         Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure) => {
             return "it presented a client's certificate; a broker's names its host and allows \
@@ -43,8 +50,13 @@ pub(super) fn explain(error: &Error) -> String {
         Error::AlertReceived(Alert::CertificateExpired) => {
             "renew the broker's certificate, or correct the clock of the other end"
         }
-        Error::PeerIncompatible(_) => {
-            "it must support TLS 1.2 or 1.3 with ECDHE and AES-GCM or ChaCha20"
+        Error::PeerIncompatible(_)
+        | Error::PeerMisbehaved(_)
+        | Error::AlertReceived(Alert::HandshakeFailure) => {
+            return format!(
+                "{error}; if it does not support TLS 1.2 or 1.3 with ECDHE and AES-GCM or \
+                 ChaCha20, {USE_OPENSSL}"
+            );
         }
         _ => return error.to_string(),
     };
@@ -53,11 +65,13 @@ pub(super) fn explain(error: &Error) -> String {
 
 /// A clause about what is wrong with a certificate.
 pub(super) fn certificate(why: &CertificateError) -> String {
-    // rustls has no variants for the last two errors of its verifier.
+    // rustls has no variants for two errors of its verifier.
     let text = why.to_string();
     let advice = match why {
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
-            "a broker's certificate needs its host in cluster.nodes as a subject alternative name"
+            "a broker's certificate needs its host in cluster.nodes as a subject alternative name; \
+             a bridge accepts a common name with tls.provider=openssl, and any name with \
+             tls.verify.hostname=false"
         }
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
             "a client needs the extended key usage clientAuth, and a broker also serverAuth"
@@ -66,14 +80,20 @@ pub(super) fn certificate(why: &CertificateError) -> String {
             return "ssl.crl.location revokes it; issue a new one".to_owned();
         }
         _ if text.contains("UnsupportedCertVersion") => {
-            return "it is not X.509 version 3; issue it with an extension, such as a subject \
-                    alternative name"
-                .to_owned();
+            return format!(
+                "it is not X.509 version 3; issue it with an extension, such as a subject \
+                 alternative name, or {USE_OPENSSL}"
+            );
         }
         _ if text.contains("CaUsedAsEndEntity") => {
-            return "it is a CA's certificate; use one that the CA has signed".to_owned();
+            return format!(
+                "it is a CA's certificate; use one that the CA has signed, or {USE_OPENSSL}"
+            );
         }
-        _ => return text,
+        CertificateError::ExpiredContext { .. } | CertificateError::NotValidYetContext { .. } => {
+            return text;
+        }
+        _ => return format!("{text}; if OpenSSL accepts it, {USE_OPENSSL}"),
     };
     format!("{text}; {advice}")
 }

@@ -1,4 +1,4 @@
-//! TLS 1.2 and 1.3 on rustls, for client listeners and between brokers.
+//! TLS for listeners, for bridges and between brokers: on rustls, or if configured on OpenSSL.
 //!
 //! A [`TlsContext`] holds the certificates of one listener. Each connection gets a `Session`, which
 //! encrypts and decrypts without I/O, inside a `TlsStream`, which both halves of the connection
@@ -12,8 +12,14 @@ mod crl;
 mod explain;
 #[cfg(debug_assertions)]
 pub mod fuzz;
+#[cfg(feature = "openssl")]
+mod openssl_connection;
+#[cfg_attr(not(feature = "openssl"), path = "without_openssl.rs")]
+mod openssl_context;
 mod pem;
+mod records;
 mod revocation;
+mod rustls_connection;
 mod session;
 mod stream;
 mod subject;

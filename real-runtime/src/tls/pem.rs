@@ -32,6 +32,22 @@ pub(super) struct PemFile {
     content: Vec<u8>,
 }
 
+/// The files with a certificate chain and its private key, which may be the same file.
+#[derive(Clone, Copy)]
+pub(super) struct Identity<'a> {
+    pub(super) chain: &'a PemFile,
+    pub(super) key: &'a PemFile,
+}
+
+impl TlsFileError {
+    /// The `value` of a setting that names no file cannot be used.
+    #[cfg(feature = "openssl")]
+    pub(super) fn of_value(setting: &'static str, value: &str, why: String) -> Self {
+        let path = value.to_owned();
+        Self { setting, path, why }
+    }
+}
+
 /// The certificates in the file at `path`, which `setting` names.
 pub fn read_certificates(
     setting: &'static str,

@@ -1,20 +1,15 @@
 //! One TLS connection without I/O: ciphertext in, plaintext out, and the reverse.
 //!
-//! It uses rustls's unbuffered API, so the large buffers belong to the caller. A session keeps only
-//! leftovers, and frees each buffer when it is empty.
+//! The large buffers belong to the caller. A session keeps only leftovers, and frees each buffer
+//! when it is empty.
 
 #[cfg(test)]
 mod tests;
 
 use bytes::{Buf, Bytes, BytesMut};
 use highwater_runtime::NetError;
-use rustls::CommonState;
-use rustls::client::UnbufferedClientConnection;
 use rustls::pki_types::CertificateDer;
-use rustls::server::UnbufferedServerConnection;
-use rustls::unbuffered::{ConnectionState, EncodeError, UnbufferedStatus};
 
-use super::explain::explain;
 use super::subject::subject_of;
 
 /// The most plaintext that one record holds. Source: RFC 8446, 5.1.
@@ -27,29 +22,49 @@ pub(super) const BATCH_BYTES: usize = 16 * RECORD_BYTES;
 /// update, and one record in which small parts are joined.
 pub(super) const BUFFER_BYTES: usize = BATCH_BYTES + 2_048 + RECORD_BYTES;
 
+/// The most that rustls adds to the plaintext of a record: header, nonce and tag.
+const RECORD_OVERHEAD_BYTES: usize = 29;
+
 /// The most ciphertext that waits for the rest of its record or handshake message. It bounds the
 /// memory of a connection in the handshake, and so the size of a certificate chain.
 pub(super) const INCOMPLETE_BYTES_MAX: usize = 32 << 10;
 
-/// rustls's state of either end.
-pub(super) enum Side {
-    Server(UnbufferedServerConnection),
-    Client(UnbufferedClientConnection),
-}
+/// A TLS library's state of one connection.
+pub(super) trait Connection {
+    fn is_handshaking(&self) -> bool;
 
-/// Evaluates `$body` with `$connection` bound to either kind of connection.
-macro_rules! either {
-    ($side:expr, $connection:ident => $body:expr) => {
-        match $side {
-            Side::Server($connection) => $body,
-            Side::Client($connection) => $body,
-        }
-    };
+    /// The certificates that the peer presented, its own first.
+    fn peer_chain(&self) -> &[CertificateDer<'static>];
+
+    /// The most plaintext in a record that [`Connection::seal`] writes to `out`.
+    fn record_len(&self) -> usize {
+        RECORD_BYTES
+    }
+
+    /// Processes `input` and returns the number of consumed bytes, or a clause for the log.
+    fn receive(
+        &mut self,
+        input: &mut [u8],
+        output: &mut Output,
+        into: &mut BytesMut,
+    ) -> Result<usize, String>;
+
+    /// Encrypts `plaintext`, or with `None` a close_notify alert. Returns the number of bytes
+    /// written to `out`; a library that cannot bound it appends to `unsent` instead.
+    fn seal(
+        &mut self,
+        plaintext: Option<&[u8]>,
+        incomplete: &mut [u8],
+        out: &mut [u8],
+        unsent: &mut BytesMut,
+    ) -> Result<usize, NetError>;
 }
 
 /// The state of one TLS connection.
 pub(super) struct Session {
-    side: Side,
+    connection: Box<dyn Connection>,
+    /// `ssl.max.record.bytes`.
+    record_len: usize,
     /// The start of a record or of a handshake message. rustls holds offsets into it, so every call
     /// of `process_tls_records` must get these bytes first.
     incomplete: Vec<u8>,
@@ -60,17 +75,21 @@ pub(super) struct Session {
 
 /// The output of processed records that the connection has not consumed.
 #[derive(Default)]
-struct Output {
+pub(super) struct Output {
     plaintext: BytesMut,
-    unsent: BytesMut,
-    is_peer_closed: bool,
+    pub(super) unsent: BytesMut,
+    pub(super) is_peer_closed: bool,
 }
 
 impl Session {
     /// Starts the handshake. A client's first message is then in [`Session::unsent`].
-    pub(super) fn new(side: Side) -> Result<Self, NetError> {
+    pub(super) fn new(
+        connection: impl Connection + 'static,
+        record_len: Option<usize>,
+    ) -> Result<Self, NetError> {
         let mut session = Self {
-            side,
+            connection: Box::new(connection),
+            record_len: record_len.unwrap_or(RECORD_BYTES),
             incomplete: Vec::new(),
             output: Output::default(),
             failure: None,
@@ -80,12 +99,12 @@ impl Session {
     }
 
     pub(super) fn is_handshaking(&self) -> bool {
-        self.common().is_handshaking()
+        self.connection.is_handshaking()
     }
 
     /// The certificates that the peer presented, its own first.
     pub(super) fn peer_chain(&self) -> &[CertificateDer<'static>] {
-        self.common().peer_certificates().unwrap_or_default()
+        self.connection.peer_chain()
     }
 
     /// The subject of the peer's certificate, if it presented one.
@@ -111,20 +130,14 @@ impl Session {
         into: &mut BytesMut,
     ) -> Result<(), NetError> {
         self.check()?;
-        let mut at = 0;
-        let failure = loop {
-            match self.step(input, &mut at, into) {
-                Ok(true) => {}
-                Ok(false) if input.len() - at <= INCOMPLETE_BYTES_MAX => {
-                    self.incomplete = input[at..].to_vec();
-                    return Ok(());
-                }
-                Ok(false) => break "it sent a handshake message of more than 32 KiB".to_owned(),
-                Err(error) => break explain(&error),
+        let failure = match self.connection.receive(input, &mut self.output, into) {
+            Ok(at) if input.len() - at <= INCOMPLETE_BYTES_MAX => {
+                self.incomplete = input[at..].to_vec();
+                return Ok(());
             }
+            Ok(_) => "it sent a handshake message of more than 32 KiB".to_owned(),
+            Err(why) => why,
         };
-        // rustls returns what it has queued, here the alert, before it looks at more input.
-        while self.common().wants_write() && self.step(input, &mut at, into) == Ok(true) {}
         self.incomplete = Vec::new();
         self.failure = Some(NetError::Failed(failure));
         self.check()
@@ -151,7 +164,7 @@ impl Session {
 
     /// Encrypts up to [`BATCH_BYTES`] from the front of `parts` into `buffer`, which has
     /// [`BUFFER_BYTES`], and returns the length of the ciphertext. Advances `parts`. Small parts
-    /// share a record.
+    /// share a record. With OpenSSL, the length is 0 and the ciphertext is in [`Session::unsent`].
     ///
     /// # Errors
     /// If the session has failed or is closed.
@@ -161,15 +174,21 @@ impl Session {
         buffer: &mut [u8],
     ) -> Result<usize, NetError> {
         let (out, joined) = buffer.split_at_mut(BUFFER_BYTES - RECORD_BYTES);
+        let record_len = self.record_len.min(self.connection.record_len());
+        // The library splits a long plaintext into records of the full size only.
+        let (batch_len, seal_len) = match record_len {
+            RECORD_BYTES => (BATCH_BYTES, BATCH_BYTES),
+            len => (BATCH_BYTES / (len + RECORD_OVERHEAD_BYTES) * len, len),
+        };
         let (mut taken, mut written) = (0, 0);
         // `taken` is a multiple of a record until the last part ends.
-        while taken < BATCH_BYTES && !parts.is_empty() {
+        while taken < batch_len && !parts.is_empty() {
             let whole_len = match &*parts {
                 [last] => last.len(),
-                parts => parts[0].len() - parts[0].len() % RECORD_BYTES,
+                parts => parts[0].len() - parts[0].len() % record_len,
             };
-            let plaintext = match whole_len.min(BATCH_BYTES - taken) {
-                0 => join(parts, joined),
+            let plaintext = match whole_len.min(batch_len - taken).min(seal_len) {
+                0 => join(parts, &mut joined[..record_len]),
                 len => &parts[0][..len],
             };
             let len = plaintext.len();
@@ -204,82 +223,33 @@ impl Session {
         consume(&mut self.output.unsent, len);
     }
 
-    fn common(&self) -> &CommonState {
-        either!(&self.side, connection => connection)
-    }
-
     fn check(&self) -> Result<(), NetError> {
         self.failure.clone().map_or(Ok(()), Err)
-    }
-
-    /// Lets rustls take one step on `input[at..]`. Returns `false` if it needs more input.
-    fn step(
-        &mut self,
-        input: &mut [u8],
-        at: &mut usize,
-        into: &mut BytesMut,
-    ) -> Result<bool, rustls::Error> {
-        either!(&mut self.side, connection => {
-            let UnbufferedStatus { discard, state } = connection.process_tls_records(&mut input[*at..]);
-            *at += discard;
-            self.output.take(state?, at, into)
-        })
     }
 
     /// Encrypts `plaintext` into `out`, or with `None` a close_notify alert.
     fn seal(&mut self, plaintext: Option<&[u8]>, out: &mut [u8]) -> Result<usize, NetError> {
         self.check()?;
-        // `receive` has processed every complete record, so this call consumes no input.
-        let sealed = either!(&mut self.side, connection => {
-            match connection.process_tls_records(&mut self.incomplete).state {
-                Ok(ConnectionState::WriteTraffic(mut traffic)) => match plaintext {
-                    Some(plaintext) => traffic.encrypt(plaintext, out),
-                    None => traffic.queue_close_notify(out),
-                },
-                _ => return Err(NetError::Closed),
-            }
-        });
-        // TLS 1.2 cannot replace a key that has reached its limit of 2^24 records.
-        sealed.map_err(|error| NetError::Failed(error.to_string()))
+        self.connection.seal(
+            plaintext,
+            &mut self.incomplete,
+            out,
+            &mut self.output.unsent,
+        )
     }
 }
 
 impl Output {
-    /// Takes what `state` offers. Returns `false` if it offers nothing.
-    fn take<Data>(
-        &mut self,
-        state: ConnectionState<'_, '_, Data>,
-        at: &mut usize,
-        into: &mut BytesMut,
-    ) -> Result<bool, rustls::Error> {
-        match state {
-            ConnectionState::ReadTraffic(mut traffic) => {
-                while let Some(record) = traffic.next_record() {
-                    let record = record?;
-                    *at += record.discard;
-                    let room = if self.plaintext.is_empty() {
-                        into.capacity() - into.len()
-                    } else {
-                        0
-                    };
-                    let (fits, rest) = record.payload.split_at(room.min(record.payload.len()));
-                    into.extend_from_slice(fits);
-                    self.plaintext.extend_from_slice(rest);
-                }
-            }
-            ConnectionState::EncodeTlsData(mut message) => {
-                if let Err(EncodeError::InsufficientSize(size)) = message.encode(&mut []) {
-                    let start = self.unsent.len();
-                    self.unsent.resize(start + size.required_size, 0);
-                    let encoded = message.encode(&mut self.unsent[start..]);
-                    encoded.expect("the buffer has the required size");
-                }
-            }
-            ConnectionState::TransmitTlsData(queued) => queued.done(),
-            ConnectionState::PeerClosed => self.is_peer_closed = true,
-            _ => return Ok(false),
-        }
-        Ok(true)
+    /// Adds received `plaintext` to the spare capacity of `into`, and keeps the rest.
+    pub(super) fn deliver(&mut self, plaintext: &[u8], into: &mut BytesMut) {
+        let room = if self.plaintext.is_empty() {
+            into.capacity() - into.len()
+        } else {
+            0
+        };
+        let (fits, rest) = plaintext.split_at(room.min(plaintext.len()));
+        into.extend_from_slice(fits);
+        self.plaintext.extend_from_slice(rest);
     }
 }
 

@@ -170,6 +170,9 @@ impl TlsStream {
             BUFFER.with_borrow_mut(|buffer| {
                 let mut session = self.session.borrow_mut();
                 let len = session.encrypt(&mut parts[first..], buffer)?;
+                if len == 0 {
+                    return Ok(());
+                }
                 let sent = match self.poll_send(cx, &buffer[..len])? {
                     Poll::Ready(sent) => sent,
                     Poll::Pending => 0,

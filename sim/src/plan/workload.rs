@@ -75,6 +75,8 @@ pub(crate) struct Setup {
     pub sasl_listeners: Vec<Protocol>,
     /// The parts of `mqtt.mapping.rules`.
     pub mapping_rules: Vec<String>,
+    /// Whether Kafka clients produce records to MQTT's topics that no subscriber can get.
+    pub has_unmappable_records: bool,
     /// Whether the internal topics have the default replication settings of a real cluster.
     pub has_replicated_defaults: bool,
     /// The `min.insync.replicas` that follows from that.
@@ -144,6 +146,7 @@ impl Plan {
         self.workloads
             .iter()
             .for_each(|(_, it)| it.configure(self, &mut setup));
+        setup.has_unmappable_records |= self.mqtt_topic.is_some();
         setup.has_replicated_defaults |= setup.hubs > 0 || !self.preserves_durable_data();
         setup.default_min_in_sync = 1 + u8::from(setup.has_replicated_defaults && self.brokers > 2);
         setup

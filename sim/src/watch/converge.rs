@@ -84,6 +84,7 @@ pub async fn await_health(run: &Run) -> Result<(), Failure> {
                     // A clock that has stepped ahead stays there.
                     "backup_overdue" => run.plan.steps_clocks(),
                     "limit_reached" => may_show_limits,
+                    "mqtt_unmappable_records" => run.setup.has_unmappable_records,
                     "state_above_limit" => run.setup.fills_state,
                     code => LASTING_REASONS.contains(&code),
                 })

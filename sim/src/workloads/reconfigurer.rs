@@ -54,6 +54,8 @@ impl Reconfigurer {
     async fn alter_broker(&mut self) -> Result<(), ClientError> {
         let is_dynamic = |name| broker_key(name).is_ok_and(|key| key.update == Update::Dynamic);
         let settings = settings_of(BROKER_SETTINGS).filter_map(|(name, draw)| match draw {
+            // The MQTT workload changes it, because its checks depend on it.
+            _ if name == "mqtt.presence.enable" => None,
             Draw::OneOf(values) if is_dynamic(name) => Some((name, values)),
             _ => None,
         });

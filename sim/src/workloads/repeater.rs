@@ -182,6 +182,7 @@ impl WorkloadPlan for RepeaterPlan {
 
     fn configure(&self, _: &Plan, setup: &mut Setup) {
         setup.hubs = setup.hubs.max(1);
+        setup.has_unmappable_records = true;
         setup.mapping_rules.push(RULES[0].to_owned());
         for name in TOPICS {
             setup.add_topic(name, 1, Vec::new());

@@ -34,6 +34,8 @@ class Message:
     properties: dict = dataclasses.field(default_factory=dict)
     packet_id: int = dataclasses.field(default=0, compare=False, repr=False)
     dup: bool = dataclasses.field(default=False, compare=False, repr=False)
+    # The user properties `$replay.NAME` of a received message, by NAME. They are not in `properties`.
+    replay: dict = dataclasses.field(default_factory=dict, compare=False, repr=False)
 
 
 @dataclasses.dataclass
@@ -188,6 +190,17 @@ def take_packet(buffer):
     return raw
 
 
+def take_replay_properties(values):
+    replay = {}
+    for name, value in values.pop("user", ()):
+        if name.startswith("$replay."):
+            assert name.removeprefix("$replay.") not in replay, f"the property {name} occurs twice"
+            replay[name.removeprefix("$replay.")] = value
+        else:
+            values.setdefault("user", []).append((name, value))
+    return replay
+
+
 def decode(raw, version):
     """Decodes one whole packet that a server sent."""
     fields, got = Fields(raw), Packet(NAMES[raw[0] >> 4], raw[0] & 15)
@@ -198,7 +211,7 @@ def decode(raw, version):
         got.packet_id = fields.number("H") if qos else 0
         values = fields.properties() if version == 5 else {}
         got.message = Message(topic, fields.take(fields.left()), qos, bool(got.flags & 1), values, got.packet_id,
-                              bool(got.flags & 8))
+                              bool(got.flags & 8), take_replay_properties(values))
     elif got.name in ("SUBACK", "UNSUBACK"):
         got.packet_id = fields.number("H")
         got.properties = fields.properties() if version == 5 else {}

@@ -79,6 +79,8 @@ impl RealTls {
             crl: None,
             client_auth: ClientAuth::Required,
             principal_mapping: "DEFAULT".parse().expect("it is valid"),
+            record_bytes_max: None,
+            openssl: None,
         });
         let net = RealNet::new(Some(tls.expect("the file is valid")));
         let disk = RealDisk::open(dir.path()).expect("the directory is not in use");

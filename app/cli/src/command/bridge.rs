@@ -6,6 +6,7 @@ use clap::{Args, Subcommand};
 use highwater_client::admin::loss::Change;
 use highwater_client::admin::{AdminError, bridges};
 use highwater_client::kafka::{Client, ConfigResource};
+use highwater_metadata::acl::ResourceType;
 use serde_json::json;
 
 use super::confirm::LossArgs;
@@ -32,7 +33,7 @@ Examples:
   highwater bridge list -o json | jq '.[].backlog'
 
 The backlog is the number of messages that the remote broker has not acknowledged. A + after it
-marks a lower bound. `highwater cluster status` reports the bridges that are not connected.";
+marks a lower bound. The broker's log tells why a bridge is offline.";
 
 const REMOVE_EXAMPLES: &str = "\
 Examples:
@@ -48,7 +49,7 @@ pub(super) enum BridgeCommand {
     /// Add a bridge, or change one.
     #[command(after_help = ADD_EXAMPLES)]
     Add(AddArgs),
-    /// List the bridges with their backlogs.
+    /// List the bridges with their states and backlogs.
     #[command(after_help = LIST_EXAMPLES)]
     List(ListArgs),
     /// Remove a bridge, and discard its backlog.
@@ -86,7 +87,8 @@ pub(super) fn run(command: &BridgeCommand) -> Result<(), Failure> {
             let text = format!("{} {} {}", args.edit.name, args.url, args.options.join(" "));
             args.edit.apply("saved", |client| {
                 bridges::with(client, &text, !args.replace)
-            })
+            })?;
+            warn_if_anonymous(args)
         }
         BridgeCommand::List(args) => list(args),
         BridgeCommand::Remove(args) => {
@@ -113,6 +115,21 @@ impl EditArgs {
     }
 }
 
+fn warn_if_anonymous(args: &AddArgs) -> Result<(), Failure> {
+    // Without an authorizer, listing the ACLs fails.
+    let has_authorizer = |mut it: Client| it.acls(Some(ResourceType::Cluster)).is_ok();
+    if !args.options.iter().any(|it| it.contains("local.user="))
+        && args.edit.bootstrap.connect().is_ok_and(has_authorizer)
+    {
+        writeln!(
+            terminal::stderr(),
+            "warning: the bridge drops every message that the ACLs do not allow for ANONYMOUS; \
+             repeat the command with --replace and local.user=NAME"
+        )?;
+    }
+    Ok(())
+}
+
 fn list(args: &ListArgs) -> Result<(), Failure> {
     let mut client = args.bootstrap.connect()?;
     let (mut rows, mut values) = (Vec::new(), Vec::new());
@@ -122,6 +139,10 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
             continue;
         };
         let session = bridges::session(&mut client, name)?;
+        let is_connected = session
+            .as_ref()
+            .is_some_and(|it| it.disconnected_ms.is_none());
+        let state = if is_connected { "connected" } else { "offline" };
         let is_exact = session.as_ref().is_some_and(|it| it.is_backlog_exact);
         let backlog = session.map(|it| it.backlog + u64::from(it.in_flight_count));
         let more = if is_exact { "" } else { "+" };
@@ -129,17 +150,19 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
         rows.push(vec![
             (*name).to_owned(),
             (*url).to_owned(),
+            state.to_owned(),
             shown,
             options.join(" "),
         ]);
         values.push(json!({
             "name": name,
             "url": url,
+            "state": state,
             "options": options,
             "backlog": backlog,
             "backlog_is_exact": is_exact,
         }));
     }
-    let header = ["name", "url", "backlog", "options"];
+    let header = ["name", "url", "state", "backlog", "options"];
     Ok(output::print(args.output, &values.into(), &header, &rows)?)
 }

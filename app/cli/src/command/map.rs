@@ -178,32 +178,38 @@ fn set(args: &SetArgs) -> Result<(), Failure> {
         Rule::store(&args.filter, &args.topic, &args.hash)?
     };
     let mut client = args.bootstrap.connect()?;
-    let ((position, replaced), pending) = mapping::set(&mut client, &rule, args.position)?;
-    report_pending(&pending)?;
+    let existed = client
+        .across_failover(Client::cluster)?
+        .topics
+        .contains_key(&args.topic);
+    let ((position, replaced), applied) = mapping::set(&mut client, &rule, args.position)?;
     writeln!(terminal::stdout(), "rule {position}: {rule}")?;
     if let Some(old) = replaced.filter(|it| *it != rule) {
         writeln!(terminal::stdout(), "replaced: {old}")?;
     }
-    if !client.cluster()?.topics.contains_key(&args.topic) {
-        let then = if args.expose {
-            "it is exposed once it is created"
-        } else {
-            "the first message creates it with the broker's defaults"
-        };
-        writeln!(
-            terminal::stderr(),
-            "Topic {} does not exist; {then}.",
-            args.topic
-        )?;
+    let topic = &args.topic;
+    if !existed && args.expose {
+        output::note(&format!(
+            "Topic {topic} does not exist; it is exposed once it is created."
+        ));
+    } else if !existed && client.topic(topic, false).is_ok() {
+        output::note(&format!("Created topic {topic}."));
     }
-    Ok(())
+    report(&applied)
 }
 
 fn delete(args: &DeleteArgs) -> Result<(), Failure> {
-    let pending = mapping::delete(&mut args.bootstrap.connect()?, &args.filters)?;
-    report_pending(&pending)?;
+    let applied = mapping::delete(&mut args.bootstrap.connect()?, &args.filters)?;
     let deleted = output::count(args.filters.len() as u64, "rule");
-    Ok(writeln!(terminal::stdout(), "deleted {deleted}")?)
+    writeln!(terminal::stdout(), "deleted {deleted}")?;
+    report(&applied)
+}
+
+fn report(applied: &mapping::Applied) -> Result<(), Failure> {
+    for warning in &applied.warnings {
+        output::note(&format!("warning: {warning}"));
+    }
+    report_pending(&applied.pending)
 }
 
 /// Like [`mapping::await_rules`], and reports the unavailable partitions.

@@ -130,6 +130,7 @@ pub fn run(args: &ProduceArgs) -> Result<(), Failure> {
         lines: lines::read_lines(),
         held: None,
         line_no: 0,
+        checks_records: true,
         tallies: Tallies::default(),
     };
     let Err(stopped) = session.send_all() else {
@@ -164,6 +165,8 @@ struct Session<'a> {
     held: Option<io::Result<Vec<u8>>>,
     /// Lines read so far.
     line_no: u64,
+    /// False after the first warning, and once the topic is known not to be for MQTT messages.
+    checks_records: bool,
     tallies: Tallies,
 }
 
@@ -305,6 +308,17 @@ impl Session<'_> {
                     parts.extend([second, first]);
                 }
                 Err(error) => return Ok(Err((written, error))),
+            }
+        }
+        if self.checks_records {
+            // Apache Kafka and earlier releases do not have this request.
+            let check = self
+                .producer()?
+                .check(partition, records)
+                .unwrap_or_default();
+            self.checks_records = check.is_mqtt_topic && check.problem.is_none();
+            if let Some(warning) = check.warning() {
+                output::note(&format!("warning: {warning}"));
             }
         }
         Ok(Ok(()))

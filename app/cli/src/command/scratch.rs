@@ -181,7 +181,7 @@ impl Scratch {
         }
         // The command's own connections may be broken.
         let mut client = self.connect()?;
-        // The rule goes first: while it exists, a late message would create the topic again.
+        // The rule goes first: while it exists, the controller would create the topic again.
         if let Some(rule) = &self.rule {
             let (owner, text) = (ConfigResource::AllBrokers, rule.to_string());
             client.across_failover(|it| it.subtract_config(owner, RULES_SETTING, &text))?;

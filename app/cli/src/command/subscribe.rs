@@ -25,6 +25,7 @@ Examples:
   highwater sub sensors/a -n 1 -o payload          the retained or the next payload, then stop
   highwater sub '#' --idle-timeout 2s -o jsonl     with all properties; stop after 2 idle seconds
   highwater sub 'sensors/#' --since 1h             the last hour's messages, then the new ones
+  highwater sub '$presence/#'                      who is online, then each connect and disconnect
 
 A subscription receives the retained messages, then every new message. With --since, it receives
 the stored messages in place of the retained ones, by subscribing to $replay/TIME/FILTER. Kafka
@@ -32,6 +33,7 @@ records produced to mqtt.messages are delivered too, with their key as the MQTT 
   echo 21.5 | highwater produce mqtt.messages -k sensors/a
 
 A line on standard error reports when the subscription is active. The command does not reconnect.
+With --since, each line begins with the time of its message, in UTC.
 In jsonl, bytes that are not UTF-8 are in payload_base64 and correlation_data_base64.";
 
 /// The packet identifier of the only SUBSCRIBE.
@@ -110,6 +112,7 @@ pub fn run(mut args: SubscribeArgs) -> Result<(), Failure> {
         connection: args.mqtt.connect()?,
         out: BufWriter::with_capacity(1 << 16, terminal::raw_stdout()),
         received_count: 0,
+        is_live: false,
         idle_since: None,
     };
     subscriber.subscribe(&filters)?;
@@ -125,6 +128,8 @@ struct Subscriber<'a> {
     connection: Connection,
     out: BufWriter<io::Stdout>,
     received_count: u64,
+    /// Whether a replay has delivered a live message.
+    is_live: bool,
     /// The time of SUBACK or of the last message after it. `None` until SUBACK.
     idle_since: Option<Instant>,
 }
@@ -234,8 +239,16 @@ impl Subscriber<'_> {
     }
 
     fn write(&mut self, publish: &Publish<'_>) -> io::Result<()> {
+        if !self.is_live && user_property(publish, "$replay.live") == Some("true") {
+            self.is_live = true;
+            self.out.flush()?;
+            let _ = writeln!(terminal::stderr(), "Live messages begin here.");
+        }
         match self.args.output {
             Style::Lines => {
+                if let Some(time) = time_of(publish) {
+                    write!(self.out, "{time} ")?;
+                }
                 write!(self.out, "{} ", terminal::printable(publish.topic))?;
                 self.out.write_all(publish.payload)?;
             }
@@ -248,9 +261,24 @@ impl Subscriber<'_> {
     }
 }
 
+fn user_property<'a>(publish: &Publish<'a>, name: &str) -> Option<&'a str> {
+    publish.properties.into_iter().find_map(|it| match it {
+        Property::UserProperty(key, value) if key == name => Some(value),
+        _ => None,
+    })
+}
+
+/// The time of a replayed message, as in RFC 3339. A Kafka producer can set one beyond that range.
+fn time_of(publish: &Publish<'_>) -> Option<String> {
+    let ms: i64 = user_property(publish, "$replay.timestamp")?.parse().ok()?;
+    let time = jiff::Timestamp::from_millisecond(ms);
+    Some(time.map_or_else(|_| ms.to_string(), |it| format!("{it:.3}")))
+}
+
 /// A message as JSON. Absent properties are omitted, except for `user_properties`.
 fn to_json(publish: &Publish<'_>) -> Value {
     let mut fields = Map::new();
+    fields.extend(time_of(publish).map(|it| ("time".to_owned(), json!(it))));
     fields.insert("topic".to_owned(), json!(publish.topic));
     fields.insert("qos".to_owned(), json!(publish.qos.level()));
     fields.insert("retain".to_owned(), json!(publish.retain));

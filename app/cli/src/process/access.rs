@@ -19,7 +19,9 @@ pub(super) fn describe(node: &NodeInfo) -> String {
         text += "  INSECURE: the cluster has ACLs, but this broker ignores them. Set \
                  authorizer.enable=true.\n";
     }
-    if !security.has_authorizer && listeners().any(|it| it.authenticates()) {
+    if !security.has_authorizer
+        && listeners().any(|it| it.authenticates() || it.security.has_sasl())
+    {
         text += "  INSECURE: clients log in, but every user can change every password. Set \
                  authorizer.enable=true and super.users.\n";
     }

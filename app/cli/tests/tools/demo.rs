@@ -44,7 +44,7 @@ fn ctrl_c_removes_only_what_the_demo_created() {
     site.ok("map set during/# during");
     succeeded(&["demo"], interrupt(demo));
     assert_eq!(site.rules(), ["before/#", "during/#"]);
-    assert_eq!(site.topics(), [""; 0]);
+    assert_eq!(site.topics(), ["before", "during"]);
     assert_eq!(site.retained(), ["last/a"]);
 }
 
@@ -62,8 +62,9 @@ fn the_rules_of_the_settings_file_apply_again_and_get_no_message() {
         site.ok("demo --duration 1s");
         assert_eq!(
             (site.rules(), site.topics()),
-            (vec![filter.to_owned()], vec![])
+            (vec![filter.to_owned()], vec!["mine".to_owned()])
         );
+        assert_eq!(site.ok("consume mine --offset start -e"), "");
         let source = site.column("config get mqtt.mapping.rules", "source");
         assert_eq!(source, ["broker, static"]);
     }

@@ -3,16 +3,25 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use highwater_metadata::mapping::{RULES_SETTING, Rule, Rules};
+use highwater_metadata::mapping::{MESSAGES_TOPIC, RULES_SETTING, Rule, Rules};
+use kafka_protocol::error::ResponseError;
 
 use super::AdminError;
-use crate::kafka::{Client, ConfigResource, TIMEOUT};
+use crate::kafka::{Client, ClientError, ConfigResource, TIMEOUT};
 
 /// The pause between two checks whether a broker applies new rules.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The unavailable partitions, in which earlier rules still apply.
 pub type Pending = Vec<(String, u32)>;
+
+/// The consequences of a change of the rules.
+pub struct Applied {
+    /// See [`Pending`].
+    pub pending: Pending,
+    /// What the operator must do now, as sentences.
+    pub warnings: Vec<String>,
+}
 
 /// Adds `rule` at `position`, from 1, or else before the first broader rule. Returns its position
 /// and the rule with the same filter that it replaced.
@@ -23,29 +32,40 @@ pub fn set(
     client: &mut Client,
     rule: &Rule,
     position: Option<u16>,
-) -> Result<((usize, Option<Rule>), Pending), AdminError> {
-    change(client, |rules| {
+) -> Result<((usize, Option<Rule>), Applied), AdminError> {
+    let (result, mut applied) = change(client, |rules| {
         let old = rules
             .iter()
             .find(|it| it.filter() == rule.filter())
             .cloned();
         Ok((insert(rules, rule, position), old))
-    })
+    })?;
+    // Metadata waits for the creation of a rule's topic, and fails with this error without it.
+    if rule.exposed_as().is_none()
+        && let Err(ClientError::Rejected { code, .. }) = client.topic(rule.topic(), false)
+        && code == ResponseError::LeaderNotAvailable.code()
+    {
+        applied.warnings.push(format!(
+            "Topic {} cannot be created yet; `highwater cluster status` shows why.",
+            rule.topic()
+        ));
+    }
+    Ok((result, applied))
 }
 
 /// Deletes the rules with `filters`, all or none.
 ///
 /// # Errors
 /// See [`AdminError`].
-pub fn delete(client: &mut Client, filters: &[String]) -> Result<Pending, AdminError> {
-    let ((), pending) = change(client, |rules| {
+pub fn delete(client: &mut Client, filters: &[String]) -> Result<Applied, AdminError> {
+    let ((), applied) = change(client, |rules| {
         for filter in filters {
             let at = rules.iter().position(|it| it.filter() == filter);
             rules.remove(at.ok_or_else(|| AdminError::UnknownRule(filter.clone()))?);
         }
         Ok(())
     })?;
-    Ok(pending)
+    Ok(applied)
 }
 
 /// Waits until the text of the active rules of every live broker satisfies `is_applied`.
@@ -73,16 +93,41 @@ pub fn await_rules(
 fn change<T>(
     client: &mut Client,
     edit: impl FnOnce(&mut Vec<Rule>) -> Result<T, AdminError>,
-) -> Result<(T, Pending), AdminError> {
+) -> Result<(T, Applied), AdminError> {
     let status = client.across_failover(|it| it.mapping(None))?;
-    let rules: Rules = status.configured.unwrap_or(status.active).parse()?;
-    let mut rules = rules.as_slice().to_vec();
+    let old: Rules = status.configured.unwrap_or(status.active).parse()?;
+    let mut rules = old.as_slice().to_vec();
     let result = edit(&mut rules)?;
-    let text = Rules::new(rules)?.to_string();
+    let new = Rules::new(rules)?;
+    let text = new.to_string();
     let setting = [(RULES_SETTING.to_owned(), Some(text.clone()))];
     client.across_failover(|it| it.alter_configs(ConfigResource::AllBrokers, &setting))?;
     let pending = await_rules(client, &|active| active == text)?;
-    Ok((result, pending))
+    let warnings = producer_warnings(&old, &new);
+    Ok((result, Applied { pending, warnings }))
+}
+
+/// One warning for each set of keys that Kafka producers must send to another topic.
+fn producer_warnings(old: &Rules, new: &Rules) -> Vec<String> {
+    let warning = |pair: [Option<&Rule>; 2]| {
+        let [from, to] = pair.map(|rule| rule.map_or(MESSAGES_TOPIC, |it| it.topic()));
+        if from == to || !old.stores_in(from) || !new.stores_in(to) {
+            return None;
+        }
+        let filter = match pair {
+            [Some(a), Some(b)] if a.covers(b.filter()) => b.filter().to_owned(),
+            [Some(a), Some(b)] if !b.covers(a.filter()) => {
+                format!("both {} and {}", a.filter(), b.filter())
+            }
+            [a, b] => a.or(b)?.filter().to_owned(),
+        };
+        Some(format!(
+            "Kafka producers must now send keys that match {filter} to {to}. MQTT subscribers do \
+             not get new records with such keys from {from}."
+        ))
+    };
+    let pairs = old.transitions(new).into_iter();
+    pairs.filter_map(warning).collect()
 }
 
 /// Adds `rule` to `rules`, in place of one with its filter. Returns its position, from 1.
@@ -100,6 +145,28 @@ fn insert(rules: &mut Vec<Rule>, rule: &Rule, position: Option<u16>) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_change_warns_only_of_the_keys_that_move_to_another_topic() {
+        for (old, new, expected) in [
+            ("", "a/# -> a", &["a/# to a."][..]),
+            ("a/# -> a,b -> b", "b -> b", &["a/# to mqtt.messages."]),
+            ("a/# -> a", "a/b -> b,a/# -> a", &["a/b to b."]),
+            ("a/b -> b,a/# -> a", "a/# -> a", &["a/b to a."]),
+            (
+                "a/+ -> a,+/b -> b",
+                "+/b -> b,a/+ -> a",
+                &["both a/+ and +/b to b."],
+            ),
+            ("a/# -> a", "a/# -> a hash 2,k <- t", &[]),
+        ] {
+            let warnings = producer_warnings(&old.parse().expect(old), &new.parse().expect(new));
+            assert_eq!(warnings.len(), expected.len(), "{warnings:?}");
+            for (warning, part) in warnings.iter().zip(expected) {
+                assert!(warning.contains(&format!("match {part}")), "{warning}");
+            }
+        }
+    }
 
     #[test]
     fn a_rule_replaces_its_filter_or_precedes_the_first_broader_rule() {

@@ -134,15 +134,22 @@ impl Client {
         call: &R,
         what: &str,
     ) -> Result<R::Response, ClientError> {
-        self.retry(|client| {
-            let addr = addr.map_or_else(|| client.first_reachable(), |it| Ok(it.to_owned()))?;
-            let response = match &client.in_process {
-                Some(transport) => transport.call_admin(&addr, call),
-                None => client.connection(&addr)?.call_admin(call),
-            };
-            let response = response.inspect_err(|_| drop(client.connections.remove(&addr)))?;
-            response.map_err(|rejection| client.admin_error(what, rejection))
-        })
+        self.retry(|client| client.call_admin_once(addr, call, what))
+    }
+
+    pub(super) fn call_admin_once<R: Request>(
+        &mut self,
+        addr: Option<&str>,
+        call: &R,
+        what: &str,
+    ) -> Result<R::Response, ClientError> {
+        let addr = addr.map_or_else(|| self.first_reachable(), |it| Ok(it.to_owned()))?;
+        let response = match &self.in_process {
+            Some(transport) => transport.call_admin(&addr, call),
+            None => self.connection(&addr)?.call_admin(call),
+        };
+        let response = response.inspect_err(|_| drop(self.connections.remove(&addr)))?;
+        response.map_err(|rejection| self.admin_error(what, rejection))
     }
 
     fn admin_error(&mut self, what: &str, rejection: PeerRejection) -> ClientError {

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use highwater_protocol_admin::{CheckRecords, RecordCheck};
 use highwater_protocol_kafka::batch::{self, Codec, WireBatch, WireRecord};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{InitProducerIdRequest, ProduceRequest, TopicName};
@@ -158,6 +159,30 @@ impl Producer {
     #[must_use]
     pub fn partition_count(&self) -> usize {
         self.topic.partitions.len()
+    }
+
+    /// Asks the leader of `partition` whether MQTT subscribers would get `records`.
+    ///
+    /// # Errors
+    /// See [`ClientError`]. There is no retry, because Apache Kafka closes the connection.
+    pub fn check(
+        &mut self,
+        partition: i32,
+        records: &[WireRecord],
+    ) -> Result<RecordCheck, ClientError> {
+        let all = records
+            .iter()
+            .map(|it| (it.key.clone(), it.value.is_some()));
+        let mut call = CheckRecords {
+            topic: self.topic.name.clone(),
+            records: all.collect(),
+        };
+        call.records.dedup();
+        let leader = self
+            .cluster
+            .leader(&call.topic, self.topic.partition(partition)?)?;
+        self.client
+            .call_admin_once(Some(leader), &call, "check the records")
     }
 
     /// Writes `records` to `partition` as one batch, retrying transient errors.

@@ -188,6 +188,10 @@ impl Cause {
                  `highwater acl --help`). No ACL allows publishing to $SYS, $share or an exposed \
                  Kafka topic (see `highwater map list`)."
             }
+            ReasonCode::IMPLEMENTATION_SPECIFIC_ERROR => {
+                "For $presence, this means that presence is off. Turn it on with \
+                 `highwater config set mqtt.presence.enable=true`."
+            }
             ReasonCode::ADMINISTRATIVE_ACTION => {
                 "An administrator closed the connection. The broker's audit log has the details."
             }

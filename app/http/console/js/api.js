@@ -48,7 +48,7 @@ export function post(path, body = {}) {
   return request(path, {
     method: "POST",
     headers: { "Content-Type": "application/json" },
-    body: JSON.stringify(body),
+    body: toJson(body),
     signal: AbortSignal.timeout(POST_TIMEOUT_MS),
   });
 }
@@ -89,11 +89,26 @@ async function request(path, options) {
   );
 }
 
-// A proxy in front of the broker may respond with HTML.
-function parseJson(text) {
+/**
+ * Like JSON.parse, but an integer that a number would round becomes a string of its digits. `count`,
+ * `sum` and `difference` accept both. Returns null for invalid JSON, such as a proxy's error page.
+ */
+export function parseJson(text) {
+  let isInString = false;
+  const quoted = text.replace(/\\.|"|(?<=[:,[])-?\d{16,}(?=[,}\]])/g, (token) => {
+    if (token === '"') isInString = !isInString;
+    else if (!isInString && !Number.isSafeInteger(Number(token))) return `"${token}"`;
+    return token;
+  });
   try {
-    return JSON.parse(text);
+    return JSON.parse(quoted);
   } catch {
     return null;
   }
+}
+
+/** Like JSON.stringify, and writes a BigInt as an integer. */
+export function toJson(value) {
+  const mark = (_, part) => (typeof part === "bigint" ? { $integer: String(part) } : part);
+  return JSON.stringify(value, mark).replace(/\{"\$integer":"(-?\d+)"\}/g, "$1");
 }

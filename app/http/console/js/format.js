@@ -13,6 +13,8 @@ const orUnknown =
   (format) =>
   (value, ...more) =>
     value == null ? UNKNOWN : format(value, ...more);
+// An integer above 2^53 is a string of its digits: see `parseJson`.
+const narrow = (big) => (Number.isSafeInteger(Number(big)) ? Number(big) : String(big));
 const pad = (number, width = 2) => String(number).padStart(width, "0");
 
 /** 1,234,567 */
@@ -85,17 +87,18 @@ export function ranges(numbers) {
   return runs.map(([first, last]) => (first === last ? first : `${first}–${last}`)).join(", ");
 }
 
-/** The sum of `value(item)`, or null if any of them is unknown. */
+/** The sum of the integers `value(item)`, or null if any of them is unknown. */
 export function sum(items, value) {
   const values = items.map(value);
   return values.some((part) => part == null)
     ? null
-    : values.reduce((total, part) => total + part, 0);
+    : narrow(values.reduce((total, part) => total + BigInt(part), 0n));
 }
 
 /** `a - b`, or null if either is unknown. */
 export function difference(a, b) {
-  return a == null || b == null ? null : a - b;
+  if (a == null || b == null) return null;
+  return typeof a === "number" && typeof b === "number" ? a - b : narrow(BigInt(a) - BigInt(b));
 }
 
 /** An API error message as a sentence. */

@@ -1,5 +1,7 @@
 // Derives rates from the counters in successive API responses.
 
+import { difference } from "./format.js";
+
 const PROTOCOLS = ["kafka", "mqtt"];
 const COUNTERS = ["records_in", "bytes_in", "bytes_out"];
 const HISTORY_MS = 16 * 60_000;
@@ -8,8 +10,9 @@ const GAP_MS = 20_000;
 
 /** The growth of a counter per second; null if a value is unknown or the counter was reset. */
 export function perSecond(before, after, elapsedMs) {
-  if (before == null || after == null || after < before || !(elapsedMs > 0)) return null;
-  return ((after - before) * 1000) / elapsedMs;
+  const growth = difference(after, before);
+  if (growth == null || growth < 0 || !(elapsedMs > 0)) return null;
+  return (growth * 1000) / elapsedMs;
 }
 
 /** The topics of a query of `/api/topics`, each with `rate` in records per second. */

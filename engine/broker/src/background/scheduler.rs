@@ -27,8 +27,8 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 /// How often the scheduler retries partitions that could not be created or opened.
 const RETRY_OFFLINE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How often the index store is synced. A power loss may lose newer entries, which a read rebuilds
-/// by scanning.
+/// How often the index store is synced, unless checkpoints are rarer. A power loss may lose newer
+/// entries, which a read rebuilds by scanning.
 const INDEX_INTERVAL: Duration = Duration::from_secs(60);
 
 /// When each job last ran.
@@ -157,14 +157,12 @@ impl Scheduler {
             ctx.catalog().partitions().for_each(Partition::flush);
         }
         self.flush_topics(std::mem::replace(&mut done.tick, now), now);
-        if due(
-            &mut done.checkpoint,
-            Duration::from_millis(settings.checkpoint_interval_ms),
-        ) {
+        let checkpoint_interval = Duration::from_millis(settings.checkpoint_interval_ms);
+        if due(&mut done.checkpoint, checkpoint_interval) {
             self.logs.write_checkpoint().await;
         }
         if let Some(kv) = &ctx.kv
-            && due(&mut done.index, INDEX_INTERVAL)
+            && due(&mut done.index, INDEX_INTERVAL.max(checkpoint_interval))
         {
             // An error is ignored: lost index entries are rebuilt.
             let _ = kv.sync().await;

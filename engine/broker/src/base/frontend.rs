@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock, Weak};
 
 use highwater_protocol_peer::Handlers;
+use highwater_record::StagedBatch;
 use highwater_types::{Offset, TopicId, TopicIdPartition};
 
 /// One client protocol on top of the core. The core may call it from any thread; no method blocks.
@@ -27,6 +28,10 @@ pub trait Frontend: Send + Sync + 'static {
     fn next_indexed_offset(&self, _partition: TopicIdPartition, _from: Offset) -> Option<Offset> {
         None
     }
+
+    /// A producer has appended `batch` at `base` to a topic that stores MQTT messages, or has done so.
+    /// Called on the leader, and not for a duplicate.
+    fn batch_produced(&self, _partition: TopicIdPartition, _base: Offset, _batch: &StagedBatch) {}
 
     /// Adds the handlers of the peer requests that this front end declares. Called once, at startup.
     fn add_handlers(self: Arc<Self>, handlers: &mut Handlers);

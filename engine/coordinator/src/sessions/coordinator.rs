@@ -33,6 +33,7 @@ pub struct SessionCoordinator {
     ended: VecDeque<ConnectionId>,
     writer: SessionWriter,
     clock: CoordinatorClock,
+    expired_count: u64,
 }
 
 impl Machine for SessionCoordinator {
@@ -169,6 +170,11 @@ impl SessionCoordinator {
         self.presence.events.len()
     }
 
+    /// The number of stored sessions that have expired since the last call.
+    pub fn take_expired_count(&mut self) -> u64 {
+        std::mem::take(&mut self.expired_count)
+    }
+
     /// The number of connections that got no presence records since the last call.
     pub fn take_skipped_presence_count(&mut self) -> u64 {
         std::mem::take(&mut self.presence.skipped_count)
@@ -271,6 +277,7 @@ impl SessionCoordinator {
             return;
         };
         if deadline_ms(since_ms, expiry_s) <= time_ms {
+            self.expired_count += u64::from(expiry_s > 0 && key.internal_name().is_none());
             return self.end(key);
         }
         self.wills.set_due(key);

@@ -75,8 +75,8 @@ impl DisconnectReason {
 pub(super) struct PresenceQueue {
     /// The [`weight`] of `events`.
     shares: Shares,
-    /// Above it, the new connections of the user with the most get no records. A disconnect is never
-    /// dropped.
+    /// Above it, the new connections of the user with the most must ask again later. A disconnect is
+    /// never dropped.
     pub(super) bytes_max: usize,
     /// The numbers start again whenever this is empty, so that compaction leaves few tombstones.
     pub(super) events: BTreeMap<u64, PresenceEvent>,
@@ -184,6 +184,6 @@ impl PresenceQueue {
 }
 
 /// The memory of an event in bytes.
-fn weight(key: &SessionKey) -> usize {
+pub(super) fn weight(key: &SessionKey) -> usize {
     160 + key.as_str().len()
 }

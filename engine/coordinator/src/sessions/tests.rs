@@ -176,7 +176,10 @@ impl Harness {
         };
         loop {
             match self.request(SessionRequest::Acquire(acquire.clone()))? {
-                SessionResponse::Acquired { resumed, .. } => return Some(resumed.is_some()),
+                SessionResponse::Acquired { resumed, .. }
+                | SessionResponse::AcquiredWithoutPresence { resumed, .. } => {
+                    return Some(resumed.is_some());
+                }
                 SessionResponse::OwnedBy(owner) => acquire.previous = Some(owner),
                 SessionResponse::WillPending => {}
                 _ => return None,

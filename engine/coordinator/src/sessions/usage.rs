@@ -97,7 +97,10 @@ impl SessionShares {
                     filters.sum::<usize>() + save.progress.as_ref().map_or(0, |it| it.len()),
                 )
             }
-            SessionRequest::Describe | SessionRequest::Find => (0, 0),
+            SessionRequest::Describe
+            | SessionRequest::Find
+            | SessionRequest::StartPresence { .. }
+            | SessionRequest::ListOnline { .. } => (0, 0),
         };
         let user = Principal::user(key.user());
         let limit = self.bytes.limit;

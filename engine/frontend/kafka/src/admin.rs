@@ -69,6 +69,9 @@ async fn respond(
             let sees = |topic: &str| frontend.access(caller).sees(ResourceType::Topic, topic);
             return Ok(Box::new(report.restricted(&|topic| topic.is_none_or(sees))));
         }
+        admin::CheckRecords::KEY => {
+            return Ok(Box::new(check_records(frontend, caller, request).await?));
+        }
         admin::DescribeUpgrade::KEY => require(Operation::Describe)?,
         admin::ListClients::KEY => require(Operation::Describe)?,
         admin::DisconnectClients::KEY => require(Operation::Alter)?,
@@ -76,6 +79,27 @@ async fn respond(
         _ => return Err(PeerRejection::Unsupported),
     }
     access::call_encoded(&frontend.broker, request).await
+}
+
+/// Handles [`admin::CheckRecords`]. A topic that the caller may not describe is reported like an
+/// ordinary one.
+async fn check_records(
+    frontend: &KafkaFrontend,
+    caller: &Caller,
+    request: EncodedRequest,
+) -> Result<admin::RecordCheck, PeerRejection> {
+    if request.body.len() > admin::CheckRecords::BYTES_MAX {
+        return Err(PeerRejection::impossible("the request is too large"));
+    }
+    let request: admin::CheckRecords = request.decode()?;
+    let sees = |topic: &str| frontend.access(caller).sees(ResourceType::Topic, topic);
+    if !sees(&request.topic) {
+        return Ok(admin::RecordCheck::default());
+    }
+    let router = access::Router::shared(frontend.broker.clone());
+    let mut check = router.call_local(request).await?;
+    check.mapped_topic.take_if(|it| !sees(it));
+    Ok(check)
 }
 
 /// Handles [`AccessQuery`]; `None` if a field is invalid.

@@ -1,10 +1,16 @@
 //! The parts and the cost of a topic filter, and how it skips through ordered topic names.
 
+use highwater_metadata::mapping::PRESENCE_PREFIX;
 use highwater_protocol_mqtt::topic;
 
 /// Whether the first level of `filter` is `$replay`. The filter need not be valid.
 pub(crate) fn is_replay(filter: &str) -> bool {
     filter == "$replay" || filter.starts_with("$replay/")
+}
+
+/// Whether the first level of `filter` is `$presence`.
+pub(crate) fn is_presence(filter: &str) -> bool {
+    filter.split('/').next() == Some(PRESENCE_PREFIX)
 }
 
 /// The part of `filter` that topic names are matched against: without `$share/GROUP/` or

@@ -16,6 +16,7 @@
 //! | 12 | `admin` | listings, metrics, and the requests of the console and the command line |
 //! | 11 | `bridge` | sessions that connect to other brokers |
 //! | 10 | `connection` | the shell around a session: socket, WebSocket, login |
+//! | 10 | `crash_recovery` | corrects stored offsets after a crash of a single node without fsync |
 //! | 9 | `recovery` | lowers stored offsets to the log end offsets of a recovered cluster |
 //! | 9 | `frontend` | creates the services of the broker and of each core |
 //! | 8 | `shared_subscription` | dispatchers and members |
@@ -38,6 +39,7 @@ mod admin;
 mod bridge;
 mod connection;
 mod context;
+mod crash_recovery;
 mod delivery;
 mod filter;
 mod frontend;

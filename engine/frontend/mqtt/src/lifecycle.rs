@@ -12,6 +12,7 @@ use highwater_metadata::settings;
 use highwater_metadata::state::{PRESENCE_TOPIC, RETAINED_TOPIC, SESSIONS_TOPIC};
 use highwater_protocol_mqtt::ReasonCode;
 use highwater_protocol_peer::Handlers;
+use highwater_record::StagedBatch;
 use highwater_runtime::task::{LocalBoxFuture, timeout};
 use highwater_runtime::{Listener, warn};
 use highwater_types::{Offset, TopicId, TopicIdPartition};
@@ -19,12 +20,12 @@ use highwater_types::{Offset, TopicId, TopicIdPartition};
 use crate::context::availability::ISOLATION_GRACE;
 use crate::delivery::filtered;
 use crate::frontend::drain::{self, Drain};
-use crate::frontend::{Hub, MqttFrontend};
-use crate::mapping::{rules, topics};
+use crate::frontend::{Hub, MqttFrontend, sys};
+use crate::mapping::{rules, topics, unmappable};
 use crate::shared_subscription::SharedSubscriptionDispatchers;
 use crate::store::unread::UnreadWatch;
 use crate::store::{WillRecovery, internal_topics, takeover};
-use crate::{bridge, connection, peer};
+use crate::{bridge, connection, crash_recovery, peer};
 
 /// How often the background tasks run, once MQTT is in use.
 const TICK: Duration = drain::STEP;
@@ -65,12 +66,25 @@ impl Hub {
 }
 
 impl MqttFrontend {
+    /// Adapts sessions and retained messages to the records that a single node has lost, unless its
+    /// last shutdown `was_clean`. Call it once the logs are open, before any other method.
+    pub fn recover(&self, was_clean: bool) -> LocalBoxFuture<'_, ()> {
+        Box::pin(async move {
+            if !was_clean && crash_recovery::applies_to(&self.ctx.broker) {
+                crash_recovery::run(&self.ctx.broker).await;
+            }
+            self.is_recovered.store(true, Ordering::SeqCst);
+            self.store.coordinators.apply_leadership_changes();
+        })
+    }
+
     /// Activates changed `mqtt.mapping.rules` if this is a single node, so that they apply to its
     /// first client. In a cluster, the controller does so in the background.
     pub fn activate_rules(&self) -> LocalBoxFuture<'_, ()> {
         Box::pin(async move {
             if self.ctx.broker.is_alone() {
                 rules::activate(&Router::shared(Arc::clone(&self.ctx.broker))).await;
+                rules::create_topics(&self.ctx.broker).await;
             }
         })
     }
@@ -153,6 +167,7 @@ impl MqttFrontend {
         }
         while !broker.is_stopping() {
             drop(metadata_changed.take());
+            sys::update_load_averages(&self);
             self.retained.apply_leadership(&self.ctx, &router);
             if self.ctx.availability.is_isolated(|| runtime.mono()) && !self.registry.is_empty() {
                 runtime.mark("mqtt.isolated");
@@ -204,7 +219,10 @@ impl MqttFrontend {
 
 impl Frontend for MqttFrontend {
     fn leadership_changed(&self) {
-        self.store.coordinators.apply_leadership_changes();
+        if self.is_recovered.load(Ordering::SeqCst) || !crash_recovery::applies_to(&self.ctx.broker)
+        {
+            self.store.coordinators.apply_leadership_changes();
+        }
         self.ctx.metadata_watch.on_change();
     }
 
@@ -219,6 +237,10 @@ impl Frontend for MqttFrontend {
             .state()
             .topic_history(partition.topic)?;
         history.next_mapped(partition.partition, from)
+    }
+
+    fn batch_produced(&self, partition: TopicIdPartition, base: Offset, batch: &StagedBatch) {
+        unmappable::count(&self.ctx, partition, base, batch);
     }
 
     fn lease_changed(&self, is_expired: bool) {

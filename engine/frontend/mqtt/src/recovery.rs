@@ -8,7 +8,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use highwater_coordinator::machine::{Record, RecordError};
 use highwater_coordinator::sessions::{SessionField, rewrite_field};
-use highwater_record::{FrameView, StagedBatch};
+use highwater_record::{BatchBuilder, Flags, FrameView, NewRecord, StagedBatch};
 use highwater_types::{Offset, TopicIdPartition, plant};
 
 use crate::retained::format::{RetainedBatches, RetainedRecord, Source};
@@ -56,6 +56,19 @@ pub fn restore_session(
         },
     )?;
     Ok(cleared.or(truncated))
+}
+
+/// The batch that appends a corrected `record` to its internal topic.
+#[must_use]
+pub fn batch_of(record: &Record, now_ms: i64) -> StagedBatch {
+    let mut builder = BatchBuilder::new(Flags(0), 0, None, 0);
+    builder.push(&NewRecord {
+        timestamp: now_ms,
+        key: Some(&record.key),
+        value: record.value.as_deref(),
+        headers: &[],
+    });
+    builder.finish()
 }
 
 fn clear_ledger(bytes: &Bytes) -> Option<Bytes> {

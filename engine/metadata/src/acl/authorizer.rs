@@ -15,8 +15,8 @@ use highwater_types::Principal;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use super::binding::PLACEHOLDERS;
-use super::placeholders::Placeholders;
+use super::index::EVERYONE;
+use super::placeholders::{self, Placeholders};
 use super::{Acl, Operation, PatternType, Permission, ResourceType, client_id};
 use crate::MetadataState;
 use crate::mapping::filter;
@@ -82,6 +82,15 @@ impl Identity {
     }
 }
 
+/// `mqtt.acl.mode`: how the ACLs on MQTT topics are evaluated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MqttAclMode {
+    /// As Kafka's ACLs: any deny overrides every allow.
+    Standard,
+    /// As mosquitto's `acl_file`, whose `pattern` lines are the ACLs of `User:*`.
+    Mosquitto,
+}
+
 /// The result of an authorization, with its cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision<'a> {
@@ -89,6 +98,8 @@ pub enum Decision<'a> {
     Exempt,
     /// Allowed or denied by this ACL.
     By(&'a Acl),
+    /// A subscription is allowed, because this ACL allows some of the names that it matches.
+    Partly(&'a Acl),
     /// Allowed by `allow.everyone.if.no.acl.found`.
     Unprotected,
     /// Allowed, because the broker assigns the client id, or no allow rule names a client id.
@@ -102,7 +113,7 @@ impl Decision<'_> {
     #[must_use]
     pub fn is_allowed(self) -> bool {
         match self {
-            Self::Exempt | Self::Unprotected | Self::AnyClientId => true,
+            Self::Exempt | Self::Unprotected | Self::AnyClientId | Self::Partly(_) => true,
             Self::By(acl) => acl.permission == Permission::Allow,
             Self::NotAllowed => false,
         }
@@ -119,15 +130,17 @@ impl Decision<'_> {
 pub struct Authorizer {
     state: Arc<MetadataState>,
     allows_unprotected: bool,
+    mode: MqttAclMode,
 }
 
 impl Authorizer {
     /// `allows_unprotected` is `allow.everyone.if.no.acl.found`.
     #[must_use]
-    pub fn new(state: Arc<MetadataState>, allows_unprotected: bool) -> Self {
+    pub fn new(state: Arc<MetadataState>, allows_unprotected: bool, mode: MqttAclMode) -> Self {
         Self {
             state,
             allows_unprotected,
+            mode,
         }
     }
 
@@ -169,10 +182,7 @@ impl Authorizer {
         if !holds_any && history.is_none() {
             return decision;
         }
-        let values = Placeholders {
-            user: who.user(),
-            client_id: None,
-        };
+        let values = self.placeholders(who, "");
         let may_hold = |acl: &&Acl| {
             let both = history.as_ref().zip(values.widest_filter(acl));
             both.is_none_or(|(history, filter)| history.may_match(&filter))
@@ -248,20 +258,42 @@ impl Authorizer {
         who.is_exempt || self.allows_unprotected || own.any(allows)
     }
 
-    /// Decides on a subscription to `filter`, without the prefix of a shared subscription. One ACL
-    /// must cover all of it. Each delivery must still pass [`Authorizer::deliver`].
+    /// Decides on a subscription to `filter`, without the prefix of a shared subscription. Each
+    /// delivery must still pass [`Authorizer::deliver`]. Unless one ACL covers the filter, the time
+    /// is linear in the number of the user's ACLs.
     #[must_use]
     pub fn subscribe(&self, who: &Identity, client_id: &str, filter: &str) -> Decision<'_> {
         if who.is_exempt {
-            Decision::Exempt
-        } else {
-            self.decide_mqtt(who, client_id, Operation::Read, filter)
+            return Decision::Exempt;
+        }
+        let whole = self.decide_mqtt(who, client_id, Operation::Read, filter);
+        if whole.is_allowed() {
+            return whole;
+        }
+        let values = self.placeholders(who, client_id);
+        let allows_part = |acl: &&Acl| {
+            acl.permission == Permission::Allow
+                && acl.applies(Operation::Read, who.host)
+                && !matches!(whole, Decision::By(deny) if !self.overrides(acl, deny))
+                && values.overlaps(acl, filter)
+        };
+        let own = self.state.acls().of(who.principal());
+        let mut own = own.flat_map(|it| it.of_type(ResourceType::MqttTopic));
+        own.find(allows_part).map_or(whole, Decision::Partly)
+    }
+
+    /// Decides on the `group` of a shared subscription. mosquitto has no rules for groups, so in its
+    /// mode only a deny counts.
+    #[must_use]
+    pub fn share(&self, who: &Identity, group: &str) -> Decision<'_> {
+        match self.authorize(who, Operation::Read, ResourceType::Group, group) {
+            Decision::NotAllowed if self.mode == MqttAclMode::Mosquitto => Decision::Unprotected,
+            decision => decision,
         }
     }
 
     /// Decides on the delivery of a message with the MQTT topic `name`. `topic` is the Kafka topic
     /// to which it was written; `None` stands for the one that the rules map `name` to now.
-    /// Allocates nothing.
     #[must_use]
     pub fn deliver(
         &self,
@@ -315,18 +347,30 @@ impl Authorizer {
         operation: Operation,
         name: &str,
     ) -> Decision<'_> {
-        let values = Placeholders {
-            user: who.user(),
-            client_id: Some(client_id),
-        };
-        let is_anyones = |level: &str, other: &str| PLACEHOLDERS.contains(&level) || level == other;
+        let values = self.placeholders(who, client_id);
         self.search(
             who,
             operation,
             (ResourceType::MqttTopic, name),
             |acl| values.matches(acl, name),
-            |acl| filter::covers_by(&acl.name, name, is_anyones),
+            |acl| placeholders::protects(acl, name),
         )
+    }
+
+    fn placeholders<'a>(&self, who: &'a Identity, client_id: &'a str) -> Placeholders<'a> {
+        Placeholders {
+            user: who.user(),
+            client_id,
+            mode: self.mode,
+        }
+    }
+
+    /// mosquitto consults its patterns only if none of the user's own rules has decided.
+    fn overrides(&self, allow: &Acl, deny: &Acl) -> bool {
+        self.mode == MqttAclMode::Mosquitto
+            && deny.resource_type == ResourceType::MqttTopic
+            && deny.principal == EVERYONE
+            && allow.principal != EVERYONE
     }
 
     /// `matches` tells whether an ACL is about the resource when `who` asks, and `protects` whether
@@ -340,12 +384,14 @@ impl Authorizer {
         protects: impl Fn(&Acl) -> bool,
     ) -> Decision<'_> {
         let (acls, mut allow) = (self.state.acls(), None);
+        // The user's own ACLs come first.
         for acl in acls
             .of(who.principal())
             .flat_map(|it| it.candidates(kind, name))
         {
             if acl.applies(operation, who.host) && matches(acl) {
                 match acl.permission {
+                    Permission::Deny if allow.is_some_and(|it| self.overrides(it, acl)) => {}
                     Permission::Deny => return Decision::By(acl),
                     Permission::Allow => allow = allow.or(Some(acl)),
                 }

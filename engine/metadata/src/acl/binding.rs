@@ -3,7 +3,10 @@
 use std::fmt;
 use std::net::IpAddr;
 
+use highwater_types::ClusterLevel;
+
 use super::client_id;
+use super::placeholders::has_placeholder;
 use crate::mapping::filter;
 
 /// The name of the only resource of type [`ResourceType::Cluster`].
@@ -12,7 +15,7 @@ pub const CLUSTER_NAME: &str = "kafka-cluster";
 /// The resource name or host that matches all.
 pub(super) const WILDCARD: &str = "*";
 
-/// The levels of an MQTT filter that stand for the user name and the client id.
+/// The parts of an MQTT filter that stand for the user name and the client id.
 pub(super) const PLACEHOLDERS: [&str; 2] = ["%u", "%c"];
 
 /// The maximum length of a resource name, principal or host.
@@ -137,7 +140,7 @@ coded_enum! {
 pub struct Acl {
     /// The type of the resources.
     pub resource_type: ResourceType,
-    /// Their name, the start of it, or an MQTT filter in which a level may be `%u` or `%c`.
+    /// Their name, the start of it, or an MQTT filter that may contain `%u` and `%c`.
     pub name: String,
     /// How `name` is compared.
     pub pattern: PatternType,
@@ -168,7 +171,7 @@ pub enum AclError {
     ClusterName,
     /// The name is not an MQTT filter.
     #[error(
-        "an MQTT resource is a literal topic filter: +, %u and %c must be whole levels, and # the \
+        "an MQTT resource is a literal topic filter: + must be a whole level, and # the \
          whole last level"
     )]
     MqttFilter,
@@ -207,13 +210,19 @@ impl Acl {
         }
     }
 
+    /// The lowest cluster level at which this ACL may be stored.
+    #[must_use]
+    pub fn level(&self) -> ClusterLevel {
+        let is_partial = |level: &str| has_placeholder(level) && !PLACEHOLDERS.contains(&level);
+        if self.resource_type == ResourceType::MqttTopic && self.name.split('/').any(is_partial) {
+            ClusterLevel::PARTIAL_PLACEHOLDERS
+        } else {
+            ClusterLevel::FIRST
+        }
+    }
+
     fn check_mqtt(&self) -> Result<(), AclError> {
-        let is_partial = |level: &str| {
-            PLACEHOLDERS
-                .iter()
-                .any(|it| level.contains(it) && level != *it)
-        };
-        let is_filter = filter::is_valid(&self.name) && !self.name.split('/').any(is_partial);
+        let is_filter = filter::is_valid(&self.name);
         match self.operation {
             _ if !is_filter || self.pattern != PatternType::Literal => Err(AclError::MqttFilter),
             _ if self.name.starts_with("$share/") => Err(AclError::MqttShare),
@@ -232,7 +241,7 @@ impl Acl {
         if self.resource_type != ResourceType::MqttTopic {
             return if self.is_wildcard() { "" } else { &self.name };
         }
-        let is_fixed = |level: &&str| !matches!(*level, "+" | "#") && !PLACEHOLDERS.contains(level);
+        let is_fixed = |level: &&str| !matches!(*level, "+" | "#") && !has_placeholder(level);
         let fixed = self.name.split('/').take_while(is_fixed);
         let len: usize = fixed.map(|level| level.len() + 1).sum();
         &self.name[..len.saturating_sub(1)]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::{Acl, ResourceType};
 
 /// The principal that matches every user.
-const EVERYONE: &str = "User:*";
+pub(super) const EVERYONE: &str = "User:*";
 
 /// All ACLs of a cluster. A lookup takes a few searches in a tree, whatever their number.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

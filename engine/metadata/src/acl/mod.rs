@@ -12,7 +12,7 @@ mod placeholders;
 #[cfg(test)]
 mod tests;
 
-pub use authorizer::{Authorizer, Decision, Identity};
+pub use authorizer::{Authorizer, Decision, Identity, MqttAclMode};
 pub use binding::{Acl, AclError, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
 pub use filter::{AclFilter, PatternFilter};
 pub use index::Acls;

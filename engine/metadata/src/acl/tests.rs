@@ -66,7 +66,7 @@ fn authorizer(acls: &[&str], allows_unprotected: bool) -> Authorizer {
             .apply(&MetadataRecord::AclChanged { acl, is_present })
             .unwrap();
     }
-    Authorizer::new(Arc::new(state), allows_unprotected)
+    Authorizer::new(Arc::new(state), allows_unprotected, MqttAclMode::Standard)
 }
 
 fn ann() -> Identity {
@@ -132,6 +132,26 @@ fn an_allow_with_the_user_name_gives_nothing_to_a_client_without_a_login() {
 }
 
 #[test]
+fn a_placeholder_may_be_part_of_a_level_or_escaped_from_cluster_level_2() {
+    for (filter, allowed, denied, level) in [
+        ("d-%u.%c/#", "d-ann.c/x", "d-ann.cc/x", 2),
+        ("a/%%u", "a/%u", "a/%ann", 2),
+        ("%%%c", "%%c", "%c", 2),
+        ("5%%/%é/%u", "5%%/%é/ann", "5%/%é/ann", 1),
+    ] {
+        let text = format!("allow * write mqtt:{filter}");
+        let acls = authorizer(&[&text], false);
+        let decisions = [allowed, denied].map(|it| acls.publish(&ann(), "c", it).is_allowed());
+        assert_eq!(decisions, [true, false], "{filter}");
+        let record = MetadataRecord::AclChanged {
+            acl: acl(&text),
+            is_present: true,
+        };
+        assert_eq!(record.level().0, level, "{filter}");
+    }
+}
+
+#[test]
 fn kafka_rules_decide() {
     for (acls, operation, is_allowed) in [
         (&[][..], Read, false),
@@ -186,7 +206,7 @@ fn writing_to_any_topic_needs_an_allow_that_no_deny_covers() {
 }
 
 #[test]
-fn one_mqtt_acl_must_cover_the_whole_filter() {
+fn a_subscription_needs_an_allow_for_some_of_its_names() {
     let acls = [
         "allow * read mqtt:u/%u/#",
         "allow * read mqtt:%c/+",
@@ -197,10 +217,12 @@ fn one_mqtt_acl_must_cover_the_whole_filter() {
         ("c", "u/ann", true),
         ("c", "u/ann/#", true),
         ("c", "u/ann/key", false),
-        ("c", "u/+/x", false),
+        ("c", "u/+/x", true),
         ("c", "u/%u/x", false),
         ("c", "c/+", true),
-        ("c", "c/#", false),
+        ("c", "c/#", true),
+        ("c", "u/+/key", false),
+        ("c", "+/bob/x", false),
         ("+", "+/x", false),
         ("", "/x", false),
         ("$SYS", "$SYS/x", false),
@@ -291,7 +313,6 @@ fn invalid_acls_are_rejected() {
         ("allow ann read topic:", AclError::EmptyName),
         ("allow ann alter cluster:mine", AclError::ClusterName),
         ("allow ann read mqtt:a/#/b", AclError::MqttFilter),
-        ("allow ann read mqtt:dev-%c", AclError::MqttFilter),
         ("allow ann read mqtt:a*", AclError::MqttFilter),
         ("allow ann read mqtt:$share/g/a", AclError::MqttShare),
         ("allow ann describe mqtt:a", AclError::MqttOperation),

@@ -1,7 +1,7 @@
 //! Compares MQTT topic filters. A topic name is a filter without wildcards. Source: MQTT 5, 4.7.
 
 /// Whether `filter` matches every topic name that `other` matches.
-pub(super) fn covers(filter: &str, other: &str) -> bool {
+pub(crate) fn covers(filter: &str, other: &str) -> bool {
     covers_by(filter, other, |level, other| level == other)
 }
 
@@ -14,7 +14,7 @@ pub(crate) fn covers_by(filter: &str, other: &str, is_same: impl Fn(&str, &str) 
 }
 
 /// Whether some topic name matches both filters.
-pub(super) fn overlaps(filter: &str, other: &str) -> bool {
+pub(crate) fn overlaps(filter: &str, other: &str) -> bool {
     let is_overlap = compare(filter, other, |level, other| match (level, other) {
         (_, Some("#")) => Some(true),
         (_, None) => Some(false),

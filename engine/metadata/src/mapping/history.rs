@@ -61,6 +61,13 @@ impl TopicHistory {
         self.is_target
     }
 
+    /// Whether a rule stores the messages of the MQTT topic `name` in the topic, or has done so.
+    #[must_use]
+    pub fn is_target_of(&self, name: &str) -> bool {
+        let mut all = self.versions.iter().map(|it| &it.rules);
+        all.any(|rules| rules.topic_of(name) == self.name() && rules.stores_in(&self.name))
+    }
+
     /// Whether a rule exposes the topic, or has done so.
     #[must_use]
     pub fn has_exposure(&self) -> bool {

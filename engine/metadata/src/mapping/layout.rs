@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use highwater_types::TopicId;
 
-use super::{MESSAGES_TOPIC, Rule, Rules, filter};
+use super::{MESSAGES_TOPIC, Rule, Rules};
 use crate::{MetadataState, Topic};
 
 /// The rules and the partition counts by which publishes are routed.
@@ -39,27 +39,12 @@ impl Layout {
 
     /// What moves if `next` replaces this layout. Errs towards more topics.
     pub(super) fn moves_to(&self, next: &Self, state: &MetadataState) -> Moves {
-        let (old, new) = (self.rules.as_slice(), next.rules.as_slice());
-        let is_shadowed = |rule: Option<&Rule>, earlier: &[Rule]| {
-            rule.is_some_and(|rule| earlier.iter().any(|it| it.covers(rule.filter())))
-        };
         let mut moves = Moves::default();
-        // The index after the last rule stands for the catch-all rule.
-        for (old_at, new_at) in
-            (0..=old.len()).flat_map(|at| (0..=new.len()).map(move |it| (at, it)))
-        {
-            let (from, to) = (old.get(old_at), new.get(new_at));
-            let share_names = from
-                .zip(to)
-                .is_none_or(|(a, b)| filter::overlaps(a.filter(), b.filter()))
-                && !is_shadowed(from, &new[..new_at])
-                && !is_shadowed(to, &old[..old_at]);
-            if share_names {
-                let (source, target) = (self.placement(from, state), next.placement(to, state));
-                if source != target {
-                    moves.sources.insert(source.0.into());
-                    moves.targets.insert(target.0.into());
-                }
+        for [from, to] in self.rules.transitions(&next.rules) {
+            let (source, target) = (self.placement(from, state), next.placement(to, state));
+            if source != target {
+                moves.sources.insert(source.0.into());
+                moves.targets.insert(target.0.into());
             }
         }
         moves

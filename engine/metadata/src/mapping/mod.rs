@@ -75,6 +75,13 @@ impl Mapping {
         stored.or_else(|| self.rules().uses(&topic.name).then(created))
     }
 
+    /// [`TopicHistory::is_target`] of the topic with this `id` and `name`, without an allocation.
+    #[must_use]
+    pub fn is_target(&self, id: TopicId, name: &str) -> bool {
+        let stored = self.topics.get(&id);
+        stored.map_or_else(|| self.rules().stores_in(name), |it| it.is_target)
+    }
+
     /// Lowers all offsets to the log end offsets `end_of`, after a loss of records.
     pub(crate) fn truncate_to(&mut self, end_of: &dyn Fn(TopicIdPartition) -> Offset) {
         for boundary in &mut self.routing.boundaries {

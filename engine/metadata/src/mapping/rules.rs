@@ -334,8 +334,33 @@ impl Rules {
     }
 
     /// Whether publishes are stored in the Kafka `topic`.
-    pub(crate) fn stores_in(&self, topic: &str) -> bool {
+    #[must_use]
+    pub fn stores_in(&self, topic: &str) -> bool {
         self.uses(topic) && self.exposed_as(topic).is_none()
+    }
+
+    /// The old and the new rule of the topic names if `next` replaces these rules; `None` stands for
+    /// the catch-all rule. Errs towards more pairs.
+    #[must_use]
+    pub fn transitions<'a>(&'a self, next: &'a Self) -> Vec<[Option<&'a Rule>; 2]> {
+        let is_shadowed = |rule: Option<&Rule>, earlier: &[Rule]| {
+            rule.is_some_and(|rule| earlier.iter().any(|it| it.covers(rule.filter())))
+        };
+        let mut pairs = Vec::new();
+        for old_at in 0..=self.0.len() {
+            for new_at in 0..=next.0.len() {
+                let from = self.0.get(old_at);
+                let to = next.0.get(new_at);
+                let both = from.zip(to);
+                if both.is_none_or(|(a, b)| filter::overlaps(a.filter(), b.filter()))
+                    && !is_shadowed(from, &next.0[..new_at])
+                    && !is_shadowed(to, &self.0[..old_at])
+                {
+                    pairs.push([from, to]);
+                }
+            }
+        }
+        pairs
     }
 
     /// The rules that decide which names map to `topic`.

@@ -22,7 +22,8 @@ use crate::{CredentialChange, CredentialStatus, MetadataState};
 pub struct StaleLogin;
 
 impl Metadata {
-    /// Adds those of `acls` that do not exist. Each must have passed [`Acl::check`].
+    /// Adds those of `acls` that do not exist. Each must have passed [`Acl::check`], and the cluster
+    /// must have its [`Acl::level`].
     ///
     /// # Errors
     /// [`CommitError`].

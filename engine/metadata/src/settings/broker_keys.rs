@@ -271,7 +271,10 @@ pub(super) static BROKER_KEYS: &[Key] = &[
     key("message.max.bytes", int(0), Some("1048588"), "Default of the topic setting `max.message.bytes`."),
     key("min.insync.replicas", int(1), Some("1"), "Default of the topic setting `min.insync.replicas`. Use the same value on all brokers: both the leader and the controller apply it."),
     key("mqtt.bridge.files.dir", Kind::Directory, None, "The directory with the passwords and certificates that `mqtt.bridges` may name. Whoever may change that setting can send these files to any address, so keep nothing else there.").at_start(),
-    key("mqtt.bridges", Kind::Bridges, Some(""), "Connections to other MQTT brokers. Use the same value on all brokers: one of them runs each bridge.").privileged(),
+    Key {
+        level_of: crate::bridges::level_of,
+        ..key("mqtt.bridges", Kind::Bridges, Some(""), "Connections to other MQTT brokers. Use the same value on all brokers: one of them runs each bridge.").privileged()
+    },
     key(
         "mqtt.client.id.header",
         bool(),
@@ -298,6 +301,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
     key("mqtt.max.filter.levels", int(1_024), None, "The levels in the topic filters of the MQTT clients that are connected to this broker, at about 300 bytes each. The first 64 of each client do not count.").at_start(),
     key("mqtt.max.inflight.messages", Kind::Int { min: 1, max: 1_024 }, Some("128"), "How many QoS 1 and 2 messages the broker sends to one client before it waits for an acknowledgement. An MQTT 5 client can ask for fewer.").at_start(),
     key("mqtt.max.keep.alive.seconds", Kind::Int { min: 0, max: 65_535 }, Some("0"), "An MQTT 5 client that asks for a longer keep alive, or for none, is given this one as the Server Keep Alive. Earlier versions cannot be told, and keep their own. 0 is no limit."),
+    key("mqtt.max.outbound.topic.aliases", Kind::Int { min: 0, max: 64 }, Some("64"), "How many topic aliases the broker uses for an MQTT 5 client that announces a Topic Alias Maximum. Set it to 0 if such a client cannot resolve them.").at_start(),
     key(
         "mqtt.max.packet.bytes",
         Kind::Int { min: 1024, max: 48 << 20 },
@@ -308,6 +312,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
     key("mqtt.max.queued.bytes", int(1 << 19), None, "The memory of one core for messages that wait for MQTT subscribers. Raise it if many clients receive different large messages over slow links.").at_start(),
     key("mqtt.max.retained.bytes", long(0), None, "The size of the retained messages of the cluster, each of which counts as at least 1 KiB. By default an eighth of the data directory's volume, and at least 1 GiB. Beyond it, the user who holds most can only replace and clear retained messages."),
     key("mqtt.max.session.bytes", Kind::Int { min: 0, max: i64::MAX }, None, "The memory for the MQTT sessions and wills that this broker coordinates. From three quarters of it on, the user who holds the most cannot add sessions or subscriptions. Other users have a headroom of a quarter beyond it.").at_start(),
+    key("mqtt.max.session.expiry.seconds", int(0), Some("0"), "A stored MQTT session ends, with its unread messages, when its client has been offline for this long, even if the client asked for more. It applies to a session from its next connection on. 0 is no limit.").at_start(),
     key("mqtt.max.sessions", int(0), Some("2147483647"), "The number of stored MQTT sessions that this broker coordinates. Beyond it, the user who has the most cannot create one. By default only `mqtt.max.session.bytes` limits them.").at_start(),
     key("mqtt.max.shared.groups", int(0), None, "The maximum number of shared subscription groups that this broker coordinates, including those whose members are offline.").at_start(),
     key("mqtt.max.shared.member.bytes", Kind::Int { min: 1_024, max: 64 << 20 }, Some("8388608"), "The size of the members of one shared subscription, at 1 KiB each plus its client id and user name. Every save of the group writes all members. Beyond it, a SUBSCRIBE gets 0x97.").at_start(),
@@ -320,7 +325,11 @@ pub(super) static BROKER_KEYS: &[Key] = &[
     )
     .at_start(),
     key("mqtt.num.partitions", int(1), Some("1"), "The number of partitions with which MQTT creates `mqtt.messages` and the topics of mapping rules."),
-    key("mqtt.presence.enable", bool(), Some("false"), "Whether each MQTT connection of this broker gets a connect and a disconnect record in `__mqtt_presence`, which subscribers read as `$presence/CLIENT_ID`. Every CONNECT then waits for an fsync.").at_start(),
+    Key {
+        level_of: |_| ClusterLevel::DYNAMIC_PRESENCE,
+        ..key("mqtt.presence.enable", bool(), Some("false"), "Whether each MQTT connection of this broker gets a connect and a disconnect record in `__mqtt_presence`, which subscribers read as `$presence/CLIENT_ID`. Every CONNECT then waits for an fsync. Use the same value on all brokers.")
+    },
+    key("mqtt.queue.qos0.messages", bool(), Some("false"), "Whether a stored session also gets the QoS 0 messages of the time that it was offline, except those of shared subscriptions. To keep them at most once, each write of QoS 0 messages to a stored session then waits for an fsync. Use the same value on all brokers.").at_start(),
     key("mqtt.receive.maximum", Kind::Int { min: 1, max: 1_024 }, Some("1024"), "How many QoS 1 and 2 publishes an MQTT 5 client may send before it must wait for an acknowledgement.").at_start(),
     key("mqtt.retention.bytes", long(-1), None, "The retention budget: how many bytes the topics with `retention.budget.enable` may take together on a broker's disk. Beyond it, the oldest segments of the largest partition are deleted. By default a quarter of the data directory's volume; -1 for no limit."),
     key("mqtt.sessions.topic.num.partitions", int(1), Some("4"), "The number of partitions with which `__mqtt_sessions` is created; later changes have no effect.").at_start(),

@@ -26,6 +26,19 @@ pub struct Listener {
     pub tls: Option<TlsSettings>,
     /// The effective `proxy.protocol.trusted.addresses`. HTTP listeners do not use it.
     pub trusted_proxies: Networks,
+    /// All false unless the listener serves MQTT.
+    pub mqtt_login: MqttLogin,
+}
+
+/// What an MQTT listener does with the user name of a CONNECT.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct MqttLogin {
+    /// `mqtt.allow.anonymous`. Applies only with SASL.
+    pub allows_anonymous: bool,
+    /// `mqtt.trust.username`. Applies only without SASL.
+    pub trusts_username: bool,
+    /// `mqtt.username.as.client.id`.
+    pub replaces_client_id: bool,
 }
 
 impl Listener {
@@ -33,7 +46,13 @@ impl Listener {
     #[must_use]
     pub fn authenticates(&self) -> bool {
         let client_auth = self.tls.as_ref().map(|tls| tls.client_auth);
-        self.security.has_sasl() || client_auth == Some(ClientAuth::Required)
+        self.requires_sasl() || client_auth == Some(ClientAuth::Required)
+    }
+
+    /// Whether every client needs a password or a token.
+    #[must_use]
+    pub fn requires_sasl(&self) -> bool {
+        self.security.has_sasl() && !self.mqtt_login.allows_anonymous
     }
 }
 
@@ -172,6 +191,25 @@ pub struct TlsSettings {
     pub client_auth: ClientAuth,
     /// `ssl.principal.mapping.rules`.
     pub principal_mapping: PrincipalMapping,
+    /// `ssl.max.record.bytes`; `None` for the largest records that TLS allows.
+    pub record_bytes_max: Option<usize>,
+    /// Present if `ssl.provider` is `openssl`; never between brokers.
+    pub openssl: Option<OpenSslSettings>,
+}
+
+impl TlsSettings {
+    /// The default of `ssl.max.record.bytes` for MQTT. With any cipher suite, the encrypted record
+    /// fits into 1 KiB.
+    pub const MQTT_RECORD_BYTES: usize = 928;
+}
+
+/// The settings that only OpenSSL supports.
+#[derive(Clone, Debug, Default)]
+pub struct OpenSslSettings {
+    /// `ssl.openssl.ciphers`.
+    pub ciphers: Option<String>,
+    /// `ssl.openssl.min.version`.
+    pub min_version: Option<String>,
 }
 
 /// Whether clients present certificates.

@@ -26,7 +26,7 @@ pub static LISTENER_KEYS: &[Key] = &[
         "insecure",
         bool(),
         Some("false"),
-        "Allows a listener that authenticates no one on an address other than loopback. Anyone who reaches its port can use the broker.",
+        "Allows a listener that authenticates no one on an address other than loopback. Anyone who reaches its port can use the broker. Also allows an `http:` URL for the JWKS, with which anyone on the network path can forge logins.",
     )
     .at_start(),
     key(
@@ -34,6 +34,27 @@ pub static LISTENER_KEYS: &[Key] = &[
         Kind::ProtocolMap,
         None,
         "The security protocol of each listener name. The names of the four protocols map to themselves. `MQTT`, `MQTT_WS` and `HTTP` default to `PLAINTEXT`, and `MQTT_TLS`, `MQTT_WSS` and `HTTPS` to `SSL`; if any Kafka listener uses SASL, they default to `SASL_PLAINTEXT` and `SASL_SSL`.",
+    )
+    .at_start(),
+    key(
+        "mqtt.allow.anonymous",
+        bool(),
+        Some("false"),
+        "Whether an MQTT listener with SASL accepts a client without a user name, as `ANONYMOUS`. `listener.name.NAME.` before this key sets it for one listener.",
+    )
+    .at_start(),
+    key(
+        "mqtt.trust.username",
+        bool(),
+        Some("false"),
+        "Whether an MQTT listener without SASL takes the user name from the CONNECT, without any proof and instead of from a certificate. The names of super users and of users with a password are rejected. `listener.name.NAME.` before this key sets it for one listener.",
+    )
+    .at_start(),
+    key(
+        "mqtt.username.as.client.id",
+        bool(),
+        Some("false"),
+        "Whether an MQTT client's user name replaces its client id. A client without a user name is rejected. `listener.name.NAME.` before this key sets it for one listener.",
     )
     .at_start(),
     key(
@@ -87,10 +108,38 @@ pub static LISTENER_KEYS: &[Key] = &[
     .at_start(),
     pem_only("ssl.keystore.type"),
     key(
+        "ssl.max.record.bytes",
+        Kind::Int { min: 64, max: 16_384 },
+        None,
+        "The most application data in one TLS record that the broker sends. The default is 928 on MQTT listeners, for devices with a buffer of 1 KiB, and 16384 elsewhere. Larger records take less CPU time.",
+    )
+    .at_start(),
+    key(
+        "ssl.openssl.ciphers",
+        Kind::Text,
+        None,
+        "The cipher suites for TLS 1.2 and earlier, in the syntax of `openssl ciphers`. The default is OpenSSL's. It needs `ssl.provider=openssl`.",
+    )
+    .at_start(),
+    key(
+        "ssl.openssl.min.version",
+        Kind::Choice { supported: &["TLSv1.1", "TLSv1.2", "TLSv1.3"] },
+        None,
+        "The oldest TLS version that clients may use; the default is `TLSv1.2`. It needs `ssl.provider=openssl`.",
+    )
+    .at_start(),
+    key(
         "ssl.principal.mapping.rules",
         Kind::PrincipalMapping,
         Some("DEFAULT"),
         "Turns the subject of a client certificate into a user name. The first rule that matches applies; `DEFAULT` is the whole subject, as in RFC 2253.",
+    )
+    .at_start(),
+    key(
+        "ssl.provider",
+        Kind::Choice { supported: &["rustls", "openssl"] },
+        Some("rustls"),
+        "The TLS library of listeners. `openssl` also accepts X.509 version 1 and self-signed certificates, more curves, and cipher suites with CBC or without forward secrecy.",
     )
     .at_start(),
     key(
@@ -115,7 +164,8 @@ const fn pem_only(name: &'static str) -> Key {
 pub(super) fn split_override(name: &str) -> Option<(String, &'static Key)> {
     let (listener, name) = name.strip_prefix(OVERRIDE_PREFIX)?.split_once('.')?;
     let key = LISTENER_KEYS.iter().find(|key| key.name == name)?;
-    let is_overridable =
-        name.starts_with("ssl.") || ["sasl.enabled.mechanisms", TRUSTED_PROXIES].contains(&name);
+    let is_overridable = name.starts_with("ssl.")
+        || name.starts_with("mqtt.")
+        || ["sasl.enabled.mechanisms", TRUSTED_PROXIES].contains(&name);
     is_overridable.then_some((listener_name(listener).ok()?, key))
 }

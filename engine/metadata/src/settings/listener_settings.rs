@@ -10,7 +10,9 @@ use super::address::{self, NamedAddress, listener_name};
 use super::error::BadValue;
 use super::kind::items;
 use super::layers::Layers;
-use super::listener::{ClientAuth, Listener, Protocol, SecurityProtocol, TlsSettings};
+use super::listener::{
+    ClientAuth, Listener, MqttLogin, OpenSslSettings, Protocol, SecurityProtocol, TlsSettings,
+};
 use super::listener_keys::{OVERRIDE_PREFIX, TRUSTED_PROXIES, split_override};
 use super::statics::StaticSettings;
 
@@ -54,6 +56,18 @@ pub enum ListenerError {
     /// The PROXY protocol is enabled for the HTTP listener with this name.
     #[error("the HTTP listener {0} does not support {TRUSTED_PROXIES}: remove its override")]
     ProxiedHttp(String),
+    /// This setting applies to connections that use rustls.
+    #[error(
+        "{0} needs ssl.provider=openssl: set both for the same listener, with listener.name.NAME. \
+         before each"
+    )]
+    NeedsOpenSsl(&'static str),
+    /// `ssl.provider=openssl` applies to the connections between brokers.
+    #[error(
+        "TLS between brokers does not support ssl.provider=openssl: set it for one listener, as \
+         listener.name.NAME.ssl.provider"
+    )]
+    OpenSslBetweenBrokers,
     /// A file that TLS needs is not configured.
     #[error("{needed_by}, but {key} is not set: set it to a PEM file with {content}")]
     MissingFile {
@@ -124,11 +138,17 @@ impl StaticSettings {
         let security = security.ok_or_else(|| ListenerError::NoProtocol(name.to_owned()))?;
         let mechanisms = self.effective(Some(name), "sasl.enabled.mechanisms");
         let mechanisms = mechanisms.expect("it has a default");
-        let tls = security.has_tls().then(|| self.tls(Some(name)));
+        let mut tls = security.has_tls().then(|| self.tls(Some(name)));
+        if let (Some(Ok(tls)), Protocol::Mqtt | Protocol::MqttWebSocket) = (&mut tls, protocol) {
+            tls.record_bytes_max
+                .get_or_insert(TlsSettings::MQTT_RECORD_BYTES);
+        }
         if protocol == Protocol::Http && self.overridden(Some(name), TRUSTED_PROXIES).is_some() {
             return Err(ListenerError::ProxiedHttp(name.to_owned()));
         }
         let proxies = self.effective(Some(name), TRUSTED_PROXIES);
+        let is_mqtt = !matches!(protocol, Protocol::Kafka | Protocol::Http);
+        let is_on = |key| is_mqtt && self.effective(Some(name), key).as_deref() == Some("true");
         Ok(Listener {
             name: name.into(),
             protocol,
@@ -138,6 +158,11 @@ impl StaticSettings {
             mechanisms: items(&mechanisms).map(str::to_owned).collect(),
             tls: tls.transpose()?,
             trusted_proxies: proxies.unwrap_or_default().parse().expect(CHECKED),
+            mqtt_login: MqttLogin {
+                allows_anonymous: is_on("mqtt.allow.anonymous"),
+                trusts_username: is_on("mqtt.trust.username"),
+                replaces_client_id: is_on("mqtt.username.as.client.id"),
+            },
         })
     }
 
@@ -206,7 +231,25 @@ impl StaticSettings {
             truststore: truststore.transpose()?,
             client_auth,
             principal_mapping: rules.parse().expect(CHECKED),
+            record_bytes_max: value("ssl.max.record.bytes").map(|it| it.parse().expect(CHECKED)),
+            openssl: self.openssl(listener)?,
         })
+    }
+
+    fn openssl(&self, listener: Option<&str>) -> Result<Option<OpenSslSettings>, ListenerError> {
+        let is_selected = self.effective(listener, "ssl.provider").as_deref() == Some("openssl");
+        if is_selected && listener.is_none() {
+            return Err(ListenerError::OpenSslBetweenBrokers);
+        }
+        let value = |key| match self.effective(listener, key) {
+            Some(_) if !is_selected => Err(ListenerError::NeedsOpenSsl(key)),
+            value => Ok(value),
+        };
+        let settings = OpenSslSettings {
+            ciphers: value("ssl.openssl.ciphers")?,
+            min_version: value("ssl.openssl.min.version")?,
+        };
+        Ok(is_selected.then_some(settings))
     }
 
     /// The value of `key` for `listener`: its override, else the broker's value or the default.
@@ -284,6 +327,31 @@ mod tests {
         assert_eq!(
             protocols(&format!("{http} listeners=SASL_SSL://a:3")),
             "SASL_SSL:SASL_SSL HTTP:SASL_PLAINTEXT HTTPS:SASL_SSL "
+        );
+    }
+
+    #[test]
+    fn only_mqtt_listeners_have_small_records_by_default() {
+        let settings = resolve(
+            "ssl.keystore.location=k listeners=SSL://a:1 mqtt.listeners=MQTT_TLS://a:2 \
+             mqtt.websocket.listeners=MQTT_WSS://a:3 listener.name.mqtt_tls.ssl.max.record.bytes=99",
+        );
+        let listeners = settings.expect("they are valid").listeners.into_iter();
+        let limits: Vec<_> = listeners.map(|it| it.tls?.record_bytes_max).collect();
+        assert_eq!(limits, [None, Some(99), Some(928)]);
+    }
+
+    #[test]
+    fn an_openssl_setting_is_never_ignored() {
+        let tls = "ssl.keystore.location=k ssl.truststore.location=t listeners=SSL://a:1";
+        let error = |more| resolve(&format!("{tls} {more}")).err();
+        assert_eq!(
+            error("ssl.openssl.min.version=TLSv1.3"),
+            Some(ListenerError::NeedsOpenSsl("ssl.openssl.min.version"))
+        );
+        assert_eq!(
+            error("ssl.provider=openssl security.inter.broker.protocol=SSL"),
+            Some(ListenerError::OpenSslBetweenBrokers)
         );
     }
 

@@ -51,7 +51,10 @@ pub use http_keys::{ConsoleMode, HttpSettings};
 pub use key::{Key, SettingsLimits, Support, Synonym, Update};
 pub use kind::{Kind, ValueType};
 pub use layers::{Layers, Source, SourcedValue};
-pub use listener::{ClientAuth, Interface, Listener, Protocol, SecurityProtocol, TlsSettings};
+pub use listener::{
+    ClientAuth, Interface, Listener, MqttLogin, OpenSslSettings, Protocol, SecurityProtocol,
+    TlsSettings,
+};
 pub use listener_keys::LISTENER_KEYS;
 pub use listener_settings::{ListenerError, ListenerSettings};
 pub use memory_budget::{Machine, MemoryPart, MemoryUse};

@@ -9,6 +9,7 @@ use super::key::{Key, bool, int, key, long};
 use super::kind::Kind;
 use super::layers::Layers;
 use crate::Users;
+use crate::acl::MqttAclMode;
 
 const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
@@ -27,13 +28,17 @@ pub(super) static SECURITY_KEYS: &[Key] = &[
     key("authorizer.enable", bool(), Some("false"), "Whether ACLs are enforced, for Kafka and MQTT clients. If false, every client may do everything. Use the same value on all brokers.").at_start(),
     key("connection.failed.authentication.delay.ms", int(0), Some("100"), "How long the broker waits before it responds to a failed login.").at_start(),
     key("connections.max.reauth.ms", long(0), Some("0"), "If positive, a Kafka client must log in again on its connection after this long (KIP-368). A token's expiry always applies.").at_start(),
+    key("mqtt.acl.mode", Kind::Choice { supported: &["standard", "mosquitto"] }, Some("standard"),
+        "With `mosquitto`, MQTT ACLs mean what they do in its `acl_file`: every subscription is accepted, a shared one needs no ACL on its group, a user's own allow overrides a deny for `*`, and `%u` and `%c` may span levels. Use the same value on all brokers.").at_start(),
+    key("mqtt.drop.denied.publishes", bool(), Some("false"),
+        "Whether a denied MQTT 3 publish is acknowledged and dropped, and a CONNECT with a denied will is accepted without it. The client cannot tell that the message is lost. If false, the connection is closed. Use the same value on all brokers.").at_start(),
     key("mqtt.websocket.allowed.origins", Kind::List, None, "The web pages that may use a WebSocket listener without SASL, as `https://HOST` or `http://HOST:PORT`; `*` allows all. Pages on a loopback address, and those on the broker's own host if it is reached by TLS or by IP address, are always allowed.").at_start(),
     key("sasl.initial.users", Kind::Users, None, "The users of a new cluster, with salted and hashed passwords; `highwater secure init` writes it. The first change of any user copies them into the metadata, and the setting is ignored from then on. Use the same value on all brokers.").at_start(),
     key("sasl.oauthbearer.clock.skew.seconds", int(0), Some("30"), "How far the token issuer's clock may differ from the broker's.").at_start(),
     key("sasl.oauthbearer.expected.audience", Kind::List, None, "A token's claim `aud` must name one of these. If unset, tokens with that claim are rejected.").at_start(),
     key("sasl.oauthbearer.expected.issuer", Kind::Text, None, "The required value of a token's claim `iss`. If unset, any issuer is accepted.").at_start(),
     key("sasl.oauthbearer.jwks.endpoint.refresh.ms", long(1), Some("3600000"), "How often the broker reads the JWKS again.").at_start(),
-    key("sasl.oauthbearer.jwks.endpoint.url", Kind::Text, None, "The `https:` or `file:` URL of the JSON Web Key Set with which tokens are verified. OAUTHBEARER needs it.").at_start(),
+    key("sasl.oauthbearer.jwks.endpoint.url", Kind::Text, None, "The `https:` or `file:` URL of the JSON Web Key Set with which tokens are verified. OAUTHBEARER needs it. An `http:` URL beyond loopback needs `insecure`.").at_start(),
     key("sasl.oauthbearer.sub.claim.name", Kind::Text, Some("sub"), "The claim of a token that holds the user name.").at_start(),
     key("sasl.server.max.receive.size", int(1024), Some("65536"), "The maximum size of a request or packet before the client has logged in. Raise it for very large tokens or MQTT wills. Kafka's default is 524288.").at_start(),
     key("super.users", Kind::Principals, None, "The principals to which ACLs do not apply.").at_start(),
@@ -46,6 +51,10 @@ pub struct SecuritySettings {
     pub has_authorizer: bool,
     /// `allow.everyone.if.no.acl.found`.
     pub allows_unprotected: bool,
+    /// `mqtt.acl.mode`.
+    pub mqtt_acl_mode: MqttAclMode,
+    /// `mqtt.drop.denied.publishes`.
+    pub drops_denied_publishes: bool,
     /// `audit.topic.enable`.
     pub has_audit_topic: bool,
     /// `audit.successful.logins.enable`.
@@ -85,6 +94,11 @@ impl Layers<'_> {
             has_authorizer: text("authorizer.enable") == "true"
                 || text("authorizer.class.name") == STANDARD_AUTHORIZER,
             allows_unprotected: text("allow.everyone.if.no.acl.found") == "true",
+            mqtt_acl_mode: match text("mqtt.acl.mode").as_str() {
+                "mosquitto" => MqttAclMode::Mosquitto,
+                _ => MqttAclMode::Standard,
+            },
+            drops_denied_publishes: text("mqtt.drop.denied.publishes") == "true",
             has_audit_topic: text("audit.topic.enable") == "true",
             audits_successful_logins: text("audit.successful.logins.enable") == "true",
             super_users: list("super.users", ';'),

@@ -224,6 +224,8 @@ pub struct BrokerSettings {
     pub mqtt_delete_retention_ms: u64,
     /// `mqtt.sys.interval.ms`.
     pub mqtt_sys_interval_ms: u64,
+    /// `mqtt.presence.enable`.
+    pub mqtt_has_presence: bool,
     /// `mqtt.max.keep.alive.seconds`; 0 is no limit.
     pub mqtt_keep_alive_s_max: u16,
     /// `mqtt.drain.clients.per.second`.
@@ -296,8 +298,6 @@ pub struct CleanerSettings {
 pub struct MqttSettings {
     /// `mqtt.client.id.header`.
     pub client_id_header: bool,
-    /// `mqtt.presence.enable`.
-    pub has_presence: bool,
     /// `mqtt.will.skip.superseded`.
     pub skips_superseded_wills: bool,
     /// `mqtt.max.filter.levels`.
@@ -320,6 +320,12 @@ pub struct MqttSettings {
     pub session_bytes_max: usize,
     /// `mqtt.max.subscriptions`.
     pub subscriptions_max: usize,
+    /// `mqtt.max.outbound.topic.aliases`.
+    pub outbound_aliases_max: u16,
+    /// `mqtt.max.session.expiry.seconds`; `u32::MAX` if there is no limit.
+    pub expiry_s_max: u32,
+    /// `mqtt.queue.qos0.messages`.
+    pub queues_qos0: bool,
     /// `mqtt.receive.maximum`.
     pub receive_maximum: u16,
 }
@@ -463,7 +469,6 @@ impl Layers<'_> {
             group_size_max: narrow(self.number("group.max.size")),
             internal_listener,
             mqtt: MqttSettings {
-                has_presence: flag("mqtt.presence.enable"),
                 skips_superseded_wills: flag("mqtt.will.skip.superseded"),
                 client_id_header: flag("mqtt.client.id.header"),
                 filter_levels_max: count("mqtt.max.filter.levels") as usize,
@@ -476,6 +481,12 @@ impl Layers<'_> {
                 sessions_max: count("mqtt.max.sessions") as usize,
                 session_bytes_max: count("mqtt.max.session.bytes") as usize,
                 subscriptions_max: count("mqtt.max.subscriptions") as usize,
+                outbound_aliases_max: count("mqtt.max.outbound.topic.aliases") as u16,
+                expiry_s_max: match count("mqtt.max.session.expiry.seconds") {
+                    0 => u32::MAX,
+                    seconds => seconds as u32,
+                },
+                queues_qos0: flag("mqtt.queue.qos0.messages"),
                 receive_maximum: count("mqtt.receive.maximum") as u16,
             },
             mqtt_sessions_topic: InternalTopicSettings {
@@ -511,6 +522,7 @@ impl Layers<'_> {
                 .broker_value("mqtt.retention.bytes")
                 .map(|it| it.value.parse().unwrap_or(u64::MAX)),
             mqtt_delete_retention_ms,
+            mqtt_has_presence: flag("mqtt.presence.enable"),
             mqtt_sys_interval_ms: count("mqtt.sys.interval.ms"),
             mqtt_retained_bytes_max: optional("mqtt.max.retained.bytes"),
             mqtt_keep_alive_s_max: count("mqtt.max.keep.alive.seconds") as u16,

@@ -226,8 +226,7 @@ impl MetadataState {
     /// or one that stores MQTT publishes.
     #[must_use]
     pub fn is_required_topic(&self, name: &str) -> bool {
-        let rules = self.mapping().rules();
-        INTERNAL_TOPICS.contains(&name) || rules.uses(name) && rules.exposed_as(name).is_none()
+        INTERNAL_TOPICS.contains(&name) || self.mapping().rules().stores_in(name)
     }
 
     /// Whether a topic of this name could be created now.

@@ -83,6 +83,7 @@ impl MetadataRecord {
         };
         let level = match self {
             Self::LevelChanged { level } => Some(*level),
+            Self::AclChanged { acl, .. } => Some(acl.level()),
             Self::BackupVerified { .. } => Some(ClusterLevel::STANDALONE_BACKUPS),
             Self::DiskChanged { .. } => Some(ClusterLevel::DISK_PROBLEMS),
             Self::UserDeleted { .. } => Some(ClusterLevel::USER_DELETIONS),

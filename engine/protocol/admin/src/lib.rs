@@ -28,8 +28,8 @@ pub use highwater_protocol_peer::{
     RebalancePlan, RebalanceStatus, StartRebalance, TakeOverStore, VerifyBackup,
 };
 pub use requests::{
-    AccessQuery, Authorization, DeleteSession, DescribeMapping, DescribeSession, ListSessions,
-    MappingStatus, SessionDescription, SkipRetained,
+    AccessQuery, Authorization, CheckRecords, DeleteSession, DescribeMapping, DescribeSession,
+    ListSessions, MappingStatus, RecordCheck, SessionDescription, SkipRetained,
 };
 
 /// The API key, `HW`, as the first bytes of a request. It is far above Kafka's keys.

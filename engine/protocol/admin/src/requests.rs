@@ -1,5 +1,6 @@
 //! The requests and their responses.
 
+use bytes::Bytes;
 use highwater_protocol_peer::{encoded, message};
 use highwater_types::{BrokerId, Offset};
 
@@ -57,6 +58,44 @@ message! {
         /// The offset at which the copy continues.
         pub before: Offset,
     } -> Option<Offset>;
+
+    /// Asks whether MQTT subscribers would get these records if a Kafka client produced them now.
+    key 406, version 1: CheckRecords {
+        /// The Kafka topic.
+        pub topic: String,
+        /// The key of each record, and whether it has a value.
+        pub records: Vec<(Option<Bytes>, bool)>,
+    } -> RecordCheck;
+}
+
+impl CheckRecords {
+    /// The largest encoded request. Every user may send one, and it is larger once it is decoded.
+    pub const BYTES_MAX: usize = 512 << 10;
+}
+
+encoded! {
+    /// The response to [`CheckRecords`].
+    #[derive(Clone, Debug, Default, PartialEq, Eq)]
+    pub struct RecordCheck {
+        /// Whether the topic stores MQTT messages, or has done so. If not, no record is reported.
+        pub is_mqtt_topic: bool,
+        /// A sentence about the first record that no subscriber would get.
+        pub problem: Option<String>,
+        /// The other topic to which the key of that record maps, if the user may describe it.
+        pub mapped_topic: Option<String>,
+    }
+}
+
+impl RecordCheck {
+    /// The problem with its remedy.
+    #[must_use]
+    pub fn warning(self) -> Option<String> {
+        let problem = self.problem?;
+        Some(match self.mapped_topic {
+            Some(topic) => format!("{problem} Produce it to {topic} instead."),
+            None => problem,
+        })
+    }
 }
 
 encoded! {

@@ -121,10 +121,12 @@ impl<'a> Connect<'a> {
         let will = has(WILL)
             .then(|| Will::decode(reader, will_qos, has(WILL_RETAIN)))
             .transpose()?;
-        let username = has(USERNAME)
+        // In MQTT 3.1 the remaining length takes precedence over these two flags.
+        let is_omitted = |rest: &[u8]| version == Version::V31 && rest.is_empty();
+        let username = (has(USERNAME) && !is_omitted(reader.rest))
             .then(|| reader.string("user name"))
             .transpose()?;
-        let password = has(PASSWORD)
+        let password = (has(PASSWORD) && !is_omitted(reader.rest))
             .then(|| reader.binary("password"))
             .transpose()?;
         Ok(Self {

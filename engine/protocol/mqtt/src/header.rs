@@ -35,7 +35,7 @@ impl FixedHeader {
     ///
     /// # Errors
     /// At the first byte that shows a reserved packet type, invalid flags, or a remaining length
-    /// that is longer than four bytes or than necessary. Close the connection.
+    /// that is longer than four bytes. Close the connection.
     #[inline]
     pub fn parse(input: &[u8]) -> Result<Option<Self>, DecodeError> {
         let Some((&first_byte, rest)) = input.split_first() else {
@@ -75,9 +75,8 @@ pub(crate) fn check_flags(first_byte: u8, version: Version) -> Result<(), Decode
         (Publish, _) => flags & 0b0110 != 0b0110 && flags & 0b1110 != DUP,
         // MQTT 3.1 ignores the flags of CONNECT, and sets DUP on every packet that it retransmits.
         (Connect, Version::V31) => true,
-        (PubRel | Subscribe | Unsubscribe, Version::V31) => {
-            first_byte & !DUP == packet_type.first_byte()
-        }
+        // Some of its clients send these with QoS 0 instead of 1.
+        (PubRel | Subscribe | Unsubscribe, Version::V31) => matches!(flags & !DUP, 0 | 0b0010),
         _ => first_byte == packet_type.first_byte(),
     };
     if is_valid {

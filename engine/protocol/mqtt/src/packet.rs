@@ -3,7 +3,7 @@
 use bytes::{BufMut, BytesMut};
 
 use crate::header::check_flags;
-use crate::reader::Reader;
+use crate::reader::{Reader, check_shortest};
 use crate::write::put_packet;
 use crate::{
     Ack, ConnAck, Connect, DecodeError, FixedHeader, PacketType, Properties, Publish, Reason,
@@ -93,6 +93,9 @@ impl<'a> Packet<'a> {
         };
         // The version of a CONNECT is known only now.
         check_flags(header.first_byte, reader.version)?;
+        if reader.version == Version::V5 {
+            check_shortest(&packet[1..header.header_len])?;
+        }
         match reader.rest.len() {
             0 => Ok(decoded),
             len => Err(DecodeError::TrailingBytes(len)),

@@ -65,7 +65,7 @@ impl<'a> Reader<'a> {
     #[inline]
     pub(crate) fn varint(&mut self, field: &'static str) -> Result<u32, DecodeError> {
         let (value, len) = parse_varint(self.rest)?.ok_or(DecodeError::Truncated(field))?;
-        self.rest = &self.rest[len..];
+        check_shortest(self.take(len, field)?)?;
         Ok(value)
     }
 
@@ -116,6 +116,16 @@ impl<'a> Reader<'a> {
     }
 }
 
+/// Checks that the variable byte integer `encoded` has no more bytes than its value needs, which only
+/// MQTT 5 requires. Source: MQTT-1.5.5-1.
+#[inline]
+pub(crate) fn check_shortest(encoded: &[u8]) -> Result<(), DecodeError> {
+    match encoded {
+        [_, .., 0] => Err(DecodeError::VariableByteInteger),
+        _ => Ok(()),
+    }
+}
+
 /// The value and size of the variable byte integer that starts `input`, or `None` if `input` ends
 /// inside it. Source: section 1.5.5.
 #[inline]
@@ -125,9 +135,6 @@ pub(crate) fn parse_varint(input: &[u8]) -> Result<Option<(u32, usize)>, DecodeE
         let Some(&byte) = input.get(index) else {
             return Ok(None);
         };
-        if byte == 0 && index > 0 {
-            break;
-        }
         value |= u32::from(byte & 0x7F) << (7 * index);
         if byte < 0x80 {
             return Ok(Some((value, index + 1)));

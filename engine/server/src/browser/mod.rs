@@ -116,6 +116,9 @@ pub struct Written {
     pub partition: u32,
     /// The offset.
     pub offset: u64,
+    /// Why no MQTT subscriber gets the record, although its topic is for MQTT messages.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 /// Reads and writes records, publishes, and shows the MQTT state, with the rights of `who`. It has

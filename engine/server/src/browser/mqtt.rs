@@ -101,6 +101,7 @@ impl Browser {
             |name: &String| self.allows(who, Operation::Describe, (ResourceType::Topic, name));
         Ok(Written {
             topic: name.filter(is_visible),
+            warning: None,
             partition,
             offset: offset.0,
         })

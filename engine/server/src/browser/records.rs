@@ -8,6 +8,7 @@ use highwater_broker::access::{ReadFailure, await_quota};
 use highwater_metadata::acl::{Identity, Operation, ResourceType};
 use highwater_metadata::quotas::QuotaKey;
 use highwater_metadata::{MetadataState, Topic};
+use highwater_protocol_admin::CheckRecords;
 use highwater_protocol_peer::{Response, SeekQuery, SeekResult, SeekTarget};
 use highwater_record::partition_for_key;
 use highwater_runtime::task::{timeout, yield_now};
@@ -92,6 +93,10 @@ impl Browser {
             &self.server.kafka,
             TopicIdPartition::new(found.id, partition),
         );
+        let check = CheckRecords {
+            topic: topic.to_owned(),
+            records: vec![(record.key.clone(), record.value.is_some())],
+        };
         let written = kafka.produce_single(&self.router, who, key, record).await;
         self.audit(
             who,
@@ -100,10 +105,14 @@ impl Browser {
             written.as_ref().map(|it| (partition, *it)),
         );
         let offset = written?;
+        let mut check = self.router.call_local(check).await.unwrap_or_default();
+        let sees = |it: &str| self.allows(who, Operation::Describe, (ResourceType::Topic, it));
+        check.mapped_topic.take_if(|it| !sees(it));
         Ok(Written {
             topic: Some(topic.to_owned()),
             partition,
             offset: offset.0,
+            warning: check.warning(),
         })
     }
 }

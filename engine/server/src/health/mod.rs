@@ -19,6 +19,7 @@ mod slow_disks;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod unmappable;
 
 use crate::Server;
 use facts::BrokerFacts;

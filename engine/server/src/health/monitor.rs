@@ -19,7 +19,7 @@ use highwater_types::{BrokerId, TopicId, plant};
 use super::facts::{BrokerFacts, ClusterFacts, Facts};
 use super::remote::BackupFacts;
 use super::rules::assess;
-use super::{Report, TlsProbe, limits, retention, security, tls};
+use super::{Report, TlsProbe, limits, retention, security, tls, unmappable};
 use crate::peer::{BrokerHealth, DescribeBrokerHealth, FailingBridge};
 
 /// The pause between two polls of the other brokers.
@@ -216,6 +216,11 @@ impl Monitor {
         }
         security_digests.extend(self.tls_probe.get().into_iter().flat_map(tls::entries));
         security_digests.extend(limits::entries(&self.broker));
+        let recent = self
+            .mqtt
+            .stats()
+            .recent_unmappable(self.broker.runtime().mono());
+        security_digests.extend(recent.into_iter().map(unmappable::entry));
         let store_problems = self.broker.tiers().store().problems();
         BrokerHealth {
             is_disk_full: self.broker.disk_is_full(),

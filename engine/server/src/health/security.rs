@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use highwater_metadata::StaticSettings;
-use highwater_metadata::settings::Layers;
+use highwater_metadata::settings::{Layers, Protocol};
 use highwater_sasl::ScramHash;
 use highwater_types::BrokerId;
 
@@ -24,6 +24,8 @@ const BROKER_KEYS: &[(&str, &[char])] = &[
     ("connections.max.reauth.ms", &[]),
     ("console.mode", &[]),
     ("http.metrics.anonymous", &[]),
+    ("mqtt.acl.mode", &[]),
+    ("mqtt.drop.denied.publishes", &[]),
     ("mqtt.websocket.allowed.origins", &[',']),
     (INITIAL_USERS, &[',']),
     ("sasl.oauthbearer.expected.audience", &[',']),
@@ -66,6 +68,15 @@ pub(super) fn digests(statics: &StaticSettings, has_authorizer: bool) -> Vec<(St
         };
         let mut add = |key, digest| digests.push((format!("{key} of {}", listener.name), digest));
         add("security protocol", digest(listener.security.name(), &[]));
+        if !matches!(listener.protocol, Protocol::Kafka | Protocol::Http) {
+            let login = listener.mqtt_login;
+            add("mqtt.allow.anonymous", login.allows_anonymous.into());
+            add("mqtt.trust.username", login.trusts_username.into());
+            add(
+                "mqtt.username.as.client.id",
+                login.replaces_client_id.into(),
+            );
+        }
         if listener.security.has_sasl() {
             let key = "sasl.enabled.mechanisms";
             add(key, digest(&effective(key), &[',']));

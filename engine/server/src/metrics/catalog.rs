@@ -135,13 +135,13 @@ metrics! {
     MqttPresenceQueued: Gauge "mqtt_presence_queued_records" []
         "Presence records that wait for `__mqtt_presence`.";
     MqttPresenceSkipped: Counter "mqtt_presence_skipped_total" []
-        "Connections without presence records, because too many records were queued.";
+        "Times that the connect record of a connection was postponed, because too many records were queued.";
     MqttWillsSuperseded: Counter "mqtt_superseded_wills_total" []
         "Wills that `mqtt.will.skip.superseded` has dropped.";
     MqttPublishes: Counter "mqtt_publishes_total" [direction qos]
         "PUBLISH packets that were `received` or `sent`, including retransmissions.";
     MqttDropped: Counter "mqtt_dropped_messages_total" [reason]
-        "Messages that subscribers did not get: `expired`, `oversized` for the client, `deleted` by retention, or Kafka records that are `unmappable`.";
+        "Messages that subscribers did not get: `denied` without an error to the publisher, `expired`, `oversized` for the client, `deleted` by retention, or Kafka records that are `unmappable`.";
     MqttDroppedHeaders: Counter "mqtt_dropped_headers_total" []
         "Kafka headers that could not be delivered as user properties.";
     MqttReplays: Counter "mqtt_replays_total" []

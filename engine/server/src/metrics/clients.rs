@@ -86,6 +86,7 @@ pub(super) fn add_mqtt(
     scrape.count(M::MqttRetained, &[], totals.retained.unwrap_or(0));
     let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     for (reason, counter) in [
+        ("denied", &stats.denied_messages),
         ("expired", &stats.expired_messages),
         ("oversized", &stats.oversized_messages),
         ("deleted", &stats.deleted_offsets),

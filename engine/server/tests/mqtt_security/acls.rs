@@ -96,7 +96,7 @@ fn each_filter_of_a_subscribe_needs_its_own_right() {
         world.allow("alice", Read, "group:g").await;
         let filters = [
             "a/+",
-            "#",
+            "b/#",
             "$share/h/a",
             "$share/g/b",
             "$share/g/a",

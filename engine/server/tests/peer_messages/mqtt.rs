@@ -79,6 +79,42 @@ pub(super) fn sessions() -> Vec<Vec<Sample>> {
     ]
 }
 
+pub(super) fn presence() -> Vec<Vec<Sample>> {
+    let key = SessionKey::new("c".into(), "u");
+    let operation = |request| SessionOperation {
+        key: key.clone(),
+        request,
+    };
+    let start = SessionRequest::StartPresence {
+        connection: CONNECTION,
+        address: "a".into(),
+    };
+    let acquired = SessionResponse::AcquiredWithoutPresence {
+        epoch: 2,
+        resumed: None,
+    };
+    let list = SessionRequest::ListOnline {
+        partition: 3,
+        prefix: "p".into(),
+    };
+    let online = SessionResponse::Online {
+        clients: vec![OnlineClient {
+            key: key.clone(),
+            address: "a".into(),
+            broker: BrokerId(2),
+        }],
+        next: Some(key.clone()),
+    };
+    let mut all = vec![
+        exchange(operation(start), [acquired]),
+        exchange(operation(list), [online]),
+    ];
+    for sample in all.iter_mut().flatten() {
+        sample.level = ClusterLevel::DYNAMIC_PRESENCE;
+    }
+    all
+}
+
 pub(super) fn filtered_read() -> Vec<Vec<Sample>> {
     let read = FilteredRead {
         partition: PARTITION,

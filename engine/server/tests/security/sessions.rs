@@ -16,6 +16,7 @@ fn client() -> Accepted {
         mechanisms: Vec::new(),
         tls: None,
         trusted_proxies: Default::default(),
+        mqtt_login: Default::default(),
     };
     Accepted {
         peer: ([10, 0, 0, 9], 1).into(),

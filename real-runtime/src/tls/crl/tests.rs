@@ -89,6 +89,8 @@ fn write_files(dir: &TempDir, trusted: &[&Holder], lists: &str) -> TlsSettings {
         crl: Some(write("crl", lists)),
         client_auth: ClientAuth::Required,
         principal_mapping: "DEFAULT".parse().unwrap(),
+        record_bytes_max: None,
+        openssl: None,
     }
 }
 

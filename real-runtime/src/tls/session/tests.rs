@@ -13,6 +13,7 @@ use rustls::{
 
 use super::*;
 use crate::tls::provider;
+use crate::tls::rustls_connection::RustlsConnection;
 
 struct Pair {
     client: ClientConnection,
@@ -32,7 +33,7 @@ impl Pair {
         let server = server
             .with_no_client_auth()
             .with_single_cert(vec![own.cert.der().clone()], key);
-        let server = UnbufferedServerConnection::new(Arc::new(server.expect("the key matches")));
+        let server = RustlsConnection::server(Arc::new(server.expect("the key matches")));
         let mut roots = RootCertStore::empty();
         roots.add(own.cert.der().clone()).expect("it is valid");
         let client = ClientConfig::builder_with_provider(provider());
@@ -46,7 +47,7 @@ impl Pair {
         client.set_buffer_limit(None);
         Self {
             client,
-            server: Session::new(Side::Server(server.expect("a server"))).expect("a session"),
+            server: Session::new(server.expect("a server"), None).expect("a session"),
             received: Vec::new(),
         }
     }
@@ -168,8 +169,14 @@ fn parts_of_any_size_are_sent_in_full_records() {
         50_000,
         BATCH_BYTES + 1,
     ];
-    for (version, overhead) in [(&TLS12, 29), (&TLS13, 22)] {
+    for (version, overhead, record_len) in [
+        (&TLS12, 29, RECORD_BYTES),
+        (&TLS13, 22, RECORD_BYTES),
+        (&TLS12, 29, 63),
+        (&TLS13, 22, 928),
+    ] {
         let mut pair = Pair::new(version, None).connected(4_096);
+        pair.server.record_len = record_len;
         for seed in 0..16 {
             let mut rng = ChaCha8Rng::seed_from_u64(seed);
             let parts = (0..seed).map(|_| {
@@ -180,7 +187,7 @@ fn parts_of_any_size_are_sent_in_full_records() {
             let expected = parts.concat();
             let (received, ciphertext_len) = pair.send(parts);
             assert!(received == expected, "seed {seed}");
-            let records = expected.len().div_ceil(RECORD_BYTES);
+            let records = expected.len().div_ceil(record_len);
             assert_eq!(
                 ciphertext_len,
                 expected.len() + records * overhead,

@@ -73,10 +73,9 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
         "mqtt.sessions.topic.segment.bytes log.segment.bytes",
         OneOf(&["4096", "32768"]),
     ),
-    (
-        "mqtt.presence.enable mqtt.will.skip.superseded",
-        OneOf(&["true"]),
-    ),
+    // With "false", the MQTT workload turns presence on and off.
+    ("mqtt.presence.enable", BOOL),
+    ("mqtt.will.skip.superseded", OneOf(&["true"])),
     ("offsets.commit.timeout.ms", OneOf(&["2000"])),
     (
         "peer.compression",
@@ -95,7 +94,7 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
          mqtt.retention.bytes
          transactional.id.expiration.ms mqtt.shared.by.name.groups mqtt.bridges
          mqtt.max.keep.alive.seconds broker.drained mqtt.drain.clients.per.second
-         mqtt.drain.will.grace.seconds",
+         mqtt.drain.will.grace.seconds mqtt.queue.qos0.messages",
         Planned,
     ),
     (
@@ -139,6 +138,7 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
          sasl.oauthbearer.expected.issuer sasl.oauthbearer.jwks.endpoint.refresh.ms
          sasl.oauthbearer.jwks.endpoint.url sasl.oauthbearer.sub.claim.name
          security.inter.broker.protocol ssl.client.auth ssl.key.location ssl.keystore.location
+         ssl.max.record.bytes ssl.openssl.ciphers ssl.openssl.min.version ssl.provider
          ssl.crl.location ssl.principal.mapping.rules ssl.truststore.location mqtt.bridge.files.dir",
         Not("TLS, OAUTHBEARER and password files are not simulated"),
     ),
@@ -146,6 +146,15 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
         "allow.everyone.if.no.acl.found auto.create.topics.enable mqtt.client.id.header
          quota.state.min.bytes.per.second quota.window.size.seconds",
         Not("the checkers' models of ACLs, topics, headers and quotas assume one value"),
+    ),
+    ("mqtt.acl.mode mqtt.drop.denied.publishes", Planned),
+    (
+        "mqtt.allow.anonymous mqtt.trust.username mqtt.username.as.client.id",
+        Not("it only selects the user and the client id of a CONNECT, which the checkers must know"),
+    ),
+    (
+        "mqtt.max.outbound.topic.aliases mqtt.max.session.expiry.seconds",
+        Not("simulated clients accept no topic aliases, and draw their own session expiry"),
     ),
     ("memory.limit", Planned),
     (

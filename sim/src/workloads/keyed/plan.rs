@@ -392,7 +392,9 @@ impl WorkloadPlan for KeyedPlan {
         tables
     }
 
-    fn configure(&self, _: &Plan, setup: &mut Setup) {
+    fn configure(&self, plan: &Plan, setup: &mut Setup) {
+        // Subscribers get no tombstones.
+        setup.has_unmappable_records |= plan.keyed_topics.iter().any(|it| it.0 == MQTT_TOPIC);
         setup.has_replicated_defaults = true;
         setup.hubs = setup.hubs.max(self.subscribers.min(1));
         let (id, group) = TRANSACTIONAL_IDS[0];

@@ -17,7 +17,7 @@ const ADDED_PARTITIONS_MAX: u64 = 3;
 /// Puts `mqtt.messages` into a budget, unless the plan maps another topic.
 pub(super) fn add(plan: &mut Plan, rng: &mut SimRng) {
     if plan.setup().mapping_rules.is_empty()
-        && !plan.enables("mqtt.presence.enable")
+        && !plan.settings.contains_key("mqtt.presence.enable")
         && let Some(topic) = &mut plan.mqtt_topic
     {
         let kept = pick(rng, 500, 3_000);

@@ -7,7 +7,7 @@ mod delivery;
 pub mod expiry;
 mod order;
 pub mod presence_records;
-mod replay;
+pub(super) mod replay;
 mod retained;
 pub mod session;
 mod shared;

@@ -4,6 +4,7 @@ mod client;
 mod connection;
 mod drains;
 mod message;
+mod presence;
 mod publisher;
 mod remote_broker;
 mod replays;
@@ -45,6 +46,7 @@ pub(super) fn start(run: &Rc<Run>, plan: &MqttPlan) {
         let (behind_ms, ahead_ms) = run.plan.clock_errors_ms();
         history.clock_error = Duration::from_millis((behind_ms.max(0) + ahead_ms.max(0)) as u64);
         history.will_grace = Duration::from_secs(setting(&run.plan, mqtt::plan::WILL_GRACE));
+        history.queues_qos0 = run.plan.enables(mqtt::plan::QUEUE_QOS0);
         history.message_expiry_s = plan.message_expiry_s;
         history.has_routing_changes = plan.routing_pause_max.is_some();
         history.is_single_node = run.cluster.is_single_node();
@@ -64,6 +66,7 @@ pub(super) fn start(run: &Rc<Run>, plan: &MqttPlan) {
     if let Some(bridge) = plan.bridge {
         remote_broker::start(run, bridge);
     }
+    presence::start(run);
     for (number, client) in plan.clients.iter().enumerate() {
         MqttClient::spawn(run, format!("mqtt{number}"), client.clone());
     }
@@ -112,6 +115,7 @@ pub(crate) async fn finish(run: &Rc<Run>) -> Result<(), Failure> {
     if run.plan.enables("mqtt.presence.enable") {
         wait(&|| check::presence_records::check(run.history.borrow().mqtt())).await?;
     }
+    presence::finish(run).await?;
     session_list::await_expiry(run).await?;
     wait(&|| mqtt::budget::check(run)).await?;
     let last_client_began = exec::now();

@@ -46,6 +46,8 @@ pub struct MqttHistory {
     pub drains: BTreeMap<(u8, u64), Disturbances>,
     /// `mqtt.drain.will.grace.seconds`.
     pub will_grace: Duration,
+    /// `mqtt.queue.qos0.messages`.
+    pub queues_qos0: bool,
     /// The expiry interval of the messages that have one, in seconds.
     pub message_expiry_s: u32,
     /// An upper bound of the error with which the brokers' wall clocks measure an interval.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use highwater_protocol_mqtt::{QoS, Version};
-use highwater_sim_runtime::{SimRng, chance};
+use highwater_sim_runtime::{SimRng, chance, stream};
 use serde::{Deserialize, Serialize};
 
 use super::bridge_plan::BridgePlan;
@@ -20,6 +20,9 @@ const MQTT_PERMILLE: u32 = 300;
 
 /// The setting that makes a broker announce a Server Keep Alive.
 pub(super) const KEEP_ALIVE_LIMIT: &str = "mqtt.max.keep.alive.seconds";
+
+/// The setting that keeps QoS 0 messages for offline sessions.
+pub(super) const QUEUE_QOS0: &str = "mqtt.queue.qos0.messages";
 
 /// The settings of a drain.
 pub(super) const DRAIN_RATE: &str = "mqtt.drain.clients.per.second";
@@ -300,6 +303,9 @@ impl WorkloadPlan for MqttPlan {
         if chance(rng, 200) {
             plan.settings
                 .insert(KEEP_ALIVE_LIMIT, KEEP_ALIVE.as_secs().to_string());
+        }
+        if chance(&mut stream(plan.seed, "plan.mqtt-queue-qos0"), 150) {
+            plan.settings.insert(QUEUE_QOS0, "true".to_owned());
         }
         if mqtt.routing_pause_max.is_none() && chance(rng, 150) {
             super::budget::add(plan, rng);

@@ -32,6 +32,8 @@ pub struct Message {
 
 /// The state that the clients of the workload share, and the checks of what they observe.
 pub struct Checker {
+    /// See [`super::SecurePlan::mosquitto`].
+    pub is_mosquitto: bool,
     pub run: Rc<Run>,
     pub model: Rc<RefCell<Model>>,
     pub messages: Rc<RefCell<Vec<Message>>>,
@@ -63,23 +65,26 @@ impl Checker {
     /// request.
     pub fn check_decision(&self, what: &str, window: &Window, access: Access<'_>, allowed: bool) {
         let is_possible = self.is_possible(window, |values| {
-            let acls = |permission| {
-                let applies = move |index: &usize| {
-                    ACLS[*index].permission == permission && ACLS[*index].applies_to(access)
-                };
-                let indices = (0..ACLS.len()).filter(applies);
-                indices.map(|index| values(Entry::Acl(index)))
-            };
-            let (mut allows, mut denies) = (acls(Permission::Allow), acls(Permission::Deny));
-            // No ACL of the model allows a client id, so none needs one.
-            let needs_allow = !matches!(access.2, Resource::ClientId(_));
-            if allowed {
-                (!needs_allow || allows.any(|it| it.contains(&PRESENT)))
-                    && denies.all(|it| it.contains(&None))
-            } else {
-                needs_allow && allows.all(|it| it.contains(&None))
-                    || denies.any(|it| it.contains(&PRESENT))
+            // The first ACL that exists decides.
+            let mut order =
+                Vec::from_iter((0..ACLS.len()).filter(|it| ACLS[*it].applies_to(access)));
+            let is_mqtt = matches!(access.2, Resource::Message(_));
+            order.sort_by_key(|it| {
+                let is_late = self.is_mosquitto && is_mqtt && ACLS[*it].is_pattern();
+                (is_late, ACLS[*it].permission == Permission::Allow)
+            });
+            for index in order {
+                let values = values(Entry::Acl(index));
+                let is_allow = ACLS[index].permission == Permission::Allow;
+                if is_allow == allowed && values.contains(&PRESENT) {
+                    return true;
+                }
+                if !values.contains(&None) {
+                    return false;
+                }
             }
+            // No ACL of the model allows a client id, so none needs one.
+            allowed == matches!(access.2, Resource::ClientId(_))
         });
         if is_possible {
             return;
@@ -99,6 +104,14 @@ impl Checker {
         let acls: Vec<String> = acls.map(|it| self.describe(Entry::Acl(it))).collect();
         let detail = format!("{what}: {access} was {decided}; {}", acls.join("; "));
         self.fail(property, detail, window.start());
+    }
+
+    /// Checks the response to a request that mosquitto accepts whatever the ACLs are.
+    pub fn check_accepted(&self, what: &str, accepted: bool, since: Duration) {
+        if !accepted {
+            let property = "mosquitto's rules: no subscription or will is rejected";
+            self.fail(property, format!("{what} was rejected"), since);
+        }
     }
 
     /// Checks that a broker may have accepted or rejected the password `number` during `window`.

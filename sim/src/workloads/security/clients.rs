@@ -83,6 +83,10 @@ pub(crate) fn broker_settings(plan: SecurePlan) -> Vec<(&'static str, String)> {
         ("connections.max.reauth.ms", reauthentication_ms.to_string()),
         ("quota.window.num", metered::WINDOW_COUNT.to_string()),
     ];
+    if plan.mosquitto {
+        settings.push(("mqtt.acl.mode", "mosquitto".to_owned()));
+        settings.push(("mqtt.drop.denied.publishes", "true".to_owned()));
+    }
     settings.extend(plan.retained_limit.then(retained_limit::setting));
     settings.extend(
         plan.greedy
@@ -107,6 +111,7 @@ pub(crate) struct SecureWorkload {
 impl SecureWorkload {
     pub fn new(run: &Rc<Run>, plan: SecurePlan) -> Self {
         let checker = Checker {
+            is_mosquitto: plan.mosquitto,
             run: Rc::clone(run),
             model: Rc::clone(run.state()),
             messages: Rc::clone(run.state()),

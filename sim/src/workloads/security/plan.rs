@@ -28,6 +28,9 @@ pub struct SecurePlan {
     /// Whether each tenant has an MQTT client.
     #[serde(default)]
     pub mqtt: bool,
+    /// Whether the brokers have `mqtt.acl.mode=mosquitto` and `mqtt.drop.denied.publishes`.
+    #[serde(default)]
+    pub mosquitto: bool,
     /// Whether these clients only test a small `mqtt.max.retained.bytes`. The plan must have no other
     /// MQTT publishers.
     #[serde(default)]
@@ -109,6 +112,7 @@ impl WorkloadPlan for SecurePlan {
             retained_limit: false,
             kafka: !mqtt || chance(rng, 600),
             mqtt,
+            mosquitto: mqtt && plan.seed.is_multiple_of(3),
             quota: chance(rng, 400),
             audit_topic: chance(rng, 400),
             greedy: chance(rng, 500).then(|| one_of(rng, attacks)),

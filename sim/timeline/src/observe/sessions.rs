@@ -311,7 +311,9 @@ impl Connection {
     fn written(&mut self, log: &mut EventLog, packet: &[u8]) {
         let (broker, client) = (log.broker, &self.client);
         match Packet::decode(packet, self.version, Sender::Server) {
-            Ok(Packet::Publish(it)) if !it.topic.starts_with("$SYS/") => {
+            Ok(Packet::Publish(it))
+                if !it.topic.starts_with("$SYS/") && it.topic != "$replay/end" =>
+            {
                 let Some(record) = self.encoded.pop_front() else {
                     return;
                 };

@@ -6,9 +6,10 @@ import threading
 
 
 class Balancer:
-    """Forwards the first connection to node 1, and later ones to any running node."""
+    """Forwards the first connection to node 1, and later ones to any running node. While it runs, `preferred` gets all."""
 
-    def __init__(self, world):
+    def __init__(self, world, preferred=None):
+        self.preferred = preferred
         self.world, self.listener = world, socket.create_server(("127.0.0.1", 0))
         self.port = self.listener.getsockname()[1]
         self.connection_count, self.is_open = 0, threading.Event()
@@ -26,8 +27,11 @@ class Balancer:
         while True:
             client, _ = self.listener.accept()
             self.is_open.wait()
+            node = None if self.connection_count else 1
+            if self.preferred and self.world.cluster.brokers[self.preferred].is_alive():
+                node = self.preferred
             try:
-                host, port = self.world.address(None if self.connection_count else 1).rsplit(":", 1)
+                host, port = self.world.address(node).rsplit(":", 1)
                 broker = socket.create_connection((host, int(port)))
             except OSError:
                 client.close()

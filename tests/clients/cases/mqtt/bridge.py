@@ -269,7 +269,7 @@ def an_outbound_bridge_of_the_startup_settings_runs_before_any_client_connects(w
 @case("bridge", nodes=(1,), settings=FILES)
 def an_outbound_bridge_with_an_invalid_definition_is_rejected(world):
     valid = "a mqtt://127.0.0.1:1 out=t"
-    options = ("out=a/#/b", "in=", "qos=2", "version=4", "colour=red", "word", "local.prefix=+/", "remote.prefix=#/",
+    options = ("out=a/#/b", "in=", "qos=3", "version=4", "colour=red", "word", "local.prefix=+/", "remote.prefix=#/",
                "user=u password.file=/etc/passwd", "user=u password.file=../secret")
     for definition in ("a", "a out=t", "a mqtt://127.0.0.1:1", "a http://127.0.0.1:1 out=t", "a mqtt://127.0.0.1:70000 out=t",
                        f"{valid},{valid}", "a mqtts://127.0.0.1:1 out=t key.file=without-certificate.pem",

@@ -45,9 +45,10 @@ def expect(client, messages):
     equal(*(sorted(some, key=lambda one: one.topic) for some in (got, messages)), f"messages of {client.client_id}")
 
 
-@case("mapping", settings=("mqtt.mapping.rules=a/b/# -> inner, a/# -> outer, dev/+/# -> devices hash 2",))
+@case("mapping", settings=("mqtt.mapping.rules=a/b/# -> inner, a/# -> outer",))
 def the_first_matching_rule_chooses_the_topic_and_its_levels_the_partition(world):
     highwater(world, "topic", "create", "devices", "--partitions", "8")
+    highwater(world, "map", "set", "dev/+/#", "devices", "--hash", "2")
     reader = world.subscriber("#")
     devices = [f"dev/{device}/{kind}" for device in "pqr" for kind in "wxyz"]
     sent = [Message(name) for name in ["a/b/1", "a/c", "other", *devices]]
@@ -161,10 +162,11 @@ def retained_messages_and_wills_follow_the_rules(world):
     expect(world.subscriber("#"), kept)
 
 
-@case("mapping", nodes=(3,), processes=True, settings=("mqtt.mapping.rules=down/# -> down",))
+@case("mapping", nodes=(3,), processes=True)
 def an_unavailable_topic_blocks_only_the_subscriptions_that_can_match_it(world):
     kafka, kept = world.kafka(), Message("up/kept", b"kept", retain=True)
     confluent.result(kafka.admin().create_topics([cka.NewTopic("down", 1, replica_assignment=[[3]])]), "down")
+    highwater(world, "map", "set", "down/#", "down")
     world.connect(node=1).publish(Message("down/history"), kept)
     world.session("offline", "up/live", node=1).disconnect()
     world.cluster.kill(3)

@@ -48,7 +48,7 @@ def every_connection_has_two_records_also_if_its_broker_is_killed(world):
             equal(got.get(key), expected[key], f"the records of {key} for {reader}")
 
     count = sum(map(len, expected.values()))
-    lines = program(command(world, "sub", *watch, "-v", "-C", str(count), "-W", "40")).splitlines()
+    lines = program(command(world, "sub", *watch, "-R", "-v", "-C", str(count), "-W", "40")).splitlines()
     check((line.removeprefix("$presence/").split(" ", 1) for line in lines), "mosquitto_sub")
     # The watcher has connected twice.
     check(((one.key.decode(), one.value) for one in world.kafka().read(TOPIC, count + 4)), "a Kafka consumer")

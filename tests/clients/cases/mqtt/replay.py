@@ -68,7 +68,9 @@ def sub_since_replays_from_an_age_or_a_time_in_any_offset(world):
     for since, skipped in (("earliest", 0), ("1970-01-01", 0), ("15m", 3), (rfc3339(at, 2), 2), (rfc3339(at + 1, -5), 3)):
         want = [f"t {name}" for name in AGES][skipped:] + ["u other"]
         output = program([world.binary, "sub", "t", "u", "--since", since, "-n", str(len(want)), "--mqtt", world.address()])
-        equal(output.splitlines(), want, f"output since {since}")
+        times, lines = zip(*(line.split(" ", 1) for line in output.splitlines()))
+        equal(list(lines), want, f"output since {since}")
+        equal(times[-2], rfc3339(at + AGES["minutes"]).replace("Z", ".000Z"), "the time of the newest record of t")
 
 
 @case("replay")

@@ -24,7 +24,7 @@ class World:
 
     def __init__(self, launcher, count, cluster):
         self.binary, self.directory, self.count = launcher.binary, launcher.directory, count
-        self.cluster, self.brokers = cluster, list(cluster.brokers.values())
+        self.cluster, self.brokers = cluster, list(cluster.brokers.values()) if cluster else []
         self.turn, self.names = itertools.cycle(range(1, count + 1)), itertools.count(1)
         # Kept so that no connection is closed by the garbage collector.
         self.clients = []

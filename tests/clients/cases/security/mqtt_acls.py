@@ -10,7 +10,6 @@ from harness.mqtt import wire
 from harness.mqtt.client import MARKER
 from harness.mqtt.wire import Message
 
-from .. import confluent
 from . import scram
 from .acls import DENY
 from .brokers import ADMIN
@@ -69,14 +68,14 @@ def a_denied_publish_is_reported_and_reaches_no_subscriber(world):
 
 
 @case("mqtt acls")
-def a_subscription_needs_a_rule_that_covers_it_and_gets_no_denied_message(world):
+def a_subscription_needs_a_rule_that_overlaps_it_and_gets_no_denied_message(world):
     allow_markers(world)
     world.acls.allow("alice", "READ", "mqtt:a/#", "mqtt:b/+", "group:workers")
     world.acls.allow("bob", "READ", "mqtt:#")
     world.acls.deny("alice", "READ", "mqtt:a/secret/#")
     admin = connect(world, ADMIN)
     admin.publish(Message("a/open", b"kept", retain=True), Message("a/secret/1", b"kept", retain=True))
-    codes = {"a/+/c": 1, "b/+": 1, "b/#": NOT_AUTHORIZED, "#": NOT_AUTHORIZED, "+/c": NOT_AUTHORIZED,
+    codes = {"a/+/c": 1, "b/+": 1, "b/#": 1, "#": 1, "b/+/c": NOT_AUTHORIZED,
              "a/secret/1": NOT_AUTHORIZED, "$share/workers/b/1": 1, "$share/others/b/1": NOT_AUTHORIZED,
              "$share/workers/c": NOT_AUTHORIZED}
     equal(dict(zip(codes, connect(world, "alice").subscribe(*codes))), codes, "SUBACK")
@@ -133,10 +132,8 @@ def kafka_read(world, user, topic):
     return None if error is None or error.code() == ck.KafkaError._PARTITION_EOF else error.name()
 
 
-def create(world, *topics):
-    created = world.admin.create_topics([ck.admin.NewTopic(topic, 1) for topic in topics])
-    for topic in topics:
-        confluent.result(created, topic)
+def await_mapped_topics(world):
+    eventually(lambda: {"payments", "logs"} <= set(world.admin.list_topics(timeout=10).topics), "the topics of the rules")
     world.acls.await_metadata()
 
 
@@ -147,7 +144,7 @@ DENIED = "TOPIC_AUTHORIZATION_FAILED"
 @case("mqtt acls", settings=MAPPED)
 def a_kafka_deny_also_applies_to_the_mqtt_names_of_the_topic(world):
     allow_markers(world)
-    create(world, "payments", "logs")
+    await_mapped_topics(world)
     world.acls.allow("alice", "ALL", "mqtt:#")
     world.acls.allow("bob", "ALL", "topic:*")
     admin, alice = connect(world, ADMIN), subscriber(world, "alice", "#")
@@ -165,7 +162,7 @@ def a_kafka_deny_also_applies_to_the_mqtt_names_of_the_topic(world):
 
 @case("mqtt acls", settings=MAPPED)
 def an_mqtt_deny_also_applies_to_the_kafka_topics_that_may_hold_the_messages(world):
-    create(world, "payments", "logs")
+    await_mapped_topics(world)
     connect(world, ADMIN, "stored", **STORED).publish(Message("pay/secret", b"kept", retain=True), Message("other"))
     world.acls.allow("bob", "ALL", "topic:*", "group:unused")
     topics = ("payments", MESSAGES, "__mqtt_retained", "__mqtt_sessions", "logs")

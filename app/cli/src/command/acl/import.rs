@@ -5,12 +5,14 @@
 //! Source: mosquitto.conf(5), `acl_file`.
 
 use std::collections::BTreeSet;
+use std::io::Write;
 
 use highwater_metadata::acl::{Acl, Identity, Operation, PatternType, Permission, ResourceType};
 
 use super::{WILDCARD, report};
 use crate::command::failure::Failure;
 use crate::command::mosquitto::{self, BATCH_COUNT, ImportArgs};
+use crate::command::terminal;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -24,9 +26,23 @@ a line is malformed, nothing is imported.";
 const DENY_NOTE: &str = "note: this deny also applies to Kafka clients, for every topic that may \
     hold such messages; `highwater map set` gives them a topic of their own";
 
+const SETTINGS_NOTE: &str = "\
+For the same behaviour as mosquitto, start every broker with these settings:
+  mqtt.acl.mode=mosquitto
+      accepts every subscription except a replay, and lets topic lines override pattern lines
+  mqtt.drop.denied.publishes=true
+      acknowledges and drops a denied MQTT 3 publish, and ignores a denied will, instead of closing
+      the connection; the device cannot tell that its message is lost
+  mqtt.allow.anonymous=true
+      only if mosquitto.conf has allow_anonymous true and a password_file
+  mqtt.trust.username=true
+      only if it has neither a password_file nor user names from certificates";
+
 /// Why a line has no ACL.
 #[derive(Debug)]
 enum Untranslated {
+    /// The line has no effect in mosquitto either.
+    Unused,
     /// The other lines can be imported.
     Skipped(String),
     /// The other lines could allow too much without it.
@@ -43,6 +59,10 @@ pub(super) fn run(args: &ImportArgs) -> Result<(), Failure> {
                 }
                 acls.insert(acl);
             }
+            Err(Untranslated::Unused) => args.report(
+                number,
+                "note: ignored, as in mosquitto: rules apply to topic names, without $share/GROUP/",
+            )?,
             Err(Untranslated::Skipped(why)) => {
                 args.report(number, format_args!("skipped: {why}"))?;
                 skipped_count += 1;
@@ -61,7 +81,8 @@ pub(super) fn run(args: &ImportArgs) -> Result<(), Failure> {
     }
     // No allow is created before every deny exists.
     let (denies, allows): (Vec<_>, Vec<_>) = acls
-        .into_iter()
+        .iter()
+        .cloned()
         .partition(|it| it.permission == Permission::Deny);
     let mut client = (!args.dry_run)
         .then(|| args.bootstrap.connect())
@@ -72,6 +93,16 @@ pub(super) fn run(args: &ImportArgs) -> Result<(), Failure> {
             None => report("would create", batch, batch.iter().map(|_| Ok(())))?,
         }
     }
+    if let Some(client) = &mut client {
+        let existing = client.acls(Some(ResourceType::MqttTopic))?;
+        for acl in existing.iter().filter(|it| !acls.contains(it)) {
+            writeln!(
+                terminal::stderr(),
+                "warning: not in the file, but in force until `highwater acl delete`: {acl}"
+            )?;
+        }
+    }
+    writeln!(terminal::stderr(), "{SETTINGS_NOTE}")?;
     mosquitto::conclude(skipped_count)
 }
 
@@ -85,14 +116,16 @@ fn translate(text: &str) -> Vec<(usize, Result<Acl, Untranslated>)> {
                 continue;
             }
             Some(("topic", rule)) => {
-                parse_rule(user.unwrap_or(Identity::ANONYMOUS), rule, |filter| {
-                    if filter.contains("%u") || filter.contains("%c") {
-                        return Err("mosquitto replaces %u and %c only in pattern lines".to_owned());
-                    }
-                    user.map_or(Ok(()), mosquitto::check_user)
-                })
+                // mosquitto replaces %u and %c only in pattern lines.
+                let rule = rule.replace("%u", "%%u").replace("%c", "%%c");
+                let checked = user.map_or(Ok(()), mosquitto::check_user);
+                parse_rule(user.unwrap_or(Identity::ANONYMOUS), &rule, checked)
             }
-            Some(("pattern", rule)) => parse_rule(WILDCARD, rule, |_| Ok(())),
+            Some(("pattern", rule)) if rule.contains("%%u") || rule.contains("%%c") => {
+                let why = "%%u and %%c stand for the texts %u and %c here";
+                parse_rule(WILDCARD, rule, Err(why.to_owned()))
+            }
+            Some(("pattern", rule)) => parse_rule(WILDCARD, rule, Ok(())),
             _ => Err(Untranslated::Fatal(
                 "expected user NAME, topic [ACCESS] FILTER or pattern [ACCESS] FILTER".to_owned(),
             )),
@@ -102,12 +135,8 @@ fn translate(text: &str) -> Vec<(usize, Result<Acl, Untranslated>)> {
     all
 }
 
-/// Parses `[ACCESS] FILTER`. `check` gets the filter, and rejects what has another meaning here.
-fn parse_rule(
-    user: &str,
-    rule: &str,
-    check: impl Fn(&str) -> Result<(), String>,
-) -> Result<Acl, Untranslated> {
+/// Parses `[ACCESS] FILTER`. `checked` is an error if the line would have another meaning here.
+fn parse_rule(user: &str, rule: &str, checked: Result<(), String>) -> Result<Acl, Untranslated> {
     let (access, filter) = split_word(rule).unwrap_or(("readwrite", rule));
     let (permission, operation) = match access {
         "read" => (Permission::Allow, Operation::Read),
@@ -119,6 +148,9 @@ fn parse_rule(
             return Err(Untranslated::Fatal(why.to_owned()));
         }
     };
+    if filter.starts_with("$share/") {
+        return Err(Untranslated::Unused);
+    }
     let acl = Acl {
         resource_type: ResourceType::MqttTopic,
         name: filter.to_owned(),
@@ -128,7 +160,7 @@ fn parse_rule(
         operation,
         permission,
     };
-    match check(filter).and(acl.check().map_err(|it| it.to_string())) {
+    match checked.and(acl.check().map_err(|it| it.to_string())) {
         Ok(()) => Ok(acl),
         Err(why) if permission == Permission::Allow => Err(Untranslated::Skipped(why)),
         Err(why) => Err(Untranslated::Fatal(why)),
@@ -158,17 +190,19 @@ mod tests {
             ),
             ("user a\ntopic read", "allow User:a all mqtt:read"),
             ("user a\npattern deny %u/%c", "deny User:* all mqtt:%u/%c"),
-            ("user a\ntopic b/%u", "skipped"),
+            ("user a\ntopic b/%u", "allow User:a all mqtt:b/%%u"),
+            ("topic deny $share/g/a", "unused"),
             ("user *\ntopic #", "skipped"),
             ("user ANONYMOUS\ntopic #", "skipped"),
-            ("pattern read dev-%u/#", "skipped"),
-            ("pattern deny dev-%u/#", "fatal"),
+            ("pattern read dev-%u/#", "allow User:* read mqtt:dev-%u/#"),
+            ("pattern deny %%u", "fatal"),
             ("topic Deny a", "fatal"),
             ("usr b", "fatal"),
             ("user", "fatal"),
         ] {
             let got = translate(text).into_iter().map(|(_, it)| match it {
                 Ok(acl) => acl.to_string(),
+                Err(Untranslated::Unused) => "unused".to_owned(),
                 Err(Untranslated::Skipped(_)) => "skipped".to_owned(),
                 Err(Untranslated::Fatal(_)) => "fatal".to_owned(),
             });

@@ -21,6 +21,11 @@ Reads $6$ and $7$ hashes. The users keep their passwords for MQTT and PLAIN; SCR
 `highwater user set`. Existing users are not changed. Lines that cannot be imported are reported
 and skipped, and the exit code is then 1.";
 
+const NEXT_STEPS: &str = "\
+If mosquitto.conf has allow_anonymous true, start every broker with mqtt.allow.anonymous=true.
+If it has an acl_file, run `highwater acl import`. Without one, mosquitto allows every topic:
+  highwater acl allow '*' all 'mqtt:#' 'mqtt:$SYS/#'";
+
 pub(super) fn run(args: &ImportArgs) -> Result<(), Failure> {
     let text = args.read()?;
     let mut client = args.bootstrap.connect()?;
@@ -33,7 +38,7 @@ pub(super) fn run(args: &ImportArgs) -> Result<(), Failure> {
             _ if existing.contains_key(name) => {
                 args.report(
                     number,
-                    format_args!("note: user {name:?} exists and keeps its current password"),
+                    format_args!("note: user {name:?} exists, so its password is not imported"),
                 )?;
                 continue;
             }
@@ -61,6 +66,7 @@ pub(super) fn run(args: &ImportArgs) -> Result<(), Failure> {
             writeln!(terminal::stdout(), "{done} user {name:?}")?;
         }
     }
+    writeln!(terminal::stderr(), "{NEXT_STEPS}")?;
     mosquitto::conclude(skipped_count)
 }
 
@@ -73,12 +79,13 @@ fn parse(text: &str) -> impl Iterator<Item = (usize, &str, Result<ImportedHash, 
             (number, name.trim_ascii(), hash.trim_ascii())
         })
     };
-    let mut counts = BTreeMap::<&str, usize>::new();
-    entries().for_each(|(_, name, _)| *counts.entry(name).or_default() += 1);
-    entries().map(move |(number, name, hash)| {
+    // As in mosquitto, the last line of a user counts.
+    let last: BTreeMap<_, _> = entries().map(|(number, name, _)| (name, number)).collect();
+    let current =
+        entries().filter(move |(number, name, _)| name.is_empty() || last[name] == *number);
+    current.map(|(number, name, hash)| {
         let checked = match name {
             "" => Err("expected USER:HASH".to_owned()),
-            _ if counts[name] > 1 => Err(format!("user {name:?} has several lines; keep one")),
             _ => mosquitto::check_user(name),
         };
         let parse = |()| ImportedHash::parse_mosquitto(hash).map_err(|it| it.to_string());

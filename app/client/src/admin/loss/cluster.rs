@@ -134,6 +134,7 @@ fn of_bridge(
     });
     let keeps_remote_session = new.is_some_and(|new| {
         (&new.address, &new.client_id, &new.user) == (&old.address, &old.client_id, &old.user)
+            && (old.clean_session.remote || !new.clean_session.remote)
             && covers(&new.inbound, &old.inbound)
     });
     if !old.inbound.is_empty() && !keeps_remote_session {
@@ -147,7 +148,11 @@ fn of_bridge(
 
 /// Which messages of the backlog of `old` the definition `new` does not forward.
 fn dropped_part(old: &BridgeDefinition, new: &BridgeDefinition) -> Option<&'static str> {
-    if new.qos < old.qos {
+    if new.clean_session.local && !old.clean_session.local {
+        Some("wait when it connects")
+    } else if new.packet_bytes_max < old.packet_bytes_max {
+        Some("exceed max.packet.bytes")
+    } else if new.qos == 0 && old.qos > 0 {
         Some("it cannot send at once with qos=0")
     } else if !covers(&new.outbound, &old.outbound) {
         Some("the new filters do not match")

@@ -36,7 +36,7 @@ const HARMLESS: &str = "
     message.timestamp.after.max.ms message.timestamp.before.max.ms message.timestamp.type
     metrics.detail metrics.max.series min.cleanable.dirty.ratio min.insync.replicas
     mqtt.drain.clients.per.second mqtt.drain.will.grace.seconds mqtt.mapping.rules
-    mqtt.max.keep.alive.seconds mqtt.max.retained.bytes mqtt.num.partitions
+    mqtt.max.keep.alive.seconds mqtt.max.retained.bytes mqtt.num.partitions mqtt.presence.enable
     mqtt.sessions.topic.replication.factor mqtt.sys.interval.ms num.partitions
     offset.metadata.max.bytes offsets.topic.replication.factor peer.compression
     producer.id.expiration.ms producer.state.max.entries remote.log.copy.disable

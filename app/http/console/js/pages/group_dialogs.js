@@ -1,7 +1,7 @@
 // The dialogs that reset the offsets of a group, and delete it.
 
 import { get, post } from "../api.js";
-import { count, plural, sum } from "../format.js";
+import { count, difference, plural, sum } from "../format.js";
 import { link } from "../router.js";
 import { optionalNumber } from "../ui/dialog.js";
 import { table } from "../ui/table.js";
@@ -65,7 +65,7 @@ export function resetOffsets(details) {
       post("admin/groups/reset", {
         group,
         topic,
-        offsets: Object.fromEntries(partitions.map((row) => [row.partition, row.offset])),
+        offsets: Object.fromEntries(partitions.map((row) => [row.partition, BigInt(row.offset)])),
       }),
     done: ({ topic }) => `Reset the offsets in \`${topic}\`.`,
   };
@@ -91,9 +91,11 @@ export function deleteGroup(details) {
 
 function preview(group, { partitions }) {
   const moved = (sign) =>
-    sum(partitions, ({ offset, committed }) =>
-      Math.max(0, sign * (offset - (committed ?? offset))),
-    );
+    sum(partitions, ({ offset, committed }) => {
+      const from = committed ?? offset;
+      const distance = sign > 0 ? difference(offset, from) : difference(from, offset);
+      return distance > 0 ? distance : 0;
+    });
   const column = (title, value) => ({
     title,
     isNumber: true,
@@ -103,7 +105,7 @@ function preview(group, { partitions }) {
     { title: "Partition", cell: (row) => row.partition },
     column(offsetTitle(group), (row) => row.committed),
     column("New offset", (row) => row.offset),
-    column("New lag", (row) => row.high_watermark - row.offset),
+    column("New lag", (row) => difference(row.high_watermark, row.offset)),
   ];
   return [
     table(columns, partitions, (row) => row.partition),

@@ -2,7 +2,7 @@
 
 import { addressOption } from "../cluster.js";
 import { h } from "../dom.js";
-import { UNKNOWN, count, duration, plural, ranges } from "../format.js";
+import { UNKNOWN, count, difference, duration, plural, ranges } from "../format.js";
 import { choice, link, param, recordLink } from "../router.js";
 import { query } from "../store.js";
 import { action } from "../ui/dialog.js";
@@ -222,12 +222,14 @@ function offsets(group) {
       icon: "topics",
       title: isShare(group) ? "No start offsets" : "No committed offsets",
     });
+  const next = ({ committed, log_start }) =>
+    difference(committed, log_start) < 0 ? log_start : committed;
   const committed = (row) =>
     row.lag > 0 && row.committed != null
       ? h(
           "a",
           {
-            href: recordLink(row.topic, { ...row, offset: Math.max(row.committed, row.log_start) }),
+            href: recordLink(row.topic, { ...row, offset: next(row) }),
             title: "Show the next record of this group",
           },
           count(row.committed),

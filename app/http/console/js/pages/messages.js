@@ -238,7 +238,7 @@ function sidePanel(topic) {
   const [, partition, offset] = /^(\d+):(\d+)$/.exec(param("record")) ?? [];
   if (!offset || !topic.can_read) return null;
   return panel(
-    `Partition ${partition}, offset ${count(Number(offset))}`,
+    `Partition ${partition}, offset ${count(offset)}`,
     closed,
     recordDetails(topic, partition, offset),
   );

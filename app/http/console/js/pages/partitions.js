@@ -1,7 +1,7 @@
 // The partitions of a topic. Each replica and each consumer group is a bar on one scale of offsets.
 
 import { h } from "../dom.js";
-import { bytes, count } from "../format.js";
+import { bytes, count, difference } from "../format.js";
 import { link, linkHere, param } from "../router.js";
 import { paged, sorted } from "../ui/table.js";
 import { chip, emptyState, figure, groupLink, status, toggle } from "../ui/widgets.js";
@@ -86,19 +86,21 @@ export function groupBar(scale, { log_start, committed, high_watermark }) {
 /** The scale that contains all known `offsets`. */
 export function scaleOf(offsets) {
   const known = offsets.filter((offset) => offset != null);
-  return { start: Math.min(...known), end: Math.max(...known) };
+  known.sort(difference);
+  return { start: known[0], end: known.at(-1) };
 }
 
-function percent({ start, end }, offset) {
-  return `${end > start ? (100 * (offset - start)) / (end - start) : 0}%`;
+function percent({ start, end }, to, from = start) {
+  const length = difference(end, start);
+  return `${length > 0 ? (100 * difference(to, from)) / length : 0}%`;
 }
 
 // A segment has a minimum width, so that one record in a million is visible. It grows to the left.
 function segment(scale, name, from, to) {
-  if (from == null || to == null || to <= from) return null;
+  if (!(difference(to, from) > 0)) return null;
   const style = {
     right: `calc(100% - ${percent(scale, to)})`,
-    width: percent(scale, scale.start + to - from),
+    width: percent(scale, to, from),
   };
   return h("i", { class: name, style, title: `${count(from)} to ${count(to)}` });
 }
@@ -185,7 +187,7 @@ function summary(topic, partition) {
     ),
     problem && h("div.line", problem),
     partition.last_stable != null &&
-      partition.last_stable < partition.high_watermark &&
+      difference(partition.last_stable, partition.high_watermark) < 0 &&
       h(
         "div.line.muted",
         { title: "Last stable offset: a transaction is open from here" },

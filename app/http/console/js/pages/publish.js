@@ -78,6 +78,7 @@ export function publishForm(topic, onPublished) {
     pairFields(isMqtt ? "user property" : "header"),
     draft.error && notice("bad", draft.error),
     draft.written && notice("info", draft.written),
+    draft.written && draft.warning && notice("warn", draft.warning),
     h(
       "div.line",
       h(
@@ -229,9 +230,10 @@ async function publish(form, topic, isMqtt, onPublished) {
     const written = await send(form, isMqtt);
     const record = `${written.partition}:${written.offset}`;
     const isFormShown = param("publish") && param("name") === topic.name;
+    form.warning = written.warning;
     if (written.topic === null) {
       form.written = "Published.";
-    } else if (!isFormShown || !topic.can_read) {
+    } else if (!isFormShown || !topic.can_read || written.warning) {
       form.written = `Written to ${written.topic}, partition ${written.partition}, offset ${written.offset}.`;
     } else if (written.topic === topic.name) {
       onPublished();

@@ -108,6 +108,7 @@ function setRule(rule) {
         position: optionalNumber(position),
       }),
     done: (_, { position }) => `Saved the rule at position ${position}.`,
+    warnings: ({ warnings }) => warnings,
   };
 }
 
@@ -119,5 +120,6 @@ function deleteRule({ filter, topic }) {
     text: `The next matching rule then applies to new messages. The Kafka topic ${topic} is kept.`,
     submit: () => post("admin/rules/delete", { filter }),
     done: () => "Deleted the rule.",
+    warnings: ({ warnings }) => warnings,
   };
 }

@@ -43,6 +43,7 @@ export function actionColumn(actions) {
  * - `plan(values)` and `preview(plan)`. The user must see the plan for the current values first.
  * - `dryRun(values)`, which returns `{losses}`. Only if there are any, they are shown and need `confirm`.
  * - `submit(values, plan)`, which makes the change, and `done(values, response)`, which describes it.
+ * - `warnings(response)`, a list of sentences that are shown with that description.
  */
 function openDialog(description) {
   current = { ...description, values: { ...description.values } };
@@ -159,7 +160,10 @@ async function send(form, needsPlan) {
       const plan = await form.plan(values);
       if (form.values === values) form.planned = plan;
     } else if (await isReviewed(form)) {
-      report("info", form.done(values, await form.submit(values, form.planned)));
+      const response = await form.submit(values, form.planned);
+      const warnings = form.warnings?.(response) ?? [];
+      const text = [form.done(values, response), ...warnings].join(" ");
+      report(warnings.length > 0 ? "warn" : "info", text);
       if (current === form) closeDialog();
       reloadShown();
     }

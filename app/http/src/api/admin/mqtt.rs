@@ -63,13 +63,13 @@ pub(super) fn set_rule(client: &mut Client, input: SetRule) -> Outcome {
     } else {
         Rule::store(&input.filter, &input.topic, &input.hashed_levels)
     };
-    let ((position, _), _) = mapping::set(client, &rule.map_err(invalid)?, input.position)?;
-    Ok(json!({ "position": position }))
+    let ((position, _), applied) = mapping::set(client, &rule.map_err(invalid)?, input.position)?;
+    Ok(json!({ "position": position, "warnings": applied.warnings }))
 }
 
 pub(super) fn delete_rule(client: &mut Client, input: DeleteRule) -> Outcome {
-    mapping::delete(client, &[input.filter])?;
-    done()
+    let applied = mapping::delete(client, &[input.filter])?;
+    Ok(json!({ "warnings": applied.warnings }))
 }
 
 pub(super) async fn bridges(

@@ -13,6 +13,7 @@ mod append;
 mod browse;
 mod cached_read;
 mod controller;
+pub mod message_topics;
 mod read;
 mod read_by_key;
 mod router;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use highwater_metadata::settings::Durability;
 use highwater_partition::Partition;
 use highwater_protocol_peer::{Append, AppendOutcome, PeerRejection, Response};
 use highwater_record::{FrameView, Producer};
@@ -59,7 +60,13 @@ pub async fn fenced_end(
         ));
     }
     let (replica, leader_epoch) = leading_replica(broker, key)?;
-    await_final_end(broker, &replica, leader_epoch).await
+    let end = await_final_end(broker, &replica, leader_epoch).await?;
+    let topic = broker.catalog().with_id(key.topic).cloned();
+    if broker.is_alone() && topic.is_some_and(|it| it.settings.durability != Durability::Fsync) {
+        // The metadata keeps `end` through a power loss, and subscribers wait until they reach it.
+        replica.sync_now().await;
+    }
+    Ok(end)
 }
 
 /// The response to a batch of `producer` whose routing epoch is older than this broker's.

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use highwater_metadata::USER_NAME_BYTES_MAX;
 use highwater_metadata::acl::Identity;
 use highwater_metadata::settings::{Interface, Protocol};
 use highwater_runtime::Pool;
@@ -140,6 +141,26 @@ impl Security {
             self.audit.successful_login(&identity, "certificate");
         }
         identity
+    }
+
+    /// The identity of a client that only claims to be `user` (`mqtt.trust.username`). `None` if the
+    /// name is too long, is that of a super user, or has a password.
+    pub fn log_in_unverified(
+        &self,
+        interface: Interface,
+        peer: SocketAddr,
+        user: &str,
+    ) -> Option<Identity> {
+        let identity = self.identity(user, peer.ip()).via(interface);
+        let mut super_users = self.settings.super_users.iter();
+        if user.len() > USER_NAME_BYTES_MAX
+            || super_users.any(|it| it == identity.principal())
+            || self.users().credentials(user).next().is_some()
+        {
+            return None;
+        }
+        self.audit.successful_login(&identity, "unverified");
+        Some(identity)
     }
 
     /// Logs and counts that the login of `peer` failed for a reason that only the front end sees.

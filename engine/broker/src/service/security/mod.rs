@@ -99,7 +99,11 @@ impl Security {
 
     /// Decides by the current ACLs. Takes a lock: not needed if [`Identity::is_exempt`].
     pub fn authorizer(&self) -> Authorizer {
-        Authorizer::new(self.metadata.state(), self.settings.allows_unprotected)
+        Authorizer::new(
+            self.metadata.state(),
+            self.settings.allows_unprotected,
+            self.settings.mqtt_acl_mode,
+        )
     }
 
     /// Changes whenever a decision may: see [`Metadata::version`]. Takes no lock.
@@ -113,6 +117,9 @@ impl Security {
             Decision::Exempt if self.settings.has_authorizer => "the user is in super.users".into(),
             Decision::Exempt => "authorization is off (authorizer.enable=false)".into(),
             Decision::By(acl) => format!("the ACL `{acl}` applies"),
+            Decision::Partly(acl) => {
+                format!("the ACL `{acl}` covers only a part of the filter")
+            }
             Decision::Unprotected => {
                 "no ACL names the resource, and allow.everyone.if.no.acl.found is true".into()
             }

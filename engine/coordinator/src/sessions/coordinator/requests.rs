@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use highwater_types::{
-    AcquireSession, ConnectionEnd, SaveSession, SessionKey, SessionRequest, SessionResponse,
-    ShareExceeded,
+    AcquireSession, ConnectionEnd, ConnectionId, OnlineClient, SaveSession, SessionKey,
+    SessionRequest, SessionResponse, ShareExceeded,
 };
 
 use super::SessionCoordinator;
 use crate::machine::{Now, Token};
-use crate::sessions::presence::DisconnectReason;
+use crate::sessions::presence::{DisconnectReason, weight};
 use crate::sessions::record::Key;
 use crate::sessions::table::Session;
 use crate::sessions::usage::{Room, acquire_bytes, session_bytes, subscription_bytes};
@@ -19,6 +19,8 @@ use crate::sessions::wills::{Waiter, Will};
 
 /// The length of [`SessionCoordinator::ended`].
 const ENDED_MAX: usize = 256;
+/// A page of online clients ends after the sessions with this [`weight`], connected or not.
+const PAGE_BYTES: usize = 128 << 10;
 
 impl SessionCoordinator {
     /// Responds while appends fail. Clients that store nothing can still connect, to a full disk
@@ -60,7 +62,31 @@ impl SessionCoordinator {
         self.advance(now, &key);
         let (response, waiter) = match request {
             SessionRequest::Acquire(acquire) => {
-                (self.acquire(now, &key, acquire, room), Waiter::Acquire)
+                let wants_presence = acquire.presence_address.is_some();
+                let response = match self.acquire(now, &key, acquire, room) {
+                    SessionResponse::Acquired { epoch, resumed }
+                        if wants_presence
+                            && self.sessions.by_key[&key].presence_address.is_none() =>
+                    {
+                        SessionResponse::AcquiredWithoutPresence { epoch, resumed }
+                    }
+                    response => response,
+                };
+                (response, Waiter::Acquire)
+            }
+            SessionRequest::StartPresence {
+                connection,
+                address,
+            } => {
+                let response = self.start_presence(now, &key, connection, address);
+                return self.writer.respond(token, response);
+            }
+            SessionRequest::ListOnline { prefix, .. } => {
+                // A deposed coordinator could list a client whose disconnect record precedes the
+                // subscription. It cannot commit this write, and so does not respond.
+                self.writer.mark_dirty(Key::Clock);
+                let page = self.list_online(&key, &prefix);
+                return self.writer.respond(token, page);
             }
             SessionRequest::Save(save) => (self.save(now, &key, save, room), Waiter::Save),
             SessionRequest::Describe => {
@@ -79,6 +105,59 @@ impl SessionCoordinator {
             SessionResponse::WillPending => self.wills.wait(now.mono_ms, (token, key, waiter)),
             response => self.writer.respond(token, response),
         }
+    }
+
+    fn start_presence(
+        &mut self,
+        now: Now,
+        key: &SessionKey,
+        connection: ConnectionId,
+        address: String,
+    ) -> SessionResponse {
+        let session = self.sessions.by_key.get_mut(key);
+        let is_open = |it: &&mut Session| it.owner == connection && it.disconnected_ms.is_none();
+        let Some(session) = session.filter(is_open) else {
+            return SessionResponse::Fenced;
+        };
+        if session.presence_address.is_none() {
+            if !self.presence.admit(key, &mut self.writer) {
+                return SessionResponse::Unavailable;
+            }
+            // No index of the table depends on this field.
+            session.presence_address = Some(address.into());
+            self.presence
+                .push(now, (key, &*session), None, &mut self.writer);
+            self.writer.mark_dirty(Key::Session(key.clone()));
+        }
+        SessionResponse::Saved
+    }
+
+    fn list_online(&self, first: &SessionKey, prefix: &str) -> SessionResponse {
+        let from = (
+            Bound::Included(first.as_str().max(prefix)),
+            Bound::Unbounded,
+        );
+        let sessions = self.sessions.by_key.range::<str, _>(from);
+        let mut sessions = sessions.take_while(|(key, _)| key.as_str().starts_with(prefix));
+        let mut clients = Vec::new();
+        let mut len = 0;
+        while len < PAGE_BYTES
+            && let Some((key, session)) = sessions.next()
+        {
+            len += weight(key);
+            clients.extend(
+                session
+                    .presence_address
+                    .as_deref()
+                    .map(|address| OnlineClient {
+                        key: key.clone(),
+                        address: address.to_owned(),
+                        broker: session.owner.node,
+                    }),
+            );
+        }
+        let next = sessions.next().map(|(key, _)| key.clone());
+        SessionResponse::Online { clients, next }
     }
 
     fn find(&self, client_id: &str) -> SessionResponse {

@@ -95,3 +95,58 @@ fn a_fleet_ends_with_linear_work_and_leaves_only_tombstones() {
             .all(|(key, value)| value.is_none() || **key == clock)
     );
 }
+
+#[test]
+fn presence_starts_once_and_only_for_the_open_connection_of_the_owner() {
+    let start = |number| SessionRequest::StartPresence {
+        connection: connection(number),
+        address: "10.0.0.1:7".into(),
+    };
+    let mut harness = Harness::default();
+    harness.connect(1, true, 60, None);
+    assert_eq!(harness.request(start(2)), Some(SessionResponse::Fenced));
+    for _ in 0..2 {
+        assert_eq!(harness.request(start(1)), Some(SessionResponse::Saved));
+        harness.restart();
+    }
+    harness.save(1, 1, 60, Some(ConnectionEnd::WithoutWill));
+    assert_eq!(harness.request(start(1)), Some(SessionResponse::Fenced));
+    assert_eq!(harness.published, ["[None]", "[Some(Disconnect)]"]);
+}
+
+fn list_online() -> SessionRequest {
+    SessionRequest::ListOnline {
+        partition: 0,
+        prefix: String::new(),
+    }
+}
+
+#[test]
+fn a_fleet_is_listed_once_in_pages() {
+    let mut harness = with_blocked_presence();
+    let ids = Vec::from_iter((0..100_000).map(|it| &*format!("device{it:06}").leak()));
+    for (id, number) in ids.iter().zip(0..) {
+        harness.key = id;
+        harness.connect(number, true, 0, None);
+    }
+    let mut listed = Vec::new();
+    harness.key = "";
+    while let Some(SessionResponse::Online { clients, next }) = harness.request(list_online()) {
+        assert!(clients.len() < 1_000);
+        listed.extend(clients.iter().map(|it| it.key.as_str().to_owned()));
+        let Some(next) = next else { break };
+        harness.key = next.as_str().to_owned().leak();
+    }
+    assert_eq!(listed, ids);
+}
+
+#[test]
+fn a_coordinator_that_cannot_commit_lists_nobody() {
+    let mut harness = with_blocked_presence();
+    harness.connect(1, true, 0, None);
+    harness.fails_appends = true;
+    assert_eq!(
+        harness.request(list_online()),
+        Some(SessionResponse::Unavailable)
+    );
+}

@@ -17,6 +17,7 @@ use crate::KafkaFrontend;
 /// Every other request is recorded, even if it has no rule.
 const READ_ONLY: &[u16] = &[
     admin::AccessQuery::KEY,
+    admin::CheckRecords::KEY,
     admin::DescribeBackup::KEY,
     admin::health::DescribeHealth::KEY,
     admin::DescribeMapping::KEY,

@@ -86,7 +86,19 @@ pub(crate) async fn create(
     if let Err(error) = require_authorizer(frontend) {
         return create_error(&request, &error);
     }
-    let acls: Vec<_> = request.creations.iter().map(acl).collect();
+    let level = frontend.broker.metadata().state().level();
+    let supported = |asked| {
+        let acl = acl(asked)?;
+        if acl.level() > level {
+            let why = format!(
+                "%u or %c within a topic level needs cluster level {}; finalize the upgrade first",
+                acl.level()
+            );
+            return Err((ResponseError::InvalidRequest, why));
+        }
+        Ok(acl)
+    };
+    let acls: Vec<Result<_, ApiError>> = request.creations.iter().map(supported).collect();
     let valid: Vec<Arc<Acl>> = acls.iter().flatten().cloned().collect();
     let committed = frontend.broker.metadata().create_acls(&valid).await;
     frontend.broker.await_propagation().await;

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use highwater_broker::Broker;
+use highwater_broker::access::message_topics;
 use highwater_metadata::MetadataState;
 use highwater_metadata::acl::{Operation, ResourceType};
 use highwater_metadata::state::AUDIT_TOPIC;
@@ -176,6 +177,9 @@ impl TopicSelection {
                             .with_name(Some(TopicName(name.clone())));
                         if error == denied || not_creatable.contains(name.as_str()) {
                             failed.with_error_code(denied.code())
+                        } else if message_topics::includes(view.broker, name) {
+                            // The cluster may still be starting. Clients retry this error at once.
+                            failed.with_error_code(ResponseError::LeaderNotAvailable.code())
                         } else {
                             failed
                                 .with_error_code(error.code())
@@ -214,6 +218,8 @@ fn error_topics(request: &MetadataRequest, error: ResponseError) -> Vec<Metadata
 
 /// Auto-creates the named topics that do not exist, if both the client and the broker allow it, and
 /// waits until they are served. Returns those that the client may describe but not create.
+///
+/// A topic for MQTT messages belongs to the broker, which creates it for any client that may describe it.
 async fn auto_create_missing(
     broker: &Arc<Broker>,
     access: Access<'_>,
@@ -223,10 +229,12 @@ async fn auto_create_missing(
     let state = broker.metadata().state();
     let catalog = broker.catalog();
     let (mut missing, mut coming) = (Vec::new(), false);
+    let mut for_mqtt = Vec::new();
     for name in names.iter().filter(|name| catalog.named(name).is_none()) {
         match state.topic(name) {
             Some(_) => coming = true,
             None if name.as_str() == AUDIT_TOPIC => {}
+            None if message_topics::includes(broker, name) => for_mqtt.push(name.as_str()),
             None if check_topic_name(name).is_ok() => missing.push(NewTopic {
                 creator: Some(access.identity.owner().clone()),
                 ..NewTopic::named(name)
@@ -235,6 +243,9 @@ async fn auto_create_missing(
         }
     }
     drop(state);
+    for_mqtt.retain(|name| access.sees(ResourceType::Topic, name));
+    coming |= !for_mqtt.is_empty();
+    message_topics::create_missing(broker, for_mqtt).await;
     let is_enabled = allowed && broker.settings().auto_create_topics;
     missing.retain(|topic| is_enabled && access.sees(ResourceType::Topic, &topic.name));
     let is_denied = |topic: &mut NewTopic| {

@@ -138,6 +138,7 @@ impl<'a> Produce<'a> {
             catalog: broker.catalog(),
             version,
             level: broker.level(),
+            mapping: Arc::clone(broker.metadata().state().mapping()),
             acks: match request.acks {
                 0 => Ok(Acks::None),
                 1 => Ok(Acks::Leader),

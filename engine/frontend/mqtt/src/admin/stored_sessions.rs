@@ -40,6 +40,9 @@ impl From<FindError> for PeerRejection {
 impl MqttFrontend {
     /// Adds the handlers of the requests from the command line.
     pub(crate) fn add_admin_handlers(self: &Arc<Self>, handlers: &mut Handlers) {
+        handlers.add(self, async |this, _, it: admin::CheckRecords| {
+            Ok(crate::mapping::unmappable::check(&this.ctx.broker, &it))
+        });
         handlers.add(self, async |this, _, _: admin::DescribeMapping| {
             Ok(rules::describe(&this.ctx.broker))
         });

@@ -1,4 +1,4 @@
-//! Connects to the remote broker of a bridge: CONNECT, CONNACK and SUBSCRIBE.
+//! Connects to the remote broker of a bridge, and negotiates the protocol version.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,15 +6,16 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use highwater_metadata::bridges::BridgeDefinition;
 use highwater_protocol_mqtt::{
-    Connect, Packet, Properties, Property, QoS, ReasonCode, RetainHandling, Sender, Subscribe,
-    SubscribeFilters, SubscriptionOptions, Version,
+    Connect, Packet, Properties, Property, QoS, ReasonCode, RetainHandling, Sender,
+    SubscriptionOptions, Version,
 };
 use highwater_runtime::task::timeout;
 use highwater_runtime::{NetError, Writer};
 
-use crate::connection::Connection;
+use super::notification::Notification;
 use crate::connection::input::Input;
 use crate::context::bridges::remote_client_id;
+use crate::context::dialer::Dialed;
 use crate::frontend::Hub;
 use crate::mapping::encode_properties;
 use crate::session::{ClientOptions, Rejection, Remote};
@@ -30,12 +31,16 @@ pub(super) const SESSION_EXPIRY_S: u32 = 7 * 86_400;
 pub(super) enum BridgeFailure {
     #[error("cannot connect: {0}; check the address, and whether its port has TLS")]
     Net(#[from] NetError),
-    #[error("no valid CONNACK arrived; check the port, the scheme and the option version")]
+    #[error(
+        "no valid CONNACK arrived; check the port, the scheme and the options version and try.private"
+    )]
     NoConnAck,
-    #[error("the remote broker rejected the CONNECT: {0}; check the bridge's login and version")]
+    #[error(
+        "the remote broker rejected the CONNECT: {0}; check the bridge's login, client.id and version"
+    )]
     Refused(ReasonCode),
-    #[error("the remote broker supports only QoS 0; add qos=0")]
-    Qos,
+    #[error("the remote broker supports at most QoS {0}; add qos={0}")]
+    Qos(u8),
     #[error("its session is not available: {0}")]
     Session(ReasonCode),
     #[error("a local subscription was rejected: {0}; check the ACLs of local.user")]
@@ -70,28 +75,61 @@ pub(super) fn subscription_options(bridge: &BridgeDefinition) -> SubscriptionOpt
         qos: QoS::from_level(bridge.qos).expect("it was validated"),
         no_local: true,
         retain_as_published: true,
-        retain_handling: RetainHandling::IfNew,
+        retain_handling: RetainHandling::Never,
     }
 }
 
-/// Logs in, and makes the session of `connection` the client of the remote broker.
-pub(super) async fn connect(
+/// A connection that the remote broker has accepted.
+pub(super) struct Link {
+    pub(super) input: Input,
+    pub(super) writer: Writer,
+    pub(super) remote: Remote,
+    pub(super) options: ClientOptions,
+    /// Whether the remote broker has resumed the bridge's session.
+    pub(super) is_resumed: bool,
+}
+
+pub(super) async fn dial(hub: &Hub, bridge: &BridgeDefinition) -> Result<Dialed, NetError> {
+    let dialer = Arc::clone(&hub.ctx.dialer.lock());
+    dialer.dial(bridge, TIMEOUT).await
+}
+
+/// Logs in with the newest protocol that the remote broker accepts. Only a CONNACK leads to an older
+/// one: a connection that closes may be an outage, which must not downgrade the bridge.
+pub(super) async fn connect(hub: &Hub, bridge: &BridgeDefinition) -> Result<Link, BridgeFailure> {
+    const UNSUPPORTED: ReasonCode = ReasonCode::UNSUPPORTED_PROTOCOL_VERSION;
+    for (level, version) in [(5, Version::V5), (4, Version::V311), (3, Version::V31)] {
+        if bridge.protocol_level.is_some_and(|it| it != level) {
+            continue;
+        }
+        let wants_flag =
+            version != Version::V5 && bridge.tries_private && !bridge.inbound.is_empty();
+        for is_bridge in wants_flag.then_some(true).into_iter().chain([false]) {
+            let protocol = Connect {
+                is_bridge,
+                ..resuming("", version)
+            };
+            match log_in(hub, bridge, protocol).await {
+                Err(BridgeFailure::Refused(UNSUPPORTED)) => {}
+                result => return result,
+            }
+        }
+    }
+    Err(BridgeFailure::Refused(UNSUPPORTED))
+}
+
+/// Connects with the version and the bridge flag of `protocol`.
+async fn log_in(
     hub: &Hub,
     bridge: &BridgeDefinition,
-    connection: &Connection,
-) -> Result<(Input, Writer), BridgeFailure> {
-    let (ctx, version) = (
-        &hub.ctx,
-        if bridge.is_v5 {
-            Version::V5
-        } else {
-            Version::V311
-        },
-    );
-    let dialer = Arc::clone(&ctx.dialer.lock());
-    let (reader, mut writer, password) = dialer.dial(bridge, TIMEOUT).await?;
+    protocol: Connect<'_>,
+) -> Result<Link, BridgeFailure> {
+    let ctx = &hub.ctx;
+    let version = protocol.version;
+    let (reader, mut writer, password) = dial(hub, bridge).await?;
+    let notification = Notification::new(hub, bridge);
     let client_id = remote_client_id(&ctx.broker, bridge);
-    let clean_start = bridge.inbound.is_empty();
+    let clean_start = bridge.clean_session.remote || bridge.inbound.is_empty() && bridge.qos < 2;
     let properties = encode_properties([
         Property::SessionExpiryInterval(if clean_start { 0 } else { SESSION_EXPIRY_S }),
         Property::ReceiveMaximum(ctx.settings.receive_maximum),
@@ -99,12 +137,13 @@ pub(super) async fn connect(
     ]);
     let connect = Connect {
         clean_start,
-        is_bridge: !bridge.inbound.is_empty(),
+        client_id: &client_id,
+        will: notification.remote_will(),
         properties: Properties::from_encoded(&properties),
         keep_alive_s: bridge.keep_alive_s,
         username: bridge.user.as_deref(),
         password: password.as_deref(),
-        ..resuming(&client_id, version)
+        ..protocol
     };
     let mut input = Input::new(reader);
     let exchange = async {
@@ -118,54 +157,62 @@ pub(super) async fn connect(
         .await
         .flatten()
         .ok_or(BridgeFailure::NoConnAck)?;
-    let (remote, options) = read_connack(bridge, &input.buffered()[..len], version)?;
+    let (remote, options, is_present) = read_connack(bridge, &input.buffered()[..len], version)?;
     input.consume(len);
-    let mut session = connection.session();
-    session.connected_to(remote, options, hub.runtime().mono());
-    if !bridge.inbound.is_empty() {
-        let mut filters = BytesMut::new();
-        for filter in &bridge.inbound {
-            SubscribeFilters::put(filter, subscription_options(bridge), &mut filters);
-        }
-        let subscribe = Subscribe {
-            packet_id: session.next_packet_id(),
-            properties: Properties::EMPTY,
-            filters: SubscribeFilters::from_encoded(&filters),
-        };
-        session.respond(encode(Packet::Subscribe(subscribe), version));
-    }
-    Ok((input, writer))
+    Ok(Link {
+        input,
+        writer,
+        remote,
+        options,
+        // MQTT 3.1 does not tell.
+        is_resumed: is_present || version == Version::V31 && !clean_start,
+    })
 }
 
+/// Also returns the flag Session Present.
 fn read_connack(
     bridge: &BridgeDefinition,
     packet: &[u8],
     version: Version,
-) -> Result<(Remote, ClientOptions), BridgeFailure> {
-    let Ok(Packet::ConnAck(connack)) = Packet::decode(packet, version, Sender::Server) else {
+) -> Result<(Remote, ClientOptions, bool), BridgeFailure> {
+    // A broker rejects a CONNECT in the format of a version that it knows.
+    let decode = |version| match Packet::decode(packet, version, Sender::Server) {
+        Ok(Packet::ConnAck(connack)) => Some(connack),
+        _ => None,
+    };
+    let rejection = || decode(Version::V31).filter(|it| it.reason.is_error());
+    let Some(connack) = decode(version).or_else(rejection) else {
         return Err(BridgeFailure::NoConnAck);
     };
     if connack.reason.is_error() {
         return Err(BridgeFailure::Refused(connack.reason));
     }
     let has = |property| connack.properties.into_iter().any(|it| it == property);
-    if bridge.qos > 0 && has(Property::MaximumQos(QoS::AtMostOnce)) {
-        return Err(BridgeFailure::Qos);
+    for qos in [QoS::AtMostOnce, QoS::AtLeastOnce] {
+        if bridge.qos > qos.level() && has(Property::MaximumQos(qos)) {
+            return Err(BridgeFailure::Qos(qos.level()));
+        }
     }
     let mut options = ClientOptions::of(&resuming("", version));
     options.keep_alive_s = bridge.keep_alive_s;
     options.apply(connack.properties);
-    options.receive_maximum = options.receive_maximum.min(bridge.in_flight_max);
+    // The notification is not among the session's messages in flight.
+    let free = options
+        .receive_maximum
+        .saturating_sub(bridge.notifications.remote.into());
+    options.receive_maximum = free.clamp(1, bridge.in_flight_max);
+    options.packet_bytes_max = options.packet_bytes_max.min(bridge.packet_bytes_max);
     // That of the local session, whatever the remote broker grants.
     options.expiry_s = SESSION_EXPIRY_S;
     let remote = Remote {
         local_prefix: bridge.local_prefix.clone(),
         remote_prefix: bridge.remote_prefix.clone(),
         filters: bridge.inbound.clone(),
-        is_retain_available: !has(Property::RetainAvailable(false)),
+        is_retain_available: bridge.sends_retain_flag && !has(Property::RetainAvailable(false)),
+        has_will: bridge.notifications.remote,
         ..Remote::default()
     };
-    Ok((remote, options))
+    Ok((remote, options, connack.session_present))
 }
 
 fn encode(packet: Packet<'_>, version: Version) -> Bytes {

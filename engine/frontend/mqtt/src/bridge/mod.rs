@@ -1,4 +1,4 @@
-//! Bridges: stored sessions that connect to other brokers. The design is in ADR 38.
+//! Bridges: stored sessions that connect to other brokers. The design is in ADR 24.
 //!
 //! ```text
 //!  log --> the session `$bridge/NAME` --> Session, as a client <--> the remote broker
@@ -8,6 +8,8 @@
 //! other. Its buffer is the log.
 
 mod handshake;
+mod notification;
+mod resync;
 mod runner;
 
 use std::collections::BTreeMap;

@@ -1,12 +1,12 @@
 //! Runs one bridge on this broker.
 //!
 //! ```text
-//!  acquire the session --> subscribe --> connect, with backoff --> forward --> release the session
+//!  store the filters --> connect, with backoff --> acquire the session --> forward --> release it
 //! ```
-//! The session is held while the remote broker is unreachable, so a failed attempt writes nothing.
+//! The session is offline while the remote broker is unreachable, and a failed attempt writes nothing.
 
 use std::cell::Cell;
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -14,17 +14,19 @@ use std::time::Duration;
 
 use highwater_metadata::acl::Identity;
 use highwater_metadata::bridges::BridgeDefinition;
-use highwater_protocol_mqtt::{ReasonCode, Version};
+use highwater_protocol_mqtt::{Connect, ReasonCode, Version};
 use highwater_runtime::task::{Either, select_biased, timeout};
-use highwater_runtime::{LogLimiter, Writer, info, warn};
+use highwater_runtime::{LogLimiter, info, warn};
 use highwater_types::{SessionKey, plant};
 
 use super::TICK;
-use super::handshake::{self, BridgeFailure, SESSION_EXPIRY_S};
-use crate::connection::input::Input;
+use super::handshake::{self, BridgeFailure, Link, SESSION_EXPIRY_S};
+use super::notification::Notification;
+use super::resync::ResyncTask;
 use crate::connection::{Connection, Driver, claim};
 use crate::context::bridges::{BRIDGE_ID_PREFIX, BridgeStatus};
 use crate::frontend::Hub;
+use crate::publish::exactly_once::RoundOwner;
 use crate::session::{ClientOptions, End, Subscription};
 use crate::store;
 use crate::store::backlog::with_backlogs;
@@ -41,6 +43,8 @@ const COUNT_PAUSE_FACTOR: u32 = 50;
 const COUNT_PAUSE_MIN: Duration = Duration::from_secs(1);
 /// How long the deletion of a removed bridge's session is retried. It expires otherwise.
 const DELETE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often a bridge that is down acquires its session, so that it does not expire.
+const RENEW_INTERVAL: Duration = Duration::from_secs(SESSION_EXPIRY_S as u64 / 2);
 
 /// One bridge with one definition.
 pub(super) struct BridgeRunner {
@@ -48,6 +52,10 @@ pub(super) struct BridgeRunner {
     definition: BridgeDefinition,
     /// That of the local session.
     pub(super) client_id: Arc<str>,
+    /// When the session must be acquired even without a connection.
+    renew_at: Cell<Duration>,
+    /// The address in use: 0 for that of the URL, and then the fallbacks.
+    address_index: Cell<usize>,
     backoff: Cell<Duration>,
     log: LogLimiter,
 }
@@ -58,6 +66,8 @@ impl BridgeRunner {
             hub: Rc::clone(hub),
             definition: definition.clone(),
             client_id: format!("{BRIDGE_ID_PREFIX}{}", definition.name).into(),
+            renew_at: Cell::default(),
+            address_index: Cell::new(0),
             backoff: Cell::new(BACKOFF_MIN),
             log: LogLimiter::default(),
         }
@@ -82,8 +92,10 @@ impl BridgeRunner {
         let (hub, name) = (&self.hub, &self.definition.name);
         let sessions = async {
             while self.must_run() {
-                if let Err(failure) = self.run_session().await {
+                if let Err(failure) = self.attempt().await {
                     select_biased(self.back_off(&failure), self.while_running(|| true)).await;
+                    let address_count = 1 + self.definition.fallbacks.len();
+                    self.address_index.update(|it| (it + 1) % address_count);
                 }
             }
         };
@@ -113,11 +125,35 @@ impl BridgeRunner {
         user.is_some_and(|it| !users.contains(it) && users.deletion_count(it) > 0)
     }
 
-    /// Holds the local session for one connection to the remote broker.
-    async fn run_session(&self) -> Result<(), BridgeFailure> {
+    fn address(&self) -> &str {
+        match self.address_index.get() {
+            0 => &self.definition.address,
+            index => &self.definition.fallbacks[index - 1],
+        }
+    }
+
+    /// Connects once, and forwards until that connection ends.
+    async fn attempt(&self) -> Result<(), BridgeFailure> {
         if self.is_user_deleted() {
             return Err(BridgeFailure::UserDeleted);
         }
+        if self.hub.runtime().mono() >= self.renew_at.get() {
+            return Box::pin(self.run_session(None)).await;
+        }
+        let target = BridgeDefinition {
+            address: self.address().to_owned(),
+            ..self.definition.clone()
+        };
+        let connect = Box::pin(handshake::connect(&self.hub, &target));
+        match select_biased(connect, self.while_running(|| true)).await {
+            Either::First(link) => Box::pin(self.run_session(Some(link?))).await,
+            Either::Second(()) => Ok(()),
+        }
+    }
+
+    /// Holds the local session until it has the definition's filters and `link` has ended.
+    async fn run_session(&self, mut link: Option<Link>) -> Result<(), BridgeFailure> {
+        self.renew_at.take();
         let hub = &self.hub;
         let (user, host) = (
             self.definition.local_user.as_deref(),
@@ -130,8 +166,13 @@ impl BridgeRunner {
             Arc::clone(&self.client_id),
             (host, 0).into(),
         );
-        let connect = handshake::resuming(&self.client_id, Version::V5);
-        plant!("bridge-drops-backlog" => let connect = highwater_protocol_mqtt::Connect { clean_start: true, ..connect });
+        let notification = Notification::new(hub, &self.definition);
+        let connect = Connect {
+            clean_start: self.definition.clean_session.local,
+            will: notification.local_will(),
+            ..handshake::resuming(&self.client_id, Version::V5)
+        };
+        plant!("bridge-drops-backlog" => let connect = Connect { clean_start: true, ..connect });
         let options = ClientOptions {
             expiry_s: SESSION_EXPIRY_S,
             ..ClientOptions::of(&connect)
@@ -139,27 +180,32 @@ impl BridgeRunner {
         let (mut driver, _) = claim::establish(hub, client, (&connect, options))
             .await
             .map_err(BridgeFailure::Session)?;
-        let connected = select_biased(
-            Box::pin(self.connect(&driver.connection)),
+        let subscribed = select_biased(
+            Box::pin(self.subscribe(&driver.connection)),
             self.while_running(|| !driver.is_displaced() && !self.is_user_deleted()),
         )
         .await;
-        let (result, mut writer) = match connected {
-            Either::First(Ok((mut input, mut writer))) => (
-                self.forward(&mut driver, &mut input, &mut writer).await,
-                Some(writer),
-            ),
-            Either::First(Err(failure)) => (Err(failure), None),
-            Either::Second(()) => (Ok(()), None),
+        let result = match (subscribed, &mut link) {
+            (Either::First(Ok(())), Some(link)) => self.forward(&mut driver, link).await,
+            (Either::First(result), _) => result,
+            (Either::Second(()), _) => Ok(()),
         };
         let end = End::Closed(ReasonCode::SUCCESS);
-        driver.close(end, writer.as_mut()).await;
+        driver
+            .close(end, link.as_mut().map(|it| &mut it.writer))
+            .await;
         driver.release(end).await;
         result
     }
 
-    /// Gives the session the definition's filters, and connects until that succeeds.
-    async fn connect(&self, connection: &Connection) -> Result<(Input, Writer), BridgeFailure> {
+    /// Gives the session the definition's filters.
+    async fn subscribe(&self, connection: &Connection) -> Result<(), BridgeFailure> {
+        // They would send retained messages before the comparison with the remote ones.
+        connection
+            .subscriber
+            .queue
+            .borrow_mut()
+            .drop_resumed_scans();
         let filters = &self.definition.outbound;
         let options = handshake::subscription_options(&self.definition);
         let reasons = connection
@@ -181,12 +227,9 @@ impl BridgeRunner {
             connection.unsubscribe(removed).await?;
         }
         connection.save().await?;
-        loop {
-            match handshake::connect(&self.hub, &self.definition, connection).await {
-                Ok(halves) => return Ok(halves),
-                Err(failure) => self.back_off(&failure).await,
-            }
-        }
+        self.renew_at
+            .set(self.hub.runtime().mono() + RENEW_INTERVAL);
+        Ok(())
     }
 
     /// Lets `filter` start no later than `removed`, so that editing a filter during an outage loses no
@@ -206,21 +249,27 @@ impl BridgeRunner {
         );
         let subscriber = &connection.subscriber;
         subscriber.add_to(&mut self.hub.delivery.trie.borrow_mut(), filter, &earlier);
-        // Retained messages are sent first, so one from the backlog would overtake older messages.
-        plant!("bridge-edit-reorders" => return);
-        let unsent = subscriber.positions(&self.hub.delivery.tailer);
-        let backlog = earlier.starts.raised(&unsent);
-        subscriber.queue.borrow_mut().limit_scans(filter, &backlog);
     }
 
-    async fn forward(
-        &self,
-        driver: &mut Driver,
-        input: &mut Input,
-        writer: &mut Writer,
-    ) -> Result<(), BridgeFailure> {
+    /// Makes the session of `connection` the client of the remote broker.
+    async fn attach(&self, connection: &Connection, link: &mut Link) -> Result<(), BridgeFailure> {
+        let remote = std::mem::take(&mut link.remote);
+        connection
+            .session()
+            .connected_to(remote, link.options, self.hub.runtime().mono());
+        if !link.is_resumed && connection.ledger().unreleased_count() > 0 {
+            connection.ledger().release_all();
+            connection.save().await?;
+        }
+        let notification = Notification::new(&self.hub, &self.definition);
+        Ok(notification.publish_connected(connection).await?)
+    }
+
+    async fn forward(&self, driver: &mut Driver, link: &mut Link) -> Result<(), BridgeFailure> {
         let (runtime, connection) = (self.hub.runtime(), Rc::clone(&driver.connection));
-        let BridgeDefinition { name, address, .. } = &self.definition;
+        let name = &self.definition.name;
+        let address = self.address();
+        self.attach(&connection, link).await?;
         runtime.mark("mqtt.bridge-connected");
         let mut stable_at = Some(runtime.mono() + STABLE);
         let mut report = |is_connected| {
@@ -240,19 +289,43 @@ impl BridgeRunner {
             });
             true
         };
+        let resync = ResyncTask {
+            hub: &self.hub,
+            bridge: &self.definition,
+            connection: &connection,
+            is_resumed: link.is_resumed,
+        };
         let ended = select_biased(
-            poll_fn(|context| driver.poll(context, input, writer)),
-            self.while_running(|| report(true) && !self.is_user_deleted()),
+            select_biased(
+                async {
+                    resync.run().await;
+                    self.await_first_address().await;
+                },
+                self.while_running(|| report(true) && !self.is_user_deleted()),
+            ),
+            poll_fn(|context| driver.poll(context, &mut link.input, &mut link.writer)),
         )
         .await;
         report(false);
         match ended {
-            Either::First(Ok(End::Closed(ReasonCode::SERVER_SHUTTING_DOWN)))
-            | Either::Second(()) => Ok(()),
-            Either::First(Ok(End::Closed(reason))) => Err(BridgeFailure::Closed(reason.into())),
-            Either::First(Ok(_)) => Err(BridgeFailure::Lost),
-            Either::First(Err(rejection)) => Err(rejection.into()),
+            Either::First(_)
+            | Either::Second(Ok(End::Closed(ReasonCode::SERVER_SHUTTING_DOWN))) => Ok(()),
+            Either::Second(Ok(End::Closed(reason))) => Err(BridgeFailure::Closed(reason.into())),
+            Either::Second(Ok(_)) => Err(BridgeFailure::Lost),
+            Either::Second(Err(rejection)) => Err(rejection.into()),
         }
+    }
+
+    /// Completes when the bridge must return from a fallback.
+    async fn await_first_address(&self) {
+        let pause = Duration::from_secs(self.definition.keep_alive_s.into());
+        while self.address_index.get() > 0 && !self.definition.is_round_robin {
+            self.hub.runtime().sleep(pause).await;
+            if handshake::dial(&self.hub, &self.definition).await.is_ok() {
+                return self.address_index.set(0);
+            }
+        }
+        pending().await
     }
 
     /// Completes when the bridge must stop here, or `holds` returns `false`.
@@ -263,8 +336,9 @@ impl BridgeRunner {
     }
 
     async fn back_off(&self, failure: &BridgeFailure) {
-        let (runtime, BridgeDefinition { name, address, .. }) =
-            (self.hub.runtime(), &self.definition);
+        let runtime = self.hub.runtime();
+        let name = &self.definition.name;
+        let address = self.address();
         runtime.mark("mqtt.bridge-failed");
         self.update(|it| it.is_failing = true);
         if self.log.allows(runtime.mono()) {
@@ -287,6 +361,10 @@ impl BridgeRunner {
         loop {
             let stored =
                 store::describe((&hub.frontend.store, &hub.router), &self.session_key()).await;
+            // An operator may have deleted the session.
+            if matches!(stored, Some(None)) {
+                self.renew_at.take();
+            }
             let began = runtime.mono();
             for counted in
                 with_backlogs(&hub.router, Vec::from_iter(stored.flatten()), COUNT_TIMEOUT).await

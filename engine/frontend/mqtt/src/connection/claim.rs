@@ -12,7 +12,7 @@ use highwater_runtime::task::timeout;
 use highwater_types::{ConnectionEnd, SessionKey, SessionWill, plant};
 
 use super::resume::Resumed;
-use super::{Connection, Driver};
+use super::{Connection, Driver, presence};
 use crate::context::authorization::session_key;
 use crate::frontend::Hub;
 use crate::session::ClientOptions;
@@ -58,7 +58,7 @@ pub(crate) async fn establish(
     }
     let registration = take_over(hub, key, is_assigned).await?;
     // The local session of an outbound bridge has no socket, and so no port.
-    let has_presence = frontend.ctx.settings.has_presence && peer.port() != 0;
+    let has_presence = hub.ctx.broker.settings().mqtt_has_presence && peer.port() != 0;
     let stores = options.expiry_s > 0 || connect.will.is_some() || has_presence;
     let (mut handle, mut resumed) = (None, None);
     if stores || !is_assigned {
@@ -68,9 +68,8 @@ pub(crate) async fn establish(
             Box::pin(hub.session_handle(registration.key.clone(), options.expiry_s)),
         );
         let mut new = new.await.flatten().ok_or(ReasonCode::SERVER_UNAVAILABLE)?;
-        let address = SocketAddr::new(peer.ip().to_canonical(), peer.port());
         new.is_id_assigned = is_assigned;
-        new.presence_address = has_presence.then(|| address.to_string());
+        new.presence_address = has_presence.then(|| presence::address(peer));
         resumed = match acquire(hub, (connect, &identity), &mut new, &registration).await {
             Ok(resumed) => resumed,
             Err((reason, why)) => {

@@ -21,6 +21,7 @@ use super::input::{Input, InputError};
 use super::login::{self, LoggedIn};
 use super::{Driver, FLUSH_TIMEOUT, claim};
 use crate::context::bridges::{BRIDGE_ID_PREFIX, is_own_bridge};
+use crate::context::stats;
 use crate::frontend::Hub;
 use crate::mapping::{check_properties, encode_properties};
 use crate::retained::admission::NO_ROOM;
@@ -138,7 +139,8 @@ async fn handshake(
     };
     let login = Box::new(login?);
     let (connections, listener) = (hub.ctx.broker.connections(), &client.listener);
-    if listener.security.has_sasl() && !connections.log_in(entry, listener, &login.identity) {
+    let is_named_by_connect = listener.security.has_sasl() || listener.mqtt_login.trusts_username;
+    if is_named_by_connect && !connections.log_in(entry, listener, &login.identity) {
         return Err(Some(ReasonCode::QUOTA_EXCEEDED));
     }
     let principal = login.identity.owner().clone();
@@ -173,8 +175,9 @@ async fn handshake(
         // From here on the connection has a session, which it must release.
         entry.set_cancellable(false);
         let (packet, end) = (&input.buffered()[..len], len + login.auth_len);
-        let driver = admit(hub, &decode_connect(packet), (*login, client.peer)).await?;
+        let driver = admit(hub, decode_connect(packet), *login, client).await?;
         hub.delivery.counters.received.add(packet);
+        hub.delivery.counters.connects.add_local(1);
         input.consume(end);
         Ok(driver)
     };
@@ -197,7 +200,7 @@ async fn charge_state(
     let will_len = connect.will.map_or(0, |it| {
         event_len(it.topic.len() + it.properties.as_bytes().len() + it.payload.len())
     });
-    let presence_len = if hub.ctx.settings.has_presence {
+    let presence_len = if hub.ctx.broker.settings().mqtt_has_presence {
         2 * event_len(client_id.len())
     } else {
         0
@@ -322,20 +325,34 @@ async fn read_connect(
 /// Checks `connect`, and takes over its client id and its session.
 async fn admit(
     hub: &Rc<Hub>,
-    connect: &Connect<'_>,
-    (
-        LoggedIn {
-            identity,
-            exchange,
-            expires_at,
-            ..
-        },
-        peer,
-    ): (LoggedIn, SocketAddr),
+    sent: Connect<'_>,
+    login: LoggedIn,
+    client: &highwater_broker::Accepted,
 ) -> Result<Box<Driver>, ReasonCode> {
+    let LoggedIn {
+        identity,
+        exchange,
+        expires_at,
+        ..
+    } = login;
+    let peer = client.peer;
+    let client_id = choose_client_id(hub, &sent, &identity, client)?;
+    let connect = &Connect {
+        // An id that the broker has made up stays empty here: it has no session to take over.
+        client_id: if client.listener.mqtt_login.replaces_client_id {
+            &client_id
+        } else {
+            sent.client_id
+        },
+        will: authorize_will(hub, (&identity, &client_id), sent.will)?,
+        ..sent
+    };
     let (frontend, runtime, mut options) =
         (&hub.frontend, hub.runtime(), ClientOptions::of(connect));
     plant!("session-never-expires" => if options.expiry_s > 0 { options.expiry_s = u32::MAX });
+    options.topic_alias_maximum = options
+        .topic_alias_maximum
+        .min(hub.ctx.settings.outbound_aliases_max);
     options.mechanism = exchange.as_ref().map(|(mechanism, _)| *mechanism);
     check(hub, connect, peer)?;
     if !hub.delivery.acls.may_connect(&identity, connect.client_id) {
@@ -347,23 +364,7 @@ async fn admit(
         // Unlike USE_ANOTHER_SERVER, clients of all versions know this as a reason to retry.
         return Err(ReasonCode::SERVER_UNAVAILABLE);
     }
-    let is_assigned = connect.client_id.is_empty();
-    let client_id: Arc<str> = if is_assigned {
-        format!(
-            "highwater-{:016x}",
-            runtime.draw("mqtt.client-id") ^ runtime.incarnation()
-        )
-        .into()
-    } else {
-        connect.client_id.into()
-    };
-    if (connect.will).is_some_and(|will| {
-        !hub.delivery
-            .acls
-            .may_publish((&identity, &client_id), will.topic)
-    }) {
-        return Err(ReasonCode::NOT_AUTHORIZED);
-    }
+    let is_assigned = sent.client_id.is_empty();
     if let Some(will) = connect.will.filter(|it| it.retain) {
         admit_retained_will(hub, (&identity, &client_id, peer), will).await?;
     }
@@ -378,6 +379,9 @@ async fn admit(
         options
             .limit_keep_alive(hub.ctx.broker.settings().mqtt_keep_alive_s_max)
             .map(Property::ServerKeepAlive),
+        options
+            .limit_expiry(hub.ctx.settings.expiry_s_max)
+            .map(Property::SessionExpiryInterval),
         Some(Property::MaximumPacketSize(
             frontend.ctx.settings.packet_bytes_max as u32,
         )),
@@ -408,6 +412,56 @@ async fn admit(
     driver.connection.session().respond(connack(is_present));
     driver.connection.session().liveness.token_expires_at = expires_at;
     Ok(driver)
+}
+
+/// The client id of the connection: the user name, the id in `connect`, or a new one.
+fn choose_client_id(
+    hub: &Hub,
+    connect: &Connect<'_>,
+    identity: &Identity,
+    client: &highwater_broker::Accepted,
+) -> Result<Arc<str>, ReasonCode> {
+    if client.listener.mqtt_login.replaces_client_id {
+        let user = Some(identity.user()).filter(|it| *it != Identity::ANONYMOUS);
+        let user = user
+            .or(connect.username)
+            .filter(|it| SessionKey::is_client_id(it));
+        return user.map(Arc::from).ok_or_else(|| {
+            let why = "it has no user name, which mqtt.username.as.client.id requires";
+            let reason = ReasonCode::NOT_AUTHORIZED;
+            hub.ctx
+                .client_log
+                .closed(client.peer, connect.client_id, reason, why);
+            reason
+        });
+    }
+    if !connect.client_id.is_empty() {
+        return Ok(connect.client_id.into());
+    }
+    let number = hub.runtime().draw("mqtt.client-id") ^ hub.runtime().incarnation();
+    Ok(format!("highwater-{number:016x}").into())
+}
+
+/// Returns `will`, unless it is denied and `mqtt.drop.denied.publishes` drops it.
+fn authorize_will<'a>(
+    hub: &Hub,
+    client: (&Identity, &str),
+    will: Option<Will<'a>>,
+) -> Result<Option<Will<'a>>, ReasonCode> {
+    let drops = hub.ctx.security.settings().drops_denied_publishes;
+    let is_denied = |will: Will<'_>| match hub.check_topic(will.topic) {
+        Ok(()) => !hub.delivery.acls.may_publish(client, will.topic),
+        // If the will stays, `check` rejects it and logs the cause.
+        Err((reason, _)) => drops && reason == ReasonCode::NOT_AUTHORIZED,
+    };
+    if !will.is_some_and(is_denied) {
+        return Ok(will);
+    }
+    if !drops {
+        return Err(ReasonCode::NOT_AUTHORIZED);
+    }
+    stats::add(&hub.ctx.stats.denied_messages, 1);
+    Ok(None)
 }
 
 /// A will cannot be rejected when it is due. Without a decision it is accepted, so that a CONNECT

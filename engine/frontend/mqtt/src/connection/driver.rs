@@ -13,7 +13,7 @@ use super::inbound::Inbound;
 use super::input::Input;
 use super::jobs::{Job, Jobs};
 use super::outbound::Outbound;
-use super::{Connection, FLUSH_TIMEOUT, refill, sys};
+use super::{Connection, FLUSH_TIMEOUT, presence, refill, replay, sys};
 use crate::session::{End, Rejection, Stored};
 use crate::store::registry::Registration;
 
@@ -143,6 +143,20 @@ impl Driver {
         if !jobs.is_running(Job::Refill) && refill::is_due(connection, outbound.is_writing()) {
             jobs.start(context, Job::Refill, refill::run(Rc::clone(connection)))?;
         }
+        if connection.awaits_replay_end.take() && !jobs.is_running(Job::ReplayEnd) {
+            jobs.start(
+                context,
+                Job::ReplayEnd,
+                replay::notify_ends(Rc::clone(connection)),
+            )?;
+        }
+        if presence::is_due(connection) && !jobs.is_running(Job::Presence) {
+            jobs.start(
+                context,
+                Job::Presence,
+                presence::start(Rc::clone(connection)),
+            )?;
+        }
         if !jobs.is_running(Job::Sys) && connection.sys.take_subscribed() {
             jobs.start(context, Job::Sys, sys::serve(Rc::clone(connection)))?;
         }
@@ -194,8 +208,14 @@ impl Driver {
         self.registration
             .iter_mut()
             .for_each(Registration::set_closed);
-        self.jobs
-            .cancel(&[Job::Input, Job::Refill, Job::Sys, Job::PeriodicSave]);
+        self.jobs.cancel(&[
+            Job::Input,
+            Job::Refill,
+            Job::Sys,
+            Job::ReplayEnd,
+            Job::Presence,
+            Job::PeriodicSave,
+        ]);
         self.count_in_flight(0);
         connection.update_positions();
         connection.session().close(end);

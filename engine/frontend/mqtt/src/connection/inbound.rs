@@ -15,13 +15,14 @@ use highwater_types::{Resource, plant};
 use super::input::{Input, InputError, TakenPacket};
 use super::jobs::{Job, Jobs};
 use super::throttle::ConnectionThrottle;
-use super::{Connection, login, subscribe};
+use super::{Connection, login, remote_copy, subscribe};
 use crate::frontend::Hub;
-use crate::mapping::check_properties;
+use crate::mapping::{OwnedPublish, check_properties};
 use crate::peer::AdmitRetained;
 use crate::publish::exactly_once::Round;
 use crate::publish::{Blocked, quota_len};
 use crate::retained::admission::{DECISION_TIMEOUT, NO_ROOM, UNAVAILABLE};
+use crate::session::resync::Action;
 use crate::session::{End, Received, Rejection, Request, Route, Session, Verdict};
 
 const PACKET_BYTES: Resource = Resource {
@@ -58,6 +59,8 @@ enum Step {
     Blocked(Blocked),
     /// Pass it again after the response to this request.
     Ask(Box<AdmitRetained>),
+    /// Pass it again after it was compared with the local retained message.
+    Compare(Box<OwnedPublish>),
 }
 
 impl Inbound {
@@ -235,6 +238,12 @@ impl Inbound {
                     jobs.start(context, Job::Input, ask(Rc::clone(connection), *request))?;
                     break;
                 }
+                Step::Compare(copy) => {
+                    drop(session);
+                    let job = remote_copy::compare(Rc::clone(connection), *copy);
+                    jobs.start(context, Job::Input, job)?;
+                    break;
+                }
                 Step::Wait => break,
                 Step::Blocked(blocked) => {
                     jobs.start(
@@ -288,9 +297,21 @@ impl Inbound {
             hub, subscriber, ..
         } = connection;
         let verdict = match check(connection, publish) {
+            Ok(Verdict::Denied | Verdict::Invalid(ReasonCode::NOT_AUTHORIZED, _))
+                if hub.ctx.security.settings().drops_denied_publishes =>
+            {
+                Verdict::Dropped
+            }
             Ok(verdict) => verdict,
             Err(request) => return Ok(Step::Ask(request)),
         };
+        if publish.retain {
+            match session.receive_retained(publish) {
+                Action::Store => {}
+                Action::Skip => return Ok(Step::Done),
+                Action::Compare => return Ok(Step::Compare(Box::new(OwnedPublish::new(publish)))),
+            }
+        }
         let appended = match session.admit(publish, verdict)? {
             Route::Nowhere => return Ok(Step::Done),
             Route::Wait => return Ok(Step::Wait),

@@ -15,6 +15,10 @@ pub(super) enum Job {
     Refill,
     /// Sends the `$SYS` topics.
     Sys,
+    /// Tells the client when its replays have reached the end of their history.
+    ReplayEnd,
+    /// Starts the presence records of a connection that has none.
+    Presence,
     /// Waits until the quota allows a [`Job::Save`].
     AwaitQuota,
     /// Saves the snapshot that a write waits for.

@@ -57,13 +57,24 @@ pub(super) async fn log_in(
         auth_len: 0,
         expires_at: None,
     };
+    let username = connect.username.filter(|it| !it.is_empty());
     if !listener.security.has_sasl() {
         if method.is_some() {
             let why = "it names an authentication method, but this listener has no SASL";
             (hub.ctx.client_log).unsupported(*peer, connect.client_id, why);
             return Err(Some(ReasonCode::BAD_AUTHENTICATION_METHOD));
         }
-        let user = client.certificate_user.as_deref();
+        let is_trusting = listener.mqtt_login.trusts_username;
+        if let Some(user) = username.filter(|_| is_trusting) {
+            let Some(identity) = security.log_in_unverified(client.interface(), *peer, user) else {
+                let why = "mqtt.trust.username does not apply to super users, users with a password \
+                           or overlong names";
+                fail(hub, client.interface(), *peer, why).await;
+                return Err(Some(ReasonCode::NOT_AUTHORIZED));
+            };
+            return Ok(without_exchange(identity));
+        }
+        let user = client.certificate_user.as_deref().filter(|_| !is_trusting);
         let identity = security.log_in_without_sasl(
             client.interface(),
             *peer,
@@ -88,7 +99,7 @@ pub(super) async fn log_in(
         });
     }
     let mechanism = method.map(|name| Mechanism::from_name(name).filter(|_| is_enabled(name)));
-    let (reason, why) = match (mechanism, connect.username) {
+    let (reason, why) = match (mechanism, username) {
         (Some(Some(mechanism @ Mechanism::Scram(_))), _) => {
             return exchange(hub, (input, len), writer, (mechanism, client)).await;
         }
@@ -96,7 +107,15 @@ pub(super) async fn log_in(
             ReasonCode::BAD_AUTHENTICATION_METHOD,
             "the authentication method is not a SCRAM mechanism in sasl.enabled.mechanisms",
         ),
-        (None, None) => (ReasonCode::NOT_AUTHORIZED, "the CONNECT has no user name"),
+        (None, None) if listener.mqtt_login.allows_anonymous => {
+            let identity =
+                security.log_in_without_sasl(client.interface(), *peer, Identity::ANONYMOUS);
+            return Ok(without_exchange(identity));
+        }
+        (None, None) => (
+            ReasonCode::NOT_AUTHORIZED,
+            "the CONNECT has no user name, and mqtt.allow.anonymous is false",
+        ),
         (None, Some(_)) if !is_enabled(Mechanism::Plain.name()) => (
             ReasonCode::BAD_AUTHENTICATION_METHOD,
             "a user name and password need PLAIN in sasl.enabled.mechanisms",

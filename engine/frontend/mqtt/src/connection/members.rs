@@ -41,7 +41,7 @@ impl Connection {
             },
             session,
         ) = (self, self.session());
-        let handle = self.handle.as_ref().filter(|_| session.stored.is_some());
+        let handle = self.handle.get().filter(|_| session.stored.is_some());
         let properties = SharedSubscriptionMember {
             client_id: subscriber.client_id.to_string(),
             user: subscriber.identity.user().to_owned(),
@@ -61,6 +61,7 @@ impl Connection {
         self.memberships
             .borrow_mut()
             .insert(id, Rc::clone(&membership));
+        hub.delivery.counters.shared_subscriptions.add(1);
         membership
     }
 
@@ -145,6 +146,7 @@ impl Connection {
         let memberships = &mut *self.memberships.borrow_mut();
         // An UNSUBSCRIBE and a revocation may end it at the same time.
         if memberships.remove(&membership.id).is_some() {
+            self.hub.delivery.counters.shared_subscriptions.sub(1);
             self.session().unsubscribe(&membership.filter);
             self.hub.delivery.levels.update(&self.subscriber);
         }

@@ -18,7 +18,10 @@ mod jobs;
 mod login;
 mod members;
 mod outbound;
+mod presence;
 mod refill;
+mod remote_copy;
+mod replay;
 pub(crate) mod resume;
 mod stored;
 pub(crate) mod subscribe;
@@ -68,7 +71,11 @@ pub(crate) struct Connection {
     pub(crate) subscriber: Rc<Subscriber>,
     connected_at: Duration,
     /// Present if the coordinator has a session or a will for this connection.
-    handle: Option<Box<SessionHandle>>,
+    handle: OnceCell<Box<SessionHandle>>,
+    /// Whether this is a client without a connect event.
+    lacks_presence: Cell<bool>,
+    /// Set when a replay asks for a message at the end of its history.
+    awaits_replay_end: Cell<bool>,
     memberships: RefCell<BTreeMap<u64, Rc<Membership>>>,
     sys: SysRequests,
     /// The entry in the registry of connections. A bridge has none.
@@ -87,6 +94,7 @@ pub(crate) async fn serve(
     (client, accepted_at): (highwater_broker::Accepted, Duration),
     entry: Arc<ClientConnection>,
 ) {
+    hub.delivery.counters.sockets.add_local(1);
     let mut input = Input::new(reader);
     // The rare paths are boxed, so that they do not add to the size of every idle connection.
     if let Some(mut driver) = Box::pin(connect::accept(
@@ -152,6 +160,8 @@ impl Connection {
             receive_maximum: settings.receive_maximum,
             in_flight_max: settings.in_flight_max,
             topic_bytes_max: settings.topic_bytes_max,
+            expiry_s_max: settings.expiry_s_max,
+            queues_qos0: settings.queues_qos0,
         };
         let session = Session::new(
             options,
@@ -159,11 +169,15 @@ impl Connection {
             options.expiry_s > 0 || resumed.is_some(),
             now,
         );
+        // The local session of an outbound bridge has no port.
+        let lacks_presence = client.2 != 0 && !handle.as_ref().is_some_and(|it| it.has_presence);
         let connection = Self {
             subscriber: hub.delivery.add(client, session, waker),
             hub: Rc::clone(hub),
             connected_at: now,
-            handle,
+            handle: handle.map(OnceCell::from).unwrap_or_default(),
+            lacks_presence: Cell::new(lacks_presence),
+            awaits_replay_end: Cell::new(false),
             memberships: RefCell::default(),
             sys: SysRequests::default(),
             entry: OnceCell::new(),
@@ -230,6 +244,7 @@ impl Connection {
                 runtime.mark("mqtt.message-expired");
                 stats::add(&ctx.stats.expired_messages, 1);
             }
+            Effect::Denied => stats::add(&ctx.stats.denied_messages, 1),
             Effect::Oversized => stats::add(&ctx.stats.oversized_messages, 1),
             Effect::Refused(reason) => {
                 stats::add(&ctx.stats.refused_bridge_messages, 1);
@@ -290,6 +305,8 @@ impl Drop for Connection {
     /// The task may be dropped with its core.
     fn drop(&mut self) {
         self.stop_deliveries();
+        let count = self.memberships.get_mut().len() as u64;
+        self.hub.delivery.counters.shared_subscriptions.sub(count);
     }
 }
 

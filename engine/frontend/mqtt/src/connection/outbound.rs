@@ -8,7 +8,7 @@ use highwater_protocol_mqtt::{Property, QoS};
 use highwater_runtime::{Charge, MqttStep, Writer};
 
 use super::throttle::ConnectionThrottle;
-use super::{Connection, denied};
+use super::{Connection, denied, replay};
 use crate::delivery::memory::{PinnedWrite, SHARED_PAYLOAD_BYTES_MIN};
 use crate::delivery::queue::{Delivery, QueuedSet};
 use crate::session::{Outgoing, Reference, Session, SnapshotId};
@@ -297,15 +297,9 @@ fn encode_next(
     (extra, name): (&mut BytesMut, &mut String),
     output: &mut Output,
 ) {
-    let (
-        hub,
-        QueuedSet {
-            set,
-            deliveries,
-            partition,
-            ..
-        },
-    ) = (&connection.hub, queued);
+    let hub = &connection.hub;
+    let set = &queued.set;
+    let deliveries = &mut queued.deliveries;
     let Delivery {
         index,
         id_count,
@@ -318,7 +312,7 @@ fn encode_next(
         Property::SubscriptionIdentifier(id.expect("it was counted")).encode(extra);
     }
     let entry = set.entry(index);
-    let (packet_id, partition, ticket) = reference.map_or((0, *partition, None), |it| {
+    let (packet_id, partition, ticket) = reference.map_or((0, queued.partition, None), |it| {
         (it.packet_id, it.partition, it.ticket)
     });
     let checksum = if qos == QoS::AtMostOnce {
@@ -339,6 +333,9 @@ fn encode_next(
         },
         expiry_ms: entry.expiry_ms.map(|at| (at, hub.runtime().wall_ms())),
     };
+    if session.subscriptions().has_replay() {
+        replay::put_properties(connection, session, &message, entry.timestamp, extra);
+    }
     let is_sent = session.send(&message, (extra, name), &mut output.bytes);
     connection.observe(|| MqttStep::Delivery {
         record: (partition, entry.offset),

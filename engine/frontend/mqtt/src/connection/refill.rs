@@ -3,16 +3,17 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use highwater_broker::{StateQuota, WritePriority};
 use highwater_protocol_mqtt::{ReasonCode, topic};
 use highwater_runtime::task::{Either, select_biased, yield_now};
 
-use super::{Connection, until};
+use super::{Connection, presence, until};
+use crate::delivery::catch_up;
 use crate::delivery::catch_up::NeedsTier;
 use crate::delivery::message_set::MessageSetBuilder;
 use crate::delivery::queue::{Deliveries, Delivery, Page, QueuedSet, RetainedScan};
 use crate::delivery::trie::Matches;
-use crate::delivery::{DeliveryHub, Subscriber, catch_up};
-use crate::filter::topic_filter;
+use crate::filter::{is_presence, topic_filter};
 use crate::mapping::Message;
 use crate::mapping::source::RecordMapper;
 use crate::mapping::topics::RETRY_BACKOFF;
@@ -53,7 +54,7 @@ pub(super) async fn run(connection: Rc<Connection>) -> Result<(), Rejection> {
     let needs_load = queue.borrow().needs_load();
     let scan = queue.borrow().next_scan().filter(|_| !needs_load);
     if let Some(scan) = scan {
-        let page = read_retained(hub, subscriber, &scan).await?;
+        let page = read_retained(&connection, &scan).await?;
         queue.borrow_mut().push_page(&scan, page);
         hub.memory.check_read(subscriber);
         hub.levels.update(subscriber);
@@ -104,17 +105,27 @@ async fn read_log(
     }
 }
 
-async fn read_retained(
-    hub: &DeliveryHub,
-    subscriber: &Subscriber,
-    scan: &RetainedScan,
-) -> Result<Page, Rejection> {
+async fn read_retained(connection: &Connection, scan: &RetainedScan) -> Result<Page, Rejection> {
+    let hub = &connection.hub.delivery;
+    let subscriber = &connection.subscriber;
+    let lists_clients = is_presence(&scan.filter);
+    if lists_clients {
+        // The coordinator writes a record for each page.
+        let quota = connection.state_quota();
+        Box::pin(quota.wait(WritePriority::High, Duration::MAX)).await;
+        quota.record(StateQuota::RECORD_BYTES);
+    }
     let runtime = hub.runtime();
     let mut deadline = Duration::MAX;
     while runtime.mono() < deadline {
         let _permit = hub.read_permit(&hub.retained_reads, subscriber).await;
         deadline = deadline.min(runtime.mono() + RETAINED_TIMEOUT);
-        if let Some(page) = Box::pin(retained::read_page(hub, subscriber, scan)).await {
+        let page = if lists_clients {
+            Box::pin(presence::read_page(connection, scan)).await
+        } else {
+            Box::pin(retained::read_page(hub, subscriber, scan)).await
+        };
+        if let Some(page) = page {
             return Ok(page);
         }
         if !hub.memory.may_read(subscriber) {
@@ -123,8 +134,12 @@ async fn read_retained(
         }
         runtime.sleep(RETRY_BACKOFF).await;
     }
-    let why = "its retained messages cannot be read, because __mqtt_retained or a partition of a \
-               mapped topic is unavailable";
+    let why = if lists_clients {
+        "the online clients cannot be listed, because a partition of __mqtt_sessions is unavailable"
+    } else {
+        "its retained messages cannot be read, because __mqtt_retained or a partition of a \
+         mapped topic is unavailable"
+    };
     Err(Rejection::new(ReasonCode::SERVER_BUSY, why))
 }
 

@@ -9,10 +9,10 @@ use highwater_broker::access::ReadFailure;
 use highwater_protocol_mqtt::ReasonCode;
 use highwater_types::{Offset, Principal, TopicIdPartition, plant};
 
-use super::Connection;
+use super::{Connection, presence, replay};
 use crate::delivery::filter_levels::Usage;
 use crate::delivery::queue::RetainedScan;
-use crate::filter::{filter_cost, is_replay};
+use crate::filter::{filter_cost, is_presence, is_replay};
 use crate::frontend::Hub;
 use crate::mapping::offsets::StartOffsets;
 use crate::mapping::topics::RETRY_BACKOFF;
@@ -230,6 +230,8 @@ impl Connection {
             source,
         } in subscriptions
         {
+            // The session keeps such a subscription, which continues when presence is on again.
+            presence::is_off_for(self, &filter);
             let own = match source {
                 Source::Log(own) => own,
                 Source::Member(member) => {
@@ -250,7 +252,11 @@ impl Connection {
             previous.take_if(|[it, _]| **it != starts);
             let [starts, qos0_starts] = &*previous.get_or_insert_with(|| {
                 subscriber.read_from(&starts, &hub.tailer);
-                let qos0_starts = starts.raised(&tails);
+                let qos0_starts = if hub.ctx.settings.queues_qos0 {
+                    starts.clone()
+                } else {
+                    starts.raised(&tails)
+                };
                 plant!("offline-qos0-delivered" => let qos0_starts = starts.clone());
                 [Rc::new(starts), Rc::new(qos0_starts)]
             });
@@ -260,10 +266,20 @@ impl Connection {
                 } else {
                     qos0_starts
                 }),
+                replay_end: is_replay(&filter).then(|| replay::end_at(self, &filter, &tails)),
                 stored_offset_count: own.iter().count(),
                 ..Subscription::of_log((options, id), starts)
             };
-            self.session().restore_subscription(&filter, subscription);
+            let subscription = self.session().restore_subscription(&filter, subscription);
+            // The list has QoS 0, so the previous connection may have lost any part of it.
+            if is_presence(&filter) {
+                subscriber.queue.borrow_mut().push_scan(RetainedScan {
+                    filter: filter.to_string(),
+                    after: String::new(),
+                    subscription,
+                    starts: Rc::clone(&tails),
+                });
+            }
             self.sys.resumed(&filter);
         }
     }

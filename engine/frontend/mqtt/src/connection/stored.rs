@@ -13,6 +13,7 @@ use highwater_types::{ConnectionEnd, Principal, plant};
 
 use super::Connection;
 use crate::context::MqttContext;
+use crate::filter::is_presence;
 use crate::publish::Publisher;
 use crate::publish::exactly_once::RoundOwner;
 use crate::session::ledger::Ledger;
@@ -96,7 +97,7 @@ impl Connection {
             .await
     }
 
-    fn state_quota(&self) -> StateQuota<'_> {
+    pub(super) fn state_quota(&self) -> StateQuota<'_> {
         let client = QuotaClient {
             user: self.user(),
             client_id: self.client_id(),
@@ -121,7 +122,8 @@ impl Connection {
 
     /// Completes when the session, as it is now, is durable.
     pub(super) async fn save_now(&self) -> Result<(), Rejection> {
-        let (Some(handle), Some((id, snapshot))) = (&self.handle, self.snapshot(PACKET_ID_MARGIN))
+        let (Some(handle), Some((id, snapshot))) =
+            (self.handle.get(), self.snapshot(PACKET_ID_MARGIN))
         else {
             return Ok(());
         };
@@ -156,7 +158,7 @@ impl Connection {
 
     /// The length of the session key, which each record of a stored session has.
     pub(super) fn key_len(&self) -> usize {
-        self.handle.as_ref().map_or(0, |it| it.key.as_str().len())
+        self.handle.get().map_or(0, |it| it.key.as_str().len())
     }
 
     fn complete_snapshot(&self, id: SnapshotId, is_saved: bool) {
@@ -207,6 +209,8 @@ impl Connection {
         let id = session.stored.as_mut()?.snapshots.take();
         let (stored, all) = (session.stored.as_ref()?, session.subscriptions());
         let scans = queue.scans().filter(|(scan, _)| scan.is_subscribed(all));
+        // The next connection lists the online clients from the start.
+        let scans = scans.filter(|(scan, _)| !is_presence(&scan.filter));
         let progress = Progress {
             positions: stored.positions.clone(),
             deleted_offsets: self.subscriber.deleted_offsets.get(),
@@ -253,7 +257,7 @@ impl Connection {
     /// Ends the connection at its coordinator, which publishes the will, and at the dispatchers of
     /// its shared subscriptions. The connection's publishes are committed or have failed.
     pub(super) async fn release(&self, end: End) {
-        match &self.handle {
+        match self.handle.get() {
             Some(handle) => {
                 self.hub
                     .disconnects

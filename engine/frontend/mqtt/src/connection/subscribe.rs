@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use highwater_metadata::acl::MqttAclMode;
 use highwater_protocol_mqtt::{
     Packet, Properties, Property, ReasonCode, RetainHandling, Sender, SubAck, SubscriptionOptions,
     Version, topic,
@@ -11,12 +12,13 @@ use highwater_protocol_mqtt::{
 use highwater_runtime::task::{timeout, yield_now};
 use highwater_types::{Resource, plant};
 
-use super::Connection;
+use super::{Connection, presence};
 use crate::context::stats;
 use crate::delivery::filter_levels::TURN_LEVELS;
+use crate::delivery::presence::OFF_REASON;
 use crate::delivery::queue::RetainedScan;
 use crate::delivery::replay;
-use crate::filter::{filter_cost, is_replay, topic_filter};
+use crate::filter::{filter_cost, is_presence, is_replay, topic_filter};
 use crate::mapping::offsets::StartOffsets;
 use crate::retained;
 use crate::session::{Rejection, Subscription, SubscriptionLimits};
@@ -37,6 +39,9 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Limit on the filters in one packet, which is decoded and checked without yielding.
 const PACKET_FILTERS_MAX: usize = 1 << 16;
+
+/// The filters that are authorized between two yields. Each can visit all ACLs of the user.
+const TURN_CHECKS: usize = 32;
 
 /// One filter of a SUBSCRIBE.
 struct Requested<'a> {
@@ -106,6 +111,10 @@ impl Connection {
                 replay: None,
             })
             .collect();
+        if !self.subscriber.identity.is_exempt {
+            self.authorize(&mut requested).await;
+        }
+        self.reject_presence_if_off(&mut requested);
         let filters: Vec<&str> = pending(&mut requested).map(|it| it.filter).collect();
         let starts = Box::pin(hub.fetch_start_offsets(&filters))
             .await
@@ -130,6 +139,8 @@ impl Connection {
             .levels
             .turn(self.subscriber.identity.owner(), levels)
             .await;
+        // Presence may have been turned off during the waits.
+        self.reject_presence_if_off(&mut requested);
         let starts = hub.start_tailing(starts, &filters);
         self.rewind(&mut requested, &starts);
         let offset_count = starts
@@ -157,12 +168,38 @@ impl Connection {
             self.log_unsupported(replay::SYNTAX);
             return Err(ReasonCode::TOPIC_FILTER_INVALID);
         }
-        self.hub
-            .delivery
-            .acls
-            .may_subscribe(self.subscriber.client(), filter)
-            .then_some(())
-            .ok_or(ReasonCode::NOT_AUTHORIZED)
+        Ok(())
+    }
+
+    /// Rejects the filters that the ACLs deny. mosquitto accepts them, and only delivers nothing.
+    async fn authorize(&self, requested: &mut [Requested<'_>]) {
+        let acls = &self.hub.delivery.acls;
+        let mode = self.hub.ctx.security.settings().mqtt_acl_mode;
+        for (index, it) in pending(requested).enumerate() {
+            if (index + 1).is_multiple_of(TURN_CHECKS) {
+                yield_now().await;
+            }
+            if acls.may_subscribe(self.subscriber.client(), it.filter) {
+                continue;
+            }
+            if mode == MqttAclMode::Standard || is_replay(it.filter) {
+                it.reason = Some(ReasonCode::NOT_AUTHORIZED);
+            } else if topic::is_shared(it.filter) {
+                // The client must not take up room in a group from which it may read nothing.
+                it.reason = Some(ReasonCode(it.options.qos.level()));
+            } else {
+                it.options.retain_handling = RetainHandling::Never;
+            }
+        }
+    }
+
+    /// An outbound bridge, which has no port, is only logged: a rejection would stop its other filters.
+    fn reject_presence_if_off(&self, requested: &mut [Requested<'_>]) {
+        for it in pending(requested) {
+            if presence::is_off_for(self, it.filter) && self.subscriber.port != 0 {
+                it.reason = Some(OFF_REASON);
+            }
+        }
     }
 
     /// Finds where the new replays start. One that the session has already just continues.
@@ -227,6 +264,7 @@ impl Connection {
         for it in pending(requested).filter(|it| {
             it.options.retain_handling == RetainHandling::Always
                 && topic_filter(it.filter) == it.filter
+                && !is_presence(it.filter)
         }) {
             self.subscriber.subscriptions().get(it.filter)?;
             let scan = RetainedScan {
@@ -317,7 +355,10 @@ impl Connection {
             },
             (None, Some(found)) => {
                 stats::add(&hub.ctx.stats.replays, 1);
-                new(Rc::new(found.clone()))
+                Subscription {
+                    replay_end: Some(super::replay::end_at(self, filter, starts)),
+                    ..new(Rc::new(found.clone()))
+                }
             }
             (None, None) => new(Rc::clone(starts)),
         };

@@ -11,7 +11,7 @@ use highwater_runtime::task::timeout;
 use highwater_types::TopicId;
 
 use super::{Connection, until};
-use crate::frontend::sys::{self, SysValues, TOPICS};
+use crate::frontend::sys::{self, TOPICS};
 use crate::mapping::encode_properties;
 use crate::session::Rejection;
 
@@ -25,7 +25,7 @@ pub(super) struct SysRequests {
     /// Whether a subscription is from an earlier connection, so that all values are due.
     is_resumed: Cell<bool>,
     /// Bit `n` is set if the current value of `TOPICS[n]` is due as a retained message.
-    retained: Cell<u32>,
+    retained: Cell<u64>,
 }
 
 impl SysRequests {
@@ -49,7 +49,7 @@ impl SysRequests {
         self.has_subscribed.set(true);
         for (at, name) in TOPICS.iter().enumerate() {
             let is_due = sends_retained && topic::matches(filter, name);
-            self.retained.update(|bits| bits | u32::from(is_due) << at);
+            self.retained.update(|bits| bits | u64::from(is_due) << at);
         }
     }
 }
@@ -64,7 +64,7 @@ fn has_subscription(connection: &Connection) -> bool {
 pub(super) async fn serve(connection: Rc<Connection>) -> Result<(), Rejection> {
     let (connection, hub) = (&*connection, &connection.hub);
     let mut is_due = connection.sys.is_resumed.take();
-    let (runtime, mut sent) = (hub.runtime(), SysValues::default());
+    let (runtime, mut sent) = (hub.runtime(), vec![None; TOPICS.len()]);
     let interval = || Duration::from_millis(hub.ctx.broker.settings().mqtt_sys_interval_ms);
     let mut due_at = runtime.mono() + interval();
     while has_subscription(connection) {
@@ -75,7 +75,12 @@ pub(super) async fn serve(connection: Rc<Connection>) -> Result<(), Rejection> {
             let is_retained = retained >> at & 1 != 0;
             let is_wanted = is_retained || is_due && value != sent[at];
             if let Some(payload) = value.as_ref().filter(|_| is_wanted)
-                && encode(connection, (TOPICS[at], payload, is_retained), &mut out).is_some()
+                && encode(
+                    connection,
+                    (TOPICS[at].as_str(), payload, is_retained),
+                    &mut out,
+                )
+                .is_some()
             {
                 sent[at] = value;
             }
@@ -122,6 +127,11 @@ fn encode(
         properties: Properties::from_encoded(&properties),
         payload: payload.as_bytes(),
     };
+    let mut remote_name = String::new();
+    let publish = subscriber
+        .session
+        .borrow()
+        .for_peer(publish, &mut remote_name)?;
     let fits = publish.packet_len(options.version, Properties::EMPTY) <= options.packet_bytes_max;
     fits.then(|| Packet::Publish(publish).encode(options.version, out))
 }

@@ -15,7 +15,7 @@ use highwater_types::{SessionKey, TopicId, plant};
 
 use super::MqttContext;
 use super::bridges::BRIDGE_ID_PREFIX;
-use crate::filter::{group_name, topic_filter};
+use crate::filter::{group_name, is_replay, topic_filter};
 
 /// The ACLs and topics of one version of the metadata.
 pub(crate) struct AclSnapshot {
@@ -37,10 +37,14 @@ impl AclSnapshot {
     pub(crate) fn new(ctx: &MqttContext) -> Self {
         let metadata = ctx.broker.metadata();
         let (version, state) = (metadata.version(), metadata.state());
-        let allows_unprotected = ctx.security.settings().allows_unprotected;
+        let settings = ctx.security.settings();
         Self {
             version,
-            authorizer: Authorizer::new(Arc::clone(&state), allows_unprotected),
+            authorizer: Authorizer::new(
+                Arc::clone(&state),
+                settings.allows_unprotected,
+                settings.mqtt_acl_mode,
+            ),
             state,
         }
     }
@@ -53,14 +57,18 @@ impl AclSnapshot {
     ) -> Checked<'a> {
         if topic::is_shared(filter) {
             let (kind, group) = (ResourceType::Group, group_name(filter));
-            let decision = self.authorizer.authorize(who, Operation::Read, kind, group);
+            let decision = self.authorizer.share(who, group);
             if !decision.is_allowed() {
                 return ((kind, group), decision);
             }
         }
-        let filter = topic_filter(filter);
-        let decision = self.authorizer.subscribe(who, client_id, filter);
-        ((ResourceType::MqttTopic, filter), decision)
+        let names = topic_filter(filter);
+        let decision = match self.authorizer.subscribe(who, client_id, names) {
+            // It could read the whole log again and again, and no quota counts skipped messages.
+            Decision::Partly(_) if is_replay(filter) => Decision::NotAllowed,
+            decision => decision,
+        };
+        ((ResourceType::MqttTopic, names), decision)
     }
 
     /// Decides on the delivery of a message with the topic `name`, which was read from `source`.

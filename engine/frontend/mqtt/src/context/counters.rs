@@ -50,6 +50,10 @@ pub(crate) struct CoreCounters {
     pub(crate) received: Traffic,
     pub(crate) sent: Traffic,
     pub(crate) subscriptions: Counter,
+    pub(crate) shared_subscriptions: Counter,
+    /// Accepted connections, and those of them whose CONNECT has succeeded.
+    pub(crate) sockets: Counter,
+    pub(crate) connects: Counter,
     /// Messages whose packet id is in use.
     pub(crate) in_flight: Counter,
     /// Sent messages that Kafka clients have produced.

@@ -1,13 +1,22 @@
 //! Counts the messages that subscribers do not get.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use highwater_runtime::Lock;
+
+/// For how long health reports a topic after its last unmappable record.
+const UNMAPPABLE_SHOWN_FOR: Duration = Duration::from_secs(60);
 
 /// A broker's counters since startup.
 #[derive(Debug, Default)]
 pub struct MqttStats {
-    /// Kafka records with a null value, or with a key that is not a valid topic name. Each is
-    /// counted once, on the broker that leads `__mqtt_retained`.
+    /// Kafka records with a null value, or with a key that is not a topic name that maps to their
+    /// topic. Each is counted once, by the leader that appends it.
     pub unmappable_records: AtomicU64,
+    /// By topic: the number of recent unmappable records, and until when it is reported.
+    recent_unmappable: Lock<BTreeMap<String, (u64, Duration)>>,
     /// Kafka headers that cannot be user properties, counted once per core that delivers the
     /// record.
     pub dropped_headers: AtomicU64,
@@ -15,6 +24,8 @@ pub struct MqttStats {
     pub expired_messages: AtomicU64,
     /// Messages above the subscriber's maximum packet size, counted per subscriber.
     pub oversized_messages: AtomicU64,
+    /// Denied publishes and wills that were dropped without an error to their client.
+    pub denied_messages: AtomicU64,
     /// Offsets that were deleted before a tailer or a slow subscriber read them.
     pub deleted_offsets: AtomicU64,
     /// Messages that the retention budget deleted before a stored session read them, counted per
@@ -26,6 +37,25 @@ pub struct MqttStats {
     pub replays: AtomicU64,
     /// Messages of bridges that this broker or the remote one has rejected.
     pub refused_bridge_messages: AtomicU64,
+}
+
+impl MqttStats {
+    /// The topics that got an unmappable record in the minute before the monotonic time `now`, each
+    /// with the number since its last minute without one.
+    pub fn recent_unmappable(&self, now: Duration) -> Vec<(String, u64)> {
+        let all = self.recent_unmappable.lock();
+        let recent = all.iter().filter(|(_, (_, until))| now < *until);
+        recent.map(|(topic, it)| (topic.clone(), it.0)).collect()
+    }
+
+    /// Returns the total of all topics since startup.
+    pub(crate) fn add_unmappable(&self, topic: &str, count: u64, now: Duration) -> u64 {
+        let mut all = self.recent_unmappable.lock();
+        all.retain(|_, (_, until)| now < *until);
+        let recent = all.entry(topic.to_owned()).or_default();
+        *recent = (recent.0 + count, now + UNMAPPABLE_SHOWN_FOR);
+        self.unmappable_records.fetch_add(count, Ordering::Relaxed) + count
+    }
 }
 
 /// Adds `count` to one of the counters.

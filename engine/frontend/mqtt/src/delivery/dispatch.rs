@@ -5,7 +5,7 @@ use std::rc::Rc;
 use highwater_protocol_mqtt::QoS;
 use highwater_types::{Offset, TopicIdPartition};
 
-use super::match_budget::MatchBudget;
+use super::match_budget::{ACL_STEPS, MatchBudget};
 use super::message_set::MessageSetBuilder;
 use super::queue::{Deliveries, Delivery, DeliveryQueue, QueuedSet};
 use super::trie::{Matches, Scope};
@@ -60,20 +60,28 @@ pub(crate) fn dispatch<'a>(
             visited = trie.find_in(scope, message.topic, &mut matches);
             matched_topic = message.topic;
         }
-        budget.spend(message.topic, visited + matches.values.len());
+        let mut steps = visited + matches.values.len();
         let mut is_wanted = false;
         for of_session in matches.values.chunk_by(|a, b| Rc::ptr_eq(&a.1.0, &b.1.0)) {
             let subscriber = &*of_session[0].1.0;
             let subscriptions = of_session.iter().map(|(_, it)| &*it.1).filter(|it| {
                 let is_own = || message.fields.client_id == Some(subscriber.client_id.as_bytes());
                 let starts = match it.options.qos.min(message.qos()) {
-                    QoS::AtMostOnce => &it.qos0_starts,
+                    QoS::AtMostOnce if !subscriber.must_keep(&message) => &it.qos0_starts,
                     _ => &it.starts,
                 };
                 offset >= starts.of(partition) && !(it.options.no_local && is_own())
             });
             if subscriptions.clone().next().is_none() {
                 continue;
+            }
+            // Every message is checked before it is written. If a filter is wider than the ACLs,
+            // this earlier check keeps denied messages from taking memory and causing snapshots.
+            if subscriber.has_logged_denial.get() {
+                steps += ACL_STEPS;
+                if !subscriber.may_receive(&hub.acls, message.topic, partition.topic) {
+                    continue;
+                }
             }
             let queue = &mut *subscriber.queue.borrow_mut();
             if queue.staged.list.is_empty() {
@@ -82,9 +90,16 @@ pub(crate) fn dispatch<'a>(
                 }
                 receivers.push(subscriber);
             }
-            stage(&mut queue.staged, set.next_index(), &message, subscriptions);
+            stage(
+                &mut queue.staged,
+                set.next_index(),
+                &message,
+                subscriber.qos_of(&message),
+                subscriptions,
+            );
             is_wanted = true;
         }
+        budget.spend(message.topic, steps);
         if is_wanted {
             set.push(offset, &message);
         }
@@ -154,6 +169,7 @@ fn stage<'s>(
     staged: &mut Deliveries,
     index: u32,
     message: &Message<'_>,
+    qos: QoS,
     subscriptions: impl Iterator<Item = &'s Subscription>,
 ) {
     let mut delivery = Delivery {
@@ -163,7 +179,7 @@ fn stage<'s>(
         retain: false,
     };
     for Subscription { options, id, .. } in subscriptions {
-        delivery.qos = delivery.qos.max(options.qos.min(message.qos()));
+        delivery.qos = delivery.qos.max(options.qos.min(qos));
         delivery.retain |= options.retain_as_published && message.fields.retain;
         if let Some(id) = id {
             delivery.id_count += 1;

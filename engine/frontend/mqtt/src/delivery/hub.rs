@@ -22,7 +22,7 @@ use super::idle_positions::IdlePositions;
 use super::mailbox::Mailbox;
 use super::memory::DeliveryMemory;
 use super::tailer::Tailer;
-use super::{Subscriber, SubscriberTrie, reclaim};
+use super::{Subscriber, SubscriberTrie, presence, reclaim};
 use crate::context::MqttContext;
 use crate::context::authorization::AclCache;
 use crate::context::counters::CoreCounters;
@@ -67,6 +67,8 @@ pub(crate) struct DeliveryHub {
     pub(crate) topic_creation: Semaphore,
     mailbox: Arc<Mailbox>,
     pub(crate) subscribers: RefCell<BTreeMap<u64, Rc<Subscriber>>>,
+    /// `mqtt.presence.enable`, as of the last [`presence::refresh`].
+    pub(crate) has_presence: Cell<bool>,
     next_id: Cell<u64>,
     /// Whether the task of [`DeliveryHub::run_checks`] is running.
     is_checking: Cell<bool>,
@@ -96,6 +98,7 @@ impl DeliveryHub {
             topic_creation: Semaphore::new(1),
             mailbox,
             subscribers: RefCell::default(),
+            has_presence: Cell::new(false),
             next_id: Cell::new(0),
             is_checking: Cell::new(false),
         })
@@ -117,6 +120,7 @@ impl DeliveryHub {
         state: Session,
         waker: Waker,
     ) -> Rc<Subscriber> {
+        presence::refresh(self);
         let id = self.next_id.replace(self.next_id.get() + 1);
         let subscriber = Subscriber::new(id, client, state, waker);
         self.subscribers
@@ -293,6 +297,7 @@ impl DeliveryHub {
         loop {
             self.mailbox.serve_for(&self, CHECK_INTERVAL).await;
             idle_positions.advance(&self);
+            presence::refresh(&self);
             let partitions = if self.trie.borrow().is_empty() {
                 Vec::new()
             } else {

@@ -19,6 +19,8 @@ const STEPS: Resource = Resource {
 const STEPS_MAX: usize = 128 << 10;
 /// A message that takes no more steps is not counted: the bytes of a turn bound that work.
 const CHEAP_STEPS: usize = 8;
+/// The steps that one check of the ACLs counts as.
+pub(super) const ACL_STEPS: usize = 16;
 /// A reader is overloaded after this many turns behind the end of the log. A shorter burst excludes
 /// no one, because separate reads cost more in total.
 const BEHIND_TURNS_MAX: u32 = 16;

@@ -28,6 +28,7 @@ pub(crate) struct MessageSet {
 #[derive(Debug)]
 pub(crate) struct Entry {
     pub(crate) offset: Offset,
+    pub(crate) timestamp: i64,
     pub(crate) expiry_ms: Option<i64>,
     pub(crate) is_from_kafka: bool,
     /// Computed for the first delivery that needs it.
@@ -112,6 +113,7 @@ impl MessageSetBuilder {
         self.bytes.extend_from_slice(message.payload);
         self.entries.push(Entry {
             offset,
+            timestamp: message.timestamp,
             expiry_ms: message.fields.expiry_ms,
             is_from_kafka: message.is_from_kafka,
             checksum: OnceCell::new(),

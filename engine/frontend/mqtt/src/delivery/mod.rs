@@ -10,6 +10,7 @@ pub(crate) mod mailbox;
 pub(crate) mod match_budget;
 pub(crate) mod memory;
 pub(crate) mod message_set;
+pub(crate) mod presence;
 pub(crate) mod queue;
 mod reclaim;
 mod references;

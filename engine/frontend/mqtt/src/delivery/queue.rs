@@ -9,7 +9,7 @@ use highwater_types::{Offset, TopicIdPartition};
 use super::memory::{DeliveryMemory, Reservation};
 use super::message_set::MessageSet;
 use super::references::References;
-use crate::filter::filter_cost;
+use crate::filter::{filter_cost, is_presence};
 use crate::mapping::offsets::StartOffsets;
 use crate::session::{Reference, Subscription, Subscriptions};
 
@@ -84,7 +84,7 @@ impl QueuedSet {
 #[derive(Clone)]
 pub(crate) struct RetainedScan {
     pub(crate) filter: String,
-    /// The last topic name that was read; empty at the start.
+    /// The last topic name that was read, or the cursor of a presence filter; empty at the start.
     pub(crate) after: String,
     pub(crate) subscription: Rc<Subscription>,
     /// The offsets of this SUBSCRIBE. A replaced subscription keeps its earlier ones.
@@ -212,12 +212,10 @@ impl DeliveryQueue {
         self.deferred_scans.push(scan);
     }
 
-    /// Limits the pending scans of `filter` to the records below `starts`.
-    pub(crate) fn limit_scans(&mut self, filter: &str, starts: &StartOffsets) {
-        for scan in self.scans.iter_mut().filter(|it| it.filter == filter) {
-            let old = scan.starts.iter();
-            let lowered = old.map(|(partition, it)| (partition, it.min(starts.of(partition))));
-            scan.starts = Rc::new(lowered.collect());
+    /// Drops the scans that a session was resumed with, before any of them has started.
+    pub(crate) fn drop_resumed_scans(&mut self) {
+        while !self.scans.is_empty() {
+            self.advance_scan(None);
         }
     }
 
@@ -333,6 +331,7 @@ impl DeliveryQueue {
     pub(crate) fn release(&mut self) -> bool {
         let was_empty = !self.unload_references() && self.page.is_none() && self.live.is_empty();
         if let Some(page) = self.page.take()
+            && !is_presence(&self.scans[0].filter)
             && let Some(sent) = page.0.last_sent_topic()
         {
             self.scans[0].after = sent.to_owned();

@@ -25,14 +25,18 @@ const EPOCH_MS_MIN: i64 = 100_000_000_000;
 /// The limits on the memory of a core count only the filter after it.
 const FROM_BYTES_MAX: usize = 40;
 
+/// After FROM, asks for a message at the end of the history.
+const NOTIFY: &str = ",notify";
+
 /// For the log, if [`start_of`] fails.
-pub(crate) const SYNTAX: &str = "a replay must be $replay/FROM/FILTER, where FROM is earliest, an age \
-    such as 15m, a time such as 2026-01-02T03:04:05Z, or milliseconds since 1970, and FILTER is \
-    neither shared nor a replay";
+pub(crate) const SYNTAX: &str = "a replay must be $replay/FROM[,notify]/FILTER, where FROM is \
+    earliest, an age such as 15m, a time such as 2026-01-02T03:04:05Z, or milliseconds since \
+    1970, and FILTER is neither shared nor a replay";
 
 /// Where the replay `filter` starts at the wall-clock time `now_ms`; `None` if it is invalid.
 pub(crate) fn start_of(filter: &str, now_ms: i64) -> Option<SeekTarget> {
     let (from, inner) = filter.strip_prefix("$replay/")?.split_once('/')?;
+    let from = from.strip_suffix(NOTIFY).unwrap_or(from);
     if from.len() > FROM_BYTES_MAX
         || !topic::is_valid_filter(inner)
         || topic::is_shared(inner)
@@ -55,6 +59,14 @@ pub(crate) fn start_of(filter: &str, now_ms: i64) -> Option<SeekTarget> {
         _ => from.parse::<jiff::Timestamp>().ok()?.as_millisecond(),
     };
     Some(SeekTarget::Time(time_ms.max(0)))
+}
+
+/// Whether the replay `filter` asks for a message at the end of its history.
+pub(crate) fn notifies(filter: &str) -> bool {
+    filter
+        .split('/')
+        .nth(1)
+        .is_some_and(|it| it.ends_with(NOTIFY))
 }
 
 /// Asks the leaders of the partitions that `filter` can match for the offsets of `target`. Retries

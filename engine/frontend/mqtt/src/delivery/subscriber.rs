@@ -25,7 +25,9 @@ use super::tailer::Tailer;
 use super::trie::{Owner, Scope, SubscriptionTrie};
 use crate::context::authorization::AclCache;
 use crate::context::authorization::session_key;
+use crate::context::bridges::BRIDGE_ID_PREFIX;
 use crate::filter::topic_filter;
+use crate::mapping::Message;
 use crate::mapping::offsets::StartOffsets;
 use crate::session::{Session, Subscription, Subscriptions};
 
@@ -41,7 +43,8 @@ pub(crate) struct Subscriber {
     /// The client's port.
     pub(crate) port: u16,
     pub(crate) session: RefCell<Session>,
-    has_logged_denial: Cell<bool>,
+    /// Whether a delivery to this connection was denied.
+    pub(super) has_logged_denial: Cell<bool>,
     /// Set when the ACLs no longer allow one of the shared subscriptions.
     pub(crate) has_revoked_member: Cell<bool>,
     /// Whether its last read found a message for which there was no memory.
@@ -97,6 +100,22 @@ impl Subscriber {
     #[inline]
     pub(crate) fn may_receive(&self, acls: &AclCache, name: &str, source: TopicId) -> bool {
         acls.may_receive((self.client(), &self.has_logged_denial), name, source)
+    }
+
+    /// Whether `message` waits for the session whatever its QoS: a bridge must not lose a change of
+    /// the retained state.
+    #[inline]
+    pub(super) fn must_keep(&self, message: &Message<'_>) -> bool {
+        message.fields.retain && self.client_id.starts_with(BRIDGE_ID_PREFIX)
+    }
+
+    /// The QoS of `message` before a subscription limits it.
+    #[inline]
+    pub(crate) fn qos_of(&self, message: &Message<'_>) -> QoS {
+        match message.qos() {
+            QoS::AtMostOnce if self.must_keep(message) => QoS::AtLeastOnce,
+            qos => qos,
+        }
     }
 
     pub(crate) fn subscriptions(&self) -> Ref<'_, Subscriptions> {

@@ -16,11 +16,11 @@ use highwater_runtime::task::yield_now;
 use highwater_runtime::warn;
 use highwater_types::{Offset, TopicIdPartition, plant};
 
-use super::DeliveryHub;
 use super::dispatch::{Reader, dispatch};
 use super::match_budget::MatchBudget;
 use super::memory::SHARED_PAYLOAD_BYTES_MIN;
 use super::trie::{Owner, Scope};
+use super::{DeliveryHub, presence};
 use crate::context::{MqttContext, stats};
 use crate::mapping::source::{self, RecordMapper};
 use crate::mapping::topics::RETRY_BACKOFF;
@@ -157,6 +157,9 @@ async fn tail(hub: Rc<DeliveryHub>, partition: TopicIdPartition, position: Rc<Ce
             }
             Err(ReadFailure::OutOfRange { start, .. }) if from < start => {
                 report_deleted(&hub.ctx, (partition, from, start), None);
+                for subscriber in hub.subscribers.borrow().values() {
+                    presence::on_deleted(&hub, subscriber, partition, start);
+                }
                 position.set(start);
             }
             Err(ReadFailure::OutOfRange { end, .. }) => {

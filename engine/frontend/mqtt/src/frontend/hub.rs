@@ -32,6 +32,8 @@ pub struct Hub {
     pub(crate) connects: Admission,
     pub(crate) subscribes: Admission,
     pub(crate) saves: Admission,
+    /// Separate, because all connections need it at once when presence is turned on.
+    pub(crate) presence_starts: Admission,
     /// Separate, because a CONNECT may wait for the client's previous connection.
     pub(crate) disconnects: Admission,
     /// All connections read into this buffer, and keep a copy of the bytes that have arrived.
@@ -54,6 +56,7 @@ impl Hub {
             connects: Admission::default(),
             subscribes: Admission::default(),
             saves: Admission::default(),
+            presence_starts: Admission::default(),
             disconnects: Admission::default(),
             read_buffer: RefCell::default(),
             publisher,

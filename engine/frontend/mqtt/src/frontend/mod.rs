@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use highwater_broker::{Broker, ClientQuotas, Security};
+use highwater_runtime::Lock;
 
 use crate::context::MqttContext;
 use crate::context::stats::MqttStats;
@@ -30,7 +31,10 @@ pub struct MqttFrontend {
     pub(crate) retained: RetainedStore,
     pub(crate) store: Arc<SessionStore>,
     pub(crate) shares: Arc<SharedSubscriptionDispatchers>,
+    load_averages: Lock<sys::LoadAverages>,
     pub(crate) has_background_tasks: AtomicBool,
+    /// Whether [`MqttFrontend::recover`] has corrected the sessions, so that they may be loaded.
+    pub(crate) is_recovered: AtomicBool,
 }
 
 impl MqttFrontend {
@@ -50,7 +54,9 @@ impl MqttFrontend {
             shares: SharedSubscriptionDispatchers::new(&ctx, &store),
             store,
             ctx,
+            load_averages: Lock::default(),
             has_background_tasks: AtomicBool::new(false),
+            is_recovered: AtomicBool::new(false),
         })
     }
 

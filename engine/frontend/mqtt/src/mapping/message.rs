@@ -8,6 +8,9 @@ use highwater_record::{Flags, FrameView, Headers, HeadersBuilder, MqttFields, cr
 /// A user property `mqtt.X` is stored as `mqtt.escaped.X`, so that it cannot forge a field.
 const ESCAPED_PREFIX: &[u8] = b"mqtt.escaped.";
 
+/// Only the broker sends user properties with this prefix, so that subscribers can trust them.
+pub(crate) const REPLAY_PROPERTY_PREFIX: &str = "$replay.";
+
 /// mosquitto closes a bridge on which a topic name with more levels arrives.
 const LEVELS_MAX: usize = 201;
 
@@ -144,6 +147,8 @@ pub(crate) struct Message<'a> {
     pub(crate) topic: &'a str,
     pub(crate) payload: &'a [u8],
     pub(crate) fields: MqttFields<'a>,
+    /// The record's timestamp, in ms since the Unix epoch.
+    pub(crate) timestamp: i64,
     /// The record's header block.
     pub(crate) headers: &'a [u8],
     /// Whether a Kafka client produced the record.
@@ -160,6 +165,7 @@ impl<'a> Message<'a> {
                 .mqtt()
                 .unwrap_or_else(|| MqttFields::from_headers(frame.headers)),
             headers: frame.headers,
+            timestamp: frame.timestamp,
             is_from_kafka: !frame.flags.has(Flags::ORIGIN_MQTT),
         })
     }
@@ -175,6 +181,7 @@ impl<'a> Message<'a> {
                 ..MqttFields::from_headers(frame.headers)
             },
             headers: frame.headers,
+            timestamp: frame.timestamp,
             is_from_kafka: true,
         })
     }
@@ -211,6 +218,7 @@ impl<'a> Message<'a> {
             let restored = (name.strip_prefix(ESCAPED_PREFIX))
                 .map(|rest| [MqttFields::HEADER_PREFIX, rest].concat());
             let name = as_property_text(restored.as_deref().unwrap_or(name));
+            let name = name.filter(|it| !it.starts_with(REPLAY_PROPERTY_PREFIX));
             match name.zip(value.and_then(as_property_text)) {
                 Some((name, value)) if kept < USER_PROPERTIES_MAX => {
                     Property::UserProperty(name, value).encode(out);
@@ -288,6 +296,7 @@ mod tests {
             payload: b"",
             fields,
             headers,
+            timestamp: 0,
             is_from_kafka: false,
         };
         let mut out = BytesMut::new();

@@ -7,8 +7,9 @@ pub(crate) mod routes;
 pub(crate) mod rules;
 pub(crate) mod source;
 pub(crate) mod topics;
+pub(crate) mod unmappable;
 
 pub(crate) use message::{
-    Message, OwnedPublish, as_topic_name, check_name, check_properties, checksum,
-    encode_properties, remaining_seconds, to_record,
+    Message, OwnedPublish, REPLAY_PROPERTY_PREFIX, as_topic_name, check_name, check_properties,
+    checksum, encode_properties, remaining_seconds, to_record,
 };

@@ -9,7 +9,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use highwater_broker::Broker;
-use highwater_broker::access::Router;
+use highwater_broker::access::{Router, message_topics};
 use highwater_metadata::MetadataState;
 use highwater_metadata::mapping::{EndOffsets, Mapping, RULES_SETTING};
 use highwater_protocol_admin::MappingStatus;
@@ -25,13 +25,18 @@ const END_OFFSETS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause while the rules are not active in every partition.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
+/// The pause after the topic of a rule could not be created.
+const CREATE_BACKOFF: Duration = Duration::from_secs(5);
+
 /// How often the controller looks for boundaries above the end of a log that has lost records.
 const BOUNDARY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Activates changed rules whenever this broker is the controller, until it stops.
+/// Activates changed rules and creates their topics whenever this broker is the controller, until it
+/// stops.
 pub(crate) async fn keep_active(ctx: Arc<MqttContext>, router: Rc<Router>) {
     let broker = &ctx.broker;
     let mut is_checking = false;
+    let mut create_at = Duration::ZERO;
     while !broker.is_stopping() {
         if !is_checking && broker.metadata().state().routing().epoch() > RoutingEpoch::default() {
             is_checking = true;
@@ -41,12 +46,43 @@ pub(crate) async fn keep_active(ctx: Arc<MqttContext>, router: Rc<Router>) {
         }
         drop(ctx.metadata_watch.rules().take());
         let changed = ctx.metadata_watch.rules().notified();
-        if activate(&router).await {
+        let is_active = activate(&router).await;
+        if broker.runtime().mono() >= create_at && !create_topics(broker).await {
+            create_at = broker.runtime().mono() + CREATE_BACKOFF;
+        }
+        if is_active && missing_topics(broker).is_empty() {
             changed.await;
         } else {
             timeout(broker.runtime(), RETRY_INTERVAL, changed).await;
         }
     }
+}
+
+/// The topics in which the active rules store messages, and that do not exist.
+fn missing_topics(broker: &Broker) -> Vec<Arc<str>> {
+    let state = broker.metadata().state();
+    let rules = state.mapping().rules().as_slice().iter();
+    let missing = rules.filter(|it| it.exposed_as().is_none() && state.topic(it.topic()).is_none());
+    missing.map(|it| Arc::clone(it.topic())).collect()
+}
+
+/// Creates the missing topics of the active rules, if this broker is the controller and enough
+/// brokers have joined. Returns `false` if it has tried and failed.
+pub(crate) async fn create_topics(broker: &Arc<Broker>) -> bool {
+    let has_brokers = || {
+        let state = broker.metadata().state();
+        state.brokers().count() >= broker.settings().default_replication_factor as usize
+            && state.brokers().any(|it| !it.fenced)
+    };
+    let missing = missing_topics(broker);
+    // `create_missing` would wait for newer rules, which only the caller can activate.
+    let is_current =
+        || *broker.metadata().state().mapping().rules() == broker.settings().mqtt_mapping_rules;
+    if missing.is_empty() || !is_controller(broker) || !has_brokers() || !is_current() {
+        return true;
+    }
+    message_topics::create_missing(broker, missing.iter().map(|it| &**it).collect()).await;
+    missing_topics(broker).is_empty()
 }
 
 async fn check_boundaries(router: Rc<Router>) {

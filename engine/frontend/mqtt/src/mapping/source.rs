@@ -12,7 +12,7 @@ use highwater_protocol_mqtt::topic;
 use highwater_record::{Flags, FrameView};
 use highwater_types::{Offset, TopicIdPartition};
 
-use crate::mapping::{Message, as_topic_name};
+use crate::mapping::{Message, as_topic_name, unmappable};
 
 /// How often a reader checks whether a topic that is no longer exposed is exposed again.
 const UNMAPPED_PAUSE: Duration = Duration::from_millis(250);
@@ -91,12 +91,6 @@ impl RecordMapper {
         is_mapped.then_some(message)
     }
 
-    /// The topic's name, if the key of a Kafka record at `offset` must be an MQTT topic name.
-    pub(crate) fn keyed_topic(&self, offset: Offset) -> Option<&str> {
-        let (rules, topic) = self.rules_at(offset)?;
-        rules.exposed_as(topic).is_none().then_some(topic)
-    }
-
     /// Whether subscriptions read the record at `offset` at all.
     pub(crate) fn is_read(&self, offset: Offset) -> bool {
         self.history.is_some() && self.next_mapped(offset) == Some(offset)
@@ -104,18 +98,14 @@ impl RecordMapper {
 
     /// The reason, as a clause, if `frame` is not among the [`RecordMapper::messages`].
     pub(crate) fn why_no_message(&self, frame: &FrameView<'_>) -> &'static str {
-        let is_keyed = self.keyed_topic(frame.offset).is_some();
-        match (frame.key, frame.value) {
-            _ if self.rules_at(frame.offset).is_none() => Self::UNMAPPED,
-            (None, _) if is_keyed => "it has no key; set the key to the MQTT topic name",
-            (_, None) => "its value is null",
-            _ if !is_keyed || Message::from_record(frame).is_some() => {
-                "the mapping rules map its key to another topic; see `highwater map test`"
-            }
-            _ => {
-                "its key is not an MQTT topic name (UTF-8, not empty, at most 201 levels, no +, \
-                 # or control characters, not $SYS)"
-            }
+        let has_value = frame.value.is_some();
+        let place = (self.partition, frame.offset);
+        let history = self.history.as_ref();
+        match history.and_then(|it| unmappable::reason(it, place, frame.key, has_value)) {
+            Some(why) => why,
+            None if self.rules_at(frame.offset).is_none() => Self::UNMAPPED,
+            None if has_value => unmappable::OTHER_TOPIC,
+            None => unmappable::NULL_VALUE,
         }
     }
 

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_broker::{Broker, access};
-use highwater_metadata::Topic;
+use highwater_broker::Broker;
+use highwater_broker::access::{self, message_topics};
 use highwater_metadata::mapping::TopicHistory;
-use highwater_metadata::settings::Compression;
 use highwater_metadata::state::{NewTopic, RETAINED_TOPIC, SESSIONS_TOPIC};
 use highwater_runtime::task::{Semaphore, timeout};
 use highwater_types::{Offset, TopicIdPartition};
@@ -23,9 +22,6 @@ const CREATE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A subscription with more filters needs every topic, because comparing them would take too long.
 const COMPARED_FILTERS_MAX: usize = 256;
-
-/// How long the creation of the topics waits for the first activation of the configured rules.
-const RULES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The partitions that can hold messages, sorted, each with the history of its topic.
 pub(crate) fn mapped_partitions(broker: &Broker) -> Vec<(TopicIdPartition, Arc<TopicHistory>)> {
@@ -126,30 +122,12 @@ pub(crate) async fn create(broker: &Arc<Broker>, name: &str) {
     if broker.catalog().named(name).is_some() && retained_partition(broker).is_some() {
         return;
     }
-    // The first clients of a new cluster can arrive before its controller has activated the rules.
-    let deadline = broker.runtime().mono() + RULES_TIMEOUT;
-    while *broker.metadata().state().mapping().rules() != broker.settings().mqtt_mapping_rules
-        && broker.runtime().mono() < deadline
-    {
-        broker.runtime().sleep(RETRY_BACKOFF).await;
-    }
-    let topics = [new_message_topic(broker, name), new_retained_topic(broker)];
+    message_topics::await_rules(broker).await;
+    let topics = [
+        message_topics::new_topic(broker, name),
+        new_retained_topic(broker),
+    ];
     access::create_topics(broker, &topics).await;
-}
-
-/// A topic for messages. It is in the retention budget, and is compressed on disk unless
-/// `log.segment.compression` is `none`: MQTT clients do not compress.
-fn new_message_topic(broker: &Broker, name: &str) -> NewTopic {
-    let defaults = broker
-        .metadata()
-        .topic_settings(&Topic::with_configs(Default::default()));
-    let mut topic = NewTopic::named(name);
-    topic.partitions = broker.settings().mqtt_partitions_default.cast_signed();
-    topic.configs.push(set("retention.budget.enable", "true"));
-    if defaults.segment_compression == Compression::Producer {
-        topic.configs.push(set("segment.compression", "zstd"));
-    }
-    topic
 }
 
 /// The retained messages outlive their source records, so their topic is at least as durable.

@@ -85,6 +85,7 @@ impl RetainedAdmission {
             payload: publish.payload,
             fields: mapping::to_record(publish, 0, &mut headers),
             headers: headers.finish(),
+            timestamp: 0,
             is_from_kafka: false,
         };
         Err(AdmitRetained {

@@ -185,24 +185,26 @@ fn unavailable() -> PeerRejection {
     PeerRejection::unavailable("the retained messages are not available on this broker")
 }
 
-/// Reads the next page of `scan`. After `None`, retry with a backoff.
-pub(crate) async fn read_page(
+/// Asks for the retained messages that match `filter`, after the name `after` and from the records
+/// below `ends`. After `None`, retry with a backoff.
+pub(crate) async fn query(
     hub: &DeliveryHub,
-    subscriber: &Subscriber,
-    scan: &RetainedScan,
-) -> Option<Page> {
+    filter: &str,
+    after: &str,
+    ends: &StartOffsets,
+) -> Option<RetainedPage> {
     let broker = &hub.ctx.broker;
     // A deleted topic is in neither list: its copy does not advance any more.
     let (mut starts, mut awaited) = (Vec::new(), Vec::new());
     for (partition, history) in sources(broker) {
-        starts.push((partition, scan.starts.of(partition)));
-        if awaited.last() != Some(&partition.topic) && history.may_match(&scan.filter) {
+        starts.push((partition, ends.of(partition)));
+        if awaited.last() != Some(&partition.topic) && history.may_match(filter) {
             awaited.push(partition.topic);
         }
     }
     let call = RetainedQuery {
-        filter: scan.filter.clone(),
-        after: scan.after.clone(),
+        filter: filter.to_owned(),
+        after: after.to_owned(),
         starts,
         awaited,
     };
@@ -211,7 +213,18 @@ pub(crate) async fn read_page(
         .router
         .call_leader(partition, call, RESPONSE_TIMEOUT)
         .await;
-    let RetainedPage { frames, next } = reply.ok()?;
+    reply.ok()
+}
+
+/// Reads the next page of `scan`. After `None`, retry with a backoff.
+pub(crate) async fn read_page(
+    hub: &DeliveryHub,
+    subscriber: &Subscriber,
+    scan: &RetainedScan,
+) -> Option<Page> {
+    let broker = &hub.ctx.broker;
+    let partition = topics::retained_partition(broker)?;
+    let RetainedPage { frames, next } = query(hub, &scan.filter, &scan.after, &scan.starts).await?;
     // Concurrent reads may have taken the memory.
     if !frames.is_empty() && !hub.memory.may_read(subscriber) {
         return None;
@@ -239,7 +252,7 @@ pub(crate) async fn read_page(
         deliveries.list.push_back(Delivery {
             index: set.next_index(),
             id_count: subscription.id.is_some().into(),
-            qos: message.qos().min(subscription.options.qos),
+            qos: subscriber.qos_of(&message).min(subscription.options.qos),
             retain: true,
         });
         deliveries.subscription_ids.extend(subscription.id);

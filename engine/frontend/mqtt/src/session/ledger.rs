@@ -78,6 +78,11 @@ impl Ledger {
         self.unreleased.remove(&packet_id).is_some()
     }
 
+    /// Frees all packet ids, because the sender has lost its session.
+    pub(crate) fn release_all(&mut self) {
+        self.unreleased.clear();
+    }
+
     pub(crate) fn is_stored(&self, packet_id: u16) -> bool {
         self.state(packet_id) == Some(State::Stored)
     }

@@ -19,6 +19,7 @@ mod receive;
 mod reference;
 mod remote;
 mod responses;
+pub(crate) mod resync;
 mod send;
 mod snapshots;
 mod subscriptions;
@@ -48,7 +49,9 @@ pub(crate) use reference::{Reference, Ticket};
 pub(crate) use remote::Remote;
 pub(crate) use send::Outgoing;
 pub(crate) use snapshots::SnapshotId;
-pub(crate) use subscriptions::{RECORD_BYTES, Subscription, SubscriptionLimits, Subscriptions};
+pub(crate) use subscriptions::{
+    RECORD_BYTES, ReplayEnd, Subscription, SubscriptionLimits, Subscriptions,
+};
 
 /// See the module's documentation.
 #[derive(Debug)]
@@ -93,6 +96,8 @@ pub(crate) enum Effect {
     },
     /// The client has an assignment, or never will.
     AssignmentSettled(Ticket),
+    /// A denied PUBLISH was dropped without an error to the client.
+    Denied,
     /// A message expired before it was sent.
     Expired,
     /// A message exceeds the peer's maximum packet size.
@@ -281,7 +286,7 @@ impl Session {
             stored.snapshots.handle_timeout(now);
         }
         if self.liveness.take_ping(now) && !self.is_full() {
-            self.responses.push(Response::PingReq);
+            self.ping();
         }
         self.liveness
             .handle_timeout(now, is_writing)

@@ -27,6 +27,8 @@ pub(crate) struct Limits {
     pub(crate) receive_maximum: u16,
     pub(crate) in_flight_max: u16,
     pub(crate) topic_bytes_max: usize,
+    pub(crate) expiry_s_max: u32,
+    pub(crate) queues_qos0: bool,
 }
 
 impl ClientOptions {
@@ -66,6 +68,15 @@ impl ClientOptions {
                 _ => {}
             }
         }
+    }
+
+    /// Lowers the session expiry to `max_s`. Returns the Session Expiry Interval to announce.
+    /// Source: MQTT 5, 3.2.2.3.2.
+    pub(crate) fn limit_expiry(&mut self, max_s: u32) -> Option<u32> {
+        (self.expiry_s > max_s).then(|| {
+            self.expiry_s = max_s;
+            max_s
+        })
     }
 
     /// Lowers the keep alive to `max_s`, unless that is 0. Returns the Server Keep Alive to announce.

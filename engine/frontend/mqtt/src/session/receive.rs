@@ -43,6 +43,8 @@ pub(crate) enum Verdict {
     Invalid(ReasonCode, &'static str),
     /// By the ACLs.
     Denied,
+    /// Denied, and acknowledged if the protocol has no error for it (`mqtt.drop.denied.publishes`).
+    Dropped,
 }
 
 /// Where a PUBLISH goes.
@@ -93,7 +95,11 @@ impl Session {
                 self.liveness.pinged();
                 self.responses.push(Response::PingResp);
             }
-            Packet::PingResp => {}
+            Packet::PingResp => {
+                // A broker that throttles the bridge may send more responses than it got requests.
+                let remote = self.remote();
+                remote.ping_response_count = remote.ping_count.min(remote.ping_response_count + 1);
+            }
             Packet::SubAck(ack) => {
                 if let Some(reason) = ack
                     .reasons
@@ -140,9 +146,11 @@ impl Session {
             return Ok(Received::Done);
         }
         let maximum = self.limits.receive_maximum;
-        if self.can_report(&publish)
+        // Some clients ignore the maximum. With QoS 1, the full queue of responses slows them down.
+        if publish.qos == QoS::ExactlyOnce
+            && self.can_report(&publish)
             && self.remote.is_none()
-            && self.responses.puback_count() + self.unreleased.len() >= maximum.into()
+            && self.unreleased.len() >= maximum.into()
         {
             let why = format_args!(
                 "more than {maximum} publishes (mqtt.receive.maximum) are unacknowledged"
@@ -190,11 +198,16 @@ impl Session {
         match verdict {
             Verdict::Allowed => {}
             Verdict::Invalid(reason, why) => return self.refuse(publish, reason, why),
-            Verdict::Denied if publish.qos == QoS::AtMostOnce && self.remote.is_none() => {
-                return Ok(Route::Nowhere);
-            }
-            Verdict::Denied => {
-                let why = "the ACLs deny its PUBLISH, which only MQTT 5 can report";
+            Verdict::Denied | Verdict::Dropped => {
+                let may_drop =
+                    publish.qos == QoS::AtMostOnce || matches!(verdict, Verdict::Dropped);
+                if may_drop && self.remote.is_none() && !self.can_report(publish) {
+                    self.effects.push(Effect::Denied);
+                    self.respond_to(publish, ReasonCode::SUCCESS);
+                    return Ok(Route::Nowhere);
+                }
+                let why = "the ACLs deny its PUBLISH, which only MQTT 5 can report; allow it, or \
+                           set mqtt.drop.denied.publishes=true";
                 return self.refuse(publish, ReasonCode::NOT_AUTHORIZED, why);
             }
         }
@@ -251,7 +264,7 @@ impl Session {
     }
 
     #[inline]
-    fn respond_to(&mut self, publish: &Publish<'_>, reason: ReasonCode) {
+    pub(super) fn respond_to(&mut self, publish: &Publish<'_>, reason: ReasonCode) {
         let id = publish.packet_id;
         match publish.qos {
             QoS::AtMostOnce => {}
@@ -288,7 +301,7 @@ impl Session {
 
     fn acknowledge(&mut self, packet: PacketType, ack: &Ack<'_>) -> Result<(), Rejection> {
         let (id, reason) = (ack.packet_id, ack.reason);
-        if self.remote.is_some() && reason.is_error() {
+        if self.remote.is_some() && reason.is_error() && packet != PacketType::PubComp {
             // The message stays in flight, so the next connection sends it again.
             if reason == ReasonCode::QUOTA_EXCEEDED {
                 return Err(Rejection::new(
@@ -330,7 +343,7 @@ impl Session {
                 return Err(Rejection::new(ReasonCode::PROTOCOL_ERROR, why));
             }
             plant!("disconnect-expiry-ignored" => continue);
-            self.options.expiry_s = expiry_s;
+            self.options.expiry_s = expiry_s.min(self.limits.expiry_s_max);
         }
         Ok(match disconnect.reason {
             ReasonCode::SUCCESS => End::Disconnected,

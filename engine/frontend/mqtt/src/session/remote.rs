@@ -1,7 +1,11 @@
 //! What differs when the peer is another broker, to which this side has connected as a bridge.
 
-use highwater_protocol_mqtt::topic;
+use bytes::BytesMut;
+use highwater_protocol_mqtt::{Packet, Properties, Publish, QoS, ReasonCode, topic};
 
+use super::Session;
+use super::responses::Response;
+use super::resync::{Action, Comparison, Resync};
 use crate::mapping::as_topic_name;
 
 /// The topic names of the two brokers differ by their prefixes.
@@ -16,9 +20,90 @@ pub(crate) struct Remote {
     /// The messages that were received and accepted, and those that were sent for the first time.
     pub(crate) received_count: u64,
     pub(crate) sent_count: u64,
+    /// Whether the CONNECT had a will, which a DISCONNECT would discard.
+    pub(crate) has_will: bool,
+    /// The numbers of PINGREQs and of their responses.
+    pub(crate) ping_count: u64,
+    pub(crate) ping_response_count: u64,
+    pub(crate) resync: Resync,
+}
+
+impl Session {
+    /// The state of a connected bridge.
+    pub(crate) fn remote(&mut self) -> &mut Remote {
+        self.remote.as_mut().expect("the bridge is connected")
+    }
+
+    /// Queues the PINGREQ of a bridge, and returns its number.
+    pub(crate) fn ping(&mut self) -> u64 {
+        self.responses.push(Response::PingReq);
+        self.remote().ping_count += 1;
+        self.remote().ping_count
+    }
+
+    /// Queues a packet of a bridge behind the responses that are owed.
+    pub(crate) fn request(&mut self, packet: Packet<'_>) {
+        let mut out = BytesMut::new();
+        packet.encode(self.options.version, &mut out);
+        self.respond(out.freeze());
+    }
+
+    /// `publish` with the topic name that it has at the peer; `None` if it has none.
+    #[inline]
+    pub(crate) fn for_peer<'a>(
+        &self,
+        mut publish: Publish<'a>,
+        name: &'a mut String,
+    ) -> Option<Publish<'a>> {
+        if let Some(remote) = &self.remote {
+            publish.topic = remote.to_remote(publish.topic, name)?;
+            publish.retain &= remote.is_retain_available;
+        }
+        Some(publish)
+    }
+
+    /// Decides on a PUBLISH with the RETAIN flag, and acknowledges it if it is skipped.
+    pub(crate) fn receive_retained(&mut self, publish: &Publish<'_>) -> Action {
+        let remote = self.remote.as_mut();
+        let action = remote.map_or(Action::Store, |it| it.resync.receive(publish));
+        if action == Action::Skip {
+            self.respond_to(publish, ReasonCode::SUCCESS);
+        }
+        action
+    }
+
+    pub(crate) fn is_all_committed(&self) -> bool {
+        self.responses.is_all_committed()
+    }
+
+    /// Completes [`Action::Compare`]. For [`Comparison::Cleared`], all appends must be committed:
+    /// otherwise a later value could overtake the message that clears `name`.
+    pub(crate) fn compared(&mut self, name: &str, result: Comparison) {
+        let clear = Publish {
+            dup: false,
+            // If it is lost, the next connection sends it again.
+            qos: QoS::AtMostOnce,
+            retain: true,
+            topic: name,
+            packet_id: 0,
+            properties: Properties::EMPTY,
+            payload: b"",
+        };
+        if self.remote().resync.compared(name, result)
+            && let Some(clear) = self.for_peer(clear, &mut String::new())
+        {
+            self.request(Packet::Publish(clear));
+        }
+    }
 }
 
 impl Remote {
+    /// `filters` with the local prefix.
+    pub(crate) fn local_filters(&self) -> Vec<String> {
+        let to_local = |it: &String| self.local_prefix.clone() + &it[self.remote_prefix.len()..];
+        self.filters.iter().map(to_local).collect()
+    }
+
     /// The local name of the remote `name`; `None` if the bridge does not take it.
     pub(super) fn to_local<'b>(&self, name: &str, buffer: &'b mut String) -> Option<&'b str> {
         self.filters.iter().find(|it| topic::matches(it, name))?;
@@ -26,7 +111,7 @@ impl Remote {
     }
 
     /// The remote name of the local `name`; `None` if it has none.
-    pub(super) fn to_remote<'b>(&self, name: &str, buffer: &'b mut String) -> Option<&'b str> {
+    fn to_remote<'b>(&self, name: &str, buffer: &'b mut String) -> Option<&'b str> {
         replace_prefix(name, (&self.local_prefix, &self.remote_prefix), buffer)
     }
 }

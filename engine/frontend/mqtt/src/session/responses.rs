@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 use bytes::{Bytes, BytesMut};
 use highwater_protocol_mqtt::{Ack, Packet, ReasonCode, Version};
 
-/// At this many entries the connection stops reading. It is above the receive maximum, so that an
-/// MQTT 5 client that exceeds that is noticed.
+/// At this many entries the connection stops reading. It is above the receive maximum, so that it
+/// delays no client that observes that.
 const ENTRIES_MAX: usize = 2_048;
 
 /// A packet that responds to one from the client.
@@ -30,7 +30,6 @@ pub(super) struct Responses {
     /// Count the appends, which complete in order.
     started: u64,
     committed: u64,
-    puback_count: usize,
     /// The size of the encoded responses.
     encoded_len: usize,
 }
@@ -46,18 +45,11 @@ impl Responses {
             || self.encoded_len >= 64 << 10
     }
 
-    /// The number of publishes with QoS 1 that are not acknowledged yet.
-    pub(super) fn puback_count(&self) -> usize {
-        self.puback_count
-    }
-
     /// Queues `response`, to be sent after the appends so far.
     #[inline]
     pub(super) fn push(&mut self, response: Response) {
-        match &response {
-            Response::PubAck(..) => self.puback_count += 1,
-            Response::Encoded(bytes) => self.encoded_len += bytes.len(),
-            _ => {}
+        if let Response::Encoded(bytes) = &response {
+            self.encoded_len += bytes.len();
         }
         self.entries.push_back((self.started, response));
     }
@@ -82,7 +74,7 @@ impl Responses {
     }
 
     pub(super) fn clear(&mut self) {
-        (self.entries, self.puback_count, self.encoded_len) = (VecDeque::new(), 0, 0);
+        (self.entries, self.encoded_len) = (VecDeque::new(), 0);
     }
 
     #[inline]
@@ -101,10 +93,7 @@ impl Responses {
         while let Some((_, response)) = self.entries.pop_front_if(|it| it.0 <= self.committed) {
             let packet = match response {
                 Response::PingReq => Packet::PingReq,
-                Response::PubAck(id, reason) => {
-                    self.puback_count -= 1;
-                    Packet::PubAck(Ack::new(id, reason))
-                }
+                Response::PubAck(id, reason) => Packet::PubAck(Ack::new(id, reason)),
                 Response::PubRec(id, reason) => Packet::PubRec(Ack::new(id, reason)),
                 Response::PubRel(id, reason) => Packet::PubRel(Ack::new(id, reason)),
                 Response::PubComp(id, reason) => Packet::PubComp(Ack::new(id, reason)),

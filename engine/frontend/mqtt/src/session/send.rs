@@ -29,6 +29,7 @@ impl Session {
             return false;
         };
         let reason = match end {
+            _ if self.remote.as_ref().is_some_and(|it| it.has_will) => return true,
             End::Closed(_) if self.remote.is_some() => ReasonCode::SUCCESS,
             End::Closed(reason) if version == Version::V5 => reason,
             _ => return true,
@@ -95,17 +96,20 @@ impl Session {
             topic_alias_maximum,
             ..
         } = self.options;
-        let mut publish = Publish {
+        let publish = Publish {
             dup: packet_id != 0,
             qos,
             retain,
             packet_id,
             ..message.publish
         };
-        if let Some(remote) = &self.remote {
-            publish.topic = remote.to_remote(publish.topic, name)?;
-            publish.retain &= remote.is_retain_available;
+        if retain && let Some(remote) = &mut self.remote {
+            let is_needed = remote.resync.send(&publish, message.reference.partition);
+            is_needed.then_some(())?;
+            // A resumed bridge does not skip retained QoS 0 messages.
+            self.save_later();
         }
+        let mut publish = self.for_peer(publish, name)?;
         if let Some((expiry_ms, now_ms)) = message.expiry_ms {
             // A delivery that has started is completed (MQTT 5, 3.3.2.3.3).
             let is_sent_anyway = publish.dup;
@@ -161,7 +165,9 @@ impl Session {
         // Otherwise the client could get the message again with another packet id after a crash.
         let needs_save = message.qos == QoS::ExactlyOnce;
         plant!("qos2-sent-before-save" => let needs_save = false);
-        if needs_save {
+        // A session that does not skip QoS 0 messages would repeat this one after a crash.
+        let is_queued_qos0 = self.limits.queues_qos0 && !awaits_acknowledgement;
+        if needs_save || is_queued_qos0 {
             self.save_before_write();
         }
         if awaits_acknowledgement {

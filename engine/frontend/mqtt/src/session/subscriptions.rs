@@ -1,5 +1,6 @@
 //! The subscriptions of a session, and their limits. Source: MQTT 5, 3.8.4.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::rc::Rc;
@@ -35,6 +36,17 @@ pub(crate) struct Subscription {
     pub(crate) serial: u64,
     /// Tells a session's replays from each other and from its other subscriptions, which have 0.
     pub(crate) slot: u8,
+    /// Present for a replay.
+    pub(crate) replay_end: Option<Rc<ReplayEnd>>,
+}
+
+/// Where the history of a replay ends on this connection. It is not stored.
+#[derive(Debug)]
+pub(crate) struct ReplayEnd {
+    /// The offsets of the first live records.
+    pub(crate) offsets: Rc<StartOffsets>,
+    /// Whether the client has yet to get the message that it has asked for with `,notify`.
+    pub(crate) is_awaited: Cell<bool>,
 }
 
 impl Subscription {
@@ -51,6 +63,7 @@ impl Subscription {
             stored_offset_count: 0,
             serial: 0,
             slot: 0,
+            replay_end: None,
         }
     }
 
@@ -149,7 +162,7 @@ impl Subscriptions {
     }
 
     #[inline]
-    pub(super) fn has_replay(&self) -> bool {
+    pub(crate) fn has_replay(&self) -> bool {
         self.replay_count > 0
     }
 

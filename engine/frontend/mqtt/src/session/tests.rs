@@ -30,6 +30,8 @@ fn session(is_stored: bool) -> Session {
         receive_maximum: 3,
         in_flight_max: 9,
         topic_bytes_max: 99,
+        expiry_s_max: u32::MAX,
+        queues_qos0: false,
     };
     let mut session = Session::new(OPTIONS, limits, is_stored, at(0));
     session.liveness.awaits_input(|| at(0));
@@ -218,11 +220,12 @@ fn a_stored_session_keeps_its_order_between_the_routes_and_saves_a_release() {
 }
 
 #[test]
-fn a_client_that_exceeds_the_receive_maximum_is_rejected() {
+fn a_client_that_exceeds_the_receive_maximum_is_rejected_only_with_qos_2() {
     let session = &mut session(false);
-    (1..=3).for_each(|id| drop(receive(session, publish(1, id))));
+    (1..=3).for_each(|id| drop(receive(session, publish(2, id))));
+    assert_eq!(receive(session, publish(1, 4)), "Writer a");
     assert_eq!(
-        receive_as(session, publish(1, 4), Verdict::Allowed),
+        receive_as(session, publish(2, 5), Verdict::Allowed),
         Err(ReasonCode::RECEIVE_MAXIMUM_EXCEEDED)
     );
 }

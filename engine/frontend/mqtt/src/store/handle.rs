@@ -33,6 +33,9 @@ pub(crate) struct SessionHandle {
     snapshots: Cell<u64>,
     /// Set this before [`SessionHandle::acquire`] if the connection gets presence records.
     pub(crate) presence_address: Option<String>,
+    /// Whether [`SessionHandle::acquire`] has stored a connect event.
+    pub(crate) has_presence: bool,
+    is_acquired: Cell<bool>,
     /// Whether the broker chose the client id, so that the client is unlikely to return with it.
     pub(crate) is_id_assigned: bool,
 }
@@ -89,6 +92,8 @@ impl SessionHandle {
             snapshots: Cell::new(0),
             is_id_assigned: false,
             presence_address: None,
+            has_presence: false,
+            is_acquired: Cell::new(false),
         })
     }
 
@@ -112,8 +117,13 @@ impl SessionHandle {
         let mut backoff = BACKOFF_MIN;
         while is_wanted() && !router.broker().is_stopping() {
             let request = SessionRequest::Acquire(acquire.clone());
-            match send(router, (self.partition, &self.key), request).await {
-                SessionResponse::Acquired { epoch, resumed } => {
+            let response = send(router, (self.partition, &self.key), request).await;
+            self.has_presence = acquire.presence_address.is_some()
+                && matches!(response, SessionResponse::Acquired { .. });
+            match response {
+                SessionResponse::Acquired { epoch, resumed }
+                | SessionResponse::AcquiredWithoutPresence { epoch, resumed } => {
+                    self.is_acquired.set(true);
                     self.epoch = epoch;
                     return Ok(resumed);
                 }
@@ -128,6 +138,37 @@ impl SessionHandle {
             }
         }
         Err(AcquireError::Abandoned)
+    }
+
+    /// Asks once for the presence records of an open connection. After `false`, retry with a backoff.
+    pub(crate) async fn start_presence(&self, router: &Router, address: String) -> bool {
+        let connection = self.connection;
+        let request = if self.is_acquired.get() {
+            SessionRequest::StartPresence {
+                connection,
+                address,
+            }
+        } else {
+            // The CONNECT has left no session, so an owner is a later connection and is not displaced.
+            SessionRequest::Acquire(AcquireSession {
+                connection,
+                previous: None,
+                clean_start: false,
+                expiry_s: 0,
+                will: None,
+                presence_address: Some(address),
+            })
+        };
+        match send(router, (self.partition, &self.key), request).await {
+            SessionResponse::Acquired { .. } | SessionResponse::Saved | SessionResponse::Fenced => {
+                true
+            }
+            SessionResponse::AcquiredWithoutPresence { .. } => {
+                self.is_acquired.set(true);
+                false
+            }
+            _ => false,
+        }
     }
 
     /// Numbers `snapshot`, which was just taken. `end` is set in the connection's last one.
@@ -213,7 +254,7 @@ async fn look_up(
     }
 }
 
-async fn send(
+pub(super) async fn send(
     router: &Router,
     (partition, key): (TopicIdPartition, &SessionKey),
     request: SessionRequest,

@@ -14,7 +14,7 @@ const STARTUP_DELAY: Duration = Duration::from_millis(200);
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 
 /// Runs until the topics exist. Does nothing on a broker without an MQTT listener. `mqtt.messages`
-/// is left to the first CONNECT, so that an operator can still create it.
+/// is left to the first client that needs it, so that an operator can still create it.
 pub(crate) async fn create_early(ctx: Arc<MqttContext>, store: Arc<SessionStore>) {
     let (broker, mut delay) = (&ctx.broker, STARTUP_DELAY);
     loop {

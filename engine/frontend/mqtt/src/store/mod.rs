@@ -11,7 +11,7 @@ pub(crate) mod format;
 pub(crate) mod fuzz;
 mod handle;
 pub(crate) mod internal_topics;
-mod presence;
+pub(crate) mod presence;
 pub(crate) mod registry;
 mod rounds;
 mod superseded;
@@ -35,7 +35,10 @@ use highwater_protocol_peer::{PeerRejection, Response};
 use highwater_runtime::metrics::Counter;
 use highwater_runtime::task::yield_now;
 use highwater_runtime::{Gauge, Lock, info};
-use highwater_types::{BrokerId, ConnectionId, LeaderEpoch, SessionKey, SessionRequest, plant};
+use highwater_types::{
+    BrokerId, ClusterLevel, ConnectionId, LeaderEpoch, SessionKey, SessionRequest, SessionResponse,
+    plant,
+};
 
 use crate::peer::{ListStoredSessions, SessionOperation};
 use rounds::{Outcome, RoundPublisher};
@@ -89,6 +92,7 @@ pub(crate) struct SessionCounters {
     pub(crate) presence_records: Counter,
     pub(crate) presence_skipped: Counter,
     pub(crate) superseded_wills: Counter,
+    pub(crate) expired: Counter,
 }
 
 impl Service for Sessions {
@@ -118,6 +122,7 @@ impl Service for Sessions {
     fn collect_counts(&self, machine: &mut SessionCoordinator) {
         let skipped = machine.take_skipped_presence_count();
         self.counters.presence_skipped.add(skipped);
+        self.counters.expired.add(machine.take_expired_count());
         for change in machine.take_usage_changes() {
             let mut shares = self.shares.lock();
             shares.apply(&change);
@@ -232,7 +237,13 @@ impl SessionStore {
             has_disk_space =
                 key.internal_name().is_some() || may_add() && may_grow(key.as_str().len());
         }
-        let shard = match self.coordinators.shard(key.client_id()) {
+        let shard = match request {
+            SessionRequest::ListOnline { partition, .. } => {
+                self.coordinators.shard_at(partition).map(Some)
+            }
+            _ => self.coordinators.shard(key.client_id()),
+        };
+        let shard = match shard {
             Ok(Some(shard)) => shard,
             Ok(None) => return Err(PeerRejection::unavailable(CoordinatorError::Unavailable)),
             Err(error) => return Err(PeerRejection::unavailable(error)),
@@ -250,10 +261,20 @@ impl SessionStore {
             }
         };
         // The sender has charged the quota, because only it can pause the client.
-        shard
-            .submit_write(None, event)
-            .await
-            .map_err(PeerRejection::unavailable)
+        let response = shard.submit_write(None, event).await;
+        Ok(self.at_cluster_level(response.map_err(PeerRejection::unavailable)?))
+    }
+
+    /// `response` in a form that every broker of the cluster can decode.
+    fn at_cluster_level(&self, response: SessionResponse) -> SessionResponse {
+        match response {
+            SessionResponse::AcquiredWithoutPresence { epoch, resumed }
+                if self.broker.level() < ClusterLevel::DYNAMIC_PRESENCE =>
+            {
+                SessionResponse::Acquired { epoch, resumed }
+            }
+            response => response,
+        }
     }
 
     /// Handles [`ListStoredSessions`].

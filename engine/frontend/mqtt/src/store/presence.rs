@@ -1,18 +1,24 @@
-//! Turns the coordinator's presence events into the records of `__mqtt_presence`. Specified in
-//! `docs/users/mqtt-reference.md`.
+//! Turns the coordinator's presence events into the records of `__mqtt_presence`, and lists the
+//! clients that are online. Specified in `docs/users/mqtt-reference.md`.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_broker::{Broker, access};
+use highwater_broker::Broker;
+use highwater_broker::access::{self, Router};
 use highwater_coordinator::sessions::{DisconnectReason, PresenceEvent};
-use highwater_metadata::state::{NewTopic, PRESENCE_TOPIC};
-use highwater_protocol_mqtt::ReasonCode;
+use highwater_metadata::mapping::PRESENCE_PREFIX;
+use highwater_metadata::state::{NewTopic, PRESENCE_TOPIC, SESSIONS_TOPIC};
+use highwater_protocol_mqtt::{ReasonCode, topic};
 use highwater_record::{BatchBuilder, Flags, NewRecord};
-use highwater_types::TopicIdPartition;
+use highwater_types::{
+    OnlineClient, SessionKey, SessionRequest, SessionResponse, TopicIdPartition,
+};
 use serde::Serialize;
 
 use super::rounds::RoundPublisher;
+use super::{SessionStore, handle};
+use crate::mapping::as_topic_name;
 
 /// The value of a record, as JSON.
 #[derive(Serialize)]
@@ -22,7 +28,9 @@ struct PresenceRecord<'a> {
     user: &'a str,
     address: &'a str,
     broker: u32,
-    time: i64,
+    /// The coordinator does not keep the time of a connect, so a listed client has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    time: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -58,6 +66,82 @@ pub(super) async fn prepare(
     Some((target, access::encode_batch(target, &mut builder.finish())))
 }
 
+/// One page of the clients that are online.
+pub(crate) struct OnlinePage {
+    /// The topic name and the payload for each client.
+    pub(crate) messages: Vec<(String, Vec<u8>)>,
+    /// The cursor of the next page, `PARTITION/SESSION_KEY`; `None` on the last page.
+    pub(crate) next: Option<String>,
+}
+
+/// Lists the online clients that match the presence `filter`, from `cursor` on, which is empty at
+/// first. After `None`, retry with a backoff.
+pub(crate) async fn list_online(
+    store: &SessionStore,
+    router: &Router,
+    filter: &str,
+    cursor: &str,
+) -> Option<OnlinePage> {
+    let sessions = (store.broker.metadata().state().topic(SESSIONS_TOPIC))
+        .map(|it| (it.id, it.partitions.len() as u32));
+    let (sessions_id, partition_count) = sessions?;
+    let ids = filter.split_once('/').map_or("", |(_, ids)| ids);
+    let (prefix, partitions) = match ids.find(['+', '#']) {
+        None if !ids.is_empty() => {
+            let only = store.coordinators.partition(ids)?.partition;
+            (ids, only..only + 1)
+        }
+        // Without the last `/`, because `a/#` also matches `a`.
+        wildcard => (
+            &ids[..wildcard.unwrap_or(0).saturating_sub(1)],
+            0..partition_count,
+        ),
+    };
+    let (partition, first) = match cursor.split_once('/') {
+        Some((partition, first)) => (partition.parse().ok()?, first),
+        None => (partitions.start, ""),
+    };
+    let target = TopicIdPartition::new(sessions_id, partition);
+    let request = SessionRequest::ListOnline {
+        partition,
+        prefix: prefix.to_owned(),
+    };
+    let response = handle::send(router, (target, &SessionKey::from_encoded(first)), request).await;
+    let SessionResponse::Online { clients, next } = response else {
+        return None;
+    };
+    Some(OnlinePage {
+        messages: clients
+            .iter()
+            .filter_map(|it| online_message(it, filter))
+            .collect(),
+        next: match next {
+            Some(key) => Some(format!("{partition}/{}", key.as_str())),
+            None => (partition + 1 < partitions.end).then(|| format!("{}/", partition + 1)),
+        },
+    })
+}
+
+/// The topic name that the records of `client` have, and its payload, if the name matches `filter`.
+fn online_message(client: &OnlineClient, filter: &str) -> Option<(String, Vec<u8>)> {
+    let mut name = format!("{PRESENCE_PREFIX}/{}", client.key.client_id());
+    if as_topic_name(name.as_bytes()).is_none() {
+        name.truncate(PRESENCE_PREFIX.len());
+    }
+    let record = PresenceRecord {
+        event: "connected",
+        client_id: client.key.client_id(),
+        user: client.key.user(),
+        address: &client.address,
+        broker: client.broker.0,
+        time: None,
+        reason: None,
+        reason_code: None,
+    };
+    topic::matches(filter, &name)
+        .then(|| (name, serde_json::to_vec(&record).expect("it has no maps")))
+}
+
 /// The topic is replicated like `__mqtt_sessions`. The controller adds its other settings.
 fn new_topic(broker: &Broker) -> NewTopic {
     let state = broker.metadata().state();
@@ -81,7 +165,7 @@ impl<'a> PresenceRecord<'a> {
             user: event.key.user(),
             address: &event.address,
             broker: event.broker.0,
-            time: event.time_ms,
+            time: Some(event.time_ms),
             reason,
             reason_code: reason_code.flatten(),
         }

@@ -28,10 +28,9 @@ fn an_invalid_fixed_header_fails_at_its_first_invalid_byte() {
         ("36", 0x81, HeaderFlags(Publish, 6)),
         ("38", 0x81, HeaderFlags(Publish, 8)),
         ("41", 0x81, HeaderFlags(PubAck, 1)),
-        ("60", 0x81, HeaderFlags(PubRel, 0)),
+        ("64", 0x81, HeaderFlags(PubRel, 4)),
         ("83", 0x81, HeaderFlags(Subscribe, 3)),
         ("E8", 0x81, HeaderFlags(Disconnect, 8)),
-        ("30 80 00", 0x81, VariableByteInteger),
         ("30 FF FF FF 80", 0x81, VariableByteInteger),
     ] {
         let input = bytes(words);
@@ -43,6 +42,15 @@ fn an_invalid_fixed_header_fails_at_its_first_invalid_byte() {
         assert_eq!(FixedHeader::parse(&input), Err(error), "{words}");
         assert_eq!(error.reason_code(), ReasonCode(code), "{words}");
     }
+}
+
+#[test]
+fn only_mqtt_5_rejects_a_padded_remaining_length() {
+    let padded = bytes("C0 80 00");
+    assert_eq!(
+        [V31, V311, V5].map(|version| Packet::decode(&padded, version, Client).err()),
+        [None, None, Some(VariableByteInteger)]
+    );
 }
 
 #[test]
@@ -187,6 +195,7 @@ fn other_invalid_packets_of_a_client_are_rejected() {
         &[
             ("30 ''", 0x82, MissingTopic),
             ("40 0001 00", 0x81, TrailingBytes(1)),
+            ("60 0001", 0x81, HeaderFlags(PubRel, 0)),
             ("6A 0001", 0x81, HeaderFlags(PubRel, 0x0A)),
             ("82 0001 'a' 04", 0x81, ReservedOptions(4)),
             ("E0 00", 0x81, TrailingBytes(1)),
@@ -272,6 +281,9 @@ fn only_a_server_may_send_control_characters_and_noncharacters() {
 fn unusual_valid_packets_are_accepted() {
     for (version, sender, words) in [
         (V31, Client, "14 'MQIsdp' 03 21 0000 'c'"),
+        (V31, Client, "10 'MQIsdp' 03 C2 0000 'c'"),
+        (V31, Client, "10 'MQIsdp' 03 C2 0000 'c' 'u'"),
+        (V31, Client, "60 0001"),
         (V31, Client, "6A 0001"),
         (V31, Client, "8A 0001 'a' 00"),
         (V31, Client, "AA 0001 'a'"),

@@ -64,7 +64,11 @@ fn a_body_cut_at_any_byte_is_rejected_or_is_another_packet() {
             for cut in 0..body.len() {
                 let shorter = framed(bytes[0], &body[..cut]);
                 if let Ok(got) = Packet::decode(&shorter, version, sender) {
-                    let has_fixed_fields = matches!(got, Packet::Connect(_) | Packet::ConnAck(_));
+                    let has_fixed_fields = match got {
+                        // MQTT 3.1 may omit the user name and the password.
+                        Packet::Connect(it) => it.version != crate::Version::V31,
+                        _ => matches!(got, Packet::ConnAck(_)),
+                    };
                     assert!(!has_fixed_fields, "seed {seed}, cut {cut}: {got:?}");
                     assert_ne!(got, packet, "seed {seed}, cut {cut}");
                 }

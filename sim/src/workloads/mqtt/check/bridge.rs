@@ -1,5 +1,6 @@
 //! The bridge: QoS 1 messages cross it at least once in each direction, first arrivals keep the order
-//! of their topic, and no message returns.
+//! of their topic, the remote broker gets the retained messages that it has lost, and no other
+//! message returns.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,6 +21,7 @@ use crate::workloads::mqtt::history::{Message, MessageProperties, MqttHistory, O
 
 pub const NO_LOOPS: &str = "no bridge loops: a message never returns over its bridge";
 const ORDER: &str = "bridge order: first arrivals keep the order of their topic";
+const RETAINED: &str = "bridge convergence: the remote broker has the newest retained messages";
 const GAPS: &str = "no bridge gaps: every QoS 1 message is forwarded";
 
 /// Returns the message that the bridge has sent as `publish`, with `properties`.
@@ -39,19 +41,19 @@ pub fn identify(
         .find(|it| plan.remote_name(it).as_deref() == Some(publish.topic));
     let found = name.and_then(|it| mqtt.find(it.as_bytes(), publish.payload));
     match found.map(|index| (index, &mqtt.messages[index])) {
-        Some((_, sent)) if sent.origin == Origin::Bridge => {
+        Some((_, sent)) if sent.origin == Origin::Bridge && !sent.retain => {
             Err(Failure::safety(NO_LOOPS, sent.to_string())
                 .about(sent)
                 .since(sent.sent))
         }
         Some((index, sent))
-            if (publish.qos, publish.retain) == (sent.qos.min(QoS::AtLeastOnce), sent.retain)
+            if (publish.qos, publish.retain) == (forwarded_qos(sent), sent.retain)
                 && (!plan.is_v5 || properties == sent.properties) =>
         {
             Ok(index)
         }
         sent => Err(Failure::safety(
-            "bridge integrity: a message changes only its prefix, and QoS 2 to QoS 1",
+            "bridge integrity: a message changes only its prefix, and its QoS to 1",
             format!(
                 "the remote broker got {} with QoS {}, retain {} and {properties}; sent was {}",
                 publish.topic,
@@ -64,13 +66,17 @@ pub fn identify(
     }
 }
 
+fn forwarded_qos(message: &Message) -> QoS {
+    if message.retain {
+        QoS::AtLeastOnce
+    } else {
+        message.qos.min(QoS::AtLeastOnce)
+    }
+}
+
 /// Checks both directions at the end of a run.
 pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
-    let bridge = evidence.plan.get::<MqttPlan>().and_then(|it| it.bridge);
-    check_outbound_order(
-        evidence.history,
-        bridge.is_some_and(|it| it.edit_pause_max.is_some()),
-    )?;
+    check_outbound_order(evidence.history)?;
     check_inbound_durability(evidence.history, evidence.exemptions)?;
     check_inbound_order(evidence.history)
 }
@@ -90,14 +96,14 @@ pub fn check_caught_up(run: &Run, since: Duration) -> Result<(), Failure> {
     for (index, message) in mqtt.messages.iter().enumerate() {
         let place = message.place;
         if arrivals.contains_key(&index)
-            || message.qos == QoS::AtMostOnce
+            || forwarded_qos(message) == QoS::AtMostOnce
             || message.origin == Origin::Bridge
             || plan.remote_name(message.topic).is_none()
         {
             continue;
         }
         let is_due = if mqtt.is_exact(message) {
-            message.committed.is_some() && (message.sent > started || stays_retained(mqtt, message))
+            message.committed.is_some() && message.sent > started
         } else {
             message.is_acked
                 && message.sent >= since
@@ -125,7 +131,7 @@ pub fn check_caught_up(run: &Run, since: Duration) -> Result<(), Failure> {
             return Err(failure.since(message.sent));
         }
     }
-    Ok(())
+    check_retained(mqtt, plan)
 }
 
 /// The position in `BridgeHistory::forwarded` at which each message first arrived.
@@ -137,27 +143,40 @@ fn first_arrivals(mqtt: &MqttHistory) -> BTreeMap<usize, usize> {
     first
 }
 
-/// Whether `message` was the retained one of its topic from the definition of the bridge until the
-/// bridge forwarded live messages.
-fn stays_retained(mqtt: &MqttHistory, message: &Message) -> bool {
-    let live = mqtt
-        .bridge
-        .forwarded
+fn check_retained(mqtt: &MqttHistory, plan: BridgePlan) -> Result<(), Failure> {
+    // Values that cross on one connection have no order.
+    let is_checked = |name: &&str| {
+        plan.remote_name(name).is_some() && !mqtt.bridge.retained_inbound.contains(name)
+    };
+    for name in TOPICS.into_iter().filter(is_checked) {
+        let remote = mqtt.bridge.retained.get(name).map(|it| &mqtt.messages[*it]);
+        if let Some(newest) = newest_retained(mqtt, name)
+            && remote.map_or(&[][..], |it| &it.payload[..]) != &newest.payload[..]
+            && !mqtt.may_have_expired(newest, exec::now())
+            && !(newest.payload.is_empty() && mqtt.is_deleted(newest, exec::now()))
+        {
+            let has = remote.map_or("nothing".to_owned(), ToString::to_string);
+            let what = format!("the remote broker has {has} instead of {newest}");
+            return Err(Failure::liveness(RETAINED, what)
+                .about(newest)
+                .since(newest.sent));
+        }
+    }
+    Ok(())
+}
+
+/// The last message with the RETAIN flag of the topic `name`, if that is certain.
+fn newest_retained<'a>(mqtt: &'a MqttHistory, name: &str) -> Option<&'a Message> {
+    let all = mqtt
+        .messages
         .iter()
-        .find(|it| !mqtt.messages[it.message].retain);
-    let mut rivals = mqtt.messages.iter().filter(|it| {
-        it.retain
-            && it.topic == message.topic
-            && it.payload != message.payload
-            && live.is_none_or(|live| it.sent < live.at)
-    });
-    message.retain
-        && !message.payload.is_empty()
-        && message
-            .committed
-            .is_some_and(|(_, seen)| seen <= mqtt.bridge.defined)
-        && rivals
-            .all(|it| mqtt.is_exact(it) && (it.committed.is_none() || is_before(mqtt, it, message)))
+        .filter(|it| it.retain && it.topic == name);
+    all.clone().all(|it| mqtt.is_exact(it)).then_some(())?;
+    let committed = all.filter(|it| it.committed.is_some());
+    committed.clone().rfind(|newest| {
+        let mut others = committed.clone().filter(|it| it.payload != newest.payload);
+        others.all(|it| is_before(mqtt, it, newest))
+    })
 }
 
 /// Whether `older` is certainly before `newer`. Both are committed, and have the same topic.
@@ -169,7 +188,7 @@ fn is_before(mqtt: &MqttHistory, older: &Message, newer: &Message) -> bool {
     }
 }
 
-fn check_outbound_order(history: &History, has_edits: bool) -> Result<(), Failure> {
+fn check_outbound_order(history: &History) -> Result<(), Failure> {
     let (mqtt, arrivals) = (history.mqtt(), first_arrivals(history.mqtt()));
     // The last first arrival of each topic from each partition.
     let mut last = BTreeMap::<_, BTreeMap<_, &Message>>::new();
@@ -188,8 +207,11 @@ fn check_outbound_order(history: &History, has_edits: bool) -> Result<(), Failur
                 .about(message)
                 .since(it.at));
         }
-        // Retention has overtaken the bridge. An edited filter then starts with the retained copy.
-        if has_edits && message.retain && mqtt.is_deleted(message, it.at) {
+        // A retained message that was not in the backlog is sent after it.
+        let is_outside_backlog = message.origin == Origin::Bridge
+            || Some(message.sent) <= mqtt.bridge.started
+            || mqtt.is_deleted(message, it.at);
+        if message.retain && is_outside_backlog {
             continue;
         }
         let last = last.entry(message.topic).or_default();

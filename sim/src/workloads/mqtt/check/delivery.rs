@@ -166,7 +166,7 @@ impl<'a> Reader<'a> {
         if !self.received.insert(delivery.message) {
             return Ok(Vec::new());
         }
-        if self.is_of_offline_time(delivery, message) {
+        if !self.history.mqtt().queues_qos0 && self.is_of_offline_time(delivery, message) {
             let property =
                 "MQTT offline QoS 0: a resumed session skips the QoS 0 messages of the meantime";
             return Err((property, String::new()));
@@ -241,6 +241,19 @@ impl<'a> Reader<'a> {
                 .is_some_and(|(_, seen)| Some(seen) < resumed)
     }
 
+    /// Whether `mqtt.queue.qos0.messages` has kept `message` for `connection`: no earlier connection
+    /// can have lost it.
+    fn is_queued(&self, message: &Message, connection: usize) -> bool {
+        let mqtt = self.history.mqtt();
+        mqtt.queues_qos0
+            && mqtt
+                .rivals(connection)
+                .take_while(|(it, _)| *it < connection)
+                .last()
+                .and_then(|(_, it)| mqtt.closed_by(it))
+                .is_some_and(|closed| closed < message.sent)
+    }
+
     /// Passes the messages below `offset`, which `connection` had not received at `at`.
     ///
     /// # Errors
@@ -295,6 +308,7 @@ impl<'a> Reader<'a> {
     /// time `at`.
     fn must_cover(&mut self, message: &Message, connection: usize, at: Duration) -> Vec<usize> {
         let resumed = self.resuming(connection).and_then(|one| one.accepted);
+        let is_qos0_due = resumed < Some(message.sent) || self.is_queued(message, connection);
         let mut covering = Vec::new();
         for (index, one) in self.session.subscriptions.iter().enumerate() {
             self.has_started[index] |= one
@@ -302,8 +316,7 @@ impl<'a> Reader<'a> {
                 .acked
                 .is_some_and(|acked| acked < message.sent);
             let is_active = one.unsubscribe.is_none_or(|request| at < request.sent);
-            let is_kept =
-                one.options.qos.min(message.qos) != QoS::AtMostOnce || resumed < Some(message.sent);
+            let is_kept = one.options.qos.min(message.qos) != QoS::AtMostOnce || is_qos0_due;
             if self.has_started[index] && is_active && is_kept && self.matches(one, message) {
                 covering.push(index);
             }

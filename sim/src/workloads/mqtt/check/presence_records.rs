@@ -1,7 +1,7 @@
 //! Presence records: each connection has one connect and one disconnect record in
 //! `__mqtt_presence`, in order for each client id, whatever happens to its broker.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_metadata::state::PRESENCE_TOPIC;
 use highwater_timeline::Actor;
@@ -18,6 +18,30 @@ use crate::workloads::mqtt::history::{Connection, MqttHistory};
 pub struct PresenceLog {
     records: Vec<PresenceRecord>,
     end: u64,
+    /// Whether presence was off at times, so that a closed connection may have no records.
+    pub is_toggled: bool,
+    /// What the subscribers of `$presence/#` believe, by their name. Removing one stops it.
+    pub views: BTreeMap<String, OnlineClients>,
+}
+
+/// The address of each client id that is online.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct OnlineClients(BTreeMap<String, String>);
+
+impl OnlineClients {
+    /// Applies the payload of a message.
+    pub fn receive(&mut self, payload: &[u8]) {
+        self.apply(&serde_json::from_slice(payload).expect("it is JSON"));
+    }
+
+    fn apply(&mut self, record: &PresenceRecord) {
+        match record.reason {
+            None => self
+                .0
+                .insert(record.client_id.clone(), record.address.clone()),
+            Some(_) => self.0.remove(&record.client_id),
+        };
+    }
 }
 
 #[derive(Debug, Deserialize)]
@@ -70,6 +94,7 @@ pub fn observe(run: &Run) {
 /// A violation, or a liveness failure while a record is missing.
 pub fn check(history: &MqttHistory) -> Result<(), Failure> {
     let client_ids: BTreeSet<_> = history.connections.iter().map(|it| &it.client_id).collect();
+    check_views(&history.presence)?;
     client_ids.into_iter().try_for_each(|client_id| {
         let (records, connections) = (history.presence.records.iter(), history.connections.iter());
         let records: Vec<_> = records.filter(|it| it.client_id == *client_id).collect();
@@ -77,9 +102,26 @@ pub fn check(history: &MqttHistory) -> Result<(), Failure> {
             .filter(|it| it.client_id == *client_id)
             .collect();
         check_order(&records)?;
-        check_counts(client_id, &records, &connections)?;
+        check_counts(history, client_id, &records, &connections)?;
         check_last(history, &records, &connections)
     })
+}
+
+/// Checks that each subscriber has the state that follows from all records, whenever it subscribed.
+fn check_views(log: &PresenceLog) -> Result<(), Failure> {
+    let mut online = OnlineClients::default();
+    log.records.iter().for_each(|it| online.apply(it));
+    let is_wrong =
+        |(name, view): &(&String, &OnlineClients)| **view != online || !view.0.contains_key(*name);
+    log.views
+        .iter()
+        .find(is_wrong)
+        .map_or(Ok(()), |(name, view)| {
+            Err(Failure::liveness(
+                "presence state: a subscriber learns who is online",
+                format!("{name} has {view:?}, and the records give {online:?}"),
+            ))
+        })
 }
 
 const ORDER: &str =
@@ -107,6 +149,7 @@ fn check_order(records: &[&PresenceRecord]) -> Result<(), Failure> {
 
 /// A CONNECT whose CONNACK did not arrive may have a record too.
 fn check_counts(
+    history: &MqttHistory,
     client_id: &str,
     records: &[&PresenceRecord],
     connections: &[&Connection],
@@ -135,7 +178,7 @@ fn check_counts(
             let property = "no invented presence: a record reports what a client did, once";
             return Err(Failure::safety(property, what).about(Actor::Session(client_id.to_owned())));
         }
-        if connects < accepted {
+        if connects < accepted && !history.presence.is_toggled {
             return Err(
                 Failure::liveness(DELIVERY, what).about(Actor::Session(client_id.to_owned()))
             );
@@ -150,9 +193,6 @@ fn check_last(
     records: &[&PresenceRecord],
     connections: &[&Connection],
 ) -> Result<(), Failure> {
-    let Some(last) = records.last() else {
-        return Ok(());
-    };
     let open = connections.iter().find(|it| it.end.is_none());
     // A takeover that does not reach a broker ends its connection only at the coordinator.
     let may_be_fenced = |open: &Connection| {
@@ -161,6 +201,12 @@ fn check_last(
                 && rival.may_have_missed_peer
                 && history.may_connect_after(rival, open.opened)
         })
+    };
+    let Some(last) = records.last() else {
+        let missing = open.filter(|it| it.accepted.is_some() && !may_be_fenced(it));
+        return missing.map_or(Ok(()), |it| {
+            Err(Failure::liveness(DELIVERY, format!("{} has no record", it.client_id)).about(*it))
+        });
     };
     match open {
         None if last.reason.is_some() => Ok(()),

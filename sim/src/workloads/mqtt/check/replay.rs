@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use highwater_protocol_mqtt::{QoS, topic};
+use highwater_protocol_mqtt::{Property, Publish, QoS, topic};
 
 use super::delivery::is_local;
 use super::order::is_published_before;
@@ -71,6 +71,80 @@ pub fn first_missing<'a>(
         }
     }
     Ok(None)
+}
+
+/// Checks the replay properties of `publish`, which has the subscription identifiers `ids`.
+pub fn check_properties(
+    history: &History,
+    connection: usize,
+    message: &Message,
+    publish: &Publish<'_>,
+    ids: &[u32],
+) -> Result<(), Failure> {
+    let Some((_, subscription)) = active_replay(history, connection, ids) else {
+        return Ok(());
+    };
+    let Some((offset, seen)) = message
+        .committed
+        .filter(|_| history.mqtt().is_exact(message))
+    else {
+        return Ok(());
+    };
+    let timestamp = history.mqtt().logs[&message.place].timestamps[&offset];
+    let has = |name, value: &str| {
+        (publish.properties.into_iter()).any(|it| it == Property::UserProperty(name, value))
+    };
+    if has("$replay.offset", &offset.to_string())
+        && has("$replay.timestamp", &timestamp.to_string())
+        && (has("$replay.live", "false") || !is_history(subscription, connection, seen))
+    {
+        return Ok(());
+    }
+    let property = "replay properties: a message has the offset and the timestamp of its record, and history is not live";
+    let what = format!("{message} has {:?}", Vec::from_iter(publish.properties));
+    Err(Failure::safety(property, what).about(message))
+}
+
+/// Checks that the replay with one of `ids` has had its history when `$replay/end` arrives.
+pub fn check_end(history: &History, connection: usize, ids: &[u32]) -> Result<(), Failure> {
+    let Some(replay @ (_, subscription)) = active_replay(history, connection, ids) else {
+        return Ok(());
+    };
+    for place in history.mqtt().logs.keys() {
+        // The final check reports other violations, when all commits have been observed.
+        if let Ok(mut reader) = Reader::follow(history, &Exemptions::default(), replay, *place)
+            && let Err(missing) = reader.skip_to(i64::MAX, connection, exec::now())
+            && missing
+                .committed
+                .is_some_and(|(_, seen)| is_history(subscription, connection, seen))
+        {
+            let property = "replay end: $replay/end follows the whole history";
+            let what = format!("{} ended without {missing}", subscription.full_filter());
+            return Err(Failure::safety(property, what).about(missing));
+        }
+    }
+    Ok(())
+}
+
+fn active_replay<'a>(
+    history: &'a History,
+    connection: usize,
+    ids: &[u32],
+) -> Option<(&'a Session, &'a Subscription)> {
+    let session = &history.mqtt().sessions[history.mqtt().connections[connection].session?];
+    let subscription = session.subscriptions.iter().find(|it| {
+        it.replay_from_ms.is_some()
+            && it.unsubscribe.is_none()
+            && it.id.is_some_and(|id| ids.contains(&id))
+    })?;
+    Some((session, subscription))
+}
+
+/// Whether a record whose commit was `seen` is certainly in the history of a replay on `connection`.
+fn is_history(replay: &Subscription, connection: usize, seen: Duration) -> bool {
+    replay.subscribe.connection == connection
+        && seen < replay.subscribe.sent
+        && !replay.may_start_early
 }
 
 fn is_for(delivery: &Delivery, subscription: &Subscription) -> bool {

@@ -103,6 +103,8 @@ impl MessageProperties {
         let mut all = Self::default();
         for property in properties {
             match property {
+                // `check::replay` checks these.
+                Property::UserProperty(name, _) if name.starts_with("$replay.") => {}
                 Property::UserProperty(name, value) => all.user.push((name.into(), value.into())),
                 Property::ContentType(text) => all.content_type = Some(text.into()),
                 Property::ResponseTopic(topic) => all.response_topic = Some(topic.into()),

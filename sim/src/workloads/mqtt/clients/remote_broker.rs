@@ -1,5 +1,5 @@
 //! The broker at the other end of the bridge. It runs on the clients' machine, has outages of its
-//! own, and keeps the bridge's session across them.
+//! own, and keeps the bridge's session across them, but no retained message.
 
 mod connection;
 
@@ -22,7 +22,6 @@ use crate::cluster::process::MQTT_PORT;
 use crate::exec;
 use crate::plan::{one_of, pick_ms, up_to};
 use crate::run::{Phase, Run};
-use crate::workloads::mqtt;
 use crate::workloads::mqtt::bridge_plan::BridgePlan;
 
 const NAME: &str = "mqtt-remote";
@@ -61,8 +60,6 @@ fn address() -> String {
 
 async fn add_bridge(run: Rc<Run>, plan: BridgePlan) {
     exec::sleep(plan.starts_after).await;
-    mqtt::watch::observe(&run);
-    run.history.borrow_mut().mqtt_mut().bridge.defined = exec::now();
     let mut client = Configurer::new(Rc::clone(&run), ADMIN_NAME);
     while run.marks.count("workload.bridge-added") == 0 && run.phase.get() != Phase::Done {
         if let Err(error) = client

@@ -21,7 +21,7 @@ use crate::history::Failure;
 use crate::plan::one_of;
 use crate::run::Phase;
 use crate::workloads::mqtt;
-use crate::workloads::mqtt::check::expiry;
+use crate::workloads::mqtt::check::{expiry, replay};
 use crate::workloads::mqtt::history::{
     Arrival, Delivery, MessageProperties, Origin, Request, Subscription,
 };
@@ -252,6 +252,10 @@ impl Subscriber {
         cx: &mut Context<'_>,
     ) -> Result<(), Failure> {
         let (topic, ids) = self.topic_and_ids(&publish)?;
+        if topic == "$replay/end" {
+            cx.run.marks.add("workload.mqtt-replay-ended");
+            return replay::check_end(&cx.run.history.borrow(), cx.connection, &ids);
+        }
         let history = cx.run.history.borrow();
         let index = history.mqtt().find(topic.as_bytes(), publish.payload);
         let message = index.map(|index| (index, &history.mqtt().messages[index]));
@@ -285,6 +289,7 @@ impl Subscriber {
         });
         let connection = &history.mqtt().connections[cx.connection];
         expiry::check_message(cx.run, connection, message, (dup, left_s))?;
+        replay::check_properties(&history, cx.connection, message, &publish, &ids)?;
         drop(history);
         cx.run.history.borrow_mut().records_read += 1;
         let is_acked = qos != QoS::AtMostOnce && !self.withholds_acks;

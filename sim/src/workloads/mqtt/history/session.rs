@@ -110,7 +110,7 @@ impl Subscription {
     pub fn full_filter(&self) -> String {
         match self.replay_from_ms {
             None => self.filter.to_owned(),
-            Some(0) => format!("$replay/earliest/{}", self.filter),
+            Some(0) => format!("$replay/earliest,notify/{}", self.filter),
             Some(ms) => format!("$replay/{ms}/{}", self.filter),
         }
     }

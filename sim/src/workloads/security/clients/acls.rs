@@ -109,6 +109,7 @@ impl Acl {
             own => own == Topic(topic),
         };
         let matches = match (self.resource, resource) {
+            (Filter(own), Filter(other)) if !is_deny => overlaps(own, other, user),
             (Filter(own), Filter(other) | Message(other)) => covers(own, other, user),
             (ClientId(own), ClientId(id)) => {
                 let own = own.replace("%u", user.name());
@@ -126,6 +127,11 @@ impl Acl {
         matches
             && self.user.is_none_or(|own| own == user)
             && (self.operation == operation || self.operation == All || is_implied)
+    }
+
+    /// Whether this ACL would be a `pattern` line in mosquitto.
+    pub fn is_pattern(&self) -> bool {
+        self.user.is_none() && matches!(self.resource, Resource::Filter(_))
     }
 
     /// The ACL as brokers store it.
@@ -154,6 +160,12 @@ impl Acl {
             permission: self.permission,
         }
     }
+}
+
+/// Whether some name of the workload matches both `filter`, in an ACL, and `other`.
+fn overlaps(filter: &str, other: &str, user: User) -> bool {
+    let mut names = User::TENANTS.iter().map(|it| format!("$tenants/{it}/data"));
+    names.any(|name| covers(filter, &name, user) && covers(other, &name, user))
 }
 
 /// Whether `filter`, in an ACL, matches every name that `other` matches, when `user` asks.

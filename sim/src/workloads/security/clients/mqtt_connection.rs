@@ -192,7 +192,7 @@ impl MqttConnection {
             {
                 self.revoked_packet_id.get_or_insert(packet_id);
             }
-            self.may_be_closed |= self.socket.version != Version::V5;
+            self.may_be_closed |= self.socket.version != Version::V5 && !self.checker.is_mosquitto;
         }
         let payload = format!("{index:0len$}", len = self.payload_len);
         self.socket.publish(packet_id, topic, qos, retain, &payload);
@@ -286,10 +286,11 @@ impl MqttConnection {
             password.on_served_after_revocation(&self.checker, self.node);
         }
         self.last_puback = Some(ack.reason);
+        let may_be_dropped = self.checker.is_mosquitto && self.socket.version != Version::V5;
         if ack.reason == ReasonCode::NOT_AUTHORIZED {
             (self.checker.run.marks).add("workload.mqtt-publish-denied");
             self.checker.check_write(&what, index, false);
-        } else if !ack.reason.is_error() {
+        } else if !ack.reason.is_error() && !may_be_dropped {
             self.checker.check_write(&what, index, true);
         }
         Ok(())
@@ -307,7 +308,12 @@ impl MqttConnection {
         );
         self.log(format!("{what} to {filter}: {reason}"));
         let access = Access(self.user, Operation::Read, Resource::Filter(filter));
-        (self.checker).check_decision(&what, &window, access, !reason.is_error());
+        if self.checker.is_mosquitto {
+            self.checker
+                .check_accepted(&what, !reason.is_error(), window.start());
+        } else {
+            (self.checker).check_decision(&what, &window, access, !reason.is_error());
+        }
         Ok(())
     }
 

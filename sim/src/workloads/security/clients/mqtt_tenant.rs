@@ -187,7 +187,11 @@ impl MqttTenant {
         }
         if let Some(will) = will.filter(|_| is_accepted || is_denied) {
             let what = format!("CONNECT with the will {will} on broker {node}");
-            self.checker.check_write(&what, will, is_accepted);
+            if self.checker.is_mosquitto {
+                self.checker.check_accepted(&what, is_accepted, began);
+            } else {
+                self.checker.check_write(&what, will, is_accepted);
+            }
         }
         if is_accepted {
             self.owners.borrow_mut().insert(self.user);

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use highwater_broker::WritePriority;
+use highwater_broker::access::message_topics;
 use highwater_coordinator::groups::{
     Assignment, ConsumerDescription, ConsumerHeartbeat, ConsumerHeartbeatResponse,
     DescribedConsumer, Event, GroupError, GroupType, MetadataHandle, Response,
@@ -42,8 +43,19 @@ pub(crate) async fn heartbeat(
         let draw = (context.version() == 0).then(|| draw_member_id(broker.runtime()));
         heartbeat_event(context, &request, draw, metadata)
     };
+    create_message_topics(frontend, request.subscribed_topic_names.as_deref()).await;
     let result = submit_heartbeat(frontend, context, &request.group_id, event).await;
     result.map_or_else(heartbeat_error, |it| heartbeat_response(&it))
+}
+
+/// Creates the `subscribed` topics that are for MQTT messages. A member may ask for their metadata
+/// only once they are assigned to it.
+pub(super) async fn create_message_topics(
+    frontend: &KafkaFrontend,
+    subscribed: Option<&[TopicName]>,
+) {
+    let names = subscribed.into_iter().flatten().map(|it| it.as_str());
+    message_topics::create_missing(&frontend.broker, names.collect()).await;
 }
 
 /// Passes the heartbeat that `event` builds to the coordinator of `group`.

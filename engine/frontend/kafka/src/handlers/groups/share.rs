@@ -14,7 +14,7 @@ use highwater_protocol_kafka::message::messages::{
     share_group_heartbeat_response as assigned,
 };
 
-use super::consumer::{find, indexes, submit_heartbeat};
+use super::consumer::{create_message_topics, find, indexes, submit_heartbeat};
 use super::{to_arc_str, to_str_bytes};
 use crate::KafkaFrontend;
 use crate::context::Context;
@@ -47,6 +47,7 @@ pub(crate) async fn heartbeat(
             metadata,
         })
     };
+    create_message_topics(frontend, request.subscribed_topic_names.as_deref()).await;
     let response = match submit_heartbeat(frontend, context, &request.group_id, event).await {
         Ok(response) => response,
         Err(error) => return heartbeat_error(error),

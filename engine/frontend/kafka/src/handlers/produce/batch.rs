@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_broker::access::{AppendRejection, append_to_leader, awaits_packer};
+use highwater_broker::access::{AppendRejection, append_to_leader, awaits_packer, message_topics};
 use highwater_broker::{Broker, Catalog, HostedPartition, TopicEntry};
 use highwater_log::{AppendError, ProducerRejection};
+use highwater_metadata::mapping::Mapping;
 use highwater_metadata::settings::{TimestampType, TopicSettings};
 use highwater_partition::{Acks, Appended, Partition, ProduceError};
 use highwater_protocol_kafka::batch::{self, BatchError, Limits, Timestamps};
@@ -38,6 +39,7 @@ pub(super) struct Shared<'a> {
     pub(super) catalog: Arc<Catalog>,
     pub(super) version: i16,
     pub(super) level: ClusterLevel,
+    pub(super) mapping: Arc<Mapping>,
     pub(super) acks: Result<Acks, ResponseError>,
     /// The producer of the first transactional batch, if the request has a transactional id.
     pub(super) producer: Option<ProducerIdAndEpoch>,
@@ -218,7 +220,13 @@ impl Shared<'_> {
             acks,
             sender,
         );
-        if appended.as_ref().is_ok_and(|it| !it.duplicate) {
+        if let Ok(new) = &appended
+            && !new.duplicate
+        {
+            if self.mapping.is_target(topic.id, &topic.name) {
+                let key = partition.key();
+                message_topics::on_produced(self.broker, key, new.base_offset, &decoded.batch);
+            }
             let (counters, facts) = (self.context.counters, decoded.batch.facts());
             counters.records_in.add(facts.record_count.into());
             counters.bytes_in.add(bytes as u64);

@@ -91,11 +91,11 @@ async fn upgrade(
 ) -> Option<Bytes> {
     let (runtime, settings) = (hub.runtime(), hub.ctx.security.settings());
     let origins = OriginPolicy {
-        has_sasl: listener.security.has_sasl(),
+        has_sasl: listener.requires_sasl(),
         has_tls: listener.security.has_tls(),
         allowed: &settings.websocket_origins,
     };
-    let len_max = if origins.has_sasl {
+    let len_max = if listener.security.has_sasl() {
         handshake::REQUEST_BYTES_MAX.min(settings.login_bytes_max)
     } else {
         handshake::REQUEST_BYTES_MAX

@@ -16,7 +16,7 @@ use highwater_types::{Offset, TopicIdPartition, plant};
 use super::dispatch::Reader;
 use super::match_budget::MatchBudget;
 use super::tailer::{deliver, report_deleted};
-use super::{DeliveryHub, Subscriber, filtered};
+use super::{DeliveryHub, Subscriber, filtered, presence};
 use crate::filter::topic_filter;
 
 use crate::mapping::topics::RETRY_BACKOFF;
@@ -124,6 +124,7 @@ fn skip_to(
             Some(&subscriber.client_id),
         );
         set_cursor(subscriber, partition, start, tail);
+        presence::on_deleted(hub, subscriber, partition, start);
     }
 }
 

@@ -154,6 +154,10 @@ impl RemoteConnection {
     fn on_connect(&mut self, connect: &Connect<'_>) {
         (self.is_connected, self.is_bridge) = (true, connect.is_bridge);
         self.broker.owner.set(Some(self.number));
+        let mut history = self.broker.run.history.borrow_mut();
+        history.mqtt_mut().bridge.retained.clear();
+        history.mqtt_mut().bridge.retained_inbound.clear();
+        drop(history);
         if self.broker.plan.is_v5 {
             self.receive_max = one_of(&mut self.rng, &[2, 20, u16::MAX]);
         }
@@ -224,6 +228,10 @@ impl RemoteConnection {
         }
         if matches!(ending, None | Some(Ending::Unacknowledged)) {
             run.marks.add("workload.bridge-forwarded");
+            if publish.retain {
+                let topic = history.mqtt().messages[message].topic;
+                history.mqtt_mut().bridge.retained.insert(topic, message);
+            }
             history.mqtt_mut().bridge.forwarded.push(Forwarded {
                 message,
                 at: exec::now(),
@@ -319,6 +327,10 @@ impl RemoteConnection {
             payload: &message.payload,
         }));
         self.log(format!("publishes {message}"));
+        history
+            .bridge
+            .retained_inbound
+            .extend(message.retain.then_some(topic));
         let index = history.add(message);
         history.bridge.inbound[position].push(index);
     }

@@ -1,0 +1,78 @@
+//! The topics that store MQTT messages: `mqtt.messages` and those of the mapping rules. They are
+//! created with the same settings, whichever front end needs them first.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_metadata::settings::{Compression, Configs};
+use highwater_metadata::{NewTopic, Topic};
+use highwater_record::StagedBatch;
+use highwater_types::{Offset, TopicIdPartition};
+
+use crate::Broker;
+
+/// How long the creation of a topic waits for the activation of the configured rules.
+const RULES_TIMEOUT: Duration = Duration::from_secs(2);
+const RULES_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Whether `name` is such a topic, by the active rules or by those that are about to replace them.
+pub fn includes(broker: &Broker, name: &str) -> bool {
+    broker.metadata().state().mapping().rules().stores_in(name)
+        || broker.settings().mqtt_mapping_rules.stores_in(name)
+}
+
+/// The settings of such a topic. It is in the retention budget, and is compressed on disk unless
+/// `log.segment.compression` is `none`: MQTT clients do not compress.
+pub fn new_topic(broker: &Broker, name: &str) -> NewTopic {
+    let set = |key: &str, value: &str| (key.to_owned(), Some(value.to_owned()));
+    let defaults = broker
+        .metadata()
+        .topic_settings(&Topic::with_configs(Configs::new()));
+    let mut topic = NewTopic::named(name);
+    topic.partitions = broker.settings().mqtt_partitions_default.cast_signed();
+    topic.configs.push(set("retention.budget.enable", "true"));
+    if defaults.segment_compression == Compression::Producer {
+        topic.configs.push(set("segment.compression", "zstd"));
+    }
+    topic
+}
+
+/// Waits briefly until the configured rules are active, so that they apply to a new topic from
+/// offset 0. The first clients of a new cluster can arrive before that.
+pub async fn await_rules(broker: &Broker) {
+    let deadline = broker.runtime().mono() + RULES_TIMEOUT;
+    while *broker.metadata().state().mapping().rules() != broker.settings().mqtt_mapping_rules
+        && broker.runtime().mono() < deadline
+    {
+        broker.runtime().sleep(RULES_POLL_INTERVAL).await;
+    }
+}
+
+/// Makes one attempt to create those of `names` that are such topics and do not exist.
+pub async fn create_missing(broker: &Arc<Broker>, mut names: Vec<&str>) {
+    let is_missing =
+        |name: &&str| includes(broker, name) && broker.metadata().state().topic(name).is_none();
+    names.retain(is_missing);
+    if names.is_empty() {
+        return;
+    }
+    names.sort_unstable();
+    names.dedup();
+    await_rules(broker).await;
+    names.retain(is_missing);
+    let topics = Vec::from_iter(names.iter().map(|name| new_topic(broker, name)));
+    if !topics.is_empty() {
+        super::create_topics(broker, &topics).await;
+    }
+}
+
+/// Calls [`crate::Frontend::batch_produced`].
+pub fn on_produced(
+    broker: &Broker,
+    partition: TopicIdPartition,
+    base: Offset,
+    batch: &StagedBatch,
+) {
+    let frontends = &broker.ctx.frontends;
+    frontends.notify(|it| it.batch_produced(partition, base, batch));
+}

@@ -1,0 +1,157 @@
+//! Subscribes at the remote broker, and leads a new connection through the phases of
+//! [`crate::session::resync`]. Messages flow meanwhile.
+
+use std::cell::RefMut;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use highwater_metadata::bridges::BridgeDefinition;
+use highwater_protocol_mqtt::{
+    Packet, Properties, QoS, RetainHandling, Subscribe, SubscribeFilters, SubscriptionOptions,
+    Version,
+};
+use highwater_types::plant;
+
+use super::handshake::subscription_options;
+use crate::connection::Connection;
+use crate::delivery::queue::RetainedScan;
+use crate::frontend::Hub;
+use crate::mapping::offsets::StartOffsets;
+use crate::mapping::topics::{self, RETRY_BACKOFF};
+use crate::session::Subscription;
+use crate::session::resync::{Phase, Resync};
+
+/// MQTT marks the end of neither a session's queue nor the retained messages of a subscription. They
+/// count as complete if none arrives during this time and one round trip.
+const QUIET: Duration = Duration::from_millis(500);
+
+/// The resynchronization of one connection.
+pub(super) struct ResyncTask<'a> {
+    pub(super) hub: &'a Hub,
+    pub(super) bridge: &'a BridgeDefinition,
+    pub(super) connection: &'a Connection,
+    /// Whether the remote broker has resumed the bridge's session.
+    pub(super) is_resumed: bool,
+}
+
+impl ResyncTask<'_> {
+    /// Poll it before the connection's driver.
+    pub(super) async fn run(&self) {
+        let bridge = self.bridge;
+        let backlog_ends: StartOffsets = self.hub.delivery.tailer.positions().into_iter().collect();
+        self.state().copies = topics::retained_partition(&self.hub.ctx.broker);
+        self.state().free_len = self.hub.ctx.settings.queued_bytes_max;
+        if !bridge.inbound.is_empty() {
+            if self.connection.session().options().version == Version::V5 {
+                self.subscribe(RetainHandling::Never);
+            }
+            if bridge.has_two_way_names {
+                self.until(|| self.has_forwarded(&backlog_ends)).await;
+            }
+            if self.is_resumed {
+                self.await_quiet().await;
+            }
+            self.request_copies();
+            self.await_quiet().await;
+        }
+        self.state().phase = Phase::Sending;
+        self.until(|| self.has_forwarded(&backlog_ends)).await;
+        if bridge.resends_retained {
+            self.start_scans();
+        }
+        let queue = &self.connection.subscriber.queue;
+        self.until(|| queue.borrow().scans().next().is_none()).await;
+        self.state().finish();
+    }
+
+    fn request_copies(&self) {
+        self.subscribe(RetainHandling::Always);
+        let mut state = self.state();
+        state.phase = Phase::Comparing;
+        state.unsent = self.unsent();
+        // The bridge sends retained messages with this QoS at least, and the session's queue has had
+        // those of remote clients.
+        let qos = subscription_options(self.bridge).qos.min(QoS::AtLeastOnce);
+        state.rollback_qos = (self.is_resumed || self.bridge.clean_session.remote).then_some(qos);
+    }
+
+    fn subscribe(&self, retain_handling: RetainHandling) {
+        let options = SubscriptionOptions {
+            retain_handling,
+            ..subscription_options(self.bridge)
+        };
+        let mut filters = BytesMut::new();
+        for filter in &self.bridge.inbound {
+            SubscribeFilters::put(filter, options, &mut filters);
+        }
+        let mut session = self.connection.session();
+        let packet_id = session.next_packet_id();
+        session.request(Packet::Subscribe(Subscribe {
+            packet_id,
+            properties: Properties::EMPTY,
+            filters: SubscribeFilters::from_encoded(&filters),
+        }));
+    }
+
+    /// Reads the local retained messages, except those that are still to be sent as live ones.
+    fn start_scans(&self) {
+        plant!("bridge-skips-retained" => return);
+        let subscriber = &self.connection.subscriber;
+        let unsent = self.unsent();
+        for (filter, live) in subscriber.subscriptions().iter() {
+            let mut subscription = Subscription::clone(live);
+            // A remote broker that has lost its state also needs the values of its own clients.
+            subscription.options.no_local = false;
+            subscriber.queue.borrow_mut().push_scan(RetainedScan {
+                filter: filter.to_owned(),
+                after: String::new(),
+                subscription: Rc::new(subscription),
+                starts: Rc::new(live.starts.raised(&unsent)),
+            });
+        }
+    }
+
+    /// Whether the remote broker has acknowledged the records below `ends`.
+    fn has_forwarded(&self, ends: &StartOffsets) -> bool {
+        let session = self.connection.session();
+        let mut in_flight = session.in_flight().messages();
+        let queue = self.connection.subscriber.queue.borrow();
+        in_flight.all(|(it, _)| ends.get(it.partition).is_some_and(|end| it.offset >= end))
+            && ends
+                .iter()
+                .all(|(partition, end)| queue.first_unsent(partition).is_none_or(|it| it >= end))
+    }
+
+    /// Waits for the last message of the current phase, up to `resync.timeout.seconds`.
+    async fn await_quiet(&self) {
+        let runtime = self.hub.runtime();
+        let deadline = runtime.mono() + Duration::from_secs(self.bridge.resync_timeout_s.into());
+        loop {
+            let before = self.state().activity;
+            runtime.sleep(QUIET).await;
+            let ping = self.connection.session().ping();
+            self.until(|| self.connection.session().remote().ping_response_count >= ping)
+                .await;
+            if self.state().activity == before || runtime.mono() >= deadline {
+                return;
+            }
+        }
+    }
+
+    async fn until(&self, condition: impl Fn() -> bool) {
+        while !condition() {
+            self.hub.runtime().sleep(RETRY_BACKOFF).await;
+        }
+    }
+
+    fn unsent(&self) -> StartOffsets {
+        self.connection
+            .subscriber
+            .positions(&self.hub.delivery.tailer)
+    }
+
+    fn state(&self) -> RefMut<'_, Resync> {
+        RefMut::map(self.connection.session(), |it| &mut it.remote().resync)
+    }
+}

@@ -1,0 +1,165 @@
+//! One connection on OpenSSL, which reads and writes buffers instead of a socket.
+
+use std::io::{self, ErrorKind, Read, Write};
+use std::mem;
+
+use bytes::{Buf, Bytes, BytesMut};
+use highwater_runtime::NetError;
+use openssl::error::ErrorStack;
+use openssl::ssl::{self, ErrorCode, Ssl, SslStream};
+use openssl::x509::X509VerifyResult;
+use rustls::pki_types::CertificateDer;
+
+use super::session::{Connection, Output, RECORD_BYTES};
+
+/// Either end of a connection.
+pub(super) struct OpenSslConnection {
+    stream: SslStream<Buffers>,
+    /// Present once the handshake is complete.
+    peer_chain: Option<Vec<CertificateDer<'static>>>,
+    /// The bytes that reads have queued since the last write, such as alerts that refuse a
+    /// renegotiation. Only a write sends them, so they need a bound.
+    replies_len: usize,
+}
+
+/// Ciphertext. Both buffers are empty between the calls of [`Connection`].
+#[derive(Default)]
+struct Buffers {
+    received: Bytes,
+    unsent: BytesMut,
+}
+
+impl OpenSslConnection {
+    pub(super) fn new(ssl: Ssl) -> Result<Self, ErrorStack> {
+        Ok(Self {
+            stream: SslStream::new(ssl, Buffers::default())?,
+            peer_chain: None,
+            replies_len: 0,
+        })
+    }
+
+    /// Ends with `WANT_READ` once the input is consumed.
+    fn process(&mut self, output: &mut Output, into: &mut BytesMut) -> Result<(), ssl::Error> {
+        if self.is_handshaking() {
+            self.stream.do_handshake()?;
+            let ssl = self.stream.ssl();
+            // Only on a client does the chain include the peer's own certificate.
+            let own = ssl.peer_certificate().filter(|_| ssl.is_server());
+            let chain = own
+                .as_deref()
+                .into_iter()
+                .chain(ssl.peer_cert_chain().into_iter().flatten());
+            let chain: Result<_, _> = chain
+                .map(|it| it.to_der().map(CertificateDer::from))
+                .collect();
+            self.peer_chain = Some(chain?);
+        }
+        let mut plaintext = [0; RECORD_BYTES];
+        loop {
+            let len = self.stream.ssl_read(&mut plaintext)?;
+            output.deliver(&plaintext[..len], into);
+        }
+    }
+
+    fn explain(&self, error: &ssl::Error) -> String {
+        let why = error.ssl_error().map_or_else(|| error.to_string(), reasons);
+        match self.stream.ssl().verify_result() {
+            result if result != X509VerifyResult::OK && why.contains("verify failed") => {
+                format!("OpenSSL rejects its certificate: {result}")
+            }
+            _ => format!("OpenSSL reports: {why}"),
+        }
+    }
+}
+
+impl Connection for OpenSslConnection {
+    fn is_handshaking(&self) -> bool {
+        self.peer_chain.is_none()
+    }
+
+    fn peer_chain(&self) -> &[CertificateDer<'static>] {
+        self.peer_chain.as_deref().unwrap_or_default()
+    }
+
+    fn receive(
+        &mut self,
+        input: &mut [u8],
+        output: &mut Output,
+        into: &mut BytesMut,
+    ) -> Result<usize, String> {
+        // A server allocates no buffers until the client has sent something.
+        if input.is_empty() && self.stream.ssl().is_server() {
+            return Ok(0);
+        }
+        // The error queue belongs to the thread, and a stale entry would fail this connection.
+        drop(ErrorStack::get());
+        let is_established = !self.is_handshaking();
+        self.stream.get_mut().received = Bytes::copy_from_slice(input);
+        let result = self.process(output, into);
+        let replies = mem::take(self.stream.get_mut()).unsent;
+        if is_established {
+            self.replies_len += replies.len();
+        }
+        output.unsent.unsplit(replies);
+        match result {
+            Err(error) if error.code() == ErrorCode::ZERO_RETURN && !self.is_handshaking() => {
+                output.is_peer_closed = true
+            }
+            Err(error) if error.code() != ErrorCode::WANT_READ => return Err(self.explain(&error)),
+            _ => {}
+        }
+        if self.replies_len > RECORD_BYTES {
+            return Err("it keeps sending handshake messages after the handshake".to_owned());
+        }
+        Ok(input.len())
+    }
+
+    fn seal(
+        &mut self,
+        plaintext: Option<&[u8]>,
+        _incomplete: &mut [u8],
+        _out: &mut [u8],
+        unsent: &mut BytesMut,
+    ) -> Result<usize, NetError> {
+        if self.is_handshaking() {
+            return Err(NetError::Closed);
+        }
+        self.replies_len = 0;
+        mem::swap(unsent, &mut self.stream.get_mut().unsent);
+        // Without SSL_MODE_ENABLE_PARTIAL_WRITE, a write is complete or fails.
+        let sealed = match plaintext {
+            Some(plaintext) => self.stream.ssl_write(plaintext).map(drop),
+            None => self.stream.shutdown().map(drop),
+        };
+        mem::swap(unsent, &mut self.stream.get_mut().unsent);
+        sealed
+            .map(|()| 0)
+            .map_err(|error| NetError::Failed(self.explain(&error)))
+    }
+}
+
+impl Read for Buffers {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        if self.received.is_empty() {
+            return Err(ErrorKind::WouldBlock.into());
+        }
+        (&mut self.received).reader().read(into)
+    }
+}
+
+impl Write for Buffers {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.unsent.extend_from_slice(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// OpenSSL's messages, without its error codes and source locations.
+pub(super) fn reasons(stack: &ErrorStack) -> String {
+    let all: Vec<_> = stack.errors().iter().filter_map(|it| it.reason()).collect();
+    all.join(", ")
+}

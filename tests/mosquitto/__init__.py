@@ -1,0 +1,1 @@
+"""What works with mosquitto works with Highwater: most cases run against both."""
