@@ -85,8 +85,10 @@ RESTART_LINES = [
     Line("restart_journal", "journal_mib", "size of the journal", "MiB"),
 ]
 DEVICE_LINES = [
-    Line("device_writes_qos0", "gb_day", "QoS 0", "GB a day", ("value", "<=", 0.8)),
-    Line("device_writes_retained", "gb_day", "retained QoS 1 to a stored session", "GB a day", ("value", "<=", 1.5)),
+    Line("device_writes_qos0", "gb_day", "one QoS 0 message a second", "GB a day", ("value", "<=", 0.8)),
+    Line("device_writes_retained", "gb_day", "one retained QoS 1 message to a stored session", "GB a day", ("value", "<=", 1.5)),
+    Line("memory_card_qos0", "gb_day", "settings for memory cards, ten with QoS 0", "GB a day", ("value", "<=", 0.5)),
+    Line("memory_card_retained", "gb_day", "settings for memory cards, ten retained", "GB a day"),
 ]
 MORE_SECTIONS = {
     "kafka-producer-perf-test, as installed": produce("installed_perf_test"),
@@ -141,7 +143,7 @@ def with_headings(sections):
 
 # All lines, by their columns: "highwater" and "kafka", or "on" and "off".
 DEFAULT_LINES = with_headings(INSTALLED_SECTIONS | SECTIONS | {"Topic deletion": DELETION_LINES})
-MORE_LINES = with_headings(MORE_SECTIONS | {"Device writes for one MQTT message a second": DEVICE_LINES})
+MORE_LINES = with_headings(MORE_SECTIONS | {"Device writes": DEVICE_LINES})
 BROKER_LINES = DEFAULT_LINES + MORE_LINES
 ON_OFF_LINES = with_headings({"fsync on three nodes": CLUSTER_LINES, "journal": RESTART_LINES}) + FEATURE_LINES
 

@@ -28,6 +28,16 @@ LOADS = {
     "lz4": (8, ("--logs", "--codec", "lz4", "--batch-bytes", 63 << 10)),
     "zstd": (8, ("--logs", "--codec", "zstd", "--batch-bytes", 104 << 10)),
 }
+# row -> messages a second, arguments of the generator
+DEVICE_LOADS = {
+    "device_writes_qos0": (1, ()),
+    "device_writes_retained": (1, ("--retained",)),
+    "memory_card_qos0": (10, ("--payload-bytes", 150)),
+    "memory_card_retained": (10, ("--payload-bytes", 150, "--retained")),
+}
+# As in docs/operators/memory-cards.md.
+MEMORY_CARD_COMMANDS = ["config set durability=replicated log.flush.interval.ms=60s log.flush.offset.checkpoint.interval.ms=1h",
+                        *(f"topic alter {name} -c durability=replicated" for name in ("__mqtt_sessions", "__mqtt_retained"))]
 E2E_PARTITIONS = 100
 # Kafka serves a connection's requests one at a time, and cannot keep up with a request for each message on two cores.
 E2E_LOAD = ("--rate", 5000, "--per-request", 5)
@@ -174,14 +184,14 @@ def restart_journal(bench):
 
 
 def device_writes(bench):
-    """Bytes a day that one MQTT message a second writes to an ext4 device. Highwater only; needs root."""
+    """Bytes a day that a few MQTT messages a second write to an ext4 device. Highwater only; needs root."""
     bench.stop()
     seconds = bench.options.device_seconds
     # The journal files are filled with zeros only once, in the first minutes.
     warmup = seconds * 6 // 5
     with contextlib.ExitStack() as stack:
         pool, devices, loads = stack.enter_context(concurrent.futures.ThreadPoolExecutor()), {}, []
-        for row, arguments in (("device_writes_qos0", ()), ("device_writes_retained", ("--retained",))):
+        for row, (rate, arguments) in DEVICE_LOADS.items():
             devices[row] = stack.enter_context(LoopDevice(bench.directory / row))
             side = MqttHighwater(bench.options.highwater, bench.directory / row / "broker", bench.load)
             # The broker's own log stays off the device.
@@ -189,8 +199,12 @@ def device_writes(bench):
             (side.directory / "data").symlink_to(devices[row].path / "data")
             stack.callback(side.discard)
             side.start()
+            if row.startswith("memory_card"):
+                for command in MEMORY_CARD_COMMANDS:
+                    time.sleep(0.5)
+                    subprocess.run([side.binary, *command.split(), "-b", side.bootstrap], check=True, capture_output=True)
             loads.append(pool.submit(bench.load, "mqtt", "sensor", "--mqtt", side.mqtt, *arguments,
-                                     "--messages", warmup + seconds + 3, limit=3 * seconds + 60))
+                                     "--rate", rate, "--messages", rate * (warmup + seconds + 8), limit=3 * seconds + 60))
         time.sleep(warmup)
         # What the startup wrote must not be written back during the measurement.
         subprocess.run(["sync", "--file-system", *(device.path for device in devices.values())], check=True)

@@ -101,5 +101,5 @@ def more_page(result):
         "",
         "## Flash wear",
         "Writes to the block device, including those of ext4, extrapolated from several minutes.",
-        *highwater_table(result, "One MQTT message of 100 B a second", goals.DEVICE_LINES),
+        *highwater_table(result, "MQTT messages of 100 B; 150 B for memory cards", goals.DEVICE_LINES),
     ]

@@ -1,5 +1,6 @@
-//! One message a second to one subscriber: the load of the benchmark that counts device writes.
+//! A few messages a second to one subscriber: the load of the benchmark that counts device writes.
 
+use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
@@ -18,6 +19,9 @@ pub struct SensorArguments {
     /// Number of messages
     #[arg(long, default_value_t = 60)]
     messages: u64,
+    /// Messages a second
+    #[arg(long, default_value = "1")]
+    rate: NonZeroU32,
     /// Send retained QoS 1 messages to a stored session in an empty broker, instead of QoS 0
     #[arg(long)]
     retained: bool,
@@ -39,7 +43,7 @@ pub fn run(load: &SensorArguments, common: Common) -> Result<Report, LoadError> 
     let mut publisher = Client::connect(common.address, "sensor")?;
     let (start, mut out) = (Instant::now(), BytesMut::new());
     for number in 0..load.messages {
-        let due = start + Duration::from_secs(number);
+        let due = start + Duration::from_secs(number) / load.rate.get();
         std::thread::sleep(due.saturating_duration_since(Instant::now()));
         let value = vec![number as u8; common.payload_bytes];
         if load.retained {
