@@ -1,12 +1,14 @@
 //! A single node with the settings of `docs/operators/memory-cards.md`.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use highwater_protocol_mqtt::{
     Ack, Connect, Packet, Properties, Publish, QoS, ReasonCode, Version, Will,
 };
-use highwater_sim_runtime::Tear;
+use highwater_sim_runtime::{DiskOp, Latency, SimDisk, Tear};
 use highwater_testbed::{KafkaClient, MqttClient, NodeConfig, TestBroker, TestRuntime, message};
 
 use crate::support::quotas::{BROKER, TOPIC, configure};
@@ -89,13 +91,29 @@ async fn sync(broker: &TestBroker, topic: &str) {
 
 #[test]
 fn no_packet_waits_for_a_slow_fsync() {
-    let machine = TestRuntime::with_sync_time(1, Duration::from_secs(3));
+    let runtime = TestRuntime::new(1);
+    let sync_seconds = Arc::new(AtomicU64::new(0));
+    let machine = runtime.machine_with_disk(1, |seed| {
+        let clock = runtime.handle();
+        let sync_seconds = Arc::clone(&sync_seconds);
+        let latency: Latency = Arc::new(move |operation| {
+            let clock = clock.clone();
+            let time = match operation {
+                DiskOp::Fetch { .. } => Duration::ZERO,
+                DiskOp::Sync { .. } | DiskOp::SyncDir => {
+                    Duration::from_secs(sync_seconds.load(Ordering::Relaxed))
+                }
+            };
+            Box::pin(async move { clock.sleep(time).await })
+        });
+        SimDisk::with_latency(seed, latency)
+    });
     machine.block_on(async {
         let (broker, _) = set_up(&machine).await;
         let mut switch = connect(&broker, "switch").await;
-        // The first will or QoS 2 publish after startup reserves producer ids in the metadata.
-        drop(connect(&broker, "first").await);
-        machine.sleep(Duration::from_secs(20)).await;
+        // The first publish after startup reserves producer ids in the metadata.
+        publish(&mut switch, "first", 1).await;
+        sync_seconds.store(3, Ordering::Relaxed);
         for round in 0..130 {
             let began = machine.mono();
             let name = format!("lamp{round}");

@@ -240,7 +240,9 @@ class Records {
         String topic = world.topic("follow", 1);
         var producer = world.producer(Map.of());
         producer.send(new ProducerRecord<>(topic, 0, null, bytes("old"))).get();
-        try (var consumer = world.consumer(Map.of("group.id", World.fresh("g"), "metadata.max.age.ms", 1000))) {
+        // Otherwise the consumer's next Metadata request could create the deleted topic again.
+        try (var consumer = world.consumer(
+                Map.of("group.id", World.fresh("g"), "metadata.max.age.ms", 1000, "allow.auto.create.topics", false))) {
             consumer.subscribe(List.of(topic));
             World.equal(new String(World.take(consumer, 1).get(0).value()), "old", "first value");
             world.admin.deleteTopics(List.of(topic)).all().get();
