@@ -128,6 +128,24 @@ fn no_packet_waits_for_a_slow_fsync() {
     });
 }
 
+/// An expected failure: the allocation of producer ids times out, and each retry starts again.
+#[test]
+#[should_panic(expected = "the first publish is not acknowledged")]
+fn publishing_begins_although_every_fsync_takes_three_seconds() {
+    let machine = TestRuntime::with_sync_time(1, Duration::from_secs(3));
+    machine.block_on(async {
+        let (broker, _) = set_up(&machine).await;
+        let mut switch = connect(&broker, "switch").await;
+        switch.publish("first", 1, 1).await;
+        machine.sleep(Duration::from_secs(25)).await;
+        let response = switch.next().await;
+        assert_eq!(
+            response, "PUBACK 1 00",
+            "the first publish is not acknowledged"
+        );
+    });
+}
+
 #[test]
 fn whichever_logs_survive_a_power_loss_no_later_message_is_skipped() {
     for survivors in 0..1 << TOPICS.len() {
