@@ -12,6 +12,14 @@ const KAFKA_STORAGE_ERROR: i16 = 56;
 
 /// Fetches at `from` in the partitions of each topic, and waits up to half a second.
 async fn fetch(world: &World, topics: &[(&str, &[i32])], from: i64) -> Vec<PartitionData> {
+    let topics = world
+        .call(1, 12, fetch_request(topics, from))
+        .await
+        .responses;
+    topics.into_iter().flat_map(|it| it.partitions).collect()
+}
+
+fn fetch_request(topics: &[(&str, &[i32])], from: i64) -> FetchRequest {
     let asked = FetchPartition::default()
         .with_fetch_offset(from)
         .with_partition_max_bytes(1 << 20);
@@ -24,12 +32,10 @@ async fn fetch(world: &World, topics: &[(&str, &[i32])], from: i64) -> Vec<Parti
                     .collect(),
             )
     });
-    let request = FetchRequest::default()
+    FetchRequest::default()
         .with_max_wait_ms(500)
         .with_min_bytes(1)
-        .with_topics(topics.collect());
-    let topics = world.call(1, 12, request).await.responses;
-    topics.into_iter().flat_map(|it| it.partitions).collect()
+        .with_topics(topics.collect())
 }
 
 async fn fetch_at(world: &World, from: i64) -> PartitionData {
@@ -61,6 +67,41 @@ fn fetch_and_list_offsets_span_the_tier_and_the_disk() {
         for offset in 0..50 {
             assert_eq!(world.offset(BEGIN_MS + offset).await, offset);
         }
+    });
+}
+
+#[test]
+fn the_log_start_offset_is_right_or_unknown_when_tiering_changes_during_a_fetch() {
+    let disable = "remote.storage.enable=false remote.log.delete.on.disable=true";
+    let enable = "remote.storage.enable=true remote.log.copy.disable=false";
+    run_on(three("3"), async |world| {
+        world.cold_topic().await;
+        let leader = world.leader("t").0;
+        let starts_after = async |configs, end| {
+            let request = fetch_request(&[("t", &[0])], end).with_max_wait_ms(10_000);
+            let mut clients = Vec::new();
+            for node in [leader, leader % 3 + 1] {
+                let mut client = world.cluster.kafka_client(node).await;
+                client.send(ApiKey::Fetch, 12, &request).await;
+                clients.push(client);
+            }
+            world.pass(1).await;
+            world.alter("t", configs).await.unwrap();
+            let mut starts = Vec::new();
+            for mut client in clients {
+                let response: FetchResponse = client.receive(ApiKey::Fetch, 12).await;
+                let partition = &response.responses[0].partitions[0];
+                assert_eq!(partition.error_code, 0);
+                starts.push(partition.log_start_offset);
+            }
+            starts
+        };
+        assert_eq!(starts_after(disable, 30).await, [30, 30]);
+        assert_eq!(starts_after(enable, 30).await, [30, -1]);
+        assert_eq!(starts_after(disable, 30).await, [30, 30]);
+        world.write(30..40).await;
+        assert_eq!(starts_after(enable, 40).await, [30, 30]);
+        assert_eq!(world.offset(-4).await, 40);
     });
 }
 

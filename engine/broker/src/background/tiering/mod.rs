@@ -101,17 +101,19 @@ impl Tiers {
             .map_or(local_start, |it| it.log.start.min(local_start))
     }
 
-    /// Like [`Tiers::log_start`], for any replica of a tiered topic. A follower may have deleted records
-    /// whose upload its metadata does not show yet.
-    pub fn replica_log_start(&self, partition: &Partition, local_start: Offset) -> Offset {
+    /// Like [`Tiers::log_start`], for any replica of a tiered topic.
+    ///
+    /// Returns `None` on a follower whose log starts after an empty tier. The records in between
+    /// were either deleted while the topic was not tiered, or uploaded in a commit that the
+    /// follower's metadata does not show yet.
+    pub fn replica_log_start(&self, partition: &Partition, local_start: Offset) -> Option<Offset> {
         if partition.check_epoch(None).is_ok() {
-            return self.log_start(partition.key(), local_start);
+            return Some(self.log_start(partition.key(), local_start));
         }
-        self.ctx
-            .metadata
-            .state()
-            .tier(partition.key())
-            .map_or(Offset::ZERO, |it| it.log.start.min(local_start))
+        let state = self.ctx.metadata.state();
+        let log = state.tier(partition.key()).map(|it| &it.log);
+        let start = log.map_or(Offset::ZERO, |it| it.start.min(local_start));
+        (start == local_start || log.is_some_and(|it| !it.is_empty())).then_some(start)
     }
 
     /// Like [`Partition::epoch_at`], also for tiered records.

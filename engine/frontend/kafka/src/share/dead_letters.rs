@@ -106,7 +106,8 @@ impl DeadLetterWriter {
             let source = broker.catalog().with_key(self.cached.key).cloned()?;
             let log_start = broker
                 .tiers()
-                .replica_log_start(&source, source.offsets().start);
+                .replica_log_start(&source, source.offsets().start)
+                .unwrap_or_default();
             let letters = self.cached.update(|it| {
                 it.advance_start(log_start);
                 it.dead_letters()

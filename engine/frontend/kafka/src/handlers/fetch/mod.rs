@@ -287,8 +287,6 @@ struct FetchTarget {
     partition: Result<Arc<Partition>, ResponseError>,
     /// The topic's `compression.type`.
     compression: Compression,
-    /// The topic's `remote.storage.enable`.
-    is_tiered: bool,
 }
 
 /// Looks up the partitions to read. As in Kafka, those that do not exist come last.
@@ -316,7 +314,6 @@ impl FetchTarget {
         Self {
             key,
             params: asked,
-            is_tiered: topic.is_ok_and(|it| it.settings.tiering.is_some()),
             partition: partition.map_err(|error| error.wire()),
             compression: compression.unwrap_or(Compression::Uncompressed),
         }

@@ -17,6 +17,8 @@ pub(crate) struct ReadResult {
     /// The watermarks, if the error may be transient. Such an error is returned only after
     /// `max_wait_ms` has elapsed.
     pub(crate) transient_offsets: Option<Offsets>,
+    /// False on a follower that cannot tell where the tier starts.
+    pub(super) is_log_start_known: bool,
     pub(crate) error: Option<ResponseError>,
     pub(super) diverging: Option<(LeaderEpoch, Offset)>,
     /// The preferred read replica that the consumer should fetch from instead (KIP-392).
@@ -42,6 +44,7 @@ impl ReadResult {
         Self {
             offsets,
             transient_offsets: None,
+            is_log_start_known: true,
             error: None,
             diverging: None,
             preferred: None,
@@ -53,6 +56,12 @@ impl ReadResult {
             len: 0,
             is_short: false,
         }
+    }
+
+    /// The log start offset of the response; -1 if it is unknown.
+    pub(super) fn log_start(&self) -> i64 {
+        let known = self.offsets.filter(|_| self.is_log_start_known);
+        known.map_or(-1, |it| it.start.wire())
     }
 
     pub(super) fn failed(error: ResponseError) -> Self {

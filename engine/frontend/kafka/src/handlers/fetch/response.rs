@@ -125,7 +125,7 @@ impl Fetch<'_> {
             let sent = found.offsets.map(|offsets| SentOffsets {
                 high_watermark: offsets.high_watermark.wire(),
                 last_stable: offsets.last_stable.wire(),
-                log_start: offsets.start.wire(),
+                log_start: found.log_start(),
             });
             let update = found.len > 0
                 || found.error.is_some()
@@ -152,7 +152,7 @@ impl Fetch<'_> {
         if let Some(offsets) = found.offsets {
             data.high_watermark = offsets.high_watermark.wire();
             data.last_stable_offset = offsets.last_stable.wire();
-            data.log_start_offset = offsets.start.wire();
+            data.log_start_offset = found.log_start();
         }
         if let Some(error) = found.error {
             data.error_code = error.code();

@@ -86,12 +86,18 @@ impl Fetch<'_> {
 
     /// Replaces the local start offsets in `found` by those that include the tiers.
     pub(super) fn lower_log_starts(&self, found: &mut [ReadResult]) {
-        for (planned, found) in self.plan.iter().zip(found).filter(|it| it.0.is_tiered) {
-            if let (Ok(partition), Some(offsets)) = (&planned.partition, &mut found.offsets) {
-                offsets.start = self
-                    .broker
-                    .tiers()
-                    .replica_log_start(partition, offsets.start);
+        // Tiering may have been enabled or disabled while the fetch waited.
+        let catalog = self.broker.catalog();
+        let tiers = self.broker.tiers();
+        for (planned, found) in self.plan.iter().zip(found) {
+            if let (Ok(partition), Some(offsets)) = (&planned.partition, &mut found.offsets)
+                && let Some(topic) = catalog.with_id(partition.key().topic)
+                && topic.settings.tiering.is_some()
+            {
+                match tiers.replica_log_start(partition, offsets.start) {
+                    Some(start) => offsets.start = start,
+                    None => found.is_log_start_known = false,
+                }
             }
         }
     }

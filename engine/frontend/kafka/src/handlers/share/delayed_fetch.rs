@@ -317,7 +317,10 @@ impl DelayedShareFetch<'_> {
             target.queued = cached.map(|it| it.enqueue(config));
         }
         let (offsets, now) = (partition.offsets(), broker.runtime().mono());
-        let log_start = broker.tiers().replica_log_start(&partition, offsets.start);
+        let log_start = broker
+            .tiers()
+            .replica_log_start(&partition, offsets.start)
+            .unwrap_or_default();
         let poll = |it: &QueuedFetch| {
             it.poll(
                 signal,
