@@ -1,6 +1,7 @@
 //! The production runtime: implements the engine's traits with tokio, files, memory maps and
 //! RocksDB. RocksDB is the default feature `rocksdb`.
 
+pub mod allocator;
 pub mod blocking;
 mod budget;
 mod clock;

@@ -9,6 +9,7 @@ import statistics
 import subprocess
 import time
 import urllib.request
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -43,14 +44,24 @@ def disk_mib(*directories):
     return int(subprocess.run(["du", "-smc", *directories], capture_output=True, check=False).stdout.split()[-2])
 
 
+def count_handles(lines):
+    """Counts descriptors or mappings, except for the existing segments of the ledgers' topics, which keep all records."""
+    return sum(not re.search(rf"/data/(?!__|{'|'.join(TOPICS)})[^/]+/\d+\.msg$", it) for it in lines)
+
+
+def open_files(process):
+    for link in (process / "fd").iterdir():
+        with suppress(FileNotFoundError):
+            yield os.readlink(link)
+
+
 def sample(nodes, store):
     values = {"MiB in the object store": disk_mib(store)}
     for node, broker in nodes.brokers.items():
         process = Path(f"/proc/{broker.pid}")
         values |= {f"MiB of memory {node}": int(re.search(r"RssAnon:\s*(\d+)", (process / "status").read_text())[1]) >> 10,
-                   f"descriptors {node}": len(os.listdir(process / "fd")),
-                   f"mappings {node}": (process / "maps").read_text().count("\n"),
-                   # The topics of the ledgers keep all records.
+                   f"descriptors {node}": count_handles(open_files(process)),
+                   f"mappings {node}": count_handles((process / "maps").read_text().splitlines()),
                    f"MiB on disk {node}": disk_mib(*(broker.data / f"{topic}-0" for topic in TOPICS))}
     return values
 

@@ -9,7 +9,7 @@ use crate::partition::State;
 use crate::role::Role;
 
 impl Partition {
-    /// Frees the tail cache if it has not been used since the last call. Also forgets which bytes
+    /// Frees the part of the tail cache that was unused since the last call. Also forgets which bytes
     /// of the log were verified, so that reads from the file are verified again.
     pub fn release_tail(&self) {
         let mut state = self.lock();

@@ -17,6 +17,9 @@ use crate::Partition;
 /// A cache without readers takes this many bytes more, for a consumer that is about to start.
 const UNREAD_BYTES_MAX: usize = 256 << 10;
 
+/// An estimate of the memory of an entry besides its batch.
+const ENTRY_BYTES: usize = 160;
+
 /// A record batch as the producer sent it.
 #[derive(Clone, Debug)]
 pub struct TailBatch {
@@ -28,6 +31,12 @@ pub struct TailBatch {
     pub epoch: LeaderEpoch,
     /// The batch; base offset and leader epoch are still the producer's.
     pub wire: Bytes,
+}
+
+impl TailBatch {
+    fn memory_bytes(&self) -> usize {
+        self.wire.len() + ENTRY_BYTES
+    }
 }
 
 /// The memory budget shared by all tail caches of a broker.
@@ -79,8 +88,8 @@ impl TailBudget {
 pub(crate) struct TailCache {
     batches: VecDeque<TailBatch>,
     budget: Arc<TailBudget>,
-    /// A batch was added or read since the last [`TailCache::release_idle`].
-    used: bool,
+    /// The lowest offset that was added or asked for since the last [`TailCache::release_idle`].
+    used_from: Option<Offset>,
     /// A consumer has looked for a batch since the last [`TailCache::release_idle`].
     has_readers: bool,
     /// The bytes that were added since a consumer last looked.
@@ -100,7 +109,7 @@ impl TailCache {
         Self {
             batches: VecDeque::new(),
             budget: Arc::clone(budget),
-            used: false,
+            used_from: None,
             has_readers: false,
             unread_bytes: 0,
         }
@@ -110,11 +119,15 @@ impl TailCache {
         self.has_readers || self.unread_bytes < UNREAD_BYTES_MAX
     }
 
+    fn mark_used(&mut self, from: Offset) {
+        self.used_from = Some(self.used_from.map_or(from, |it| it.min(from)));
+    }
+
     /// Caches the batch that was just appended, evicting this partition's oldest batches if the
     /// budget is exhausted. If the preceding batch is not cached, clears the cache first so that it
     /// has no gaps.
     pub(crate) fn push(&mut self, base: Offset, end: Offset, epoch: LeaderEpoch, wire: Bytes) {
-        self.used = true;
+        self.mark_used(base);
         self.unread_bytes += wire.len();
         if self
             .batches
@@ -123,26 +136,28 @@ impl TailCache {
         {
             self.clear();
         }
-        while !self.budget.try_reserve(wire.len()) {
+        let batch = TailBatch {
+            base_offset: base,
+            end_offset: end,
+            epoch,
+            wire,
+        };
+        while !self.budget.try_reserve(batch.memory_bytes()) {
             if self.batches.is_empty() {
                 return;
             }
             self.drop_oldest();
         }
-        self.batches.push_back(TailBatch {
-            base_offset: base,
-            end_offset: end,
-            epoch,
-            wire,
-        });
+        self.batches.push_back(batch);
     }
 
-    /// Empties the cache if no batch was added or read since the last call.
+    /// Evicts the batches before the first that was added or asked for since the last call.
+    /// Otherwise slow partitions would in time hold the whole budget.
     pub(crate) fn release_idle(&mut self) {
         self.has_readers = false;
-        if !std::mem::take(&mut self.used) && !self.batches.is_empty() {
-            self.clear();
-        }
+        let from = self.used_from.take().unwrap_or(Offset(u64::MAX));
+        self.trim(from);
+        self.batches.shrink_to(2 * self.batches.len());
     }
 
     /// Returns batches below `limit`, starting with the one that contains `from`, up to `bytes_max`
@@ -154,7 +169,8 @@ impl TailCache {
         bytes_max: usize,
         at_least_one: bool,
     ) -> Vec<TailBatch> {
-        (self.used, self.has_readers) = (true, true);
+        self.mark_used(from);
+        self.has_readers = true;
         self.unread_bytes = 0;
         let mut found = Vec::new();
         let at = self
@@ -178,7 +194,7 @@ impl TailCache {
         found
     }
 
-    /// Evicts the batches that end at or before the new log start offset.
+    /// Evicts the batches that end at or before `start`.
     pub(crate) fn trim(&mut self, start: Offset) {
         while self
             .batches
@@ -192,12 +208,12 @@ impl TailCache {
     pub(crate) fn clear(&mut self) {
         let batches = std::mem::take(&mut self.batches);
         self.budget
-            .release(batches.iter().map(|batch| batch.wire.len()).sum());
+            .release(batches.iter().map(TailBatch::memory_bytes).sum());
     }
 
     fn drop_oldest(&mut self) {
         let oldest = self.batches.pop_front().expect("the cache is not empty");
-        self.budget.release(oldest.wire.len());
+        self.budget.release(oldest.memory_bytes());
     }
 }
 
@@ -213,8 +229,8 @@ mod tests {
 
     const EPOCH: LeaderEpoch = LeaderEpoch(0);
 
-    fn cache_of(batches: &[(u64, u64)], bytes_max: usize) -> TailCache {
-        let mut cache = TailCache::new(&TailBudget::new(bytes_max));
+    fn cache_of(batches: &[(u64, u64)], count_max: usize) -> TailCache {
+        let mut cache = TailCache::new(&TailBudget::new(count_max * (10 + ENTRY_BYTES)));
         for (base, end) in batches {
             let wire = Bytes::from(vec![0; 10]);
             cache.push(Offset(*base), Offset(*end), EPOCH, wire);
@@ -248,7 +264,7 @@ mod tests {
 
     #[test]
     fn the_oldest_batches_are_evicted_when_the_cache_is_full() {
-        let mut cache = cache_of(&[(0, 3), (3, 5), (5, 9)], 20);
+        let mut cache = cache_of(&[(0, 3), (3, 5), (5, 9)], 2);
         assert!(
             bases(&mut cache, 0, 9, 100).is_empty(),
             "evicted batches are read from the log"
@@ -258,11 +274,11 @@ mod tests {
 
     #[test]
     fn an_idle_cache_releases_its_memory() {
-        let budget = TailBudget::new(100);
+        let budget = TailBudget::new(1_000);
         let mut cache = TailCache::new(&budget);
         cache.push(Offset(0), Offset(1), EPOCH, Bytes::from(vec![0; 10]));
         cache.release_idle();
-        assert_eq!(budget.bytes_used(), 10);
+        assert_eq!(budget.bytes_used(), 10 + ENTRY_BYTES);
         cache.release_idle();
         assert_eq!(budget.bytes_used(), 0);
         assert!(bases(&mut cache, 0, 1, 100).is_empty());
@@ -282,6 +298,17 @@ mod tests {
         assert!(cache.expects_reads());
         cache.release_idle();
         assert!(!cache.expects_reads());
+    }
+
+    #[test]
+    fn a_cache_in_use_releases_the_batches_that_its_slowest_reader_has_passed() {
+        let mut cache = cache_of(&[(0, 3), (3, 5), (5, 9)], 100);
+        cache.release_idle();
+        bases(&mut cache, 4, 9, 100);
+        bases(&mut cache, 9, 9, 100);
+        cache.release_idle();
+        assert!(bases(&mut cache, 0, 9, 100).is_empty());
+        assert_eq!(bases(&mut cache, 4, 9, 100), [3, 5]);
     }
 
     #[test]
