@@ -33,9 +33,8 @@ SETTINGS = {"log.segment.bytes": 32 << 20, "log.retention.check.interval.ms": 10
             "backup.interval.ms": 120_000, "backup.retention.count": 2, "remote.storage.delete.delay.ms": 60_000}
 SAMPLE_S = 10
 SAMPLES_PER_READ = 12
-# A value keeps growing if its median in the last quarter of the run exceeds those of the second and the third by these factors.
-# A single step is no leak: resident memory includes free heap, of which a burst can add some.
-GROWTH_MAX = (1.15, 1.05)
+# The median of the last quarter of the run may exceed that of the second by this factor.
+GROWTH_MAX = 1.15
 COUNTERS = ("compaction_read_bytes", "packing_read_bytes", "remote_uploaded_bytes", "remote_downloaded_bytes", "remote_deleted_objects")
 FAILURES = ("compaction_failures", "packing_failures", "remote_errors")
 
@@ -73,7 +72,7 @@ def growing(samples):
     for name in sorted(samples[0]):
         medians = [statistics.median_low(it[name] for it in samples[at * size:(at + 1) * size]) for at in range(4)]
         print(f"{name}: {medians}")
-        if all(medians[3] > factor * it for factor, it in zip(GROWTH_MAX, medians[1:3])):
+        if medians[3] > GROWTH_MAX * medians[1]:
             names.append(name)
     return names
 
