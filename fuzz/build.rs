@@ -3,14 +3,17 @@
 use std::collections::BTreeSet;
 use std::{env, fs, io};
 
+/// `ClusterLevel::FIRST`.
+const FIRST_LEVEL: u8 = 2;
+
 fn main() -> io::Result<()> {
     let mut golden = String::new();
     println!("cargo::rerun-if-changed=../tests/golden");
-    for level in 1..=u8::MAX {
+    for level in FIRST_LEVEL..=u8::MAX {
         for name in ["core", "server"] {
             // The files of a new level are missing until its tests have run.
             match fs::read_to_string(format!("../tests/golden/level-{level}/peer-{name}.txt")) {
-                Err(error) if level > 1 && error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) if level > FIRST_LEVEL && error.kind() == io::ErrorKind::NotFound => {}
                 text => golden += &text?,
             }
         }

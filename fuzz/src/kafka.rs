@@ -28,7 +28,6 @@ const LIMITS: Limits = Limits {
     },
     zstd: true,
     stores_compressed_len: true,
-    stores_records_crc: true,
 };
 
 /// The LZ4 library's allocation for a frame that declares linked blocks of 4 MiB, plus a margin.

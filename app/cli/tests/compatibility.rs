@@ -6,7 +6,7 @@ use std::fmt::Write;
 use std::{env, fs};
 
 use highwater_protocol_kafka::message::api::{APIS, ApiKey, find};
-use highwater_types::{ClusterLevel, LEVELS};
+use highwater_types::LEVELS;
 
 /// The APIs for which a Kafka 4.4.0 broker lists another range than the kafka-protocol crate has.
 const KAFKA_RANGES: [(ApiKey, i16, i16); 2] =
@@ -53,10 +53,7 @@ fn table() -> String {
     );
     for (key, (name, theirs)) in kafka {
         let ours = find(key).map_or("none".to_owned(), |api| {
-            let max = api
-                .version_max_at(ClusterLevel::LATEST)
-                .expect("the API is released");
-            let listed = range(api.advertised_min, max);
+            let listed = range(api.advertised_min, api.served_max);
             if api.served_min == api.advertised_min {
                 listed
             } else {

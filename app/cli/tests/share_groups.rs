@@ -204,14 +204,3 @@ fn a_member_continues_after_a_crash_and_export_warns_about_its_group() {
         "{message}"
     );
 }
-
-#[test]
-fn at_cluster_level_1_the_error_names_the_upgrade() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
-    let broker = &Broker::start(dir.path(), &["-c", "testing.cluster.level.max=1"]);
-    produce(broker, 0, "a\n");
-    for line in ["consume t --share g", CREATE_GROUP] {
-        assert_fails(broker, line, "cluster upgrade finalize");
-    }
-    assert_fails(broker, "group describe g", "does not exist");
-}

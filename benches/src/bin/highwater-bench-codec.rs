@@ -139,7 +139,6 @@ const LIMITS: Limits = Limits {
     },
     zstd: true,
     stores_compressed_len: true,
-    stores_records_crc: true,
 };
 
 /// Produce path: decodes a wire batch into frames, reusing buffers.

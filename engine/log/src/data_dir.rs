@@ -87,7 +87,7 @@ pub enum DataDirError {
     Level(#[from] UnsupportedLevel),
     /// The directory predates the first stable formats. Nothing was written.
     #[error(
-        "a development build from before release 0.1.0 wrote it: move the data with that build's \
+        "an early development build wrote it: move the data with that build's \
          `highwater export` and this release's `highwater import`, or use an empty directory"
     )]
     PreRelease,

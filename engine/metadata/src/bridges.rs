@@ -8,8 +8,6 @@
 
 use std::str::FromStr;
 
-use highwater_types::ClusterLevel;
-
 use crate::mapping::{filter, unescape};
 
 /// Kafka's protocol limits a setting to 32,767 bytes.
@@ -136,34 +134,6 @@ pub fn parse(text: &str) -> Result<Vec<BridgeDefinition>, BridgeError> {
         all.push(new);
     }
     Ok(all)
-}
-
-/// The lowest cluster level at which all brokers can parse the valid setting `text`.
-pub(crate) fn level_of(text: &str) -> ClusterLevel {
-    let mut options = text
-        .split(',')
-        .flat_map(str::split_whitespace)
-        .filter_map(|it| it.split_once('='));
-    let has_first_options = options.all(|(key, value)| match key {
-        "out" | "in" | "both" => !value.is_empty(),
-        "local.prefix" | "remote.prefix" => value.ends_with('/'),
-        "qos" => value != "2",
-        "version" => value != "3.1",
-        "client.id" | "user" | "local.user" | "keep.alive.seconds" | "max.inflight.messages" => {
-            true
-        }
-        "password.file" | "ca.file" | "cert.file" | "key.file" => true,
-        _ => false,
-    });
-    let bridges = parse(text).unwrap_or_default();
-    let mut filters = bridges
-        .iter()
-        .flat_map(|it| it.outbound.iter().chain(&it.inbound));
-    if has_first_options && !filters.any(|it| filter::is_reserved(it)) {
-        ClusterLevel::FIRST
-    } else {
-        ClusterLevel::BRIDGE_OPTIONS
-    }
 }
 
 impl FromStr for BridgeDefinition {
@@ -441,22 +411,6 @@ mod tests {
         assert_eq!(all[0].address, "[::1]:8883");
         assert_eq!(all[0].outbound, ["t/#", "x y"]);
         assert_eq!(all[0].inbound, ["r/x y"]);
-    }
-
-    #[test]
-    fn what_the_first_release_rejects_needs_level_2() {
-        let level = |options| level_of(&format!("a mqtt://h out=a,b mqtt://h {options}"));
-        assert_eq!(level("in=# qos=0 local.prefix=p/"), ClusterLevel::FIRST);
-        for options in [
-            "in=a qos=2",
-            "in=a version=3.1",
-            "in=a fallback=i",
-            "in=a local.prefix=p",
-            "in=$SYS/# local.prefix=p/",
-            "in= local.prefix=p/ remote.prefix=q/",
-        ] {
-            assert_eq!(level(options), ClusterLevel::BRIDGE_OPTIONS, "{options}");
-        }
     }
 
     #[test]

@@ -50,6 +50,7 @@ tagged!(MetadataRecord {
     30 BackupVerified { verification },
     31 UserDeleted { user, count },
     32 DiskChanged { broker, problem },
+    255 TestingMarker,
 });
 
 /// Encodes one commit, or a snapshot.
@@ -68,21 +69,19 @@ pub fn level_of(input: &[u8]) -> Option<ClusterLevel> {
     input.first().copied().map(ClusterLevel)
 }
 
-/// Checks that a commit or snapshot was not written above the `supported` levels.
+/// Checks that a snapshot was written at one of the `supported` levels.
 ///
 /// # Errors
 /// [`UnsupportedLevel`]: do not decode it, because a later release may use that level differently.
 pub fn check_level(input: &[u8], supported: LevelRange) -> Result<(), UnsupportedLevel> {
-    match level_of(input) {
-        Some(level) if level > supported.max => Err(UnsupportedLevel { level, supported }),
-        _ => Ok(()),
-    }
+    level_of(input).map_or(Ok(()), |level| supported.check(level))
 }
 
-/// Decodes the result of [`encode_all`]; `None` for other bytes. Call [`check_level`] first.
+/// Decodes the result of [`encode_all`]; `None` for other bytes. Check its level first. Lower levels
+/// than the supported ones are decoded, because a Raft log keeps its entries through an upgrade.
 #[must_use]
 pub fn decode_all(input: &[u8]) -> Option<Vec<MetadataRecord>> {
-    check_level(input, LevelRange::RELEASED).ok()?;
+    level_of(input).filter(|level| *level <= ClusterLevel::TESTING)?;
     let records = Input::decode(Bytes::copy_from_slice(input), |input| {
         let (_, count) = <(ClusterLevel, u32)>::take(input)?;
         // A record is far larger in memory than its shortest encoding, so nothing is reserved.

@@ -52,7 +52,7 @@ impl Users {
     }
 
     /// How often a user of this name was deleted, which distinguishes a user from earlier ones of
-    /// the same name. Deletions at cluster level 1 are not counted.
+    /// the same name.
     #[must_use]
     pub fn deletion_count(&self, user: &str) -> u32 {
         self.deletion_counts.get(user).copied().unwrap_or(0)

@@ -61,7 +61,7 @@ impl BatchBuilder {
         }
     }
 
-    /// Sets [`BatchFacts::compressed_len`], which needs cluster level 2.
+    /// Sets [`BatchFacts::compressed_len`].
     ///
     /// # Panics
     /// If a record was pushed: its frame has no space for the field.
@@ -70,7 +70,7 @@ impl BatchBuilder {
         self.facts.compressed_len = Some(len);
     }
 
-    /// Sets [`BatchFacts::records_crc`], which needs cluster level 2.
+    /// Sets [`BatchFacts::records_crc`].
     ///
     /// # Panics
     /// If a record was pushed: its frame has no space for the field.

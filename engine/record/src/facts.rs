@@ -33,9 +33,9 @@ const HAS_PRODUCER: u8 = 1 << 0;
 const HAS_DELETE_HORIZON: u8 = 1 << 1;
 /// Bit of `present`: a transaction marker follows.
 const HAS_MARKER: u8 = 1 << 2;
-/// Bit of `present`: the compressed size follows. Written from cluster level 2 on.
+/// Bit of `present`: the compressed size follows.
 const HAS_COMPRESSED_LEN: u8 = 1 << 3;
-/// Bit of `present`: the CRC of the v2 records follows. Written from cluster level 2 on.
+/// Bit of `present`: the CRC of the v2 records follows.
 const HAS_RECORDS_CRC: u8 = 1 << 4;
 const KNOWN_FIELDS: u8 = (HAS_RECORDS_CRC << 1) - 1;
 
@@ -70,7 +70,7 @@ pub struct BatchFacts {
     /// Set if the batch is a transaction marker: a control batch with a producer and one frame.
     pub marker: Option<TransactionMarker>,
     /// The size in bytes of the compressed v2 batch that the producer sent. `None` if the batch was
-    /// uncompressed, imported or compacted, if the topic has a codec of its own, and at cluster level 1.
+    /// uncompressed, imported or compacted, or if the topic has a codec of its own.
     pub compressed_len: Option<u32>,
     /// The CRC-32C of the records of the uncompressed v2 batch that the producer sent. A reader that
     /// encodes records with this CRC need not verify their frames; with another CRC it must.

@@ -402,8 +402,7 @@ pub(crate) fn decode<T: Field>(path: &str, bytes: &Bytes) -> Result<T, ObjectErr
         ))),
         None if intact.is_some() && bytes.starts_with(PRE_RELEASE_MAGIC) => {
             Err(ObjectErrorKind::Rejected(
-                "a development build from before release 0.1.0 wrote the object: use that build"
-                    .to_owned(),
+                "an early development build wrote the object: use that build".to_owned(),
             ))
         }
         _ => Err(ObjectErrorKind::Corrupt),

@@ -158,7 +158,7 @@ fn a_chunk_rejects_a_gap_an_overlap_and_a_corrupt_batch() {
 fn an_intact_object_of_another_release_is_rejected_but_not_corrupt() {
     for (start, expected) in [
         (b"HWOS\x02", "version 2"),
-        (b"HWOB\x01", "before release 0.1.0"),
+        (b"HWOB\x01", "early development build"),
     ] {
         let object = [&start[..], &crate::store::checksum("path", start)].concat();
         let decoded = crate::store::decode::<()>("path", &object.into());

@@ -17,30 +17,21 @@ message! {
     key 301, version 1: DescribeReplicas(pub Vec<ReplicaQuery>) -> Vec<ReplicaReport>;
 
     /// Requests one page of the groups that the receiver coordinates.
-    key 302, version 1: GroupsQuery {
+    key 302, version 2: GroupsQuery {
         /// Partitions of `__consumer_offsets`, in ascending order.
         pub partitions: Vec<u32>,
         /// [`GroupsPage::next`] of the previous page.
         pub after: Option<(u32, String)>,
         /// Which committed offsets to include.
         pub offsets: OffsetSelection,
-    } -> GroupsPage;
+    } -> (GroupsPage, CompleteCounts);
 
     /// Requests the group with this id from its coordinator. The response is `None` if it does not
     /// exist.
-    key 303, version 1: DescribeGroup(pub String) -> Option<Box<GroupDetails>>;
+    key 303, version 2: DescribeGroup(pub String) -> (Option<Box<GroupDetails>>, CompleteCounts);
 
-    /// [`GroupsQuery`] with what the lag of share groups needs. From cluster level 2.
-    key 302, version 2: GroupsQueryV2(pub GroupsQuery) -> (GroupsPage, CompleteCounts);
-
-    /// [`DescribeGroup`] with what the lag of a share group needs. From cluster level 2.
-    key 303, version 2: DescribeGroupV2(pub String) -> (Option<Box<GroupDetails>>, CompleteCounts);
-
-    /// Requests what only the receiver knows about its health.
-    key 304, version 1: DescribeBrokerHealth {} -> BrokerHealth;
-
-    /// [`DescribeBrokerHealth`] with the problems of single topics. From cluster level 2.
-    key 304, version 2: DescribeBrokerHealthV2 {} -> (BrokerHealth, TopicHealth);
+    /// Requests what only the receiver knows about its health, and about the topics that it leads.
+    key 304, version 3: DescribeBrokerHealth {} -> (BrokerHealth, TopicHealth);
 }
 
 /// By share group and partition: how many offsets after the start offset are accepted, rejected or
@@ -70,6 +61,14 @@ encoded! {
         pub listed_nodes: Vec<BrokerId>,
         /// The name of each security setting, with a digest of its value.
         pub security_digests: Vec<(String, u64)>,
+        /// For how long its startup settings keep the records of a topic; `u64::MAX` for no limit.
+        pub default_retention_ms: u64,
+        /// The reason codes of the problems with its TLS files.
+        pub tls_problems: Vec<String>,
+        /// The limits that rejected or delayed clients in the last minute.
+        pub reached_limits: Vec<String>,
+        /// The settings whose limit its stored state exceeds.
+        pub exceeded_limits: Vec<String>,
         /// The activities that currently fail on the object store. The errors may name topics and buckets.
         pub failing_store_activities: Vec<String>,
         /// Whether a topic is tiered, although this broker has no `remote.storage.url`.
@@ -290,7 +289,7 @@ message! {
     /// Requests the MQTT bridges that the receiver runs.
     key 306, version 1: DescribeBridges {} -> Vec<BridgeReport>;
 
-    /// Requests what uses the receiver's memory. From cluster level 2.
+    /// Requests what uses the receiver's memory.
     key 307, version 1: DescribeMemory {} -> MemoryReport;
 }
 

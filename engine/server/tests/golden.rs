@@ -68,11 +68,9 @@ fn keys_and_mqtt_topic_names_keep_their_partitions() {
 
 #[test]
 fn a_level_keeps_its_kafka_api_versions() {
-    golden::check("kafka-apis", |level| {
-        let apis = APIS
-            .iter()
-            .filter_map(|api| Some((api, api.version_max_at(level)?)));
-        apis.map(|(api, max)| format!("{:?} [{}..={max}]", api.key, api.served_min))
+    golden::check("kafka-apis", |_| {
+        APIS.iter()
+            .map(|api| format!("{:?} [{}..={}]", api.key, api.served_min, api.served_max))
             .collect()
     });
 }

@@ -120,31 +120,6 @@ fn a_consumer_gets_leader_not_available_while_too_few_brokers_have_joined() {
 }
 
 #[test]
-fn at_level_1_only_the_leader_reports_unmappable_records() {
-    let runtime = TestRuntime::new(1);
-    runtime.block_on(async {
-        let settings = [SETTINGS, &[("initial.cluster.level", "1")]].concat();
-        let cluster = TestCluster::start(&runtime, 3, &settings).await;
-        runtime.sleep(PAUSE).await;
-        produce(&cluster, "lamps", &[None]).await;
-        runtime.sleep(PAUSE).await;
-        let state = cluster.broker(1).metadata().state();
-        let leader = state.topic("lamps").expect("it exists").partitions[0].leader;
-        for broker in cluster.brokers() {
-            let is_leader = leader == Some(broker.metadata().broker());
-            assert_eq!(
-                broker
-                    .server()
-                    .health()
-                    .codes()
-                    .contains(&"mqtt_unmappable_records"),
-                is_leader
-            );
-        }
-    });
-}
-
-#[test]
 fn health_counts_each_unmappable_record_once_and_clears_after_a_minute() {
     on_both(async |runtime, cluster| {
         let expect = async |expected: &[&str], total: u64| {

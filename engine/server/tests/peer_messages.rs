@@ -171,7 +171,7 @@ fn share_state() -> Vec<Vec<Sample>> {
         partition: PARTITION,
     };
     let loaded = [None, Some(state.clone()), Some(archiving)].map(|state| Loaded { load, state });
-    let mut samples = vec![
+    vec![
         exchange(access(ShareStateRequest::Load { leader_epoch }), loaded),
         exchange(
             access(ShareStateRequest::Write {
@@ -186,11 +186,7 @@ fn share_state() -> Vec<Vec<Sample>> {
             [Fenced, Unknown],
         ),
         exchange(LoadSharePartitions(vec![resumed]), [()]),
-    ];
-    for sample in samples.iter_mut().flatten() {
-        sample.level = ClusterLevel::SHARE_GROUPS;
-    }
-    samples
+    ]
 }
 
 fn console() -> Vec<Vec<Sample>> {
@@ -239,15 +235,11 @@ fn console() -> Vec<Vec<Sample>> {
         members: vec![member],
     };
     let counts = CompleteCounts::from([("g".into(), [(PARTITION, 4)].into())]);
-    let mut version_2 = [
-        exchange(
-            GroupsQueryV2(groups.clone()),
-            [(page.clone(), counts.clone())],
-        ),
-        exchange(
-            DescribeGroupV2("g".into()),
-            [(Some(details.clone().into()), counts)],
-        ),
+    vec![
+        exchange(DescribeStatus {}, [status().into()]),
+        exchange(DescribeReplicas(vec![query]), [vec![replica]]),
+        exchange(groups, [(page, counts.clone())]),
+        exchange(DescribeGroup("g".into()), [(Some(details.into()), counts)]),
         exchange(
             DescribeMemory {},
             [MemoryReport {
@@ -268,17 +260,6 @@ fn console() -> Vec<Vec<Sample>> {
             [()],
         ),
     ]
-    .concat();
-    for sample in &mut version_2 {
-        sample.level = ClusterLevel::SHARE_GROUPS;
-    }
-    vec![
-        exchange(DescribeStatus {}, [status().into()]),
-        exchange(DescribeReplicas(vec![query]), [vec![replica]]),
-        exchange(groups, [page]),
-        exchange(DescribeGroup("g".into()), [Some(details.into())]),
-        version_2,
-    ]
 }
 
 fn health_checks() -> Vec<Vec<Sample>> {
@@ -296,6 +277,10 @@ fn health_checks() -> Vec<Vec<Sample>> {
         default_replication_factor: 5,
         listed_nodes: vec![BrokerId(6)],
         security_digests: vec![("s".into(), 7)],
+        default_retention_ms: 9,
+        tls_problems: vec!["t".into()],
+        reached_limits: vec!["r".into()],
+        exceeded_limits: vec!["x".into()],
         failing_store_activities: vec!["a".into()],
         lacks_store: true,
     };
@@ -314,27 +299,18 @@ fn health_checks() -> Vec<Vec<Sample>> {
         unmappable_records: vec![("t".into(), 8)],
         blocked_dead_letters: vec![("u".into(), "why".into())],
     };
-    let mut version_2 = exchange(DescribeBrokerHealthV2 {}, [(broker.clone(), topics)]);
-    for sample in &mut version_2 {
-        sample.level = ClusterLevel::TOPIC_HEALTH;
-    }
     vec![
-        exchange(DescribeBrokerHealth {}, [broker]),
-        version_2,
+        exchange(DescribeBrokerHealth {}, [(broker, topics)]),
         exchange(health::DescribeHealth {}, [report]),
     ]
 }
 
 fn leaderships() -> Vec<Vec<Sample>> {
-    let mut samples = vec![
+    vec![
         exchange(ReportDisk(Some(DiskProblem::Full)), [()]),
         exchange(ProbeDisk {}, [Some(7)]),
         exchange(PrepareTransfer(vec![(PARTITION, LeaderEpoch(5))]), [true]),
-    ];
-    for sample in samples.iter_mut().flatten() {
-        sample.level = ClusterLevel::DISK_PROBLEMS;
-    }
-    samples
+    ]
 }
 
 fn group() -> GroupReport {

@@ -63,18 +63,15 @@ fn log_size(broker: &TestBroker) -> u64 {
 
 #[test]
 fn a_restart_before_packing_deletes_only_what_exceeds_the_limit_in_compressed_bytes() {
-    for (level, setting, codec) in [
-        ("2", "", Codec::Zstd),
-        ("2", "segment.compression=none", Codec::Zstd),
-        ("2", "compression.type=zstd", Codec::None),
-        ("2", "compression.type=zstd", Codec::Snappy),
-        ("1", "", Codec::Zstd),
-        ("1", "segment.compression=none", Codec::Zstd),
+    for (setting, codec) in [
+        ("", Codec::Zstd),
+        ("segment.compression=none", Codec::Zstd),
+        ("compression.type=zstd", Codec::None),
+        ("compression.type=zstd", Codec::Snappy),
     ] {
         let world = TestRuntime::new(1);
         world.block_on(async {
-            let config =
-                || NodeConfig::single_node(&[CHECKS, ("testing.cluster.level.max", level)]);
+            let config = || NodeConfig::single_node(&[CHECKS]);
             let broker = TestBroker::spawn(&world.machine(1), config())
                 .await
                 .unwrap();
@@ -92,17 +89,13 @@ fn a_restart_before_packing_deletes_only_what_exceeds_the_limit_in_compressed_by
                 .await
                 .unwrap();
             world.sleep(SETTLE).await;
-            assert_eq!(log_start(&broker), 0, "level {level}, {setting}");
+            assert_eq!(log_start(&broker), 0, "{setting}");
 
             produce(&world, &broker, 48, codec).await;
             world.sleep(SETTLE).await;
             let kept = 80 - log_start(&broker);
-            let expected = if level == "2" && codec == Codec::Zstd {
-                42..48
-            } else {
-                42..70
-            };
-            assert!(expected.contains(&kept), "level {level}, {setting}: {kept}");
+            let expected = if codec == Codec::Zstd { 42..48 } else { 42..70 };
+            assert!(expected.contains(&kept), "{setting}: {kept}");
         });
     }
 }

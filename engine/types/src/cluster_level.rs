@@ -10,57 +10,20 @@ pub struct ClusterLevel(pub u8);
 
 /// The released levels in ascending order, each with its first release and what it adds. The table
 /// in the upgrade guide is generated from this one.
-pub const LEVELS: &[(ClusterLevel, &str, &str)] = &[
-    (ClusterLevel::FIRST, "0.1.0", "The first stable formats."),
-    (
-        ClusterLevel::SHARE_GROUPS,
-        "0.2.0",
-        "Share groups, their `share.*` settings and dead-letter topics; UpdateFeatures version 2; \
-         ApiVersions 5, TxnOffsetCommit 6 and DeleteGroups 3; the topic settings of Kafka 4.4; \
-         CIDR blocks as ACL hosts; the compressed size and the records' CRC in stored batches; an \
-         owner of the object store; backups with their own store, encryption or scheduled \
-         verification; replication after a restore; the handling of slow and full disks; stopping \
-         the bridges of a deleted user; `%u` and `%c` inside a topic level of an MQTT ACL; the \
-         bridge options of 0.2.0; enabling MQTT presence without a restart, and its list of \
-         online clients.",
-    ),
-];
+pub const LEVELS: &[(ClusterLevel, &str, &str)] =
+    &[(ClusterLevel::FIRST, "0.2.0", "The first stable formats.")];
+
+/// The last commit that can read level 1, which no release had, and raise it to level 2.
+const LEVEL_1_COMMIT: &str = "c61bfffa";
 
 impl ClusterLevel {
-    /// The level of release 0.1.0.
-    pub const FIRST: Self = Self(1);
-    /// The level of release 0.2.0, which adds share groups (KIP-932).
-    pub const SHARE_GROUPS: Self = Self(2);
-    /// The level from which a stored batch has its compressed size (ADR 48).
-    pub const COMPRESSED_LEN: Self = Self(2);
-    /// The level from which a stored batch may have the CRC of its v2 records (ADR 30).
-    pub const RECORDS_CRC: Self = Self(2);
-    /// The level from which the metadata has the object store's token (ADR 43).
-    pub const STORE_TOKEN: Self = Self(2);
-    /// The level from which the metadata has the replication factors of a restore or an import.
-    pub const REPLICATION_TARGETS: Self = Self(2);
-    /// The level from which backups may be standalone, and verifications are recorded (ADR 43).
-    pub const STANDALONE_BACKUPS: Self = Self(2);
-    /// The level from which the metadata counts the deletions of each user name.
-    pub const USER_DELETIONS: Self = Self(2);
-    /// The level from which the metadata has the brokers with a slow or full disk (ADR 51).
-    pub const DISK_PROBLEMS: Self = Self(2);
-    /// The level from which `%u` and `%c` may be part of a topic level in an MQTT ACL.
-    pub const PARTIAL_PLACEHOLDERS: Self = Self(2);
-    /// The level from which an MQTT bridge may have the options that release 0.2.0 adds.
-    pub const BRIDGE_OPTIONS: Self = Self(2);
-    /// The level from which MQTT presence can start for an open connection, and lists the clients.
-    pub const DYNAMIC_PRESENCE: Self = Self(2);
-    /// The level from which brokers report the problems of single topics to each other.
-    pub const TOPIC_HEALTH: Self = Self(2);
-    /// The level from which the settings that Kafka 4.4 adds can be stored.
-    pub const KAFKA_4_4_SETTINGS: Self = Self(2);
-    /// The level from which the host of a new ACL may be a CIDR block.
-    pub const CIDR_ACLS: Self = Self(2);
-    /// The level from which brokers list the API versions that Kafka 4.4 added.
-    pub const KAFKA_4_4: Self = Self(2);
+    /// The level of the first release. Level 1 belonged to development builds.
+    pub const FIRST: Self = Self(2);
     /// The highest released level.
     pub const LATEST: Self = LEVELS[LEVELS.len() - 1].0;
+    /// The next level, as the tests of rolling upgrades imagine it: it adds one group setting and
+    /// one metadata record. A node supports it only with `testing.cluster.level.max`.
+    pub const TESTING: Self = Self(Self::LATEST.0 + 1);
 }
 
 impl Default for ClusterLevel {
@@ -136,14 +99,32 @@ pub struct UnsupportedLevel {
 impl fmt::Display for UnsupportedLevel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { level, supported } = self;
-        let remedy = if *level > supported.max {
-            "run a newer release; a finalized upgrade cannot be rolled back"
-        } else {
-            "first upgrade to an earlier release, and finalize that upgrade"
-        };
         write!(
             f,
-            "the cluster level is {level}, but this release supports only {supported}: {remedy}"
+            "the cluster level is {level}, but this release supports only {supported}: "
+        )?;
+        if *level > supported.max {
+            return f.write_str("run a newer release; a finalized upgrade cannot be rolled back");
+        }
+        write!(
+            f,
+            "start all nodes with a build of commit {LEVEL_1_COMMIT}, run `highwater cluster \
+             upgrade finalize`, and then return to this release"
+        )
+    }
+}
+
+impl UnsupportedLevel {
+    /// What the operator can do with a backup of this level.
+    #[must_use]
+    pub fn backup_remedy(&self) -> String {
+        if self.level > self.supported.max {
+            return "Use a newer release, or choose a backup from before the upgrade was finalized"
+                .to_owned();
+        }
+        format!(
+            "Restore it with a build of commit {LEVEL_1_COMMIT} and run `highwater cluster upgrade \
+             finalize` there, or choose a newer backup"
         )
     }
 }
@@ -153,9 +134,9 @@ impl std::error::Error for UnsupportedLevel {}
 /// The binary that a node runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Release {
-    /// The version, such as `0.1.0`.
+    /// The version, such as `0.2.0`.
     pub version: String,
-    /// The levels that the node reported. Decisions use [`Release::supported_levels`].
+    /// The levels at which the node can run.
     pub levels: LevelRange,
 }
 
@@ -163,19 +144,11 @@ impl Release {
     /// This release, with support for `levels`.
     #[must_use]
     pub fn current(levels: LevelRange) -> Self {
+        let is_testing = levels.max > ClusterLevel::LATEST;
+        let suffix = if is_testing { "+testing" } else { "" };
         Self {
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: format!("{}{suffix}", env!("CARGO_PKG_VERSION")),
             levels,
         }
-    }
-
-    /// The levels at which the node can run. Release 0.1.0 could report a level 2 that existed only
-    /// for tests, and then marked its version.
-    #[must_use]
-    pub fn supported_levels(&self) -> LevelRange {
-        if self.version.ends_with("+testing") {
-            return LevelRange::up_to(ClusterLevel::FIRST);
-        }
-        self.levels
     }
 }

@@ -27,7 +27,7 @@ pub enum SessionRequest {
     Describe,
     /// Returns the session with the key's client id, whoever its user is.
     Find,
-    /// Gives the owner's open connection presence records. Needs cluster level 2.
+    /// Gives the owner's open connection presence records.
     StartPresence {
         /// The owner.
         connection: ConnectionId,
@@ -35,7 +35,7 @@ pub enum SessionRequest {
         address: String,
     },
     /// Returns one page of the open connections that have presence records, from the request's key
-    /// on. Needs cluster level 2.
+    /// on.
     ListOnline {
         /// The partition of `__mqtt_sessions`.
         partition: u32,
@@ -139,7 +139,7 @@ pub enum SessionResponse {
     /// The coordinator cannot write. The request may still take effect. Retry after a backoff.
     Unavailable,
     /// Like `Acquired`, but too many presence events are queued. Send
-    /// [`SessionRequest::StartPresence`] later. Needs cluster level 2.
+    /// [`SessionRequest::StartPresence`] later.
     AcquiredWithoutPresence {
         /// As in `Acquired`.
         epoch: u32,

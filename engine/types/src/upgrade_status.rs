@@ -40,9 +40,7 @@ impl UpgradeStatus {
     #[must_use]
     pub fn target(&self) -> ClusterLevel {
         let releases = self.nodes.iter().filter_map(|node| node.release.as_ref());
-        releases
-            .map(|it| it.supported_levels().max)
-            .fold(self.level, Ord::max)
+        releases.map(|it| it.levels.max).fold(self.level, Ord::max)
     }
 
     /// The nodes that prevent finalizing `level`.
@@ -57,7 +55,7 @@ impl UpgradeStatus {
 
 impl NodeRelease {
     fn blocker(&self, level: ClusterLevel) -> Option<UpgradeBlocker> {
-        let Some(levels) = self.release.as_ref().map(Release::supported_levels) else {
+        let Some(levels) = self.release.as_ref().map(|it| it.levels) else {
             return Some(UpgradeBlocker::Unregistered(self.id));
         };
         if self.is_fenced {
@@ -99,31 +97,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_testing_level_of_the_first_release_is_not_level_2() {
-        let (id, level) = (BrokerId(1), ClusterLevel::SHARE_GROUPS);
-        let release = Some(Release {
-            version: "0.1.0+testing".to_owned(),
-            levels: LevelRange::up_to(level),
-        });
-        let node = NodeRelease {
-            id,
-            release,
-            is_fenced: false,
-        };
-        let supported = LevelRange::up_to(ClusterLevel::FIRST);
-        assert_eq!(
-            node.blocker(level),
-            Some(UpgradeBlocker::Unsupported(id, supported))
-        );
-    }
-
-    #[test]
     fn only_an_unfenced_broker_that_supports_a_level_does_not_block_it() {
         let levels = |max| LevelRange::up_to(ClusterLevel(max));
         let nodes = [
+            (Some(3), false),
             (Some(2), false),
-            (Some(1), false),
-            (Some(2), true),
+            (Some(3), true),
             (None, true),
         ];
         let nodes = (1..).zip(nodes).map(|(id, (max, is_fenced))| NodeRelease {
@@ -136,7 +115,7 @@ mod tests {
             nodes: nodes.collect(),
         };
         let expected = [
-            UpgradeBlocker::Unsupported(BrokerId(2), levels(1)),
+            UpgradeBlocker::Unsupported(BrokerId(2), levels(2)),
             UpgradeBlocker::Fenced(BrokerId(3)),
             UpgradeBlocker::Unregistered(BrokerId(4)),
         ];

@@ -12,7 +12,6 @@ use kafka_protocol::messages::{
 };
 
 use crate::history::topic_name;
-use crate::plan::release;
 use crate::run::Run;
 
 /// The first version of Fetch and of Produce that identifies topics by id (KIP-516).
@@ -31,14 +30,13 @@ pub(crate) fn api_event<R: Request>() -> &'static str {
     API_EVENTS[at.expect("clients send only served APIs")]
 }
 
-/// The newest version of `R` that the clients can fill in, and that every release with this API serves.
+/// The newest version of `R` that the clients can fill in.
 pub(crate) fn newest_version<R: Request>() -> i16 {
     let api = api::find(R::KEY).expect("clients send only served APIs");
-    let served = api.version_max_at(release::OLD);
     match api.key {
         // Version 10 has topic ids instead of names.
         api::ApiKey::OffsetCommit | api::ApiKey::OffsetFetch => 9,
-        _ => served.unwrap_or(api.served_max),
+        _ => api.served_max,
     }
 }
 

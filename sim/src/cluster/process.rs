@@ -141,7 +141,7 @@ pub fn config(plan: &Plan, node: u8, level_max: ClusterLevel) -> BrokerConfig {
         ));
     }
     let mut pairs = settings(plan, node);
-    if level_max != release::NEW {
+    if level_max != release::OLD {
         pairs.insert(release::LEVEL_MAX_KEY, level_max.to_string());
     }
     let pairs = pairs.iter().map(|(key, value)| (*key, value.as_str()));

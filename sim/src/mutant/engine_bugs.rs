@@ -239,6 +239,8 @@ pub(super) const ENGINE_BUGS: &[(&str, Detector, &str)] = &[
         "KAFKA-9835: records above the high watermark are served."),
     ("rebalance-only-evacuates", scenario!("admin/decommission"),
         "A rebalance moves no replicas to a new broker."),
+    ("record-not-gated", scenario!("upgrade/rolling"),
+        "A metadata record of a higher cluster level is written before the upgrade is finalized."),
     ("recover-accepts-old-voters", scenario!("quorum/recover-from-one-disk"),
         "After `cluster recover`, the peer handshake accepts the nodes of the old quorum."),
     ("recover-drops-tiered-records", scenario!("remote/recover-from-stale-survivor"),

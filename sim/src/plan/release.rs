@@ -11,11 +11,11 @@ use super::fault_keys::CrashKeys;
 use super::{Action, Fault, Plan, Step, pick_ms};
 use crate::keys::{Via, Within, ms};
 
-/// The highest level of the old release.
-pub(crate) const OLD: ClusterLevel = ClusterLevel::FIRST;
+/// The highest level of the old release, which is the product.
+pub(crate) const OLD: ClusterLevel = ClusterLevel::LATEST;
 
-/// The highest level of the new release.
-pub(crate) const NEW: ClusterLevel = ClusterLevel::LATEST;
+/// The highest level of the new release, which only tests have.
+pub(crate) const NEW: ClusterLevel = ClusterLevel::TESTING;
 
 /// The broker setting that selects the release.
 pub(crate) const LEVEL_MAX_KEY: &str = "testing.cluster.level.max";
@@ -92,7 +92,7 @@ impl Plan {
 
     /// The highest level of the release with which broker `node` first starts.
     pub(crate) fn first_release(&self, node: u8) -> ClusterLevel {
-        if node <= self.upgrade.new_brokers || !self.upgrades() {
+        if node <= self.upgrade.new_brokers {
             NEW
         } else {
             OLD

@@ -36,13 +36,6 @@ pub(crate) struct Watermarks {
     pub ends: BTreeMap<TopicIdPartition, Offset>,
 }
 
-/// Who deletes an unreferenced object.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Cleanup {
-    ByCluster,
-    ByOperator,
-}
-
 /// What the simulator has seen of the store.
 #[derive(Default)]
 pub(crate) struct StoreWatch {
@@ -229,29 +222,14 @@ impl StoreWatch {
         found.extend(
             self.stores
                 .iter()
-                .flat_map(|it| self.unreferenced_in(run, it, Cleanup::ByCluster)),
+                .flat_map(|it| self.unreferenced_in(run, it)),
         );
         found.retain(|it| urls.binary_search(it).is_ok());
         found.sort();
         found
     }
 
-    /// Follows the advice of a broker that keeps and reports the tier of a topic that was deleted at
-    /// level 1 (ADR 43).
-    pub fn delete_unknown_tiers(&mut self, run: &Run) {
-        let store = self.store(run);
-        if let Some(truth) = run.cluster.latest_metadata()
-            && truth.backups().running.is_none()
-            && self.read_backups(&truth, false).is_ok()
-        {
-            for url in self.unreferenced_in(run, &store, Cleanup::ByOperator) {
-                run.marks.add("workload.unknown-tier-deleted");
-                run.cluster.objects().remove(&url);
-            }
-        }
-    }
-
-    fn unreferenced_in(&self, run: &Run, store: &ClusterStore, cleanup: Cleanup) -> Vec<String> {
+    fn unreferenced_in(&self, run: &Run, store: &ClusterStore) -> Vec<String> {
         let truth = run.cluster.latest_metadata().unwrap_or_default();
         let ids = ready(store.backup_ids()).unwrap_or_default();
         let listed = || ids.iter().filter_map(|id| self.backups.get(id));
@@ -267,14 +245,6 @@ impl StoreWatch {
         }
         let mut found = Vec::new();
         for key in ready(store.partitions()).unwrap_or_default() {
-            // Level 1 does not record the deletion of a topic, so a restart makes its objects foreign ones.
-            let is_unknown = run.plan.upgrades()
-                && key != CONTENTS_DIR
-                && truth.topic_by_id(key.topic).is_none()
-                && !truth.released_tiers().contains(&key.topic);
-            if is_unknown != (cleanup == Cleanup::ByOperator) {
-                continue;
-            }
             let all = ready(store.names(key))
                 .unwrap_or_default()
                 .into_iter()

@@ -76,9 +76,6 @@ pub async fn await_health(run: &Run) -> Result<(), Failure> {
         world.brokers().find_map(|(node, _)| {
             let report = node.health()?;
             let codes = report.codes();
-            if run.plan.upgrades() && codes.contains(&"object_store_failing") {
-                run.remote.borrow_mut().delete_unknown_tiers(run);
-            }
             let is_right = if is_whole {
                 codes.iter().all(|code| match *code {
                     // A clock that has stepped ahead stays there.

@@ -1,7 +1,7 @@
 //! Rolling upgrades (ADR 45): the releases on the machines, the operator, and the checks.
 //!
-//! Both releases are this binary. The old one is limited to the previous cluster level, so a run
-//! tests the level checks, not old code. A run without an upgrade has the new release.
+//! Both releases are this binary. The new one also supports a level for tests, so a run
+//! tests the level checks, not old code. A run without an upgrade has the old release.
 
 mod check;
 mod operator;
@@ -21,8 +21,8 @@ use crate::{exec, nemesis};
 
 pub(crate) use self::check::LevelChecker;
 
-/// A group setting that needs [`NEW`]. It is set only on unused groups, so it is a mere label.
-const LABEL_KEY: &str = "share.assignment.interval.ms";
+/// The group setting that the new level adds. It has no effect.
+const LABEL_KEY: &str = "testing.next.level.label";
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// Timeout for all brokers to reach the finalized level after the faults end.

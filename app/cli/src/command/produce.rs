@@ -311,7 +311,7 @@ impl Session<'_> {
             }
         }
         if self.checks_records {
-            // Apache Kafka and earlier releases do not have this request.
+            // Apache Kafka does not have this request.
             let check = self
                 .producer()?
                 .check(partition, records)

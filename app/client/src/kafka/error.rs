@@ -138,10 +138,7 @@ pub enum ClientError {
         api: String,
     },
     /// The broker at this address does not advertise the APIs of share groups.
-    #[error(
-        "the broker at {0} does not serve share groups, which need cluster level 2. Upgrade all \
-         nodes, then run `highwater cluster upgrade finalize`."
-    )]
+    #[error("the broker at {0} does not serve share groups. Apache Kafka serves them from 4.2 on.")]
     NoShareGroups(String),
     /// The broker responded with an error code.
     #[error("cannot {what}: {} ({code}){}", code_name(*code), explained(*code, .message.as_deref()))]

@@ -66,7 +66,7 @@ pub enum Key {
         /// The member id.
         member: Arc<str>,
     },
-    /// The state of a share group for a partition. From cluster level 2.
+    /// The state of a share group for a partition.
     SharePartition {
         /// The group id.
         group: Arc<str>,

@@ -36,7 +36,7 @@ use crate::KafkaFrontend;
 use crate::client::{Caller, ClientSoftware, listed_client_id};
 use crate::connection_memory::ConnectionMemory;
 use crate::deadline::TIMEOUT_MAX;
-use crate::dispatch::{Origin, Reply, dispatch};
+use crate::dispatch::{Reply, dispatch};
 use crate::input::{Closed, Input, next_frame};
 use crate::large_requests;
 use crate::metrics::{CoreCounters, api_key};
@@ -388,18 +388,18 @@ impl Connection {
         let reply = if key == ApiKey::Fetch as i16 {
             // A fetch may wait for the client's full `max_wait_ms`. Cancel it if the client
             // disconnects.
-            let reply = pin!(dispatch(frontend, caller, Origin::Client, frame));
+            let reply = pin!(dispatch(frontend, caller, frame));
             match select_biased(reply, self.input.wait_for_disconnect(&mut self.reader)).await {
                 Either::First(reply) => reply,
                 Either::Second(()) => return Err(Closed),
             }
         } else if key == ApiKey::ShareFetch as i16 {
-            let reply = Box::pin(dispatch(frontend, caller, Origin::Client, frame));
+            let reply = Box::pin(dispatch(frontend, caller, frame));
             share_fetch_while_connected(reply, &mut self.input, &mut self.reader).await?
         } else if large_requests::is_large(&frame) {
             Box::pin(large_requests::handle(frontend, caller, frame)).await
         } else {
-            dispatch(frontend, caller, Origin::Client, frame).await
+            dispatch(frontend, caller, frame).await
         };
         self.caller.throttles.time.record(&self.frontend);
         let bytes = match &reply {

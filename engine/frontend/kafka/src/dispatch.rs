@@ -9,11 +9,10 @@ use bytes::Bytes;
 use highwater_broker::Broker;
 use highwater_protocol_kafka::message::messages::ProduceRequest;
 use highwater_protocol_kafka::message::{
-    self, ApiKey, MessageError, Request, RequestHeader, decode_request,
-    encode_api_versions_too_new, encode_response,
+    MessageError, Request, RequestHeader, decode_request, encode_api_versions_too_new,
+    encode_response,
 };
 use highwater_runtime::{Observation, error};
-use highwater_types::ClusterLevel;
 
 use crate::api::{self, Api, Response};
 use crate::authorization::denial;
@@ -23,7 +22,6 @@ use crate::error_code::ResponseError;
 use crate::handlers::{fetch, produce, share};
 use crate::response_stream::ResponseStream;
 use crate::throttles::with_throttle_time;
-use crate::unsupported::Feature;
 use crate::{KafkaFrontend, admin, audit};
 
 /// The action that the connection takes after a request has been handled.
@@ -62,21 +60,11 @@ impl Handled {
     }
 }
 
-/// Where a request comes from.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Origin {
-    /// A client, which may use only the versions that this broker advertises.
-    Client,
-    /// Another broker, which may have applied a higher cluster level than this one.
-    Broker,
-}
-
 /// Decodes `frame` and runs its handler. Handler futures are boxed; otherwise every idle connection
 /// would hold memory for the largest handler's state.
 pub(crate) async fn dispatch(
     frontend: &Arc<KafkaFrontend>,
     caller: &mut Caller,
-    origin: Origin,
     frame: Bytes,
 ) -> Reply {
     let (mut header, mut request) = match decode_request(&frame) {
@@ -96,9 +84,6 @@ pub(crate) async fn dispatch(
             );
         }
     };
-    if origin == Origin::Client && !is_enabled(frontend, caller, &header) {
-        return Reply::Close;
-    }
     frontend
         .broker
         .runtime()
@@ -128,31 +113,6 @@ pub(crate) async fn dispatch(
             &*api::handle(frontend, &context, request).await,
         ),
     }
-}
-
-/// Whether the cluster level lets clients use the request's version. If not, logs the remedy.
-pub(crate) fn is_enabled(
-    frontend: &KafkaFrontend,
-    caller: &Caller,
-    header: &RequestHeader,
-) -> bool {
-    let (key, version, broker) = (header.key, header.version, &frontend.broker);
-    let level = message::api::of(key).level_of(version);
-    // The first comparison spares most requests the lock on the metadata.
-    // A client chooses the version of ApiVersions before it knows the supported ones.
-    if level == ClusterLevel::FIRST || key == ApiKey::ApiVersions || level <= broker.level() {
-        return true;
-    }
-    frontend.unsupported.log(
-        broker.runtime(),
-        frontend.context(caller, header).client(),
-        Feature::Version(key as i16),
-        format_args!(
-            "closed a connection: {key:?} version {version} needs cluster level {level}. Upgrade \
-             all nodes, then run `highwater cluster upgrade finalize`"
-        ),
-    );
-    false
 }
 
 async fn handle_produce(

@@ -17,7 +17,7 @@ use highwater_runtime::task::{Either, LocalBoxFuture, Permit, Semaphore, oneshot
 use crate::KafkaFrontend;
 use crate::client::Caller;
 use crate::connection_memory::ConnectionMemory;
-use crate::dispatch::{Origin, Reply, dispatch};
+use crate::dispatch::{Reply, dispatch};
 use crate::sasl::has_key;
 
 /// A request of this size can take many milliseconds.
@@ -130,7 +130,7 @@ async fn run(
         client_id: id.as_deref().unwrap_or_default(),
     };
     throttles.time.bind(frontend, client);
-    let mut handled = pin!(dispatch(frontend, &mut caller, Origin::Client, frame));
+    let mut handled = pin!(dispatch(frontend, &mut caller, frame));
     let mut turn = Some(turn);
     let mut reply = poll_fn(|context| {
         // A request that waits, such as JoinGroup, holds up no other.

@@ -57,8 +57,7 @@ message! {
     /// Closes client connections of the receiver. The response is their number.
     key 104, version 1: DisconnectLocalClients(pub ClientFilter) -> u64;
 
-    /// Reads or writes the state of a share partition at its group's coordinator. From cluster
-    /// level 2. Kafka: ReadShareGroupState and WriteShareGroupState.
+    /// Reads or writes the state of a share partition at its group's coordinator. Kafka: ReadShareGroupState and WriteShareGroupState.
     key 105, version 1: AccessShareState {
         /// The group id.
         pub group: String,
@@ -69,7 +68,7 @@ message! {
     } -> ShareStateResponse;
 
     /// Asks a leader to load share partitions that have dead letters to write, unless it has done
-    /// so. From cluster level 2.
+    /// so.
     key 106, version 1: LoadSharePartitions(pub Vec<SharePartitionLoad>) -> ();
 }
 

@@ -29,7 +29,7 @@ use highwater_types::plant;
 use crate::KafkaFrontend;
 use crate::api::Response;
 use crate::client::{Caller, listed_client_id};
-use crate::dispatch::{Origin, Reply, dispatch, encoded};
+use crate::dispatch::{Reply, dispatch, encoded};
 use crate::error_code::ResponseError;
 use crate::unsupported::{is_mqtt_connect, is_tls_handshake};
 
@@ -140,7 +140,7 @@ impl Exchange<'_> {
                 Ok(_) => 0,
                 Err(_) => may_follow - 1,
             };
-            let reply = dispatch(self.frontend, self.caller, Origin::Client, frame).await;
+            let reply = dispatch(self.frontend, self.caller, frame).await;
             self.write(reply).await?;
         }
     }

@@ -117,10 +117,7 @@ fn a_directory_with_a_file_of_another_release_is_rejected_unchanged() {
 
 #[test]
 fn a_raised_level_is_durable_and_never_falls() {
-    let (rt, level) = (
-        TestRuntime::new(1),
-        ClusterLevel(ClusterLevel::LATEST.0 + 1),
-    );
+    let (rt, level) = (TestRuntime::new(1), ClusterLevel::TESTING);
     let newer = DataDirOptions {
         supported: LevelRange::up_to(level),
         ..options()

@@ -3,7 +3,6 @@
 use std::fmt;
 use std::net::IpAddr;
 
-use highwater_types::ClusterLevel;
 use ipnet::IpNet;
 
 use super::client_id;
@@ -208,17 +207,6 @@ impl Acl {
             ResourceType::MqttTopic => self.check_mqtt(),
             ResourceType::MqttClientId => client_id::check(self),
             _ => Ok(()),
-        }
-    }
-
-    /// The lowest cluster level at which this ACL may be stored.
-    #[must_use]
-    pub fn level(&self) -> ClusterLevel {
-        let is_partial = |level: &str| has_placeholder(level) && !PLACEHOLDERS.contains(&level);
-        if self.resource_type == ResourceType::MqttTopic && self.name.split('/').any(is_partial) {
-            ClusterLevel::PARTIAL_PLACEHOLDERS
-        } else {
-            ClusterLevel::FIRST
         }
     }
 

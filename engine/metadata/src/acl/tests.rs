@@ -132,22 +132,17 @@ fn an_allow_with_the_user_name_gives_nothing_to_a_client_without_a_login() {
 }
 
 #[test]
-fn a_placeholder_may_be_part_of_a_level_or_escaped_from_cluster_level_2() {
-    for (filter, allowed, denied, level) in [
-        ("d-%u.%c/#", "d-ann.c/x", "d-ann.cc/x", 2),
-        ("a/%%u", "a/%u", "a/%ann", 2),
-        ("%%%c", "%%c", "%c", 2),
-        ("5%%/%é/%u", "5%%/%é/ann", "5%/%é/ann", 1),
+fn a_placeholder_may_be_part_of_a_level_or_escaped() {
+    for (filter, allowed, denied) in [
+        ("d-%u.%c/#", "d-ann.c/x", "d-ann.cc/x"),
+        ("a/%%u", "a/%u", "a/%ann"),
+        ("%%%c", "%%c", "%c"),
+        ("5%%/%é/%u", "5%%/%é/ann", "5%/%é/ann"),
     ] {
         let text = format!("allow * write mqtt:{filter}");
         let acls = authorizer(&[&text], false);
         let decisions = [allowed, denied].map(|it| acls.publish(&ann(), "c", it).is_allowed());
         assert_eq!(decisions, [true, false], "{filter}");
-        let record = MetadataRecord::AclChanged {
-            acl: acl(&text),
-            is_present: true,
-        };
-        assert_eq!(record.level().0, level, "{filter}");
     }
 }
 

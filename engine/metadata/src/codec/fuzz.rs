@@ -59,7 +59,10 @@ pub(super) fn every_record() -> Vec<MetadataRecord> {
         rack: Some("west".to_owned()),
         release: Release {
             version: "0.1.0".to_owned(),
-            levels: LevelRange::up_to(ClusterLevel(2)),
+            levels: LevelRange {
+                min: ClusterLevel(1),
+                max: ClusterLevel(2),
+            },
         },
         ..BrokerState::started(BrokerId(1), 5)
     };

@@ -136,9 +136,22 @@ fn well_formed_records_with_invalid_values_are_rejected() {
 }
 
 #[test]
-fn any_higher_level_is_unsupported_whatever_follows_it() {
+fn a_raft_log_that_began_at_level_1_is_applied() {
+    let mut state = MetadataState::default();
+    for level in [ClusterLevel(1), FIRST] {
+        let commit = encode_all(level, &[MetadataRecord::LevelChanged { level }]);
+        for record in decode_all(&commit).expect("it is valid") {
+            state.apply(&record).expect("the level rises");
+        }
+    }
+    assert_eq!(state.level(), FIRST);
+}
+
+#[test]
+fn any_other_level_is_unsupported_whatever_follows_it() {
     let supported = LevelRange::RELEASED;
-    for level in (supported.max.0 + 1..=u8::MAX).map(ClusterLevel) {
+    let higher = supported.max.0 + 1..=u8::MAX;
+    for level in (0..supported.min.0).chain(higher).map(ClusterLevel) {
         assert_eq!(
             check_level(&[level.0, 0xff], supported),
             Err(UnsupportedLevel { level, supported })

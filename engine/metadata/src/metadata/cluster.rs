@@ -6,8 +6,8 @@ use std::convert::Infallible;
 
 use highwater_runtime::{AlterIsrStep, Observation, error, warn};
 use highwater_types::{
-    BrokerId, ClusterLevel, DiskProblem, IsrChange, LogEndReport, SealedReport, TopicId,
-    TopicIdPartition, UnsupportedLevel, plant,
+    BrokerId, DiskProblem, IsrChange, LogEndReport, SealedReport, TopicId, TopicIdPartition,
+    UnsupportedLevel, plant,
 };
 
 use super::{CommitError, Metadata};
@@ -95,10 +95,7 @@ impl Metadata {
         &self,
         registration: &Registration,
     ) -> Result<u64, CommitError<UnsupportedLevel>> {
-        let (id, levels) = (
-            registration.broker.id,
-            registration.broker.release.supported_levels(),
-        );
+        let (id, levels) = (registration.broker.id, registration.broker.release.levels);
         let command = |draft: &mut Draft<'_>| {
             levels.check(draft.state().level())?;
             if draft.state().is_decommissioned(id) {
@@ -151,6 +148,9 @@ impl Metadata {
             }
             let record = draft.state().register(registration);
             draft.add(record);
+            if let Some(marker) = draft.state().missing_testing_marker() {
+                draft.add(marker);
+            }
             lost.into_iter().for_each(|record| draft.add(record));
             self.reconcile(draft, Some(id));
             plant!("log-ends-not-compared" => return Ok(()));
@@ -306,10 +306,7 @@ impl Metadata {
     ) -> Result<(), CommitError<Infallible>> {
         let command = |draft: &mut Draft<'_>| {
             let state = draft.state();
-            if state.level() >= ClusterLevel::DISK_PROBLEMS
-                && state.broker(broker).is_some()
-                && state.disk_problem(broker) != problem
-            {
+            if state.broker(broker).is_some() && state.disk_problem(broker) != problem {
                 draft.add(MetadataRecord::DiskChanged { broker, problem });
                 self.reconcile(draft, None);
             }

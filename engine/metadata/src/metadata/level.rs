@@ -51,6 +51,9 @@ impl Metadata {
                 return Err(FinalizeError::Blocked(level, vec![blocker]));
             }
             draft.add(record);
+            if let Some(marker) = draft.state().missing_testing_marker() {
+                draft.add(marker);
+            }
             Ok(())
         };
         self.run(command, validate_only).await.map(drop)

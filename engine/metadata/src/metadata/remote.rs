@@ -77,7 +77,7 @@ impl Metadata {
         Ok(self.run(command, false).await?.0)
     }
 
-    /// Stores the result of a verification, from cluster level 2 on.
+    /// Stores the result of a verification.
     ///
     /// # Errors
     /// [`CommitError`].
@@ -86,12 +86,8 @@ impl Metadata {
         verification: Verification,
     ) -> Result<(), CommitError<Infallible>> {
         let command = |draft: &mut Draft<'_>| {
-            let record = MetadataRecord::BackupVerified {
-                verification: Arc::new(verification),
-            };
-            if record.level() <= draft.state().level() {
-                draft.add(record);
-            }
+            let verification = Arc::new(verification);
+            draft.add(MetadataRecord::BackupVerified { verification });
             Ok(())
         };
         self.run(command, false).await.map(drop)

@@ -5,7 +5,6 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use highwater_sasl::CredentialId;
-use highwater_types::ClusterLevel;
 
 use super::{CommitError, Metadata};
 use crate::acl::{Acl, AclFilter, Identity};
@@ -135,9 +134,7 @@ impl Metadata {
 /// Counts the deletion of `user`, who existed before this command, if it has no credential left.
 fn count_deletion(draft: &mut Draft<'_>, user: &Arc<str>) {
     let state = draft.state();
-    if state.level() >= ClusterLevel::USER_DELETIONS
-        && let Some(users) = state.users().filter(|it| !it.contains(user))
-    {
+    if let Some(users) = state.users().filter(|it| !it.contains(user)) {
         let count = users.deletion_count(user).saturating_add(1);
         draft.add(MetadataRecord::UserDeleted {
             user: Arc::clone(user),

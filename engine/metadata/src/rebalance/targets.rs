@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use highwater_types::{BrokerId, ClusterLevel, TopicId, TopicIdPartition};
+use highwater_types::{BrokerId, TopicId, TopicIdPartition};
 
 use super::growth::would_need_all;
 use super::operation::Move;
@@ -98,11 +98,8 @@ impl MetadataState {
         target.unwrap_or(0).max(assigned as u32)
     }
 
-    /// Sets the targets in the initial state of a new cluster, if its level can store them.
+    /// Sets the targets in the initial state of a new cluster.
     pub fn initialize_replication_targets(&mut self, factor_of: impl Fn(TopicIdPartition) -> u32) {
-        if self.level() < ClusterLevel::REPLICATION_TARGETS {
-            return;
-        }
         let factors = self.all_partitions().filter_map(|(key, it)| {
             let factor = factor_of(key);
             (it.replicas.len() < factor as usize && !it.leader_epoch.is_nearly_exhausted())

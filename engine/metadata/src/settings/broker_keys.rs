@@ -1,8 +1,6 @@
 //! The table of broker settings, which come from the config file, the command line or dynamic
 //! configuration.
 
-use highwater_types::ClusterLevel;
-
 use super::key::{Key, bool, int, key, long};
 use super::kind::Kind;
 use super::topic_keys::{
@@ -58,14 +56,8 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         Some("1500"),
         "The controller fences a broker that sends no heartbeat for this long, and elects new leaders for its partitions. Kafka's default is 9000.",
     ),
-    Key {
-        level_of: |_| ClusterLevel::DISK_PROBLEMS,
-        ..key("broker.slow.disk.latency.ms", int(1), Some("100"), "A broker's disk is slow while an fsync takes at least this long, and five times as long as on most other brokers. Specific to Highwater.")
-    },
-    Key {
-        level_of: |_| ClusterLevel::DISK_PROBLEMS,
-        ..key("broker.slow.disk.timeout.ms", int(0), Some("6000"), "A broker whose disk has been slow for this long gives up its leaderships, and leaves each ISR that has a replica to spare. It returns once the disk has been fast for four times as long. 0 turns the detection off. Specific to Highwater.")
-    },
+    key("broker.slow.disk.latency.ms", int(1), Some("100"), "A broker's disk is slow while an fsync takes at least this long, and five times as long as on most other brokers. Specific to Highwater."),
+    key("broker.slow.disk.timeout.ms", int(0), Some("6000"), "A broker whose disk has been slow for this long gives up its leaderships, and leaves each ISR that has a replica to spare. It returns once the disk has been fast for four times as long. 0 turns the detection off. Specific to Highwater."),
     key(
         "cluster.nodes",
         Kind::Nodes,
@@ -271,10 +263,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
     key("message.max.bytes", int(0), Some("1048588"), "Default of the topic setting `max.message.bytes`."),
     key("min.insync.replicas", int(1), Some("1"), "Default of the topic setting `min.insync.replicas`. Use the same value on all brokers: both the leader and the controller apply it."),
     key("mqtt.bridge.files.dir", Kind::Directory, None, "The directory with the passwords and certificates that `mqtt.bridges` may name. Whoever may change that setting can send these files to any address, so keep nothing else there.").at_start(),
-    Key {
-        level_of: crate::bridges::level_of,
-        ..key("mqtt.bridges", Kind::Bridges, Some(""), "Connections to other MQTT brokers. Use the same value on all brokers: one of them runs each bridge.").privileged()
-    },
+    key("mqtt.bridges", Kind::Bridges, Some(""), "Connections to other MQTT brokers. Use the same value on all brokers: one of them runs each bridge.").privileged(),
     key(
         "mqtt.client.id.header",
         bool(),
@@ -325,10 +314,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
     )
     .at_start(),
     key("mqtt.num.partitions", int(1), Some("1"), "The number of partitions with which MQTT creates `mqtt.messages` and the topics of mapping rules."),
-    Key {
-        level_of: |_| ClusterLevel::DYNAMIC_PRESENCE,
-        ..key("mqtt.presence.enable", bool(), Some("false"), "Whether each MQTT connection of this broker gets a connect and a disconnect record in `__mqtt_presence`, which subscribers read as `$presence/CLIENT_ID`. Every CONNECT then waits for an fsync. Use the same value on all brokers.")
-    },
+    key("mqtt.presence.enable", bool(), Some("false"), "Whether each MQTT connection of this broker gets a connect and a disconnect record in `__mqtt_presence`, which subscribers read as `$presence/CLIENT_ID`. Every CONNECT then waits for an fsync. Use the same value on all brokers."),
     key("mqtt.queue.qos0.messages", bool(), Some("false"), "Whether a stored session also gets the QoS 0 messages of the time that it was offline, except those of shared subscriptions. To keep them at most once, each write of QoS 0 messages to a stored session then waits for an fsync. Use the same value on all brokers.").at_start(),
     key("mqtt.receive.maximum", Kind::Int { min: 1, max: 1_024 }, Some("1024"), "How many QoS 1 and 2 publishes an MQTT 5 client may send before it must wait for an acknowledgement.").at_start(),
     key("mqtt.retention.bytes", long(-1), None, "The retention budget: how many bytes the topics with `retention.budget.enable` may take together on a broker's disk. Beyond it, the oldest segments of the largest partition are deleted. By default a quarter of the data directory's volume; -1 for no limit."),

@@ -5,8 +5,6 @@
 //! values describes what Highwater does, usually the value that turns a feature off ([`only`]).
 //! Types and defaults are those of Kafka 4.4, except where [`only`] fixes another default.
 
-use highwater_types::ClusterLevel;
-
 use super::key::{Key, Support, Synonym, bool, int, key, long, same, scaled};
 use super::kind::Kind;
 use super::topic_keys::{HOUR_MS, LONG_MAX, RATIO};
@@ -58,12 +56,12 @@ const JITTER_SYNONYMS: &[Synonym] = &[
 pub(super) static TOPIC: &[Key] = &[
     no_effect("compression.lz4.level", LZ4_LEVEL, Some("9"), LZ4)
         .synonyms(&[same("compression.lz4.level")]),
-    since_4_4(only("max.decompressed.message.bytes", int(1), "2147483639", DECOMPRESSED))
+    only("max.decompressed.message.bytes", int(1), "2147483639", DECOMPRESSED)
         .synonyms(&[same("max.decompressed.message.bytes")]),
     no_effect("preallocate", bool(), Some("false"), FILES).synonyms(&[same("log.preallocate")]),
-    since_4_4(no_effect("remote.copy.lag.bytes", long(-1), Some("-1"), UPLOADS))
+    no_effect("remote.copy.lag.bytes", long(-1), Some("-1"), UPLOADS)
         .synonyms(&[same("log.remote.copy.lag.bytes")]),
-    since_4_4(no_effect("remote.copy.lag.ms", long(-1), Some("0"), UPLOADS))
+    no_effect("remote.copy.lag.ms", long(-1), Some("0"), UPLOADS)
         .synonyms(&[same("log.remote.copy.lag.ms")]),
     no_effect("segment.index.bytes", int(4), Some("10485760"), FILES)
         .synonyms(&[same("log.index.size.max.bytes")]),
@@ -151,14 +149,14 @@ pub(super) static BROKER: &[Key] = &[
         .at_start(),
     no_effect("log.index.size.max.bytes", int(4), Some("10485760"), FILES),
     no_effect("log.preallocate", bool(), Some("false"), FILES),
-    since_4_4(no_effect("log.remote.copy.lag.bytes", long(-1), Some("-1"), UPLOADS)),
-    since_4_4(no_effect("log.remote.copy.lag.ms", long(-1), Some("0"), UPLOADS)),
+    no_effect("log.remote.copy.lag.bytes", long(-1), Some("-1"), UPLOADS),
+    no_effect("log.remote.copy.lag.ms", long(-1), Some("0"), UPLOADS),
     no_effect("log.roll.jitter.hours", int(0), Some("0"), FILES)
         .at_start()
         .synonyms(JITTER_SYNONYMS),
     no_effect("log.roll.jitter.ms", long(-1), None, FILES).synonyms(JITTER_SYNONYMS),
     only("max.connection.creation.rate", int(0), "2147483647", CONNECTIONS),
-    since_4_4(only("max.decompressed.message.bytes", int(1), "2147483639", DECOMPRESSED)),
+    only("max.decompressed.message.bytes", int(1), "2147483639", DECOMPRESSED),
     no_effect("max.request.partition.size.limit", int(1), Some("2000"), INTERNALS).at_start(),
     no_effect("metadata.log.max.record.bytes.between.snapshots", long(1), Some("20971520"), QUORUM)
         .at_start(),
@@ -258,12 +256,6 @@ const fn no_effect(
         support: Support::NoEffect,
         ..key(name, kind, default, why)
     }
-}
-
-/// Marks a dynamic key that the brokers of cluster level 1 do not know.
-const fn since_4_4(mut row: Key) -> Key {
-    row.level_of = |_| ClusterLevel::KAFKA_4_4_SETTINGS;
-    row
 }
 
 /// Creates a row for a key that accepts only `value`, its default, because of `why`.

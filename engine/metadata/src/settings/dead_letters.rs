@@ -4,7 +4,7 @@ use super::error::BadValue;
 use super::key::{Key, bool};
 use super::kind::Kind;
 use super::layers::Layers;
-use super::share_keys::gated_key;
+use super::share_keys::dynamic_key;
 use super::statics::Configs;
 use crate::state::check_topic_name;
 use crate::{NewTopic, Topic};
@@ -18,23 +18,23 @@ const PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
 
 #[rustfmt::skip]
 pub(super) static GROUP: &[Key] = &[
-    gated_key(COPY_RECORD, bool(), "false",
+    dynamic_key(COPY_RECORD, bool(), "false",
         "Whether a dead letter has the key and value of the failed record, besides the headers that locate it."),
-    gated_key(DEAD_LETTER_TOPIC_KEY, Kind::TopicName, "",
+    dynamic_key(DEAD_LETTER_TOPIC_KEY, Kind::TopicName, "",
         "The topic for the records that a share group rejects or that reach its delivery count limit; empty for none."),
 ];
 
 #[rustfmt::skip]
 pub(super) static TOPIC: &[Key] = &[
-    gated_key(ENABLE, bool(), "false",
+    dynamic_key(ENABLE, bool(), "false",
         "Whether any share group may write dead letters to this topic. No ACL applies to those writes."),
 ];
 
 #[rustfmt::skip]
 pub(super) static BROKER: &[Key] = &[
-    gated_key(AUTO_CREATE, bool(), "false",
+    dynamic_key(AUTO_CREATE, bool(), "false",
         "Whether a missing dead-letter topic is created for its first record."),
-    gated_key(PREFIX, Kind::TopicName, "dlq.",
+    dynamic_key(PREFIX, Kind::TopicName, "dlq.",
         "The name of every dead-letter topic must start with this."),
 ];
 

@@ -22,11 +22,22 @@ pub(super) static BROKER: &[Key] = &[key(
 /// The broker key for testing upgrades. It is accepted, but neither described nor suggested.
 pub(super) static TESTING_BROKER: Key = key(
     TESTING_MAX,
-    Kind::Int { min: 1, max: ClusterLevel::LATEST.0 as i64 },
+    Kind::Int { min: ClusterLevel::FIRST.0 as i64, max: ClusterLevel::TESTING.0 as i64 },
     None,
-    "The highest cluster level that this node supports. With a lower one, the node acts as an earlier release.",
+    "The highest cluster level that this node supports. With the one after the released levels, the node acts as the next release.",
 )
 .at_start();
+
+/// The group key that [`ClusterLevel::TESTING`] adds. It is accepted, but neither described nor suggested.
+pub(super) static TESTING_GROUP: Key = Key {
+    level_of: |_| ClusterLevel::TESTING,
+    ..key(
+        "testing.next.level.label",
+        Kind::Text,
+        None,
+        "It has no effect.",
+    )
+};
 
 impl StaticSettings {
     /// The cluster levels that this node supports.

@@ -25,6 +25,9 @@ pub fn topic_key(name: &str) -> Result<&'static Key, SettingError> {
 /// # Errors
 /// As [`topic_key`].
 pub fn group_key(name: &str) -> Result<&'static Key, SettingError> {
+    if level_keys::TESTING_GROUP.has_name(name) {
+        return Ok(&level_keys::TESTING_GROUP);
+    }
     find(group_keys(), "group", kafka_only::group, name)
 }
 

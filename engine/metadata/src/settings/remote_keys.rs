@@ -1,7 +1,6 @@
 //! The settings of the object store, of backups and of tiered storage.
 
 use highwater_runtime::ObjectsConfig;
-use highwater_types::ClusterLevel;
 
 use super::error::BadValue;
 use super::key::{bool, int, key, long, same};
@@ -72,19 +71,6 @@ impl StoreKeys {
     }
 }
 
-/// A setting that cluster level 1 does not have.
-const fn new_key(
-    name: &'static str,
-    kind: Kind,
-    default: Option<&'static str>,
-    doc: &'static str,
-) -> Key {
-    Key {
-        level_of: |_| ClusterLevel::STANDALONE_BACKUPS,
-        ..key(name, kind, default, doc)
-    }
-}
-
 /// Sorted by name.
 #[rustfmt::skip]
 pub(super) static TOPIC: &[Key] = &[
@@ -98,15 +84,15 @@ pub(super) static TOPIC: &[Key] = &[
 /// Sorted by name.
 #[rustfmt::skip]
 pub(super) static BROKER: &[Key] = &[
-    new_key(ENCRYPTION_KEY, Kind::Password, None, "Encrypts and authenticates backups: 32 random bytes in Base64 or hexadecimal, as from `openssl rand -base64 32`. Keep a copy outside the cluster, because a restore needs it. Specific to Highwater.").privileged(),
+    key(ENCRYPTION_KEY, Kind::Password, None, "Encrypts and authenticates backups: 32 random bytes in Base64 or hexadecimal, as from `openssl rand -base64 32`. Keep a copy outside the cluster, because a restore needs it. Specific to Highwater.").privileged(),
     key("backup.interval.ms", long(0), Some("0"), "The time between the starts of two backups; 0 for no schedule. Specific to Highwater.").privileged(),
     key("backup.retention.count", int(1), Some("30"), "How many scheduled backups are kept. Those from `highwater backup create` stay until they are deleted. Specific to Highwater.").privileged(),
-    new_key("backup.storage.s3.access.key.id", Kind::Password, None, "Like `remote.storage.s3.access.key.id`, for `backup.storage.url`. Specific to Highwater.").privileged(),
-    new_key("backup.storage.s3.endpoint", Kind::HttpUrl, None, "Like `remote.storage.s3.endpoint`, for `backup.storage.url`. Specific to Highwater.").privileged(),
-    new_key("backup.storage.s3.region", Kind::Text, None, "Like `remote.storage.s3.region`, for `backup.storage.url`. Specific to Highwater.").privileged(),
-    new_key("backup.storage.s3.secret.access.key", Kind::Password, None, "Like `remote.storage.s3.secret.access.key`, for `backup.storage.url`. Specific to Highwater.").privileged(),
-    new_key("backup.storage.url", Kind::StoreUrl, None, "A store of their own for backups, which then have copies of the tiered records: `s3://BUCKET/PREFIX` or `file:///DIRECTORY`. Specific to Highwater.").privileged(),
-    new_key("backup.verify.interval.ms", long(0), Some("0"), "How often the controller downloads and checks the newest backup; 0 for no schedule. Specific to Highwater.").privileged(),
+    key("backup.storage.s3.access.key.id", Kind::Password, None, "Like `remote.storage.s3.access.key.id`, for `backup.storage.url`. Specific to Highwater.").privileged(),
+    key("backup.storage.s3.endpoint", Kind::HttpUrl, None, "Like `remote.storage.s3.endpoint`, for `backup.storage.url`. Specific to Highwater.").privileged(),
+    key("backup.storage.s3.region", Kind::Text, None, "Like `remote.storage.s3.region`, for `backup.storage.url`. Specific to Highwater.").privileged(),
+    key("backup.storage.s3.secret.access.key", Kind::Password, None, "Like `remote.storage.s3.secret.access.key`, for `backup.storage.url`. Specific to Highwater.").privileged(),
+    key("backup.storage.url", Kind::StoreUrl, None, "A store of their own for backups, which then have copies of the tiered records: `s3://BUCKET/PREFIX` or `file:///DIRECTORY`. Specific to Highwater.").privileged(),
+    key("backup.verify.interval.ms", long(0), Some("0"), "How often the controller downloads and checks the newest backup; 0 for no schedule. Specific to Highwater.").privileged(),
     key("log.local.retention.bytes", long(-2), Some("-2"), "The default of `local.retention.bytes`."),
     key("log.local.retention.ms", long(-2), Some("-2"), "The default of `local.retention.ms`."),
     key("remote.log.manager.copier.thread.pool.size", Kind::Int { min: 1, max: 64 }, Some("2"), "How many partitions a broker uploads at once for tiering, and how many for a backup. Each takes up to 16 MiB of memory.").at_start(),

@@ -1,7 +1,5 @@
 //! The settings of share groups (KIP-932): those of the broker, and a group's overrides.
 
-use highwater_types::ClusterLevel;
-
 use super::dead_letters::{DeadLetterConfig, DeadLetterSettings};
 use super::error::SettingError;
 use super::group_keys::{Bounded, SessionBounds};
@@ -28,33 +26,33 @@ const LOCKS_MAX: i64 = 10_000;
 /// The settings of one group, sorted by name. The broker's settings give the bounds of the numbers.
 #[rustfmt::skip]
 pub(super) static GROUP: &[Key] = &[
-    gated_key(ASSIGNMENT_INTERVAL, int(0), "1000",
+    dynamic_key(ASSIGNMENT_INTERVAL, int(0), "1000",
         "The minimum time between two computations of the group's assignment.")
         .synonyms(&[same("group.share.assignment.interval.ms")]),
-    gated_key(OFFSET_RESET, Kind::OffsetReset, "latest",
+    dynamic_key(OFFSET_RESET, Kind::OffsetReset, "latest",
         "Where the group starts in a partition for which it has no start offset."),
-    gated_key(DELIVERY_COUNT_LIMIT, int(1), "5",
+    dynamic_key(DELIVERY_COUNT_LIMIT, int(1), "5",
         "A record that has been delivered this often without being accepted is archived.")
         .synonyms(&[same("group.share.delivery.count.limit")]),
-    gated_key(HEARTBEAT_INTERVAL, int(1), "5000",
+    dynamic_key(HEARTBEAT_INTERVAL, int(1), "5000",
         "The interval at which the group's members send heartbeats.")
         .synonyms(&[same("group.share.heartbeat.interval.ms")]),
-    gated_key(ISOLATION_LEVEL, Kind::Choice { supported: &["read_committed", "read_uncommitted"] }, "read_uncommitted",
+    dynamic_key(ISOLATION_LEVEL, Kind::Choice { supported: &["read_committed", "read_uncommitted"] }, "read_uncommitted",
         "With `read_committed`, the group receives no records of open or aborted transactions."),
-    gated_key(RECORD_LOCKS, int(1), "2000",
+    dynamic_key(RECORD_LOCKS, int(1), "2000",
         "How many offsets of one partition can be in flight, counted from the group's start offset.")
         .synonyms(&[same("group.share.partition.max.record.locks")]),
-    gated_key(LOCK_DURATION, int(1), "30000",
+    dynamic_key(LOCK_DURATION, int(1), "30000",
         "An acquired record that is not acknowledged for this long is delivered again.")
         .synonyms(&[same("group.share.record.lock.duration.ms")]),
-    gated_key(RENEW, bool(), "true",
+    dynamic_key(RENEW, bool(), "true",
         "Whether members may renew the locks of acquired records."),
-    gated_key(SESSION_TIMEOUT, int(1), "45000",
+    dynamic_key(SESSION_TIMEOUT, int(1), "45000",
         "A member that sends no heartbeat for this long is removed from the group.")
         .synonyms(&[same("group.share.session.timeout.ms")]),
 ];
 
-/// The broker keys, sorted by name. Release 0.1.0 accepted them without effect, so they need no level.
+/// The broker keys, sorted by name.
 #[rustfmt::skip]
 pub(super) static BROKER: &[Key] = &[
     key("group.share.assignment.interval.ms", int(0), Some("1000"),
@@ -178,7 +176,7 @@ impl Layers<'_> {
     #[must_use]
     pub fn share_group_settings(&self) -> ShareGroupSettings {
         let count = |name| u32::try_from(self.number(name)).expect("the bounds keep it positive");
-        // Kafka rejects a default outside its bounds, but release 0.1.0 accepted and even stored one.
+        // Kafka rejects a default outside its bounds, but a cluster that began at level 1 may have one.
         let bounded = |key| self.bounded(BROKER, key).including_default();
         ShareGroupSettings {
             size_max: count("group.share.max.size"),
@@ -196,17 +194,14 @@ impl Layers<'_> {
     }
 }
 
-/// A dynamic key that can be stored once the cluster has share groups.
-pub(super) const fn gated_key(
+/// A dynamic key with a default.
+pub(super) const fn dynamic_key(
     name: &'static str,
     kind: Kind,
     default: &'static str,
     doc: &'static str,
 ) -> Key {
-    Key {
-        level_of: |_| ClusterLevel::SHARE_GROUPS,
-        ..key(name, kind, Some(default), doc)
-    }
+    key(name, kind, Some(default), doc)
 }
 
 const fn static_key(

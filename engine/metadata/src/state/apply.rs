@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use highwater_types::{BrokerId, TopicId, TopicIdPartition, plant};
+use highwater_types::{BrokerId, ClusterLevel, TopicId, TopicIdPartition, plant};
 use thiserror::Error;
 
 use super::MetadataState;
@@ -77,10 +77,13 @@ impl MetadataState {
                 }
                 self.cluster_id = Some(Arc::clone(id));
             }
+            // The Raft log of a cluster that was upgraded from level 1 may still begin there.
+            MetadataRecord::LevelChanged { level } if *level < ClusterLevel::FIRST => {}
             MetadataRecord::LevelChanged { level } if *level < self.level => {
                 return Err(Inconsistent::LevelLowered);
             }
             MetadataRecord::LevelChanged { level } => self.level = *level,
+            MetadataRecord::TestingMarker => self.has_testing_marker = true,
             MetadataRecord::ClusterRecovered { id } => self.recovery_id = *id,
             MetadataRecord::TopicCreated { topic } => self.insert(topic)?,
             MetadataRecord::TopicDeleted { id } => self.remove(*id)?,
@@ -271,6 +274,10 @@ impl MetadataState {
         );
         records.push(MetadataRecord::LevelChanged { level: self.level });
         plant!("snapshot-omits-level" => records.pop());
+        records.extend(
+            self.has_testing_marker
+                .then_some(MetadataRecord::TestingMarker),
+        );
         if self.recovery_id.count > 0 {
             let id = self.recovery_id;
             records.push(MetadataRecord::ClusterRecovered { id });
@@ -387,7 +394,7 @@ impl MetadataState {
         self.partition_count -= topic.partitions.len() as u64;
         Arc::make_mut(&mut self.replication_targets).remove_topic(id);
         self.sealed.remove_topic(id);
-        self.remote.remove_topic(&topic, self.level);
+        self.remote.remove_topic(&topic);
         Ok(())
     }
 

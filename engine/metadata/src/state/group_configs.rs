@@ -185,7 +185,7 @@ mod tests {
             ((HEARTBEAT, "4999"), "from 5000 to 15000"),
             ((SESSION, "5000"), "must be smaller than"),
             (("consumer.session.timeout", "5000"), "did you mean"),
-            (("share.isolation.level", "read_committed"), "level 2"),
+            (("testing.next.level.label", "a"), "needs cluster level 3"),
         ] {
             let error = set(&mut state, &settings, pair).expect_err(expected);
             assert!(error.contains(expected), "{error}");

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use highwater_types::{BrokerId, ClusterLevel, NodeRelease, UpgradeBlocker, UpgradeStatus};
+use highwater_types::{BrokerId, ClusterLevel, NodeRelease, UpgradeBlocker, UpgradeStatus, plant};
 use thiserror::Error;
 
 use super::{ConfigChange, MetadataRecord, MetadataState};
@@ -65,6 +65,16 @@ impl MetadataState {
         }
         Ok(Some(MetadataRecord::LevelChanged { level }))
     }
+
+    /// [`MetadataRecord::TestingMarker`], if the state lacks it and every node can apply it.
+    /// Finalization and registrations add it, so that tests reach its gate at both levels.
+    #[must_use]
+    pub fn missing_testing_marker(&self) -> Option<MetadataRecord> {
+        let record = MetadataRecord::TestingMarker;
+        let is_allowed = record.level() <= self.level;
+        plant!("record-not-gated" => let is_allowed = true);
+        (is_allowed && !self.has_testing_marker).then_some(record)
+    }
 }
 
 type FindKey = fn(&str) -> Result<&'static Key, SettingError>;
@@ -83,14 +93,7 @@ impl MetadataRecord {
         };
         let level = match self {
             Self::LevelChanged { level } => Some(*level),
-            Self::AclChanged { acl, .. } => Some(acl.level()),
-            Self::BackupVerified { .. } => Some(ClusterLevel::STANDALONE_BACKUPS),
-            Self::DiskChanged { .. } => Some(ClusterLevel::DISK_PROBLEMS),
-            Self::UserDeleted { .. } => Some(ClusterLevel::USER_DELETIONS),
-            Self::StoreTokenChanged { .. } | Self::TiersReleased { .. } => {
-                Some(ClusterLevel::STORE_TOKEN)
-            }
-            Self::ReplicationTargetsChanged { .. } => Some(ClusterLevel::REPLICATION_TARGETS),
+            Self::TestingMarker => Some(ClusterLevel::TESTING),
             Self::TopicCreated { topic } => topic
                 .configs
                 .iter()

@@ -76,6 +76,7 @@ pub const PRODUCER_ID_BLOCK: i64 = 1_000;
 pub struct MetadataState {
     cluster_id: Option<Arc<str>>,
     level: ClusterLevel,
+    has_testing_marker: bool,
     mock_key: Option<MockKey>,
     recovery_id: RecoveryId,
     topics: BTreeMap<Arc<str>, Arc<Topic>>,

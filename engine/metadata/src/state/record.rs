@@ -29,6 +29,8 @@ pub enum MetadataRecord {
         /// The new level.
         level: ClusterLevel,
     },
+    /// The record that [`ClusterLevel::TESTING`] adds. Snapshots keep it; it has no other effect.
+    TestingMarker,
     /// The quorum was rebuilt from the surviving nodes. Only snapshots contain this record.
     ClusterRecovered {
         /// The last recovery.
@@ -254,6 +256,7 @@ impl MetadataRecord {
             | Self::UsersInitialized
             | Self::UserDeleted { .. }
             | Self::DiskChanged { .. }
+            | Self::TestingMarker
             | Self::GracePeriodGranted { .. }
             | Self::ProducerIdsAllocated { .. }
             | Self::ReplicationTargetsChanged { .. }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_types::{BrokerId, ClusterLevel, Offset, TopicIdPartition};
+use highwater_types::{BrokerId, Offset, TopicIdPartition};
 
 use super::{BrokerState, MetadataState, NO_INCARNATION, PartitionState};
 use crate::codec;
@@ -57,10 +57,8 @@ impl MetadataState {
         state_of: &dyn Fn(TopicIdPartition) -> PartitionState,
         end_of: &dyn Fn(TopicIdPartition) -> Offset,
     ) -> Self {
-        if self.level >= ClusterLevel::STORE_TOKEN {
-            // The lost nodes may have had a token even if the survivors know none.
-            self.remote.token = Some((self.store_token(), true));
-        }
+        // The lost nodes may have had a token even if the survivors know none.
+        self.remote.token = Some((self.store_token(), true));
         let count = self.recovery_id.count.saturating_add(1);
         self.recovery_id = RecoveryId { count, checksum };
         self.next_producer_id = self.next_producer_id.saturating_add(SKIPPED_PRODUCER_IDS);

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use highwater_types::{
-    BackupState, ClusterLevel, LeaderEpoch, ObjectWriter, StoreToken, Tier, TopicId,
-    TopicIdPartition, Verification,
+    BackupState, LeaderEpoch, ObjectWriter, StoreToken, Tier, TopicId, TopicIdPartition,
+    Verification,
 };
 
 use super::{AlterConfigError, MetadataRecord, MetadataState, Topic};
@@ -48,9 +48,9 @@ impl RemoteState {
         }
     }
 
-    pub(super) fn remove_topic(&mut self, topic: &Topic, level: ClusterLevel) {
+    pub(super) fn remove_topic(&mut self, topic: &Topic) {
         let had_tiers = self.tiers.remove(&topic.id).is_some();
-        if (had_tiers || topic.is_tiered()) && level >= ClusterLevel::STORE_TOKEN {
+        if had_tiers || topic.is_tiered() {
             self.release(&[topic.id]);
         }
     }
@@ -156,7 +156,7 @@ pub enum StoreOwner {
 }
 
 impl MetadataState {
-    /// The cluster's token. At level 1, which stores none, it only tells the recoveries apart.
+    /// The cluster's token. Until the first one is stored, it only tells the recoveries apart.
     #[must_use]
     pub fn store_token(&self) -> StoreToken {
         let unstored = StoreToken {
@@ -178,7 +178,7 @@ impl MetadataState {
         }
     }
 
-    /// The tiered topics that were deleted at level 2 or later.
+    /// The tiered topics that were deleted.
     #[must_use]
     pub fn released_tiers(&self) -> &[TopicId] {
         &self.remote.released

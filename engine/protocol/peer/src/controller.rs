@@ -95,16 +95,16 @@ message! {
     /// reported: the sender looks for the topics in its metadata.
     key 11, version 1: CreateTopics(pub Vec<NewTopic>) -> ();
 
-    /// Reports to the controller that the sender's disk has a problem, or no longer has one. Level 2.
+    /// Reports to the controller that the sender's disk has a problem, or no longer has one.
     key 12, version 1: ReportDisk(pub Option<DiskProblem>) -> ();
 
     /// Makes any broker measure an fsync. The response does not wait for that: it is the latency
-    /// known so far in microseconds, if any. Level 2.
+    /// known so far in microseconds, if any.
     key 13, version 1: ProbeDisk {} -> Option<u64>;
 
     /// Tells a partition leader that it is about to lose these partitions, in the given leader
     /// epochs. The response is whether their ISRs have all acks=1 records; if not, repeat the
-    /// request. Release 0.1.0 does not support it.
+    /// request.
     key 14, version 1: PrepareTransfer(pub Vec<(TopicIdPartition, LeaderEpoch)>) -> bool;
 }
 

@@ -42,7 +42,7 @@ message! {
         pub nonce: u64,
     } -> bool;
 
-    /// Asks the controller to store the result of a verification. From cluster level 2.
+    /// Asks the controller to store the result of a verification.
     key 43, version 1: RecordVerification {
         /// The result.
         pub verification: Verification,
@@ -75,7 +75,7 @@ message! {
     } -> VerifyStep;
 
     /// Makes the cluster take the object store from a copy of it. The response is whether it owns the
-    /// store already; repeat the request until it does. From cluster level 2.
+    /// store already; repeat the request until it does.
     key 445, version 1: TakeOverStore {} -> bool;
 }
 

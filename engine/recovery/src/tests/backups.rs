@@ -202,35 +202,40 @@ fn a_salvaged_partition_starts_after_the_damage() {
 
 #[test]
 fn only_a_release_that_supports_the_level_verifies_restores_and_recovers() {
-    with_backup(async |world, machine, mut options| {
-        let (old, new) = (LevelRange::up_to(ClusterLevel::FIRST), LevelRange::RELEASED);
-        options.supported = old;
-        let expected = old.check(new.max).expect_err("it is too new").to_string();
-        let catalog = open_backups(world, &options.store, None, SETTLE)
-            .await
-            .expect("it exists");
-        let (store, mut found) = first_backup(&catalog);
-        let verified = store
-            .verify_step(&mut found, VerifyCursor::default(), old)
-            .await;
-        assert!(verified.is_err_and(|it| it.to_string().contains(&expected)));
-        let restored = restore(machine, &options, &|_, _| true).await;
-        assert!(matches!(restored, Err(RestoreError::Level(_))));
-        assert_eq!(machine.disk().list(""), Ok(Vec::new()));
+    for other in [ClusterLevel(1), ClusterLevel::TESTING] {
+        with_backup(async |world, machine, mut options| {
+            options.supported = LevelRange {
+                min: other,
+                max: other,
+            };
+            let (others, new) = (options.supported, LevelRange::RELEASED);
+            let expected = others.check(new.max).expect_err("it differs").to_string();
+            let catalog = open_backups(world, &options.store, None, SETTLE)
+                .await
+                .expect("it exists");
+            let (store, mut found) = first_backup(&catalog);
+            let verified = store
+                .verify_step(&mut found, VerifyCursor::default(), others)
+                .await;
+            assert!(verified.is_err_and(|it| it.to_string().contains(&expected)));
+            let restored = restore(machine, &options, &|_, _| true).await;
+            assert!(matches!(restored, Err(RestoreError::Level(_))));
+            assert_eq!(machine.disk().list(""), Ok(Vec::new()));
 
-        options.supported = new;
-        restore(machine, &options, &|_, _| true)
-            .await
-            .expect("it is supported");
-        let machine = machine.kill();
-        let opened = Survivor::open(machine.handle(), old).await;
-        assert!(opened.is_err_and(|it| it.to_string() == expected));
-        let survivor = Survivor::open(machine.handle(), new)
-            .await
-            .expect("it is supported");
-        let plan = plan_recovery(&[survivor], Vec::new()).expect("it is supported");
-        assert_eq!(plan.metadata.level(), new.max);
-    });
+            options.supported = new;
+            restore(machine, &options, &|_, _| true)
+                .await
+                .expect("it is supported");
+            let machine = machine.kill();
+            let opened = Survivor::open(machine.handle(), others).await;
+            assert!(opened.is_err_and(|it| it.to_string() == expected));
+            let survivor = Survivor::open(machine.handle(), new)
+                .await
+                .expect("it is supported");
+            let plan = plan_recovery(&[survivor], Vec::new()).expect("it is supported");
+            assert_eq!(plan.metadata.level(), new.max);
+        });
+    }
 }
 
 #[test]

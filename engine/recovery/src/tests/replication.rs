@@ -285,23 +285,3 @@ fn a_broker_without_space_for_its_share_is_reported_until_another_takes_it() {
         assert_eq!(brokers[0].server().health().reasons, []);
     });
 }
-
-#[test]
-fn a_backup_of_level_1_is_restored_without_targets() {
-    let world = TestRuntime::new(7);
-    world.block_on(async {
-        let cluster = original(&world, &[("testing.cluster.level.max", "1")]).await;
-        let machines = lose_and_restore(&world, cluster.brokers()).await;
-        let brokers = start(
-            &world,
-            [(1, &machines[0]), (2, &machines[1]), (3, &machines[2])],
-        )
-        .await;
-
-        assert_eq!(factors(&brokers[0]), [1, 1, 1, 1, 3]);
-        assert_eq!(
-            brokers[0].server().health().codes(),
-            ["low_replication_factor"]
-        );
-    });
-}

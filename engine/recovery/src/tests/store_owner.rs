@@ -7,13 +7,12 @@ use highwater_remote::FIRST_SALVAGE_ID;
 use super::backups::{URL, options};
 use super::*;
 
-async fn start_alone(machine: &TestRuntime, level: &str) -> TestBroker {
+async fn start_alone(machine: &TestRuntime) -> TestBroker {
     let settings = [
         ("remote.storage.url", URL),
         ("remote.storage.delete.delay.ms", "1000"),
         ("log.retention.check.interval.ms", "1000"),
         ("log.local.retention.ms", "1000"),
-        ("testing.cluster.level.max", level),
     ];
     TestBroker::spawn(machine, NodeConfig::single_node(&settings))
         .await
@@ -39,17 +38,17 @@ async fn tier(world: &TestRuntime, broker: &TestBroker, topic: &str, values: &st
 
 /// Runs `test` on a broker that has "abcd" in `t` and "xy" in `new`, and on a stopped machine with a
 /// copy of its disk from when it had only "ab".
-fn with_copy(level: &str, test: impl AsyncFnOnce(&TestRuntime, TestBroker, TestRuntime)) {
+fn with_copy(test: impl AsyncFnOnce(&TestRuntime, TestBroker, TestRuntime)) {
     let world = TestRuntime::new(1);
     world.block_on(Box::pin(async {
-        let original = start_alone(&world.machine(1), level).await;
+        let original = start_alone(&world.machine(1)).await;
         tier(&world, &original, "t", "ab").await;
         original.stop().await.expect("it stops");
         let copy = world.machine(2);
         copy.sim_disk().kill();
         copy.sim_disk()
             .restore(original.machine().sim_disk().image());
-        let original = start_alone(&original.machine().kill(), level).await;
+        let original = start_alone(&original.machine().kill()).await;
         tier(&world, &original, "t", "cd").await;
         tier(&world, &original, "new", "xy").await;
         test(&world, original, copy.kill()).await;
@@ -74,7 +73,7 @@ async fn assert_salvaged(world: &TestRuntime) {
     let restored = restore(&machine, &options, &|_, _| true)
         .await
         .expect("it is complete");
-    let broker = start_alone(&machine.kill(), "2").await;
+    let broker = start_alone(&machine.kill()).await;
     world.sleep(SETTLE).await;
     assert_eq!(records_from(world, &broker, 2).await, "cd");
     let unknown = restored
@@ -90,9 +89,9 @@ async fn assert_salvaged(world: &TestRuntime) {
 
 #[test]
 fn a_copy_changes_no_object_whatever_its_retention_and_says_why() {
-    with_copy("2", async |world, original, copy| {
+    with_copy(async |world, original, copy| {
         let objects = world.sim_objects().urls("/logs/");
-        let copy = start_alone(&copy, "2").await;
+        let copy = start_alone(&copy).await;
         tier(world, &copy, "other", "z").await;
         let settings = ["log.retention.ms", "backup.interval.ms"]
             .map(|it| (it.to_owned(), Some("1000".to_owned())));
@@ -108,19 +107,9 @@ fn a_copy_changes_no_object_whatever_its_retention_and_says_why() {
 }
 
 #[test]
-fn at_level_1_a_copy_keeps_the_objects_that_it_does_not_know() {
-    with_copy("1", async |world, _original, copy| {
-        let objects = world.sim_objects().urls("/logs/");
-        let _copy = start_alone(&copy, "1").await;
-        world.sleep(10 * SETTLE).await;
-        assert_eq!(world.sim_objects().urls("/logs/"), objects);
-    });
-}
-
-#[test]
 fn a_takeover_stops_the_previous_owner_and_keeps_its_records_until_they_are_deleted() {
-    with_copy("2", async |world, original, copy| {
-        let copy = start_alone(&copy, "2").await;
+    with_copy(async |world, original, copy| {
+        let copy = start_alone(&copy).await;
         for is_owner in [false, true] {
             let response = copy.call_controller(TakeOverStore {}, SETTLE).await;
             assert_eq!(response.expect("it is the controller"), Ok(is_owner));
@@ -151,16 +140,14 @@ fn a_takeover_stops_the_previous_owner_and_keeps_its_records_until_they_are_dele
 
 #[test]
 fn a_stale_survivor_reads_its_tier_and_keeps_the_newer_records() {
-    for level in ["1", "2"] {
-        with_copy(level, async |world, original, copy| {
-            original.machine().kill();
-            run(&[&copy]).await.expect("no fault");
-            let survivor = start_alone(&copy.kill(), level).await;
-            tier(world, &survivor, "t", "efg").await;
-            world.sleep(10 * SETTLE).await;
-            assert_eq!(records(world, &survivor).await, "abefg");
-            assert!(survivor.server().health().codes().is_empty());
-            assert_salvaged(world).await;
-        });
-    }
+    with_copy(async |world, original, copy| {
+        original.machine().kill();
+        run(&[&copy]).await.expect("no fault");
+        let survivor = start_alone(&copy.kill()).await;
+        tier(world, &survivor, "t", "efg").await;
+        world.sleep(10 * SETTLE).await;
+        assert_eq!(records(world, &survivor).await, "abefg");
+        assert!(survivor.server().health().codes().is_empty());
+        assert_salvaged(world).await;
+    });
 }

@@ -8,7 +8,7 @@ use highwater_broker::access::Router;
 use highwater_metadata::acl::{Authorizer, Decision, Identity, Operation, ResourceType};
 use highwater_metadata::{MetadataState, StaticSettings, Topic, TopicSettings};
 use highwater_protocol_peer::Request;
-use highwater_types::{BrokerId, ClusterLevel, TopicIdPartition};
+use highwater_types::{BrokerId, TopicIdPartition};
 
 use super::ClusterView;
 use crate::Server;
@@ -35,10 +35,6 @@ impl Server {
 impl LocalBroker {
     pub(super) fn id(&self) -> BrokerId {
         self.server.broker.metadata().broker()
-    }
-
-    pub(super) fn has_share_groups(&self) -> bool {
-        self.server.broker.level() >= ClusterLevel::SHARE_GROUPS
     }
 
     pub(super) fn mono(&self) -> Duration {

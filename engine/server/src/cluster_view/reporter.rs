@@ -21,9 +21,9 @@ use super::history::History;
 use super::timestamp_cache::{LogVersion, Search, TimestampCache};
 use crate::metrics::{ProtocolTraffic, Traffic};
 use crate::peer::{
-    BridgeReport, CompleteCounts, DescribeBridges, DescribeGroup, DescribeGroupV2, DescribeHistory,
-    DescribeMemory, DescribeReplicas, DescribeStatus, GroupsPage, GroupsQuery, GroupsQueryV2,
-    ReplicaQuery, ReplicaReport, StatusReport, TrafficReport,
+    BridgeReport, CompleteCounts, DescribeBridges, DescribeGroup, DescribeHistory, DescribeMemory,
+    DescribeReplicas, DescribeStatus, GroupsPage, GroupsQuery, ReplicaQuery, ReplicaReport,
+    StatusReport, TrafficReport,
 };
 
 /// How many partitions a call visits before it yields to the other tasks of its thread.
@@ -74,17 +74,9 @@ impl Reporter {
         });
         handlers.add(self, async |this, _, query: GroupsQuery| {
             yield_now().await;
-            Ok(this.groups(&query).0)
-        });
-        handlers.add(self, async |this, _, GroupsQueryV2(query)| {
-            yield_now().await;
             Ok(this.groups(&query))
         });
         handlers.add(self, async |this, _, DescribeGroup(id)| {
-            yield_now().await;
-            Ok(this.group(&id)?.0)
-        });
-        handlers.add(self, async |this, _, DescribeGroupV2(id)| {
             yield_now().await;
             this.group(&id)
         });
@@ -129,7 +121,7 @@ impl Reporter {
         })
     }
 
-    fn group(&self, id: &str) -> Response<DescribeGroupV2> {
+    fn group(&self, id: &str) -> Response<DescribeGroup> {
         let (mut details, mut counts) = (None, CompleteCounts::new());
         let is_read = self.kafka.group_partition(id).is_some_and(|coordinator| {
             self.kafka.read_groups(coordinator.partition, &mut |it| {

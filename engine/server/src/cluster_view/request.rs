@@ -15,9 +15,9 @@ use highwater_types::{BrokerId, Offset, TopicIdPartition};
 use super::ViewError;
 use super::local::LocalBroker;
 use crate::peer::{
-    CompleteCounts, DescribeGroup, DescribeGroupV2, DescribeMemory, DescribeReplicas,
-    DescribeStatus, GroupDetails, GroupReport, GroupsQuery, GroupsQueryV2, MemoryReport,
-    OffsetSelection, ReplicaQuery, ReplicaReport, StatusReport,
+    CompleteCounts, DescribeGroup, DescribeMemory, DescribeReplicas, DescribeStatus, GroupDetails,
+    GroupReport, GroupsQuery, MemoryReport, OffsetSelection, ReplicaQuery, ReplicaReport,
+    StatusReport,
 };
 
 /// A call for replicas ends once it has this many partitions and committed offsets.
@@ -108,14 +108,9 @@ impl<'a> Request<'a> {
         statuses.collect()
     }
 
-    /// The memory of each broker that responds. At cluster level 1 only this broker is asked.
+    /// The memory of each broker that responds.
     pub async fn memories(&self) -> BTreeMap<BrokerId, Option<MemoryReport>> {
-        let asks_all = self.state.level() > highwater_types::ClusterLevel::FIRST;
-        let brokers = self
-            .state
-            .brokers()
-            .filter(|it| asks_all || it.id == self.local.id());
-        let calls = brokers.map(|it| (it.id, DescribeMemory {}));
+        let calls = self.state.brokers().map(|it| (it.id, DescribeMemory {}));
         self.call_all(calls.collect()).await.into_iter().collect()
     }
 
@@ -167,10 +162,7 @@ impl<'a> Request<'a> {
         let leader = partition.and_then(|it| it.leader);
         let leader = leader.ok_or(ViewError::CoordinatorUnavailable)?;
         let call = DescribeGroup(id.to_owned());
-        match self
-            .call_coordinator(leader, call, |it| DescribeGroupV2(it.0))
-            .await
-        {
+        match self.call_coordinator(leader, call).await {
             Some(details) => Ok((leader, details.ok_or(ViewError::NotFound)?)),
             _ => Err(ViewError::CoordinatorUnavailable),
         }
@@ -192,10 +184,7 @@ impl<'a> Request<'a> {
     ) -> Groups {
         let (mut groups, mut has_gaps, mut is_at_end) = (Vec::new(), false, false);
         while let Some(leader) = leader.filter(|_| !is_at_end && self.elapsed() < limit) {
-            let Some(page) = self
-                .call_coordinator(leader, query.clone(), GroupsQueryV2)
-                .await
-            else {
+            let Some(page) = self.call_coordinator(leader, query.clone()).await else {
                 break;
             };
             groups.extend(page.groups.into_iter().map(|group| (leader, group)));
@@ -209,21 +198,12 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// Sends `call`, in version 2 if the cluster level allows it.
-    async fn call_coordinator<V1, V2>(
-        &self,
-        to: BrokerId,
-        call: V1,
-        to_version_2: fn(V1) -> V2,
-    ) -> Option<V1::Response>
+    /// Sends `call`, and keeps the counts for [`Self::complete_count`].
+    async fn call_coordinator<R, T>(&self, to: BrokerId, call: R) -> Option<T>
     where
-        V1: PeerRequest,
-        V2: PeerRequest<Response = (V1::Response, CompleteCounts)>,
+        R: PeerRequest<Response = (T, CompleteCounts)>,
     {
-        if !self.local.has_share_groups() {
-            return self.call(to, call).await;
-        }
-        let (response, counts) = self.call(to, to_version_2(call)).await?;
+        let (response, counts) = self.call(to, call).await?;
         self.complete_counts.borrow_mut().extend(counts);
         Some(response)
     }

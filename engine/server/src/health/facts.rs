@@ -22,7 +22,7 @@ const DETAILS_MAX: usize = 5;
 /// What this broker and each responding, unfenced broker know about themselves.
 pub(super) type Brokers = BTreeMap<BrokerId, Arc<BrokerHealth>>;
 
-/// What the [`Brokers`] know about topics. At cluster level 1, the other brokers' entries are empty.
+/// What the [`Brokers`] know about topics.
 pub(super) type TopicReports = BTreeMap<BrokerId, Arc<TopicHealth>>;
 
 /// Everything that health depends on.

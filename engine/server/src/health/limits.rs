@@ -8,53 +8,54 @@ use highwater_metadata::settings::MemoryUse;
 
 use super::facts::{Brokers, id_list};
 use super::{Report, Status};
+use crate::peer::BrokerHealth;
 
 /// For how long health shows a limit after it last applied.
 const SHOWN_FOR: Duration = Duration::from_secs(60);
 
-const REACHED: &str = "limit_reached";
-const ABOVE: &str = "state_above_limit";
+type LimitsOf = fn(&BrokerHealth) -> &[String];
 
-/// Each reason code with its description and remedy.
-const REASONS: [(&str, &str, &str); 2] = [
+/// Each reason code with its limits, description and remedy.
+const REASONS: [(&str, LimitsOf, &str, &str); 2] = [
     (
-        REACHED,
+        "limit_reached",
+        |health| &health.reached_limits,
         "Clients were rejected or delayed in the last minute",
         "The log names the user. If that load is expected, raise the limit; sizes follow from memory.limit unless they are set.",
     ),
     (
-        ABOVE,
+        "state_above_limit",
+        |health| &health.exceeded_limits,
         "Stored state exceeds its limit",
         "All of it is loaded, but new entries may be rejected. Raise that setting or memory.limit, or delete unused state.",
     ),
 ];
 
-/// The entries for `BrokerHealth::security_digests`, as in [`super::tls`]. They name no user, because
-/// anyone may read health.
-pub(super) fn entries(broker: &Broker) -> Vec<(String, u64)> {
-    let (monitor, settings) = (broker.limit_monitor(), broker.settings());
-    let reached = monitor.recent(SHOWN_FOR).into_iter().map(|it| it.resource);
+/// [`BrokerHealth::reached_limits`]. They name no user, because anyone may read health.
+pub(super) fn reached(broker: &Broker) -> Vec<String> {
+    let recent = broker.limit_monitor().recent(SHOWN_FOR);
+    let reached = recent.into_iter().map(|it| it.resource);
     // A consumer without a session is served all the same.
     let reached = reached.filter(|it| !it.name.starts_with("fetch_session"));
-    let reached = reached.map(|it| format!("{REACHED} {}, limited by {}", it.name, it.limit));
-    let state = settings
-        .memory_parts
-        .iter()
-        .filter(|it| it.kind == MemoryUse::State);
+    reached
+        .map(|it| format!("{}, limited by {}", it.name, it.limit))
+        .collect()
+}
+
+/// [`BrokerHealth::exceeded_limits`].
+pub(super) fn exceeded(broker: &Broker) -> Vec<String> {
+    let settings = broker.settings();
+    let parts = settings.memory_parts.iter();
+    let state = parts.filter(|it| it.kind == MemoryUse::State);
     let above = state.filter(|it| crate::metrics::used_bytes(broker, it) > Some(it.bytes));
-    let above = above.map(|it| format!("{ABOVE} {}", it.setting));
-    reached.chain(above).map(|it| (it, 1)).collect()
+    above.map(|it| it.setting.to_string()).collect()
 }
 
 pub(super) fn assess(brokers: &Brokers, report: &mut Report) {
-    for (code, what, remedy) in REASONS {
+    for (code, limits_of, what, remedy) in REASONS {
         let mut by_limit: BTreeMap<&str, Vec<_>> = BTreeMap::new();
         for (id, health) in brokers {
-            for limit in health
-                .security_digests
-                .iter()
-                .filter_map(|it| it.0.strip_prefix(code))
-            {
+            for limit in limits_of(health) {
                 by_limit.entry(limit).or_default().push(*id);
             }
         }
@@ -63,7 +64,7 @@ pub(super) fn assess(brokers: &Brokers, report: &mut Report) {
         }
         let limits = by_limit
             .iter()
-            .map(|(limit, ids)| format!("{limit} (brokers {})", id_list(ids)));
+            .map(|(limit, ids)| format!(" {limit} (brokers {})", id_list(ids)));
         let message = format!("{what}:{}. {remedy}", Vec::from_iter(limits).join(";"));
         let affected = brokers
             .keys()

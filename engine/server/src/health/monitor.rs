@@ -15,15 +15,13 @@ use highwater_partition::Status;
 use highwater_protocol_admin::health::DescribeHealth;
 use highwater_protocol_peer::{Handlers, Request};
 use highwater_runtime::Lock;
-use highwater_types::{BrokerId, ClusterLevel, plant};
+use highwater_types::{BrokerId, plant};
 
 use super::facts::{BrokerFacts, Brokers, ClusterFacts, Facts, TopicReports};
 use super::remote::BackupFacts;
 use super::rules::assess;
 use super::{Report, TlsProbe, limits, retention, security, tls};
-use crate::peer::{
-    BrokerHealth, DescribeBrokerHealth, DescribeBrokerHealthV2, FailingBridge, TopicHealth,
-};
+use crate::peer::{BrokerHealth, DescribeBrokerHealth, FailingBridge, TopicHealth};
 
 /// The pause between two polls of the other brokers.
 pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -44,6 +42,7 @@ pub(crate) struct Monitor {
     mqtt: Arc<MqttFrontend>,
     /// Security settings change only with a restart.
     security_digests: Vec<(String, u64)>,
+    default_retention_ms: u64,
     pub(super) tls_probe: OnceLock<TlsProbe>,
     /// Counting locks every replica, so the polls of other brokers get the last count.
     offline_replicas: AtomicU64,
@@ -76,6 +75,7 @@ impl Monitor {
             kafka: Arc::clone(kafka),
             mqtt: Arc::clone(mqtt),
             security_digests: security::digests(statics, settings.security.has_authorizer),
+            default_retention_ms: retention::default_ms(statics),
             tls_probe: OnceLock::new(),
             offline_replicas: AtomicU64::new(0),
             responses: Lock::default(),
@@ -86,9 +86,6 @@ impl Monitor {
     /// Adds the handlers of the other brokers' polls and of the command line's request.
     pub(crate) fn add_handlers(self: &Arc<Self>, handlers: &mut Handlers) {
         handlers.add(self, async |this, _, _: DescribeBrokerHealth| {
-            Ok(this.local_health())
-        });
-        handlers.add(self, async |this, _, _: DescribeBrokerHealthV2| {
             Ok((this.local_health(), this.topic_health()))
         });
         handlers.add(self, async |this, _, _: DescribeHealth| {
@@ -151,13 +148,7 @@ impl Monitor {
             .map(|it| it.id)
             .collect();
         self.responses.lock().retain(|id, _| others.contains(id));
-        let received = if self.broker.level() >= ClusterLevel::TOPIC_HEALTH {
-            self.call_each(&others, DescribeBrokerHealthV2 {}).await
-        } else {
-            let received = self.call_each(&others, DescribeBrokerHealth {}).await;
-            let without_topics = |(id, health)| (id, (health, TopicHealth::default()));
-            received.into_iter().map(without_topics).collect()
-        };
+        let received = self.call_each(&others, DescribeBrokerHealth {}).await;
         let mut responses = self.responses.lock();
         for (id, (health, topics)) in received {
             let previous = responses.get(&id);
@@ -174,11 +165,9 @@ impl Monitor {
                 responses.insert(id, response);
             }
         }
-        let reported = responses
-            .values()
-            .filter_map(|it| retention::reported_ms(&it.health.security_digests));
+        let reported = responses.values().map(|it| it.health.default_retention_ms);
         if let Some(longest) = reported.max() {
-            let is_longer = Some(longest) > retention::reported_ms(&self.security_digests);
+            let is_longer = longest > self.default_retention_ms;
             self.broker
                 .retention_budget()
                 .peer_retention_ms
@@ -284,8 +273,6 @@ impl Monitor {
         if self.broker.metadata().state().users().is_some() {
             security_digests.retain(|(name, _)| name != security::INITIAL_USERS);
         }
-        security_digests.extend(self.tls_probe.get().into_iter().flat_map(tls::entries));
-        security_digests.extend(limits::entries(&self.broker));
         let store_problems = self.broker.tiers().store().problems();
         BrokerHealth {
             is_disk_full: self.broker.disk_is_full(),
@@ -297,6 +284,10 @@ impl Monitor {
             default_replication_factor: settings.default_replication_factor,
             listed_nodes: settings.cluster_nodes.iter().map(|it| it.id).collect(),
             security_digests,
+            default_retention_ms: self.default_retention_ms,
+            tls_problems: self.tls_probe.get().map(tls::codes).unwrap_or_default(),
+            reached_limits: limits::reached(&self.broker),
+            exceeded_limits: limits::exceeded(&self.broker),
             failing_store_activities: store_problems
                 .iter()
                 .map(|(it, _)| it.name().to_owned())

@@ -8,10 +8,6 @@ use highwater_metadata::{StaticSettings, Topic};
 
 use super::facts::Brokers;
 use super::{Report, Status};
-use crate::peer::BrokerHealth;
-
-/// The name of the value among [`BrokerHealth::security_digests`], which level 1 can carry.
-pub(super) const KEY: &str = "log.retention.ms";
 
 /// For how long a topic without settings keeps its records; `u64::MAX` for no limit.
 pub(super) fn default_ms(statics: &StaticSettings) -> u64 {
@@ -22,21 +18,12 @@ pub(super) fn default_ms(statics: &StaticSettings) -> u64 {
         .unwrap_or(u64::MAX)
 }
 
-/// The [`default_ms`] of a broker, unless its release does not report it.
-pub(super) fn reported_ms(digests: &[(String, u64)]) -> Option<u64> {
-    digests
-        .iter()
-        .find(|(name, _)| name == KEY)
-        .map(|(_, ms)| *ms)
-}
-
 pub(super) fn assess(brokers: &Brokers, report: &mut Report) {
-    let of = |health: &BrokerHealth| reported_ms(&health.security_digests);
-    let values = BTreeSet::from_iter(brokers.values().filter_map(|it| of(it)));
+    let values = BTreeSet::from_iter(brokers.values().map(|it| it.default_retention_ms));
     if values.len() > 1 {
         let shorter = brokers
             .iter()
-            .filter(|(_, it)| of(it).is_some_and(|ms| Some(&ms) < values.last()));
+            .filter(|(_, it)| Some(&it.default_retention_ms) < values.last());
         let shorter = Vec::from_iter(shorter.map(|(id, _)| *id));
         let message = "log.retention.ms or log.cleanup.policy is not the same on all brokers. A broker \
                        without a value uses the longest retention that the others report. Correct the \

@@ -11,7 +11,6 @@ use highwater_sasl::ScramHash;
 use highwater_types::BrokerId;
 
 use super::facts::{Affected, Brokers, id_list};
-use super::retention;
 
 /// This setting is ignored once the metadata has users.
 pub(super) const INITIAL_USERS: &str = "sasl.initial.users";
@@ -45,7 +44,6 @@ pub(super) fn digests(statics: &StaticSettings, has_authorizer: bool) -> Vec<(St
             .unwrap_or_default()
     };
     let mut digests = vec![("authorizer.enable".to_owned(), has_authorizer.into())];
-    digests.push((retention::KEY.to_owned(), retention::default_ms(statics)));
     for (key, separators) in BROKER_KEYS {
         digests.push(((*key).to_owned(), digest(&value(key), separators)));
     }
@@ -100,7 +98,6 @@ pub(super) fn differences(brokers: &Brokers) -> Affected {
             values.entry(*digest).or_default().push(*id);
         }
     }
-    settings.remove(retention::KEY);
     let mut different = Affected::default();
     for (name, values) in settings.into_iter().filter(|(_, it)| it.len() > 1) {
         let mut groups: Vec<String> = values.values().map(id_list).collect();

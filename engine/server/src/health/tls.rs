@@ -31,18 +31,17 @@ const PROBLEMS: [(TlsProblem, &str, &str, &str); 2] = [
     ),
 ];
 
-/// The entries for `BrokerHealth::security_digests`, which level 1 can carry. Their value is
-/// constant, so no release takes them for a setting that differs.
-pub(super) fn entries(probe: &TlsProbe) -> impl Iterator<Item = (String, u64)> {
+/// The reason codes of the problems that this broker has now.
+pub(super) fn codes(probe: &TlsProbe) -> Vec<String> {
     let present = PROBLEMS.iter().filter(|(problem, ..)| probe(*problem));
-    present.map(|(_, code, ..)| ((*code).to_owned(), 1))
+    present.map(|(_, code, ..)| (*code).to_owned()).collect()
 }
 
 pub(super) fn assess(brokers: &Brokers, report: &mut Report) {
     for (_, code, what, remedy) in PROBLEMS {
         let affected = brokers
             .iter()
-            .filter(|(_, it)| it.security_digests.iter().any(|(name, _)| name == code));
+            .filter(|(_, it)| it.tls_problems.iter().any(|name| name == code));
         let affected = Vec::from_iter(affected.map(|(id, _)| *id));
         if !affected.is_empty() {
             let message = format!("{what} (brokers {}). {remedy}", id_list(&affected));

@@ -1,13 +1,11 @@
 //! The cluster level: its initial value, finalizing, what it gates, and nodes that do not support it.
 
-use highwater_frontend_kafka::peer::Forward;
-use highwater_metadata::ConfigsChange;
+use highwater_metadata::{ConfigsChange, MetadataRecord};
 use highwater_protocol_admin::DescribeUpgrade;
 use highwater_protocol_kafka::message::api::LEVEL_FEATURE;
 use highwater_protocol_kafka::message::messages::update_features_request::FeatureUpdateKey;
 use highwater_protocol_kafka::message::messages::{
-    ApiVersionsRequest, ApiVersionsResponse, ShareGroupDescribeRequest, UpdateFeaturesRequest,
-    UpdateFeaturesResponse,
+    ApiVersionsRequest, ApiVersionsResponse, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
 use highwater_protocol_peer::{PeerRejection, Registration};
 use highwater_server::Server;
@@ -20,8 +18,8 @@ use crate::metrics::scrape;
 use crate::support::quotas::configure;
 
 /// The highest levels of two releases.
-const OLD: ClusterLevel = ClusterLevel::FIRST;
-const NEW: ClusterLevel = ClusterLevel::SHARE_GROUPS;
+const OLD: ClusterLevel = ClusterLevel::LATEST;
+const NEW: ClusterLevel = ClusterLevel::TESTING;
 
 const INVALID_UPDATE_VERSION: i16 = 95;
 
@@ -102,22 +100,6 @@ async fn expect_level(broker: &TestBroker, level: ClusterLevel) {
         .find(|it| &*it.name == LEVEL_FEATURE);
     assert_eq!(feature.unwrap().max_version_level, i16::from(level.0));
     assert_eq!(response.finalized_features_epoch, i64::from(level.0));
-    let api = response
-        .api_keys
-        .iter()
-        .find(|it| it.api_key == ApiKey::UpdateFeatures as i16);
-    assert_eq!(api.unwrap().max_version, if level == NEW { 2 } else { 1 });
-    let keys = response.api_keys.iter().map(|it| it.api_key);
-    let share_apis = Vec::from_iter(keys.filter(|it| matches!(it, 76..=79 | 83..=87 | 90..=92)));
-    let share = response
-        .finalized_features
-        .iter()
-        .find(|it| &*it.name == "share.version");
-    let expected = match level {
-        NEW => (vec![76, 77, 78, 79, 90, 91, 92], Some(2)),
-        _ => (vec![], None),
-    };
-    assert_eq!((share_apis, share.map(|it| it.max_version_level)), expected);
     assert_eq!(
         scrape(broker.server()).await.get(Metric::Level, &[]),
         u64::from(level.0)
@@ -250,7 +232,7 @@ fn a_new_setting_is_rejected_until_the_upgrade_is_finalized() {
     world.block_on(async {
         let broker = start(&world, &[NEW], Some(OLD)).await.remove(0);
         let configs = [(
-            "share.auto.offset.reset".to_owned(),
+            "testing.next.level.label".to_owned(),
             Some("earliest".to_owned()),
         )];
         let (metadata, by) = (broker.metadata(), Principal::anonymous());
@@ -264,45 +246,36 @@ fn a_new_setting_is_rejected_until_the_upgrade_is_finalized() {
 }
 
 #[test]
-fn share_groups_are_enabled_only_by_finalizing() {
+fn a_new_record_is_written_only_once_the_upgrade_is_finalized() {
     let world = TestRuntime::new(13);
     world.block_on(async {
-        let broker = start(&world, &[NEW], Some(OLD)).await.remove(0);
-        for is_enabled in [false, true] {
-            for version in 0..=2 {
-                let mut request = update_to(ClusterLevel(version));
-                request.feature_updates[0].feature = "share.version".into();
-                let (code, why) = update(&broker, 1, request).await;
-                assert_eq!(code == 0, version == 2 * u8::from(is_enabled), "{why}");
-            }
-            let (mut client, request) =
-                (connect(&broker).await, ShareGroupDescribeRequest::default());
-            client.send(ApiKey::ShareGroupDescribe, 1, &request).await;
-            assert_eq!(client.frame().await.is_some(), is_enabled);
-            finalize(&broker).await;
+        let has_marker = |broker: &TestBroker| {
+            let records = broker.metadata().state().records();
+            records.contains(&MetadataRecord::TestingMarker)
+        };
+        let brokers = start(&world, &[NEW; 3], Some(OLD)).await;
+        assert!(!brokers.iter().any(has_marker));
+        finalize(&brokers[0]).await;
+        assert!(brokers.iter().all(has_marker));
+    });
+}
+
+#[test]
+fn a_feature_of_kafka_can_be_set_only_to_its_level() {
+    let world = TestRuntime::new(14);
+    world.block_on(async {
+        let broker = start(&world, &[OLD], None).await.remove(0);
+        for version in 0..=3 {
+            let mut request = update_to(ClusterLevel(version));
+            request.feature_updates[0].feature = "share.version".into();
+            let (code, why) = update(&broker, 2, request).await;
+            assert_eq!(code == 0, version == 2, "{why}");
         }
     });
 }
 
 #[test]
-fn a_client_may_use_a_new_api_version_only_at_its_level() {
-    let world = TestRuntime::new(7);
-    world.block_on(async {
-        let brokers = start(&world, &[NEW; 3], Some(OLD)).await;
-        let mut client = connect(&brokers[1]).await;
-        client
-            .send(ApiKey::UpdateFeatures, 2, &update_to(NEW))
-            .await;
-        assert_eq!(client.frame().await, None);
-        let log = brokers[1].machine().take_log().concat();
-        assert!(log.contains("version 2 needs cluster level"), "{log}");
-        finalize(&brokers[0]).await;
-        assert_eq!(update(&brokers[1], 2, update_to(NEW)).await.0, 0);
-    });
-}
-
-#[test]
-fn api_versions_5_works_at_level_1_and_checks_the_node_id_unless_writes_are_forwarded() {
+fn api_versions_5_checks_the_node_id_unless_writes_are_forwarded() {
     const REBOOTSTRAP_REQUIRED: i16 = 129;
     let world = TestRuntime::new(7);
     world.block_on(async {
@@ -327,30 +300,6 @@ fn api_versions_5_works_at_level_1_and_checks_the_node_id_unless_writes_are_forw
             }
         }
     });
-}
-
-#[test]
-fn a_forwarded_request_may_have_the_version_of_any_supported_level() {
-    // UpdateFeatures version 2 without updates.
-    let frame = &[0, 57, 0, 2, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0];
-    for (max, expected) in [(NEW, Ok(true)), (OLD, Err(PeerRejection::Unsupported))] {
-        let world = TestRuntime::new(8);
-        world.block_on(async {
-            let broker = start(&world, &[max], Some(OLD)).await.remove(0);
-            let request = Forward {
-                client: "10.0.0.9:1".to_owned(),
-                listener: "PLAINTEXT".to_owned(),
-                user: "ANONYMOUS".to_owned(),
-                is_exempt: true,
-                credential: 0,
-                frame: bytes::Bytes::from_static(frame),
-            };
-            assert_eq!(
-                call_broker(&broker, request).await.map(|it| !it.is_empty()),
-                expected
-            );
-        });
-    }
 }
 
 #[test]
@@ -385,17 +334,10 @@ fn an_old_release_cannot_register() {
             is_unverified: false,
             after: Vec::new(),
         };
-        let mut testing = request.clone();
-        testing.release = Release {
-            version: "0.1.0+testing".to_owned(),
-            levels: LevelRange::up_to(NEW),
-        };
-        for request in [request, testing] {
-            assert_eq!(
-                call_broker(&brokers[0], request).await,
-                Err(PeerRejection::UnsupportedLevel(NEW))
-            );
-        }
+        assert_eq!(
+            call_broker(&brokers[0], request).await,
+            Err(PeerRejection::UnsupportedLevel(NEW))
+        );
     });
 }
 

@@ -147,13 +147,11 @@ async fn metadata_and_records(
             offset
         );
     }
-    if level >= ClusterLevel::SHARE_GROUPS {
-        assert_eq!(
-            state.group_configs("share")["share.auto.offset.reset"],
-            "earliest"
-        );
-        share_state(broker).await;
-    }
+    assert_eq!(
+        state.group_configs("share")["share.auto.offset.reset"],
+        "earliest"
+    );
+    share_state(broker).await;
 }
 
 async fn share_state(broker: &TestBroker) {

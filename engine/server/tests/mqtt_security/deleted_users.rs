@@ -46,19 +46,17 @@ async fn connect(
 }
 
 #[test]
-fn a_deletion_discards_the_wills_of_password_logins_at_every_level() {
-    for (nodes, level) in [(1, "1"), (1, "2"), (3, "2")] {
-        with_settings(nodes, &[("initial.cluster.level", level)], async |world| {
-            let mut observer = world.observer().await;
-            drop(connect(world, SASL_PORT, "alice", "delayed", 20).await);
-            drop(connect(world, CERTIFICATE_PORT, "alice", "certificate", 20).await);
-            let mut open = connect(world, SASL_PORT, "alice", "open", 0).await;
-            set_user(world, "alice", None).await;
-            assert_eq!(open.next().await, "DISCONNECT 87");
-            world.pass(30).await;
-            assert_eq!(observer.rest().await, ["certificate"]);
-        });
-    }
+fn a_deletion_discards_the_wills_of_password_logins() {
+    on_both(async |world| {
+        let mut observer = world.observer().await;
+        drop(connect(world, SASL_PORT, "alice", "delayed", 20).await);
+        drop(connect(world, CERTIFICATE_PORT, "alice", "certificate", 20).await);
+        let mut open = connect(world, SASL_PORT, "alice", "open", 0).await;
+        set_user(world, "alice", None).await;
+        assert_eq!(open.next().await, "DISCONNECT 87");
+        world.pass(30).await;
+        assert_eq!(observer.rest().await, ["certificate"]);
+    });
 }
 
 #[test]

@@ -144,22 +144,6 @@ fn a_client_that_finds_the_queue_of_presence_events_full_gets_its_record_later()
 }
 
 #[test]
-fn at_level_1_a_subscriber_gets_only_new_presence_records() {
-    let settings = [
-        ("mqtt.presence.enable", "true"),
-        ("initial.cluster.level", "1"),
-    ];
-    with_settings(3, &settings, async |world| {
-        let mut reader = world.connect(1, clean("admin", "reader")).await;
-        world.pass(3).await;
-        reader.subscribe(&["$presence/#"], 1).await;
-        let _lamp = world.connect(2, clean("bob", "lamp")).await;
-        assert_eq!(reader.rest().await, ["$presence/lamp"]);
-        assert!(world.log().contains("needs cluster level 2"));
-    });
-}
-
-#[test]
 fn a_will_may_use_a_part_of_the_reserve_of_the_disk_and_a_publish_may_not() {
     on_both(async |world| {
         let mut observer = world.observer().await;

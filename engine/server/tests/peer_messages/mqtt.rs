@@ -105,14 +105,10 @@ pub(super) fn presence() -> Vec<Vec<Sample>> {
         }],
         next: Some(key.clone()),
     };
-    let mut all = vec![
+    vec![
         exchange(operation(start), [acquired]),
         exchange(operation(list), [online]),
-    ];
-    for sample in all.iter_mut().flatten() {
-        sample.level = ClusterLevel::DYNAMIC_PRESENCE;
-    }
-    all
+    ]
 }
 
 pub(super) fn filtered_read() -> Vec<Vec<Sample>> {

@@ -79,7 +79,10 @@ pub(super) fn all() -> Vec<Vec<Sample>> {
 fn upgrade_status() -> UpgradeStatus {
     let release = Release {
         version: "0.2.0".to_owned(),
-        levels: LevelRange::up_to(ClusterLevel(2)),
+        levels: LevelRange {
+            min: ClusterLevel(1),
+            max: ClusterLevel(2),
+        },
     };
     let node = |id, release, is_fenced| NodeRelease {
         id: BrokerId(id),
@@ -87,7 +90,7 @@ fn upgrade_status() -> UpgradeStatus {
         is_fenced,
     };
     UpgradeStatus {
-        level: ClusterLevel::FIRST,
+        level: ClusterLevel(1),
         nodes: vec![node(3, Some(release), false), node(4, None, true)],
     }
 }

@@ -277,29 +277,23 @@ fn a_backup_with_forged_contents_and_a_matching_crc_is_rejected() {
 }
 
 #[test]
-fn nothing_is_backed_up_unless_all_brokers_have_the_key_and_level_2() {
-    let key = ("backup.encryption.key", KEY);
-    let old = [key, ("testing.cluster.level.max", "1")];
-    let cases: [([&[_]; 3], _); 2] = [
-        (
-            [&[("backup.encryption.key", OTHER_KEY)], &[key], &[key]],
-            "the same backup.encryption.key",
-        ),
-        ([&old; 3], "level 2"),
-    ];
-    for (own, why) in cases {
-        let config = |node: u8| {
-            NodeConfig::member(node, 3, &[SETTINGS, own[usize::from(node) - 1]].concat())
-        };
-        run_on([1, 2, 3].map(config), async |world| {
-            let error = world
-                .admin(CreateBackup { is_full: false })
-                .await
-                .unwrap_err();
-            assert!(error.to_string().contains(why), "{error}");
-            assert_eq!(world.warnings(), "object_store_failing");
-        });
-    }
+fn nothing_is_backed_up_unless_all_brokers_have_the_key() {
+    let config = |(node, key)| {
+        let own = [("backup.encryption.key", key)];
+        NodeConfig::member(node, 3, &[SETTINGS, &own].concat())
+    };
+    let nodes = [(1, OTHER_KEY), (2, KEY), (3, KEY)].map(config);
+    run_on(nodes, async |world| {
+        let error = world
+            .admin(CreateBackup { is_full: false })
+            .await
+            .unwrap_err();
+        assert!(
+            error.to_string().contains("the same backup.encryption.key"),
+            "{error}"
+        );
+        assert_eq!(world.warnings(), "object_store_failing");
+    });
 }
 
 #[test]

@@ -12,7 +12,6 @@ use highwater_protocol_kafka::message::messages::{
     OffsetCommitResponse, TransactionalId,
 };
 use highwater_runtime::task::timeout;
-use highwater_types::ClusterLevel;
 
 use super::*;
 
@@ -37,11 +36,8 @@ const HIDDEN: &str = "hidden";
 const REQUESTS_PER_VERSION: usize = 150;
 
 pub(super) fn versions() -> impl Iterator<Item = (ApiKey, i16)> {
-    APIS.iter().flat_map(|api| {
-        let released = (api.served_min..=api.served_max)
-            .filter(|it| api.level_of(*it) <= ClusterLevel::LATEST);
-        released.map(|version| (api.key, version))
-    })
+    APIS.iter()
+        .flat_map(|api| (api.served_min..=api.served_max).map(|version| (api.key, version)))
 }
 
 /// A request about the topic, group or transactional id `known`, or about one that does not exist.

@@ -13,7 +13,6 @@ use kafka_protocol::messages::{
 use super::{Inspected, Inspector, NAME};
 use crate::client::admin::TOPIC;
 use crate::client::wire::{only, text, topic};
-use crate::plan::release::NEW;
 
 const INVALID_REQUEST: i16 = 42;
 const BROKER_ID_NOT_REGISTERED: i16 = 102;
@@ -28,25 +27,12 @@ impl Inspector {
             .with_client_software_name(text(NAME))
             .with_client_software_version(text("1"));
         let broker = self.any_broker();
-        let node = self.run.cluster.node(broker).clone();
-        let level = || node.broker().map(|it| it.level());
-        let before = level();
         let response = self.call(broker, &request).await?;
         if self.has_code("ApiVersions", response.error_code, &[0]) {
             let listed = response.api_keys.iter();
             let listed = Vec::from_iter(listed.map(|api| (api.api_key, api.max_version)));
-            let served = |level| {
-                Vec::from_iter(
-                    APIS.iter()
-                        .filter_map(|api| Some((api.key as i16, api.version_max_at(level)?))),
-                )
-            };
-            // The broker's level may have risen during the request.
-            let lowest = self.run.plan.initial_level();
-            let levels = [before.unwrap_or(lowest), level().unwrap_or(NEW)];
-            let level = levels[usize::from(listed != served(levels[0]))];
-            let what = "ApiVersions, keys and newest versions";
-            self.expect_equal(what, listed, served(level));
+            let served = Vec::from_iter(APIS.iter().map(|api| (api.key as i16, api.served_max)));
+            self.expect_equal("ApiVersions, keys and newest versions", listed, served);
         }
         Ok(())
     }

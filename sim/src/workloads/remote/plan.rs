@@ -14,9 +14,9 @@ use crate::plan::{Plan, RemotePlan, WorkloadPlan, one_of, pick, pick_ms};
 const REMOTE_PERMILLE: u32 = 250;
 
 impl Plan {
-    /// Adds a store for backups, encryption and scheduled verification, which need cluster level 2.
+    /// Adds a store for backups, encryption and scheduled verification.
     fn add_backup_options(&mut self) {
-        if self.upgrades() || self.remote.is_none_or(|it| it.backup_pause_max.is_none()) {
+        if self.remote.is_none_or(|it| it.backup_pause_max.is_none()) {
             return;
         }
         let rng = &mut stream(self.seed, "plan.backup-options");

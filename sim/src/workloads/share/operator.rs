@@ -6,7 +6,6 @@ use std::time::Duration;
 use highwater_metadata::state::MetadataState;
 use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
-use highwater_types::ClusterLevel;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
@@ -115,10 +114,7 @@ impl Operator {
                     .filter(|it| !state.group_configs(SHARE_GROUP).contains_key(it.0)),
             )
         };
-        let Some(state) = cluster
-            .latest_metadata()
-            .filter(|it| it.level() >= ClusterLevel::SHARE_GROUPS)
-        else {
+        let Some(state) = cluster.latest_metadata() else {
             return false;
         };
         for (key, value) in missing(&state) {
@@ -138,10 +134,9 @@ impl Operator {
             }
         }
         missing(&state).is_empty()
-            && cluster.brokers().all(|(_, it)| {
-                it.level() >= ClusterLevel::SHARE_GROUPS
-                    && missing(&it.metadata().state()).is_empty()
-            })
+            && cluster
+                .brokers()
+                .all(|(_, it)| missing(&it.metadata().state()).is_empty())
     }
 
     fn next_change_at(&mut self) -> Duration {

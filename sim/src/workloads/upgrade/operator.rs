@@ -32,13 +32,7 @@ pub(crate) fn finalize(run: &Rc<Run>, index: usize, node: u8, lasts: Duration) {
     let (spawner, run) = (run, Rc::clone(run));
     spawner.spawn(name.clone(), async move {
         loop {
-            // Version 2 needs the new level.
-            let is_new = run
-                .cluster
-                .node(node)
-                .broker()
-                .is_some_and(|it| it.level() == NEW);
-            let version = pick(&mut rng, 0, 1 + u64::from(is_new)) as i16;
+            let version = pick(&mut rng, 0, 2) as i16;
             let sent_at = exec::now();
             run.state::<RefCell<LevelChecker>>()
                 .borrow_mut()

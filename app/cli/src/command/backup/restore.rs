@@ -6,7 +6,7 @@ use clap::Args;
 use highwater_metadata::StaticSettings;
 use highwater_metadata::settings::ENCRYPTION_KEY;
 use highwater_tools::backup::{RestoreOptions, Restored, restore};
-use highwater_types::{BrokerId, ClusterLevel, LevelRange};
+use highwater_types::{BrokerId, LevelRange};
 use serde_json::json;
 
 use super::source::StoreArgs;
@@ -181,16 +181,12 @@ fn print_notes(args: &RestoreArgs, restored: &Restored) {
         "warning: users that were deleted since the backup, old passwords and old ACLs are valid \
          again. Repeat those changes before clients can connect.",
     );
-    let replication = if restored.metadata.level() < ClusterLevel::REPLICATION_TARGETS {
-        "The backup has cluster level 1, so add replicas with `highwater cluster reassign`."
-    } else {
-        "The original replication factors return as brokers join: see `highwater cluster status`."
-    };
     output::note(&format!(
         "Start the broker with: highwater start --data-dir {} --node-id {}\n\
          Add --config with the original settings file: a backup does not have its listeners, \
          security and retention settings.\n\
-         Each partition has one replica. {replication}\n\
+         Each partition has one replica. The original replication factors return as brokers join: \
+         see `highwater cluster status`.\n\
          Restart all clients.",
         args.data_dir.display(),
         args.node_id

@@ -98,8 +98,8 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
             "id": node.id.0,
             "state": state_name(node),
             "version": release.map(|it| &it.version),
-            "level_min": release.map(|it| it.supported_levels().min.0),
-            "level_max": release.map(|it| it.supported_levels().max.0),
+            "level_min": release.map(|it| it.levels.min.0),
+            "level_max": release.map(|it| it.levels.max.0),
         })
     });
     let json = json!({
@@ -134,7 +134,7 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
 
 fn row(node: &NodeRelease) -> Vec<String> {
     let (version, levels) = match &node.release {
-        Some(it) => (it.version.clone(), it.supported_levels().to_string()),
+        Some(it) => (it.version.clone(), it.levels.to_string()),
         None => ("-".to_owned(), "-".to_owned()),
     };
     vec![

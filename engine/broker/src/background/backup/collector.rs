@@ -21,9 +21,8 @@ use highwater_metadata::MetadataState;
 use highwater_protocol_peer::PeerRejection;
 use highwater_remote::{CONTENTS_DIR, ClusterStore, ObjectId};
 use highwater_runtime::{ObjectError, ObjectErrorKind};
-use highwater_types::{ClusterLevel, Extent, ObjectName, ObjectWriter, TopicId, TopicIdPartition};
+use highwater_types::{Extent, ObjectName, ObjectWriter, TopicIdPartition};
 
-use super::salvage::is_ahead;
 use crate::background::remote::{Activity, PROBE_PREFIX, RemoteError, RemoteStore, StoreRole};
 use crate::base::context::BrokerContext;
 
@@ -53,8 +52,6 @@ pub(super) struct Collector {
     /// The objects of store checks that the previous pass found.
     probes: Vec<String>,
     pass_count: u64,
-    /// The tiered topics that this process has seen at level 1, whose metadata forgets deleted ones.
-    seen_topics: BTreeSet<TopicId>,
 }
 
 impl Collector {
@@ -72,7 +69,6 @@ impl Collector {
             clean: BTreeMap::new(),
             probes: Vec::new(),
             pass_count: 0,
-            seen_topics: BTreeSet::new(),
         }
     }
 
@@ -84,13 +80,9 @@ impl Collector {
                 ctx.runtime.mono(),
                 Duration::from_millis(ctx.settings().remote.delete_delay_ms),
             );
-            self.observe_topics(&ctx.metadata.state());
             if !ctx.metadata.is_controller() {
                 self.store.end_problem(self.activity, now);
-                self = Self {
-                    seen_topics: self.seen_topics,
-                    ..Self::new(&ctx, &self.store, self.role)
-                };
+                self = Self::new(&ctx, &self.store, self.role);
                 passed_at = None;
             } else if passed_at.is_none_or(|at| now - at >= delay.min(pause_max))
                 && !self.awaits_backup(&ctx.metadata.state())
@@ -104,10 +96,7 @@ impl Collector {
                 match passed {
                     Ok(())
                     | Err(
-                        RemoteError::Peer(_)
-                        | RemoteError::NotConfigured
-                        | RemoteError::NeedsUpgrade
-                        | RemoteError::OtherOwner,
+                        RemoteError::Peer(_) | RemoteError::NotConfigured | RemoteError::OtherOwner,
                     ) => self.store.end_problem(self.activity, now),
                     Err(RemoteError::Store(error)) if error.is_damage() => {
                         let advice = "No object is deleted until that backup is: see `highwater backup list` and `backup delete`";
@@ -122,51 +111,29 @@ impl Collector {
         }
     }
 
-    fn observe_topics(&mut self, state: &MetadataState) {
-        if state.level() < ClusterLevel::STORE_TOKEN {
-            self.seen_topics
-                .extend(state.topics().filter(|it| it.is_tiered()).map(|it| it.id));
-        }
-    }
-
     /// Whether `names`, the unreferenced objects of `key`, may belong to a copy of this cluster. Reports that.
-    async fn are_foreign(
+    fn are_foreign(
         &self,
         store: &ClusterStore,
         state: &MetadataState,
         key: TopicIdPartition,
         names: &[ObjectName],
-    ) -> Result<bool, PeerRejection> {
+    ) -> bool {
         let is_known = store.is_standalone()
             || state.partition_by_id(key).is_some()
-            || self.seen_topics.contains(&key.topic)
             || state.released_tiers().contains(&key.topic);
-        let has_future = |state: &MetadataState| {
-            let tier = state.tier(key).cloned().unwrap_or_default();
-            // Without a token, versions that this cluster cannot have proposed are the only sign.
-            state.level() < ClusterLevel::STORE_TOKEN
-                && state.recovery_id().count == 0
-                && state.partition_by_id(key).is_some()
-                && names.iter().any(|it| is_ahead(it, &tier, 1))
-        };
-        let why = if !is_known
-            && names
-                .iter()
-                .any(|it| matches!(it.writer, ObjectWriter::Tier { .. }))
-        {
-            "of a topic that this cluster does not know. Delete them if no cluster needs them"
-        } else if has_future(state) && has_future(&*self.current_state().await?) {
-            "that are newer than this cluster's metadata. It may be running on a copy of a data directory"
-        } else {
-            return Ok(false);
-        };
+        let is_of_tier = |name: &ObjectName| matches!(name.writer, ObjectWriter::Tier { .. });
+        if is_known || !names.iter().any(is_of_tier) {
+            return false;
+        }
         self.ctx.runtime.mark("remote.foreign-objects");
         let dir = store.key(&format!("logs/{}-{}", key.topic, key.partition));
-        self.store.report(
-            self.activity,
-            format!("keeping {dir}, which has objects {why}"),
+        let problem = format!(
+            "keeping {dir}, which has objects of a topic that this cluster does not know. Delete \
+             them if no cluster needs them"
         );
-        Ok(true)
+        self.store.report(self.activity, problem);
+        true
     }
 
     async fn delete(
@@ -233,7 +200,7 @@ impl Collector {
                 }
                 names => names?,
             };
-            if self.are_foreign(&store, &state, key, &names).await? {
+            if self.are_foreign(&store, &state, key, &names) {
                 continue;
             }
             clean.extend(names.is_empty().then_some((key, digest)));

@@ -66,13 +66,9 @@ fn version_of(name: &ObjectName) -> Option<(u32, u64)> {
     }
 }
 
-/// Whether `name` was written for a version of `tier` that is more than `distance` ahead.
-pub(super) fn is_ahead(name: &ObjectName, tier: &Tier, distance: u64) -> bool {
-    version_of(name)
-        > Some((
-            tier.extended_in.0 / SKIPPED_EPOCHS,
-            tier.sequence.saturating_add(distance),
-        ))
+/// Whether `name` was written for a later version of `tier`.
+fn is_ahead(name: &ObjectName, tier: &Tier) -> bool {
+    version_of(name) > Some((tier.extended_in.0 / SKIPPED_EPOCHS, tier.sequence))
 }
 
 /// The root of the newest version after `tier` whose manifest is intact.
@@ -82,7 +78,7 @@ async fn newer_root(
     tier: &Tier,
 ) -> Result<Option<Extent>, ObjectError> {
     let mut names = store.names(key).await?;
-    names.retain(|it| it.kind == ObjectKind::Manifest && is_ahead(it, tier, 0));
+    names.retain(|it| it.kind == ObjectKind::Manifest && is_ahead(it, tier));
     names.sort_by_key(version_of);
     // A version may have got no further than a page, which ends before the root of the previous one.
     let mut found = Vec::new();

@@ -14,7 +14,7 @@ use highwater_protocol_peer::PeerRejection;
 use highwater_remote::ClusterStore;
 use highwater_runtime::task::timeout;
 use highwater_runtime::{ObjectError, info};
-use highwater_types::{ClusterLevel, StoreToken};
+use highwater_types::StoreToken;
 
 use super::salvage::salvage_tiers;
 use super::{RETRY_BACKOFF, TICK};
@@ -90,10 +90,6 @@ impl TokenKeeper {
         match check.await {
             Ok(()) => Ok(true),
             Err(RemoteError::Peer(_)) => self.check_no_old_nodes().map(|()| false),
-            Err(RemoteError::OtherOwner) if state.level() < ClusterLevel::STORE_TOKEN => Err(
-                PeerRejection::impossible("that needs cluster level 2: finalize the upgrade first")
-                    .into(),
-            ),
             Err(RemoteError::OtherOwner) => {
                 let token = state.store_token();
                 self.commit(
@@ -146,7 +142,6 @@ impl TokenKeeper {
         match state.store_owner(greatest) {
             StoreOwner::Other => return self.store.check_owner(holder).await,
             StoreOwner::TakingOver => return self.take_over(store, &state, greatest).await,
-            StoreOwner::This if state.level() < ClusterLevel::STORE_TOKEN => return Ok(()),
             StoreOwner::This => {}
         }
         let own = state.store_token();
@@ -183,10 +178,6 @@ impl TokenKeeper {
             return Err(PeerRejection::NotController(None).into());
         }
         let own = state.store_token();
-        if state.level() < ClusterLevel::STORE_TOKEN {
-            salvage_tiers(&self.ctx, store).await?;
-            return Ok(store.write_token(own).await?);
-        }
         // Every attempt arrives at the same token, so a late write of a deposed controller is harmless.
         let nonce = own
             .nonce
@@ -200,7 +191,7 @@ impl TokenKeeper {
         } else {
             StoreToken { generation, nonce }
         };
-        // After a recovery at level 1, the metadata does not say yet that a takeover is in progress.
+        // Metadata without a token does not say yet that a takeover is in progress.
         self.commit(
             state,
             vec![MetadataRecord::StoreTokenChanged {
@@ -281,14 +272,10 @@ fn renewal(token: StoreToken) -> MetadataRecord {
     }
 }
 
-/// A number that changes with the tiers, the backups and the level, and when a takeover is requested.
+/// A number that changes with the tiers and the backups, and when a takeover is requested.
 fn change_count(state: &MetadataState) -> u64 {
     let is_taking_over = state.store_owner(state.store_token()) == StoreOwner::TakingOver;
-    let others = [
-        state.backups().last_id,
-        state.level().0.into(),
-        is_taking_over.into(),
-    ];
+    let others = [state.backups().last_id, is_taking_over.into()];
     state
         .tiers()
         .map(|(_, it)| it.sequence)

@@ -7,7 +7,7 @@ use highwater_protocol_peer::{PeerRejection, RecordVerification};
 use highwater_remote::{ClusterStore, FIRST_SALVAGE_ID};
 use highwater_runtime::task::Semaphore;
 use highwater_runtime::{Lock, error, info};
-use highwater_types::{ClusterLevel, Verification, VerifyCursor, VerifyStep};
+use highwater_types::{Verification, VerifyCursor, VerifyStep};
 
 use super::{RETRY_BACKOFF, TICK, has_passed};
 use crate::background::remote::{Activity, RemoteError, RemoteStore};
@@ -52,7 +52,6 @@ impl Verifier {
         let verified = state.verification().map(|it| &**it);
         let interval_ms = ctx.settings().remote.verify_interval_ms;
         if let Some(newest) = &state.backups().last
-            && state.level() >= ClusterLevel::STANDALONE_BACKUPS
             && is_due(newest.id, verified, interval_ms, ctx.runtime.wall_ms())
             && self.scheduled.lock().is_none()
         {
@@ -171,7 +170,7 @@ impl Verifier {
         let state = ctx.metadata.state();
         // The cluster never deletes the summary of a backup that the metadata has as the newest.
         let is_deleted = !is_listed && state.backups().last.as_ref().is_none_or(|it| it.id != id);
-        if is_deleted || state.level() < ClusterLevel::STANDALONE_BACKUPS {
+        if is_deleted {
             return Ok(());
         }
         if verification.damage.is_empty() {

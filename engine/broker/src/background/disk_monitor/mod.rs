@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use highwater_protocol_peer::{Handlers, ProbeDisk, ReportDisk};
 use highwater_runtime::{info, warn};
-use highwater_types::{ClusterLevel, DiskProblem};
+use highwater_types::DiskProblem;
 
 use self::detector::{Detector, is_outlier};
 use self::probe::Probe;
@@ -54,8 +54,7 @@ impl DiskMonitor {
     /// Starts the monitor's task if the disk may have a problem. Call it periodically.
     pub(crate) fn check(self: &Arc<Self>) {
         let ctx = &self.ctx;
-        if ctx.level() >= ClusterLevel::DISK_PROBLEMS
-            && (self.recorded().is_some() || ctx.disk_space.is_low() || self.has_slow_sync())
+        if (self.recorded().is_some() || ctx.disk_space.is_low() || self.has_slow_sync())
             && !self.is_running.swap(true, Ordering::Relaxed)
         {
             ctx.runtime.spawn("disk-monitor", Arc::clone(self).run());

@@ -16,7 +16,7 @@ use highwater_record::Corrupt;
 use highwater_remote::ClusterStore;
 use highwater_runtime::metrics::{Counter, KeyedCounter};
 use highwater_runtime::{Lock, LogLimiter, ObjectError, ObjectsConfig, error};
-use highwater_types::{BrokerId, ClusterLevel, TopicIdPartition};
+use highwater_types::{BrokerId, TopicIdPartition};
 
 pub(crate) use self::check::PROBE_PREFIX;
 pub(crate) use self::chunk_source::ChunkSource;
@@ -32,12 +32,6 @@ pub enum RemoteError {
     /// There is no store.
     #[error("no object store is configured: set the broker setting remote.storage.url")]
     NotConfigured,
-    /// Brokers of level 1 would write the backup elsewhere, and without encryption.
-    #[error(
-        "backup.storage.url and backup.encryption.key need cluster level 2: finalize the upgrade, or \
-         remove them from the settings file"
-    )]
-    NeedsUpgrade,
     /// A lost setting must not turn encryption off.
     #[error(
         "backup.encryption.key is not set, but {0} has encrypted backups. Set the key again. To turn \
@@ -243,11 +237,6 @@ impl RemoteStore {
             return Ok(client.store.clone());
         }
         let store = self.open_with(config)?;
-        if store.is_standalone()
-            && self.ctx.metadata.state().level() < ClusterLevel::STANDALONE_BACKUPS
-        {
-            return Err(RemoteError::NeedsUpgrade);
-        }
         self.clients.lock()[role as usize] = Some(Client {
             config: config.clone(),
             store: store.clone(),

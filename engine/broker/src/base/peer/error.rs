@@ -108,7 +108,7 @@ pub enum HandshakeError {
     /// The other side does not speak the peer protocol.
     #[error(
         "the other side does not speak the peer protocol; nodes connect to each other on a \
-         separate port, not on the client port, and must run release 0.1.0 or later"
+         separate port, not on the client port"
     )]
     NotAPeer,
     /// The address is this node's own.

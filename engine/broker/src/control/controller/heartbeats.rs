@@ -50,7 +50,7 @@ impl Controller {
             return Err(PeerRejection::NotController(None));
         }
         ctx.metadata
-            .check_levels(asked.release.supported_levels())
+            .check_levels(asked.release.levels)
             .await
             .map_err(level_rejection)?;
         reject_duplicate_id(ctx, from).await?;

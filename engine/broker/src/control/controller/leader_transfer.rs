@@ -121,7 +121,7 @@ impl TransferPreparer {
         select_biased(ready, overdue).await;
     }
 
-    /// A leader that is unreachable or runs an older release is not waited for.
+    /// A leader that is unreachable is not waited for.
     fn is_ready(&self, leader: BrokerId, request: PrepareTransfer) -> LocalBoxFuture<'_, bool> {
         Box::pin(async move {
             self.ctx

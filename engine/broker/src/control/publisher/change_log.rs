@@ -111,6 +111,7 @@ impl MetadataPublisher {
             | MetadataRecord::MockKeyGenerated { .. }
             | MetadataRecord::UsersInitialized
             | MetadataRecord::UserDeleted { .. }
+            | MetadataRecord::TestingMarker
             | MetadataRecord::GracePeriodGranted { .. }
             | MetadataRecord::ProducerIdsAllocated { .. }
             | MetadataRecord::BrokerRegistered { .. }

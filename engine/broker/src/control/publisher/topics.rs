@@ -66,6 +66,7 @@ impl MetadataPublisher {
                 | MetadataRecord::CredentialChanged { .. }
                 | MetadataRecord::UsersInitialized
                 | MetadataRecord::UserDeleted { .. }
+                | MetadataRecord::TestingMarker
                 | MetadataRecord::GracePeriodGranted { .. }
                 | MetadataRecord::GroupConfigured { .. }
                 | MetadataRecord::QuotasChanged { .. }

@@ -29,7 +29,7 @@ use crate::groups::{GroupType, Key, Protocol, Record, RecordError};
 /// All types of group have the same key, so that one record decides a group's type. The high bit
 /// of the version marks a consumer group.
 const HEADER_VERSION: u16 = 0x8001;
-/// The two high bits mark a share group, which has the same fields. From cluster level 2.
+/// The two high bits mark a share group, which has the same fields.
 const SHARE_HEADER_VERSION: u16 = 0xc001;
 const MEMBER_VERSION: u16 = 1;
 const TARGET_VERSION: u16 = 1;

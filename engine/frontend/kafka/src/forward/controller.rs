@@ -9,7 +9,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use highwater_broker::ControllerCallError;
 use highwater_metadata::acl::Identity;
 use highwater_protocol_kafka::message::messages::{ProduceRequest, RequestHeader as WireHeader};
-use highwater_protocol_kafka::message::{ApiKey, Request, StrBytes, api, decode_request};
+use highwater_protocol_kafka::message::{ApiKey, Request, StrBytes, decode_request};
 use highwater_protocol_peer::{PeerRejection, Response};
 use highwater_runtime::warn;
 use highwater_sasl::CredentialId;
@@ -23,7 +23,7 @@ use crate::client::{Caller, ClientSoftware};
 use crate::connection_memory::ConnectionMemory;
 use crate::context::Context;
 use crate::deadline::TIMEOUT_MAX;
-use crate::dispatch::{Handled, Origin, Reply, dispatch, encoded};
+use crate::dispatch::{Handled, Reply, dispatch, encoded};
 use crate::handlers::produce::{self, Progress};
 use crate::metrics::api_key;
 use crate::peer::Forward;
@@ -120,11 +120,7 @@ impl KafkaFrontend {
         let mut caller = self.forwarded_caller(&request).ok_or_else(invalid)?;
         let frame = request.frame;
         let key = api_key(&frame);
-        let level_max = self.broker.metadata().supported_levels().max;
         let mut reply = match decode_request(&frame) {
-            Ok((header, _)) if api::of(header.key).level_of(header.version) > level_max => {
-                return Err(PeerRejection::Unsupported);
-            }
             Ok((_, request)) if self.forwards(&request) => {
                 return Err(PeerRejection::NotController(
                     self.broker.metadata().controller(),
@@ -162,7 +158,7 @@ impl KafkaFrontend {
                 }
             }
             // Boxed: `dispatch` may forward the request in turn.
-            _ => Box::pin(dispatch(self, &mut caller, Origin::Broker, frame)).await,
+            _ => Box::pin(dispatch(self, &mut caller, frame)).await,
         };
         loop {
             match reply {

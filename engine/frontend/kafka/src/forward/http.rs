@@ -13,14 +13,13 @@ use highwater_broker::Broker;
 use highwater_broker::access::Router;
 use highwater_metadata::acl::Identity;
 use highwater_metadata::settings::{Interface, Protocol};
-use highwater_protocol_kafka::message::RequestHeader;
 use highwater_runtime::task::LocalBoxFuture;
 use highwater_types::BrokerId;
 
 use super::controller::forward_call;
 use super::produce::await_reply;
 use crate::KafkaFrontend;
-use crate::dispatch::{Origin, Reply, dispatch, is_enabled};
+use crate::dispatch::{Reply, dispatch};
 use crate::metrics::CoreCounters;
 
 const LISTENER_PREFIX: &str = "http:";
@@ -47,16 +46,11 @@ impl KafkaFrontend {
             let mut caller = self.forwarded_caller(&call)?;
             match broker_at(address).filter(|id| *id != self.broker.metadata().broker()) {
                 Some(id) => {
-                    if let Ok((header, _)) = RequestHeader::decode(&call.frame)
-                        && !is_enabled(self, &caller, &header)
-                    {
-                        return None;
-                    }
                     let response = router.call(id, call, REMOTE_TIMEOUT).await.ok()?.ok()?;
                     (!response.is_empty()).then_some(response)
                 }
                 None => {
-                    let reply = dispatch(self, &mut caller, Origin::Client, call.frame).await;
+                    let reply = dispatch(self, &mut caller, call.frame).await;
                     whole_frame(reply, &caller.counters).await
                 }
             }

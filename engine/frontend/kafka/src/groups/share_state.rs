@@ -5,9 +5,7 @@ use std::sync::Arc;
 use highwater_broker::{StateQuota, WritePriority};
 use highwater_coordinator::groups::{Event, GroupError, Response, ShareAccess};
 use highwater_protocol_peer::PeerRejection;
-use highwater_types::{
-    ClusterLevel, Principal, ShareLoadId, ShareStateRequest, ShareStateResponse,
-};
+use highwater_types::{Principal, ShareLoadId, ShareStateRequest, ShareStateResponse};
 
 use crate::KafkaFrontend;
 use crate::handlers::groups::unexpected_response;
@@ -30,11 +28,6 @@ pub(crate) async fn access_share_state(
             request,
         },
     ) = (&frontend.broker, call);
-    if broker.level() < ClusterLevel::SHARE_GROUPS {
-        return Err(PeerRejection::unavailable(
-            "the coordinator has not applied the cluster level yet",
-        ));
-    }
     let shard = frontend
         .groups
         .shard(&group)

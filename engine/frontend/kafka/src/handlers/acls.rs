@@ -20,7 +20,6 @@ use highwater_protocol_kafka::message::messages::{
     CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse,
     DescribeAclsRequest, DescribeAclsResponse,
 };
-use highwater_types::ClusterLevel;
 
 use super::topics::{ApiError, error_fields, text};
 use crate::KafkaFrontend;
@@ -87,20 +86,12 @@ pub(crate) async fn create(
     if let Err(error) = require_authorizer(frontend) {
         return create_error(&request, &error);
     }
-    let level = frontend.broker.metadata().state().level();
-    let supported = |asked| {
+    let checked = |asked| {
         let acl = acl(asked)?;
-        check_host(&acl.host, level)?;
-        if acl.level() > level {
-            let why = format!(
-                "%u or %c within a topic level needs cluster level {}; finalize the upgrade first",
-                acl.level()
-            );
-            return Err((ResponseError::InvalidRequest, why));
-        }
+        check_host(&acl.host)?;
         Ok(acl)
     };
-    let acls: Vec<Result<_, ApiError>> = request.creations.iter().map(supported).collect();
+    let acls: Vec<Result<_, ApiError>> = request.creations.iter().map(checked).collect();
     let valid: Vec<Arc<Acl>> = acls.iter().flatten().cloned().collect();
     let committed = frontend.broker.metadata().create_acls(&valid).await;
     frontend.broker.await_propagation().await;
@@ -108,16 +99,11 @@ pub(crate) async fn create(
     create_response(acls.into_iter().map(|acl| acl.and(committed.clone())))
 }
 
-/// Validates the host of a new ACL. A stored ACL may have any host, which release 0.1.0 accepted.
-fn check_host(host: &str, level: ClusterLevel) -> Result<(), ApiError> {
-    let is_block = host.contains('/');
-    if host.is_empty() || is_block && cidr_block(host).is_none() {
+/// Validates the host of a new ACL. A stored ACL may have any host.
+fn check_host(host: &str) -> Result<(), ApiError> {
+    if host.is_empty() || host.contains('/') && cidr_block(host).is_none() {
         let why = "the host must be an IP address, a CIDR block or *";
         return Err((ResponseError::InvalidRequest, why.to_owned()));
-    }
-    if is_block && level < ClusterLevel::CIDR_ACLS {
-        let why = "a CIDR block needs cluster level 2; finalize the upgrade first";
-        return Err((ResponseError::UnsupportedVersion, why.to_owned()));
     }
     Ok(())
 }
@@ -259,16 +245,4 @@ fn known<T>(code: i8, parse: fn(i8) -> Option<T>, what: &str) -> Result<T, ApiEr
             format!("Invalid {what} {code}."),
         )
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_cidr_block_needs_cluster_level_2() {
-        assert!(check_host("10.0.0.1", ClusterLevel::FIRST).is_ok());
-        assert!(check_host("10.0.0.0/8", ClusterLevel::FIRST).is_err());
-        assert!(check_host("10.0.0.0/8", ClusterLevel::CIDR_ACLS).is_ok());
-    }
 }

@@ -25,13 +25,13 @@ use crate::context::Context;
 use crate::deadline::await_propagation;
 use crate::error_code::{ResponseError, WireCode};
 
-/// Kafka's features whose levels clients read, each with the cluster level that enables it. With
+/// Kafka's features whose levels clients read. With
 /// `transaction.version` 2, producers use the protocol of KIP-890 if they know it. `group.version` 1
 /// is KIP-848, and `share.version` 2 is KIP-932 with KIP-1191.
-const KAFKA_FEATURES: [(&str, i16, ClusterLevel); 3] = [
-    ("group.version", 1, ClusterLevel::FIRST),
-    ("share.version", 2, ClusterLevel::SHARE_GROUPS),
-    ("transaction.version", 2, ClusterLevel::FIRST),
+const KAFKA_FEATURES: [(&str, i16); 3] = [
+    ("group.version", 1),
+    ("share.version", 2),
+    ("transaction.version", 2),
 ];
 
 /// The first and the last value of `upgrade_type`; 2 is a safe downgrade.
@@ -58,19 +58,14 @@ pub(super) fn describe(
     );
     let known = KAFKA_FEATURES
         .into_iter()
-        .filter(|it| it.2 <= supported.max);
-    let known =
-        known.map(|(name, max, since)| (name, [0, if since <= level { max } else { 0 }, max]));
+        .map(|(name, level)| (name, [0, level, level]));
     for (name, [min, level, max]) in known.chain([own]) {
         let name = StrBytes::from_static_str(name);
         let finalized = FinalizedFeatureKey::default()
             .with_name(name.clone())
             .with_min_version_level(level)
             .with_max_version_level(level);
-        // As in Kafka, a disabled feature is not listed as finalized.
-        response
-            .finalized_features
-            .extend((level > 0).then_some(finalized));
+        response.finalized_features.push(finalized);
         // Clients of version 3 fail on a feature whose lowest level is 0 (KAFKA-17011).
         if min > 0 || version >= 4 {
             let supported = SupportedFeatureKey::default()
@@ -140,19 +135,10 @@ fn requested_level(
         return Err(format!("upgrade type {} is unknown", update.upgrade_type));
     }
     if &*update.feature != LEVEL_FEATURE {
-        let requested = update.max_version_level;
-        return match KAFKA_FEATURES
-            .into_iter()
-            .find(|it| it.0 == &*update.feature)
-        {
-            Some((_, _, since)) if since > current && requested == 0 => Ok(None),
-            // Finalizing cannot be undone, so it is never a side effect.
-            Some((_, max, since)) if since > current && requested == max => Err(format!(
-                "it is enabled by finalizing {LEVEL_FEATURE} {since}"
-            )),
-            Some((_, max, _)) if requested == max => Ok(None),
-            _ => Err(format!("only {LEVEL_FEATURE} can be changed")),
-        };
+        if KAFKA_FEATURES.contains(&(&*update.feature, update.max_version_level)) {
+            return Ok(None);
+        }
+        return Err(format!("only {LEVEL_FEATURE} can be changed"));
     }
     let level = u8::try_from(update.max_version_level).map_err(|_| "there is no such level")?;
     if level > current.0 && (update.allow_downgrade || update.upgrade_type != UPGRADE) {

@@ -137,7 +137,6 @@ impl<'a> Produce<'a> {
             broker,
             catalog: broker.catalog(),
             version,
-            level: broker.level(),
             mapping: Arc::clone(broker.metadata().state().mapping()),
             acks: match request.acks {
                 0 => Ok(Acks::None),

@@ -14,7 +14,7 @@ use crate::KafkaFrontend;
 use crate::context::Context;
 use crate::error_code::ResponseError;
 
-/// Handles ApiVersions: lists the APIs and versions of the cluster level.
+/// Handles ApiVersions: lists the APIs, their versions and the features.
 pub(crate) async fn handle(
     frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
@@ -32,17 +32,16 @@ pub(crate) async fn handle(
         client_software = client.software.as_str(),
         "received ApiVersions version {} from {}", context.version(), client.address
     );
-    let level = broker.level();
-    let keys = APIS.iter().filter_map(|api| {
-        let listed = ApiVersion::default()
+    let keys = APIS.iter().map(|api| {
+        ApiVersion::default()
             .with_api_key(api.key as i16)
-            .with_min_version(api.advertised_min);
-        Some(listed.with_max_version(api.version_max_at(level)?))
+            .with_min_version(api.advertised_min)
+            .with_max_version(api.served_max)
     });
     let mut response = ApiVersionsResponse::default().with_api_keys(keys.collect());
     if context.version() >= 3 {
         let supported = broker.metadata().supported_levels();
-        features::describe(level, supported, context.version(), &mut response);
+        features::describe(broker.level(), supported, context.version(), &mut response);
     }
     response
 }

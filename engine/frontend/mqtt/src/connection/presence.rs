@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use highwater_protocol_mqtt::QoS;
 use highwater_record::MqttFields;
-use highwater_types::{ClusterLevel, Offset, TopicId, TopicIdPartition};
+use highwater_types::{Offset, TopicId, TopicIdPartition};
 
 use super::Connection;
 use crate::delivery::message_set::MessageSetBuilder;
@@ -67,7 +67,7 @@ pub(super) async fn start(connection: Rc<Connection>) -> Result<(), Rejection> {
 
 async fn try_start(connection: &Connection) -> bool {
     let hub = &connection.hub;
-    if !is_due(connection) || hub.ctx.broker.level() < ClusterLevel::DYNAMIC_PRESENCE {
+    if !is_due(connection) {
         return false;
     }
     // Set before the request is sent, so that the connection reports its end whatever the outcome.
@@ -89,15 +89,6 @@ async fn try_start(connection: &Connection) -> bool {
 /// Reads the next page of the online clients for `scan`. After `None`, retry with a backoff.
 pub(super) async fn read_page(connection: &Connection, scan: &RetainedScan) -> Option<Page> {
     let hub = &connection.hub;
-    if hub.ctx.broker.level() < ClusterLevel::DYNAMIC_PRESENCE {
-        connection.log_unsupported(
-            "the list of online clients needs cluster level 2, so it gets only new presence records",
-        );
-        return Some(Page {
-            messages: None,
-            next: None,
-        });
-    }
     let page = list_online(&hub.frontend.store, &hub.router, &scan.filter, &scan.after).await?;
     let memory = &hub.delivery.memory;
     // Concurrent reads may have taken the memory.

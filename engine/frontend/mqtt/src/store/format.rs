@@ -62,9 +62,9 @@ pub(super) struct StoredWill {
     pub(super) deletion_count: Option<u32>,
 }
 
-/// A flag of a will that every level may store, because earlier releases ignore it.
+/// A flag of a will: its client logged in with a password.
 const HAS_PASSWORD: u8 = 1 << 3;
-/// A flag of a will that only occurs from level 2 on, because level 1 counts no deletions.
+/// A flag of a will: the deletion count of its user follows.
 const HAS_DELETION_COUNT: u8 = 1 << 4;
 
 /// Encodes the value of one filter, without the start offsets that `positions` have reached.

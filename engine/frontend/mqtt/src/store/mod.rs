@@ -35,10 +35,7 @@ use highwater_protocol_peer::{PeerRejection, Response};
 use highwater_runtime::metrics::Counter;
 use highwater_runtime::task::yield_now;
 use highwater_runtime::{Gauge, Lock, info};
-use highwater_types::{
-    BrokerId, ClusterLevel, ConnectionId, LeaderEpoch, SessionKey, SessionRequest, SessionResponse,
-    plant,
-};
+use highwater_types::{BrokerId, ConnectionId, LeaderEpoch, SessionKey, SessionRequest, plant};
 
 use crate::peer::{ListStoredSessions, SessionOperation};
 use rounds::{Outcome, RoundPublisher};
@@ -262,19 +259,7 @@ impl SessionStore {
         };
         // The sender has charged the quota, because only it can pause the client.
         let response = shard.submit_write(None, event).await;
-        Ok(self.at_cluster_level(response.map_err(PeerRejection::unavailable)?))
-    }
-
-    /// `response` in a form that every broker of the cluster can decode.
-    fn at_cluster_level(&self, response: SessionResponse) -> SessionResponse {
-        match response {
-            SessionResponse::AcquiredWithoutPresence { epoch, resumed }
-                if self.broker.level() < ClusterLevel::DYNAMIC_PRESENCE =>
-            {
-                SessionResponse::Acquired { epoch, resumed }
-            }
-            response => response,
-        }
+        response.map_err(PeerRejection::unavailable)
     }
 
     /// Handles [`ListStoredSessions`].

@@ -22,10 +22,8 @@ pub struct Limits {
     pub timestamps: Timestamps,
     /// Whether zstd is allowed, which requires Produce version 7 or later.
     pub zstd: bool,
-    /// Whether a compressed batch stores its size, which needs cluster level 2.
+    /// Whether a compressed batch stores its size.
     pub stores_compressed_len: bool,
-    /// Whether an uncompressed batch may store the CRC of its records, which needs cluster level 2.
-    pub stores_records_crc: bool,
 }
 
 impl Limits {
@@ -336,8 +334,7 @@ impl Records {
         });
         let attributes = header.attributes & attribute::DEFINED & !attribute::APPEND_TIME;
         let mut builder = BatchBuilder::new(flags, attributes, producer, reserve);
-        if limits.stores_records_crc
-            && header.record_count >= RECORDS_CRC_COUNT_MIN
+        if header.record_count >= RECORDS_CRC_COUNT_MIN
             && attributes & attribute::CODEC == 0
             && limits.timestamps != Timestamps::Append
         {

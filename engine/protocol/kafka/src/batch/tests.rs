@@ -24,7 +24,6 @@ const LIMITS: Limits = Limits {
     },
     zstd: true,
     stores_compressed_len: true,
-    stores_records_crc: true,
 };
 
 fn crc_seed() -> CrcSeed {

@@ -5,15 +5,12 @@ use std::fmt::Debug;
 
 use bytes::Bytes;
 use highwater_protocol_peer::{BadReason, DecodeError, Field, Input, Output, Request};
-use highwater_types::ClusterLevel;
 
 /// An encoded value.
 #[derive(Clone)]
 pub(crate) struct Sample {
     pub name: String,
     pub bytes: Bytes,
-    /// The lowest cluster level at which it may be sent.
-    pub level: ClusterLevel,
     /// Decodes bytes as a value of the same type. The result tests whether that value round-trips.
     pub decode: fn(Bytes) -> Result<Box<dyn FnOnce() -> bool>, DecodeError>,
 }
@@ -39,7 +36,6 @@ impl Sample {
         Self {
             name,
             bytes,
-            level: ClusterLevel::FIRST,
             decode,
         }
     }
@@ -80,9 +76,9 @@ pub(crate) fn check(samples: &[Sample], file: &str) {
         let longer = [&bytes[..], &[0]].concat();
         assert_eq!(reason(longer.into()), Err(BadReason::Left(1)), "{name}");
     }
-    highwater_golden::check(file, |level| {
-        let samples = samples.iter().filter(|it| it.level <= level);
+    highwater_golden::check(file, |_| {
         samples
+            .iter()
             .map(|it| highwater_golden::line(&it.name, &it.bytes))
             .collect()
     });

@@ -11,7 +11,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_sim_runtime::stream;
 use highwater_testbed::ClientError;
-use highwater_types::ClusterLevel;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use rand_chacha::rand_core::RngCore;
@@ -180,8 +179,6 @@ impl LatencyProbe {
         let is_tolerated = has_spare
             && !state.is_reassigning()
             && !OperatorsPlan::has(plan, operators::ALTER_MIN_ISR)
-            && !plan.upgrades()
-            && cluster.latest_metadata()?.level() >= ClusterLevel::DISK_PROBLEMS
             && cluster.voters().len() > 2
             && other_fault.is_none_or(|at| exec::now() >= at + SETTLE_TIME);
         is_tolerated.then_some(node)

@@ -7,7 +7,6 @@ use std::time::Duration;
 use highwater_protocol_mqtt::{Packet, QoS, ReasonCode, Version};
 use highwater_sim_runtime::stream;
 use highwater_testbed::ClientError;
-use highwater_types::ClusterLevel;
 
 use super::FINISH_LIMIT;
 use crate::client::admin::BROKER;
@@ -39,7 +38,7 @@ pub(super) fn start(run: &Rc<Run>) {
 /// As [`presence_records::check`].
 pub(super) async fn finish(run: &Rc<Run>) -> Result<(), Failure> {
     let is_toggled = run.history.borrow().mqtt().presence.is_toggled;
-    if is_toggled && has_level(run) {
+    if is_toggled {
         spawn_subscriber(run, "watcher-last");
         let check = || presence_records::check(run.history.borrow().mqtt());
         let deadline = exec::now() + FINISH_LIMIT;
@@ -56,18 +55,11 @@ pub(super) async fn finish(run: &Rc<Run>) -> Result<(), Failure> {
     Ok(())
 }
 
-fn has_level(run: &Run) -> bool {
-    let state = run.cluster.latest_metadata();
-    state.is_some_and(|it| it.level() >= ClusterLevel::DYNAMIC_PRESENCE)
-}
-
 async fn toggle(run: Rc<Run>) {
     let rng = &mut stream(run.plan.seed, NAME);
     while run.phase.get() == Phase::Faults {
         exec::sleep(up_to(rng, Duration::from_secs(3))).await;
-        if has_level(&run) {
-            set(&run, pick(rng, 0, 3) > 0).await;
-        }
+        set(&run, pick(rng, 0, 3) > 0).await;
     }
 }
 

@@ -1,9 +1,7 @@
 //! Golden bytes of a consumer group's records, and a cut at every byte.
 
 use highwater_golden::line;
-use highwater_types::{
-    ClusterLevel, DeliveryFailure, DeliveryState, LeaderEpoch, Principal, ShareLoadId,
-};
+use highwater_types::{DeliveryFailure, DeliveryState, LeaderEpoch, Principal, ShareLoadId};
 
 use super::*;
 use crate::groups::consumer::ConsumerGroup;
@@ -13,16 +11,14 @@ use crate::groups::{ConsumerConfig, SharePartitionValue};
 
 #[test]
 fn the_records_and_the_topics_hash_are_golden() {
-    highwater_golden::check("consumer-groups", |level| {
+    highwater_golden::check("consumer-groups", |_| {
         let mut lines = vec![
             group_line(),
             member_line(),
             target_line(),
             topics_hash_line(),
         ];
-        if level >= ClusterLevel::SHARE_GROUPS {
-            lines.extend(share_lines());
-        }
+        lines.extend(share_lines());
         lines
     });
 }

@@ -21,7 +21,6 @@ use highwater_protocol_kafka::message::messages::{
     BrokerId, FindCoordinatorRequest, FindCoordinatorResponse,
 };
 use highwater_runtime::Runtime;
-use highwater_types::ClusterLevel;
 
 use crate::KafkaFrontend;
 use crate::authorization::DENIED;
@@ -88,8 +87,7 @@ async fn coordinator(
     key: &str,
 ) -> Result<(BrokerId, String, i32), (ResponseError, &'static str)> {
     let broker = &frontend.broker;
-    let is_share =
-        key_type == SHARE && context.version() >= 6 && broker.level() >= ClusterLevel::SHARE_GROUPS;
+    let is_share = key_type == SHARE && context.version() >= 6;
     let allowed = match key_type {
         GROUP => context.access.group(Operation::Describe, key),
         TRANSACTION => context.access.transaction(Operation::Describe, key),

@@ -10,9 +10,7 @@ use highwater_metadata::mapping::Mapping;
 use highwater_metadata::settings::{TimestampType, TopicSettings};
 use highwater_partition::{Acks, Appended, Partition, ProduceError};
 use highwater_protocol_kafka::batch::{self, BatchError, Limits, Timestamps};
-use highwater_types::{
-    ClusterLevel, LimitExceeded, ProducerIdAndEpoch, Resource, TopicIdPartition, plant,
-};
+use highwater_types::{LimitExceeded, ProducerIdAndEpoch, Resource, TopicIdPartition, plant};
 
 use crate::KafkaFrontend;
 use crate::compression::codec_of;
@@ -38,7 +36,6 @@ pub(super) struct Shared<'a> {
     pub(super) broker: &'a Arc<Broker>,
     pub(super) catalog: Arc<Catalog>,
     pub(super) version: i16,
-    pub(super) level: ClusterLevel,
     pub(super) mapping: Arc<Mapping>,
     pub(super) acks: Result<Acks, ResponseError>,
     /// The producer of the first transactional batch, if the request has a transactional id.
@@ -156,7 +153,7 @@ impl Shared<'_> {
             ));
         }
         let now_ms = self.broker.runtime().wall_ms();
-        let limits = limits(self.version, self.level, &topic.settings, now_ms);
+        let limits = limits(self.version, &topic.settings, now_ms);
         let mut scratch = self.frontend.scratch.take();
         let decoded = batch::decode(wire, &limits, &mut scratch);
         self.frontend.scratch.put(scratch);
@@ -290,7 +287,7 @@ impl Shared<'_> {
     }
 }
 
-fn limits(version: i16, level: ClusterLevel, settings: &TopicSettings, now_ms: i64) -> Limits {
+fn limits(version: i16, settings: &TopicSettings, now_ms: i64) -> Limits {
     let bytes = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
     let ms = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
     let (before, after) = (
@@ -305,9 +302,8 @@ fn limits(version: i16, level: ClusterLevel, settings: &TopicSettings, now_ms: i
             TimestampType::LogAppendTime => Timestamps::Append,
         },
         zstd: version >= 7,
-        stores_records_crc: level >= ClusterLevel::RECORDS_CRC,
         // Kafka counts the size in the topic's codec, for which the packed size stands in.
-        stores_compressed_len: level >= ClusterLevel::COMPRESSED_LEN
-            && codec_of(settings.compression).is_none_or(|it| it == batch::Codec::None),
+        stores_compressed_len: codec_of(settings.compression)
+            .is_none_or(|it| it == batch::Codec::None),
     }
 }

@@ -36,11 +36,12 @@ impl LogProducer {
         }
         self.partitions.entry(partition).or_default().next_number += records.len() as u64;
         let batch = self.client.recorded_batch(partition, &records);
-        // At level 1, the size of a compressed batch is an estimate.
-        if !self.run.plan.upgrades() {
-            let mut retention = self.run.retention.borrow_mut();
-            retention.on_batch(partition, batch.records.start, &records, batch.bytes.len());
-        }
+        self.run.retention.borrow_mut().on_batch(
+            partition,
+            batch.records.start,
+            &records,
+            batch.bytes.len(),
+        );
         self.client.enqueue(batch);
     }
 
