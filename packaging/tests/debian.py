@@ -120,12 +120,12 @@ def the_package_installs_serves_and_purges(base, work):
 
 
 def build_releases(machine):
-    """Derives two packages. /tmp/old.deb supports one cluster level less, and /tmp/new.deb has another default settings file."""
+    """Derives two packages. Unlike /tmp/old.deb, /tmp/new.deb supports the next cluster level, and has another default settings file."""
     machine.shell("cd /tmp && dpkg-deb --raw-extract current.deb old && dpkg-deb --raw-extract current.deb new")
-    level = json.loads(machine.shell("/tmp/new/usr/bin/highwater version -o json"))["level_max"] - 1
+    level = json.loads(machine.shell("/tmp/new/usr/bin/highwater version -o json"))["level_max"] + 1
     machine.shell(f"""
         cd /tmp
-        sed -i 's/^ExecStart=.*/& -c testing.cluster.level.max={level}/' old{UNIT}
+        sed -i 's/^ExecStart=.*/& -c testing.cluster.level.max={level}/' new{UNIT}
         sed -i 's/^Version: .*/&+1/' new/DEBIAN/control
         echo '# A new comment.' >> new{SETTINGS}
         dpkg-deb -Znone --build old old.deb

@@ -1,7 +1,8 @@
 """Under the Kafka and MQTT ledgers, three nodes are upgraded, rolled back, upgraded again and finalized.
 
-The old release is `--previous`, by default the binary under test. If the new one has no higher cluster level, the old
-one is limited to the level before (ADR 45).
+By default both releases are the binary under test, and the new one also supports the next cluster level, which only tests
+have (ADR 45). With `--previous`, that binary is the old release and the binary under test is the new one. The nodes then
+get the next level in one more rolling restart, so that there is always a level to finalize.
 """
 
 import json
@@ -30,7 +31,10 @@ WAIT_S = 120
 # The node that is upgraded first.
 CANARY = 3
 GROUPS = {"members": "classic", "kip-848": "consumer"}
-SHARE_APIS, SHARE_LEVEL = {76, 77, 78, 79, 90, 91, 92}, 2
+SHARE_APIS = {76, 77, 78, 79, 90, 91, 92}
+# The group setting that needs the next level.
+GATED_SETTING = "testing.next.level.label"
+INVALID_CONFIG = 40
 COORDINATOR_TOPICS = ("__consumer_offsets", "__transaction_state", "__mqtt_sessions")
 UPGRADE_SETTINGS = SETTINGS | {
     "offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 1, "mqtt.sessions.topic.num.partitions": 1,
@@ -48,7 +52,7 @@ def level_max(binary):
     return json.loads(run(binary, "version", "-o", "json"))["level_max"]
 
 
-def limit_to(level):
+def support_up_to(level):
     return f"-ctesting.cluster.level.max={level}"
 
 
@@ -57,13 +61,14 @@ def contents(directory, pattern):
 
 
 class Operator:
-    """Starts three nodes with the old release. `old` and `new` are (binary, flags, highest level)."""
+    """Starts three nodes with the old release. `old`, `new` and `next` are (binary, flags, highest level)."""
 
     def __init__(self, launcher, previous):
-        self.target = level_max(launcher.binary)
-        self.level = min(level_max(previous), self.target - 1)
-        self.old = previous, [limit_to(self.level)] if self.level < level_max(previous) else [], self.level
-        self.new = launcher.binary, [], self.target
+        released = level_max(launcher.binary)
+        self.level, self.target = level_max(previous or launcher.binary), released + 1
+        self.old = previous or launcher.binary, [], self.level
+        self.next = launcher.binary, [support_up_to(self.target)], self.target
+        self.new = (launcher.binary, [], released) if previous else self.next
         self.nodes = launcher.cluster(3, UPGRADE_SETTINGS, faults=True, listeners=("kafka", "mqtt"))
         self.arguments = {node: broker.arguments[1:] for node, broker in self.nodes.brokers.items()}
         for node in self.nodes.brokers:
@@ -101,7 +106,18 @@ class Operator:
             levels = {it["Name"]: it["MaxVersionLevel"] for it in response["FinalizedFeatures"]}
             equal(levels["highwater.version"], level, f"the level of node {node}")
             share = SHARE_APIS & {it["ApiKey"] for it in response["ApiKeys"]}, levels.get("share.version")
-            equal(share, (SHARE_APIS, 2) if level >= SHARE_LEVEL else (set(), None), f"the share APIs and share.version of node {node}")
+            equal(share, (SHARE_APIS, 2), f"the share APIs and share.version of node {node}")
+
+    def set_gated_setting(self):
+        """Returns the error code and the message."""
+        change = {"Name": GATED_SETTING, "ConfigOperation": 0, "Value": "next"}
+        group = {"ResourceType": 32, "ResourceName": "labelled", "Configs": [change]}
+        [result] = self.call(CANARY, "IncrementalAlterConfigs", 1, Resources=[group])["Responses"]
+        return result["ErrorCode"], result["ErrorMessage"]
+
+    def expect_gated_setting_rejected(self):
+        code, message = self.set_gated_setting()
+        assert code == INVALID_CONFIG and f"needs cluster level {self.target}" in message, (code, message)
 
     def move_to_canary(self, *topics):
         """Makes it the leader of partition 0 of each topic."""
@@ -218,9 +234,15 @@ def upgrade_and_roll_back_one(operator, workload):
     operator.restart(CANARY, operator.new)
     make_canary_controller(operator)
     make_canary_coordinator(operator)
-    assert "broker 1 supports at most" in operator.run("cluster upgrade finalize --yes", code=1)
     # The old command line works with a new broker.
-    assert "cannot be finalized" in run(operator.old[0], "cluster", "upgrade", "status", "-b", operator.nodes.brokers[CANARY].bootstrap)
+    status = run(operator.old[0], "cluster", "upgrade", "status", "-b", operator.nodes.brokers[CANARY].bootstrap)
+    if operator.new[2] > operator.level:
+        assert "cannot be finalized" in status, status
+        assert "broker 1 supports at most" in operator.run("cluster upgrade finalize --yes", code=1)
+    else:
+        assert "No node supports a higher one" in status, status
+    if operator.new == operator.next:
+        operator.expect_gated_setting_rejected()
     packed = force_roll_and_packing(operator)
     force_compaction(operator)
     force_raft_snapshot(operator)
@@ -242,30 +264,34 @@ def expect_old_release_rejected(operator):
     operator.nodes.kill(CANARY)
     operator.install(CANARY, *operator.old[:2])
     before = contents(broker.data, "**/*")
-    # The offline tools read no settings, so only a real old release rejects the data.
-    tools = [] if operator.old[1] else [[operator.old[0], "log", "verify", broker.data]]
-    for command in (broker.command(), *tools):
+    for command in (broker.command(), [operator.old[0], "log", "verify", broker.data]):
         assert f"the cluster level is {operator.target}" in run(*command, code=1, timeout_s=WAIT_S)
     changed = {path.name for path, _ in before.items() ^ contents(broker.data, "**/*").items()}
     equal(changed - {"LOCK"}, set(), "the files that the old release changed")
-    operator.start(CANARY, operator.new)
+    operator.start(CANARY, operator.next)
 
 
 @pytest.mark.alone
 def test_nothing_is_lost_or_duplicated_across_upgrades_and_rollbacks(launcher, pytestconfig):
-    operator = Operator(launcher, pytestconfig.option.previous or launcher.binary)
+    operator = Operator(launcher, pytestconfig.option.previous)
     nodes, workload = operator.nodes, Workload(operator.nodes)
     workload.await_progress("the old release")
     upgrade_and_roll_back_one(operator, workload)
-    for step, release in (("upgraded", operator.new), ("rolled back", operator.old), ("upgraded again", operator.new)):
+    steps = [("upgraded", operator.new), ("rolled back", operator.old), ("upgraded again", operator.new)]
+    if operator.new != operator.next:
+        steps.append(("support the next level", operator.next))
+    for step, release in steps:
         for node in nodes.brokers:
             operator.restart(node, release)
             if node == 2:
                 workload.await_progress(f"two nodes {step}")
         operator.expect_level(operator.level)
-        equal(operator.status()["can_finalize"], release == operator.new, "can_finalize")
+        equal(operator.status()["can_finalize"], release[2] > operator.level, "can_finalize")
+    operator.expect_gated_setting_rejected()
     equal(upgrade_command(nodes, "finalize", "--yes"), {"before": operator.level, "after": operator.target, "dry_run": False}, "the result")
     operator.expect_level(operator.target)
+    code, message = operator.set_gated_setting()
+    equal(code, 0, f"the error of setting {GATED_SETTING} ({message})")
     expect_old_release_rejected(operator)
     workload.await_progress("finalized")
     workload.load.stop()
@@ -275,8 +301,7 @@ def test_nothing_is_lost_or_duplicated_across_upgrades_and_rollbacks(launcher, p
 
 def test_a_single_node_waits_until_kafkas_tool_finalizes(launcher):
     nodes = launcher.cluster(faults=True)
-    broker, level = nodes.brokers[1], level_max(nodes.binary) - 1
-    broker.arguments.append(limit_to(level))
+    broker, level = nodes.brokers[1], level_max(nodes.binary)
     nodes.start()
 
     def finalize(*flags, code=0):
@@ -287,7 +312,7 @@ def test_a_single_node_waits_until_kafkas_tool_finalizes(launcher):
 
     nodes.stop()
     assert "not finalized" not in broker.log.read_text()
-    broker.arguments.remove(limit_to(level))
+    broker.arguments.append(support_up_to(level + 1))
     nodes.start()
     eventually(lambda: "not finalized" in broker.log.read_text(), "the reminder in the banner")
     assert "cannot be undone" in finalize(code=2), "it needs a confirmation"

@@ -150,14 +150,6 @@ def test_the_common_name_of_a_certificate_is_the_user_name(broker):
     assert publishable(client, ["user/hub", "user/lamp"]) == ["user/lamp"]
 
 
-def test_a_placeholder_within_a_level_needs_cluster_level_2(launcher):
-    world = start(EitherBroker(launcher, False), "", {"testing.cluster.level.max": 1})
-    (file := launcher.directory / "partial").write_text("pattern #\npattern deny dev-%u\n")
-    got = highwater(world, "acl", "import", file)
-    assert got.returncode != 0 and "needs cluster level 2" in got.stderr, got
-    assert publishable(world.connect(login=login("dev")), ["dev-dev"]) == []
-
-
 USERS = ("a", "b", "a/b", "$a", "a+")
 CLIENTS = [(None, "a"), (None, "+"), ("a", "b"), ("a", "b/a"), ("b", "$a"), ("b", "#"), ("a/b", "ab"), ("$a", "%u"), ("a+", "x-a")]
 LEVELS = ("a", "b", "ab", "x-a", "$a", "%u")

@@ -27,7 +27,7 @@ const GROUPS: &str = "
 ## Group settings
 
 The `consumer.*` keys apply to [consumer groups](../users/consumer-groups.md#settings) with `group.protocol=consumer`. Set them with `highwater group alter` or
-`kafka-configs.sh --alter --entity-type groups`. The `share.*` keys apply to share groups, and need [cluster level](upgrades.md) 2.
+`kafka-configs.sh --alter --entity-type groups`. The `share.*` keys apply to share groups.
 A number `share.NAME` must be within `group.share.min.NAME` and `group.share.max.NAME`. A broker default outside that range extends the range.
 
 ";
