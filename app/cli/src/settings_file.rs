@@ -7,7 +7,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use highwater_metadata::StaticSettings;
-use highwater_metadata::settings::{SettingError, SettingsLimits, broker_key, shown_value};
+use highwater_metadata::settings::{SettingError, SettingsLimits, broker_key, shown_key};
+use highwater_types::shown_secret_path;
 use toml::de::{DeTable, DeValue};
 
 use crate::units::setting::to_plain;
@@ -27,7 +28,11 @@ pub struct Entry {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FileError {
     /// The file cannot be read.
-    #[error("cannot read the settings file {}: {why}. Check the path.", path.display())]
+    // After `-c KEY= VALUE`, the value is taken for the path.
+    #[error(
+        "cannot read the settings file {}: {why}. Check the path.",
+        shown_secret_path(path)
+    )]
     Unreadable {
         /// The file.
         path: PathBuf,
@@ -104,7 +109,7 @@ pub fn read(path: &Path) -> Result<Vec<Entry>, FileError> {
     flatten("", table.get_ref(), &mut |key, at, value| {
         let value = as_text(value).map_err(|found| FileError::WrongType {
             place: place(at),
-            key: key.clone(),
+            key: shown_key(&key).into_owned(),
             found,
         })?;
         entries.push(Entry {
@@ -194,7 +199,11 @@ pub type LocatedSetting = (String, String, String);
 
 /// The setting of the option `-c KEY=VALUE`, with that option as its location.
 pub(crate) fn from_flag(key: &str, value: &str) -> (String, String, String) {
-    let place = format!("-c {key}={}", shown_value(key, value));
+    let place = match broker_key(key.trim()) {
+        Ok(known) => format!("-c {key}={}", known.kind.shown(value)),
+        // The value may be a secret under a misspelled key.
+        Err(_) => format!("-c {}", shown_key(key)),
+    };
     (place, key.to_owned(), value.to_owned())
 }
 

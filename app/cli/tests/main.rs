@@ -27,6 +27,7 @@ mod produce;
 mod quota;
 mod recover;
 mod scrub;
+mod secrets;
 mod secure;
 mod security;
 mod share_groups;

@@ -111,7 +111,7 @@ fn an_invalid_setting_is_reported_with_its_location_and_a_suggestion() {
     ];
     insta::assert_snapshot!(refusal(&args, 2, &[(&file, "FILE")]), @r#"
 highwater: FILE:4: Unknown broker setting "log.retenion.ms"; did you mean "log.retention.ms"?
--c nun.partitions=3: Unknown broker setting "nun.partitions"; did you mean "num.partitions"?
+-c nun.partitions: Unknown broker setting "nun.partitions"; did you mean "num.partitions"?
 -c num.partitions=many: Invalid value "many" for setting num.partitions: it must be a whole number from 1 to 2147483647
 `highwater config default` lists every setting.
 "#);

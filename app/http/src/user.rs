@@ -7,6 +7,8 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use highwater_metadata::acl::Identity;
 use highwater_metadata::settings::Listener;
 use highwater_server::logins::{Accepted, Logins};
+use highwater_types::Secret;
+use serde::{Deserialize, Deserializer};
 
 use crate::{ApiError, AppState};
 
@@ -43,11 +45,11 @@ pub(crate) enum Credentials {
     Connection(String),
     Password {
         user: String,
-        password: Vec<u8>,
+        password: Secret<Vec<u8>>,
     },
     /// A token from `/api/login`.
-    Session(String),
-    Jwt(String),
+    Session(Secret),
+    Jwt(Secret),
 }
 
 impl Credentials {
@@ -80,9 +82,9 @@ impl Credentials {
         let value = value.trim();
         if scheme.eq_ignore_ascii_case("Bearer") {
             return Some(if value.contains('.') {
-                Self::Jwt(value.to_owned())
+                Self::Jwt(value.into())
             } else {
-                Self::Session(value.to_owned())
+                Self::Session(value.into())
             });
         }
         if !scheme.eq_ignore_ascii_case("Basic") {
@@ -92,7 +94,7 @@ impl Credentials {
         let colon = decoded.iter().position(|byte| *byte == b':')?;
         Some(Self::Password {
             user: str::from_utf8(&decoded[..colon]).ok()?.to_owned(),
-            password: decoded[colon + 1..].to_vec(),
+            password: Secret::new(decoded[colon + 1..].to_vec()),
         })
     }
 
@@ -111,15 +113,17 @@ impl Credentials {
         match self {
             Self::Connection(user) => Ok(logins.identity(user, client)),
             Self::Password { user, password } => {
-                let checked = logins.check_password(client, user, password).await;
+                let checked = logins.check_password(client, user, password.expose()).await;
                 checked.map_err(|_| wrong_password())
             }
             Self::Session(token) => {
                 let ended = || unauthorized("The session has ended. Log in again.");
-                logins.check_session(client, token).ok_or_else(ended)
+                logins
+                    .check_session(client, token.expose())
+                    .ok_or_else(ended)
             }
             Self::Jwt(jwt) => {
-                let checked = logins.check_jwt(client, jwt).await;
+                let checked = logins.check_jwt(client, jwt.expose()).await;
                 checked.map_err(|error| unauthorized(&format!("{error}.")))
             }
         }
@@ -136,6 +140,12 @@ pub(crate) fn require_passwords(listener: &Listener) -> Result<(), ApiError> {
             "This listener accepts only OAuth tokens: see sasl.enabled.mechanisms.",
         ))
     }
+}
+
+/// Reads the password in a JSON body. An error does not quote the value.
+pub(crate) fn password<'de, D: Deserializer<'de>>(input: D) -> Result<Secret, D::Error> {
+    let text = String::deserialize(input).map(Secret::new);
+    text.map_err(|_| serde::de::Error::custom("the password must be a string"))
 }
 
 /// Does not tell an unknown user from a wrong password.

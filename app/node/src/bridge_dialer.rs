@@ -9,6 +9,7 @@ use highwater_real_runtime::RealNet;
 use highwater_real_runtime::tls::{self, TlsClient};
 use highwater_runtime::{NetBackend, NetError, NetFuture};
 use highwater_server::{BridgeDialer, Dialed};
+use highwater_types::Secret;
 
 const SETTING: &str = "mqtt.bridges";
 
@@ -65,7 +66,7 @@ impl HostDialer {
     }
 
     /// The content of the password file, without a final line break. MQTT allows 65,535 bytes.
-    fn password(&self, bridge: &BridgeDefinition) -> Result<Option<Vec<u8>>, NetError> {
+    fn password(&self, bridge: &BridgeDefinition) -> Result<Option<Secret<Vec<u8>>>, NetError> {
         let Some(path) = self.path(bridge.password_file.as_ref())? else {
             return Ok(None);
         };
@@ -75,7 +76,7 @@ impl HostDialer {
         read.map_err(|error| failed(format!("cannot read {path} ({SETTING}): {error}")))?;
         password.pop_if(|it| *it == b'\n');
         password.pop_if(|it| *it == b'\r');
-        Ok(Some(password))
+        Ok(Some(Secret::new(password)))
     }
 }
 

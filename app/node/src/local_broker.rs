@@ -78,7 +78,7 @@ impl LocalBroker {
         let members = Members::of(&settings)?;
         let cluster = members
             .as_ref()
-            .map(|it| it.config_with(vec![secret.to_vec()]));
+            .map(|it| it.config_with(vec![highwater_types::Secret::new(secret.to_vec())]));
         Ok(Self {
             number,
             directory: dir,

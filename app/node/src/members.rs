@@ -7,7 +7,7 @@ use highwater_broker::ClusterConfig;
 use highwater_metadata::settings::{Address, ClusterNode, Layers};
 use highwater_metadata::{StaticSettings, read_state_prefix};
 use highwater_runtime::Disk;
-use highwater_types::{BrokerId, LevelRange};
+use highwater_types::{BrokerId, LevelRange, Secret, shown_secret_path};
 
 use crate::{NodeError, host};
 
@@ -122,7 +122,7 @@ impl Members {
     }
 
     /// The engine's configuration of the cluster, with `secrets`.
-    pub(crate) fn config_with(&self, secrets: Vec<Vec<u8>>) -> ClusterConfig {
+    pub(crate) fn config_with(&self, secrets: Vec<Secret<Vec<u8>>>) -> ClusterConfig {
         let nodes = self.nodes.iter();
         ClusterConfig {
             nodes: nodes.map(|node| (node.id, node.address.addr())).collect(),
@@ -215,8 +215,9 @@ pub(crate) fn is_loopback(host: &str) -> bool {
     host.eq_ignore_ascii_case("localhost") || ip.is_ok_and(|ip| ip.to_canonical().is_loopback())
 }
 
-fn read_secrets(path: &str) -> Result<Vec<Vec<u8>>, NodeError> {
+fn read_secrets(path: &str) -> Result<Vec<Secret<Vec<u8>>>, NodeError> {
     let content = fs::read(path).map_err(|error| {
+        let path = shown_secret_path(path.as_ref());
         NodeError::usage(format!(
             "cannot read the cluster's secret from {path}: {error}. {CREATE_SECRET_HINT}."
         ))
@@ -225,7 +226,7 @@ fn read_secrets(path: &str) -> Result<Vec<Vec<u8>>, NodeError> {
 }
 
 /// Each line that is not blank is a secret. There are two during a rotation.
-fn parse_secrets(path: &str, content: &[u8]) -> Result<Vec<Vec<u8>>, NodeError> {
+fn parse_secrets(path: &str, content: &[u8]) -> Result<Vec<Secret<Vec<u8>>>, NodeError> {
     let lines = content.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
     let secrets: Vec<Vec<u8>> = lines
         .filter(|line| !line.is_empty())
@@ -250,7 +251,7 @@ fn parse_secrets(path: &str, content: &[u8]) -> Result<Vec<Vec<u8>>, NodeError> 
              are required to resist guessing. {CREATE_SECRET_HINT}."
         )));
     }
-    Ok(secrets)
+    Ok(secrets.into_iter().map(Secret::new).collect())
 }
 
 #[cfg(test)]
@@ -270,7 +271,7 @@ mod tests {
     fn a_secret_file_has_one_or_two_long_lines() {
         let (old, new) = ("o".repeat(16), "n".repeat(16));
         let parse = |text: &str| parse_secrets("f", text.as_bytes()).ok();
-        let both = [&old, &new].map(|secret| secret.as_bytes().to_vec());
+        let both = [&old, &new].map(|secret| Secret::new(secret.as_bytes().to_vec()));
         assert_eq!(parse(&old), Some(both[..1].to_vec()));
         assert_eq!(parse(&format!("{old}\r\n\n {new}\n")), Some(both.to_vec()));
         for invalid in [

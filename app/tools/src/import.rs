@@ -163,8 +163,7 @@ fn metadata_state(topics: Vec<Topic>, defaults: &Configs, next_producer_id: i64)
     let (first, end) = (0, next_producer_id);
     apply(MetadataRecord::ProducerIdsAllocated { first, end });
     for (key, value) in defaults {
-        let (key, value) = (key.clone(), Some(value.clone()));
-        let (broker, changes) = (None, vec![ConfigChange { key, value }]);
+        let (broker, changes) = (None, vec![ConfigChange::new(key, Some(value.clone()))]);
         apply(MetadataRecord::BrokerConfigured { broker, changes });
     }
     for topic in topics {

@@ -89,8 +89,8 @@ impl ClusterStore {
         let objects = runtime.open_objects(config)?;
         let cipher = config
             .encryption_key
-            .as_deref()
-            .map(Cipher::new)
+            .as_ref()
+            .map(|key| Cipher::new(key.expose()))
             .transpose();
         let cipher = cipher.map_err(|why| ObjectError {
             op: "open",

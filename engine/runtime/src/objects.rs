@@ -4,6 +4,7 @@ use std::fmt;
 use std::ops::Range;
 
 use bytes::Bytes;
+use highwater_types::Secret;
 
 use crate::handle::handle;
 use crate::task::LocalBoxFuture;
@@ -52,13 +53,13 @@ pub struct ObjectsConfig {
     /// The bucket's region.
     pub region: Option<String>,
     /// The access key id. Without it, the credentials come from the environment.
-    pub access_key_id: Option<String>,
+    pub access_key_id: Option<Secret>,
     /// The secret access key.
-    pub secret_access_key: Option<String>,
+    pub secret_access_key: Option<Secret>,
     /// Whether these are the settings `backup.storage.*`, and not `remote.storage.*`.
     pub is_backup_store: bool,
     /// `backup.encryption.key`. The caller of a backend encrypts the objects.
-    pub encryption_key: Option<String>,
+    pub encryption_key: Option<Secret>,
 }
 
 impl fmt::Debug for ObjectsConfig {

@@ -22,6 +22,7 @@ mod rebalance_phase;
 mod remote_log;
 mod replica;
 mod sealed;
+mod secret;
 mod session_key;
 mod share_state;
 mod topic_id_partition;
@@ -57,6 +58,7 @@ pub use rebalance_phase::RebalancePhase;
 pub use remote_log::{Extent, ObjectKind, ObjectName, ObjectWriter, RemoteLog, StoreToken, Tier};
 pub use replica::{ReplicaPosition, SegmentBoundary};
 pub use sealed::{SealedReport, SealedSegment};
+pub use secret::{HIDDEN, Secret, shown_secret_path};
 pub use session_key::SessionKey;
 pub use share_state::{
     DeliveryFailure, DeliveryState, ShareLoadId, ShareRange, ShareState, ShareStateRequest,

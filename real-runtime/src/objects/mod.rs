@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_metadata::settings::{Kind, shown_value};
+use highwater_metadata::settings::Kind;
 use highwater_runtime::{
     Lock, ObjectError, ObjectErrorKind, ObjectFuture, Objects, ObjectsBackend, ObjectsConfig,
 };
@@ -63,7 +63,7 @@ pub(crate) fn open(
     };
     let rejected = |why: String| ObjectError {
         op: "open",
-        url: shown_value("remote.storage.url", &config.url).to_owned(),
+        url: Kind::StoreUrl.shown(&config.url).to_owned(),
         kind: ObjectErrorKind::Rejected(why.replace(TIER_SETTINGS, settings)),
     };
     let url = Kind::StoreUrl

@@ -69,15 +69,12 @@ impl Bucket {
                 .map_err(|why| format!("the endpoint is invalid: {why}"))?;
             builder = builder.with_config(S3Endpoint, endpoint);
         }
-        match (
-            config.access_key_id.clone(),
-            config.secret_access_key.clone(),
-        ) {
+        match (&config.access_key_id, &config.secret_access_key) {
             (Some(key_id), Some(secret_key)) => {
                 // A session token in the environment belongs to another key.
                 let credential = AwsCredential {
-                    key_id,
-                    secret_key,
+                    key_id: key_id.expose().clone(),
+                    secret_key: secret_key.expose().clone(),
                     token: None,
                 };
                 builder =

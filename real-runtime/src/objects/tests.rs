@@ -87,8 +87,8 @@ fn config(endpoint: &str) -> ObjectsConfig {
         url: "s3://bucket/prefix".to_owned(),
         endpoint: Some(endpoint.to_owned()),
         region: Some("us-east-1".to_owned()),
-        access_key_id: Some("SECRET-ID".to_owned()),
-        secret_access_key: Some("SECRET-KEY".to_owned()),
+        access_key_id: Some("SECRET-ID".into()),
+        secret_access_key: Some("SECRET-KEY".into()),
         ..ObjectsConfig::default()
     }
 }

@@ -10,7 +10,7 @@ use highwater_metadata::settings::broker_key;
 use highwater_metadata::settings::{Address, NamedAddress, Protocol, SettingsLimits};
 use highwater_runtime::Runtime;
 use highwater_server::{Server, unless_rejected};
-use highwater_types::{BrokerId, ClusterLevel, Endpoint};
+use highwater_types::{BrokerId, ClusterLevel, Endpoint, Secret};
 
 use super::node::Node;
 use crate::plan::{Plan, counted, release};
@@ -242,6 +242,8 @@ fn cluster(plan: &Plan, me: u8) -> ClusterConfig {
         nodes: nodes.collect(),
         internal: format!("0.0.0.0:{PEER_PORT}"),
         // As during a rotation: the nodes have different secrets, and any two have one in common.
-        secrets: vec![vec![b'a' + me % 3], vec![b'a' + (me + 1) % 3]],
+        secrets: [me, me + 1]
+            .map(|it| Secret::new(vec![b'a' + it % 3]))
+            .into(),
     }
 }

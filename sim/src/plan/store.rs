@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use highwater_metadata::settings::{BACKUP_STORE_KEYS, ENCRYPTION_KEY};
+use highwater_metadata::settings::{BACKUP_STORE_KEYS, ENCRYPTION_KEY, SettingValue};
 use highwater_recovery::RestoreOptions;
 use highwater_runtime::ObjectsConfig;
 use highwater_types::{BrokerId, LevelRange};
@@ -72,9 +72,9 @@ impl Plan {
 
     /// The store to which the brokers write backups.
     pub(crate) fn backup_store(&self) -> ObjectsConfig {
-        let value = |key: &str| self.settings.get(key).cloned();
+        let value = |key: &str| Some(SettingValue::of(key, self.settings.get(key)?.clone()));
         ObjectsConfig {
-            encryption_key: value(ENCRYPTION_KEY),
+            encryption_key: value(ENCRYPTION_KEY).and_then(|it| it.secret().cloned()),
             ..BACKUP_STORE_KEYS.read(value).unwrap_or_else(store_config)
         }
     }

@@ -38,7 +38,7 @@ impl NodeConfig {
         let cluster = ClusterConfig {
             nodes: (1..=node_count).map(address).collect(),
             internal: format!("0.0.0.0:{PEER_PORT}"),
-            secrets: vec![b"a secret of tests".to_vec()],
+            secrets: vec![highwater_types::Secret::new(b"a secret of tests".to_vec())],
         };
         let id = node.to_string();
         let settings = [&[("node.id", id.as_str())], settings].concat();

@@ -6,6 +6,7 @@ use clap::error::{ContextKind, ErrorKind};
 use clap::{Args, CommandFactory, FromArgMatches};
 
 use super::Cli;
+use super::usage_error::hide_secrets;
 
 /// A Kafka topic, as an argument or as an option.
 #[derive(Args)]
@@ -54,9 +55,9 @@ pub fn parse(mut args: Vec<OsString>) -> Result<Cli, clap::Error> {
         // Clap advises to pass it as a value, so `pub a -r -- -n` would retain the payload "-n".
         Err(mut error) if error.kind() == ErrorKind::UnknownArgument => {
             error.remove(ContextKind::Suggested);
-            Err(error)
+            Err(hide_secrets(error, &args))
         }
-        Err(error) => Err(error),
+        Err(error) => Err(hide_secrets(error, &args)),
     }
 }
 

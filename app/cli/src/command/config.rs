@@ -3,13 +3,12 @@
 
 mod running;
 
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io::Write;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use highwater_metadata::settings::{Key, Update, effective_broker_keys, shown_value};
+use highwater_metadata::settings::{Key, Update, effective_broker_keys, shown_configs};
 use serde_json::json;
 
 use super::failure::Failure;
@@ -158,10 +157,7 @@ fn check(args: &CheckArgs) -> Result<(), Failure> {
         writeln!(terminal::stderr(), "{line}")?;
     }
     highwater_node::check_settings(&settings)?;
-    let values = settings.values().iter();
-    let values: BTreeMap<_, _> = values
-        .map(|(key, value)| (key, shown_value(key, value)))
-        .collect();
+    let values = shown_configs(settings.values());
     let rows: Vec<_> = values
         .iter()
         .map(|(key, value)| vec![key.to_string(), to_readable(key, value)])

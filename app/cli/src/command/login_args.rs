@@ -8,6 +8,7 @@ use highwater_client::login::{
     ClientConfig, Login, SECRET_BYTES_MAX, Sasl, Tls, read_secret, reason,
 };
 use highwater_sasl::Mechanism;
+use highwater_types::Secret;
 
 use super::failure::Failure;
 use super::{CLIENT_CONFIG, PASSWORD};
@@ -115,7 +116,7 @@ impl LoginArgs {
             return Ok(None);
         };
         let password = self.password(user, config)?;
-        if password.is_empty() || password.len() > SECRET_BYTES_MAX {
+        if password.expose().is_empty() || password.expose().len() > SECRET_BYTES_MAX {
             return Err(Failure::usage(format!(
                 "a password must have 1 to {SECRET_BYTES_MAX} bytes."
             )));
@@ -127,14 +128,14 @@ impl LoginArgs {
         }))
     }
 
-    fn password(&self, user: &str, config: &ClientConfig) -> Result<String, Failure> {
+    fn password(&self, user: &str, config: &ClientConfig) -> Result<Secret, Failure> {
         if let Some(path) = &self.password_file {
             return Ok(read_secret(path, "the password file")?);
         }
         // The password in the file is not sent on behalf of another user.
         let is_same_user = config.user.as_deref().is_none_or(|other| other == user);
         let configured = config.password.clone().filter(|_| is_same_user);
-        match configured.or_else(|| env::var(PASSWORD).ok()) {
+        match configured.or_else(|| env::var(PASSWORD).ok().map(Secret::new)) {
             Some(password) => Ok(password),
             None => prompt(
                 &format!("Password of {user}"),
@@ -148,13 +149,13 @@ impl LoginArgs {
 ///
 /// # Errors
 /// [`Failure::usage`], ending in `alternative`, without a terminal.
-pub(super) fn prompt(label: &str, alternative: &str) -> Result<String, Failure> {
+pub(super) fn prompt(label: &str, alternative: &str) -> Result<Secret, Failure> {
     let password = if super::terminal::is_stderr_terminal() {
         rpassword::prompt_password(format!("{label}: ")).map_err(|error| reason(&error))
     } else {
         Err("standard error is not a terminal".to_owned())
     };
-    password.map_err(|why| {
+    password.map(Secret::new).map_err(|why| {
         Failure::usage(format!(
             "cannot prompt for a password: {why}. {alternative}"
         ))

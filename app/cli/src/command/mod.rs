@@ -47,7 +47,8 @@ pub mod subscribe;
 pub mod terminal;
 pub mod topic;
 pub mod txn;
-pub mod user;
+pub mod usage_error;
+mod user;
 mod version;
 mod wait;
 

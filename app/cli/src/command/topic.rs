@@ -116,6 +116,10 @@ pub struct DescribeArgs {
 /// When there is no `=`.
 pub(super) fn key_value(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
+    // As part of another setting's value, the secret would be stored and logged.
+    if super::usage_error::names_secret(value) && value.contains('=') {
+        return Err("the value contains another setting: give each its own argument".to_owned());
+    }
     Ok((key.trim().to_owned(), value.to_owned()))
 }
 

@@ -10,6 +10,7 @@ use highwater_client::admin::{credential_name, user_name};
 use highwater_client::kafka::Client;
 use highwater_client::login::{Sasl, read_secret, shell_word};
 use highwater_sasl::Credential;
+use highwater_types::Secret;
 use serde_json::json;
 
 use super::confirm::confirmed;
@@ -157,10 +158,10 @@ fn set(args: &SetArgs) -> Result<(), Failure> {
     )?)
 }
 
-fn prompt_twice(name: &str) -> Result<String, Failure> {
+fn prompt_twice(name: &str) -> Result<Secret, Failure> {
     let ask = |label: &str| prompt(label, "Pass --new-password-file FILE.");
     let password = ask(&format!("New password of {name}"))?;
-    if password.is_empty() || password != ask("Repeat the password")? {
+    if password.expose().is_empty() || password != ask("Repeat the password")? {
         return Err(Failure::usage(
             "the passwords are empty or differ, so nothing was changed. Run the command again.",
         ));

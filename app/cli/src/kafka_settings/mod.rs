@@ -16,7 +16,7 @@ mod tests;
 
 use std::mem;
 
-use highwater_metadata::settings::{LISTENER_KEYS, SettingError, broker_key};
+use highwater_metadata::settings::{LISTENER_KEYS, SettingError, broker_key, shown_key};
 
 use crate::settings_environment::Variables;
 use crate::settings_file::LocatedSetting;
@@ -195,8 +195,7 @@ impl Property {
     /// A message about this property. A line that lost its continuation mark may start with a
     /// secret, so the key is shown only if it is spelled like a setting.
     fn line(&self, predicate: &str) -> String {
-        let is_plain = |it: char| matches!(it, 'a'..='z' | '0'..='9' | '.' | '_' | '-');
-        let is_dotted = self.key.contains('.') && self.key.chars().all(is_plain);
+        let is_dotted = self.key.contains('.') && shown_key(&self.key) == self.key;
         if is_dotted || is_setting(&self.key) {
             format!("{}: {} {predicate}", self.place, self.key)
         } else {

@@ -43,7 +43,7 @@ fn outcome(case: &str) -> Result<(Vec<String>, String), String> {
     let checked = settings_file::check(&[below, kafka, above]);
     let settings = checked.map_err(|errors| errors[0].to_string())?;
     let values = settings.values().iter();
-    let values = values.map(|(key, value)| format!("{key}={value}"));
+    let values = values.map(|(key, value)| format!("{key}={}", value.shown()));
     Ok((values.collect(), report.lines().join("\n")))
 }
 

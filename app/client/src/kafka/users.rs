@@ -52,13 +52,14 @@ impl Client {
     pub fn set_password(
         &mut self,
         user: &str,
-        password: &str,
+        password: &highwater_types::Secret,
         iterations: u16,
         grace_ms: u64,
     ) -> Result<(), ClientError> {
         let upsertions = ScramHash::ALL.map(|hash| {
             let salt: [u8; Credential::SALT_LEN] = random_bytes();
-            let salted = hash.salted_password(password.as_bytes(), &salt, iterations.into());
+            let salted =
+                hash.salted_password(password.expose().as_bytes(), &salt, iterations.into());
             ScramCredentialUpsertion::default()
                 .with_name(StrBytes::from_string(user.to_owned()))
                 .with_mechanism(hash as i8)

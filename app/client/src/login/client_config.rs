@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use highwater_types::Secret;
+
 use super::{LoginError, reason};
 
 /// The connection settings of a client configuration file. Other properties are ignored, so that
@@ -26,7 +28,7 @@ pub struct ClientConfig {
     /// `sasl.username`.
     pub user: Option<String>,
     /// `sasl.password`.
-    pub password: Option<String>,
+    pub password: Option<Secret>,
 }
 
 impl ClientConfig {
@@ -88,7 +90,7 @@ impl ClientConfig {
             "ssl.key.location" => self.key = text.map(PathBuf::from),
             "sasl.mechanism" | "sasl.mechanisms" => self.mechanism = text,
             "sasl.username" => self.user = text,
-            "sasl.password" => self.password = text,
+            "sasl.password" => self.password = text.map(Secret::new),
             // Ignoring these would connect with other trust or credentials than the file names.
             "sasl.jaas.config"
             | "ssl.truststore.location"
@@ -116,7 +118,7 @@ mod tests {
         let text = "# kcat\n\nsecurity.protocol = sasl_ssl\r\nlinger.ms=5\nsasl.password=a=b#c\n";
         let config = ClientConfig::parse(text).expect("it is valid");
         assert!(config.uses_tls && config.uses_sasl);
-        assert_eq!(config.password.as_deref(), Some("a=b#c"));
+        assert_eq!(config.password, Some("a=b#c".into()));
     }
 
     #[test]

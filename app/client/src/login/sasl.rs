@@ -8,13 +8,14 @@ use std::path::{Path, PathBuf};
 use highwater_sasl::{
     Mechanism, SaslError, ScramClient, ServerSignature, bearer_message, plain_message,
 };
+use highwater_types::{Secret, shown_secret_path};
 
 use super::{LoginError, random_bytes, reason};
 
 /// The longest password or token. MQTT cannot carry a longer field.
 pub const SECRET_BYTES_MAX: usize = u16::MAX as usize;
 
-/// The credentials of a login. It has no `Debug`, which would show the password.
+/// The credentials of a login.
 #[derive(Clone)]
 pub enum Sasl {
     /// PLAIN or SCRAM.
@@ -24,7 +25,7 @@ pub enum Sasl {
         /// The user name.
         user: String,
         /// At most [`SECRET_BYTES_MAX`] bytes.
-        password: String,
+        password: Secret,
     },
     /// OAUTHBEARER.
     Token {
@@ -83,7 +84,7 @@ pub struct Exchange<'a> {
 /// The message that the client waits for.
 enum Step<'a> {
     /// SCRAM's server-first message. Holds the password.
-    Challenge(ScramClient, &'a str),
+    Challenge(ScramClient, &'a Secret),
     /// SCRAM's server-final message.
     Signature(ServerSignature),
     /// An empty message, or else the reason for rejecting a token (RFC 7628, 3.2.2).
@@ -105,12 +106,13 @@ impl<'a> Exchange<'a> {
                 let (client, message) = ScramClient::start(*hash, user, random_bytes());
                 (Step::Challenge(client, password), message)
             }
-            Sasl::Password { user, password, .. } => {
-                (Step::Outcome, plain_message(user, password.as_bytes()))
-            }
+            Sasl::Password { user, password, .. } => (
+                Step::Outcome,
+                plain_message(user, password.expose().as_bytes()),
+            ),
             Sasl::Token { file } => {
                 let token = read_secret(file, "the token file")?;
-                (Step::Outcome, bearer_message(token.trim()))
+                (Step::Outcome, bearer_message(token.expose().trim()))
             }
         };
         let addr = addr.to_owned();
@@ -128,7 +130,7 @@ impl<'a> Exchange<'a> {
         };
         match mem::replace(&mut self.step, Step::Outcome) {
             Step::Challenge(client, password) => {
-                let response = client.respond(message, password.as_bytes());
+                let response = client.respond(message, password.expose().as_bytes());
                 let (signature, proof) = response.map_err(unverified)?;
                 self.step = Step::Signature(signature);
                 Ok(Some(proof))
@@ -149,7 +151,7 @@ impl<'a> Exchange<'a> {
 ///
 /// # Errors
 /// [`LoginError::File`], with `role` as the file's description.
-pub fn read_secret(path: &Path, role: &'static str) -> Result<String, LoginError> {
+pub fn read_secret(path: &Path, role: &'static str) -> Result<Secret, LoginError> {
     let mut text = String::new();
     // Leaves room for a line break, and for one byte that shows that the file is too long.
     let limit = SECRET_BYTES_MAX as u64 + 3;
@@ -158,9 +160,14 @@ pub fn read_secret(path: &Path, role: &'static str) -> Result<String, LoginError
         (Err(error), _) => reason(&error),
         (_, [] | [""]) => "it is empty".to_owned(),
         (_, [line]) if line.len() <= SECRET_BYTES_MAX && !line.contains('\0') => {
-            return Ok((*line).to_owned());
+            return Ok(Secret::from(*line));
         }
         _ => format!("expected one line of text, of at most {SECRET_BYTES_MAX} bytes"),
+    };
+    let path = if path.exists() {
+        path
+    } else {
+        shown_secret_path(path).as_ref()
     };
     let path = path.to_owned();
     Err(LoginError::File { path, role, why })
@@ -177,7 +184,7 @@ mod tests {
         let sasl = Sasl::Password {
             mechanism: Mechanism::Scram(ScramHash::Sha256),
             user: "alice".to_owned(),
-            password: "secret".to_owned(),
+            password: "secret".into(),
         };
         for server_final in ["", "v=AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA="] {
             let (mut exchange, first) = Exchange::start(&sasl, "h:1").expect("it reads no file");
@@ -199,7 +206,7 @@ mod tests {
             read_secret(&path, "a secret").ok()
         };
         for content in [" a b ", " a b \n", " a b \r\n"] {
-            assert_eq!(read(content).as_deref(), Some(" a b "));
+            assert_eq!(read(content), Some(" a b ".into()));
         }
         for content in ["", "\n", "a\nb", "a\0b", &"a".repeat(SECRET_BYTES_MAX + 1)] {
             assert_eq!(read(content), None);

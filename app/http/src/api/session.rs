@@ -48,7 +48,8 @@ async fn session(
 #[derive(Deserialize)]
 struct LoginRequest {
     user: String,
-    password: String,
+    #[serde(deserialize_with = "crate::user::password")]
+    password: highwater_types::Secret,
 }
 
 #[derive(Serialize)]
@@ -69,7 +70,9 @@ async fn log_in(
     }
     user::require_passwords(&client.listener)?;
     let log_in = state.engine.call(move |engine| async move {
-        let login = engine.logins.log_in(&client, &user, password.as_bytes());
+        let login = engine
+            .logins
+            .log_in(&client, &user, password.expose().as_bytes());
         let session = login.await.map_err(|_| user::wrong_password())?;
         Ok(LoginResponse {
             token: session.token,
@@ -88,7 +91,7 @@ async fn log_out(
     if let Ok(Credentials::Session(token)) = Credentials::of(&headers, &client) {
         let log_out = state
             .engine
-            .call(|engine| async move { engine.logins.log_out(&token) });
+            .call(|engine| async move { engine.logins.log_out(token.expose()) });
         log_out.await?;
     }
     Ok(StatusCode::NO_CONTENT)

@@ -3,7 +3,8 @@
 
 use highwater_kafka_log::metadata::ClusterMetadata;
 use highwater_metadata::settings::{
-    Configs, Layers, SettingError, Source, Support, TOPIC_KEYS, broker_key, topic_key,
+    BrokerConfigs, Configs, Layers, SettingError, SettingValue, Source, Support, TOPIC_KEYS,
+    broker_key, topic_key,
 };
 use highwater_metadata::{SettingsLimits, StaticSettings, Topic};
 
@@ -75,15 +76,24 @@ pub(super) struct Extent {
 }
 
 /// The broker settings that imported topics start with.
-pub(super) struct Defaults<'a> {
-    pub(super) statics: StaticSettings,
-    pub(super) cluster: &'a Configs,
+pub(super) struct Defaults {
+    statics: StaticSettings,
+    cluster: BrokerConfigs,
 }
 
-impl Defaults<'_> {
+impl Defaults {
+    pub(super) fn new(cluster: &Configs) -> Self {
+        let value =
+            |(key, text): (&String, &String)| (key.clone(), SettingValue::of(key, text.clone()));
+        Self {
+            statics: StaticSettings::default(),
+            cluster: cluster.iter().map(value).collect(),
+        }
+    }
+
     pub(super) fn layers(&self) -> Layers<'_> {
         Layers {
-            cluster: self.cluster,
+            cluster: &self.cluster,
             ..Layers::of_statics(&self.statics)
         }
     }
@@ -147,10 +157,7 @@ mod tests {
             .iter()
             .map(|&(key, value)| (key.into(), value.into()));
         let mut configs = translate("t", &settings.collect(), &report);
-        let defaults = Defaults {
-            statics: StaticSettings::default(),
-            cluster: &Configs::new(),
-        };
+        let defaults = Defaults::new(&Configs::new());
         let extent = Extent {
             oldest_ms: Some(0),
             partition_len: 1000,

@@ -8,7 +8,7 @@ use highwater_metadata::state::{
     AUDIT_TOPIC, Limits, OFFSETS_TOPIC, PRESENCE_TOPIC, RETAINED_TOPIC, SESSIONS_TOPIC,
     TRANSACTIONS_TOPIC, check_topic_name,
 };
-use highwater_metadata::{PartitionState, StaticSettings, Topic};
+use highwater_metadata::{PartitionState, Topic};
 use highwater_types::{BrokerId, LeaderEpoch, ProducerId, TopicId, TopicPartition};
 
 use super::loader::BlockingLoader;
@@ -30,7 +30,7 @@ const SKIPPED_TOPICS: [&str; 5] = [
 /// An import in progress.
 pub(super) struct Importer<'a> {
     pub(super) reader: &'a ReplicaReader<'a>,
-    pub(super) defaults: Defaults<'a>,
+    pub(super) defaults: Defaults,
     pub(super) loader: BlockingLoader,
     node: BrokerId,
     kafka: Option<&'a ClusterMetadata>,
@@ -74,13 +74,13 @@ impl<'a> Importer<'a> {
         loader: BlockingLoader,
         node: BrokerId,
     ) -> Self {
-        let (statics, mut known) = (StaticSettings::default(), BTreeMap::new());
+        let mut known = BTreeMap::new();
         for (id, topic) in kafka.iter().flat_map(|it| &it.topics) {
             known.insert(topic.name.as_str(), (*id, topic));
         }
         Self {
             reader,
-            defaults: Defaults { statics, cluster },
+            defaults: Defaults::new(cluster),
             loader,
             node,
             kafka,

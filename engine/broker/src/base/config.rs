@@ -1,7 +1,7 @@
 //! A broker's startup configuration.
 
 use highwater_metadata::StaticSettings;
-use highwater_types::{BrokerId, Endpoint};
+use highwater_types::{BrokerId, Endpoint, Secret};
 
 /// A broker's startup configuration; all other state is in its data directory.
 #[derive(Clone, Debug)]
@@ -26,5 +26,5 @@ pub struct ClusterConfig {
     pub internal: String,
     /// The secret that all nodes share, or two during a rotation: nodes connect if they have one in
     /// common. There may be none if all nodes run on one machine.
-    pub secrets: Vec<Vec<u8>>,
+    pub secrets: Vec<Secret<Vec<u8>>>,
 }

@@ -45,10 +45,7 @@ pub fn samples() -> Vec<Vec<u8>> {
 /// One record of each kind, in an order that can be applied.
 pub(super) fn every_record() -> Vec<MetadataRecord> {
     let id = TopicId([7; 16]);
-    let change = |key: &str, value: Option<&str>| ConfigChange {
-        key: key.to_owned(),
-        value: value.map(str::to_owned),
-    };
+    let change = |key: &str, value: Option<&str>| ConfigChange::new(key, value.map(str::to_owned));
     let changes = vec![change("a", Some("1")), change("b", None)];
     let broker = BrokerState {
         endpoints: vec![

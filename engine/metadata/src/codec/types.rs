@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use highwater_codec::{converted, fields, tagged};
+use highwater_codec::{BadReason, Field, Input, Output, converted, fields, tagged};
 use highwater_sasl::{Credential, CredentialId, ScramHash};
 use highwater_types::{
     BrokerId, Endpoint, LeaderEpoch, Offset, Principal, RebalancePhase, Release, TopicId,
@@ -51,10 +51,20 @@ fields!(PartitionState {
     unverified: BTreeMap<BrokerId, Option<Offset>>,
 });
 
-fields!(ConfigChange {
-    key: String,
-    value: Option<String>,
-});
+impl Field for ConfigChange {
+    const LEN_MIN: usize = <(String, Option<String>)>::LEN_MIN;
+
+    fn put(&self, out: &mut Output) {
+        self.key.put(out);
+        let value = self.value.as_ref().map(|value| value.expose().clone());
+        value.put(out);
+    }
+
+    fn take(input: &mut Input) -> Result<Self, BadReason> {
+        let key = String::take(input)?;
+        Ok(Self::new(&key, Field::take(input)?))
+    }
+}
 
 fields!(BrokerState {
     id: BrokerId,

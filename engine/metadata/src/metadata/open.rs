@@ -12,7 +12,9 @@ use thiserror::Error;
 use super::{Metadata, Shared};
 use crate::changes::ChangeQueue;
 use crate::codec;
-use crate::settings::{Layers, SettingError, StaticSettings, broker_key, group_key, topic_key};
+use crate::settings::{
+    Layers, SettingError, StaticSettings, broker_key, group_key, shown_configs, topic_key,
+};
 use crate::state::{Limits, MetadataRecord, MetadataState};
 use crate::state_machine::MetadataStateMachine;
 
@@ -227,7 +229,7 @@ fn check_stored_settings(state: &MetadataState) -> Result<(), OpenError> {
         })?;
     }
     for (place, configs) in state.all_broker_configs() {
-        Layers::check_stored(configs, broker_key)
+        Layers::check_stored(&shown_configs(configs), broker_key)
             .map_err(|error| OpenError::Setting { place, error })?;
     }
     Ok(())

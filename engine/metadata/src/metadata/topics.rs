@@ -15,8 +15,8 @@ use crate::state::{
 };
 use crate::state_machine::Draft;
 
-/// A request to change settings.
-#[derive(Clone, Copy, Debug)]
+/// A request to change settings. It has no `Debug`, because a value may be a secret.
+#[derive(Clone, Copy)]
 pub enum ConfigsChange<'a> {
     /// Applies individual operations (IncrementalAlterConfigs).
     Ops(&'a [ConfigOp]),
@@ -36,8 +36,8 @@ impl ConfigsChange<'_> {
             Self::Ops(ops) => privileged_key(ops.iter().map(|op| op.key.as_str())),
             Self::Replace(configs) => {
                 let named = configs.iter().map(|(key, _)| key);
-                let present = state.dynamic_configs(broker).keys();
-                privileged_key(named.chain(present).map(String::as_str))
+                let present = state.dynamic_configs(broker);
+                privileged_key(named.chain(present.keys()).map(String::as_str))
             }
         }
     }

@@ -102,7 +102,7 @@ impl Layers<'_> {
     pub fn describe_cluster(&self) -> Vec<SettingDescription> {
         sorted(broker_keys())
             .filter_map(|key| {
-                let value = self.cluster.get(key.name)?.clone();
+                let value = self.cluster.get(key.name)?.shown().to_owned();
                 let source = Source::DynamicDefaultBroker;
                 let sourced = SourcedValue {
                     key: key.name,

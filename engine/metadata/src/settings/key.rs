@@ -7,9 +7,6 @@ use highwater_types::{ClusterLevel, plant};
 use super::error::{BadValue, SettingError};
 use super::kind::Kind;
 
-/// Shown in place of a secret value.
-pub(super) const HIDDEN: &str = "[hidden]";
-
 /// A setting that Highwater accepts. A key that is in no table is rejected.
 #[derive(Clone, Copy, Debug)]
 pub struct Key {
@@ -147,7 +144,7 @@ impl Key {
         });
         checked.map_err(|why| SettingError::BadValue {
             key: self.name,
-            value: shortened(self.shown(value)),
+            value: shortened(self.kind.shown(value)),
             why,
         })
     }
@@ -167,16 +164,6 @@ impl Key {
             return Ok(None);
         }
         self.check(value, limits).map(Some)
-    }
-
-    /// `value`, or a placeholder if it is secret.
-    #[must_use]
-    pub fn shown<'a>(&self, value: &'a str) -> &'a str {
-        if self.kind.is_secret() || self.kind.has_credentials(value) {
-            HIDDEN
-        } else {
-            value
-        }
     }
 
     /// The description for users, including any restriction.

@@ -133,8 +133,28 @@ impl Kind {
         self.value_type() == ValueType::Password
     }
 
+    /// What a message may quote of `value`, which need not be valid: a placeholder for a secret, and
+    /// for text in which someone may have put one.
+    #[must_use]
+    pub fn shown(self, value: &str) -> &str {
+        let url_has_user = |rest: &str| {
+            rest.split([' ', ','])
+                .next()
+                .is_some_and(|it| it.contains('@'))
+        };
+        let is_hidden = self.is_secret()
+            || self.has_credentials(value)
+            || value.split("://").skip(1).any(url_has_user)
+            || matches!(self, Self::Bridges) && self.check(value).is_err();
+        if is_hidden {
+            highwater_types::HIDDEN
+        } else {
+            value
+        }
+    }
+
     /// Whether `value` is a URL with a part that may hold a password or a token.
-    pub(super) fn has_credentials(self, value: &str) -> bool {
+    fn has_credentials(self, value: &str) -> bool {
         matches!(self, Self::StoreUrl | Self::HttpUrl) && value.contains(['@', '?', '#'])
     }
 

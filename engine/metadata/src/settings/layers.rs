@@ -5,10 +5,13 @@
 //! ```
 //! Source: KIP-226 for the order, KIP-524 for synonyms.
 
+use highwater_types::Secret;
+
 use super::error::SettingError;
 use super::key::{Key, SettingsLimits, Synonym};
 use super::registry::{broker_key, topic_key};
 use super::statics::{Configs, StaticSettings};
+use super::value::{BrokerConfigs, SettingValue};
 
 /// Where an effective value comes from; the numbers are those of Kafka's DescribeConfigs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,7 +35,7 @@ pub enum Source {
 pub struct SourcedValue {
     /// The key that holds it: the setting itself or a synonym.
     pub key: &'static str,
-    /// The value, in that key's unit.
+    /// The value, in that key's unit; a placeholder for a secret, which only [`Layers::secret`] returns.
     pub value: String,
     /// Where it comes from.
     pub source: Source,
@@ -44,12 +47,12 @@ pub struct Layers<'a> {
     /// From the file and the command line.
     pub statics: &'a StaticSettings,
     /// Dynamic, on all brokers.
-    pub cluster: &'a Configs,
+    pub cluster: &'a BrokerConfigs,
     /// Dynamic, on this broker.
-    pub broker: &'a Configs,
+    pub broker: &'a BrokerConfigs,
 }
 
-static NO_CONFIGS: Configs = Configs::new();
+static NO_CONFIGS: BrokerConfigs = BrokerConfigs::new();
 
 impl<'a> Layers<'a> {
     /// Creates layers that hold only the static settings.
@@ -77,9 +80,31 @@ impl<'a> Layers<'a> {
         let given = self.statics.values().iter();
         given.filter_map(|(name, value)| {
             let key = broker_key(name).ok().filter(|key| key.name == name)?;
-            let effective = self.broker_value(key.name)?;
-            (effective.value != *value).then_some(effective)
+            let is_overridden = self.given(key.name)? != value;
+            self.broker_value(key.name).filter(|_| is_overridden)
         })
+    }
+
+    /// Returns the effective value of the secret broker key `name`, if it is set.
+    #[must_use]
+    pub fn secret(&self, name: &'static str) -> Option<&'a Secret> {
+        self.given(name)?.secret()
+    }
+
+    /// Returns the value of the broker key `name` at the highest level that sets it.
+    #[must_use]
+    pub fn given(&self, name: &str) -> Option<&'a SettingValue> {
+        let mut levels = self.levels().into_iter();
+        levels.find_map(|(configs, _)| configs.get(name))
+    }
+
+    /// The levels in order of precedence.
+    fn levels(&self) -> [(&'a BrokerConfigs, Source); 3] {
+        [
+            (self.broker, Source::DynamicBroker),
+            (self.cluster, Source::DynamicDefaultBroker),
+            (self.statics.values(), Source::Static),
+        ]
     }
 
     /// Returns the effective value of the topic key `name`, in that key's unit.
@@ -106,14 +131,9 @@ impl<'a> Layers<'a> {
 
     /// Returns a topic key's default from the broker settings, in the topic key's unit.
     fn broker_default(&self, key: &'static Key) -> Option<SourcedValue> {
-        let levels = [
-            (self.broker, Source::DynamicBroker),
-            (self.cluster, Source::DynamicDefaultBroker),
-            (self.statics.values(), Source::Static),
-        ];
-        levels.into_iter().find_map(|(configs, source)| {
+        self.levels().into_iter().find_map(|(configs, source)| {
             key.synonyms.iter().find_map(|synonym| {
-                let value = converted(configs.get(synonym.key)?, *synonym);
+                let value = converted(configs.get(synonym.key)?.shown(), *synonym);
                 Some(SourcedValue {
                     key: key.name,
                     value,
@@ -126,19 +146,17 @@ impl<'a> Layers<'a> {
     /// Returns a broker key's values at all levels where it is set, the effective one first.
     pub(super) fn chain_of(&self, name: &'static str) -> Vec<SourcedValue> {
         let key = broker_key(name).expect("the key is in the table");
-        let at = |value: &String, source| SourcedValue {
+        let at = |value: &str, source| SourcedValue {
             key: key.name,
-            value: value.clone(),
+            value: value.to_owned(),
             source,
         };
-        let levels = [
-            (self.broker, Source::DynamicBroker),
-            (self.cluster, Source::DynamicDefaultBroker),
-            (self.statics.values(), Source::Static),
-        ];
-        let mut chain: Vec<SourcedValue> = levels
+        let mut chain: Vec<SourcedValue> = self
+            .levels()
             .into_iter()
-            .filter_map(|(configs, source)| configs.get(key.name).map(|value| at(value, source)))
+            .filter_map(|(configs, source)| {
+                configs.get(key.name).map(|value| at(value.shown(), source))
+            })
             .collect();
         let derived = self.derived_default(key).map(|it| it.to_string());
         let default = derived.or_else(|| key.default.map(str::to_owned));

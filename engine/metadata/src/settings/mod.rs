@@ -39,6 +39,7 @@ mod statics;
 #[cfg(test)]
 mod tests;
 mod topic_keys;
+mod value;
 mod view;
 
 pub use address::{ADDRESSES_MAX, Address, NamedAddress, parse as parse_listeners};
@@ -70,7 +71,7 @@ pub use principal_mapping::PrincipalMapping;
 pub use quota_keys::{QuotaSettings, ThrottledReplicas};
 pub use registry::{
     broker_key, broker_keys, effective_broker_keys, group_key, group_keys, privileged_key,
-    shown_value, topic_key, topic_keys,
+    topic_key, topic_keys,
 };
 pub use remote_keys::{
     BACKUP_STORE_KEYS, ENCRYPTION_KEY, RemoteSettings, StoreKeys, TIER_STORE_KEYS, TierSettings,
@@ -80,6 +81,7 @@ pub use share_keys::{ShareGroupConfig, ShareGroupSettings};
 pub use statics::{Configs, StaticSettings};
 pub(crate) use topic_keys::LONG_MAX;
 pub use topic_keys::TOPIC_KEYS;
+pub use value::{BrokerConfigs, SettingValue, is_secret_key, shown_configs, shown_key};
 pub use view::{
     BrokerSettings, CleanerSettings, CleanupPolicy, Compression, MqttSettings, TimestampType,
     TopicSettings,

@@ -3,12 +3,13 @@
 use super::broker_keys::BROKER_KEYS;
 use super::error::SettingError;
 use super::http_keys::HTTP_KEYS;
-use super::key::{HIDDEN, Key};
+use super::key::Key;
 use super::listener_keys::{LISTENER_KEYS, split_override};
 use super::metrics_keys::METRICS_KEYS;
 use super::nearest::nearest;
 use super::security_keys::SECURITY_KEYS;
 use super::topic_keys::TOPIC_KEYS;
+use super::value::shown_key;
 use super::{compat_keys, dead_letters, kafka_only, level_keys, quota_keys, share_keys};
 
 /// Finds a topic key.
@@ -57,30 +58,6 @@ pub fn broker_key(name: &str) -> Result<&'static Key, SettingError> {
 pub fn privileged_key<'a>(mut names: impl Iterator<Item = &'a str>) -> Option<&'static Key> {
     let privileged = Vec::from_iter(broker_keys().filter(|key| key.is_privileged));
     names.find_map(|name| privileged.iter().copied().find(|key| key.has_name(name)))
-}
-
-/// `value`, or a placeholder if the broker key `name` is secret, or is unknown and may be.
-#[must_use]
-pub fn shown_value<'a>(name: &str, value: &'a str) -> &'a str {
-    match broker_key(name.trim()) {
-        Ok(key) => key.shown(value),
-        Err(_)
-            if [
-                "password",
-                "secret",
-                "sasl.",
-                "remote.",
-                "backup.",
-                "encryption",
-                "access.key",
-            ]
-            .iter()
-            .any(|it| name.contains(it)) =>
-        {
-            HIDDEN
-        }
-        Err(_) => value,
-    }
 }
 
 /// All accepted topic keys; those that have an effect come first.
@@ -133,7 +110,7 @@ fn find(
     name: &str,
 ) -> Result<&'static Key, SettingError> {
     keys.clone().find(|key| key.has_name(name)).ok_or_else(|| {
-        let key = name.chars().take(100).collect();
+        let key = shown_key(name).into_owned();
         match kafka_only(name) {
             Some(why) => SettingError::KafkaOnly { level, key, why },
             None => SettingError::UnknownKey {

@@ -4,7 +4,7 @@ use highwater_runtime::ObjectsConfig;
 
 use super::error::BadValue;
 use super::key::{bool, int, key, long, same};
-use super::{Key, Kind, Layers};
+use super::{Key, Kind, Layers, SettingValue};
 
 /// The names of the settings of an object store: URL, endpoint, region, key id and secret key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,21 +43,26 @@ impl StoreKeys {
     }
 
     /// The store whose settings `value_of` returns; `None` without a URL.
-    pub fn read(self, value_of: impl Fn(&'static str) -> Option<String>) -> Option<ObjectsConfig> {
+    pub fn read(
+        self,
+        value_of: impl Fn(&'static str) -> Option<SettingValue>,
+    ) -> Option<ObjectsConfig> {
         let [url, endpoint, region, access_key_id, secret_access_key] = self.0.map(value_of);
+        let plain = |value: Option<SettingValue>| Some(value?.shown().to_owned());
+        let secret = |value: Option<SettingValue>| value?.secret().cloned();
         Some(ObjectsConfig {
-            url: url?,
-            endpoint,
-            region,
-            access_key_id,
-            secret_access_key,
+            url: plain(url)?,
+            endpoint: plain(endpoint),
+            region: plain(region),
+            access_key_id: secret(access_key_id),
+            secret_access_key: secret(secret_access_key),
             is_backup_store: self == BACKUP_STORE_KEYS,
             encryption_key: None,
         })
     }
 
-    /// The settings that select `store`.
-    pub fn settings(
+    /// The settings that locate `store`, without its credentials.
+    pub fn location(
         self,
         store: &ObjectsConfig,
     ) -> impl Iterator<Item = (&'static str, Option<&str>)> {
@@ -65,8 +70,6 @@ impl StoreKeys {
             Some(store.url.as_str()),
             store.endpoint.as_deref(),
             store.region.as_deref(),
-            store.access_key_id.as_deref(),
-            store.secret_access_key.as_deref(),
         ])
     }
 }
@@ -154,11 +157,11 @@ impl Layers<'_> {
     /// The effective settings for the object store.
     #[must_use]
     pub fn remote_settings(&self) -> RemoteSettings {
-        let text = |name| self.broker_value(name).map(|it| it.value);
-        let store = TIER_STORE_KEYS.read(text);
-        let encryption_key = text(ENCRYPTION_KEY);
+        let given = |name| self.given(name).cloned();
+        let store = TIER_STORE_KEYS.read(given);
+        let encryption_key = self.secret(ENCRYPTION_KEY).cloned();
         let standalone = BACKUP_STORE_KEYS
-            .read(text)
+            .read(given)
             .or(store.clone().filter(|_| encryption_key.is_some()));
         RemoteSettings {
             store,

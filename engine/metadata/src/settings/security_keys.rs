@@ -89,7 +89,8 @@ impl Layers<'_> {
             let items = text.split(separator).filter(|it| !it.is_empty());
             items.map(str::to_owned).collect()
         };
-        let users = text("sasl.initial.users").parse();
+        let users = self.secret("sasl.initial.users");
+        let users = users.map_or("", |users| users.expose()).parse();
         SecuritySettings {
             has_authorizer: text("authorizer.enable") == "true"
                 || text("authorizer.class.name") == STANDARD_AUTHORIZER,

@@ -8,14 +8,15 @@ use super::layers::Layers;
 use super::listener_keys::split_override;
 use super::memory_budget::Machine;
 use super::registry::broker_key;
+use super::value::{BrokerConfigs, SettingValue};
 
-/// Validated settings, by canonical name.
+/// Validated settings without secrets, by canonical name.
 pub type Configs = BTreeMap<String, String>;
 
 /// The settings that a broker was started with.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct StaticSettings {
-    values: Configs,
+    values: BrokerConfigs,
     limits: SettingsLimits,
     machine: Machine,
 }
@@ -47,7 +48,7 @@ impl StaticSettings {
         pairs: impl IntoIterator<Item = (&'p str, &'p str)>,
     ) -> Result<Self, Vec<SettingError>> {
         let mut errors = Vec::new();
-        let mut added = Configs::new();
+        let mut added = BrokerConfigs::new();
         for (name, value) in pairs {
             let checked = broker_key(name.trim()).and_then(|key| {
                 key.check_static(value, self.limits)
@@ -66,7 +67,7 @@ impl StaticSettings {
                     for synonym in key.synonyms {
                         self.values.remove(synonym.key);
                     }
-                    added.insert(stored_name(key), value);
+                    added.insert(stored_name(key), SettingValue::of(key.name, value));
                 }
                 Err(error) => errors.push(error),
             }
@@ -114,15 +115,15 @@ impl StaticSettings {
         self.machine
     }
 
-    /// The value of `key`, when the operator set one.
+    /// The value of `key`, when the operator set one; a placeholder for a secret.
     #[must_use]
     pub fn value(&self, key: &str) -> Option<&str> {
-        self.values.get(key).map(String::as_str)
+        self.values.get(key).map(SettingValue::shown)
     }
 
     /// All static settings, by canonical name.
     #[must_use]
-    pub fn values(&self) -> &Configs {
+    pub fn values(&self) -> &BrokerConfigs {
         &self.values
     }
 

@@ -217,8 +217,9 @@ fn aliases_and_command_line_overrides_apply() {
 #[test]
 fn precedence_is_topic_then_broker_then_cluster_then_file() {
     let statics = statics(&[("log.retention.hours", "-1")]);
-    let (mut cluster, mut broker, mut topic) = (Configs::new(), Configs::new(), Configs::new());
-    let effective = |cluster: &Configs, broker: &Configs, topic: &Configs| {
+    let (mut cluster, mut broker, mut topic) =
+        (BrokerConfigs::new(), BrokerConfigs::new(), Configs::new());
+    let effective = |cluster: &BrokerConfigs, broker: &BrokerConfigs, topic: &Configs| {
         let layers = Layers {
             statics: &statics,
             cluster,
@@ -232,12 +233,18 @@ fn precedence_is_topic_then_broker_then_cluster_then_file() {
         effective(&cluster, &broker, &topic),
         pair("-1", Source::Static)
     );
-    cluster.insert("log.retention.minutes".to_owned(), "2".to_owned());
+    cluster.insert(
+        "log.retention.minutes".to_owned(),
+        SettingValue::Plain("2".to_owned()),
+    );
     assert_eq!(
         effective(&cluster, &broker, &topic),
         pair("120000", Source::DynamicDefaultBroker)
     );
-    broker.insert("log.retention.ms".to_owned(), "3".to_owned());
+    broker.insert(
+        "log.retention.ms".to_owned(),
+        SettingValue::Plain("3".to_owned()),
+    );
     assert_eq!(
         effective(&cluster, &broker, &topic),
         pair("3", Source::DynamicBroker)

@@ -8,7 +8,7 @@ use thiserror::Error;
 use super::MetadataState;
 use super::names::folded;
 use super::record::{ConfigChange, MetadataRecord, Topic};
-use crate::settings::Configs;
+use crate::settings::{Configs, SettingValue};
 
 /// A record that is inconsistent with the state. A correct controller never writes one.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -300,7 +300,11 @@ impl MetadataState {
                 .map(|(broker, configs)| (Some(*broker), configs)),
         );
         for (broker, configs) in scopes.filter(|(_, configs)| !configs.is_empty()) {
-            let changes = as_changes(configs);
+            let change = |(key, value): (&String, &SettingValue)| ConfigChange {
+                key: key.clone(),
+                value: Some(value.clone()),
+            };
+            let changes = configs.iter().map(change).collect();
             records.push(MetadataRecord::BrokerConfigured { broker, changes });
         }
         records.extend(
@@ -348,14 +352,17 @@ impl MetadataState {
     }
 
     pub(super) fn configure_broker(&mut self, broker: Option<BrokerId>, changes: &[ConfigChange]) {
-        let Some(broker) = broker else {
-            return configure(&mut self.cluster_configs, changes);
+        let configs = match broker {
+            Some(broker) => self.broker_configs.entry(broker).or_default(),
+            None => &mut self.cluster_configs,
         };
-        let configs = self.broker_configs.entry(broker).or_default();
-        configure(configs, changes);
-        if configs.is_empty() {
-            self.broker_configs.remove(&broker);
+        for ConfigChange { key, value } in changes {
+            match value {
+                Some(value) => configs.insert(key.clone(), value.clone()),
+                None => configs.remove(key),
+            };
         }
+        self.broker_configs.retain(|_, configs| !configs.is_empty());
     }
 
     fn insert(&mut self, topic: &Arc<Topic>) -> Result<(), Inconsistent> {
@@ -411,17 +418,15 @@ impl MetadataState {
 
 /// The changes that build `configs` from nothing.
 pub(super) fn as_changes(configs: &Configs) -> Vec<ConfigChange> {
-    let change = |(key, value): (&String, &String)| ConfigChange {
-        key: key.clone(),
-        value: Some(value.clone()),
-    };
+    let change = |(key, value): (&String, &String)| ConfigChange::new(key, Some(value.clone()));
     configs.iter().map(change).collect()
 }
 
+/// Applies `changes` to the settings of a topic or a group, which have no secrets.
 pub(crate) fn configure(configs: &mut Configs, changes: &[ConfigChange]) {
     for ConfigChange { key, value } in changes {
         match value {
-            Some(value) => configs.insert(key.clone(), value.clone()),
+            Some(value) => configs.insert(key.clone(), value.shown().to_owned()),
             None => configs.remove(key),
         };
     }

@@ -106,7 +106,7 @@ impl MetadataState {
     #[must_use]
     pub fn is_drained(&self, broker: BrokerId) -> bool {
         let drained = self.broker_configs(broker).get("broker.drained");
-        drained.is_some_and(|value| value == "true")
+        drained.is_some_and(|value| value.shown() == "true")
             || self.decommissioning().contains(&broker)
             || self.is_decommissioned(broker)
     }

@@ -13,7 +13,7 @@ use super::record::{ConfigChange, MetadataRecord, Topic};
 use crate::mapping::RULES_SETTING;
 use crate::settings::{
     BadValue, Configs, Durability, Key, SettingError, SettingsLimits, StaticSettings, Update,
-    broker_key, topic_key,
+    broker_key, shown_configs, shown_key, topic_key,
 };
 
 /// The maximum length of a stored value, as in Kafka: older versions of DescribeConfigs cannot
@@ -33,8 +33,8 @@ pub enum ConfigOpKind {
     Subtract,
 }
 
-/// One change that a client asks for.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// One change that a client asks for. It has no `Debug`, because its value may be a secret.
+#[derive(Clone, PartialEq, Eq)]
 pub struct ConfigOp {
     /// The key, in any accepted spelling.
     pub key: String,
@@ -115,7 +115,7 @@ impl MetadataState {
         ops: &[ConfigOp],
         statics: &StaticSettings,
     ) -> Result<MetadataRecord, AlterConfigError> {
-        let present = self.dynamic_configs(broker);
+        let present = &self.dynamic_configs(broker);
         let changes = checked_broker_changes(present, ops, statics.limits().at_level(self.level))?;
         self.check_conflicts(broker, &changes, statics)?;
         Ok(MetadataRecord::BrokerConfigured { broker, changes })
@@ -131,7 +131,7 @@ impl MetadataState {
         configs: &[(String, Option<String>)],
         statics: &StaticSettings,
     ) -> Result<MetadataRecord, AlterConfigError> {
-        let present = self.dynamic_configs(broker);
+        let present = &self.dynamic_configs(broker);
         let ops: Vec<ConfigOp> = configs
             .iter()
             .map(|(key, value)| ConfigOp::set(key, value.as_deref()))
@@ -142,16 +142,16 @@ impl MetadataState {
         Ok(MetadataRecord::BrokerConfigured { broker, changes })
     }
 
-    /// The dynamic settings of one broker, or of all with `None`.
-    pub(crate) fn dynamic_configs(&self, broker: Option<BrokerId>) -> &Configs {
-        broker.map_or(&self.cluster_configs, |broker| self.broker_configs(broker))
+    /// The dynamic settings of one broker, or of all with `None`, with placeholders for secrets.
+    pub(crate) fn dynamic_configs(&self, broker: Option<BrokerId>) -> Configs {
+        shown_configs(broker.map_or(&self.cluster_configs, |broker| self.broker_configs(broker)))
     }
 
     /// Returns the records that remove a broker and its dynamic settings, since its id may be
     /// reused.
     #[must_use]
     pub fn unregister_broker(&self, broker: BrokerId) -> Vec<MetadataRecord> {
-        let changes = with_the_rest_deleted(self.broker_configs(broker), Vec::new(), false);
+        let changes = with_the_rest_deleted(&self.dynamic_configs(Some(broker)), Vec::new(), false);
         let configured = (!changes.is_empty()).then_some(MetadataRecord::BrokerConfigured {
             broker: Some(broker),
             changes,
@@ -170,7 +170,7 @@ impl MetadataState {
     ) -> Result<(), AlterConfigError> {
         let rules = changes.iter().find(|it| it.key == RULES_SETTING);
         if let Some(value) = rules
-            .and_then(|it| it.value.clone())
+            .and_then(|it| Some(it.value.as_ref()?.shown().to_owned()))
             .filter(|_| broker.is_some())
         {
             let why = "the rules apply to the whole cluster, so they cannot be set for one broker";
@@ -282,7 +282,7 @@ pub(super) fn each_once(
     for op in ops {
         if op.value.is_none() && op.kind != ConfigOpKind::Delete {
             return Err(AlterConfigError::NullValue {
-                key: op.key.chars().take(100).collect(),
+                key: shown_key(&op.key).into_owned(),
             });
         }
         let key = match find(&op.key) {
@@ -297,10 +297,7 @@ pub(super) fn each_once(
             });
         }
         let value = change(key, op)?;
-        changes.push(ConfigChange {
-            key: key.name.to_owned(),
-            value,
-        });
+        changes.push(ConfigChange::new(key.name, value));
     }
     Ok(changes)
 }
@@ -341,7 +338,7 @@ pub(super) fn changed(
     if value.len() > VALUE_BYTES_MAX {
         return Err(AlterConfigError::Setting(SettingError::BadValue {
             key: key.name,
-            value: value.chars().take(100).collect(),
+            value: key.kind.shown(&value).chars().take(100).collect(),
             why: BadValue::TooLong {
                 max: VALUE_BYTES_MAX,
             },

@@ -88,7 +88,7 @@ impl MetadataRecord {
         let of_changes = |find: FindKey, changes: &[ConfigChange]| {
             changes
                 .iter()
-                .filter_map(|it| of_value(find, &it.key, it.value.as_ref()?))
+                .filter_map(|it| of_value(find, &it.key, it.value.as_ref()?.expose()))
                 .max()
         };
         let level = match self {

@@ -39,7 +39,7 @@ use crate::grace_periods::GracePeriods;
 use crate::mapping::Mapping;
 use crate::quotas::Quotas;
 use crate::rebalance::{Rebalance, ReplicationTargets};
-use crate::settings::{Configs, Layers, StaticSettings};
+use crate::settings::{BrokerConfigs, Layers, StaticSettings};
 use sealed::Sealed;
 
 pub use alter_isr::AlterIsrError;
@@ -84,8 +84,8 @@ pub struct MetadataState {
     /// Names with `.` or `_`, by their form with `_` for each `.`: names with equal forms collide.
     folded: BTreeMap<String, Vec<Arc<str>>>,
     partition_count: u64,
-    cluster_configs: Configs,
-    broker_configs: BTreeMap<BrokerId, Configs>,
+    cluster_configs: BrokerConfigs,
+    broker_configs: BTreeMap<BrokerId, BrokerConfigs>,
     group_configs: Arc<group_configs::GroupConfigs>,
     quotas: Arc<Quotas>,
     next_producer_id: i64,
@@ -224,14 +224,14 @@ impl MetadataState {
 
     /// The cluster-wide dynamic broker settings.
     #[must_use]
-    pub fn cluster_configs(&self) -> &Configs {
+    pub fn cluster_configs(&self) -> &BrokerConfigs {
         &self.cluster_configs
     }
 
     /// The dynamic settings of one broker.
     #[must_use]
-    pub fn broker_configs(&self, broker: BrokerId) -> &Configs {
-        static NONE: Configs = Configs::new();
+    pub fn broker_configs(&self, broker: BrokerId) -> &BrokerConfigs {
+        static NONE: BrokerConfigs = BrokerConfigs::new();
         self.broker_configs.get(&broker).unwrap_or(&NONE)
     }
 
@@ -242,7 +242,7 @@ impl MetadataState {
     }
 
     /// All dynamic settings, each with the name of its owner.
-    pub(crate) fn all_broker_configs(&self) -> impl Iterator<Item = (String, &Configs)> {
+    pub(crate) fn all_broker_configs(&self) -> impl Iterator<Item = (String, &BrokerConfigs)> {
         let all = std::iter::once(("the cluster".to_owned(), &self.cluster_configs));
         all.chain(
             self.broker_configs

@@ -13,7 +13,7 @@ use crate::acl::Acl;
 use crate::mapping::Mapping;
 use crate::quotas::{QuotaEntity, QuotaValues};
 use crate::rebalance::{Rebalance, Shortages};
-use crate::settings::{Configs, Durability};
+use crate::settings::{Configs, Durability, SettingValue};
 use crate::{CredentialChange, GracePeriod};
 
 /// One metadata change. The encoding is specified in `docs/format/metadata.md`.
@@ -276,7 +276,18 @@ pub struct ConfigChange {
     /// The key's canonical name.
     pub key: String,
     /// The new value.
-    pub value: Option<String>,
+    pub value: Option<SettingValue>,
+}
+
+impl ConfigChange {
+    /// Sets `key` to `value`, or deletes it.
+    #[must_use]
+    pub fn new(key: &str, value: Option<String>) -> Self {
+        Self {
+            key: key.to_owned(),
+            value: value.map(|text| SettingValue::of(key, text)),
+        }
+    }
 }
 
 /// A topic's metadata.

@@ -10,7 +10,7 @@ use highwater_types::{
 };
 
 use super::{AlterConfigError, MetadataRecord, MetadataState, Topic};
-use crate::settings::{Layers, broker_key};
+use crate::settings::Layers;
 
 /// So many deleted topics are remembered. The objects that an older one still has are kept and reported.
 const RELEASED_TOPICS_MAX: usize = 10_000;
@@ -255,7 +255,7 @@ impl MetadataState {
             .values_mut()
             .chain([&mut state.cluster_configs])
         {
-            configs.retain(|key, _| !broker_key(key).is_ok_and(|it| it.kind.is_secret()));
+            configs.retain(|_, value| value.secret().is_none());
         }
         state.to_snapshot()
     }

@@ -366,7 +366,7 @@ fn settings_change_one_by_one_and_as_a_whole() {
             set("max_segment_size", "1048576"),
         ],
     );
-    let pairs = |pairs: &[(&str, &str)]| -> Configs {
+    let pairs = |pairs: &[(&str, &str)]| -> crate::settings::Configs {
         pairs
             .iter()
             .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))

@@ -231,19 +231,22 @@ fn setting_overrides(
         || old.topics().any(|it| it.is_tiered())
         || is_dynamic(TIER_STORE_KEYS.url());
     match tier_store {
-        Some(tiers) if needs_tier_store => settings.extend(TIER_STORE_KEYS.settings(tiers)),
+        Some(tiers) if needs_tier_store => settings.extend(TIER_STORE_KEYS.location(tiers)),
         None if options.is_drill => settings.push((TIER_STORE_KEYS.url(), None)),
-        None if old.cluster_configs().get(TIER_STORE_KEYS.url()) == Some(&store.url)
+        None if old
+            .cluster_configs()
+            .get(TIER_STORE_KEYS.url())
+            .is_some_and(|it| it.shown() == store.url)
             && !is_dynamic(BACKUP_STORE_KEYS.url()) =>
         {
-            settings.extend(TIER_STORE_KEYS.settings(store));
+            settings.extend(TIER_STORE_KEYS.location(store));
         }
         _ => {}
     }
     if options.is_drill && is_dynamic(BACKUP_STORE_KEYS.url()) {
         settings.push((BACKUP_STORE_KEYS.url(), None));
     } else if is_dynamic(BACKUP_STORE_KEYS.url()) {
-        settings.extend(BACKUP_STORE_KEYS.settings(store));
+        settings.extend(BACKUP_STORE_KEYS.location(store));
     }
     // Otherwise the schedule would continue without encryption.
     settings.extend(
@@ -260,9 +263,6 @@ fn setting_overrides(
     }
     settings
         .into_iter()
-        .map(|(key, value)| ConfigChange {
-            key: key.to_owned(),
-            value: value.map(str::to_owned),
-        })
+        .map(|(key, value)| ConfigChange::new(key, value.map(str::to_owned)))
         .collect()
 }

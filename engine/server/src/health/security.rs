@@ -38,10 +38,9 @@ const BROKER_KEYS: &[(&str, &[char])] = &[
 pub(super) fn digests(statics: &StaticSettings, has_authorizer: bool) -> Vec<(String, u64)> {
     let layers = Layers::of_statics(statics);
     let value = |key| {
-        layers
-            .broker_value(key)
-            .map(|it| it.value)
-            .unwrap_or_default()
+        let secret = layers.secret(key).map(|it| it.expose().clone());
+        let plain = || layers.broker_value(key).map(|it| it.value);
+        secret.or_else(plain).unwrap_or_default()
     };
     let mut digests = vec![("authorizer.enable".to_owned(), has_authorizer.into())];
     for (key, separators) in BROKER_KEYS {

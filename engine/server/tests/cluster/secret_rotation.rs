@@ -15,7 +15,10 @@ async fn restart_first(world: &TestRuntime, nodes: &mut Vec<Node>, id: u32, secr
     until_all_are_in_sync(world, nodes).await;
     let mut config = config(id, 3);
     let cluster = config.broker.cluster.as_mut().expect("it is a member");
-    cluster.secrets = secrets.iter().map(|secret| secret.to_vec()).collect();
+    cluster.secrets = secrets
+        .iter()
+        .map(|secret| highwater_types::Secret::new(secret.to_vec()))
+        .collect();
     if let Some(started) = timeout(world, LIMIT, TestBroker::spawn(&runtime, config)).await {
         let broker = started.expect("it starts");
         nodes.push(Node { runtime, broker });
@@ -39,7 +42,7 @@ fn the_cluster_serves_throughout_a_rotation_and_then_rejects_the_old_secret() {
         .expect("it is a member")
         .secrets
         .remove(0);
-    let (old, new) = (old.as_slice(), b"the new secret".as_slice());
+    let (old, new) = (old.expose().as_slice(), b"the new secret".as_slice());
     for seed in 1..=3 {
         let world = TestRuntime::new(seed);
         world.block_on(async {

@@ -35,7 +35,7 @@ async fn restore_from(world: &World, url: &str, key: Option<&str>) -> Result<(),
     };
     let options = RestoreOptions {
         store: ObjectsConfig {
-            encryption_key: key.map(str::to_owned),
+            encryption_key: key.map(Into::into),
             ..store(url)
         },
         tier_store: key.is_none().then(|| store("s3://new")),

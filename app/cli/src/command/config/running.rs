@@ -5,7 +5,7 @@ use std::io::Write;
 use clap::Args;
 use highwater_client::kafka::{Config, ConfigResource};
 use highwater_client::login::read_secret;
-use highwater_metadata::settings::{Support, broker_key};
+use highwater_metadata::settings::{Support, broker_key, is_secret_key, shown_key};
 use serde_json::json;
 
 use super::super::Bootstrap;
@@ -118,9 +118,18 @@ pub(super) fn set(args: &SetArgs) -> Result<(), Failure> {
     }
     let mut set = args.settings.clone();
     for (key, file) in &args.from_file {
+        if !is_secret_key(key) {
+            return Err(Failure::usage(format!(
+                "--from-file is for secret settings, and the value of {} would be shown in logs. \
+                 Check the name, or give the value as KEY=VALUE.",
+                shown_key(key)
+            )));
+        }
         set.push((
             key.clone(),
-            read_secret(file.as_ref(), "the file of --from-file")?,
+            read_secret(file.as_ref(), "the file of --from-file")?
+                .expose()
+                .clone(),
         ));
     }
     let mut client = args.bootstrap.connect()?;

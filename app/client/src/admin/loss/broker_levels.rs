@@ -1,7 +1,7 @@
 //! A broker's settings at each level, from which their values after a change follow.
 
 use highwater_metadata::settings::{
-    Configs, ENCRYPTION_KEY, Layers, SettingsLimits, Source, StaticSettings,
+    BrokerConfigs, ENCRYPTION_KEY, Layers, SettingValue, SettingsLimits, Source, StaticSettings,
 };
 
 use super::{Change, CheckError, is_checked};
@@ -11,8 +11,8 @@ use crate::kafka::Client;
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(super) struct BrokerLevels {
     statics: StaticSettings,
-    cluster: Configs,
-    broker: Configs,
+    cluster: BrokerConfigs,
+    broker: BrokerConfigs,
     /// A broker does not show the value.
     pub(super) has_encryption_key: bool,
 }
@@ -51,7 +51,9 @@ impl BrokerLevels {
         let mut after = self.clone();
         for (key, value) in changes {
             match value {
-                Some(value) => after.cluster.insert(key.clone(), value.clone()),
+                Some(value) => after
+                    .cluster
+                    .insert(key.clone(), SettingValue::of(key, value.clone())),
                 None => after.cluster.remove(key),
             };
         }

@@ -45,11 +45,11 @@ impl Connection {
                 password,
             }) => {
                 connect.username = Some(user);
-                connect.password = Some(password.as_bytes());
+                connect.password = Some(password.expose().as_bytes());
             }
             Some(Sasl::Token { file }) => {
                 token = read_secret(file, "the token file")?;
-                connect.password = Some(token.trim().as_bytes());
+                connect.password = Some(token.expose().trim().as_bytes());
             }
             Some(sasl) => {
                 let (exchange, first) = Exchange::start(sasl, &self.addr)?;

@@ -18,7 +18,8 @@ use crate::ApiError;
 #[serde(deny_unknown_fields)]
 pub(super) struct SetUser {
     name: String,
-    password: String,
+    #[serde(deserialize_with = "crate::user::password")]
+    password: highwater_types::Secret,
     grace: Option<String>,
     /// Whether to reject the name of an existing user.
     #[serde(default)]
@@ -76,7 +77,7 @@ pub(super) fn set_user(client: &mut Client, input: SetUser) -> Outcome {
         .as_deref()
         .map_or(Ok(0), duration_ms)
         .map_err(invalid)?;
-    if input.password.is_empty() {
+    if input.password.expose().is_empty() {
         return Err(invalid("The password must not be empty."));
     }
     // This also keeps a user without rights on the cluster from making the broker hash passwords.

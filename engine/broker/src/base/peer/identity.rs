@@ -1,11 +1,10 @@
 //! A node's identity in the peer handshake, and the cluster's shared secret.
 
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use highwater_metadata::state::RecoveryId;
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, Secret};
 
 use super::recovered::cluster_field;
 
@@ -18,7 +17,7 @@ pub(crate) struct Identity {
     pub incarnation: u64,
     /// The secret that all nodes of the cluster share. A node without one connects over loopback
     /// addresses only.
-    pub secret: Option<Secret>,
+    pub secret: Option<ClusterSecret>,
     /// A hash of the cluster id, 0 while the node has no cluster; shared by all clones.
     pub cluster: Arc<AtomicU64>,
     /// Whether a member of a cluster connected while this node had no cluster; shared by all
@@ -30,7 +29,7 @@ impl Identity {
     /// The keys of this node's proofs; empty if it has no secret.
     pub(super) fn keys(&self) -> [&[u8]; 2] {
         match &self.secret {
-            Some(Secret([first, second])) => [first, second],
+            Some(ClusterSecret([first, second])) => [first.expose(), second.expose()],
             None => [&[], &[]],
         }
     }
@@ -43,22 +42,16 @@ impl Identity {
 }
 
 /// The cluster's secret: the old and the new value during a rotation, and otherwise the same value
-/// twice. `Debug` does not show it.
-#[derive(Clone)]
-pub(crate) struct Secret([Arc<[u8]>; 2]);
+/// twice.
+#[derive(Clone, Debug)]
+pub(crate) struct ClusterSecret([Secret<Arc<[u8]>>; 2]);
 
-impl Secret {
+impl ClusterSecret {
     /// Wraps one or two values; returns `None` if there is none. Anyone who receives a proof can
     /// test guesses against it, so each should be long and random.
     pub(crate) fn new(values: &[impl AsRef<[u8]>]) -> Option<Self> {
         assert!(values.len() <= 2, "{} cluster secrets", values.len());
         let pair = [values.first()?, values.last()?];
-        Some(Self(pair.map(|value| value.as_ref().into())))
-    }
-}
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Secret(..)")
+        Some(Self(pair.map(|value| Secret::new(value.as_ref().into()))))
     }
 }

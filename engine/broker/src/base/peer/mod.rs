@@ -32,7 +32,7 @@ pub(crate) use error::{CloseReason, HandshakeError};
 pub use foreign::{Conflict, ForeignNodes, Occupant, occupant_of};
 pub(crate) use handshake::is_loopback_address;
 pub(crate) use highwater_protocol_peer::Caller;
-pub(crate) use identity::{Identity, Secret};
+pub(crate) use identity::{ClusterSecret, Identity};
 pub(crate) use link::Link;
 pub use peers::Peers;
 pub(crate) use peers::Probe;

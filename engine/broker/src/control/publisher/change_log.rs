@@ -3,7 +3,6 @@
 
 use std::fmt::Write as _;
 
-use highwater_metadata::settings::shown_value;
 use highwater_metadata::state::{ConfigChange, MetadataRecord};
 use highwater_runtime::{info, warn};
 use highwater_sasl::Mechanism;
@@ -171,7 +170,7 @@ fn settings(changes: &[ConfigChange]) -> String {
     for ConfigChange { key, value } in changes {
         let comma = if text.is_empty() { "" } else { ", " };
         let _ = match value {
-            Some(value) => write!(text, "{comma}{key}={}", shown_value(key, value)),
+            Some(value) => write!(text, "{comma}{key}={}", value.shown()),
             None => write!(text, "{comma}{key} back to its default"),
         };
     }
@@ -184,10 +183,8 @@ mod tests {
 
     #[test]
     fn settings_are_named_with_their_values() {
-        let change = |key: &str, value: Option<&str>| ConfigChange {
-            key: key.to_owned(),
-            value: value.map(str::to_owned),
-        };
+        let change =
+            |key: &str, value: Option<&str>| ConfigChange::new(key, value.map(str::to_owned));
         let changes = [change("a", Some("1")), change("b", None)];
         assert_eq!(settings(&changes), "a=1, b back to its default");
     }

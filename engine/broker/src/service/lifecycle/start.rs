@@ -21,7 +21,7 @@ use crate::background::scheduler::PeriodicJob;
 use crate::base::config::{BrokerConfig, ClusterConfig};
 use crate::base::context::BrokerContext;
 use crate::base::frontend::Frontend;
-use crate::base::peer::{Identity, Peers, Secret, serve};
+use crate::base::peer::{ClusterSecret, Identity, Peers, serve};
 use crate::control::membership::bootstrap::{BootstrapAction, discover_cluster};
 use crate::control::membership::conflicts::ConflictWatch;
 use crate::replicas::jobs::cleaner::LogCleaner;
@@ -351,7 +351,7 @@ async fn start_peers(
     let identity = Identity {
         node: me,
         incarnation: runtime.incarnation(),
-        secret: Secret::new(&config.secrets),
+        secret: ClusterSecret::new(&Vec::from_iter(config.secrets.iter().map(|it| it.expose()))),
         cluster: Arc::default(),
         is_expected_member: dispatcher.expected_member_flag(),
     };

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use highwater_metadata::acl::Operation::{AlterConfigs, DescribeConfigs};
 use highwater_metadata::settings::{
-    Key, Kind, SettingsLimits, broker_keys, group_keys, privileged_key, topic_keys,
+    Key, Kind, SettingsLimits, broker_keys, group_keys, privileged_key, shown_key, topic_keys,
 };
 use highwater_protocol_kafka::message::messages as m;
 
@@ -160,13 +160,13 @@ pub(super) fn settings<'a>(
             _ => broker_keys().find(is_named),
         };
         let Some(key) = key else {
-            unknown.get_or_insert_with(|| format!("{verb}{name:.100}"));
+            unknown.get_or_insert_with(|| format!("{verb}{}", shown_key(name)));
             continue;
         };
         let value =
             value.filter(|_| is_accepted || matches!(key.kind, Kind::StoreUrl | Kind::HttpUrl));
         let value = match value.and_then(|it| key.check(it, SettingsLimits::TINY).ok()) {
-            Some(value) => format!("={}", key.shown(&value)),
+            Some(value) => format!("={}", key.kind.shown(&value)),
             None => String::new(),
         };
         known.insert(key.name, format!("{verb}{}{value}", key.name));

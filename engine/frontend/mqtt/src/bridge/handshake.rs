@@ -142,7 +142,7 @@ async fn log_in(
         properties: Properties::from_encoded(&properties),
         keep_alive_s: bridge.keep_alive_s,
         username: bridge.user.as_deref(),
-        password: password.as_deref(),
+        password: password.as_ref().map(|it| &it.expose()[..]),
         ..protocol
     };
     let mut input = Input::new(reader);

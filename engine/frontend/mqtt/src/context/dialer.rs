@@ -7,7 +7,7 @@ use highwater_metadata::bridges::BridgeDefinition;
 use highwater_runtime::{Net, NetError, NetFuture, Reader, Writer};
 
 /// The halves of a connection, and the password for its CONNECT.
-pub type Dialed = (Reader, Writer, Option<Vec<u8>>);
+pub type Dialed = (Reader, Writer, Option<highwater_types::Secret<Vec<u8>>>);
 
 /// Opens the connections of bridges.
 pub trait BridgeDialer: Send + Sync + 'static {

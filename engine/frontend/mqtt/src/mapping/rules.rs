@@ -211,7 +211,10 @@ pub(crate) fn describe(broker: &Broker) -> MappingStatus {
     }
     MappingStatus {
         active: state.mapping().rules().to_string(),
-        configured: state.cluster_configs().get(RULES_SETTING).cloned(),
+        configured: state
+            .cluster_configs()
+            .get(RULES_SETTING)
+            .map(|it| it.shown().to_owned()),
         pending,
     }
 }

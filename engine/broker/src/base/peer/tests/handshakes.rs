@@ -12,7 +12,7 @@ use hmac::Mac;
 
 use super::super::handshake::{self, Side, proof};
 use super::super::input::Input;
-use super::super::{HandshakeError, Identity, PeerError, Peers, Secret};
+use super::super::{ClusterSecret, HandshakeError, Identity, PeerError, Peers};
 use super::world::{LONG, Pair, TWO, TWO_AT, TestService, ask, identity, response};
 
 /// Returns the handshake error that `me`, on the machine of `runtime`, gets from `address`.
@@ -29,7 +29,7 @@ fn nodes_with_different_secrets_are_rejected() {
     let pair = Pair::new(1);
     let three = pair.one.machine(3);
     let with = |secret: &[&str]| Identity {
-        secret: Secret::new(secret),
+        secret: ClusterSecret::new(secret),
         ..identity(&three, 3)
     };
     pair.one.block_on(async {
@@ -40,7 +40,10 @@ fn nodes_with_different_secrets_are_rejected() {
         assert_eq!(none.await, HandshakeError::NoSecretHere(TWO));
     });
     assert!(pair.service.seen().is_empty());
-    assert_eq!(format!("{:?}", Secret::new(&["abc"])), "Some(Secret(..))");
+    assert_eq!(
+        format!("{:?}", ClusterSecret::new(&["abc"])),
+        "Some(ClusterSecret([[hidden], [hidden]]))"
+    );
 }
 
 #[test]
@@ -60,7 +63,7 @@ fn nodes_connect_exactly_if_they_have_a_secret_in_common() {
         let one = TestRuntime::new(1);
         let two = one.machine(2);
         let with = |runtime: &TestRuntime, node, secrets: &[&str]| Identity {
-            secret: Secret::new(secrets),
+            secret: ClusterSecret::new(secrets),
             ..identity(runtime, node)
         };
         one.block_on(async {

@@ -10,7 +10,7 @@ use highwater_runtime::Lock;
 use highwater_sim_runtime::TestRuntime;
 use highwater_types::BrokerId;
 
-use super::super::{Caller, Identity, Peers, Secret, Service, serve};
+use super::super::{Caller, ClusterSecret, Identity, Peers, Service, serve};
 
 /// A timeout that no test should reach.
 pub(super) const LONG: Duration = Duration::from_secs(300);
@@ -24,7 +24,7 @@ pub(super) fn identity(runtime: &TestRuntime, node: u32) -> Identity {
     Identity {
         node: BrokerId(node),
         incarnation: runtime.incarnation(),
-        secret: Secret::new(&["everybody's"]),
+        secret: ClusterSecret::new(&["everybody's"]),
         cluster: Arc::default(),
         is_expected_member: Arc::default(),
     }
