@@ -1,4 +1,4 @@
-//! Reads all sources of a broker's static settings, for `start` and `config check`.
+//! Reads all sources of a broker's static settings, for `start`, `config check` and `restore`.
 
 use std::path::Path;
 
@@ -67,6 +67,22 @@ impl Sources {
             flags,
             report,
         })
+    }
+
+    /// Like [`Sources::read`] and [`Sources::check`], for a command without flags that are settings.
+    ///
+    /// # Errors
+    /// One line for each problem that the operator must correct.
+    pub fn read_checked(
+        path: Option<&Path>,
+        options: &[(String, String)],
+    ) -> Result<(Self, StaticSettings), String> {
+        let sources = Self::read(path, options, Vec::new(), false)?;
+        let settings = sources.check().map_err(|errors| {
+            let lines: Vec<String> = errors.iter().map(ToString::to_string).collect();
+            lines.join("\n")
+        })?;
+        Ok((sources, settings))
     }
 
     /// Validates and merges the sources.

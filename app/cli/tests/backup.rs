@@ -7,8 +7,8 @@ use serde_json::Value;
 
 use crate::harness::txn_producer::TxnProducer;
 use crate::harness::{
-    Broker, eventually, failure_of, reserved_addresses, run, run_with_input, stdout_of, succeeded,
-    text,
+    Broker, eventually, failure_of, highwater, reserved_addresses, run, run_with_input, stdout_of,
+    succeeded, text,
 };
 
 /// A directory with a store and brokers.
@@ -311,4 +311,86 @@ fn a_restored_node_reads_its_tier_and_the_offline_tools_say_that_they_do_not() {
         json(&new, "topic describe t")[0]["partitions"][0]["local_start_offset"] == 3
     });
     assert_eq!([consume(&old, "t"), consume(&new, "t")], ["ab", "abc"]);
+}
+
+const KEY: &str = "0123456789abcdef0123456789abcdef";
+
+/// A store with one encrypted backup of `t`. Returns the directory of its cluster.
+fn encrypted_backup(fixture: &Fixture) -> PathBuf {
+    let old = fixture.source(&format!("-cbackup.encryption.key={KEY}"));
+    command(&old, "backup create");
+    only_entry(fixture.path("store").as_ref())
+}
+
+fn only_entry(dir: &Path) -> PathBuf {
+    let mut entries = fs::read_dir(dir).expect("it exists").flatten();
+    entries.next().expect("it is not empty").path()
+}
+
+#[test]
+fn a_restore_reads_the_key_as_start_does_and_does_not_store_it() {
+    let fixture = Fixture::new();
+    encrypted_backup(&fixture);
+    let config = fixture.path("broker.toml");
+    fs::write(
+        &config,
+        format!("backup.encryption.key = \"{KEY}\"\nnode.id = 7"),
+    )
+    .expect("it is writable");
+    assert_has(
+        &fixture.restore("file", &format!("--config {config}"), 0),
+        "--node-id 7",
+    );
+    let args = ["restore", &fixture.url, "-d", &fixture.path("new/data")];
+    let restored = highwater(&args)
+        .env("HIGHWATER_BACKUP_ENCRYPTION_KEY", KEY)
+        .output();
+    succeeded(&args, restored.expect("it runs"));
+
+    let new = fixture.start("new", "");
+    assert_eq!(consume(&new, "t"), "ab");
+    assert_has(
+        &exits(1, &format!("backup create -b {}", new.addr)),
+        "backup.encryption.key is not set",
+    );
+    new.stop();
+
+    let other_key = "-cbackup.encryption.key=fedcba9876543210fedcba9876543210";
+    let new = fixture.start("new", other_key);
+    command(&new, "backup create");
+    let cluster = json(&new, "cluster status")["cluster_id"].take();
+    let cluster = format!("--cluster-id={}", cluster.as_str().expect("an id"));
+    let with_old_key = format!("{cluster} -cbackup.encryption.key={KEY}");
+    assert_has(&fixture.restore("old-key", &with_old_key, 1), "another key");
+    fixture.restore("new-key", &format!("{cluster} {other_key}"), 0);
+}
+
+#[test]
+fn a_plain_backup_beside_encrypted_ones_is_restored_only_by_its_id() {
+    let fixture = Fixture::new();
+    let cluster_dir = encrypted_backup(&fixture);
+    // The cluster takes a plain backup only while the encrypted ones are out of its sight.
+    let entries = fs::read_dir(&cluster_dir).expect("it exists").flatten();
+    let mut paths = entries.map(|it| it.path());
+    let encrypted = paths
+        .find(|it| text(it).contains("/encrypted-"))
+        .expect("it exists");
+    fs::rename(&encrypted, fixture.path("aside")).expect("it can be moved");
+    let old = fixture.start("old", "");
+    let id = json(&old, "backup create")["id"].take();
+    old.stop();
+    fs::rename(fixture.path("aside"), &encrypted).expect("it can be moved");
+
+    assert_has(&fixture.restore("plain", "", 1), "is not encrypted");
+    let args = ["restore", &fixture.url, "-d", &fixture.path("plain")];
+    let restored = highwater(&args)
+        .env("HIGHWATER_BACKUP_ENCRYPTION_KEY", KEY)
+        .output();
+    let restored = restored.expect("it runs");
+    assert!(!restored.status.success());
+    assert_has(
+        &String::from_utf8_lossy(&restored.stderr),
+        "is not encrypted",
+    );
+    fixture.restore("plain", &format!("--backup {id}"), 0);
 }

@@ -138,7 +138,14 @@ async fn select_backup(
         .store_of(id)
         .ok_or(RestoreError::UnknownBackup(id))?;
     let summary = store.retry(RETRY_LIMIT, async || store.backup_summary(id).await);
-    Ok((store.clone(), summary.await?))
+    let summary = summary.await?;
+    if options.backup.is_none() && !store.is_encrypted() {
+        let encrypted = store.retry(RETRY_LIMIT, async || store.find_encrypted().await);
+        if encrypted.await?.is_some() {
+            return Err(RestoreError::PlainBesideEncrypted(id));
+        }
+    }
+    Ok((store.clone(), summary))
 }
 
 /// With `options.salvages`, starts each damaged partition after its damage, and returns those offsets.

@@ -147,12 +147,8 @@ fn changes(key: &Key) -> &'static str {
 }
 
 fn check(args: &CheckArgs) -> Result<(), Failure> {
-    let read = Sources::read(args.file.as_deref(), &args.c, Vec::new(), false);
-    let sources = read.map_err(Failure::usage)?;
-    let settings = sources.check().map_err(|errors| {
-        let lines: Vec<String> = errors.iter().map(ToString::to_string).collect();
-        Failure::usage(lines.join("\n"))
-    })?;
+    let read = Sources::read_checked(args.file.as_deref(), &args.c);
+    let (sources, settings) = read.map_err(Failure::usage)?;
     for line in sources.report.lines() {
         writeln!(terminal::stderr(), "{line}")?;
     }

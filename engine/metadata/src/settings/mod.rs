@@ -74,7 +74,8 @@ pub use registry::{
     topic_key, topic_keys,
 };
 pub use remote_keys::{
-    BACKUP_STORE_KEYS, ENCRYPTION_KEY, RemoteSettings, StoreKeys, TIER_STORE_KEYS, TierSettings,
+    BACKUP_STORE_KEYS, ENCRYPTION_KEY, ENCRYPTION_REQUIRED, RemoteSettings, StoreKeys,
+    TIER_STORE_KEYS, TierSettings,
 };
 pub use security_keys::SecuritySettings;
 pub use share_keys::{ShareGroupConfig, ShareGroupSettings};

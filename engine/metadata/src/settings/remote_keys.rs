@@ -28,6 +28,8 @@ pub const BACKUP_STORE_KEYS: StoreKeys = StoreKeys([
 ]);
 /// The setting with the key that encrypts backups.
 pub const ENCRYPTION_KEY: &str = "backup.encryption.key";
+/// The setting that forbids backups without that key.
+pub const ENCRYPTION_REQUIRED: &str = "backup.encryption.required";
 
 impl StoreKeys {
     /// The name of the setting with the URL.
@@ -88,6 +90,7 @@ pub(super) static TOPIC: &[Key] = &[
 #[rustfmt::skip]
 pub(super) static BROKER: &[Key] = &[
     key(ENCRYPTION_KEY, Kind::Password, None, "Encrypts and authenticates backups: 32 random bytes in Base64 or hexadecimal, as from `openssl rand -base64 32`. Keep a copy outside the cluster, because a restore needs it. Specific to Highwater.").privileged(),
+    key(ENCRYPTION_REQUIRED, bool(), Some("false"), "Whether backups fail while `backup.encryption.key` is not set. The restore of an encrypted backup sets it. Specific to Highwater.").privileged(),
     key("backup.interval.ms", long(0), Some("0"), "The time between the starts of two backups; 0 for no schedule. Specific to Highwater.").privileged(),
     key("backup.retention.count", int(1), Some("30"), "How many scheduled backups are kept. Those from `highwater backup create` stay until they are deleted. Specific to Highwater.").privileged(),
     key("backup.storage.s3.access.key.id", Kind::Password, None, "Like `remote.storage.s3.access.key.id`, for `backup.storage.url`. Specific to Highwater.").privileged(),
@@ -133,6 +136,8 @@ pub struct RemoteSettings {
     pub store: Option<ObjectsConfig>,
     /// The store of standalone backups; `None` without `backup.storage.url` and an encryption key.
     pub standalone: Option<ObjectsConfig>,
+    /// `backup.encryption.required`.
+    pub requires_encryption: bool,
     /// `remote.storage.delete.delay.ms`.
     pub delete_delay_ms: u64,
     /// `remote.log.manager.copier.thread.pool.size`.
@@ -169,6 +174,7 @@ impl Layers<'_> {
                 encryption_key,
                 ..it
             }),
+            requires_encryption: given(ENCRYPTION_REQUIRED).is_some_and(|it| it.shown() == "true"),
             verify_interval_ms: Some(self.number("backup.verify.interval.ms")).filter(|it| *it > 0),
             delete_delay_ms: self
                 .number("remote.storage.delete.delay.ms")

@@ -22,6 +22,13 @@ pub enum RestoreError {
     SeveralClusters(Vec<(String, Option<BackupSummary>)>),
     #[error("backup {0} does not exist. `highwater backup list --url URL` shows the backups")]
     UnknownBackup(u64),
+    /// No key is given. A cluster never adds a plain backup to its encrypted ones.
+    #[error(
+        "the newest backup, {0}, is not encrypted, although others are, so anyone with access to the \
+         store may have written it. Give the backup.encryption.key, and choose an encrypted backup \
+         with --backup. If you trust this one, add --backup {0}"
+    )]
+    PlainBesideEncrypted(u64),
     #[error("the backup has no topic {0:?}. Check the name, or choose another --backup")]
     UnknownTopic(String),
     #[error(

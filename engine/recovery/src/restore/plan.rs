@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use highwater_metadata::settings::{BACKUP_STORE_KEYS, ENCRYPTION_KEY, TIER_STORE_KEYS};
+use highwater_metadata::settings::{BACKUP_STORE_KEYS, ENCRYPTION_REQUIRED, TIER_STORE_KEYS};
 use highwater_metadata::state::{ConfigChange, SKIPPED_EPOCHS};
 use highwater_metadata::{MetadataRecord, MetadataState, PartitionState, StaticSettings};
 use highwater_remote::BackupContents;
@@ -215,7 +215,8 @@ fn new_metadata(
     state
 }
 
-/// The dynamic settings that replace those of the backup, on all brokers.
+/// The dynamic settings that replace those of the backup, on all brokers. None is a secret: a stored
+/// one would override the settings file, also after the operator has replaced it there.
 fn setting_overrides(
     old: &MetadataState,
     options: &RestoreOptions,
@@ -226,7 +227,7 @@ fn setting_overrides(
         old.cluster_configs().contains_key(key)
             || old.broker_configs(options.node_id).contains_key(key)
     };
-    // The backup may have been moved, and has no credentials.
+    // The backup may have been moved.
     let needs_tier_store = options.tier_store.is_some()
         || old.topics().any(|it| it.is_tiered())
         || is_dynamic(TIER_STORE_KEYS.url());
@@ -249,12 +250,9 @@ fn setting_overrides(
         settings.extend(BACKUP_STORE_KEYS.location(store));
     }
     // Otherwise the schedule would continue without encryption.
-    settings.extend(
-        store
-            .encryption_key
-            .as_deref()
-            .map(|it| (ENCRYPTION_KEY, Some(it))),
-    );
+    if store.encryption_key.is_some() {
+        settings.push((ENCRYPTION_REQUIRED, Some("true")));
+    }
     if options.is_drill {
         settings.extend([
             ("mqtt.bridges", Some("")),

@@ -57,12 +57,11 @@ async fn restore_from(world: &World, url: &str, key: Option<&str>) -> Result<(),
     }
     let broker = TestBroker::start(&machine.kill(), NodeConfig::single_node(&[])).await;
     let state = broker.metadata().state();
+    let stored = state.cluster_configs();
+    assert!(stored.values().all(|it| it.secret().is_none()));
     assert_eq!(
-        state
-            .cluster_configs()
-            .get("backup.encryption.key")
-            .map(String::as_str),
-        key
+        stored.contains_key("backup.encryption.required"),
+        key.is_some()
     );
     assert!(chunks(world, &[url]).len() <= before);
     let mut client = KafkaClient::connect(&world.runtime, &broker.kafka_address()).await;

@@ -171,6 +171,10 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
         Not("it follows from memory.limit, which is drawn"),
     ),
     (
+        "backup.encryption.required",
+        Not("the restore of an encrypted backup sets it"),
+    ),
+    (
         "proxy.protocol.trusted.addresses",
         Not("no simulated client is behind a proxy"),
     ),

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use highwater_metadata::StaticSettings;
-use highwater_metadata::settings::ENCRYPTION_KEY;
+use highwater_metadata::settings::{ENCRYPTION_KEY, Layers};
 use highwater_tools::backup::{RestoreOptions, Restored, restore};
 use highwater_types::{BrokerId, LevelRange};
 use serde_json::json;
@@ -18,13 +18,14 @@ use crate::command::progress::Progress;
 const EXAMPLES: &str = "\
 Examples:
   highwater restore s3://bucket/prefix --data-dir /var/lib/highwater
+  highwater restore s3://backups -d data --config /etc/highwater/highwater.toml
   highwater restore s3://backups -d data --key-file backup.key -c remote.storage.url=s3://new-tier
   highwater restore file:///mnt/backups --data-dir drill --backup 7 --topic orders --drill
 
 Restores records, dynamic settings, users, ACLs, quotas, group offsets, MQTT sessions and retained
 messages. The result is one node of a new cluster, which returns to the original replication
 factors as others join. Users that were deleted since the backup, old passwords and old ACLs are
-valid again. The backup is only read.
+valid again. The backup is only read, and no key or credential is stored.
 
 An interrupted restore leaves no usable data directory: run it again. Exit code 6 if an object is
 corrupt or missing. See docs/operators/backup.md.";
@@ -46,10 +47,10 @@ pub(in crate::command) struct RestoreArgs {
     /// Restore only this topic and the internal ones; may be repeated.
     #[arg(long, value_name = "NAME")]
     topic: Vec<String>,
-    /// The node id of the broker that will use the data directory.
-    #[arg(long, value_name = "NUMBER", default_value = "1")]
+    /// The node id of the broker that will use the data directory [default: node.id, or 1].
+    #[arg(long, value_name = "NUMBER")]
     #[arg(value_parser = clap::value_parser!(u32).range(..=i64::from(i32::MAX)))]
-    node_id: u32,
+    node_id: Option<u32>,
     /// Turn off MQTT bridges and scheduled backups, to run beside the original cluster.
     #[arg(long)]
     drill: bool,
@@ -66,15 +67,17 @@ pub(in crate::command) struct RestoreArgs {
 
 pub(in crate::command) fn run(args: &RestoreArgs) -> Result<(), Failure> {
     interrupt::catch()?;
-    let (store, backups) = args.store.open(&args.url)?;
+    let settings = args.store.settings()?;
+    let (store, backups) = args.store.open(&args.url, &settings)?;
+    let settings = Layers::of_statics(&settings).broker_settings();
     let options = RestoreOptions {
         supported: LevelRange::RELEASED,
         store,
-        tier_store: args.store.tier_store(),
+        tier_store: settings.remote.store,
         cluster_id: Some(backups.cluster_id().to_owned()),
         backup: args.backup,
         topics: args.topic.clone(),
-        node_id: BrokerId(args.node_id),
+        node_id: BrokerId(args.node_id.unwrap_or(settings.node_id)),
         is_drill: args.drill,
         salvages: args.salvage,
         checks_space: !args.no_space_check,
@@ -111,12 +114,12 @@ pub(in crate::command) fn run(args: &RestoreArgs) -> Result<(), Failure> {
         size(tiered_len)
     );
     super::print(args.output, &json, &text)?;
-    print_notes(args, &restored);
+    print_notes(args, &options, &restored);
     Ok(())
 }
 
 /// Says what the broker will do once it starts, and how to start it.
-fn print_notes(args: &RestoreArgs, restored: &Restored) {
+fn print_notes(args: &RestoreArgs, options: &RestoreOptions, restored: &Restored) {
     for (partition, start) in &restored.salvaged {
         output::note(&format!(
             "warning: {partition} was restored without its records before offset {start}."
@@ -125,9 +128,9 @@ fn print_notes(args: &RestoreArgs, restored: &Restored) {
     let statics = StaticSettings::default();
     let settings = restored
         .metadata
-        .layers(BrokerId(args.node_id), &statics)
+        .layers(options.node_id, &statics)
         .broker_settings();
-    if restored.is_standalone && args.store.tier_store().is_none() {
+    if restored.is_standalone && options.tier_store.is_none() {
         if !args.drill && restored.metadata.topics().any(|it| it.is_tiered()) {
             output::note(
                 "note: the tiered records are on disk. The broker uploads them once remote.storage.url \
@@ -136,23 +139,27 @@ fn print_notes(args: &RestoreArgs, restored: &Restored) {
         }
     } else if let Some(store) = &settings.remote.store {
         output::note(&format!(
-            "note: remote.storage.* are now dynamic settings, which override the settings file. The \
+            "note: remote.storage.url, its endpoint and its region are now dynamic settings, which override the settings file. The \
              new cluster's tiered records are below {}/{}.",
             store.url.trim_end_matches('/'),
             restored.cluster_id
         ));
-        if store.url.starts_with("s3:") && store.access_key_id.is_none() {
-            output::note(
-                "note: the broker needs the same AWS_* variables or role as this command.",
-            );
-        }
     }
-    if restored
-        .metadata
-        .cluster_configs()
-        .contains_key(ENCRYPTION_KEY)
+    let stores = [&settings.remote.store, &settings.remote.standalone];
+    if stores
+        .into_iter()
+        .flatten()
+        .any(|it| it.url.starts_with("s3:"))
     {
-        output::note("note: the key is now the dynamic setting backup.encryption.key.");
+        output::note(
+            "note: no credentials were stored. Start the broker with the settings file, variables or \
+             role that this command had.",
+        );
+    }
+    if options.store.encryption_key.is_some() {
+        output::note(&format!(
+            "note: the key was not stored. The broker takes no backups until it has {ENCRYPTION_KEY}."
+        ));
     }
     if settings.remote.backup_interval_ms.is_some() {
         output::note("note: backup.interval.ms is set, so the broker begins with a full backup.");
@@ -174,7 +181,7 @@ fn print_notes(args: &RestoreArgs, restored: &Restored) {
         return output::note(&format!(
             "Read it with: highwater start --data-dir {} --node-id {} --kafka 127.0.0.1:19092",
             args.data_dir.display(),
-            args.node_id
+            options.node_id
         ));
     }
     output::note(
@@ -189,6 +196,6 @@ fn print_notes(args: &RestoreArgs, restored: &Restored) {
          see `highwater cluster status`.\n\
          Restart all clients.",
         args.data_dir.display(),
-        args.node_id
+        options.node_id
     ));
 }

@@ -5,7 +5,10 @@ use std::path::PathBuf;
 use clap::Args;
 use highwater_client::kafka::Client;
 use highwater_client::login::read_secret;
-use highwater_metadata::settings::{BACKUP_STORE_KEYS, ENCRYPTION_KEY, StoreKeys, TIER_STORE_KEYS};
+use highwater_metadata::settings::{
+    BACKUP_STORE_KEYS, ENCRYPTION_KEY, Layers, SettingValue, StaticSettings, StoreKeys,
+    TIER_STORE_KEYS,
+};
 use highwater_protocol_admin::BackupStatus;
 use highwater_runtime::ObjectsConfig;
 use highwater_tools::ToolError;
@@ -15,6 +18,7 @@ use highwater_types::{VerifyCursor, VerifyStep};
 use crate::command::failure::Failure;
 use crate::command::topic::key_value;
 use crate::command::{Bootstrap, ListArgs, output};
+use crate::settings_sources::Sources;
 
 const NO_STORE: &str = "\
 no object store is configured for backups. Set a directory that all brokers share:
@@ -30,10 +34,13 @@ pub(super) struct StoreArgs {
     /// The cluster that took the backups, if several use the URL.
     #[arg(long, value_name = "ID", requires = "url")]
     cluster_id: Option<String>,
-    /// A backup.storage.s3.* setting for the URL; may be repeated [default: the AWS_* variables].
+    /// The broker's settings file, for the credentials and the key; as for `start`, HIGHWATER_* variables override it.
+    #[arg(long, value_name = "FILE", requires = "url")]
+    config: Option<PathBuf>,
+    /// Override one setting, such as backup.storage.s3.region; may be repeated.
     #[arg(short, value_name = "KEY=VALUE", value_parser = key_value, requires = "url")]
     c: Vec<(String, String)>,
-    /// The file with the backup.encryption.key of encrypted backups.
+    /// The file with the backup.encryption.key of encrypted backups [default: that setting].
     #[arg(long, value_name = "FILE", requires = "url")]
     key_file: Option<PathBuf>,
 }
@@ -67,59 +74,41 @@ pub(super) fn connect(bootstrap: &Bootstrap) -> Result<(Client, BackupStatus), F
 }
 
 impl StoreArgs {
-    /// The store for the tiered records of a restored cluster.
-    pub(super) fn tier_store(&self) -> Option<ObjectsConfig> {
-        TIER_STORE_KEYS.read(|key| self.value(key))
-    }
-
-    fn value(&self, key: &str) -> Option<String> {
-        let (_, value) = self.c.iter().rfind(|it| it.0 == key)?;
-        Some(value.clone()).filter(|it| !it.is_empty())
-    }
-
-    pub(super) fn open(&self, url: &str) -> Result<(ObjectsConfig, StoredBackups), Failure> {
-        let [backup_keys, tier_keys] = [BACKUP_STORE_KEYS.0, TIER_STORE_KEYS.0];
-        let known = [&backup_keys[1..], &tier_keys, &[ENCRYPTION_KEY]].concat();
-        if let Some((key, _)) = self.c.iter().find(|it| !known.contains(&it.0.as_str())) {
+    /// Reads the settings as `start` does.
+    pub(super) fn settings(&self) -> Result<StaticSettings, Failure> {
+        // Such as the expansion of a shell variable that is not set. No key would accept a forged backup.
+        let is_empty_key =
+            |(key, value): &(String, String)| key == ENCRYPTION_KEY && value.trim().is_empty();
+        if self.c.iter().any(is_empty_key) {
             return Err(Failure::usage(format!(
-                "-c {key}: expected one of {}",
-                known.join(", ")
+                "-c {ENCRYPTION_KEY} is empty. Give the key, or omit the option for a plain backup"
             )));
         }
-        let has = |keys: StoreKeys| keys.0.iter().any(|it| self.value(it).is_some());
-        // Without a URL of their own, the settings of the tiers are for a store that has both.
-        let keys = match (
-            has(TIER_STORE_KEYS) && self.tier_store().is_none(),
-            has(BACKUP_STORE_KEYS),
-        ) {
-            (true, true) => {
-                return Err(Failure::usage(
-                    "with settings for two stores, add -c remote.storage.url=URL",
-                ));
-            }
-            (true, false) => TIER_STORE_KEYS,
-            (false, _) => BACKUP_STORE_KEYS,
-        };
+        let read = Sources::read_checked(self.config.as_deref(), &self.c);
+        Ok(read.map_err(Failure::usage)?.1)
+    }
+
+    /// Opens the store at `url` with the credentials and the encryption key in `settings`.
+    pub(super) fn open(
+        &self,
+        url: &str,
+        settings: &StaticSettings,
+    ) -> Result<(ObjectsConfig, StoredBackups), Failure> {
+        let (layers, keys) = (Layers::of_statics(settings), keys_of(url, settings)?);
         let config = keys.read(|key| {
-            if key == keys.url() {
-                Some(url.to_owned())
-            } else {
-                self.value(key)
-            }
+            let is_url = key == keys.url();
+            let given = || layers.given(key).cloned();
+            is_url
+                .then(|| SettingValue::Plain(url.to_owned()))
+                .or_else(given)
         });
         let config = ObjectsConfig {
             encryption_key: match &self.key_file {
-                // The argument may be the key itself, which an error must not repeat.
-                Some(path) if matches!(path.try_exists(), Ok(false)) => {
-                    return Err(Failure::usage("the file of --key-file does not exist"));
+                Some(path) => {
+                    let key = read_secret(path, "the file of --key-file");
+                    Some(key.map_err(|error| Failure::usage(error.to_string()))?)
                 }
-                Some(path) => Some(read_secret(path, "the file of --key-file")?),
-                // An empty key is an error, because no key would accept a forged backup.
-                None => self
-                    .c
-                    .iter()
-                    .rfind(|it| it.0 == ENCRYPTION_KEY)
-                    .map(|it| it.1.clone()),
+                None => layers.secret(ENCRYPTION_KEY).cloned(),
             },
             ..config.expect("it has a URL")
         };
@@ -128,10 +117,30 @@ impl StoreArgs {
     }
 }
 
+/// The settings that have the endpoint, the region and the credentials for `url`.
+fn keys_of(url: &str, settings: &StaticSettings) -> Result<StoreKeys, Failure> {
+    let has = |keys: StoreKeys| keys.0.iter().any(|key| settings.value(key).is_some());
+    let is_at_url = |keys: StoreKeys| {
+        let own = settings.value(keys.url());
+        own.map(|own| own.trim_end_matches('/') == url.trim_end_matches('/'))
+    };
+    match (is_at_url(BACKUP_STORE_KEYS), is_at_url(TIER_STORE_KEYS)) {
+        (Some(true), _) => Ok(BACKUP_STORE_KEYS),
+        (Some(false), Some(true)) => Ok(TIER_STORE_KEYS),
+        (None, None) if has(TIER_STORE_KEYS) && has(BACKUP_STORE_KEYS) => Err(Failure::usage(
+            "with settings for two stores, add -c remote.storage.url=URL",
+        )),
+        _ if has(BACKUP_STORE_KEYS) => Ok(BACKUP_STORE_KEYS),
+        // Without a URL of their own, the settings of the tiers are for a store that has both.
+        (_, None | Some(true)) if has(TIER_STORE_KEYS) => Ok(TIER_STORE_KEYS),
+        _ => Ok(BACKUP_STORE_KEYS),
+    }
+}
+
 impl SourceArgs {
     pub(super) fn open(&self) -> Result<Source, Failure> {
         Ok(match &self.url {
-            Some(url) => Source::Store(self.store.open(url)?.1),
+            Some(url) => Source::Store(self.store.open(url, &self.store.settings()?)?.1),
             None => Source::Cluster(connect(&self.common.bootstrap)?.into()),
         })
     }

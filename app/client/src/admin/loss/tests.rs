@@ -14,7 +14,7 @@ const HARMLESS: &str = "
     auto.create.topics.enable auto.leader.rebalance.enable auto.rebalance.enable
     auto.rebalance.throttled.rate backup.interval.ms broker.drained broker.heartbeat.interval.ms
     backup.storage.s3.access.key.id backup.storage.s3.region backup.storage.s3.secret.access.key
-    backup.verify.interval.ms
+    backup.encryption.required backup.verify.interval.ms
     broker.session.timeout.ms compression.gzip.level compression.type compression.zstd.level
     broker.slow.disk.latency.ms broker.slow.disk.timeout.ms
     connections.max.idle.ms consumer.heartbeat.interval.ms consumer.session.timeout.ms

@@ -207,10 +207,13 @@ impl Backups {
         is_full: bool,
     ) -> Result<Option<u64>, RemoteError> {
         self.store.check_owner(store).await?;
-        if !store.is_encrypted()
-            && let Some(url) = store.find_encrypted().await?
-        {
-            return Err(RemoteError::KeyMissing(url));
+        if !store.is_encrypted() {
+            if self.ctx.settings().remote.requires_encryption {
+                return Err(RemoteError::KeyRequired);
+            }
+            if let Some(url) = store.find_encrypted().await? {
+                return Err(RemoteError::KeyMissing(url));
+            }
         }
         // After `cluster recover`, the store may have backups that the metadata has lost.
         let last_id = self.ctx.metadata.state().backups().last_id;

@@ -38,6 +38,12 @@ pub enum RemoteError {
          encryption off, move that directory away, or use another URL"
     )]
     KeyMissing(String),
+    /// A cluster that was restored from an encrypted backup has not been given a key.
+    #[error(
+        "backup.encryption.key is not set, but backup.encryption.required is, as after the restore of \
+         an encrypted backup. Set the key, or run `highwater config set backup.encryption.required=false`"
+    )]
+    KeyRequired,
     /// A request failed, or an object is missing or corrupt.
     #[error(transparent)]
     Store(#[from] ObjectError),
