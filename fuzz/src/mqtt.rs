@@ -35,6 +35,10 @@ pub const DECODERS: &[Decoder] = &[
     Decoder::new("http-cursor", |input| {
         highwater_server::browser::fuzz::cursor(&BASE64.encode(input))
     }),
+    Decoder::new(
+        "tls-client-hello",
+        highwater_real_runtime::tls::fuzz::client_hello,
+    ),
 ];
 
 /// The versions of MQTT.

@@ -169,6 +169,16 @@ fn transports(seeds: &mut Seeds) {
 fn logins(seeds: &mut Seeds) {
     let certified = rcgen::generate_simple_self_signed(["h".to_owned()]).expect("a valid name");
     seeds.add("certificate", certified.cert.der());
+    // max_fragment_length, and record_size_limit after an unknown extension.
+    for extensions in [&[0, 1, 0, 1, 2][..], &[0, 9, 0, 0, 0, 28, 0, 2, 2, 1]] {
+        let len = extensions.len() as u8;
+        let hello = [&[1, 0, 0, 40 + len][..], &[0; 39], &[len], extensions].concat();
+        for fragment_len in [16, 255] {
+            let record = |it: &[u8]| [&[22, 3, 3, 0, it.len() as u8], it].concat();
+            let records = hello.chunks(fragment_len).flat_map(record);
+            seeds.add("tls-client-hello", Vec::from_iter(records));
+        }
+    }
     seeds.add("sasl", plain_message("user", b"password"));
     seeds.add("sasl", bearer_message("eyJhbGciOiJFZERTQSJ9.e30.AAAA"));
     seeds.add("sasl", credential().to_text());
