@@ -7,10 +7,11 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use highwater_truststore::Truststore;
 use rustls::crypto::ring;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use rustls::{ClientConfig, ClientConnection, RootCertStore};
+use rustls::{ClientConfig, ClientConnection};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -46,16 +47,13 @@ impl Tls {
 }
 
 fn client_config(ca: &Path) -> Result<ClientConfig, Box<dyn std::error::Error + Send + Sync>> {
-    let mut roots = RootCertStore::empty();
-    for certificate in CertificateDer::pem_file_iter(ca)? {
-        roots.add(certificate?)?;
-    }
+    let certificates: Vec<_> = CertificateDer::pem_file_iter(ca)?.collect::<Result<_, _>>()?;
+    let truststore = Arc::new(Truststore::default().with(&certificates)?);
     #[allow(deprecated, reason = "the key exchange is not what is measured")]
     let mut provider = ring::default_provider();
     provider.cipher_suites = vec![ring::cipher_suite::TLS13_AES_256_GCM_SHA384];
-    Ok(ClientConfig::builder_with_provider(Arc::new(provider))
-        .with_protocol_versions(&[&rustls::version::TLS13])?
-        .with_root_certificates(roots)
+    Ok(truststore
+        .client_config(Arc::new(provider))
         .with_no_client_auth())
 }
 

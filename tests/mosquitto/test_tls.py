@@ -149,13 +149,21 @@ def test_an_old_client_certificate_works_or_the_log_names_the_setting(launcher, 
     arguments = {"version 1": [ca], "self-signed": [None, CA], "P-521": [ca, LEAF, "secp521r1"]}[kind]
     device = issue(launcher.directory, "device", *arguments)
     site = Site(launcher, library, issue(launcher.directory, "localhost", ca, HOST), arguments[0] or device)
-    if library == "rustls":
+    if library == "rustls" and kind != "self-signed":
         site.rejects(device)
         await_log(site.world, "ssl.provider=openssl")
     else:
         echo(site.connect(device))
         site.rejects()
         site.rejects(issue(launcher.directory, "stranger"))
+
+
+@each_library
+def test_a_trusted_device_cannot_issue_a_certificate_for_another_user(launcher, library):
+    device = issue(launcher.directory, "device", None, LEAF)
+    site = Site(launcher, library, issue(launcher.directory, "localhost", None, HOST), device)
+    echo(site.connect(device))
+    site.rejects(issue(launcher.directory, "admin", device, LEAF))
 
 
 @each_library

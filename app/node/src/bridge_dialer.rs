@@ -9,6 +9,7 @@ use highwater_real_runtime::RealNet;
 use highwater_real_runtime::tls::{self, TlsClient};
 use highwater_runtime::{NetBackend, NetError, NetFuture};
 use highwater_server::{BridgeDialer, Dialed};
+use highwater_truststore::Truststore;
 use highwater_types::Secret;
 
 const SETTING: &str = "mqtt.bridges";
@@ -51,9 +52,11 @@ impl HostDialer {
         if !bridge.has_tls {
             return Ok(None);
         }
-        let roots = match self.path(bridge.ca_file.as_ref())? {
-            Some(path) => tls::read_certificates(SETTING, &path).map_err(failed)?,
-            None => rustls_native_certs::load_native_certs().certs,
+        let truststore = match self.path(bridge.ca_file.as_ref())? {
+            Some(path) => {
+                tls::read_truststore(SETTING, &path, Truststore::default()).map_err(failed)?
+            }
+            None => Truststore::system(),
         };
         let (chain, key) = (
             self.path(bridge.cert_file.as_ref())?,
@@ -62,7 +65,7 @@ impl HostDialer {
         let own = chain
             .as_deref()
             .map(|chain| (chain, key.as_deref().unwrap_or(chain)));
-        TlsClient::new(roots, SETTING, own, bridge.tls).map(Some)
+        TlsClient::new(truststore, SETTING, own, bridge.tls).map(Some)
     }
 
     /// The content of the password file, without a final line break. MQTT allows 65,535 bytes.

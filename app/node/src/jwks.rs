@@ -13,8 +13,8 @@ use highwater_real_runtime::runtime::RealRuntime;
 use highwater_real_runtime::tls;
 use highwater_runtime::{error, info};
 use highwater_sasl::Jwks;
+use highwater_truststore::Truststore;
 use ureq::http::{StatusCode, Uri};
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
 use crate::reload::{ReloadRequests, ReloadTrigger};
 use crate::{NodeError, members};
@@ -154,24 +154,18 @@ impl JwksSource {
 /// Sends a GET request and returns the body.
 fn get(url: &Uri, truststore: Option<&str>) -> Result<impl Read + use<>, String> {
     let config = ureq::Agent::config_builder().timeout_global(Some(FETCH_TIMEOUT));
-    let config = if url.scheme_str() == Some("https") {
-        let mut roots = rustls_native_certs::load_native_certs().certs;
+    let agent = if url.scheme_str() == Some("https") {
+        let mut trusted = Truststore::system();
         if let Some(path) = truststore {
-            let own = tls::read_certificates(TRUSTSTORE_SETTING, path);
-            roots.extend(own.map_err(|error| error.to_string())?);
+            let extended = tls::read_truststore(TRUSTSTORE_SETTING, path, trusted);
+            trusted = extended.map_err(|error| error.to_string())?;
         }
-        let roots: Vec<_> = roots
-            .iter()
-            .map(|it| Certificate::from_der(it).to_owned())
-            .collect();
-        let tls = TlsConfig::builder().root_certs(RootCerts::new_with_certs(&roots));
-        let tls = tls.unversioned_rustls_crypto_provider(tls::provider());
-        config.tls_config(tls.build()).https_only(true)
+        tls::https_agent(config.https_only(true).build(), trusted)
     } else {
         // Plain HTTP goes only to the host that the operator has named.
-        config.max_redirects(0).proxy(None)
+        config.max_redirects(0).proxy(None).build().new_agent()
     };
-    let response = config.build().new_agent().get(url).call();
+    let response = agent.get(url).call();
     let response = response.map_err(|error| error.to_string())?;
     match response.status() {
         StatusCode::OK => Ok(response.into_body().into_reader()),

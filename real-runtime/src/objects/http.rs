@@ -5,6 +5,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use bytes::Buf;
+use highwater_truststore::Truststore;
 use http_body_util::BodyExt;
 use object_store::ClientOptions;
 use object_store::client::{
@@ -13,7 +14,6 @@ use object_store::client::{
 use ureq::http::header::{CONTENT_LENGTH, EXPECT};
 use ureq::http::request::Parts;
 use ureq::http::{HeaderValue, Method, Request};
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
 use ureq::{Agent, SendBody};
 
 use super::s3_error::Failure;
@@ -54,7 +54,7 @@ impl HttpService for Transport {
 impl Transport {
     fn exchange(&self, mut head: Parts, body: impl Buf + 'static) -> Result<HttpResponse, Failure> {
         let agent = match head.uri.scheme_str() {
-            Some("https") => self.tls.get_or_init(|| agent(Some(system_roots()))),
+            Some("https") => self.tls.get_or_init(|| agent(Some(Truststore::system()))),
             _ => self.plain.get_or_init(|| agent(None)),
         };
         let len = body.remaining();
@@ -93,7 +93,7 @@ impl Transport {
     }
 }
 
-fn agent(tls: Option<TlsConfig>) -> Agent {
+fn agent(truststore: Option<Truststore>) -> Agent {
     let config = Agent::config_builder()
         .user_agent(concat!("highwater/", env!("CARGO_PKG_VERSION")))
         .http_status_as_error(false)
@@ -105,18 +105,9 @@ fn agent(tls: Option<TlsConfig>) -> Agent {
         .timeout_per_read(Some(STALL_TIMEOUT))
         .timeout_per_write(Some(STALL_TIMEOUT))
         .timeout_global(Some(REQUEST_TIMEOUT));
-    let config = match tls {
-        Some(tls) => config.tls_config(tls),
+    match truststore {
+        Some(truststore) => crate::tls::https_agent(config.build(), truststore),
         // The credentials of an instance or pod come over plain HTTP, and must not pass a proxy.
-        None => config.proxy(None),
-    };
-    config.build().new_agent()
-}
-
-fn system_roots() -> TlsConfig {
-    let roots = rustls_native_certs::load_native_certs().certs;
-    let roots = Vec::from_iter(roots.iter().map(|it| Certificate::from_der(it).to_owned()));
-    let tls = TlsConfig::builder().root_certs(RootCerts::new_with_certs(&roots));
-    tls.unversioned_rustls_crypto_provider(crate::tls::provider())
-        .build()
+        None => config.proxy(None).build().new_agent(),
+    }
 }

@@ -6,12 +6,12 @@ use std::time::Duration;
 use highwater_metadata::bridges::BridgeTls;
 use highwater_metadata::settings::TlsSettings;
 use highwater_runtime::{NetError, Reader, Writer};
-use rustls::pki_types::CertificateDer;
+use highwater_truststore::Truststore;
+use rustls::ClientConfig;
 use rustls::sign::SingleCertAndKey;
-use rustls::{ClientConfig, RootCertStore};
 use tokio::net::TcpStream;
 
-use super::context::{VERSIONS, certified_key, failed};
+use super::context::{certified_key, failed};
 use super::openssl_context::OpenSslContext;
 use super::pem::{Identity, PemFile};
 use super::rustls_connection::RustlsConnection;
@@ -27,13 +27,13 @@ enum Config {
 }
 
 impl TlsClient {
-    /// A client that trusts `roots`. `own` has the paths of its certificate and its key, which
+    /// A client that trusts `truststore`. `own` has the paths of its certificate and its key, which
     /// `setting` names. Blocks on the disk.
     ///
     /// # Errors
     /// [`NetError::Failed`] if a file cannot be used.
     pub fn new(
-        roots: Vec<CertificateDer<'static>>,
+        truststore: Truststore,
         setting: &'static str,
         own: Option<(&str, &str)>,
         options: BridgeTls,
@@ -44,16 +44,12 @@ impl TlsClient {
             None => None,
         };
         let own = files.as_ref().map(|(chain, key)| Identity { chain, key });
+        let truststore = Arc::new(truststore);
         if options.uses_openssl {
-            let context = OpenSslContext::client(&roots, own)?;
+            let context = OpenSslContext::client(&truststore, own)?;
             return Ok(Self(Config::OpenSsl(context, options)));
         }
-        let mut store = RootCertStore::empty();
-        store.add_parsable_certificates(roots);
-        let builder = ClientConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()
-            .expect(VERSIONS)
-            .with_root_certificates(store);
+        let builder = truststore.client_config(provider());
         let config = match own.map(certified_key).transpose().map_err(failed)? {
             Some(own) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))),
             None => builder.with_no_client_auth(),

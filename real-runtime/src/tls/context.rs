@@ -6,17 +6,18 @@ use std::time::{Duration, Instant, SystemTime};
 
 use highwater_metadata::settings::{ClientAuth, TlsSettings};
 use highwater_runtime::{Lock, LogLimiter, NetError};
+use highwater_truststore::Truststore;
 use rustls::client::Resumption;
-use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls::{ClientConfig, ServerConfig};
 use tokio::net::TcpStream;
 use x509_cert::Certificate;
 use x509_cert::der::Decode;
 use x509_cert::time::Validity;
 
-use super::broker_verifier::BrokerVerifier;
 use super::client::{handshake, host_of};
+use super::client_verifier::ClientVerifier;
 use super::crl::VerifiedLists;
 use super::explain::{self, USE_OPENSSL};
 use super::openssl_context::OpenSslContext;
@@ -34,8 +35,6 @@ const EXPIRY_NOTICE: Duration = Duration::from_secs(14 * 24 * 3_600);
 
 /// Minimum interval between log lines about failed handshakes with other brokers.
 const LOG_PAUSE: Duration = Duration::from_secs(10);
-
-pub(super) const VERSIONS: &str = "the provider supports the default versions";
 
 /// The keystore and truststore that new connections use. Open connections keep what they had, unless
 /// their certificate is revoked.
@@ -239,9 +238,10 @@ impl Files {
     fn revocation_lists(
         &self,
         settings: &TlsSettings,
+        truststore: Option<&Truststore>,
         previous: Option<&Loaded>,
     ) -> Result<VerifiedLists, TlsFileError> {
-        let (Some(file), Some(truststore)) = (&self.crl, &self.truststore) else {
+        let (Some(file), Some(truststore)) = (&self.crl, truststore) else {
             return Ok(VerifiedLists::default());
         };
         let lists = VerifiedLists::verify(file, truststore, settings)?;
@@ -257,16 +257,20 @@ impl Files {
         settings: &TlsSettings,
         previous: Option<&Loaded>,
     ) -> Result<Loaded, TlsFileError> {
-        let lists = self.revocation_lists(settings, previous)?;
+        let truststore = match &self.truststore {
+            Some(file) => Some(Arc::new(file.add_to(Truststore::default())?)),
+            None => None,
+        };
+        let lists = self.revocation_lists(settings, truststore.as_deref(), previous)?;
         let revoked = RevokedSet::of(&lists);
         let config = match &settings.openssl {
             Some(openssl) => Config::OpenSsl(OpenSslContext::server(
                 self.identity(),
-                self.truststore.as_ref(),
+                truststore.as_ref(),
                 settings.client_auth,
                 openssl,
             )?),
-            None => self.rustls_config(settings.client_auth, &revoked)?,
+            None => self.rustls_config(truststore, settings.client_auth, &revoked)?,
         };
         let own = Certificate::from_der(&self.keystore.certificates()?[0]).ok();
         Ok(Loaded {
@@ -286,6 +290,7 @@ impl Files {
 
     fn rustls_config(
         &self,
+        truststore: Option<Arc<Truststore>>,
         client_auth: ClientAuth,
         revoked: &Arc<RevokedSet>,
     ) -> Result<Config, TlsFileError> {
@@ -293,31 +298,19 @@ impl Files {
         let server = ServerConfig::builder_with_provider(provider());
         let server = server
             .with_safe_default_protocol_versions()
-            .expect(VERSIONS);
-        let (mut server, client) = match &self.truststore {
+            .expect("the provider supports the default versions");
+        let (mut server, client) = match truststore {
             None => (server.with_no_client_auth().with_cert_resolver(own), None),
             Some(truststore) => {
-                let roots = Arc::new(roots(truststore)?);
-                let verifier =
-                    WebPkiClientVerifier::builder_with_provider(roots.clone(), provider());
-                let verifier = match client_auth {
-                    ClientAuth::Required => verifier.build(),
-                    ClientAuth::Broker => verifier.build().map(BrokerVerifier::wrap),
-                    _ => verifier.allow_unauthenticated().build(),
-                };
-                let verifier = verifier.map_err(|error| truststore.error(error.to_string()))?;
+                let verifier = ClientVerifier::new(&truststore, revoked, client_auth);
                 let mut server = server
-                    .with_client_cert_verifier(revoked.verifier(verifier))
+                    .with_client_cert_verifier(verifier)
                     .with_cert_resolver(own.clone());
                 // A resumed session would skip the verification of an expired or revoked certificate.
                 server.session_storage = Arc::new(NoServerSessionStorage {});
                 server.send_tls13_tickets = 0;
-                let client = ClientConfig::builder_with_provider(provider());
-                let client = client
-                    .with_safe_default_protocol_versions()
-                    .expect(VERSIONS);
-                let mut client = client
-                    .with_root_certificates(roots)
+                let mut client = truststore
+                    .client_config(provider())
                     .with_client_cert_resolver(own);
                 client.resumption = Resumption::disabled();
                 (server, Some(Arc::new(client)))
@@ -348,15 +341,6 @@ pub(super) fn certified_key(own: Identity<'_>) -> Result<CertifiedKey, TlsFileEr
              or P-384, or Ed25519, or {USE_OPENSSL}"
         )),
     })
-}
-
-fn roots(truststore: &PemFile) -> Result<RootCertStore, TlsFileError> {
-    let mut roots = RootCertStore::empty();
-    for (certificate, number) in truststore.certificates()?.into_iter().zip(1..) {
-        let invalid = |error| truststore.error(format!("certificate {number} is invalid: {error}"));
-        roots.add(certificate).map_err(invalid)?;
-    }
-    Ok(roots)
 }
 
 pub(super) fn failed(error: impl ToString) -> NetError {

@@ -5,6 +5,7 @@
 use std::time::SystemTime;
 
 use highwater_metadata::settings::TlsSettings;
+use highwater_truststore::{Certificate, Truststore};
 use rustls::pki_types::CertificateDer;
 use x509_cert::TbsCertificate;
 use x509_cert::crl::TbsCertList;
@@ -13,7 +14,7 @@ use x509_cert::der::oid::db::rfc5280::{
     ID_CE_CRL_NUMBER, ID_CE_DELTA_CRL_INDICATOR, ID_CE_ISSUING_DISTRIBUTION_POINT,
 };
 use x509_cert::der::{self, AnyRef, Decode, Encode, Reader, SliceReader, Tag};
-use x509_cert::ext::pkix::{BasicConstraints, KeyUsage};
+use x509_cert::ext::pkix::KeyUsage;
 
 use super::pem::{PemFile, TlsFileError};
 
@@ -43,15 +44,18 @@ impl VerifiedLists {
     /// that a broker can always restart with the file that it had.
     pub(super) fn verify(
         file: &PemFile,
-        truststore: &PemFile,
+        truststore: &Truststore,
         settings: &TlsSettings,
     ) -> Result<Self, TlsFileError> {
         let mut all = Self {
-            authorities: Authority::parse_all(truststore.certificates()?),
+            authorities: Authority::all_of(truststore.entries().iter().cloned()),
             lists: Vec::new(),
             uses_openssl: settings.openssl.is_some(),
         };
-        let mut intermediates = Authority::parse_all(file.certificates().unwrap_or_default());
+        // A certificate that cannot be parsed is skipped, so that only its own lists are rejected.
+        let appended = file.certificates().unwrap_or_default();
+        let mut intermediates =
+            Authority::all_of(appended.iter().filter_map(|it| Certificate::parse(it).ok()));
         while let Some(at) = intermediates.iter().position(|it| all.trusts(it)) {
             all.authorities.push(intermediates.swap_remove(at));
         }
@@ -126,9 +130,8 @@ impl VerifiedLists {
     }
 
     fn trusts(&self, other: &Authority) -> bool {
-        let is_ca = matches!(other.fields.get::<BasicConstraints>(), Ok(Some((_, it))) if it.ca);
         self.authorities.iter().any(|it| {
-            let is_issuer = is_ca && it.fields.subject == other.fields.issuer;
+            let is_issuer = it.fields.subject == other.fields.issuer;
             it.is_same(other) || is_issuer && self.is_signed_by(it, &other.encoded)
         })
     }
@@ -173,13 +176,12 @@ impl VerifiedLists {
 }
 
 impl Authority {
-    /// Skips a certificate that cannot be parsed, so that only its own lists are rejected.
-    fn parse_all(certificates: Vec<CertificateDer<'static>>) -> Vec<Self> {
-        let parse = |encoded: CertificateDer<'static>| {
-            let fields = super::certificate::parse(&encoded).ok()?.tbs_certificate;
-            Some(Self { encoded, fields })
-        };
-        certificates.into_iter().filter_map(parse).collect()
+    /// The CAs among `certificates`.
+    fn all_of(certificates: impl Iterator<Item = Certificate>) -> Vec<Self> {
+        let authorities = certificates.filter(Certificate::is_ca);
+        authorities
+            .map(|Certificate { encoded, fields }| Self { encoded, fields })
+            .collect()
     }
 
     /// Whether both have the same name and key, as a renewed certificate does.

@@ -1,5 +1,6 @@
 //! The reasons of TLS errors, with what the operator should check.
 
+use highwater_truststore::ChainError;
 use rustls::{AlertDescription as Alert, CertificateError, Error, InvalidMessage};
 
 /// The advice for a certificate or a peer that rustls does not support.
@@ -24,9 +25,9 @@ pub(super) fn explain(error: &Error) -> String {
             CertificateError::UnknownIssuer | CertificateError::BadSignature,
         ) => {
             return format!(
-                "no CA of ssl.truststore.location has signed its certificate; add the CA, and \
-                 check that it sends its intermediate certificates, or for an unusual key type \
-                 {USE_OPENSSL}"
+                "no CA of ssl.truststore.location has signed its certificate; add the CA, which \
+                 needs CA:TRUE, and check that it sends its intermediate certificates, or for an \
+                 unusual key type {USE_OPENSSL}"
             );
         }
         Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure) => {
@@ -65,6 +66,9 @@ pub(super) fn explain(error: &Error) -> String {
 
 /// A clause about what is wrong with a certificate.
 pub(super) fn certificate(why: &CertificateError) -> String {
+    if let Some(error) = ChainError::of(why) {
+        return error.to_string();
+    }
     // rustls has no variants for two errors of its verifier.
     let text = why.to_string();
     let advice = match why {
@@ -87,7 +91,8 @@ pub(super) fn certificate(why: &CertificateError) -> String {
         }
         _ if text.contains("CaUsedAsEndEntity") => {
             return format!(
-                "it is a CA's certificate; use one that the CA has signed, or {USE_OPENSSL}"
+                "it is a CA's certificate; use one that the CA has signed, add it to the truststore, \
+                 or {USE_OPENSSL}"
             );
         }
         CertificateError::ExpiredContext { .. } | CertificateError::NotValidYetContext { .. } => {

@@ -4,14 +4,14 @@
 //! encrypts and decrypts without I/O, inside a `TlsStream`, which both halves of the connection
 //! share.
 
-mod broker_verifier;
-mod certificate;
 mod client;
+mod client_verifier;
 mod context;
 mod crl;
 mod explain;
 #[cfg(debug_assertions)]
 pub mod fuzz;
+mod https;
 #[cfg(feature = "openssl")]
 mod openssl_connection;
 #[cfg_attr(not(feature = "openssl"), path = "without_openssl.rs")]
@@ -23,11 +23,13 @@ mod rustls_connection;
 mod session;
 mod stream;
 mod subject;
+#[cfg(all(test, feature = "openssl"))]
+mod tests;
 
 pub use client::TlsClient;
 pub use context::{Reload, TlsContext};
-pub use pem::TlsFileError;
-pub use pem::read_certificates;
+pub use https::https_agent;
+pub use pem::{TlsFileError, read_truststore};
 pub(crate) use stream::TlsStream;
 
 use std::sync::Arc;

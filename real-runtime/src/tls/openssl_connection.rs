@@ -64,6 +64,11 @@ impl OpenSslConnection {
     fn explain(&self, error: &ssl::Error) -> String {
         let why = error.ssl_error().map_or_else(|| error.to_string(), reasons);
         match self.stream.ssl().verify_result() {
+            X509VerifyResult::APPLICATION_VERIFICATION => {
+                "a certificate of its chain is not valid \
+                DER, or its issuer is not a CA; a CA needs CA:TRUE and the key usage keyCertSign"
+                    .to_owned()
+            }
             result if result != X509VerifyResult::OK && why.contains("verify failed") => {
                 format!("OpenSSL rejects its certificate: {result}")
             }

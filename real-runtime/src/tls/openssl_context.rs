@@ -1,9 +1,11 @@
 //! The OpenSSL configuration of a listener or a bridge, for peers that rustls does not support.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use highwater_metadata::settings::{ClientAuth, OpenSslSettings};
 use highwater_runtime::NetError;
+use highwater_truststore::{Certificate, Purpose, Truststore};
 use openssl::bn::BigNum;
 use openssl::dh::Dh;
 use openssl::error::ErrorStack;
@@ -15,8 +17,8 @@ use openssl::ssl::{
 };
 use openssl::x509::store::X509StoreBuilder;
 use openssl::x509::verify::X509VerifyFlags;
-use openssl::x509::{X509, X509Crl, X509Ref};
-use rustls::pki_types::CertificateDer;
+use openssl::x509::{X509, X509Crl, X509Ref, X509StoreContextRef, X509VerifyResult};
+use rustls::pki_types::UnixTime;
 
 use super::context::failed;
 use super::openssl_connection::{OpenSslConnection, reasons};
@@ -26,18 +28,22 @@ use super::pem::{Identity, PemFile, TlsFileError};
 const X509_V_ERR_IP_ADDRESS_MISMATCH: i32 = 64;
 
 /// Certificates and options for new connections.
-pub(super) struct OpenSslContext(SslContext);
+pub(super) struct OpenSslContext {
+    context: SslContext,
+    /// Empty if peers present no certificate.
+    truststore: Arc<Truststore>,
+}
 
 impl OpenSslContext {
     /// The stream checks for revocation, after the handshake.
     pub(super) fn server(
         own: Identity<'_>,
-        truststore: Option<&PemFile>,
+        truststore: Option<&Arc<Truststore>>,
         client_auth: ClientAuth,
         settings: &OpenSslSettings,
     ) -> Result<Self, TlsFileError> {
-        let mut builder = server_builder(settings)
-            .map_err(|error| TlsFileError::of_value("ssl.provider", "openssl", reasons(&error)))?;
+        let unusable = |error| TlsFileError::of_value("ssl.provider", "openssl", reasons(&error));
+        let mut builder = server_builder(settings).map_err(unusable)?;
         // The list may set the security level, which applies to the broker's own certificate too.
         if let Some(ciphers) = &settings.ciphers {
             // The crate panics at a NUL character.
@@ -47,31 +53,39 @@ impl OpenSslContext {
             })?;
         }
         set_identity(&mut builder, own)?;
-        if let Some(file) = truststore {
-            let roots = parse_certificates(file)?;
-            verify_peers(&mut builder, roots).map_err(rejected(file))?;
-            if client_auth != ClientAuth::Requested {
-                builder.set_verify(SslVerifyMode::PEER | SslVerifyMode::FAIL_IF_NO_PEER_CERT);
-            }
+        if let Some(truststore) = truststore.cloned() {
+            set_truststore(&mut builder, &truststore).map_err(unusable)?;
+            let mode = match client_auth {
+                ClientAuth::Requested => SslVerifyMode::PEER,
+                _ => SslVerifyMode::PEER | SslVerifyMode::FAIL_IF_NO_PEER_CERT,
+            };
+            builder.set_verify_callback(mode, move |is_valid, context| {
+                is_valid && is_trusted(&truststore, Purpose::Client, context)
+            });
         }
-        Ok(Self(builder.build()))
+        Ok(Self {
+            context: builder.build(),
+            truststore: truststore.cloned().unwrap_or_default(),
+        })
     }
 
     pub(super) fn client(
-        roots: &[CertificateDer<'_>],
+        truststore: &Arc<Truststore>,
         own: Option<Identity<'_>>,
     ) -> Result<Self, NetError> {
         let mut builder = builder(SslVersion::TLS1_2).map_err(failed)?;
-        let roots = roots.iter().filter_map(|it| X509::from_der(it).ok());
-        verify_peers(&mut builder, roots.collect()).map_err(failed)?;
+        set_truststore(&mut builder, truststore).map_err(failed)?;
         if let Some(own) = own {
             set_identity(&mut builder, own).map_err(failed)?;
         }
-        Ok(Self(builder.build()))
+        Ok(Self {
+            context: builder.build(),
+            truststore: Arc::clone(truststore),
+        })
     }
 
     pub(super) fn accept(&self) -> Result<OpenSslConnection, NetError> {
-        let mut ssl = Ssl::new(&self.0).map_err(failed)?;
+        let mut ssl = Ssl::new(&self.context).map_err(failed)?;
         ssl.set_accept_state();
         OpenSslConnection::new(ssl).map_err(failed)
     }
@@ -81,14 +95,26 @@ impl OpenSslContext {
         host: &str,
         accepts_any_host: bool,
     ) -> Result<OpenSslConnection, NetError> {
-        let mut ssl = Ssl::new(&self.0).map_err(failed)?;
+        let mut ssl = Ssl::new(&self.context).map_err(failed)?;
         ssl.set_connect_state();
-        if host.parse::<IpAddr>().is_err() {
+        let address = host.parse::<IpAddr>().ok();
+        if address.is_none() {
             ssl.set_hostname(host).map_err(failed)?;
         }
-        if !accepts_any_host {
-            require_host(&mut ssl, host.to_owned()).map_err(failed)?;
+        match address {
+            _ if accepts_any_host => {}
+            Some(address) => ssl.param_mut().set_ip(address).map_err(failed)?,
+            None => ssl.param_mut().set_host(host).map_err(failed)?,
         }
+        let (truststore, host) = (Arc::clone(&self.truststore), host.to_owned());
+        ssl.set_verify_callback(SslVerifyMode::PEER, move |is_valid, context| {
+            if is_valid {
+                return is_trusted(&truststore, Purpose::Server, context);
+            }
+            // Unlike OpenSSL, mosquitto accepts an IP address in the place of a host name.
+            context.error().as_raw() == X509_V_ERR_IP_ADDRESS_MISMATCH
+                && context.current_cert().is_some_and(|it| has_name(it, &host))
+        });
         OpenSslConnection::new(ssl).map_err(failed)
     }
 }
@@ -147,29 +173,44 @@ fn set_identity(builder: &mut SslContextBuilder, own: Identity<'_>) -> Result<()
         .map_err(rejected(own.key))
 }
 
-fn verify_peers(builder: &mut SslContextBuilder, roots: Vec<X509>) -> Result<(), ErrorStack> {
+fn set_truststore(
+    builder: &mut SslContextBuilder,
+    truststore: &Truststore,
+) -> Result<(), ErrorStack> {
     let mut store = X509StoreBuilder::new()?;
-    roots.into_iter().try_for_each(|it| store.add_cert(it))?;
-    // As with rustls, a trusted CA need not be self-signed.
+    // An entry that OpenSSL cannot parse matches nothing.
+    let entries = truststore.entries().iter();
+    for entry in entries.filter_map(|it| X509::from_der(&it.encoded).ok()) {
+        store.add_cert(entry)?;
+    }
+    // An entry need not be self-signed.
     store.set_flags(X509VerifyFlags::PARTIAL_CHAIN)?;
     builder.set_verify_cert_store(store.build())?;
-    builder.set_verify(SslVerifyMode::PEER);
     // A resumed session would skip the verification of an expired or revoked certificate.
     builder.set_options(SslOptions::NO_TICKET);
     builder.set_num_tickets(0)
 }
 
-fn require_host(ssl: &mut Ssl, host: String) -> Result<(), ErrorStack> {
-    let Ok(address) = host.parse() else {
-        return ssl.param_mut().set_host(&host);
-    };
-    // Unlike OpenSSL, mosquitto accepts an IP address in the place of a host name.
-    ssl.set_verify_callback(SslVerifyMode::PEER, move |is_valid, context| {
-        is_valid
-            || context.error().as_raw() == X509_V_ERR_IP_ADDRESS_MISMATCH
-                && context.current_cert().is_some_and(|it| has_name(it, &host))
+/// OpenSSL calls this for each certificate whose signature it has verified, the peer's own last.
+fn is_trusted(
+    truststore: &Truststore,
+    purpose: Purpose,
+    context: &mut X509StoreContextRef,
+) -> bool {
+    if context.error_depth() > 0 {
+        return true;
+    }
+    let parse = |it: &X509Ref| Certificate::parse(&it.to_der().ok()?).ok();
+    let chain: Option<Vec<_>> = context.chain().into_iter().flatten().map(parse).collect();
+    let is_trusted = chain.is_some_and(|it| {
+        truststore
+            .check_chain(&it, purpose, UnixTime::now())
+            .is_ok()
     });
-    ssl.param_mut().set_ip(address)
+    if !is_trusted {
+        context.set_error(X509VerifyResult::APPLICATION_VERIFICATION);
+    }
+    is_trusted
 }
 
 fn has_name(certificate: &X509Ref, name: &str) -> bool {

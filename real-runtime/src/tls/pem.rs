@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::Read;
 
+use highwater_truststore::Truststore;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use thiserror::Error;
@@ -48,12 +49,13 @@ impl TlsFileError {
     }
 }
 
-/// The certificates in the file at `path`, which `setting` names.
-pub fn read_certificates(
+/// Adds the certificates in the file at `path`, which `setting` names, to `base`.
+pub fn read_truststore(
     setting: &'static str,
     path: &str,
-) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
-    PemFile::read(setting, path)?.certificates()
+    base: Truststore,
+) -> Result<Truststore, TlsFileError> {
+    PemFile::read(setting, path)?.add_to(base)
 }
 
 impl PemFile {
@@ -84,6 +86,12 @@ impl PemFile {
             // The parser's message may quote the file.
             Err(_) => Err(self.encrypted().unwrap_or_else(|| self.error(MALFORMED))),
         }
+    }
+
+    /// Adds the certificates to `base`.
+    pub(super) fn add_to(&self, base: Truststore) -> Result<Truststore, TlsFileError> {
+        let added = base.with(&self.certificates()?);
+        added.map_err(|error| self.error(error.to_string()))
     }
 
     /// The certificate revocation lists; at least one.

@@ -11,10 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use highwater_runtime::Lock;
-use rustls::client::danger::HandshakeSignatureValid;
-use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
+use highwater_truststore::Certificate;
+use rustls::pki_types::CertificateDer;
+use rustls::{CertificateError, Error};
 use x509_cert::serial_number::SerialNumber;
 
 use super::crl::VerifiedLists;
@@ -49,13 +48,6 @@ pub(super) struct RevocationWatch {
     chain: Arc<PeerChain>,
 }
 
-/// Rejects a revoked certificate within the handshake, so that the client gets the alert.
-#[derive(Debug)]
-struct Verifier {
-    inner: Arc<dyn ClientCertVerifier>,
-    revoked: Arc<RevokedSet>,
-}
-
 impl CertificateId {
     /// Without a `serial`, the id stands for all certificates of `issuer`.
     fn new(issuer: &str, serial: Option<&SerialNumber>) -> Self {
@@ -66,12 +58,9 @@ impl CertificateId {
 
     /// The ids that revoke `certificate`. A peer need not send a CA that the truststore has, so one
     /// of them is that of the issuer.
-    fn of(certificate: &CertificateDer<'_>) -> Result<[Self; 2], Error> {
-        let parsed = super::certificate::parse(certificate)
-            .map_err(|_| CertificateError::BadEncoding)?
-            .tbs_certificate;
-        let issuer = parsed.issuer.to_string();
-        Ok([Some(&parsed.serial_number), None].map(|serial| Self::new(&issuer, serial)))
+    fn of(certificate: &Certificate) -> [Self; 2] {
+        let issuer = certificate.fields.issuer.to_string();
+        [Some(&certificate.fields.serial_number), None].map(|serial| Self::new(&issuer, serial))
     }
 }
 
@@ -89,19 +78,9 @@ impl RevokedSet {
         Arc::new(Self(revoked))
     }
 
-    /// Extends `inner` to reject these certificates.
-    pub(super) fn verifier(
-        self: &Arc<Self>,
-        inner: Arc<dyn ClientCertVerifier>,
-    ) -> Arc<dyn ClientCertVerifier> {
-        if self.0.is_empty() {
-            inner
-        } else {
-            Arc::new(Verifier {
-                inner,
-                revoked: Arc::clone(self),
-            })
-        }
+    /// Fails if a certificate of `chain` is revoked.
+    pub(super) fn check_chain(&self, chain: &[Certificate]) -> Result<(), Error> {
+        self.check(&Vec::from_iter(chain.iter().flat_map(CertificateId::of)))
     }
 
     fn check(&self, chain: &[CertificateId]) -> Result<(), Error> {
@@ -149,8 +128,9 @@ impl Revocations {
     ) -> Result<RevocationWatch, Error> {
         let certificates = chain
             .iter()
-            .map(CertificateId::of)
-            .collect::<Result<Vec<_>, _>>()?;
+            .map(|it| Certificate::parse(it).map(|parsed| CertificateId::of(&parsed)))
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(|_| CertificateError::BadEncoding)?;
         let chain = Arc::new(PeerChain {
             certificates: certificates.concat().into(),
             is_revoked: AtomicBool::new(false),
@@ -175,52 +155,5 @@ impl RevocationWatch {
 impl Drop for RevocationWatch {
     fn drop(&mut self) {
         self.revocations.0.lock().open.remove(&self.socket);
-    }
-}
-
-impl ClientCertVerifier for Verifier {
-    fn verify_client_cert(
-        &self,
-        own: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<ClientCertVerified, Error> {
-        let verified = self.inner.verify_client_cert(own, intermediates, now)?;
-        for certificate in intermediates.iter().chain([own]) {
-            self.revoked.check(&CertificateId::of(certificate)?)?;
-        }
-        Ok(verified)
-    }
-
-    fn client_auth_mandatory(&self) -> bool {
-        self.inner.client_auth_mandatory()
-    }
-
-    fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.inner.root_hint_subjects()
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.inner
-            .verify_tls12_signature(message, certificate, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.inner
-            .verify_tls13_signature(message, certificate, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.inner.supported_verify_schemes()
     }
 }

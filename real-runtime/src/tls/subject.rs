@@ -3,6 +3,7 @@
 
 use std::fmt::Write as _;
 
+use highwater_truststore::Certificate;
 use x509_cert::attr::AttributeTypeAndValue;
 use x509_cert::der::{self, Any, Encode, Tag, Tagged};
 
@@ -21,9 +22,7 @@ const KEYWORDS: [(&str, &str); 9] = [
 
 /// The subject of the DER-encoded `certificate`, such as `CN=ann,O=Acme\, Inc.,C=US`.
 pub(super) fn subject_of(certificate: &[u8]) -> der::Result<String> {
-    let subject = super::certificate::parse(certificate)?
-        .tbs_certificate
-        .subject;
+    let subject = Certificate::parse(certificate)?.fields.subject;
     let mut names = Vec::new();
     for name in subject.0.iter().rev() {
         let attributes: der::Result<Vec<String>> = name.0.iter().map(attribute).collect();

@@ -1,11 +1,13 @@
 //! Replaces `openssl_context` in a build without the feature `openssl`, and rejects its use.
 
+use std::sync::Arc;
+
 use highwater_metadata::settings::{ClientAuth, OpenSslSettings};
 use highwater_runtime::NetError;
-use rustls::pki_types::CertificateDer;
+use highwater_truststore::Truststore;
 
 use super::context::failed;
-use super::pem::{Identity, PemFile, TlsFileError};
+use super::pem::{Identity, TlsFileError};
 use super::rustls_connection::RustlsConnection;
 
 const MISSING: &str = "this program was built without the Cargo feature `openssl`";
@@ -15,17 +17,14 @@ pub(super) enum OpenSslContext {}
 impl OpenSslContext {
     pub(super) fn server(
         own: Identity<'_>,
-        _: Option<&PemFile>,
+        _: Option<&Arc<Truststore>>,
         _: ClientAuth,
         _: &OpenSslSettings,
     ) -> Result<Self, TlsFileError> {
         Err(own.chain.error(MISSING))
     }
 
-    pub(super) fn client(
-        _: &[CertificateDer<'_>],
-        _: Option<Identity<'_>>,
-    ) -> Result<Self, NetError> {
+    pub(super) fn client(_: &Arc<Truststore>, _: Option<Identity<'_>>) -> Result<Self, NetError> {
         Err(failed(MISSING))
     }
 

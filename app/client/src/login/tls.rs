@@ -4,11 +4,12 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use highwater_truststore::{ChainError, Truststore};
 use jiff::Timestamp;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::{AlertDescription, CertificateError, ClientConnection, Error, RootCertStore};
+use rustls::{AlertDescription, CertificateError, ClientConnection, Error};
 
 use super::{LoginError, reason};
 
@@ -31,10 +32,7 @@ impl Tls {
     /// # Errors
     /// [`LoginError::File`] or [`LoginError::NoRoots`].
     pub fn load(ca: Option<&Path>, identity: Option<(&Path, &Path)>) -> Result<Self, LoginError> {
-        let builder = rustls::ClientConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()
-            .expect("ring supports the default versions")
-            .with_root_certificates(roots(ca)?);
+        let builder = Arc::new(truststore(ca)?).client_config(provider());
         let config = match identity {
             None => builder.with_no_client_auth(),
             Some((chain, key)) => builder
@@ -91,6 +89,9 @@ impl Tls {
             Timestamp::from_millisecond(ms)
                 .map_or_else(|_| ms.to_string(), |time| format!("{time:.3}"))
         };
+        if let Some(error) = ChainError::of(error) {
+            return format!("{error}.");
+        }
         match error {
             CertificateError::UnknownIssuer | CertificateError::BadSignature => format!(
                 "the broker's certificate was not issued by a CA in {}. Pass the certificate of \
@@ -168,21 +169,13 @@ pub fn host(addr: &str) -> &str {
     host.trim_matches(['[', ']'])
 }
 
-fn roots(ca: Option<&Path>) -> Result<RootCertStore, LoginError> {
-    let mut roots = RootCertStore::empty();
+fn truststore(ca: Option<&Path>) -> Result<Truststore, LoginError> {
     let Some(path) = ca else {
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        return if roots.is_empty() {
-            Err(LoginError::NoRoots)
-        } else {
-            Ok(roots)
-        };
+        let system = Some(Truststore::system()).filter(|it| !it.entries().is_empty());
+        return system.ok_or(LoginError::NoRoots);
     };
-    for certificate in certificates(path, CA)? {
-        let added = roots.add(certificate);
-        added.map_err(|error| unusable(path, CA, error.to_string()))?;
-    }
-    Ok(roots)
+    let truststore = Truststore::default().with(&certificates(path, CA)?);
+    truststore.map_err(|error| unusable(path, CA, error.to_string()))
 }
 
 fn certificates(

@@ -139,7 +139,7 @@ pub static LISTENER_KEYS: &[Key] = &[
         "ssl.provider",
         Kind::Choice { supported: &["rustls", "openssl"] },
         Some("rustls"),
-        "The TLS library of listeners. `openssl` also accepts X.509 version 1 and self-signed certificates, more curves, and cipher suites with CBC or without forward secrecy.",
+        "The TLS library of listeners. `openssl` also accepts X.509 version 1 certificates, more curves, and cipher suites with CBC or without forward secrecy.",
     )
     .at_start(),
     key(
