@@ -50,6 +50,7 @@ tagged!(MetadataRecord {
     30 BackupVerified { verification },
     31 UserDeleted { user, count },
     32 DiskChanged { broker, problem },
+    33 DeadLetterAuthorChanged { group, author },
     255 TestingMarker,
 });
 

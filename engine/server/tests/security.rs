@@ -2,6 +2,7 @@
 
 mod audit;
 mod consumer_groups;
+mod dead_letters;
 mod every_api;
 mod logins;
 mod privileged_settings;
@@ -74,6 +75,17 @@ impl Secured {
     }
 
     async fn allow_ann_on(&self, operation: Operation, resource_type: ResourceType, name: &str) {
+        self.add_acl_of_ann(Permission::Allow, operation, resource_type, name)
+            .await;
+    }
+
+    async fn add_acl_of_ann(
+        &self,
+        permission: Permission,
+        operation: Operation,
+        resource_type: ResourceType,
+        name: &str,
+    ) {
         let acl = Arc::new(Acl {
             resource_type,
             name: name.to_owned(),
@@ -81,7 +93,7 @@ impl Secured {
             principal: "User:ann".to_owned(),
             host: "*".to_owned(),
             operation,
-            permission: Permission::Allow,
+            permission,
         });
         self.broker.metadata().create_acls(&[acl]).await.unwrap();
     }

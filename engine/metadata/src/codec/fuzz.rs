@@ -241,6 +241,14 @@ pub(super) fn every_record() -> Vec<MetadataRecord> {
             broker: BrokerId(2),
             problem: Some(DiskProblem::Slow),
         },
+        MetadataRecord::DeadLetterAuthorChanged {
+            group: Arc::from("g"),
+            author: crate::acl::Author {
+                user: "ann".into(),
+                host: [10, 0, 0, 7].into(),
+                deletion_count: Some(2),
+            },
+        },
     ]
 }
 

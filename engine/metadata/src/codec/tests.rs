@@ -27,7 +27,14 @@ fn every_record_and_its_effect_are_golden() {
     check("metadata", |level| {
         let (mut state, mut lines) = (MetadataState::default(), Vec::new());
         let mut records = every_record();
-        records.sort_by_key(|it| matches!(it, MetadataRecord::TopicDeleted { .. }));
+        // A kind that was added later comes last, so that the earlier snapshots stay the same.
+        records.sort_by_key(|it| {
+            matches!(
+                it,
+                MetadataRecord::TopicDeleted { .. }
+                    | MetadataRecord::DeadLetterAuthorChanged { .. }
+            )
+        });
         for record in records.into_iter().filter(|it| it.level() <= level) {
             state.apply(&record).expect("they fit");
             let (name, snapshot) = (variant_name(&record), encode_all(level, &state.records()));

@@ -10,7 +10,7 @@ use highwater_types::{
     TopicIdPartition,
 };
 
-use crate::acl::{Acl, Operation, PatternType, Permission, ResourceType};
+use crate::acl::{Acl, Author, Operation, PatternType, Permission, ResourceType};
 use crate::quotas::{QuotaEntity, QuotaKey, QuotaValue, QuotaValues};
 use crate::rebalance::{Amount, Move, Rebalance, RebalanceGoal};
 use crate::settings::{Configs, Durability};
@@ -65,6 +65,12 @@ impl Field for ConfigChange {
         Ok(Self::new(&key, Field::take(input)?))
     }
 }
+
+fields!(Author {
+    user: Arc<str>,
+    host: std::net::IpAddr,
+    deletion_count: Option<u32>,
+});
 
 fields!(BrokerState {
     id: BrokerId,

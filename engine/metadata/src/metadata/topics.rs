@@ -6,6 +6,7 @@ use std::sync::Arc;
 use highwater_types::{BrokerId, Principal, TopicId};
 
 use super::{Applied, CommitError, Metadata};
+use crate::acl::Identity;
 use crate::mapping::Mapping;
 use crate::settings::{BrokerSettings, Key, privileged_key};
 use crate::state::{
@@ -294,14 +295,15 @@ impl Metadata {
         &self,
         group: &str,
         change: ConfigsChange<'_>,
-        by: &Principal,
+        by: &Identity,
         validate_only: bool,
     ) -> Result<Applied, CommitError<AlterConfigError>> {
         let command = |draft: &mut Draft<'_>| {
             let state = draft.state();
             let layers = state.layers(self.broker(), self.statics());
-            let record = state.alter_group_configs(group, change, by, &layers)?;
-            draft.add(record);
+            for record in state.alter_group_configs(group, change, by, &layers)? {
+                draft.add(record);
+            }
             Ok(())
         };
         Ok(self.run(command, validate_only).await?.1)

@@ -6,7 +6,7 @@ use super::kind::Kind;
 use super::layers::Layers;
 use super::share_keys::dynamic_key;
 use super::statics::Configs;
-use crate::state::check_topic_name;
+use crate::state::{ConfigChange, check_topic_name};
 use crate::{NewTopic, Topic};
 
 /// The group setting that names the dead-letter topic.
@@ -21,19 +21,19 @@ pub(super) static GROUP: &[Key] = &[
     dynamic_key(COPY_RECORD, bool(), "false",
         "Whether a dead letter has the key and value of the failed record, besides the headers that locate it."),
     dynamic_key(DEAD_LETTER_TOPIC_KEY, Kind::TopicName, "",
-        "The topic for the records that a share group rejects or that reach its delivery count limit; empty for none."),
+        "The topic for the records that a share group rejects or that reach its delivery count limit; empty for none. The ACLs and quotas of the user who sets it apply."),
 ];
 
 #[rustfmt::skip]
 pub(super) static TOPIC: &[Key] = &[
     dynamic_key(ENABLE, bool(), "false",
-        "Whether any share group may write dead letters to this topic. No ACL applies to those writes."),
+        "Whether share groups may write dead letters to this topic. The user who configured the group also needs WRITE on it."),
 ];
 
 #[rustfmt::skip]
 pub(super) static BROKER: &[Key] = &[
     dynamic_key(AUTO_CREATE, bool(), "false",
-        "Whether a missing dead-letter topic is created for its first record."),
+        "Whether a missing dead-letter topic is created for its first record, if the user who configured the group may create it."),
     dynamic_key(PREFIX, Kind::TopicName, "dlq.",
         "The name of every dead-letter topic must start with this."),
 ];
@@ -67,6 +67,17 @@ impl DeadLetterConfig {
             topic: topic.clone(),
             copies_records: overrides.get(COPY_RECORD).is_some_and(|it| it == "true"),
         })
+    }
+
+    /// Whether the user who makes `change` becomes the author of the dead letters. A user who only
+    /// turns copying off does not lend its rights to a topic that someone else chose.
+    pub(crate) fn changes_author(change: &ConfigChange) -> bool {
+        change.key == DEAD_LETTER_TOPIC_KEY
+            || change.key == COPY_RECORD
+                && change
+                    .value
+                    .as_ref()
+                    .is_some_and(|it| it.expose() == "true")
     }
 
     /// The topic to create if it is missing.

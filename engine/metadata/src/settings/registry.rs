@@ -128,7 +128,7 @@ mod tests {
     use crate::settings::{Kind, Support, Update};
 
     /// The dynamic settings with free text that names no destination, file or identity, or only
-    /// a topic that has opted in with `errors.deadletterqueue.group.enable`.
+    /// a topic for which the rights of the setting's author are checked at each use.
     const UNPRIVILEGED_TEXTS: &[&str] = &[
         "errors.deadletterqueue.topic.name.prefix",
         "errors.deadletterqueue.topic.name",

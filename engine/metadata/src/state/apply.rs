@@ -152,6 +152,9 @@ impl MetadataState {
             } => {
                 Arc::make_mut(&mut self.group_configs).configure(group, changes, creator);
             }
+            MetadataRecord::DeadLetterAuthorChanged { group, author } => {
+                Arc::make_mut(&mut self.group_configs).set_author(group, author);
+            }
             MetadataRecord::QuotasChanged { entity, values } => {
                 Arc::make_mut(&mut self.quotas).set(entity, values);
             }

@@ -11,7 +11,8 @@ use super::configs::{ConfigOp, changed, each_once, with_the_rest_deleted};
 use super::error::AlterConfigError;
 use super::record::{ConfigChange, MetadataRecord};
 use crate::ConfigsChange;
-use crate::settings::{Configs, Layers, SettingsLimits, group_key};
+use crate::acl::{Author, Identity};
+use crate::settings::{Configs, DeadLetterConfig, Layers, SettingsLimits, group_key};
 
 /// The limit on groups with overrides, without the headroom. Every broker keeps them in memory.
 const GROUPS_MAX: usize = 100_000;
@@ -29,6 +30,9 @@ const GROUPS: Resource = Resource {
 pub(super) struct GroupConfigs {
     /// No group has empty overrides.
     groups: BTreeMap<Arc<str>, (Configs, Principal)>,
+    /// Of the groups in `groups` with a dead-letter topic. Data from before authors were stored has
+    /// such groups without an entry.
+    dead_letter_authors: BTreeMap<Arc<str>, Author>,
     usage: FairUsage,
 }
 
@@ -36,6 +40,7 @@ impl Default for GroupConfigs {
     fn default() -> Self {
         Self {
             groups: BTreeMap::new(),
+            dead_letter_authors: BTreeMap::new(),
             usage: FairUsage::new(GROUPS),
         }
     }
@@ -53,20 +58,36 @@ impl GroupConfigs {
             (Configs::new(), self.usage.intern(creator))
         });
         configure(configs, changes);
+        if DeadLetterConfig::of_group(configs).is_none() {
+            self.dead_letter_authors.remove(group);
+        }
         if configs.is_empty() {
             self.usage.sub(creator, 1);
             self.groups.remove(group);
         }
     }
 
+    pub(super) fn set_author(&mut self, group: &Arc<str>, author: &Author) {
+        if self.groups.contains_key(group) {
+            self.dead_letter_authors
+                .insert(Arc::clone(group), author.clone());
+        }
+    }
+
     /// The records for a snapshot.
     pub(super) fn records(&self) -> impl Iterator<Item = MetadataRecord> {
-        self.groups.iter().map(
-            |(group, (configs, creator))| MetadataRecord::GroupConfigured {
-                group: Arc::clone(group),
-                changes: as_changes(configs),
-                creator: creator.clone(),
-            },
+        let configs =
+            self.groups.iter().map(
+                |(group, (configs, creator))| MetadataRecord::GroupConfigured {
+                    group: Arc::clone(group),
+                    changes: as_changes(configs),
+                    creator: creator.clone(),
+                },
+            );
+        let authors = self.dead_letter_authors.clone().into_iter();
+        configs.chain(
+            authors
+                .map(|(group, author)| MetadataRecord::DeadLetterAuthorChanged { group, author }),
         )
     }
 }
@@ -82,12 +103,19 @@ impl MetadataState {
             .map_or(&NONE, |it| &it.0)
     }
 
+    /// The user whose rights and quotas apply to the dead letters of `group`. `None` if it has no
+    /// dead-letter topic, or one that was set before authors were stored.
+    #[must_use]
+    pub fn dead_letter_author(&self, group: &str) -> Option<&Author> {
+        self.group_configs.dead_letter_authors.get(group)
+    }
+
     /// Every group that has overrides, sorted by id.
     pub fn configured_groups(&self) -> impl Iterator<Item = (&Arc<str>, &Configs)> {
         self.group_configs.groups.iter().map(|(id, it)| (id, &it.0))
     }
 
-    /// The record that changes the overrides of `group`, which must be within the bounds of
+    /// The records that change the overrides of `group`, which must be within the bounds of
     /// `settings`.
     ///
     /// # Errors
@@ -96,9 +124,9 @@ impl MetadataState {
         &self,
         group: &str,
         change: ConfigsChange<'_>,
-        by: &Principal,
+        by: &Identity,
         settings: &Layers<'_>,
-    ) -> Result<MetadataRecord, AlterConfigError> {
+    ) -> Result<Vec<MetadataRecord>, AlterConfigError> {
         if group.is_empty() || group.len() > GROUP_ID_BYTES_MAX {
             let max = GROUP_ID_BYTES_MAX;
             return Err(AlterConfigError::GroupId { max });
@@ -133,15 +161,22 @@ impl MetadataState {
         settings.consumer_group_settings().check(&after)?;
         settings.share_group_settings().check(&after)?;
         if present.is_empty() && !after.is_empty() {
-            let admitted = self.group_configs.usage.admit(by, 1, GROUPS_MAX);
+            let admitted = self.group_configs.usage.admit(by.owner(), 1, GROUPS_MAX);
             admitted.map_err(AlterConfigError::TooManyGroups)?;
         }
-        let group = Arc::from(group);
-        Ok(MetadataRecord::GroupConfigured {
-            group,
+        let group = Arc::<str>::from(group);
+        let has_new_author = DeadLetterConfig::of_group(&after).is_some()
+            && changes.iter().any(DeadLetterConfig::changes_author);
+        let mut records = vec![MetadataRecord::GroupConfigured {
+            group: Arc::clone(&group),
             changes,
-            creator: by.clone(),
-        })
+            creator: by.owner().clone(),
+        }];
+        if has_new_author {
+            let author = Author::new(by, self.users().map(|users| &**users));
+            records.push(MetadataRecord::DeadLetterAuthorChanged { group, author });
+        }
+        Ok(records)
     }
 }
 
@@ -149,6 +184,7 @@ impl MetadataState {
 mod tests {
     use super::*;
     use crate::settings::StaticSettings;
+    use crate::state::ConfigOpKind;
 
     const HEARTBEAT: &str = "consumer.heartbeat.interval.ms";
     const SESSION: &str = "consumer.session.timeout.ms";
@@ -158,21 +194,29 @@ mod tests {
         statics.expect("valid")
     }
 
+    fn user(name: &str) -> Identity {
+        Identity::new(name, [10, 0, 0, 7].into())
+    }
+
+    fn apply_all(state: &mut MetadataState, records: &[MetadataRecord]) {
+        for record in records {
+            state.apply(record).expect("consistent");
+        }
+    }
+
     fn set(
         state: &mut MetadataState,
         settings: &StaticSettings,
         (key, value): (&str, &str),
     ) -> Result<(), String> {
         let ops = [ConfigOp::set(key, Some(value))];
-        let record = state.alter_group_configs(
+        let records = state.alter_group_configs(
             "g",
             ConfigsChange::Ops(&ops),
-            &Principal::anonymous(),
+            &user(Identity::ANONYMOUS),
             &Layers::of_statics(settings),
         );
-        state
-            .apply(&record.map_err(|it| it.to_string())?)
-            .expect("consistent");
+        apply_all(state, &records.map_err(|it| it.to_string())?);
         Ok(())
     }
 
@@ -216,12 +260,12 @@ mod tests {
     fn only_new_groups_of_the_largest_holder_are_rejected() {
         let (mut state, settings) = (MetadataState::default(), settings(&[]));
         set(&mut state, &settings, (SESSION, "50000")).expect("valid");
-        let greedy = Principal::anonymous();
+        let greedy = user(Identity::ANONYMOUS);
         Arc::make_mut(&mut state.group_configs)
             .usage
-            .add(&greedy, GROUPS_MAX - 1);
+            .add(greedy.owner(), GROUPS_MAX - 1);
         let ops = [ConfigOp::set(SESSION, Some("55000"))];
-        let alter = |group, by: &Principal| {
+        let alter = |group, by: &Identity| {
             state.alter_group_configs(
                 group,
                 ConfigsChange::Ops(&ops),
@@ -234,7 +278,38 @@ mod tests {
             Err(AlterConfigError::TooManyGroups(_))
         ));
         assert!(alter("g", &greedy).is_ok());
-        assert!(alter("h", &Principal::user("other")).is_ok());
+        assert!(alter("h", &user("other")).is_ok());
+    }
+
+    #[test]
+    fn the_author_is_the_last_user_who_set_the_dead_letter_topic_or_turned_copying_on() {
+        const TOPIC: &str = "errors.deadletterqueue.topic.name";
+        const COPY: &str = "errors.deadletterqueue.copy.record.enable";
+        let (mut state, settings) = (MetadataState::default(), settings(&[]));
+        for (by, key, value, expected) in [
+            ("ann", COPY, Some("true"), None),
+            ("bob", TOPIC, Some("dlq.a"), Some("bob")),
+            ("admin", SESSION, Some("50000"), Some("bob")),
+            ("admin", COPY, Some("false"), Some("bob")),
+            ("ann", COPY, Some("true"), Some("ann")),
+            ("admin", COPY, None, Some("ann")),
+            ("admin", TOPIC, Some("dlq.a"), Some("admin")),
+            ("ann", TOPIC, Some(""), None),
+        ] {
+            let kind = value.map_or(ConfigOpKind::Delete, |_| ConfigOpKind::Set);
+            let ops = [ConfigOp {
+                kind,
+                ..ConfigOp::set(key, value)
+            }];
+            let layers = Layers::of_statics(&settings);
+            let records =
+                state.alter_group_configs("g", ConfigsChange::Ops(&ops), &user(by), &layers);
+            apply_all(&mut state, &records.expect("valid"));
+            let mut restored = MetadataState::default();
+            apply_all(&mut restored, &state.records());
+            let author = restored.dead_letter_author("g").map(|it| &*it.user);
+            assert_eq!(author, expected, "{by} sets {key} to {value:?}");
+        }
     }
 
     #[test]
@@ -247,13 +322,13 @@ mod tests {
         }
         assert_eq!(restored.group_configs("g")[SESSION], "50000");
 
-        let record = state.alter_group_configs(
+        let records = state.alter_group_configs(
             "g",
             ConfigsChange::Replace(&[]),
-            &Principal::anonymous(),
+            &user(Identity::ANONYMOUS),
             &Layers::of_statics(&settings),
         );
-        state.apply(&record.expect("valid")).expect("consistent");
+        apply_all(&mut state, &records.expect("valid"));
         assert_eq!(state, MetadataState::default());
     }
 }

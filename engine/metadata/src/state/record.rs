@@ -9,7 +9,7 @@ use highwater_types::{
     Principal, Release, SealedSegment, StoreToken, Tier, TopicId, TopicIdPartition,
 };
 
-use crate::acl::Acl;
+use crate::acl::{Acl, Author};
 use crate::mapping::Mapping;
 use crate::quotas::{QuotaEntity, QuotaValues};
 use crate::rebalance::{Rebalance, Shortages};
@@ -95,6 +95,14 @@ pub enum MetadataRecord {
         changes: Vec<ConfigChange>,
         /// The user to whom the overrides are charged, if the group had none.
         creator: Principal,
+    },
+    /// Follows the [`Self::GroupConfigured`] that set the group's dead-letter topic, or turned on
+    /// the copying of records, in the same commit.
+    DeadLetterAuthorChanged {
+        /// The group id.
+        group: Arc<str>,
+        /// The user whose rights and quotas apply to the group's dead letters.
+        author: Author,
     },
     /// The client quotas of an entity changed.
     QuotasChanged {
@@ -256,6 +264,7 @@ impl MetadataRecord {
             | Self::UsersInitialized
             | Self::UserDeleted { .. }
             | Self::DiskChanged { .. }
+            | Self::DeadLetterAuthorChanged { .. }
             | Self::TestingMarker
             | Self::GracePeriodGranted { .. }
             | Self::ProducerIdsAllocated { .. }

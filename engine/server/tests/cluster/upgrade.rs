@@ -10,7 +10,7 @@ use highwater_protocol_kafka::message::messages::{
 use highwater_protocol_peer::{PeerRejection, Registration};
 use highwater_server::Server;
 use highwater_server::metrics::Metric;
-use highwater_types::{ClusterLevel, LevelRange, Principal, Release, UpgradeBlocker};
+use highwater_types::{ClusterLevel, LevelRange, Release, UpgradeBlocker};
 
 use super::rebalance::call_broker;
 use super::*;
@@ -235,7 +235,7 @@ fn a_new_setting_is_rejected_until_the_upgrade_is_finalized() {
             "testing.next.level.label".to_owned(),
             Some("earliest".to_owned()),
         )];
-        let (metadata, by) = (broker.metadata(), Principal::anonymous());
+        let (metadata, by) = (broker.metadata(), broker.identity("ANONYMOUS"));
         let alter =
             || metadata.alter_group_configs("g", ConfigsChange::Replace(&configs), &by, false);
         let why = alter().await.map(drop).unwrap_err().to_string();

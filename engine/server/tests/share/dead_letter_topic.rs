@@ -240,3 +240,36 @@ fn a_group_that_rejects_its_own_dead_letter_gets_no_new_one() {
         assert_eq!(world.letters().await, ["0 1 v"]);
     });
 }
+
+#[test]
+fn groups_that_reject_each_others_dead_letters_write_a_record_to_each_topic_once() {
+    for (count, copies) in [(2, "true"), (2, "false"), (4, "true"), (4, "false")] {
+        run(async |world| {
+            let topic = |index: usize| format!("dlq.{}", index % count);
+            let mut members = Vec::new();
+            for index in 0..count {
+                let (group, source) = (format!("g{index}"), topic(index));
+                world.admin.auto_create(&source).await;
+                world.set((TOPIC, &source), "group.enable", "true").await;
+                world
+                    .set((32, &group), "topic.name", &topic(index + 1))
+                    .await;
+                world.set((32, &group), "copy.record.enable", copies).await;
+                let client = world.connect().await;
+                members.push(ShareConsumer::from_earliest(client, &group, "a", &source).await);
+            }
+            world.admin.produce("dlq.0", &batch_of(&["v"])).await;
+            for member in &mut members {
+                member.take().await;
+                assert_eq!(member.acknowledge(&[(0, 0, REJECT)]).await, 0);
+            }
+            assert_eq!(world.problem().await, "");
+            let written = world.metric(Metric::ShareGroupDeadLetters).await;
+            assert_eq!(
+                written as usize,
+                count - 1,
+                "{count} groups, copies: {copies}"
+            );
+        });
+    }
+}

@@ -104,6 +104,7 @@ impl MetadataPublisher {
             MetadataRecord::TopicConfigured { .. }
             | MetadataRecord::BrokerConfigured { .. }
             | MetadataRecord::GroupConfigured { .. }
+            | MetadataRecord::DeadLetterAuthorChanged { .. }
             | MetadataRecord::PartitionChanged { .. }
             | MetadataRecord::Cluster { .. }
             | MetadataRecord::ClusterRecovered { .. }

@@ -69,6 +69,7 @@ impl MetadataPublisher {
                 | MetadataRecord::TestingMarker
                 | MetadataRecord::GracePeriodGranted { .. }
                 | MetadataRecord::GroupConfigured { .. }
+                | MetadataRecord::DeadLetterAuthorChanged { .. }
                 | MetadataRecord::QuotasChanged { .. }
                 | MetadataRecord::ProducerIdsAllocated { .. }
                 | MetadataRecord::SegmentsSealed { .. }

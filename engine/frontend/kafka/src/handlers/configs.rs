@@ -372,7 +372,7 @@ async fn alter_one(
         ),
         Resource::Group(id) => (
             metadata
-                .alter_group_configs(&id, change, context.access.identity.owner(), validate_only)
+                .alter_group_configs(&id, change, context.access.identity, validate_only)
                 .await,
             topic_config,
         ),

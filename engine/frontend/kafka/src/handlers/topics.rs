@@ -127,7 +127,11 @@ pub(crate) async fn create(
 }
 
 /// The creator of a topic chooses its settings, and all users depend on those of the broker's topics.
-fn authorize_creation(broker: &Broker, access: Access<'_>, name: &str) -> Result<(), ApiError> {
+pub(crate) fn authorize_creation(
+    broker: &Broker,
+    access: Access<'_>,
+    name: &str,
+) -> Result<(), ApiError> {
     access
         .cluster_or_topic(Operation::Create, name)
         .map_err(explained)?;

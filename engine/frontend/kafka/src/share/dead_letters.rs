@@ -3,13 +3,19 @@
 //! Source: KIP-1191, ADR 46.
 
 mod batch;
+mod path;
 mod resume;
+mod rights;
 
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_broker::access::{Router, create_topics, encode_batch};
+use highwater_broker::audit::{Change, Outcome};
+use highwater_metadata::MetadataState;
+use highwater_metadata::acl::Identity;
+use highwater_metadata::quotas::QuotaKey;
 use highwater_metadata::settings::DeadLetterConfig;
 use highwater_partition::{DelayedFetch, Partition};
 use highwater_protocol_peer::{AppendOutcome, PEER_FRAME_BYTES_MAX, PeerRejection};
@@ -23,6 +29,7 @@ use crate::KafkaFrontend;
 use crate::client::truncated;
 use batch::{BATCH_BYTES, DeadLetterBatch};
 pub(crate) use resume::{load_share_partitions, resume_dead_letters};
+use rights::{AuthorQuotas, Denial};
 
 const RETRY_BACKOFF_MIN: Duration = Duration::from_millis(50);
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(1);
@@ -62,6 +69,10 @@ enum WriteError {
     NoKey(Offset),
     #[error("the record at offset {0} cannot be read")]
     Unreadable(Offset),
+    #[error(transparent)]
+    Denied(#[from] Denial),
+    #[error("the user who configured the dead letters has used up its {}", .0.name())]
+    Throttled(QuotaKey),
     #[error("{0}")]
     Append(PeerRejection),
 }
@@ -80,17 +91,19 @@ struct Destination {
 pub(super) struct DeadLetterWriter {
     pub(super) frontend: Arc<KafkaFrontend>,
     pub(super) cached: Arc<CachedPartition>,
+    /// To whom the share partition's memory is charged.
     pub(super) principal: Principal,
 }
 
 impl DeadLetterWriter {
     /// Returns when the share partition must be unloaded.
     pub(super) async fn run(&self) {
+        let mut quotas = AuthorQuotas::default();
         loop {
             let signal = DelayedFetch::new(0);
             self.cached.watch_dead_letters(&signal);
             let is_archiving = self.cached.update(|it| it.is_archiving()) == Some(true);
-            if is_archiving && Box::pin(self.write_all()).await.is_none() {
+            if is_archiving && Box::pin(self.write_all(&mut quotas)).await.is_none() {
                 return;
             }
             signal.woken().await;
@@ -98,10 +111,13 @@ impl DeadLetterWriter {
     }
 
     /// Returns once no dead letter is due; `None` if the state or the replica is gone.
-    async fn write_all(&self) -> Option<()> {
+    async fn write_all(&self, quotas: &mut AuthorQuotas) -> Option<()> {
         let broker = &self.frontend.broker;
         let runtime = broker.runtime();
         let mut progress_at = runtime.mono();
+        // Until then a quota counts as the problem, although it lets a batch pass now and then.
+        let mut throttled_until = Duration::ZERO;
+        let mut last_denial = None;
         loop {
             let source = broker.catalog().with_key(self.cached.key).cloned()?;
             let log_start = broker
@@ -116,15 +132,34 @@ impl DeadLetterWriter {
                 *self.cached.dead_letter_problem.lock() = None;
                 return Some(());
             }
-            let config = DeadLetterConfig::of_group(
-                broker.metadata().state().group_configs(&self.cached.group),
-            );
+            let version = broker.metadata().version();
+            let state = broker.metadata().state();
+            let config = DeadLetterConfig::of_group(state.group_configs(&self.cached.group));
             // A group that consumes its own dead-letter topic would otherwise never reach its end.
             let Some(config) = config.filter(|it| *it.topic != *source.name().topic) else {
                 self.cached.update(|it| it.archive(&letters, Offset::MAX));
                 continue;
             };
-            if let Err(error) = self.write(&config, &source, &letters).await {
+            let author = match last_denial {
+                // The decision would be the same, and would be audited again.
+                Some((denied_version, denial)) if denied_version == version => Err(denial),
+                _ => self.authorize(&state, &config, &source.name().topic),
+            };
+            let must_create = self.must_create(&state, &config);
+            drop(state);
+            last_denial = author.as_ref().err().map(|denial| (version, *denial));
+            let written = async {
+                let author = author?;
+                if must_create {
+                    self.create_topic(&config, &author).await;
+                }
+                self.write(&config, (&author, quotas), &source, &letters)
+                    .await
+            };
+            if let Err(error) = written.await {
+                if matches!(error, WriteError::Throttled(_)) {
+                    throttled_until = runtime.mono() + REPORT_DELAY;
+                }
                 runtime.mark("share-group.dead-letter-retried");
                 let waited = runtime.mono().saturating_sub(progress_at);
                 if waited >= REPORT_DELAY {
@@ -135,8 +170,10 @@ impl DeadLetterWriter {
                     .sleep(waited.clamp(RETRY_BACKOFF_MIN, RETRY_BACKOFF_MAX))
                     .await;
             } else {
-                progress_at = runtime.mono();
-                *self.cached.dead_letter_problem.lock() = None;
+                if runtime.mono() >= throttled_until {
+                    progress_at = runtime.mono();
+                    *self.cached.dead_letter_problem.lock() = None;
+                }
                 runtime.yield_to_io().await;
             }
         }
@@ -146,29 +183,36 @@ impl DeadLetterWriter {
     async fn write(
         &self,
         config: &DeadLetterConfig,
+        (author, quotas): (&Identity, &mut AuthorQuotas),
         source: &Arc<Partition>,
         letters: &[(Range<Offset>, DeliveryFailure)],
     ) -> Result<(), WriteError> {
         let broker = &self.frontend.broker;
         let runtime = broker.runtime();
         let limits = &self.frontend.share.dead_letters;
-        let destination = self.destination(config).await?;
+        let destination = self.destination(config)?;
         let _permit = limits.writes.acquire_for(&self.principal).await;
+        let allowance = quotas.allowance(&self.frontend.quotas, author.user())?;
+        let group = &self.cached.group;
         let mut batch =
-            DeadLetterBatch::new(&self.cached.group, source, &destination, runtime.wall_ms());
+            DeadLetterBatch::new(group, source, &destination, allowance, runtime.wall_ms());
         let end = batch.fill(broker, config, letters).await?;
-        let bytes = encode_batch(destination.partition, &mut batch.records.finish());
-        let router = Router::shared(Arc::clone(broker));
-        let outcome = router.append(destination.partition, bytes).await;
-        if !matches!(
-            outcome.map_err(WriteError::Append)?,
-            AppendOutcome::Committed
-        ) {
-            return Err(WriteError::Append(PeerRejection::unavailable(
-                "the leader rejected the batch",
-            )));
+        // Before the append, which may store the batch even if it fails or is cancelled.
+        quotas.record(&self.frontend.quotas, batch.traffic());
+        if batch.count > 0 {
+            let bytes = encode_batch(destination.partition, &mut batch.records.finish());
+            let router = Router::shared(Arc::clone(broker));
+            let outcome = router.append(destination.partition, bytes).await;
+            if !matches!(
+                outcome.map_err(WriteError::Append)?,
+                AppendOutcome::Committed
+            ) {
+                return Err(WriteError::Append(PeerRejection::unavailable(
+                    "the leader rejected the batch",
+                )));
+            }
+            runtime.mark("share-group.dead-letter");
         }
-        runtime.mark("share-group.dead-letter");
         self.cached.update(|it| {
             it.totals.dead_letters += batch.count;
             it.archive(letters, end);
@@ -188,24 +232,53 @@ impl DeadLetterWriter {
         Ok(())
     }
 
-    /// Checks the dead-letter topic, and creates it if that is allowed.
-    async fn destination(&self, config: &DeadLetterConfig) -> Result<Destination, WriteError> {
+    /// Whether the dead-letter topic is missing, and the broker's settings say to create it.
+    fn must_create(&self, state: &MetadataState, config: &DeadLetterConfig) -> bool {
+        let settings = &self.frontend.broker.settings().share_groups.dead_letters;
+        settings.creates_topics
+            && config.topic.starts_with(&settings.topic_prefix)
+            && state.topic(&config.topic).is_none()
+    }
+
+    /// Makes one attempt to create the dead-letter topic, whose partitions count against `author`.
+    async fn create_topic(&self, config: &DeadLetterConfig, author: &Identity) {
+        let mut topic = config.new_topic();
+        topic.creator = Some(author.owner().clone());
+        // In a task of its own, because an unload must not cancel a write of the metadata.
+        let (done, created) = oneshot::channel();
+        let (frontend, author) = (Arc::clone(&self.frontend), author.clone());
+        self.frontend
+            .broker
+            .runtime()
+            .spawn("dead-letter topic", async move {
+                create_topics(&frontend.broker, std::slice::from_ref(&topic)).await;
+                // A failure repeats every second, so health and the log report it instead.
+                if frontend
+                    .broker
+                    .metadata()
+                    .state()
+                    .topic(&topic.name)
+                    .is_some()
+                {
+                    let change = Change {
+                        action: "AutoCreateTopics",
+                        resource: ("topic", &topic.name),
+                        details: "",
+                        outcome: Outcome::Success,
+                    };
+                    frontend.security.audit().change(&author, &change);
+                }
+                let _ = done.send(());
+            });
+        let _ = created.await;
+    }
+
+    /// Checks the dead-letter topic.
+    fn destination(&self, config: &DeadLetterConfig) -> Result<Destination, WriteError> {
         let broker = &self.frontend.broker;
         let settings = &broker.settings().share_groups.dead_letters;
         if !config.topic.starts_with(&settings.topic_prefix) {
             return Err(WriteError::Prefix);
-        }
-        if settings.creates_topics && broker.metadata().state().topic(&config.topic).is_none() {
-            let mut topic = config.new_topic();
-            topic.creator = Some(self.principal.clone());
-            // In a task of its own, because an unload must not cancel a write of the metadata.
-            let (done, created) = oneshot::channel();
-            let creator = Arc::clone(broker);
-            broker.runtime().spawn("dead-letter topic", async move {
-                create_topics(&creator, &[topic]).await;
-                let _ = done.send(());
-            });
-            let _ = created.await;
         }
         let state = broker.metadata().state();
         let topic = state.topic(&config.topic).ok_or(WriteError::Missing)?;
@@ -244,9 +317,12 @@ impl DeadLetterWriter {
         let is_new = self.cached.dead_letter_problem.lock().is_none();
         let suppressed = log.try_log(runtime.mono(), LOG_INTERVAL);
         if let Some(suppressed) = suppressed.or(is_new.then_some(0)) {
+            let state = self.frontend.broker.metadata().state();
+            let author = state.dead_letter_author(&self.cached.group);
             warn!(
                 runtime,
                 group = group,
+                user = author.map_or("", |it| &*it.user),
                 suppressed = suppressed,
                 "share group {group:?} cannot write the dead letters of {source} to {}: {error}",
                 config.topic

@@ -1,16 +1,20 @@
 //! Builds one batch of dead letters, with Kafka's headers. Source: KIP-1191.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
 use highwater_broker::Broker;
 use highwater_broker::access::{ReadFailure, Records, read_uncommitted};
+use highwater_metadata::MetadataState;
 use highwater_metadata::settings::DeadLetterConfig;
 use highwater_partition::Partition;
 use highwater_protocol_kafka::batch::HEADER_BYTES;
 use highwater_record::{BatchBuilder, Flags, FrameView, HeadersBuilder, NewRecord};
 use highwater_types::{DeliveryFailure, Offset};
 
+use super::path::{HEADER_PREFIX, PREVIOUS_TOPICS, previous_topics};
+use super::rights::Traffic;
 use super::{Destination, WriteError};
 
 /// Only a batch of one record is larger.
@@ -27,6 +31,9 @@ pub(super) struct DeadLetterBatch<'a> {
     pub(super) count: u64,
     /// A record whose value was left out, as in Kafka, because of its size.
     pub(super) too_large: Option<Offset>,
+    /// The size of the failed records that were read.
+    read_len: usize,
+    allowance: Traffic,
     group: &'a str,
     source: &'a Arc<Partition>,
     destination: &'a Destination,
@@ -39,12 +46,15 @@ impl<'a> DeadLetterBatch<'a> {
         group: &'a str,
         source: &'a Arc<Partition>,
         destination: &'a Destination,
+        allowance: Traffic,
         timestamp: i64,
     ) -> Self {
         Self {
             records: BatchBuilder::new(Flags(0), 0, None, 0),
             count: 0,
             too_large: None,
+            read_len: 0,
+            allowance,
             group,
             source,
             destination,
@@ -53,7 +63,16 @@ impl<'a> DeadLetterBatch<'a> {
         }
     }
 
-    /// Adds at least the first of `letters`. Returns the offset below which all were added.
+    /// What the batch counts against the quotas.
+    pub(super) fn traffic(&self) -> Traffic {
+        Traffic {
+            read_len: self.read_len,
+            written_len: self.records.len(),
+        }
+    }
+
+    /// Handles at least the first of `letters`. Returns the offset below which all were added, or
+    /// skipped because they have been in the dead-letter topic before.
     pub(super) async fn fill(
         &mut self,
         broker: &Broker,
@@ -64,19 +83,39 @@ impl<'a> DeadLetterBatch<'a> {
             .iter()
             .flat_map(|(it, failure)| (it.start.0..it.end.0).map(move |at| (Offset(at), *failure)))
             .peekable();
+        // In any other topic, a record with the headers of a dead letter was copied by a client.
+        let has_dead_letters =
+            accepts_dead_letters(&broker.metadata().state(), &self.source.name().topic);
         while let Some(&(from, _)) = letters.peek() {
-            let read = if config.copies_records {
+            let read = if config.copies_records || has_dead_letters {
                 self.read(broker, from).await?
             } else {
                 Records::none_before(Offset::MAX)
             };
+            let state = broker.metadata().state();
             let mut frames = read.frames().peekable();
             while let Some((offset, failure)) = letters.next_if(|it| it.0 < read.end()) {
                 while frames.next_if(|it| it.offset < offset).is_some() {}
                 // Compaction may have removed the record.
                 let original = frames.peek().filter(|it| it.offset == offset);
-                if !self.push(offset, failure, original)? {
+                let previous = match original.filter(|_| has_dead_letters) {
+                    Some(frame) => {
+                        previous_topics(frame.headers, |name| accepts_dead_letters(&state, name))
+                    }
+                    None => BTreeSet::new(),
+                };
+                let copied = original.filter(|_| config.copies_records);
+                if !previous.contains(&*config.topic)
+                    && !self.push(offset, failure, copied, &previous)?
+                {
                     return Ok(offset);
+                }
+                self.read_len +=
+                    original.map_or(0, |it| content_len([it.key, it.value, Some(it.headers)]));
+                if self.read_len >= self.allowance.read_len
+                    || self.count > 0 && self.records.len() >= self.allowance.written_len
+                {
+                    return Ok(offset.plus(1));
                 }
             }
         }
@@ -101,6 +140,7 @@ impl<'a> DeadLetterBatch<'a> {
         offset: Offset,
         failure: DeliveryFailure,
         original: Option<&FrameView<'_>>,
+        previous_topics: &BTreeSet<&str>,
     ) -> Result<bool, WriteError> {
         // Applications compare these messages, so they are the ones that Kafka writes.
         let (delivery_count, message) = match failure {
@@ -112,7 +152,7 @@ impl<'a> DeadLetterBatch<'a> {
         self.headers.start(&[]);
         let mut add = |name: &str, value: &str| {
             self.headers
-                .push(&[b"__dlq.errors.", name.as_bytes()], value.as_bytes());
+                .push(&[HEADER_PREFIX, name.as_bytes()], value.as_bytes());
         };
         add("topic", &self.source.name().topic);
         add("partition", &self.source.key().partition.to_string());
@@ -120,6 +160,12 @@ impl<'a> DeadLetterBatch<'a> {
         add("group", self.group);
         add("delivery.count", &delivery_count.to_string());
         add("message", message);
+        if !previous_topics.is_empty() {
+            add(
+                PREVIOUS_TOPICS,
+                &Vec::from_iter(previous_topics.iter().copied()).join(","),
+            );
+        }
         let mut record = NewRecord {
             timestamp: self.timestamp,
             key: original.and_then(|it| it.key),
@@ -151,8 +197,18 @@ impl<'a> DeadLetterBatch<'a> {
 
 /// An upper bound for the size of a v2 batch that has only `record`.
 fn batch_len(record: &NewRecord<'_>) -> usize {
-    let parts = [record.key, record.value, Some(record.headers)];
     HEADER_BYTES
         + RECORD_OVERHEAD_BYTES
-        + parts.into_iter().flatten().map(<[u8]>::len).sum::<usize>()
+        + content_len([record.key, record.value, Some(record.headers)])
+}
+
+/// The size of a record's key, value and headers.
+fn content_len(parts: [Option<&[u8]>; 3]) -> usize {
+    parts.into_iter().flatten().map(<[u8]>::len).sum()
+}
+
+fn accepts_dead_letters(state: &MetadataState, topic: &str) -> bool {
+    state
+        .topic(topic)
+        .is_some_and(|it| it.accepts_dead_letters())
 }
