@@ -226,6 +226,8 @@ fn without_a_login_only_known_host_names_are_accepted() {
         "attacker.example:9640",
         "127.0.0.1.attacker.example",
         "x.ops.example",
+        // A private name is accepted only on connections that are not to loopback.
+        "homeassistant.local",
     ] {
         let (origin, host) = (format!("Origin: http://{host}"), format!("Host: {host}"));
         let rebound = [&host, &origin, "Sec-Fetch-Site: same-origin"];

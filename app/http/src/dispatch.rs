@@ -16,7 +16,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method, Request, StatusCode, header, response};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
-use highwater_metadata::settings::ConsoleMode;
+use highwater_metadata::settings::{ConsoleMode, is_same_origin};
 use highwater_runtime::Table;
 use highwater_runtime::task::Semaphore;
 use highwater_server::health::Report;
@@ -32,7 +32,6 @@ use crate::router::router;
 use crate::user::Credentials;
 use crate::{
     ApiError, AppState, EngineHandle, Engines, HttpConfig, Lifecycle, User, console, headers,
-    origin,
 };
 
 const CALLS: Resource = Resource {
@@ -129,8 +128,15 @@ impl Dispatcher {
     ) -> Result<Response, ApiError> {
         let (path, headers) = (request.uri.path(), &request.headers);
         let is_handled = path == METRICS_PATH || path.starts_with("/api/");
-        if is_handled || !origin::is_navigation(headers) {
-            origin::check_origin(headers)?;
+        let header = |name| headers::text(headers, name);
+        // The user followed a link. The linking page cannot read the response.
+        let is_navigation = !is_handled && header("sec-fetch-dest") == Some("document");
+        if !is_navigation
+            && !is_same_origin(header("sec-fetch-site"), header("origin"), header("host"))
+        {
+            let message = "Requests from a page of another origin are rejected. A reverse proxy must \
+                           forward the Host header unchanged.";
+            return Err(ApiError::new(StatusCode::FORBIDDEN, message));
         }
         if !is_handled && !request.method.is_safe() {
             let message = "This path allows only GET and HEAD.";
@@ -156,8 +162,20 @@ impl Dispatcher {
     /// Applies `http.allowed.hosts` and `console.mode`, and rejects what an HTML form can send.
     fn check_settings(&self, request: &Parts, client: &Accepted) -> Result<(), ApiError> {
         let (settings, path) = (&self.state.config.settings, request.uri.path());
-        if !client.listener.security.has_sasl() || self.is_anonymous_scrape(path) {
-            origin::check_host(&request.headers, &settings.allowed_hosts)?;
+        // Browsers always send the header.
+        if (!client.listener.security.has_sasl() || self.is_anonymous_scrape(path))
+            && let Some(host) = headers::text(&request.headers, "host")
+            && !self
+                .state
+                .config
+                .host_names
+                .contains(host, client.peer.ip())
+        {
+            let message = format!(
+                "The host name {host:?} is not allowed, to prevent DNS rebinding. Use the broker's \
+                 IP address, or add the name to the setting http.allowed.hosts."
+            );
+            return Err(ApiError::new(StatusCode::FORBIDDEN, message));
         }
         if settings.console_mode == ConsoleMode::Off && path != METRICS_PATH {
             let message = "The console is off (console.mode=off). This listener serves /metrics, \

@@ -22,7 +22,6 @@ mod headers;
 mod lifecycle;
 mod metrics;
 mod mode;
-mod origin;
 mod router;
 mod server;
 mod user;

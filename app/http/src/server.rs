@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::pin::Pin;
 use std::rc::Rc;
 
-use highwater_metadata::settings::HttpSettings;
+use highwater_metadata::settings::{HostNames, HttpSettings};
 use highwater_server::logins::Accepted;
 use highwater_types::{BrokerId, Principal};
 use hyper::server::conn::http1;
@@ -25,8 +25,10 @@ const HEADER_BYTES_MAX: usize = 32 << 10;
 pub struct HttpConfig {
     /// This broker's id.
     pub broker: BrokerId,
-    /// The settings. `allowed_hosts` also has the broker's own host names.
+    /// The settings.
     pub settings: HttpSettings,
+    /// The names that a request without a login may have in `Host`.
+    pub host_names: HostNames,
     /// Whether any listener of the broker, of any protocol, authenticates its clients.
     pub has_logins: bool,
     /// The maximum number of open connections, at least 16. The limits on concurrent requests are

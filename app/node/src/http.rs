@@ -25,7 +25,7 @@ use tokio::sync::oneshot;
 use crate::certificates::Certificates;
 use crate::listeners::{Bound, ListenerPlan, Socket};
 use crate::metrics::ProcessMetrics;
-use crate::{NodeError, host, start_error};
+use crate::{NodeError, start_error};
 
 /// From this number up to `http.max.connections`, the HTTP connections are an eighth of the client
 /// connections, which fits into the reserve of file descriptors.
@@ -168,13 +168,11 @@ fn config(
     runtime: &RealRuntime,
 ) -> (HttpConfig, Duration) {
     let broker = Layers::of_statics(settings).broker_settings();
-    let mut settings = settings.http_settings();
-    settings.allowed_hosts.push(host::host_name());
-    settings.allowed_hosts.extend(plan.hosts());
     let clients_max = runtime.limits().map_or(u64::MAX, |it| it.connections_max);
     let config = HttpConfig {
         broker: BrokerId(broker.node_id),
-        settings,
+        settings: settings.http_settings(),
+        host_names: plan.host_names.clone(),
         has_logins: plan.has_logins(),
         connections_max: (clients_max / 8)
             .clamp(CONNECTIONS_MIN, broker.memory.http_connections as u64)

@@ -113,6 +113,7 @@ impl Instance {
         retention_settings::store(runtime, &plan.settings).await;
         let files_dir = server.broker().settings().mqtt_bridge_files_dir.clone();
         server.set_bridge_dialer(Arc::new(HostDialer { files_dir }));
+        server.set_host_names(plan.listeners.host_names.clone());
         server.set_tls_probe(plan.listeners.certificates.probe());
         for (name, why) in &report.offline {
             highwater_runtime::error!(

@@ -4,7 +4,9 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 
 use highwater_metadata::StaticSettings;
-use highwater_metadata::settings::{Address, Listener, ListenerSettings, NamedAddress, Protocol};
+use highwater_metadata::settings::{
+    Address, HostNames, Listener, ListenerSettings, NamedAddress, Protocol,
+};
 use highwater_real_runtime::net::RealListener;
 use highwater_runtime::ListenerBackend;
 use highwater_types::Endpoint;
@@ -30,6 +32,7 @@ pub(crate) struct ListenerPlan {
     defaults: Vec<Listener>,
     pub certificates: Certificates,
     pub jwks: Option<JwksSource>,
+    pub host_names: HostNames,
 }
 
 /// The listeners on which a broker serves clients.
@@ -146,6 +149,7 @@ impl ListenerPlan {
         Ok(Self {
             certificates: Certificates::load(&all, inter_broker)?,
             jwks: JwksSource::of(settings, &all, known.is_insecure)?,
+            host_names: HostNames::new(settings, &host::host_name(), &known.listeners),
             listeners: known.listeners,
             defaults,
         })
@@ -163,14 +167,6 @@ impl ListenerPlan {
     pub(crate) fn has_http(&self) -> bool {
         let mut all = self.listeners.iter().chain(&self.defaults);
         all.any(|listener| listener.protocol == Protocol::Http)
-    }
-
-    /// The hosts of the listen addresses and the advertised addresses.
-    pub(crate) fn hosts(&self) -> impl Iterator<Item = String> {
-        let addresses = self.listeners.iter();
-        let addresses = addresses.flat_map(|it| it.advertised.iter().chain([&it.address]));
-        let hosts = addresses.map(|address| address.host.clone());
-        hosts.filter(|host| !host.is_empty())
     }
 
     /// Binds the HTTP listeners if `is_http`, and otherwise all the others.

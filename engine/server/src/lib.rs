@@ -139,6 +139,12 @@ impl Server {
         self.mqtt.set_bridge_dialer(dialer);
     }
 
+    /// Sets the names by which web pages may reach the WebSocket listeners. Call it before
+    /// [`Server::serve`].
+    pub fn set_host_names(&self, names: settings::HostNames) {
+        self.mqtt.set_host_names(names);
+    }
+
     /// Moves large Kafka requests to another thread. Call it before [`Server::serve`].
     pub fn set_request_spawner(&self, spawner: RequestSpawner) {
         self.kafka.set_request_spawner(spawner);

@@ -8,7 +8,7 @@ use super::statics::StaticSettings;
 /// Sorted by name.
 pub(super) static HTTP_KEYS: &[Key] = &[
     key("console.mode", Kind::Choice { supported: &["off", "read", "write", "admin", "auto"] }, Some("auto"), "What the console and its JSON API may do, within the user's ACLs. `read` rejects every change, `write` allows only publishing, and `admin` also administration. `auto` is `admin` for authenticated users, and on loopback if no listener has a login; otherwise it is `write`. `off` leaves only the metrics and the health checks.").at_start(),
-    key("http.allowed.hosts", Kind::List, None, "Further host names by which HTTP clients may reach the broker without a password or token; `*` allows all. IP addresses, `localhost`, the machine's host name and the hosts of the listeners are always allowed. The check prevents DNS rebinding.").at_start(),
+    key("http.allowed.hosts", Kind::List, None, "Further host names by which HTTP clients and web pages with a WebSocket may reach the broker without a password or token; `*` allows all. IP addresses, `localhost`, the machine's host name and the hosts of the listeners are always allowed; so are names that end in `.local`, `.home.arpa` or `.internal`, except over loopback. The check prevents DNS rebinding.").at_start(),
     key("http.listeners", Kind::Listeners, None, "The listeners for the console, the metrics and the health checks; the default name is `HTTP`, and `HTTPS` has TLS. Port 0 picks a free port. If neither this nor `listeners` is set, the broker serves HTTP on 127.0.0.1:9640 when that port is free.").at_start(),
     key("http.metrics.anonymous", bool(), Some("false"), "Whether `/metrics` is served without a login and without DESCRIBE on the cluster. The metrics name topics and groups.").at_start(),
 ];
@@ -47,8 +47,8 @@ impl ConsoleMode {
 pub struct HttpSettings {
     /// `console.mode`.
     pub console_mode: ConsoleMode,
-    /// `http.allowed.hosts`.
-    pub allowed_hosts: Vec<String>,
+    /// `http.allowed.hosts`; see [`super::HostNames`].
+    pub(super) allowed_hosts: Vec<String>,
     /// `http.metrics.anonymous`.
     pub has_anonymous_metrics: bool,
 }

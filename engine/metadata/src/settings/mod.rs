@@ -29,6 +29,7 @@ mod nearest;
 mod networks;
 mod nodes;
 mod offset_reset;
+mod origin;
 mod principal_mapping;
 mod quota_keys;
 mod registry;
@@ -67,6 +68,7 @@ pub use nearest::{is_misspelling, nearest};
 pub use networks::Networks;
 pub use nodes::{ClusterNode, parse as parse_nodes};
 pub use offset_reset::ShareOffsetReset;
+pub use origin::{HostNames, OriginPolicy, is_loopback_host, is_same_origin};
 pub use principal_mapping::PrincipalMapping;
 pub use quota_keys::{QuotaSettings, ThrottledReplicas};
 pub use registry::{

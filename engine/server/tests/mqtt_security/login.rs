@@ -2,6 +2,7 @@
 
 use bytes::BytesMut;
 use highwater_metadata::acl::Operation;
+use highwater_metadata::settings::{HostNames, StaticSettings};
 use highwater_protocol_mqtt::{Connect, Packet, Properties, Property, Reason, ReasonCode, Version};
 use highwater_sasl::{ScramClient, ScramHash};
 
@@ -230,10 +231,32 @@ fn a_page_of_another_origin_cannot_use_a_listener_without_sasl() {
     });
 }
 
+#[test]
+fn a_page_may_use_a_listener_on_its_own_host_if_that_is_a_name_of_the_broker() {
+    on(1, async |world| {
+        let names = HostNames::new(&StaticSettings::default(), "pi", &[]);
+        world.servers[0].set_host_names(names);
+        for (page, host, status) in [
+            ("pi", "pi", "101"),
+            ("homeassistant.local", "homeassistant.local", "101"),
+            ("other.local", "homeassistant.local", "403"),
+            ("attacker.example", "attacker.example", "403"),
+        ] {
+            let headers = format!("Origin: http://{page}:8000\r\nUser-Agent: browser\r\n");
+            let got = upgrade_at(world, (host, OPEN_WEBSOCKET_PORT), &headers).await;
+            assert_eq!(got, status, "{page} to {host}");
+        }
+    });
+}
+
 /// The HTTP status of an upgrade request with these additional headers.
 async fn upgrade(world: &World, port: u16, headers: &str) -> String {
+    upgrade_at(world, ("broker.example", port), headers).await
+}
+
+async fn upgrade_at(world: &World, (host, port): (&str, u16), headers: &str) -> String {
     let request = format!(
-        "GET /mqtt HTTP/1.1\r\nHost: broker.example:{port}\r\nUpgrade: websocket\r\n\
+        "GET /mqtt HTTP/1.1\r\nHost: {host}:{port}\r\nUpgrade: websocket\r\n\
          Connection: Upgrade\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\
          Sec-WebSocket-Protocol: mqtt\r\nSec-WebSocket-Version: 13\r\n{headers}\r\n"
     );

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use highwater_broker::{Broker, ClientQuotas, Security};
-use highwater_metadata::settings::MqttSettings;
+use highwater_metadata::settings::{HostNames, MqttSettings};
 use highwater_runtime::{Lock, LogLimiter, Table};
 use highwater_types::Resource;
 
@@ -42,6 +42,7 @@ pub(crate) struct MqttContext {
     /// By name. A bridge has an entry for as long as its task runs.
     pub(crate) bridges: Lock<BTreeMap<String, BridgeStatus>>,
     pub(crate) dialer: Lock<Arc<dyn BridgeDialer>>,
+    pub(crate) host_names: Lock<Arc<HostNames>>,
     pub(crate) sys: SysCounters,
     pub(crate) metadata_watch: MetadataWatch,
     pub(crate) availability: Availability,
@@ -69,6 +70,7 @@ impl MqttContext {
             quotas,
             stats: MqttStats::default(),
             bridges: Lock::default(),
+            host_names: Lock::default(),
             metadata_watch: MetadataWatch::default(),
             availability: Availability::default(),
             deleted_log: LogLimiter::default(),

@@ -1,8 +1,9 @@
 //! Fuzzes the WebSocket handshake and frames.
 
+use highwater_metadata::settings::OriginPolicy;
+
 use super::frame::FrameDecoder;
 use super::handshake::{REQUEST_BYTES_MAX, accept};
-use super::origin::OriginPolicy;
 
 /// Decodes a stream of frames. The result must not depend on how the stream is split into reads.
 pub fn websocket_frames(input: &[u8]) -> bool {
@@ -21,11 +22,7 @@ pub fn websocket_frames(input: &[u8]) -> bool {
 
 /// Parses an upgrade request.
 pub fn websocket_handshake(input: &[u8]) -> bool {
-    let origins = OriginPolicy {
-        has_sasl: false,
-        has_tls: false,
-        allowed: &[],
-    };
+    let origins = OriginPolicy::DEFAULT;
     let Ok(Some((response, len))) = accept(input, REQUEST_BYTES_MAX, origins) else {
         return false;
     };

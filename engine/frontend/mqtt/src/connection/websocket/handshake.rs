@@ -2,9 +2,8 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use highwater_metadata::settings::OriginPolicy;
 use sha1::{Digest, Sha1};
-
-use super::origin::OriginPolicy;
 
 /// Limit on the request line and the headers. Browsers add cookies.
 pub(super) const REQUEST_BYTES_MAX: usize = 16 << 10;
@@ -168,11 +167,7 @@ mod tests {
         Sec-WebSocket-Extensions: permessage-deflate\r\nSec-WebSocket-Version: 13\r\n\r\n";
 
     fn accept(input: &[u8]) -> Result<Option<(String, usize)>, Rejection> {
-        let origins = OriginPolicy {
-            has_sasl: false,
-            has_tls: false,
-            allowed: &[],
-        };
+        let origins = OriginPolicy::DEFAULT;
         super::accept(input, REQUEST_BYTES_MAX, origins)
     }
 

@@ -12,7 +12,6 @@ mod frame;
 #[cfg(debug_assertions)]
 pub(crate) mod fuzz;
 mod handshake;
-mod origin;
 mod stream;
 
 use std::rc::Rc;
@@ -21,21 +20,27 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use highwater_broker::{Accepted, ClientConnection};
-use highwater_metadata::settings;
+use highwater_metadata::settings::{self, HostNames, OriginPolicy};
 use highwater_protocol_mqtt::ReasonCode;
 use highwater_runtime::task::{LocalBoxFuture, select_biased, timeout};
 use highwater_runtime::{Listener, Reader, Writer};
 
 use crate::connection;
-use crate::frontend::Hub;
+use crate::frontend::{Hub, MqttFrontend};
 use handshake::Rejection;
-use origin::OriginPolicy;
 
 /// How long a rejected connection discards input, so that a reset does not destroy the response.
 const LINGER: Duration = Duration::from_secs(1);
 
 /// The buffer space for discarded input.
 const READ_BYTES: usize = 1 << 10;
+
+impl MqttFrontend {
+    /// Sets the names by which web pages may reach the WebSocket listeners.
+    pub fn set_host_names(&self, names: HostNames) {
+        *self.ctx.host_names.lock() = Arc::new(names);
+    }
+}
 
 impl Hub {
     /// Serves the WebSocket connections of `listener` until the broker stops.
@@ -90,10 +95,13 @@ async fn upgrade(
     Accepted { peer, listener, .. }: &Accepted,
 ) -> Option<Bytes> {
     let (runtime, settings) = (hub.runtime(), hub.ctx.security.settings());
+    let host_names = Arc::clone(&hub.ctx.host_names.lock());
     let origins = OriginPolicy {
         has_sasl: listener.requires_sasl(),
         has_tls: listener.security.has_tls(),
         allowed: &settings.websocket_origins,
+        host_names: &host_names,
+        peer: peer.ip(),
     };
     let len_max = if listener.security.has_sasl() {
         handshake::REQUEST_BYTES_MAX.min(settings.login_bytes_max)
