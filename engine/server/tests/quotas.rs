@@ -1,5 +1,6 @@
 //! Client quotas on virtual time, with a burst of one second.
 
+mod copies;
 mod debt;
 mod last_input;
 mod mqtt;

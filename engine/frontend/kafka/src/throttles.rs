@@ -77,6 +77,11 @@ impl Throttles {
         }
     }
 
+    /// Records that the broker stores `len` bytes of the current Produce request a second time.
+    pub(crate) fn record_copy(&self, quotas: &ClientQuotas, len: usize) {
+        self.produce.borrow_mut().record(quotas, len);
+    }
+
     /// How long the next append must wait: see [`Throttle::excess_debt`].
     /// A forwarded request has prepaid `forwarded_len`; the console does so on any broker.
     pub(crate) fn produce_excess(&self, quotas: &ClientQuotas, forwarded_len: usize) -> Duration {

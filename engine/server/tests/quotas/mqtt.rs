@@ -152,26 +152,31 @@ fn many_publishers_do_not_get_far_ahead_of_their_quota() {
 }
 
 #[test]
-fn a_large_will_counts_as_a_publish() {
-    with_broker(async |it| {
-        set_quota(&mut it.admin, ANONYMOUS, PRODUCE, Some(1_000)).await;
-        let (connector, address, began) = (
-            Connector::of(&it.world),
-            it.broker.mqtt_address(),
-            it.world.mono(),
-        );
-        let body = [
-            &b"\0\x04MQTT\x04\x06\0\0\0\0\0\x01w\x20\0"[..],
-            &[0; 0x2000],
-        ]
-        .concat();
-        for seconds in [0, 7, 15] {
-            let connected =
-                MqttConnection::connect(&connector, &address, Version::V311, SECOND).await;
-            let mut client = RawClient(connected.expect("the broker listens"));
-            client.send(CONNECT, &body).await;
-            assert_eq!(client.receive().await, (CONNACK, vec![0, 0].into()));
-            assert_eq!((it.world.mono() - began).as_secs(), seconds);
-        }
-    });
+fn a_large_will_counts_as_a_publish_and_twice_if_it_is_retained() {
+    for (flags, len) in [(0x06, 0x2000_u16), (0x26, 0x1000)] {
+        with_broker(async |it| {
+            set_quota(&mut it.admin, ANONYMOUS, PRODUCE, Some(1_000)).await;
+            let (connector, address, began) = (
+                Connector::of(&it.world),
+                it.broker.mqtt_address(),
+                it.world.mono(),
+            );
+            let body = [
+                &b"\0\x04MQTT\x04"[..],
+                &[flags],
+                b"\0\0\0\0\0\x01w",
+                &len.to_be_bytes(),
+                &vec![0; len.into()],
+            ]
+            .concat();
+            for seconds in [0, 7, 15] {
+                let connected =
+                    MqttConnection::connect(&connector, &address, Version::V311, SECOND).await;
+                let mut client = RawClient(connected.expect("the broker listens"));
+                client.send(CONNECT, &body).await;
+                assert_eq!(client.receive().await, (CONNACK, vec![0, 0].into()));
+                assert_eq!((it.world.mono() - began).as_secs(), seconds);
+            }
+        });
+    }
 }

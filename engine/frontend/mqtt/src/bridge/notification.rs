@@ -2,13 +2,16 @@
 //!
 //! On both sides the `0` is the will of the connection, so it also follows a crash.
 
+use highwater_broker::{QuotaClient, Throttle};
 use highwater_metadata::bridges::BridgeDefinition;
+use highwater_metadata::quotas::QuotaKey;
 use highwater_protocol_mqtt::{Packet, Properties, Publish, QoS, ReasonCode, Will};
 
 use super::handshake::subscription_options;
 use crate::connection::Connection;
 use crate::context::bridges::remote_client_id;
 use crate::frontend::Hub;
+use crate::publish::quota_len;
 use crate::session::Rejection;
 
 /// The state messages of one bridge.
@@ -58,6 +61,15 @@ impl<'a> Notification<'a> {
         else {
             return Ok(());
         };
+        // For this message and the will. The bridge's next publishes wait for the debt.
+        let (quotas, mut throttle) = (&self.hub.ctx.quotas, Throttle::default());
+        let (user, client_id) = (client.0.user(), client.1);
+        throttle.bind(
+            quotas,
+            QuotaKey::ProducerByteRate,
+            QuotaClient { user, client_id },
+        );
+        throttle.record(quotas, 2 * quota_len(&connected(will, 0), 0, client));
         let failed = || Rejection::new(ReasonCode::SERVER_BUSY, "its state cannot be published");
         loop {
             let blocked = match self.hub.publish(client, &connected(will, 0)) {

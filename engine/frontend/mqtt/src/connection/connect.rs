@@ -24,6 +24,7 @@ use crate::context::bridges::{BRIDGE_ID_PREFIX, is_own_bridge};
 use crate::context::stats;
 use crate::frontend::Hub;
 use crate::mapping::{check_properties, encode_properties};
+use crate::publish::quota_len;
 use crate::retained::admission::NO_ROOM;
 use crate::session::{ClientOptions, TOPIC_ALIAS_MAXIMUM};
 use crate::store::SESSION_RECORD_BYTES;
@@ -145,12 +146,7 @@ async fn handshake(
     }
     let principal = login.identity.owner().clone();
     if len > FREE_CONNECT_BYTES {
-        Box::pin(charge_will(
-            hub,
-            &input.buffered()[..len],
-            login.identity.user(),
-        ))
-        .await?;
+        Box::pin(charge_will(hub, &input.buffered()[..len], &login.identity)).await?;
     }
     if !hub.ctx.quotas.is_empty() {
         let packet = &input.buffered()[..len];
@@ -221,17 +217,19 @@ async fn charge_state(
     Ok(())
 }
 
-/// Counts the CONNECT `packet` as a publish if it has a will, and waits for the quota of `user`.
-async fn charge_will(hub: &Hub, packet: &[u8], user: &str) -> Result<(), ReasonCode> {
+/// Counts the CONNECT `packet` as a publish if it has a will, and waits for the quota of `who`.
+async fn charge_will(hub: &Hub, packet: &[u8], who: &Identity) -> Result<(), ReasonCode> {
     let Connect {
         client_id,
-        will: Some(_),
+        will: Some(will),
         ..
     } = decode_connect(packet)
     else {
         return Ok(());
     };
     let (runtime, quotas, mut throttle) = (hub.runtime(), &hub.ctx.quotas, Throttle::default());
+    let user = who.user();
+    let len = quota_len(&will_as_publish(will), packet.len(), (who, client_id));
     let charge = async {
         while throttle.bind(
             quotas,
@@ -239,7 +237,7 @@ async fn charge_will(hub: &Hub, packet: &[u8], user: &str) -> Result<(), ReasonC
             QuotaClient { user, client_id },
         ) {
             if throttle.allowance(quotas) > 0 {
-                throttle.record(quotas, packet.len());
+                throttle.record(quotas, len);
                 break;
             }
             let pause = throttle.pause(quotas);
@@ -251,6 +249,18 @@ async fn charge_will(hub: &Hub, packet: &[u8], user: &str) -> Result<(), ReasonC
     timeout(runtime, connect_timeout(hub), charge)
         .await
         .ok_or(ReasonCode::QUOTA_EXCEEDED)
+}
+
+fn will_as_publish(will: Will<'_>) -> Publish<'_> {
+    Publish {
+        dup: false,
+        qos: will.qos,
+        retain: will.retain,
+        topic: will.topic,
+        packet_id: 0,
+        properties: will.properties,
+        payload: will.payload,
+    }
 }
 
 /// How long a client may take for its WebSocket upgrade, its CONNECT and its login.
@@ -471,15 +481,7 @@ async fn admit_retained_will(
     (who, client_id, peer): (&Identity, &str, SocketAddr),
     will: Will<'_>,
 ) -> Result<(), ReasonCode> {
-    let publish = Publish {
-        dup: false,
-        qos: will.qos,
-        retain: true,
-        topic: will.topic,
-        packet_id: 0,
-        properties: will.properties,
-        payload: will.payload,
-    };
+    let publish = will_as_publish(will);
     let admitted =
         hub.frontend
             .retained

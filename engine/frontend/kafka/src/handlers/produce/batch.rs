@@ -223,6 +223,9 @@ impl Shared<'_> {
             if self.mapping.is_target(topic.id, &topic.name) {
                 let key = partition.key();
                 message_topics::on_produced(self.broker, key, new.base_offset, &decoded.batch);
+                if decoded.has_headers {
+                    self.charge_retained(&decoded.batch);
+                }
             }
             let (counters, facts) = (self.context.counters, decoded.batch.facts());
             counters.records_in.add(facts.record_count.into());

@@ -63,6 +63,21 @@ impl Shared<'_> {
         ))
     }
 
+    /// Charges the copies that the broker will make of the retained messages in `batch`, which was
+    /// appended to a topic that stores MQTT publishes.
+    pub(super) fn charge_retained(&self, batch: &StagedBatch) {
+        let quotas = &self.frontend.quotas;
+        if quotas.is_empty() {
+            return;
+        }
+        let retained = batch
+            .frames()
+            .filter(|it| MqttFields::from_headers(it.headers).retain);
+        let parts = retained.flat_map(|it| [it.key, it.value, Some(it.headers)]);
+        let len = parts.flatten().map(<[u8]>::len).sum();
+        self.context.throttles.record_copy(quotas, len);
+    }
+
     fn stores_mqtt(&self, topic: TopicId) -> bool {
         let history = self.broker.metadata().state().topic_history(topic);
         history.is_some_and(|it| it.is_target())
