@@ -57,9 +57,14 @@ impl Pattern {
         let nfa = NFA::compiler()
             .syntax(syntax::Config::new().unicode(false).utf8(false))
             .configure(config)
-            .build(&translate(text));
+            .build(&translate(text))
+            .ok()?;
+        // `(?u)\b` compiles, but evaluating it panics without Unicode tables. RE2 has no flag `u`.
+        if nfa.look_set_any().contains_word_unicode() {
+            return None;
+        }
         Some(Self {
-            nfa: nfa.ok()?,
+            nfa,
             is_ascii: text.is_ascii(),
         })
     }
@@ -317,6 +322,13 @@ mod tests {
                 random_names(1_000).all(|it| matcher.is_match(&it).is_ok()),
                 is_served
             );
+        }
+    }
+
+    #[test]
+    fn unicode_word_boundaries_are_rejected() {
+        for text in [r"(?u)\b", r"a(?u:\B)", r"(?u)\<", r"(?u)\b{end-half}"] {
+            assert!(Pattern::compile(text).is_none(), "{text}");
         }
     }
 
