@@ -1,4 +1,5 @@
-//! What a Kafka client sends: requests, record batches, the consumer protocol and settings.
+//! What a Kafka client sends: requests, record batches, the consumer protocol, settings and
+//! regular expressions.
 
 use bytes::{Bytes, BytesMut};
 use highwater_metadata::settings::{self, SettingsLimits};
@@ -17,6 +18,7 @@ pub const DECODERS: &[Decoder] = &[
     Decoder::new("consumer-protocol", consumer_protocol),
     // A compiled regular expression may take 10 MiB.
     Decoder::new("setting", setting).with_mib(48),
+    Decoder::new("pattern", crate::pattern::check).with_mib(48),
 ];
 
 const LIMITS: Limits = Limits {

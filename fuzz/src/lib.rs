@@ -11,6 +11,7 @@ pub mod kafka;
 pub mod log;
 mod memory;
 pub mod mqtt;
+mod pattern;
 pub mod peer;
 pub mod state;
 

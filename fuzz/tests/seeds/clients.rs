@@ -92,6 +92,14 @@ fn kafka(seeds: &mut Seeds) {
     }
     seeds.add("consumer-protocol", SUBSCRIPTION);
     seeds.add("consumer-protocol", ASSIGNMENT);
+    for pattern in [
+        r"(^orders\..*)|(?i:[a-z_]+\d{1,3}?$)",
+        r"(?m).*\beu\B[^[:upper:]]\x31",
+        r"\Qorders.\E[\w-.]+\p{Lu}?\PN*",
+        "é|.*1.{30}",
+    ] {
+        seeds.add_parts("pattern", &[pattern, "orders.eu-1", "A_b12", "é", ""]);
+    }
     for key in settings::effective_broker_keys()
         .chain(settings::TOPIC_KEYS)
         .chain(settings::group_keys())
