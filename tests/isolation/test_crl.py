@@ -1,4 +1,4 @@
-"""A certificate revocation list ends open connections and rejects new ones, on every kind of listener."""
+"""A certificate revocation list ends open connections and their wills, and rejects new ones, on every kind of listener."""
 
 import contextlib
 import signal
@@ -11,6 +11,7 @@ import pytest
 from harness.checks import equal, eventually
 from harness.kafka import protocol
 from harness.mqtt import wire
+from harness.mqtt.raw import Raw
 from harness.process import run
 
 REQUESTS = {"KAFKA": protocol.data(protocol.header(18, 0)), "MQTT": wire.connect("", 5),
@@ -125,3 +126,35 @@ def test_a_broker_ends_and_rejects_the_connections_of_a_revoked_broker(launcher)
         eventually(lambda: is_logged(text), text)
     for broker in cluster.brokers.values():
         broker.kill()
+
+
+@pytest.mark.parametrize("provider, restarts", [("rustls", False), ("rustls", True), ("openssl", False)])
+def test_the_wills_of_a_revoked_certificate_are_discarded(launcher, provider, restarts):
+    authority = Authority(launcher)
+    settings = {"mqtt.listeners": "MQTT://127.0.0.1:0", "listener.security.protocol.map": "MQTT:SSL",
+                "ssl.client.auth": "required", "ssl.provider": provider, "listeners": "PLAINTEXT://127.0.0.1:0"}
+    cluster = launcher.cluster(1, authority.settings | settings, listeners=(), faults=restarts).start()
+    broker = cluster.brokers[1]
+
+    def connect(name, client_id, delay_s=None):
+        client = Raw(broker.ready["listeners"]["MQTT"])
+        client.socket = authority.context(name, ssl.TLSVersion.TLSv1_3).wrap_socket(client.socket, server_hostname="127.0.0.1")
+        will = None if delay_s is None else wire.Message(f"wills/{client_id}", b"gone", retain=True, properties={"will_delay": delay_s})
+        equal(client.connect(client_id, clean=False, will=will, session_expiry=3600), 0, "reason code of CONNACK")
+        return client
+
+    connect("stolen", "delayed", 5).socket.close()
+    connect("other", "honest", 7).socket.close()
+    still_open = connect("stolen", "open", 0)
+    if restarts:
+        cluster.kill(1)
+    authority.revoke("stolen")
+    if restarts:
+        cluster.start(1)
+    else:
+        reload(broker, "ssl.crl.location revokes their certificate")
+    assert not is_open(still_open.socket, 5)
+
+    observer = connect("other", "observer")
+    observer.subscribe("wills/#")
+    equal([it.topic for it in observer.take(1) + observer.drain()], ["wills/honest"], "published wills")

@@ -20,11 +20,11 @@ pub(crate) struct User(pub Identity);
 
 impl User {
     /// # Errors
-    /// 401 if the password was changed or deleted during the request.
+    /// 401 if the password or the token was revoked during the request.
     pub(crate) fn check_again(&self, logins: &Logins) -> Result<(), ApiError> {
         if logins.is_revoked(&self.0) {
             return Err(unauthorized(
-                "The password is no longer valid. Log in again.",
+                "The password or token is no longer valid. Log in again.",
             ));
         }
         Ok(())

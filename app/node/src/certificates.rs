@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use highwater_broker::CertificateCheck;
 use highwater_metadata::settings::{Listener, TlsSettings};
 use highwater_real_runtime::blocking::Blocking;
 use highwater_real_runtime::net::RealNet;
@@ -77,6 +78,16 @@ impl Certificates {
                 TlsProblem::ReloadFailed => context.has_failed_reload(),
                 TlsProblem::CrlExpired => context.has_expired_crl(SystemTime::now()),
             })
+        })
+    }
+
+    /// Checks the certificate of a client, which may have connected to another broker. If this one
+    /// has no listener of that name, only its revocation lists apply.
+    pub(crate) fn revocation_check(&self) -> CertificateCheck {
+        let all = self.clone();
+        Box::new(move |listener, chain| match all.listeners.get(listener) {
+            Some(context) => context.revokes(chain),
+            None => all.contexts().any(|(_, context)| context.lists(chain)),
         })
     }
 

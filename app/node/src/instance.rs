@@ -127,6 +127,8 @@ impl Instance {
             jwks.start(runtime, &plan.settings, server.security(), &plan.reload)
                 .await;
         }
+        let revocations = server.broker().connections().revocations();
+        revocations.finish_loading(plan.listeners.certificates.revocation_check());
         let cores = serve::Cores::start(
             &server,
             runtime,

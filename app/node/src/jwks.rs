@@ -209,10 +209,13 @@ impl Refresher {
         let source = self.source.clone();
         let fetched = self.pool.run(move || source.fetch()).await;
         let fetched = fetched.unwrap_or_else(|_| Err("no thread is available".to_owned()));
-        let applied = fetched.and_then(|json| match self.security.set_jwks(&json) {
-            Ok(count) => Ok((count, json)),
-            Err(error) => Err(error.to_string()),
-        });
+        let applied = match fetched {
+            Ok(json) => match self.security.set_jwks(&json).await {
+                Ok(count) => Ok((count, json)),
+                Err(error) => Err(error.to_string()),
+            },
+            Err(why) => Err(why),
+        };
         match applied {
             Ok((count, json)) => {
                 if json != self.loaded {

@@ -81,7 +81,10 @@ pub use base::peer::{Conflict, ForeignNodes, Occupant, PeerError, Peers, occupan
 pub use base::record_cache::{RecordBlock, RecordCache};
 pub use base::usage::Usage;
 pub use clients::accepted::Accepted;
-pub use clients::connections::{ClientConnection, ClientInfo, CloseReason, Connections, Cursor};
+pub use clients::connections::{
+    CertificateCheck, ClientConnection, ClientInfo, CloseReason, Connections, Cursor, Revocations,
+    StoredLogin,
+};
 pub use clients::quotas::{ClientQuotas, QuotaClient, StateQuota, Throttle, WritePriority};
 pub use control::controller::quorum_change::{
     QuorumChangeError, change_quorum, demote_second_voter,

@@ -187,6 +187,7 @@ tagged!(SessionRequest {
     4 Find,
     5 StartPresence { connection, address },
     6 ListOnline { partition, prefix },
+    7 ReplaceWillCredential { connection, credential },
 });
 
 tagged!(SessionResponse {

@@ -38,17 +38,20 @@ pub enum CredentialStatus {
 }
 
 impl GracePeriods {
-    /// The status at `now_ms` of the credential `id` of `user`.
+    /// The status at `now_ms` of the credential of `user` for whose id `is_wanted` holds.
     pub(crate) fn status(
         &self,
         users: &Users,
-        (user, id): (&str, CredentialId),
+        user: &str,
+        is_wanted: impl Fn(CredentialId) -> bool,
         now_ms: i64,
     ) -> CredentialStatus {
-        if usable(users, user).any(|it| CredentialId::of(it) == id) {
+        if usable(users, user).any(|it| is_wanted(CredentialId::of(it))) {
             return CredentialStatus::Current;
         }
-        let period = self.running(user, now_ms).find(|it| it.credential == id);
+        let period = self
+            .running(user, now_ms)
+            .find(|it| is_wanted(it.credential));
         period.map_or(CredentialStatus::Revoked, |it| {
             CredentialStatus::Replaced(it.end_ms)
         })

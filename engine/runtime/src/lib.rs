@@ -23,6 +23,7 @@ mod net;
 mod objects;
 mod observation;
 mod once_signal;
+mod peer_certificate;
 mod runtime;
 mod socket;
 mod table;
@@ -44,6 +45,7 @@ pub use objects::{
 };
 pub use observation::{AlterIsrStep, DispatcherMember, DispatcherState, MqttStep, Observation};
 pub use once_signal::OnceSignal;
+pub use peer_certificate::{CertificateId, ChainIds, PeerCertificate};
 pub use runtime::{Pool, Runtime, RuntimeBackend};
 pub use socket::{Reader, ReaderBackend, Writer, WriterBackend};
 pub use table::{Charge, Table};

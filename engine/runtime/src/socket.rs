@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 
 use bytes::{Bytes, BytesMut};
 
-use crate::{NetError, NetFuture};
+use crate::{NetError, NetFuture, PeerCertificate};
 
 /// The receiving half of a connection. Dropping both halves closes it.
 pub struct Reader(Box<dyn ReaderBackend>, Option<ReadMeter>);
@@ -23,7 +23,7 @@ pub trait ReaderBackend: 'static {
     fn handshake<'a>(
         &'a mut self,
         _on_read: &'a mut dyn FnMut(usize),
-    ) -> NetFuture<'a, Option<String>> {
+    ) -> NetFuture<'a, Option<PeerCertificate>> {
         Box::pin(std::future::ready(Ok(None)))
     }
 
@@ -75,14 +75,14 @@ impl Reader {
         self.1 = Some(Box::new(meter));
     }
 
-    /// Completes the TLS handshake of an accepted connection, and returns the subject of the
-    /// client's verified certificate as in RFC 2253, if it presented one. Without TLS it returns
-    /// `None` at once. Call it once, under a timeout, before either half is used.
+    /// Completes the TLS handshake of an accepted connection, and returns the client's verified
+    /// certificate, if it presented one. Without TLS it returns `None` at once.
+    /// Call it once, under a timeout, before either half is used.
     ///
     /// # Errors
     /// [`NetError::Closed`] if the client disconnected without sending anything; otherwise
     /// [`NetError::Failed`], which says what to correct. Drop the connection.
-    pub async fn handshake(&mut self) -> Result<Option<String>, NetError> {
+    pub async fn handshake(&mut self) -> Result<Option<PeerCertificate>, NetError> {
         self.0
             .handshake(&mut |len| drop(self.1.take_if(|meter| !meter(len))))
             .await

@@ -16,13 +16,13 @@ mod plain;
 mod scram;
 
 pub use credential::{Credential, CredentialError, ScramHash};
-pub use credential_id::CredentialId;
+pub use credential_id::{CredentialId, CredentialTag};
 pub use error::SaslError;
 pub use imported::{ImportError, ImportedHash, ImportedScheme};
 pub use mechanism::Mechanism;
 pub use mock::{HashProfile, MockKey};
 pub use oauth::{
-    Jwks, JwksError, Token, TokenError, TokenRules, as_jwt, bearer_message, bearer_token,
+    Jwks, JwksError, Token, TokenError, TokenKey, TokenRules, as_jwt, bearer_message, bearer_token,
 };
 pub use plain::{plain_login, plain_message};
 pub use scram::{ClientFirst, ScramClient, ScramServer, ServerSignature};

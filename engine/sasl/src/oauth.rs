@@ -6,6 +6,7 @@ use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, PublicKeyUse};
 use jsonwebtoken::{Algorithm, DecodingKey, Validation};
 use serde_json::{Map, Value};
+use sha2::{Digest, Sha256};
 
 use crate::SaslError;
 use crate::scram::split_gs2_header;
@@ -62,6 +63,17 @@ pub struct Token {
     pub user: String,
     /// For how long the token remains valid, including the allowed clock skew; at least 1.
     pub lifetime_ms: u64,
+    /// The key that has signed it.
+    pub key: TokenKey,
+}
+
+/// The key of the JWKS with which a token was verified.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TokenKey {
+    /// A hash of the public key, which is the same on all brokers.
+    pub id: u64,
+    /// When the token was verified, in ms since the Unix epoch.
+    pub used_ms: i64,
 }
 
 /// Why a token is rejected. The client must get another one.
@@ -110,6 +122,8 @@ pub struct Jwks(Vec<Key>);
 
 struct Key {
     id: Option<String>,
+    /// [`TokenKey::id`]. An issuer may reuse `id` for another key.
+    hash: u64,
     algorithms: Vec<Algorithm>,
     key: DecodingKey,
 }
@@ -136,6 +150,17 @@ impl Jwks {
         self.0.len()
     }
 
+    /// The [`TokenKey::id`] of each key.
+    pub fn key_ids(&self) -> impl Iterator<Item = u64> {
+        self.0.iter().map(|key| key.hash)
+    }
+
+    /// Whether a key has this [`TokenKey::id`].
+    #[must_use]
+    pub fn has_key(&self, id: u64) -> bool {
+        self.key_ids().any(|it| it == id)
+    }
+
     /// Checks the signature and the claims of `token`. `now_ms` is the time since the Unix epoch.
     ///
     /// # Errors
@@ -159,7 +184,7 @@ impl Jwks {
         for key in &self.0 {
             if is_named(key) && key.algorithms.contains(&header.alg) {
                 match jsonwebtoken::decode(token, &key.key, &validation) {
-                    Ok(decoded) => return rules.check(&decoded.claims, now_ms),
+                    Ok(decoded) => return rules.check(&decoded.claims, key, now_ms),
                     Err(_) => error = TokenError::Signature,
                 }
             }
@@ -202,8 +227,11 @@ impl Key {
             None | Some(PublicKeyUse::Signature)
         );
         let key = DecodingKey::from_jwk(&jwk).ok()?;
+        let public = ["n", "e", "x", "y"].map(|name| json[name].as_str().unwrap_or_default());
+        let digest = Sha256::digest(public.join("."));
         (is_for_signatures && !algorithms.is_empty()).then_some(Self {
             id: jwk.common.key_id,
+            hash: u64::from_be_bytes(*digest.first_chunk()?),
             algorithms,
             key,
         })
@@ -211,7 +239,12 @@ impl Key {
 }
 
 impl TokenRules {
-    fn check(&self, claims: &Map<String, Value>, now_ms: i64) -> Result<Token, TokenError> {
+    fn check(
+        &self,
+        claims: &Map<String, Value>,
+        key: &Key,
+        now_ms: i64,
+    ) -> Result<Token, TokenError> {
         let invalid = |name: &str| TokenError::Claim(name.to_owned());
         let time_ms = |name: &str| {
             let seconds = claims.get(name).and_then(Value::as_f64);
@@ -242,6 +275,10 @@ impl TokenRules {
         Ok(Token {
             user: user.ok_or_else(|| invalid(&self.user_claim))?.to_owned(),
             lifetime_ms: end_ms.abs_diff(now_ms),
+            key: TokenKey {
+                id: key.hash,
+                used_ms: now_ms,
+            },
         })
     }
 }

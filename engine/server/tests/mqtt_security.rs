@@ -2,17 +2,18 @@
 
 mod acls;
 pub mod client;
-mod deleted_users;
 mod large;
 mod login;
 mod metrics;
 mod mosquitto;
 mod pools;
 mod presence;
+mod revocation;
 mod sessions;
 mod shared;
 
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -20,7 +21,8 @@ use std::time::Duration;
 use bytes::BytesMut;
 use highwater_metadata::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 use highwater_runtime::{
-    Listener, ListenerBackend, NetError, NetFuture, Reader, ReaderBackend, Writer,
+    ChainIds, Listener, ListenerBackend, NetError, NetFuture, PeerCertificate, Reader,
+    ReaderBackend, Writer,
 };
 use highwater_sasl::{Credential, ScramHash};
 use highwater_server::Server;
@@ -49,6 +51,8 @@ struct World {
     runtime: TestRuntime,
     machines: Vec<TestRuntime>,
     servers: Vec<Server>,
+    /// For each broker, whether its files revoke the certificate of `alice`.
+    has_crl: Vec<Arc<AtomicBool>>,
 }
 
 /// Runs `test` on a single node and on a cluster of three.
@@ -74,7 +78,15 @@ fn with_settings(nodes: u8, settings: &[(&str, &str)], test: impl AsyncFn(&World
             runtime,
             machines,
             servers,
+            has_crl: (0..nodes).map(|_| Arc::default()).collect(),
         };
+        for (server, has_crl) in world.servers.iter().zip(world.has_crl.clone()) {
+            let revocations = server.security().revocations();
+            revocations.finish_loading(Box::new(move |listener, chain| {
+                assert_eq!((listener, &chain.revoked_by[..]), ("SSL", &[[2; 16]][..]));
+                has_crl.load(Ordering::Relaxed)
+            }));
+        }
         world.pass(3).await;
         test(&world).await;
     });
@@ -183,8 +195,13 @@ impl ReaderBackend for WithCertificate<Reader> {
     fn handshake<'a>(
         &'a mut self,
         _on_read: &'a mut dyn FnMut(usize),
-    ) -> NetFuture<'a, Option<String>> {
-        Box::pin(async { Ok(Some("alice".to_owned())) })
+    ) -> NetFuture<'a, Option<PeerCertificate>> {
+        let chain = ChainIds {
+            trusted_by: vec![[1; 16]],
+            revoked_by: vec![[2; 16]],
+        };
+        let subject = "alice".to_owned();
+        Box::pin(async { Ok(Some(PeerCertificate { subject, chain })) })
     }
 
     fn poll_readable(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), NetError>> {

@@ -42,6 +42,13 @@ pub enum SessionRequest {
         /// The list ends at the first key without this prefix.
         prefix: String,
     },
+    /// The owner has authenticated again, so its will belongs to another credential.
+    ReplaceWillCredential {
+        /// The owner.
+        connection: ConnectionId,
+        /// Overwrites the last bytes of [`SessionWill::message`], if there is a will.
+        credential: Bytes,
+    },
 }
 
 /// The part of a CONNECT that concerns the session. Source: MQTT 5, 3.1.2.4 and 3.1.2.11.2.

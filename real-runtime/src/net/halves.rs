@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
-use highwater_runtime::{NetError, NetFuture, Reader, ReaderBackend, Writer, WriterBackend};
+use highwater_runtime::{
+    NetError, NetFuture, PeerCertificate, Reader, ReaderBackend, Writer, WriterBackend,
+};
 use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -64,7 +66,7 @@ impl ReaderBackend for RealReader {
     fn handshake<'a>(
         &'a mut self,
         on_read: &'a mut dyn FnMut(usize),
-    ) -> NetFuture<'a, Option<String>> {
+    ) -> NetFuture<'a, Option<PeerCertificate>> {
         match &self.half {
             Half::Plain { .. } => Box::pin(std::future::ready(Ok(None))),
             Half::Tls(stream) => Box::pin(stream.handshake(on_read)),

@@ -13,12 +13,11 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, 
 use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
 
-use super::revocation::RevokedSet;
+use super::revocation::{RevokedSet, chain_ids};
 
 /// Checks for revocation within the handshake, so that the client gets the alert.
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
-    truststore: Arc<Truststore>,
     revoked: Arc<RevokedSet>,
     client_auth: ClientAuth,
     issuer_names: Vec<DistinguishedName>,
@@ -26,16 +25,11 @@ pub(super) struct ClientVerifier {
 }
 
 impl ClientVerifier {
-    pub(super) fn new(
-        truststore: &Arc<Truststore>,
-        revoked: &Arc<RevokedSet>,
-        client_auth: ClientAuth,
-    ) -> Arc<Self> {
+    pub(super) fn new(revoked: &Arc<RevokedSet>, client_auth: ClientAuth) -> Arc<Self> {
         Arc::new(Self {
-            truststore: Arc::clone(truststore),
             revoked: Arc::clone(revoked),
             client_auth,
-            issuer_names: truststore.issuer_names(),
+            issuer_names: revoked.truststore.issuer_names(),
             algorithms: super::provider().signature_verification_algorithms,
         })
     }
@@ -49,9 +43,12 @@ impl ClientCertVerifier for ClientVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let presented = (own, intermediates);
-        let chain = (self.truststore).verify(presented, Purpose::Client, now, &self.algorithms)?;
-        self.revoked.check_chain(&chain)?;
-        if self.client_auth == ClientAuth::Broker && !is_for_server(&self.truststore, &chain, now) {
+        let chain =
+            (self.revoked.truststore).verify(presented, Purpose::Client, now, &self.algorithms)?;
+        self.revoked.check(&chain_ids(&chain))?;
+        if self.client_auth == ClientAuth::Broker
+            && !is_for_server(&self.revoked.truststore, &chain, now)
+        {
             return Err(CertificateError::ApplicationVerificationFailure.into());
         }
         Ok(ClientCertVerified::assertion())

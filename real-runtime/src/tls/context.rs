@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use highwater_metadata::settings::{ClientAuth, TlsSettings};
-use highwater_runtime::{Lock, LogLimiter, NetError};
+use highwater_runtime::{ChainIds, Lock, LogLimiter, NetError};
 use highwater_truststore::Truststore;
 use rustls::client::Resumption;
 use rustls::server::NoServerSessionStorage;
@@ -37,12 +37,12 @@ const EXPIRY_NOTICE: Duration = Duration::from_secs(14 * 24 * 3_600);
 const LOG_PAUSE: Duration = Duration::from_secs(10);
 
 /// The keystore and truststore that new connections use. Open connections keep what they had, unless
-/// their certificate is revoked.
+/// their certificate is revoked or no longer trusted.
 pub struct TlsContext {
     settings: TlsSettings,
     loaded: Lock<Arc<Loaded>>,
-    /// Present if `ssl.crl.location` is set.
-    pub(super) revocations: Option<Arc<Revocations>>,
+    /// Present with a truststore.
+    revocations: Option<Arc<Revocations>>,
     /// The files that were last loaded or rejected, and those that the last reload read.
     history: Lock<[Result<Files, TlsFileError>; 2]>,
     has_failed_reload: AtomicBool,
@@ -81,7 +81,8 @@ struct Loaded {
     config: Config,
     validity: Option<Validity>,
     lists: VerifiedLists,
-    revoked: Arc<RevokedSet>,
+    /// Present with a truststore.
+    revoked: Option<Arc<RevokedSet>>,
 }
 
 impl TlsContext {
@@ -92,10 +93,7 @@ impl TlsContext {
     pub fn load(settings: &TlsSettings) -> Result<Arc<Self>, TlsFileError> {
         let files = Files::read(settings)?;
         let loaded = files.parse(settings, None)?;
-        let revocations = settings.crl.is_some().then(Arc::<Revocations>::default);
-        revocations
-            .iter()
-            .for_each(|it| it.replace(&loaded.revoked));
+        let revocations = loaded.revoked.as_ref().map(Revocations::new);
         Ok(Arc::new(Self {
             settings: settings.clone(),
             loaded: Lock::new(Arc::new(loaded)),
@@ -123,11 +121,24 @@ impl TlsContext {
             let loaded = files.and_then(|it| it.parse(&self.settings, Some(&self.loaded())));
             (self.has_failed_reload).store(loaded.is_err(), Ordering::Relaxed);
             *self.loaded.lock() = Arc::new(loaded?);
-            self.revocations
-                .iter()
-                .for_each(|it| it.replace(&self.loaded().revoked));
+            if let (Some(revocations), Some(revoked)) = (&self.revocations, &self.loaded().revoked)
+            {
+                revocations.replace(revoked);
+            }
         }
         Ok(is_due)
+    }
+
+    /// Whether a revocation list names `chain`, or the truststore lacks its entry.
+    pub fn revokes(&self, chain: &ChainIds) -> bool {
+        let loaded = self.loaded();
+        (loaded.revoked.as_ref()).is_some_and(|it| it.check(chain).is_err())
+    }
+
+    /// Whether a revocation list names `chain`.
+    pub fn lists(&self, chain: &ChainIds) -> bool {
+        let loaded = self.loaded();
+        (loaded.revoked.as_ref()).is_some_and(|it| it.lists(chain))
     }
 
     /// Whether the files were rejected when [`TlsContext::reload`] last tried to apply them.
@@ -201,7 +212,7 @@ impl TlsContext {
         let connected = handshake(session, socket).await;
         let connected = connected.and_then(|stream| {
             let stream = stream.with_revocations(self.revocations.clone());
-            stream.watch_revocation().map(|()| stream)
+            stream.watch_revocation().map(|_| stream)
         });
         // Callers treat an unreachable node as routine, but this needs the operator.
         if let Err(NetError::Failed(why)) = &connected
@@ -262,7 +273,7 @@ impl Files {
             None => None,
         };
         let lists = self.revocation_lists(settings, truststore.as_deref(), previous)?;
-        let revoked = RevokedSet::of(&lists);
+        let revoked = truststore.clone().map(|it| RevokedSet::new(it, &lists));
         let config = match &settings.openssl {
             Some(openssl) => Config::OpenSsl(OpenSslContext::server(
                 self.identity(),
@@ -270,7 +281,7 @@ impl Files {
                 settings.client_auth,
                 openssl,
             )?),
-            None => self.rustls_config(truststore, settings.client_auth, &revoked)?,
+            None => self.rustls_config(settings.client_auth, revoked.as_ref())?,
         };
         let own = Certificate::from_der(&self.keystore.certificates()?[0]).ok();
         Ok(Loaded {
@@ -290,26 +301,25 @@ impl Files {
 
     fn rustls_config(
         &self,
-        truststore: Option<Arc<Truststore>>,
         client_auth: ClientAuth,
-        revoked: &Arc<RevokedSet>,
+        revoked: Option<&Arc<RevokedSet>>,
     ) -> Result<Config, TlsFileError> {
         let own = Arc::new(SingleCertAndKey::from(certified_key(self.identity())?));
         let server = ServerConfig::builder_with_provider(provider());
         let server = server
             .with_safe_default_protocol_versions()
             .expect("the provider supports the default versions");
-        let (mut server, client) = match truststore {
+        let (mut server, client) = match revoked {
             None => (server.with_no_client_auth().with_cert_resolver(own), None),
-            Some(truststore) => {
-                let verifier = ClientVerifier::new(&truststore, revoked, client_auth);
+            Some(revoked) => {
+                let verifier = ClientVerifier::new(revoked, client_auth);
                 let mut server = server
                     .with_client_cert_verifier(verifier)
                     .with_cert_resolver(own.clone());
                 // A resumed session would skip the verification of an expired or revoked certificate.
                 server.session_storage = Arc::new(NoServerSessionStorage {});
                 server.send_tls13_tickets = 0;
-                let mut client = truststore
+                let mut client = Arc::clone(&revoked.truststore)
                     .client_config(provider())
                     .with_client_cert_resolver(own);
                 client.resumption = Resumption::disabled();

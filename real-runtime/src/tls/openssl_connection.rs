@@ -5,18 +5,19 @@ use std::mem;
 
 use bytes::{Buf, Bytes, BytesMut};
 use highwater_runtime::NetError;
+use highwater_truststore::{Certificate, Truststore};
 use openssl::error::ErrorStack;
 use openssl::ssl::{self, ErrorCode, Ssl, SslStream};
 use openssl::x509::X509VerifyResult;
-use rustls::pki_types::CertificateDer;
+use rustls::CertificateError;
 
+use super::openssl_context::parse_chain;
 use super::session::{Connection, Output, RECORD_BYTES};
 
 /// Either end of a connection.
 pub(super) struct OpenSslConnection {
     stream: SslStream<Buffers>,
-    /// Present once the handshake is complete.
-    peer_chain: Option<Vec<CertificateDer<'static>>>,
+    is_handshaking: bool,
     /// The bytes that reads have queued since the last write, such as alerts that refuse a
     /// renegotiation. Only a write sends them, so they need a bound.
     replies_len: usize,
@@ -33,7 +34,7 @@ impl OpenSslConnection {
     pub(super) fn new(ssl: Ssl) -> Result<Self, ErrorStack> {
         Ok(Self {
             stream: SslStream::new(ssl, Buffers::default())?,
-            peer_chain: None,
+            is_handshaking: true,
             replies_len: 0,
         })
     }
@@ -42,17 +43,7 @@ impl OpenSslConnection {
     fn process(&mut self, output: &mut Output, into: &mut BytesMut) -> Result<(), ssl::Error> {
         if self.is_handshaking() {
             self.stream.do_handshake()?;
-            let ssl = self.stream.ssl();
-            // Only on a client does the chain include the peer's own certificate.
-            let own = ssl.peer_certificate().filter(|_| ssl.is_server());
-            let chain = own
-                .as_deref()
-                .into_iter()
-                .chain(ssl.peer_cert_chain().into_iter().flatten());
-            let chain: Result<_, _> = chain
-                .map(|it| it.to_der().map(CertificateDer::from))
-                .collect();
-            self.peer_chain = Some(chain?);
+            self.is_handshaking = false;
         }
         let mut plaintext = [0; RECORD_BYTES];
         loop {
@@ -79,11 +70,11 @@ impl OpenSslConnection {
 
 impl Connection for OpenSslConnection {
     fn is_handshaking(&self) -> bool {
-        self.peer_chain.is_none()
+        self.is_handshaking
     }
 
-    fn peer_chain(&self) -> &[CertificateDer<'static>] {
-        self.peer_chain.as_deref().unwrap_or_default()
+    fn verified_chain(&self, _: &Truststore) -> Result<Vec<Certificate>, CertificateError> {
+        parse_chain(self.stream.ssl().verified_chain()).ok_or(CertificateError::BadEncoding)
     }
 
     fn receive(

@@ -15,6 +15,7 @@ use openssl::ssl::{
     Ssl, SslContext, SslContextBuilder, SslMethod, SslMode, SslOptions, SslSessionCacheMode,
     SslVerifyMode, SslVersion,
 };
+use openssl::stack::StackRef;
 use openssl::x509::store::X509StoreBuilder;
 use openssl::x509::verify::X509VerifyFlags;
 use openssl::x509::{X509, X509Crl, X509Ref, X509StoreContextRef, X509VerifyResult};
@@ -131,6 +132,12 @@ pub(super) fn has_signed(issuer: &[u8], signed: &[u8]) -> bool {
     verify().unwrap_or(false)
 }
 
+/// `None` if a certificate is not valid DER.
+pub(super) fn parse_chain(chain: Option<&StackRef<X509>>) -> Option<Vec<Certificate>> {
+    let parse = |it: &X509Ref| Certificate::parse(&it.to_der().ok()?).ok();
+    chain.into_iter().flatten().map(parse).collect()
+}
+
 fn builder(min_version: SslVersion) -> Result<SslContextBuilder, ErrorStack> {
     let mut builder = SslContext::builder(SslMethod::tls())?;
     builder.set_min_proto_version(Some(min_version))?;
@@ -200,8 +207,7 @@ fn is_trusted(
     if context.error_depth() > 0 {
         return true;
     }
-    let parse = |it: &X509Ref| Certificate::parse(&it.to_der().ok()?).ok();
-    let chain: Option<Vec<_>> = context.chain().into_iter().flatten().map(parse).collect();
+    let chain = parse_chain(context.chain());
     let is_trusted = chain.is_some_and(|it| {
         truststore
             .check_chain(&it, purpose, UnixTime::now())

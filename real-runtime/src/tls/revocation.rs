@@ -1,43 +1,42 @@
 //! The revoked certificates of one TLS context, and the open connections that they may end.
 //!
-//! One set of issuers and serial numbers decides for handshakes and for open connections. The lists
-//! are verified once, in [`super::crl`]. rustls would check their signatures in each handshake, and
+//! A chain is revoked if a revocation list names it, or its entry has left the truststore. One
+//! [`RevokedSet`] decides for handshakes, for open connections and for stored wills. The lists are
+//! verified once, in [`super::crl`]. rustls would check their signatures in each handshake, and
 //! reject every certificate of the issuer if one is wrong.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::os::fd::RawFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use highwater_runtime::Lock;
-use highwater_truststore::Certificate;
-use rustls::pki_types::CertificateDer;
+use highwater_runtime::{CertificateId, ChainIds, Lock};
+use highwater_truststore::{Certificate, Truststore};
 use rustls::{CertificateError, Error};
+use sha2::{Digest, Sha256};
+use x509_cert::name::Name;
 use x509_cert::serial_number::SerialNumber;
 
 use super::crl::VerifiedLists;
 
-/// A hash of the issuer and the serial number. A collision cannot admit a revoked certificate.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct CertificateId(u64);
-
-/// The content of `ssl.crl.location`.
-#[derive(Debug, Default)]
-pub(super) struct RevokedSet(BTreeSet<CertificateId>);
+/// The contents of `ssl.crl.location` and `ssl.truststore.location`.
+#[derive(Debug)]
+pub(super) struct RevokedSet {
+    pub(super) truststore: Arc<Truststore>,
+    entries: BTreeSet<CertificateId>,
+    listed: BTreeSet<CertificateId>,
+}
 
 /// The current [`RevokedSet`], and the open connections whose peer has a certificate.
-#[derive(Default)]
 pub(super) struct Revocations(Lock<State>);
 
-#[derive(Default)]
 struct State {
     revoked: Arc<RevokedSet>,
     open: BTreeMap<RawFd, Arc<PeerChain>>,
 }
 
 struct PeerChain {
-    certificates: Box<[CertificateId]>,
+    ids: ChainIds,
     is_revoked: AtomicBool,
 }
 
@@ -48,52 +47,53 @@ pub(super) struct RevocationWatch {
     chain: Arc<PeerChain>,
 }
 
-impl CertificateId {
-    /// Without a `serial`, the id stands for all certificates of `issuer`.
-    fn new(issuer: &str, serial: Option<&SerialNumber>) -> Self {
-        let mut hasher = DefaultHasher::new();
-        (issuer, serial.map(SerialNumber::as_bytes)).hash(&mut hasher);
-        Self(hasher.finish())
-    }
-
-    /// The ids that revoke `certificate`. A peer need not send a CA that the truststore has, so one
-    /// of them is that of the issuer.
-    fn of(certificate: &Certificate) -> [Self; 2] {
-        let issuer = certificate.fields.issuer.to_string();
-        [Some(&certificate.fields.serial_number), None].map(|serial| Self::new(&issuer, serial))
-    }
-}
-
 impl RevokedSet {
-    pub(super) fn of(lists: &VerifiedLists) -> Arc<Self> {
-        let mut revoked = BTreeSet::new();
+    pub(super) fn new(truststore: Arc<Truststore>, lists: &VerifiedLists) -> Arc<Self> {
+        let mut listed = BTreeSet::new();
         for list in lists.lists() {
-            let issuer = list.issuer.to_string();
             let entries = list.revoked_certificates.iter().flatten();
-            revoked.extend(entries.map(|it| CertificateId::new(&issuer, Some(&it.serial_number))));
+            listed.extend(entries.map(|it| listed_id(&list.issuer, Some(&it.serial_number))));
         }
         for authority in lists.revoked_authorities() {
-            revoked.insert(CertificateId::new(&authority.subject.to_string(), None));
+            listed.insert(listed_id(&authority.subject, None));
         }
-        Arc::new(Self(revoked))
+        Arc::new(Self {
+            entries: truststore.entries().iter().map(entry_id).collect(),
+            truststore,
+            listed,
+        })
     }
 
-    /// Fails if a certificate of `chain` is revoked.
-    pub(super) fn check_chain(&self, chain: &[Certificate]) -> Result<(), Error> {
-        self.check(&Vec::from_iter(chain.iter().flat_map(CertificateId::of)))
+    /// Whether a revocation list names a certificate of `chain`.
+    pub(super) fn lists(&self, chain: &ChainIds) -> bool {
+        chain.revoked_by.iter().any(|it| self.listed.contains(it))
     }
 
-    fn check(&self, chain: &[CertificateId]) -> Result<(), Error> {
-        if chain.iter().any(|it| self.0.contains(it)) {
-            Err(CertificateError::Revoked.into())
-        } else {
-            Ok(())
+    /// Fails if `chain` is revoked.
+    pub(super) fn check(&self, chain: &ChainIds) -> Result<(), Error> {
+        if self.lists(chain) {
+            return Err(CertificateError::Revoked.into());
         }
+        if !chain.trusted_by.iter().any(|it| self.entries.contains(it)) {
+            return Err(CertificateError::UnknownIssuer.into());
+        }
+        Ok(())
     }
 }
 
 impl Revocations {
-    /// Applies a new list, and shuts down the sockets of the connections that it revokes. That ends
+    pub(super) fn new(revoked: &Arc<RevokedSet>) -> Arc<Self> {
+        Arc::new(Self(Lock::new(State {
+            revoked: Arc::clone(revoked),
+            open: BTreeMap::new(),
+        })))
+    }
+
+    pub(super) fn current(&self) -> Arc<RevokedSet> {
+        Arc::clone(&self.0.lock().revoked)
+    }
+
+    /// Applies new files, and shuts down the sockets of the connections that they revoke. That ends
     /// their reads and blocked writes, on any thread and for any protocol.
     pub(super) fn replace(&self, revoked: &Arc<RevokedSet>) {
         let mut state = self.0.lock();
@@ -101,7 +101,7 @@ impl Revocations {
         let mut count = 0;
         for (socket, chain) in state
             .open
-            .extract_if(.., |_, it| revoked.check(&it.certificates).is_err())
+            .extract_if(.., |_, it| revoked.check(&it.ids).is_err())
         {
             chain.is_revoked.store(true, Ordering::Release);
             // SAFETY: the call takes no pointer. The descriptor is still this connection's, because
@@ -112,7 +112,8 @@ impl Revocations {
         drop(state);
         if count > 0 {
             tracing::info!(
-                "closed {count} connections: ssl.crl.location revokes their certificate"
+                "closed {count} connections: ssl.crl.location revokes their certificate, or \
+                 ssl.truststore.location no longer trusts it"
             );
         }
     }
@@ -120,23 +121,18 @@ impl Revocations {
     /// Adds a connection whose handshake is complete.
     ///
     /// # Errors
-    /// A certificate of `chain` is revoked, perhaps since the handshake began.
+    /// The chain is revoked, perhaps since the handshake began.
     pub(super) fn watch(
         self: &Arc<Self>,
         socket: RawFd,
-        chain: &[CertificateDer<'_>],
+        ids: ChainIds,
     ) -> Result<RevocationWatch, Error> {
-        let certificates = chain
-            .iter()
-            .map(|it| Certificate::parse(it).map(|parsed| CertificateId::of(&parsed)))
-            .collect::<Result<Vec<_>, _>>()
-            .map_err(|_| CertificateError::BadEncoding)?;
         let chain = Arc::new(PeerChain {
-            certificates: certificates.concat().into(),
+            ids,
             is_revoked: AtomicBool::new(false),
         });
         let mut state = self.0.lock();
-        state.revoked.check(&chain.certificates)?;
+        state.revoked.check(&chain.ids)?;
         state.open.insert(socket, Arc::clone(&chain));
         Ok(RevocationWatch {
             revocations: Arc::clone(self),
@@ -156,4 +152,43 @@ impl Drop for RevocationWatch {
     fn drop(&mut self) {
         self.revocations.0.lock().open.remove(&self.socket);
     }
+}
+
+/// The ids of a verified `chain`.
+pub(super) fn chain_ids(chain: &[Certificate]) -> ChainIds {
+    let fields = chain.iter().map(|it| &it.fields);
+    let mut revoked_by: Vec<_> = fields
+        .flat_map(|it| [Some(&it.serial_number), None].map(|serial| listed_id(&it.issuer, serial)))
+        .collect();
+    revoked_by.sort_unstable();
+    revoked_by.dedup();
+    ChainIds {
+        trusted_by: chain.iter().map(entry_id).collect(),
+        revoked_by,
+    }
+}
+
+/// Without a `serial`, the id stands for all certificates of `issuer`.
+fn listed_id(issuer: &Name, serial: Option<&SerialNumber>) -> CertificateId {
+    let serial = serial.map_or(&[][..], SerialNumber::as_bytes);
+    hash(issuer.to_string().as_bytes(), serial)
+}
+
+/// A CA is identified by its name and its key, so that renewing its certificate revokes nothing.
+fn entry_id(entry: &Certificate) -> CertificateId {
+    if !entry.is_ca() {
+        return hash(&entry.encoded, &[]);
+    }
+    let key = &entry.fields.subject_public_key_info.subject_public_key;
+    hash(entry.fields.subject.to_string().as_bytes(), key.raw_bytes())
+}
+
+/// Specified in `docs/format/sessions.md`.
+fn hash(first: &[u8], second: &[u8]) -> CertificateId {
+    let len = (first.len() as u32).to_be_bytes();
+    let digest = Sha256::new_with_prefix(len)
+        .chain_update(first)
+        .chain_update(second)
+        .finalize();
+    *digest.first_chunk().expect("SHA-256 has 32 bytes")
 }

@@ -5,11 +5,12 @@ use std::task::Poll;
 
 use bytes::BytesMut;
 use highwater_runtime::NetError;
+use highwater_truststore::{Certificate, Purpose, Truststore};
 use rustls::client::UnbufferedClientConnection;
-use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::pki_types::{ServerName, UnixTime};
 use rustls::server::UnbufferedServerConnection;
 use rustls::unbuffered::{ConnectionState, EncodeError, UnbufferedStatus};
-use rustls::{ClientConfig, CommonState, ServerConfig};
+use rustls::{CertificateError, ClientConfig, CommonState, ServerConfig};
 
 use super::context::failed;
 use super::explain::explain;
@@ -99,8 +100,24 @@ impl Connection for RustlsConnection {
         self.common().is_handshaking()
     }
 
-    fn peer_chain(&self) -> &[CertificateDer<'static>] {
-        self.common().peer_certificates().unwrap_or_default()
+    /// rustls does not keep the chain that the verifier has found, so this finds it again.
+    fn verified_chain(
+        &self,
+        truststore: &Truststore,
+    ) -> Result<Vec<Certificate>, CertificateError> {
+        let Some(presented) = self
+            .common()
+            .peer_certificates()
+            .and_then(<[_]>::split_first)
+        else {
+            return Ok(Vec::new());
+        };
+        let purpose = match self.side {
+            Side::Server(_) => Purpose::Client,
+            Side::Client(_) => Purpose::Server,
+        };
+        let algorithms = super::provider().signature_verification_algorithms;
+        truststore.verify(presented, purpose, UnixTime::now(), &algorithms)
     }
 
     fn record_len(&self) -> usize {

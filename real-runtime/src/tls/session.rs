@@ -8,9 +8,8 @@ mod tests;
 
 use bytes::{Buf, Bytes, BytesMut};
 use highwater_runtime::NetError;
-use rustls::pki_types::CertificateDer;
-
-use super::subject::subject_of;
+use highwater_truststore::{Certificate, Truststore};
+use rustls::CertificateError;
 
 /// The most plaintext that one record holds. Source: RFC 8446, 5.1.
 pub(super) const RECORD_BYTES: usize = 16 << 10;
@@ -33,8 +32,10 @@ pub(super) const INCOMPLETE_BYTES_MAX: usize = 32 << 10;
 pub(super) trait Connection {
     fn is_handshaking(&self) -> bool;
 
-    /// The certificates that the peer presented, its own first.
-    fn peer_chain(&self) -> &[CertificateDer<'static>];
+    /// After the handshake: the chain from the peer's certificate to its entry in `truststore`;
+    /// empty if it presented none. Certificates that are not part of that chain are left out.
+    fn verified_chain(&self, truststore: &Truststore)
+    -> Result<Vec<Certificate>, CertificateError>;
 
     /// The most plaintext in a record that [`Connection::seal`] writes to `out`.
     fn record_len(&self) -> usize {
@@ -102,16 +103,12 @@ impl Session {
         self.connection.is_handshaking()
     }
 
-    /// The certificates that the peer presented, its own first.
-    pub(super) fn peer_chain(&self) -> &[CertificateDer<'static>] {
-        self.connection.peer_chain()
-    }
-
-    /// The subject of the peer's certificate, if it presented one.
-    pub(super) fn peer_subject(&self) -> Result<Option<String>, NetError> {
-        let chain = self.peer_chain();
-        let subject = chain.first().map(|own| subject_of(own)).transpose();
-        subject.map_err(|error| NetError::Failed(format!("cannot parse its certificate: {error}")))
+    /// See [`Connection::verified_chain`].
+    pub(super) fn verified_chain(
+        &self,
+        truststore: &Truststore,
+    ) -> Result<Vec<Certificate>, CertificateError> {
+        self.connection.verified_chain(truststore)
     }
 
     /// The bytes that the input of the next [`Session::receive`] must start with.

@@ -14,15 +14,16 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use highwater_runtime::NetError;
 use highwater_runtime::task::Semaphore;
+use highwater_runtime::{NetError, PeerCertificate};
 use highwater_types::Principal;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
 use super::explain::explain;
-use super::revocation::{RevocationWatch, Revocations};
+use super::revocation::{RevocationWatch, Revocations, chain_ids};
 use super::session::{BUFFER_BYTES, RECORD_BYTES, Session};
+use super::subject::subject_of;
 use crate::net::{Counted, net_error};
 
 /// How long a connection discards input after a failed handshake. Closing a socket with unread
@@ -43,7 +44,7 @@ pub(crate) struct TlsStream {
     socket: RefCell<TcpStream>,
     session: RefCell<Session>,
     _counted: Option<Counted>,
-    /// Present if the context has a certificate revocation list.
+    /// Present if the context has a truststore.
     revocations: Option<Arc<Revocations>>,
     watch: OnceCell<Box<RevocationWatch>>,
 }
@@ -64,19 +65,27 @@ impl TlsStream {
         self
     }
 
-    /// After the handshake: fails if the peer's certificate is revoked, and ends the connection if
-    /// it is revoked later.
-    pub(super) fn watch_revocation(&self) -> Result<(), NetError> {
-        let session = self.session.borrow();
-        if let (Some(revocations), chain @ [_, ..]) = (&self.revocations, session.peer_chain())
-            && self.watch.get().is_none()
-        {
-            let watch = revocations
-                .watch(self.socket.borrow().as_raw_fd(), chain)
-                .map_err(|error| NetError::Failed(explain(&error)))?;
-            self.watch.get_or_init(|| Box::new(watch));
+    /// After the handshake: returns the peer's certificate or fails if that is revoked, and ends the
+    /// connection if it is revoked later.
+    pub(super) fn watch_revocation(&self) -> Result<Option<PeerCertificate>, NetError> {
+        let Some(revocations) = &self.revocations else {
+            return Ok(None);
+        };
+        let rejected = |error| NetError::Failed(explain(&error));
+        let chain = (self.session.borrow()).verified_chain(&revocations.current().truststore);
+        let chain = chain.map_err(|error| rejected(error.into()))?;
+        let Some(own) = chain.first() else {
+            return Ok(None);
+        };
+        let subject = subject_of(&own.encoded)
+            .map_err(|error| NetError::Failed(format!("cannot parse its certificate: {error}")))?;
+        let chain = chain_ids(&chain);
+        if self.watch.get().is_none() {
+            let watch = revocations.watch(self.socket.borrow().as_raw_fd(), chain.clone());
+            let watch = Box::new(watch.map_err(rejected)?);
+            self.watch.get_or_init(|| watch);
         }
-        Ok(())
+        Ok(Some(PeerCertificate { subject, chain }))
     }
 
     pub(crate) fn poll_read_before_handshake(
@@ -92,17 +101,14 @@ impl TlsStream {
     pub(crate) async fn handshake(
         &self,
         on_read: &mut dyn FnMut(usize),
-    ) -> Result<Option<String>, NetError> {
+    ) -> Result<Option<PeerCertificate>, NetError> {
         let mut has_received = false;
         let on_read = |len| {
             has_received = true;
             on_read(len);
         };
         match self.exchange_handshake(on_read).await {
-            Ok(()) => {
-                self.watch_revocation()?;
-                self.session.borrow().peer_subject()
-            }
+            Ok(()) => self.watch_revocation(),
             Err(NetError::Closed) if has_received => Err(NetError::Failed(
                 "it disconnected during the handshake; check that it trusts the broker's CA and \
                  connects by a name that the broker's certificate has"

@@ -215,7 +215,7 @@ pub fn handshake_and_full_duplex<W: World>(seed: u64, subject: Option<&str>) {
         });
         let (mut reader, mut writer, _) = listener.accept().await.expect("the port is bound");
         let presented = reader.handshake().await.expect("the client is trusted");
-        assert_eq!(presented.as_deref(), subject);
+        assert_eq!(presented.as_ref().map(|it| it.subject.as_str()), subject);
         let (tell, mut told) = oneshot::channel();
         runtime.spawn("writer", async move {
             let mut parts = vec![Bytes::from(vec![0; 24 << 20])];

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use highwater_metadata::settings::{Interface, Listener};
 use highwater_runtime::task::timeout;
-use highwater_runtime::{LogLimiter, NetError, Reader, Runtime, warn};
+use highwater_runtime::{ChainIds, LogLimiter, NetError, PeerCertificate, Reader, Runtime, warn};
 
 /// Minimum interval between log lines about failed handshakes: anyone who can reach the port may
 /// reconnect continuously.
@@ -24,6 +24,8 @@ pub struct Accepted {
     /// without `User:`. `None` without a certificate, and on a SASL listener, where the login
     /// decides.
     pub certificate_user: Option<String>,
+    /// The chain of that certificate, also on a SASL listener.
+    pub certificate: Option<Arc<ChainIds>>,
 }
 
 impl Accepted {
@@ -42,11 +44,13 @@ impl Accepted {
         (peer, listener): (SocketAddr, Arc<Listener>),
         log: &LogLimiter,
     ) -> Option<Self> {
-        match certificate_user(runtime, limit, reader, &listener).await {
-            Ok(certificate_user) => Some(Self {
+        let presented = handshake(runtime, limit, reader, &listener).await;
+        match presented.and_then(|it| Ok((certificate_user(&listener, it.as_ref())?, it))) {
+            Ok((certificate_user, certificate)) => Some(Self {
                 peer,
                 listener,
                 certificate_user,
+                certificate: certificate.map(|it| Arc::new(it.chain)),
             }),
             // Health checks connect and disconnect without a handshake.
             Err(NetError::Closed) => None,
@@ -66,26 +70,33 @@ impl Accepted {
     }
 }
 
-async fn certificate_user(
+async fn handshake(
     runtime: &Runtime,
     limit: Duration,
     reader: &mut Reader,
     listener: &Listener,
-) -> Result<Option<String>, NetError> {
-    let Some(tls) = &listener.tls else {
+) -> Result<Option<PeerCertificate>, NetError> {
+    if listener.tls.is_none() {
         return Ok(None);
-    };
+    }
     let limit_ms = limit.as_millis();
-    let subject = timeout(runtime, limit, reader.handshake()).await;
-    let subject = subject.unwrap_or_else(|| {
+    let presented = timeout(runtime, limit, reader.handshake()).await;
+    presented.unwrap_or_else(|| {
         Err(NetError::Failed(format!(
             "it took more than {limit_ms} ms (connection.authentication.timeout.ms)"
         )))
-    })?;
-    let Some(subject) = subject.filter(|_| !listener.security.has_sasl()) else {
+    })
+}
+
+fn certificate_user(
+    listener: &Listener,
+    certificate: Option<&PeerCertificate>,
+) -> Result<Option<String>, NetError> {
+    let certificate = certificate.filter(|_| !listener.security.has_sasl());
+    let (Some(tls), Some(PeerCertificate { subject, .. })) = (&listener.tls, certificate) else {
         return Ok(None);
     };
-    match tls.principal_mapping.user_of(&subject) {
+    match tls.principal_mapping.user_of(subject) {
         Some(user) => Ok(Some(user)),
         None => Err(NetError::Failed(format!(
             "ssl.principal.mapping.rules gives no user name for the certificate subject {subject:?}"

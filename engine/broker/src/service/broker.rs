@@ -286,7 +286,7 @@ impl Broker {
     }
 
     /// The client connections of all front ends.
-    pub fn connections(&self) -> &Connections {
+    pub fn connections(&self) -> &Arc<Connections> {
         &self.connections
     }
 

@@ -99,6 +99,7 @@ impl SessionUsage {
             }
             SessionRequest::Describe
             | SessionRequest::Find
+            | SessionRequest::ReplaceWillCredential { .. }
             | SessionRequest::StartPresence { .. }
             | SessionRequest::ListOnline { .. } => (0, 0),
         };

@@ -146,6 +146,22 @@ impl Wills {
         }
     }
 
+    /// Overwrites the end of the will of `key`, if it has one. Its size stays the same.
+    pub(super) fn replace_credential(
+        &mut self,
+        key: &SessionKey,
+        credential: &[u8],
+        writer: &mut SessionWriter,
+    ) {
+        if let Some(will) = self.stored.get_mut(key)
+            && let Some(start) = will.message.len().checked_sub(credential.len())
+            && !will.message.ends_with(credential)
+        {
+            will.message = [&will.message[..start], credential].concat().into();
+            writer.mark_dirty(Key::Will(key.clone()));
+        }
+    }
+
     /// Lets a retained publish since `live_ms` supersede the will of `key`, if it has one.
     pub(super) fn allow_superseding(
         &mut self,

@@ -101,6 +101,7 @@ pub(crate) async fn serve(
         peer,
         listener,
         certificate_user,
+        ..
     } = accepted;
     let identity = if listener.security.has_sasl() {
         // Replaced by the login, before which only ApiVersions is dispatched.

@@ -10,7 +10,8 @@
 //!
 //! Likewise, `allow.everyone.if.no.acl.found` opens only what the ACLs of neither protocol protect.
 
-use highwater_sasl::CredentialId;
+use highwater_runtime::ChainIds;
+use highwater_sasl::{CredentialId, TokenKey};
 use highwater_types::Principal;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -31,6 +32,10 @@ pub struct Identity {
     pub credential: Option<CredentialId>,
     /// With a `credential`, [`crate::Users::deletion_count`] at the login.
     pub deletion_count: u32,
+    /// The key that has signed its token, if it logged in with one.
+    pub token_key: Option<TokenKey>,
+    /// The chain of its certificate, if it is an MQTT client that presented one.
+    pub certificate: Option<Arc<ChainIds>>,
     /// The client's address.
     pub host: IpAddr,
     /// Whether ACLs do not apply, because authorization is off or this is a super user.
@@ -50,6 +55,8 @@ impl Identity {
             principal: Principal::user(user),
             credential: None,
             deletion_count: 0,
+            token_key: None,
+            certificate: None,
             host,
             is_exempt: false,
             interface: None,

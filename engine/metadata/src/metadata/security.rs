@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use highwater_sasl::CredentialId;
+use highwater_sasl::{CredentialId, CredentialTag};
 
 use super::{CommitError, Metadata};
 use crate::acl::{Acl, AclFilter, Identity};
@@ -129,6 +129,19 @@ impl Metadata {
     pub fn credential_status(&self, login: (&str, Option<CredentialId>)) -> CredentialStatus {
         status(&self.state(), login, self.shared.runtime.wall_ms())
     }
+
+    /// Like [`Self::credential_status`]. A `tag` from before a restore counts as current.
+    #[must_use]
+    pub fn tagged_status(&self, user: &str, tag: CredentialTag) -> CredentialStatus {
+        let (state, now_ms) = (self.state(), self.shared.runtime.wall_ms());
+        let key = state.mock_key();
+        let users = state.users().filter(|_| key.has_issued(tag));
+        users.map_or(CredentialStatus::Current, |users| {
+            state
+                .grace_periods
+                .status(users, user, |id| key.tag(id) == tag, now_ms)
+        })
+    }
 }
 
 /// Counts the deletion of `user`, who existed before this command, if it has no credential left.
@@ -154,6 +167,8 @@ fn status(
         .users()
         .zip(credential)
         .map_or(CredentialStatus::Current, |(users, id)| {
-            state.grace_periods.status(users, (user, id), now_ms)
+            state
+                .grace_periods
+                .status(users, user, |it| it == id, now_ms)
         })
 }

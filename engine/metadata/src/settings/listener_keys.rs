@@ -146,7 +146,7 @@ pub static LISTENER_KEYS: &[Key] = &[
         "ssl.truststore.location",
         Kind::Text,
         None,
-        "A PEM file with the CAs that sign the certificates of clients and of other brokers. It is read again when it changes.",
+        "A PEM file with the CAs that sign the certificates of clients and of other brokers, or with those certificates themselves. It is read again when it changes, and open connections that it no longer trusts are closed.",
     )
     .at_start(),
     pem_only("ssl.truststore.type"),

@@ -121,7 +121,7 @@ impl Logins {
         Some(identity.via(from.interface()))
     }
 
-    /// Whether the password of `who` was changed or deleted after it was checked.
+    /// Whether the password or the token of `who` was revoked after it was checked.
     pub fn is_revoked(&self, who: &Identity) -> bool {
         self.security.is_revoked(who)
     }

@@ -43,8 +43,30 @@ async fn start(world: &World, port: u16, method: &str) -> (MqttClient, ScramClie
     (client, scram, response)
 }
 
+/// Like [`start`], with a will on `topic`.
+pub(super) async fn start_with_will(world: &World, topic: &str) -> (MqttClient, ScramClient) {
+    let (scram, first) = ScramClient::start(ScramHash::Sha256, "alice", [1; 24]);
+    let properties = authentication(SCRAM, &first);
+    let connect = Connect {
+        properties: Properties::from_encoded(&properties),
+        ..with_will(clean("alice", "c"), topic)
+    };
+    (world.attempt(1, SASL_PORT, connect).await.0, scram)
+}
+
+/// Authenticates again as `alice`, and returns the last response.
+pub(super) async fn reauthenticate(client: &mut MqttClient) -> String {
+    let (scram, first) = ScramClient::start(ScramHash::Sha256, "alice", [2; 24]);
+    send_auth(client, ReasonCode::RE_AUTHENTICATE, &first).await;
+    finish(client, scram, PASSWORD).await.0
+}
+
 /// Sends the proof, and returns the response and whether it has the server's signature.
-async fn finish(client: &mut MqttClient, scram: ScramClient, password: &[u8]) -> (String, bool) {
+pub(super) async fn finish(
+    client: &mut MqttClient,
+    scram: ScramClient,
+    password: &[u8],
+) -> (String, bool) {
     let (signature, last) = scram
         .respond(client.authentication_data(), password)
         .expect("it is valid");

@@ -93,6 +93,10 @@ pub(super) fn presence() -> Vec<Vec<Sample>> {
         epoch: 2,
         resumed: None,
     };
+    let replace = SessionRequest::ReplaceWillCredential {
+        connection: CONNECTION,
+        credential: "t".into(),
+    };
     let list = SessionRequest::ListOnline {
         partition: 3,
         prefix: "p".into(),
@@ -108,6 +112,7 @@ pub(super) fn presence() -> Vec<Vec<Sample>> {
     vec![
         exchange(operation(start), [acquired]),
         exchange(operation(list), [online]),
+        exchange(operation(replace), [SessionResponse::Saved]),
     ]
 }
 

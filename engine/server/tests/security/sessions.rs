@@ -22,6 +22,7 @@ fn client() -> Accepted {
         peer: ([10, 0, 0, 9], 1).into(),
         listener: Arc::new(listener),
         certificate_user: None,
+        certificate: None,
     }
 }
 

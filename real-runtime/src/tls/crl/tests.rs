@@ -11,6 +11,7 @@ use rcgen::{
 };
 use tempfile::TempDir;
 
+use crate::tls::revocation::chain_ids;
 use crate::tls::{Reload, TlsContext};
 
 /// A year in which no test runs.
@@ -101,13 +102,9 @@ fn load(trusted: &[&Holder], lists: &str) -> (TempDir, Arc<TlsContext>) {
 }
 
 fn is_revoked(context: &TlsContext, chain: &[&Holder]) -> bool {
-    let chain = Vec::from_iter(chain.iter().map(|it| it.certificate.der().clone()));
-    context
-        .revocations
-        .as_ref()
-        .unwrap()
-        .watch(-1, &chain)
-        .is_err()
+    let parse =
+        |it: &&Holder| highwater_truststore::Certificate::parse(it.certificate.der()).unwrap();
+    context.lists(&chain_ids(&Vec::from_iter(chain.iter().map(parse))))
 }
 
 #[test]

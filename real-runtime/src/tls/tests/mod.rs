@@ -3,6 +3,7 @@
 mod cases;
 mod connections;
 mod holder;
+mod reloads;
 
 use self::cases::Trusted;
 use self::connections::Kind;

@@ -9,7 +9,7 @@ use std::task::{Poll, Waker};
 
 use highwater_metadata::settings::Protocol;
 use highwater_runtime::Lock;
-use highwater_sasl::CredentialId;
+use highwater_sasl::{CredentialId, TokenKey};
 use highwater_types::Principal;
 
 /// A client connection, which any core can close. Closing drops the future that serves it, unless
@@ -41,12 +41,13 @@ pub struct ClientInfo {
     /// The MQTT client id, or that of the first Kafka request.
     pub client_id: Option<Arc<str>>,
     pub(super) credential: Option<CredentialId>,
+    pub(super) token_key: Option<TokenKey>,
 }
 
 /// Why the broker closes a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CloseReason {
-    /// The password of its login was changed or deleted.
+    /// The password of its login was changed or deleted, or the key of its token has left the JWKS.
     CredentialRevoked,
     /// An administrator has requested it.
     Disconnected,
@@ -62,6 +63,7 @@ impl ClientConnection {
             protocol,
             client_id: None,
             credential: None,
+            token_key: None,
         };
         Arc::new(Self {
             id,

@@ -3,6 +3,7 @@
 mod accept;
 mod client;
 mod registry;
+mod revocations;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use highwater_metadata::CredentialStatus;
 use highwater_metadata::acl::Identity;
 use highwater_metadata::settings::{Listener, Protocol};
 use highwater_runtime::{Lock, LogLimiter, info};
+use highwater_sasl::Jwks;
 use highwater_types::{LimitExceeded, Principal, plant};
 
 use self::registry::Registry;
@@ -20,6 +22,7 @@ use crate::clients::quotas::AddressLimits;
 
 pub use client::{ClientConnection, ClientInfo, CloseReason};
 pub use registry::Cursor;
+pub use revocations::{CertificateCheck, Revocations, StoredLogin};
 
 /// How many connections are visited without yielding to other tasks.
 const PAGE_COUNT: usize = 1_000;
@@ -33,6 +36,7 @@ const CONNECTION_BYTES: usize = 16 << 10;
 pub struct Connections {
     ctx: Arc<BrokerContext>,
     registry: Lock<Registry>,
+    revocations: Arc<Revocations>,
     /// When the grace periods of open connections end, in milliseconds since the Unix epoch.
     grace_ends: Lock<BTreeSet<(i64, Principal)>>,
     /// The connections' share of the file descriptors.
@@ -55,12 +59,25 @@ impl Connections {
         Arc::new(Self {
             ctx: Arc::clone(ctx),
             registry: Lock::new(registry),
+            revocations: Revocations::new(ctx),
             grace_ends: Lock::default(),
             descriptors: usize::try_from(descriptors).unwrap_or(usize::MAX),
             has_logins: AtomicBool::new(false),
             address_limits: Arc::default(),
             rejection_log: LogLimiter::default(),
         })
+    }
+
+    /// Decides whether a credential is revoked.
+    pub fn revocations(&self) -> &Arc<Revocations> {
+        &self.revocations
+    }
+
+    /// Replaces the keys of tokens, and closes the connections whose key is not among them.
+    pub(crate) async fn set_jwks(&self, jwks: Jwks) {
+        if self.revocations.set_jwks(jwks) {
+            self.close_revoked(None).await;
+        }
     }
 
     /// Records a successful login on a SASL listener. Returns false if the user has its share of
@@ -87,7 +104,8 @@ impl Connections {
 
     /// Binds `connection`, which has logged in as the same user, to the credential of `who`.
     pub fn reauthenticate(&self, connection: &ClientConnection, who: &Identity) {
-        connection.update(|info| info.credential = who.credential);
+        connection
+            .update(|info| (info.credential, info.token_key) = (who.credential, who.token_key));
         // A change since the password check did not find this connection.
         if self.is_revoked(&connection.info()) {
             self.registry
@@ -147,7 +165,8 @@ impl Connections {
             let owner = user.map(|it| format!(" of {it}")).unwrap_or_default();
             info!(
                 self.ctx.runtime,
-                "closed {count} connections{owner}: their password was changed or deleted"
+                "closed {count} connections{owner}: their password was changed or deleted, or the \
+                 key of their token has left the JWKS"
             );
         }
     }
@@ -187,14 +206,12 @@ impl Connections {
 
     /// Whether the credential of `client` is revoked. Schedules the end of its grace period.
     fn is_revoked(&self, client: &ClientInfo) -> bool {
-        let (Some(user), Some(_)) = (client.principal.user_name(), client.credential) else {
+        let Some(user) = client.principal.user_name() else {
             return false;
         };
-
         let status = self
-            .ctx
-            .metadata
-            .credential_status((user, client.credential));
+            .revocations
+            .status(user, client.credential, client.token_key);
         if let CredentialStatus::Replaced(end_ms) = status {
             self.grace_ends
                 .lock()

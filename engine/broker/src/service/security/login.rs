@@ -18,7 +18,7 @@ use highwater_runtime::Pool;
 use highwater_runtime::task::LocalBoxFuture;
 use highwater_sasl::{
     ClientFirst, Credential, CredentialId, Mechanism, SaslError, ScramHash, ScramServer,
-    TokenError, bearer_token, plain_login,
+    TokenError, TokenKey, bearer_token, plain_login,
 };
 use highwater_types::{Principal, plant};
 
@@ -35,6 +35,8 @@ pub struct Login {
     scram: Option<Box<ScramServer>>,
     /// The credential against which the password or the proof is checked.
     credential: Option<CredentialId>,
+    /// The key with which the token was verified.
+    token_key: Option<TokenKey>,
 }
 
 impl Login {
@@ -48,6 +50,7 @@ impl Login {
             user: String::new(),
             scram: None,
             credential: None,
+            token_key: None,
         }
     }
 }
@@ -103,7 +106,7 @@ impl Security {
                     Err(error) => Err(error),
                 },
                 (Mechanism::Scram(_), Some(server)) => self.verify_proof(&login, *server, message),
-                (Mechanism::OAuthBearer, _) => self.verify_token(login.peer, message).await,
+                (Mechanism::OAuthBearer, _) => self.verify_token(&mut login, message).await,
             };
             let (client, response) = self.conclude(&login, proven).await?;
             Ok(Step::Done(client, response))
@@ -196,6 +199,7 @@ impl Security {
                     .identity(&user, login.peer.ip())
                     .via(login.interface.clone());
                 identity.credential = login.credential;
+                identity.token_key = login.token_key;
                 identity.deletion_count = self.users().deletion_count(&user);
                 self.audit.successful_login(&identity, mechanism.name());
                 let client = Authenticated {
@@ -279,13 +283,14 @@ impl Security {
         Ok((login.user.clone(), None, response))
     }
 
-    async fn verify_token(&self, peer: SocketAddr, message: &[u8]) -> Result<Proven, SaslError> {
+    async fn verify_token(&self, login: &mut Login, message: &[u8]) -> Result<Proven, SaslError> {
         let (acts_as, token) = bearer_token(message)?;
-        let jwks = Arc::clone(&self.jwks.lock());
         let (token, rules) = (token.to_owned(), self.settings.token_rules.clone());
+        // In this order, a JWKS that replaces this one was not loaded before `now_ms`.
         let now_ms = self.runtime.wall_ms();
+        let jwks = self.revocations().jwks();
         let verified = self
-            .compute(peer, move || jwks.verify(&token, &rules, now_ms))
+            .compute(login.peer, move || jwks.verify(&token, &rules, now_ms))
             .await;
         if verified == Err(TokenError::UnknownKey) {
             self.has_unknown_key.store(true, Ordering::Relaxed);
@@ -294,6 +299,7 @@ impl Security {
         if acts_as.is_some_and(|it| it != token.user) {
             return Err(SaslError::AuthorizationId);
         }
+        login.token_key = Some(token.key);
         Ok((token.user, Some(token.lifetime_ms), Vec::new()))
     }
 

@@ -14,13 +14,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use highwater_metadata::acl::{Authorizer, Decision, Identity, Operation, ResourceType};
 use highwater_metadata::settings::SecuritySettings;
 use highwater_metadata::{CredentialStatus, Metadata, Users};
+use highwater_runtime::Runtime;
 use highwater_runtime::task::Semaphore;
-use highwater_runtime::{Lock, Runtime};
 use highwater_sasl::{Jwks, JwksError};
 use highwater_types::plant;
 
 use self::password_cache::PasswordCache;
 use crate::Broker;
+use crate::clients::connections::{Connections, Revocations};
 use crate::service::audit::AuditLog;
 pub use counters::SecurityCounters;
 pub use login::{Authenticated, Login, LoginFailed, Step};
@@ -34,7 +35,7 @@ pub struct Security {
     runtime: Runtime,
     metadata: Metadata,
     settings: SecuritySettings,
-    jwks: Lock<Arc<Jwks>>,
+    connections: Arc<Connections>,
     has_unknown_key: AtomicBool,
     checks: Semaphore,
     passwords: Arc<PasswordCache>,
@@ -50,7 +51,7 @@ impl Security {
             runtime: broker.runtime().clone(),
             metadata: broker.metadata().clone(),
             settings: broker.settings().security.clone(),
-            jwks: Lock::default(),
+            connections: Arc::clone(broker.connections()),
             has_unknown_key: AtomicBool::new(false),
             checks: Semaphore::new(CHECKS_MAX),
             passwords: Arc::new(PasswordCache::new(key.concat())),
@@ -91,10 +92,17 @@ impl Security {
         identity
     }
 
-    /// Whether the password with which `who` logged in is no longer valid, nor in a grace period.
+    /// Whether the password or the token with which `who` logged in is revoked.
     pub fn is_revoked(&self, who: &Identity) -> bool {
-        let login = (who.user(), who.credential);
-        self.metadata.credential_status(login) == CredentialStatus::Revoked
+        let status = self
+            .revocations()
+            .status(who.user(), who.credential, who.token_key);
+        status == CredentialStatus::Revoked
+    }
+
+    /// Decides whether a credential is revoked.
+    pub fn revocations(&self) -> &Revocations {
+        self.connections.revocations()
     }
 
     /// Decides by the current ACLs. Takes a lock: not needed if [`Identity::is_exempt`].
@@ -147,14 +155,15 @@ impl Security {
         false
     }
 
-    /// Replaces the keys with which tokens are verified, and returns their number.
+    /// Replaces the keys with which tokens are verified, and returns their number. The tokens of a
+    /// removed key are revoked.
     ///
     /// # Errors
     /// [`JwksError`]; the previous keys stay in use.
-    pub fn set_jwks(&self, json: &[u8]) -> Result<usize, JwksError> {
+    pub async fn set_jwks(&self, json: &[u8]) -> Result<usize, JwksError> {
         let jwks = Jwks::parse(json)?;
         let count = jwks.key_count();
-        *self.jwks.lock() = Arc::new(jwks);
+        self.connections.set_jwks(jwks).await;
         Ok(count)
     }
 

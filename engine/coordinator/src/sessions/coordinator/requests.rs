@@ -81,6 +81,19 @@ impl SessionCoordinator {
                 let response = self.start_presence(now, &key, connection, address);
                 return self.writer.respond(token, response);
             }
+            SessionRequest::ReplaceWillCredential {
+                connection,
+                credential,
+            } => {
+                let session = self.sessions.by_key.get(&key);
+                if !session.is_some_and(|it| it.owner == connection && it.disconnected_ms.is_none())
+                {
+                    return self.writer.respond(token, SessionResponse::Fenced);
+                }
+                self.wills
+                    .replace_credential(&key, &credential, &mut self.writer);
+                return self.writer.respond(token, SessionResponse::Saved);
+            }
             SessionRequest::ListOnline { prefix, .. } => {
                 // A deposed coordinator could list a client whose disconnect record precedes the
                 // subscription. It cannot commit this write, and so does not respond.

@@ -140,7 +140,11 @@ async fn acquire(
         plant!("will-delay-ignored" => let delay = None);
         SessionWill {
             delay_s: delay.unwrap_or(0),
-            message: encode_will(&will, identity),
+            message: encode_will(
+                &will,
+                identity,
+                &hub.ctx.security.revocations().store(identity),
+            ),
         }
     });
     let acquired = handle.acquire(&hub.router, (connect.clean_start, will), || {

@@ -138,7 +138,8 @@ async fn handshake(
         }
         limit => log_in(input, limit.unwrap_or_else(|| connect_timeout(hub))).await,
     };
-    let login = Box::new(login?);
+    let mut login = Box::new(login?);
+    login.identity.certificate.clone_from(&client.certificate);
     let (connections, listener) = (hub.ctx.broker.connections(), &client.listener);
     let is_named_by_connect = listener.security.has_sasl() || listener.mqtt_login.trusts_username;
     if is_named_by_connect && !connections.log_in(entry, listener, &login.identity) {

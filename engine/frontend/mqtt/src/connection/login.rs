@@ -229,6 +229,10 @@ pub(super) async fn reauthenticate(
         Ok(Step::Done(client, last))
             if client.identity.user() == connection.subscriber.identity.user() =>
         {
+            let password = security.revocations().store(&client.identity).password;
+            if let (Some(handle), Some(tag)) = (connection.handle.get(), password) {
+                handle.replace_will_credential(&hub.router, tag).await;
+            }
             if let Some(entry) = connection.entry.get() {
                 hub.ctx
                     .broker

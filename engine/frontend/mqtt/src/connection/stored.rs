@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_broker::access::Router;
-use highwater_broker::{QuotaClient, StateQuota, WritePriority};
+use highwater_broker::{CloseReason, QuotaClient, StateQuota, WritePriority};
 use highwater_protocol_mqtt::ReasonCode;
 use highwater_runtime::task::timeout;
 use highwater_types::{ConnectionEnd, Principal, plant};
@@ -272,18 +272,17 @@ impl Connection {
 
     async fn release_session(&self, handle: &SessionHandle, end: End) {
         let hub = &self.hub;
-        // The coordinator checks this too, but its metadata may not have the deletion yet.
-        let who = &self.subscriber.identity;
-        let is_user_deleted = matches!(end, End::Closed(_))
-            && who.credential.is_some()
-            && (hub.ctx.security.users()).is_deleted_since(who.user(), who.deletion_count);
-        let has_will = end != End::Disconnected && !is_user_deleted;
+        // The coordinator checks this too, but its broker may not have the revocation yet.
+        let close_reason = self.entry.get().and_then(|it| it.close_reason());
+        let is_revoked = close_reason == Some(CloseReason::CredentialRevoked)
+            || (hub.ctx.security.revocations()).is_certificate_revoked(&self.subscriber.identity);
+        let has_will = end != End::Disconnected && !is_revoked;
         plant!("will-after-disconnect" => let has_will = true);
         let is_moved = end == End::Closed(ReasonCode::USE_ANOTHER_SERVER)
             || end == End::Closed(ReasonCode::SERVER_SHUTTING_DOWN)
                 && hub.ctx.availability.is_leaving();
         plant!("drain-publishes-wills" => let is_moved = false);
-        let will = if is_moved && !handle.is_id_assigned {
+        let will = if is_moved && !is_revoked && !handle.is_id_assigned {
             ConnectionEnd::Moved {
                 grace_s: hub.ctx.broker.settings().mqtt_will_grace_s,
             }

@@ -3,12 +3,16 @@
 
 use std::net::IpAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use highwater_broker::StoredLogin;
 use highwater_codec::{BadReason, Field, Input, Output};
 use highwater_coordinator::machine::RecordError;
 use highwater_metadata::acl::Identity;
 use highwater_protocol_mqtt::{QoS, SubscriptionOptions};
+use highwater_runtime::ChainIds;
+use highwater_sasl::{CredentialTag, TokenKey};
 use highwater_types::{Offset, TopicIdPartition};
 
 use crate::mapping::OwnedPublish;
@@ -53,19 +57,25 @@ pub(crate) struct Progress {
     pub(crate) ledger: Ledger,
 }
 
-/// A will, with the client that set it: the ACLs apply again when it is published.
+/// A will, with the client that set it: its credentials and the ACLs are checked again when it is
+/// published.
 pub(super) struct StoredWill {
     pub(super) message: OwnedPublish,
     pub(super) user: String,
     pub(super) host: IpAddr,
-    /// [`Identity::deletion_count`], if the client logged in with a password.
-    pub(super) deletion_count: Option<u32>,
+    pub(super) login: StoredLogin,
 }
 
 /// A flag of a will: its client logged in with a password.
 const HAS_PASSWORD: u8 = 1 << 3;
 /// A flag of a will: the deletion count of its user follows.
 const HAS_DELETION_COUNT: u8 = 1 << 4;
+/// A flag of a will: the key of its client's token follows.
+const HAS_TOKEN_KEY: u8 = 1 << 5;
+/// A flag of a will: the chain of its client's certificate follows.
+const HAS_CERTIFICATE: u8 = 1 << 6;
+/// A flag of a will: it ends with the tag of the password, which a re-authentication overwrites.
+const HAS_PASSWORD_TAG: u8 = 1 << 7;
 
 /// Encodes the value of one filter, without the start offsets that `positions` have reached.
 pub(crate) fn encode_subscription(subscription: &Subscription, positions: &StartOffsets) -> Bytes {
@@ -228,14 +238,22 @@ fn in_flight(input: &mut Input) -> Result<(Reference, bool), BadReason> {
     Ok((message, flags & 1 << 3 != 0))
 }
 
-pub(crate) fn encode_will(will: &highwater_protocol_mqtt::Will<'_>, who: &Identity) -> Bytes {
+pub(crate) fn encode_will(
+    will: &highwater_protocol_mqtt::Will<'_>,
+    who: &Identity,
+    login: &StoredLogin,
+) -> Bytes {
     let mut out = Output::new();
-    let login = match (who.credential, who.deletion_count) {
-        (None, _) => 0,
-        (Some(_), 0) => HAS_PASSWORD,
-        (Some(_), _) => HAS_PASSWORD | HAS_DELETION_COUNT,
-    };
-    let flags = will.qos.level() | u8::from(will.retain) << 2 | login;
+    let deletion_count = login.deletion_count.filter(|count| *count > 0);
+    let present = [
+        login.deletion_count.map(|_| HAS_PASSWORD),
+        deletion_count.map(|_| HAS_DELETION_COUNT),
+        login.token_key.map(|_| HAS_TOKEN_KEY),
+        login.certificate.as_ref().map(|_| HAS_CERTIFICATE),
+        login.password.map(|_| HAS_PASSWORD_TAG),
+    ];
+    let flags =
+        will.qos.level() | u8::from(will.retain) << 2 | present.iter().flatten().sum::<u8>();
     flags.put(&mut out);
     for part in [
         will.topic.as_bytes(),
@@ -246,8 +264,19 @@ pub(crate) fn encode_will(will: &highwater_protocol_mqtt::Will<'_>, who: &Identi
         out.put_bytes(part);
     }
     who.host.put(&mut out);
-    if login & HAS_DELETION_COUNT != 0 {
-        who.deletion_count.put(&mut out);
+    if let Some(count) = deletion_count {
+        count.put(&mut out);
+    }
+    if let Some(key) = login.token_key {
+        (key.id, key.used_ms).put(&mut out);
+    }
+    if let Some((listener, chain)) = &login.certificate {
+        listener.put(&mut out);
+        chain.trusted_by.put(&mut out);
+        chain.revoked_by.put(&mut out);
+    }
+    if let Some(tag) = login.password {
+        tag.0.put(&mut out);
     }
     out.into_bytes()
 }
@@ -266,13 +295,35 @@ pub(super) fn decode_will(bytes: &Bytes) -> Result<StoredWill, RecordError> {
         message,
         user: String::take(&mut input)?,
         host: Field::take(&mut input)?,
-        deletion_count: match flags & HAS_DELETION_COUNT {
-            0 => (flags & HAS_PASSWORD != 0).then_some(0),
-            _ => Some(input.u32()?),
-        },
+        login: stored_login(flags, &mut input)?,
     };
     input.end()?;
     Ok(will)
+}
+
+fn stored_login(flags: u8, input: &mut Input) -> Result<StoredLogin, BadReason> {
+    let mut login = StoredLogin::default();
+    if flags & HAS_DELETION_COUNT != 0 {
+        login.deletion_count = Some(input.u32()?);
+    } else if flags & HAS_PASSWORD != 0 {
+        login.deletion_count = Some(0);
+    }
+    if flags & HAS_TOKEN_KEY != 0 {
+        let (id, used_ms) = Field::take(input)?;
+        login.token_key = Some(TokenKey { id, used_ms });
+    }
+    if flags & HAS_CERTIFICATE != 0 {
+        let listener = Field::take(input)?;
+        let chain = ChainIds {
+            trusted_by: Field::take(input)?,
+            revoked_by: Field::take(input)?,
+        };
+        login.certificate = Some((listener, Arc::new(chain)));
+    }
+    if flags & HAS_PASSWORD_TAG != 0 {
+        login.password = Some(CredentialTag(Field::take(input)?));
+    }
+    Ok(login)
 }
 
 pub(crate) fn put_offsets(

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_broker::access::Router;
+use highwater_sasl::CredentialTag;
 use highwater_types::{
     AcquireSession, ConnectionEnd, ConnectionId, SaveSession, SessionInfo, SessionKey,
     SessionRequest, SessionResponse, SessionWill, TopicIdPartition,
@@ -35,6 +36,7 @@ pub(crate) struct SessionHandle {
     pub(crate) presence_address: Option<String>,
     /// Whether [`SessionHandle::acquire`] has stored a connect event.
     pub(crate) has_presence: bool,
+    has_will: bool,
     is_acquired: Cell<bool>,
     /// Whether the broker chose the client id, so that the client is unlikely to return with it.
     pub(crate) is_id_assigned: bool,
@@ -93,6 +95,7 @@ impl SessionHandle {
             is_id_assigned: false,
             presence_address: None,
             has_presence: false,
+            has_will: false,
             is_acquired: Cell::new(false),
         })
     }
@@ -106,6 +109,7 @@ impl SessionHandle {
         is_wanted: impl Fn() -> bool,
     ) -> Result<Option<(Bytes, Bytes)>, AcquireError> {
         let (connection, expiry_s) = (self.connection, self.expiry_s.get());
+        self.has_will = will.is_some();
         let mut acquire = AcquireSession {
             connection,
             previous: None,
@@ -168,6 +172,22 @@ impl SessionHandle {
                 false
             }
             _ => false,
+        }
+    }
+
+    /// Binds the will, if any, to the password of a re-authentication. Otherwise the will would be
+    /// discarded when the grace period of the previous password ends.
+    pub(crate) async fn replace_will_credential(&self, router: &Router, tag: CredentialTag) {
+        let mut backoff = BACKOFF_MIN;
+        while self.has_will && !router.broker().is_stopping() {
+            let request = SessionRequest::ReplaceWillCredential {
+                connection: self.connection,
+                credential: Bytes::copy_from_slice(&tag.0),
+            };
+            match send(router, (self.partition, &self.key), request).await {
+                SessionResponse::Saved | SessionResponse::Fenced => break,
+                _ => back_off(router, &mut backoff).await,
+            }
         }
     }
 

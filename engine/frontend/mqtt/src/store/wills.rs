@@ -101,7 +101,7 @@ impl WillPublisher {
         let (mut groups, mut missing) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
         for (key, will) in wills {
             let (target, (user, will)) = match decode_will(&will.message) {
-                Ok(will) if !is_allowed(security, key, &will) => {
+                Ok(will) if !is_allowed(security, key, &will).await => {
                     (Some(NO_PARTITION), Default::default())
                 }
                 Ok(StoredWill {
@@ -147,14 +147,17 @@ impl WillPublisher {
     }
 }
 
-/// Whether the user of `will` still exists, and may publish it. Audits a denial.
-fn is_allowed(security: &Security, key: &SessionKey, will: &StoredWill) -> bool {
+/// Whether the credentials of the client of `will` are not revoked, and its user may publish it.
+/// Audits a denial.
+async fn is_allowed(security: &Security, key: &SessionKey, will: &StoredWill) -> bool {
     let who = security.identity(&will.user, will.host);
     let topic = &*will.message.topic;
-    let is_deleted = |count| security.users().is_deleted_since(&will.user, count);
-    if will.deletion_count.is_some_and(is_deleted) {
+    if (security.revocations())
+        .is_stored_login_revoked(&will.user, &will.login)
+        .await
+    {
         let resource = (ResourceType::MqttTopic.name(), topic);
-        let reason = || "the user of this will was deleted".to_owned();
+        let reason = || "the credential with which this will was set is revoked".to_owned();
         security
             .audit()
             .denial(&who, Operation::Write.name(), resource, reason);

@@ -113,22 +113,39 @@ fn a_will_has_its_golden_bytes() {
         payload: b"gone",
     };
     let who = Identity::new("u", [10, 0, 0, 7].into());
-    let bytes = encode_will(&will, &who);
+    let bytes = encode_will(&will, &who, &StoredLogin::default());
     check("mqtt-will", |_| vec![line("will", &bytes)]);
     let StoredWill {
         message,
         user,
         host,
-        deletion_count,
+        login,
     } = decode_will(&bytes).unwrap();
-    assert_eq!(deletion_count, None);
-    for (count, flags, suffix) in [(0, 0x0d, &[][..]), (2, 0x1d, &[0, 0, 0, 2])] {
-        let mut who = who.clone();
-        who.credential = highwater_sasl::CredentialId::from_bits(7);
-        who.deletion_count = count;
-        let encoded = encode_will(&will, &who);
+    assert_eq!(login, StoredLogin::default());
+    let deleted = |count| StoredLogin {
+        deletion_count: Some(count),
+        ..StoredLogin::default()
+    };
+    let chain = ChainIds {
+        trusted_by: vec![[3; 16]],
+        revoked_by: vec![[4; 16]],
+    };
+    let complete = StoredLogin {
+        token_key: Some(TokenKey { id: 1, used_ms: 2 }),
+        certificate: Some(("S".into(), Arc::new(chain))),
+        password: Some(CredentialTag([5; 12])),
+        ..deleted(0)
+    };
+    let (key, one) = ([1, 2].map(u64::to_be_bytes).concat(), &[0, 0, 0, 1][..]);
+    let all = [&key[..], one, b"S", one, &[3; 16], one, &[4; 16], &[5; 12]].concat();
+    for (login, flags, suffix) in [
+        (deleted(0), 0x0d, &[][..]),
+        (deleted(2), 0x1d, &[0, 0, 0, 2]),
+        (complete, 0xed, &all),
+    ] {
+        let encoded = encode_will(&will, &who, &login);
         assert_eq!(encoded, [&[flags], &bytes[1..], suffix].concat());
-        assert_eq!(decode_will(&encoded).unwrap().deletion_count, Some(count));
+        assert_eq!(decode_will(&encoded).unwrap().login, login);
     }
     let it = message.as_publish();
     assert_eq!((&*user, host), ("u", who.host));
