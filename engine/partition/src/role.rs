@@ -160,7 +160,9 @@ impl Partition {
             return self.decline_leadership(state, wanted);
         }
         if lacks_committed {
-            self.report_unclean_election(wanted, end, is_copying);
+            // Above the high watermark, this log may have other records than those that were committed.
+            let committed_end = state.offsets.high_watermark.min(end);
+            self.report_unclean_election(wanted, committed_end, is_copying);
         }
         state.epoch = epoch;
         state.delayed_produces.forget_abandoned();
@@ -247,8 +249,8 @@ impl Partition {
         };
     }
 
-    /// Logs what an unclean election of a log that ends at `end` loses. `is_copying` is set if the
-    /// log holds compacted batches whose newer values it had not fetched yet.
+    /// Logs what an unclean election loses, if the log is known to be committed up to `end`.
+    /// `is_copying` is set if the log holds compacted batches whose newer values it had not fetched yet.
     fn report_unclean_election(&self, wanted: &PartitionState, end: Offset, is_copying: bool) {
         self.runtime.mark("partition.leads-uncleanly");
         let earlier = if is_copying {
