@@ -66,6 +66,7 @@ fn fill_padded(dir: &Path, before: Option<&Path>, padding: &[u8]) {
                 clean: true,
                 is_unverified: false,
                 earlier_incarnations: Vec::new(),
+                deletion_inputs: Default::default(),
             };
             metadata.register(&registration).await.expect("space");
         }

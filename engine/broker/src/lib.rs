@@ -47,6 +47,7 @@
 //! | 0 | `base::frontend` | the interface to the front ends |
 //! | 0 | `base::catalog` | the topics and their local replicas |
 //! | 0 | `base::record_cache` | recently read batches, for reads of single records |
+//! | 0 | `base::peer_clocks` | the wall clocks of the other brokers |
 //! | 0 | `base::read_cache` | recent reads from leaders on other brokers, shared by all cores |
 //! | 0 | `base::limits` | disk space, the retention budget, request and response memory |
 //! | 0 | `base::config` | the startup configuration |
@@ -78,6 +79,7 @@ pub use base::limits::request_memory::{Next, PartialRequest, RequestMemory};
 pub use base::limits::response_memory::ResponseMemory;
 pub use base::limits::retention_budget::RetentionBudget;
 pub use base::peer::{Conflict, ForeignNodes, Occupant, PeerError, Peers, occupant_of};
+pub use base::peer_clocks::PeerClocks;
 pub use base::record_cache::{RecordBlock, RecordCache};
 pub use base::usage::Usage;
 pub use clients::accepted::Accepted;

@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use highwater_types::{
     AcquireSession, BrokerId, CleanOffsets, CompactionState, ConnectionEnd, ConnectionId,
-    DiskProblem, EndTransaction, Endpoint, EpochEnd, FetchResult, IsrChange, LeaderEpoch,
-    LogEndReport, Offset, OnlineClient, Principal, ProducerEpoch, ProducerId, ProducerIdAndEpoch,
-    ProducerPage, RebalancePhase, ReplicaPosition, SaveSession, SealedReport, SealedSegment,
-    SegmentBoundary, SegmentNo, SessionInfo, SessionKey, SessionRequest, SessionResponse,
-    SessionWill, TopicId, TopicIdPartition, TransactionSequence,
+    DeletionInputs, DiskProblem, EndTransaction, Endpoint, EpochEnd, FetchResult, IsrChange,
+    LeaderEpoch, LogEndReport, Offset, OnlineClient, Principal, ProducerEpoch, ProducerId,
+    ProducerIdAndEpoch, ProducerPage, RebalancePhase, ReplicaPosition, SaveSession, SealedReport,
+    SealedSegment, SegmentBoundary, SegmentNo, SessionInfo, SessionKey, SessionRequest,
+    SessionResponse, SessionWill, TopicId, TopicIdPartition, TransactionSequence,
 };
 
 use crate::{converted, fields, tagged};
@@ -18,6 +18,12 @@ converted!(
     |it| it.user_name().expect("only users are encoded").to_owned(),
     |name| Some(Self::user(name))
 );
+
+fields!(DeletionInputs {
+    settings: std::collections::BTreeMap<String, String>,
+    volume_bytes: Option<u64>,
+    wall_ms: i64,
+});
 
 fields!(TopicIdPartition {
     topic: TopicId,

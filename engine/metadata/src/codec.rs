@@ -51,6 +51,7 @@ tagged!(MetadataRecord {
     31 UserDeleted { user, count },
     32 DiskChanged { broker, problem },
     33 DeadLetterAuthorChanged { group, author },
+    34 DeletionInputsReported { broker, inputs },
     255 TestingMarker,
 });
 

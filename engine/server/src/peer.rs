@@ -61,8 +61,8 @@ encoded! {
         pub listed_nodes: Vec<BrokerId>,
         /// The name of each security setting, with a digest of its value.
         pub security_digests: Vec<(String, u64)>,
-        /// For how long its startup settings keep the records of a topic; `u64::MAX` for no limit.
-        pub default_retention_ms: u64,
+        /// Its wall clock, in ms since the Unix epoch.
+        pub wall_ms: i64,
         /// The reason codes of the problems with its TLS files.
         pub tls_problems: Vec<String>,
         /// The limits that rejected or delayed clients in the last minute.

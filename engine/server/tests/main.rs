@@ -15,6 +15,7 @@ mod metrics;
 mod mqtt_mapping;
 mod mqtt_security;
 mod mqtt_topics;
+mod one_wrong_broker;
 mod packed_fetch;
 mod peer_messages;
 mod quotas;

@@ -277,7 +277,7 @@ fn health_checks() -> Vec<Vec<Sample>> {
         default_replication_factor: 5,
         listed_nodes: vec![BrokerId(6)],
         security_digests: vec![("s".into(), 7)],
-        default_retention_ms: 9,
+        wall_ms: 9,
         tls_problems: vec!["t".into()],
         reached_limits: vec!["r".into()],
         exceeded_limits: vec!["x".into()],

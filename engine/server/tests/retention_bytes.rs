@@ -153,33 +153,3 @@ fn a_producer_whose_plain_records_exceed_the_free_space_is_not_rejected() {
         assert!(log_size(broker) < sent + 9 * MIB);
     });
 }
-
-#[test]
-fn a_broker_without_a_retention_setting_keeps_what_the_others_keep() {
-    let world = TestRuntime::new(1);
-    world.block_on(async {
-        let configs = [
-            NodeConfig::member(1, 2, &[CHECKS, ("log.retention.ms", "-1")]),
-            NodeConfig::member(2, 2, &[CHECKS]),
-        ];
-        let cluster = TestCluster::start_nodes(&world, configs).await;
-        world.sleep(SETTLE).await;
-        create(&world, cluster.broker(1), "").await;
-        let metadata = cluster.broker(1).metadata();
-        let id = metadata.state().topic("t").unwrap().id;
-        metadata.reassign(&[(id, 0, Some(vec![2]))]).await.unwrap();
-        world.sleep(SETTLE).await;
-        let leader = cluster.broker(2);
-        produce(&world, leader, 1, Codec::Zstd).await;
-        leader.machine().step_wall_ms(30 * 24 * 3_600_000);
-        world.sleep(SETTLE).await;
-        assert_eq!(log_start(leader), 0);
-        assert!(
-            leader
-                .server()
-                .health()
-                .codes()
-                .contains(&"retention_settings_differ")
-        );
-    });
-}

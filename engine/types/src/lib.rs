@@ -5,6 +5,7 @@
 mod backup;
 mod cluster_level;
 mod compaction;
+mod deletion_inputs;
 mod disk_problem;
 mod endpoint;
 mod escape;
@@ -35,6 +36,7 @@ pub use backup::{
 };
 pub use cluster_level::{ClusterLevel, LEVELS, LevelRange, Release, UnsupportedLevel};
 pub use compaction::{CleanOffsets, CompactionState};
+pub use deletion_inputs::{DeletionInputs, majority_limit};
 pub use disk_problem::DiskProblem;
 pub use endpoint::Endpoint;
 pub use escape::escaped;

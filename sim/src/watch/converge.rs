@@ -79,7 +79,7 @@ pub async fn await_health(run: &Run) -> Result<(), Failure> {
             let is_right = if is_whole {
                 codes.iter().all(|code| match *code {
                     // A clock that has stepped ahead stays there.
-                    "backup_overdue" => run.plan.steps_clocks(),
+                    "backup_overdue" | "clocks_differ" => run.plan.steps_clocks(),
                     "limit_reached" => may_show_limits,
                     "mqtt_unmappable_records" => run.setup.has_unmappable_records,
                     "state_above_limit" => run.setup.fills_state,

@@ -24,6 +24,7 @@ use crate::base::limits::producer_usage::ProducerUsage;
 use crate::base::limits::rejected_topics::RejectedTopics;
 use crate::base::limits::retention_budget::RetentionBudget;
 use crate::base::peer::{Caller, Peers};
+use crate::base::peer_clocks::PeerClocks;
 use crate::base::read_cache::ReadCache;
 
 /// What the services of one broker share. It refers to no service, so there are no reference
@@ -51,6 +52,7 @@ pub(crate) struct BrokerContext {
     pub(crate) disk_space: DiskSpace,
     pub(crate) rejected_topics: RejectedTopics,
     pub(crate) budget: RetentionBudget,
+    pub(crate) peer_clocks: PeerClocks,
     pub(crate) producer_usage: ProducerUsage,
     pub(crate) group_writes: Lock<GroupWrites>,
     pub(crate) ownerless_retained: OwnerlessRetained,
@@ -92,6 +94,7 @@ impl BrokerContext {
             producer_usage: ProducerUsage::new(&limit_monitor),
             group_writes: Lock::new(GroupWrites::new()),
             ownerless_retained: OwnerlessRetained::default(),
+            peer_clocks: PeerClocks::new(&runtime, &metadata),
             limit_monitor,
             runtime,
             kv,

@@ -7,6 +7,7 @@ pub(crate) mod counters;
 pub(crate) mod frontend;
 pub(crate) mod limits;
 pub(crate) mod peer;
+pub(crate) mod peer_clocks;
 pub(crate) mod read_cache;
 pub(crate) mod record_cache;
 pub(crate) mod usage;

@@ -254,6 +254,11 @@ impl Broker {
         &self.tiers
     }
 
+    /// The wall clocks of the other brokers.
+    pub fn peer_clocks(&self) -> &crate::PeerClocks {
+        &self.ctx.peer_clocks
+    }
+
     /// The free-space watermarks.
     pub fn disk_space(&self) -> &DiskSpace {
         &self.ctx.disk_space

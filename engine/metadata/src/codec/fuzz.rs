@@ -233,6 +233,14 @@ pub(super) fn every_record() -> Vec<MetadataRecord> {
                 )],
             }),
         },
+        MetadataRecord::DeletionInputsReported {
+            broker: BrokerId(2),
+            inputs: Arc::new(highwater_types::DeletionInputs {
+                settings: Configs::from([("log.retention.ms".to_owned(), "5".to_owned())]),
+                volume_bytes: Some(6),
+                wall_ms: 7,
+            }),
+        },
         MetadataRecord::UserDeleted {
             user: "bob".into(),
             count: 2,

@@ -97,6 +97,7 @@ fn a_state_round_trips_through_its_records() {
                 | MetadataRecord::ReplicationTargetsChanged { .. }
                 | MetadataRecord::DecommissionChanged { .. }
                 | MetadataRecord::DiskChanged { .. }
+                | MetadataRecord::DeletionInputsReported { .. }
                 | MetadataRecord::BackupVerified { .. }
                 | MetadataRecord::TierChanged { .. }
                 | MetadataRecord::BackupsChanged { .. }

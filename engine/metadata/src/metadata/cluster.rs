@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
+use std::sync::Arc;
 
 use highwater_runtime::{AlterIsrStep, Observation, error, warn};
 use highwater_types::{
@@ -148,6 +149,8 @@ impl Metadata {
             }
             let record = draft.state().register(registration);
             draft.add(record);
+            let inputs = Arc::clone(&registration.deletion_inputs);
+            draft.add(MetadataRecord::DeletionInputsReported { broker: id, inputs });
             if let Some(marker) = draft.state().missing_testing_marker() {
                 draft.add(marker);
             }

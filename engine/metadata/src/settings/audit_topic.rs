@@ -36,7 +36,7 @@ impl Layers<'_> {
         }
         let mut overrides = Configs::from(FIXED.map(|(key, value)| (key.into(), value.into())));
         for (key, source) in STATIC {
-            let value = Layers::of_statics(self.statics).broker_value(source);
+            let value = self.without_dynamic().broker_value(source);
             overrides.insert(key.into(), value.expect("the key has a default").value);
         }
         Cow::Owned(overrides)

@@ -9,6 +9,7 @@ use highwater_types::Secret;
 
 use super::error::SettingError;
 use super::key::{Key, SettingsLimits, Synonym};
+use super::majority::MajorityDefaults;
 use super::registry::{broker_key, topic_key};
 use super::statics::{Configs, StaticSettings};
 use super::value::{BrokerConfigs, SettingValue};
@@ -46,13 +47,23 @@ pub struct SourcedValue {
 pub struct Layers<'a> {
     /// From the file and the command line.
     pub statics: &'a StaticSettings,
+    /// What replaces `statics` where the brokers differ.
+    pub majority: &'a MajorityDefaults,
     /// Dynamic, on all brokers.
     pub cluster: &'a BrokerConfigs,
     /// Dynamic, on this broker.
     pub broker: &'a BrokerConfigs,
 }
 
+/// The levels of broker settings, in order of precedence.
+const LEVELS: [Source; 3] = [
+    Source::DynamicBroker,
+    Source::DynamicDefaultBroker,
+    Source::Static,
+];
+
 static NO_CONFIGS: BrokerConfigs = BrokerConfigs::new();
+static NO_MAJORITY: MajorityDefaults = MajorityDefaults::NONE;
 
 impl<'a> Layers<'a> {
     /// Creates layers that hold only the static settings.
@@ -60,6 +71,7 @@ impl<'a> Layers<'a> {
     pub fn of_statics(statics: &'a StaticSettings) -> Self {
         Self {
             statics,
+            majority: &NO_MAJORITY,
             cluster: &NO_CONFIGS,
             broker: &NO_CONFIGS,
         }
@@ -81,7 +93,8 @@ impl<'a> Layers<'a> {
         given.filter_map(|(name, value)| {
             let key = broker_key(name).ok().filter(|key| key.name == name)?;
             let is_overridden = self.given(key.name)? != value;
-            self.broker_value(key.name).filter(|_| is_overridden)
+            let effective = self.broker_value(key.name)?;
+            (is_overridden && effective.source < Source::Static).then_some(effective)
         })
     }
 
@@ -94,17 +107,24 @@ impl<'a> Layers<'a> {
     /// Returns the value of the broker key `name` at the highest level that sets it.
     #[must_use]
     pub fn given(&self, name: &str) -> Option<&'a SettingValue> {
-        let mut levels = self.levels().into_iter();
-        levels.find_map(|(configs, _)| configs.get(name))
+        LEVELS.into_iter().find_map(|level| self.at(level, name))
     }
 
-    /// The levels in order of precedence.
-    fn levels(&self) -> [(&'a BrokerConfigs, Source); 3] {
-        [
-            (self.broker, Source::DynamicBroker),
-            (self.cluster, Source::DynamicDefaultBroker),
-            (self.statics.values(), Source::Static),
-        ]
+    /// The value of the broker key `name` at one of [`LEVELS`].
+    fn at(&self, level: Source, name: &str) -> Option<&'a SettingValue> {
+        match level {
+            Source::DynamicBroker => self.broker.get(name),
+            Source::DynamicDefaultBroker => self.cluster.get(name),
+            _ => self.majority.value(name, self.statics),
+        }
+    }
+
+    /// These layers without the dynamic settings.
+    pub(super) fn without_dynamic(&self) -> Self {
+        Self {
+            majority: self.majority,
+            ..Self::of_statics(self.statics)
+        }
     }
 
     /// Returns the effective value of the topic key `name`, in that key's unit.
@@ -131,9 +151,9 @@ impl<'a> Layers<'a> {
 
     /// Returns a topic key's default from the broker settings, in the topic key's unit.
     fn broker_default(&self, key: &'static Key) -> Option<SourcedValue> {
-        self.levels().into_iter().find_map(|(configs, source)| {
+        LEVELS.into_iter().find_map(|source| {
             key.synonyms.iter().find_map(|synonym| {
-                let value = converted(configs.get(synonym.key)?.shown(), *synonym);
+                let value = converted(self.at(source, synonym.key)?.shown(), *synonym);
                 Some(SourcedValue {
                     key: key.name,
                     value,
@@ -151,13 +171,8 @@ impl<'a> Layers<'a> {
             value: value.to_owned(),
             source,
         };
-        let mut chain: Vec<SourcedValue> = self
-            .levels()
-            .into_iter()
-            .filter_map(|(configs, source)| {
-                configs.get(key.name).map(|value| at(value.shown(), source))
-            })
-            .collect();
+        let given = |source| Some(at(self.at(source, key.name)?.shown(), source));
+        let mut chain = Vec::from_iter(LEVELS.into_iter().filter_map(given));
         let derived = self.derived_default(key).map(|it| it.to_string());
         let default = derived.or_else(|| key.default.map(str::to_owned));
         chain.extend(default.map(|value| at(&value, Source::Default)));

@@ -22,6 +22,7 @@ mod level_keys;
 mod listener;
 mod listener_keys;
 mod listener_settings;
+mod majority;
 mod memory_budget;
 mod memory_keys;
 mod metrics_keys;
@@ -61,6 +62,7 @@ pub use listener::{
 };
 pub use listener_keys::LISTENER_KEYS;
 pub use listener_settings::{ListenerError, ListenerSettings};
+pub use majority::{BUDGET_SETTING, MajorityDefaults};
 pub use memory_budget::{Machine, MemoryPart, MemoryUse};
 pub use memory_keys::MemorySettings;
 pub use metrics_keys::{MetricsDetail, MetricsSettings};

@@ -221,9 +221,9 @@ fn precedence_is_topic_then_broker_then_cluster_then_file() {
         (BrokerConfigs::new(), BrokerConfigs::new(), Configs::new());
     let effective = |cluster: &BrokerConfigs, broker: &BrokerConfigs, topic: &Configs| {
         let layers = Layers {
-            statics: &statics,
             cluster,
             broker,
+            ..Layers::of_statics(&statics)
         };
         let value = layers.topic_value("retention.ms", topic);
         (value.value, value.source)

@@ -293,7 +293,7 @@ pub struct CleanerSettings {
     pub map_bytes_max: u64,
 }
 
-/// The settings of the MQTT front end, fixed at startup.
+/// The settings of the MQTT front end. All but `expiry_s_max` are fixed at startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MqttSettings {
     /// `mqtt.client.id.header`.
@@ -519,7 +519,7 @@ impl Layers<'_> {
                 .map(|it| it.value)
                 .unwrap_or_default(),
             retention_budget_bytes: self
-                .broker_value("mqtt.retention.bytes")
+                .broker_value(super::BUDGET_SETTING)
                 .map(|it| it.value.parse().unwrap_or(u64::MAX)),
             mqtt_delete_retention_ms,
             mqtt_has_presence: flag("mqtt.presence.enable"),

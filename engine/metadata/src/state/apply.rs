@@ -189,6 +189,9 @@ impl MetadataState {
             MetadataRecord::BrokerRegistered { broker } => {
                 self.brokers.insert(broker.id, Arc::clone(broker));
             }
+            MetadataRecord::DeletionInputsReported { broker, inputs } => {
+                self.deletion_reports.set(*broker, Some(inputs));
+            }
             MetadataRecord::BrokerChanged {
                 broker: id,
                 fenced,
@@ -242,6 +245,7 @@ impl MetadataState {
                 let unknown = Inconsistent::UnknownBroker { broker: *broker };
                 self.brokers.remove(broker).ok_or(unknown)?;
                 self.disk_problems.remove(broker);
+                self.deletion_reports.set(*broker, None);
             }
             MetadataRecord::SegmentsSealed {
                 id,
@@ -293,6 +297,7 @@ impl MetadataState {
             let broker = Arc::clone(broker);
             MetadataRecord::BrokerRegistered { broker }
         }));
+        records.extend(self.deletion_reports.records());
         records.extend(self.disk_problems.iter().map(|(&broker, &problem)| {
             let problem = Some(problem);
             MetadataRecord::DiskChanged { broker, problem }

@@ -21,6 +21,8 @@ pub struct Registration {
     /// The incarnations recorded in the data directory, which should include the last registered
     /// one. Empty if unknown.
     pub earlier_incarnations: Vec<u64>,
+    /// Its settings file, volume and clock.
+    pub deletion_inputs: Arc<highwater_types::DeletionInputs>,
 }
 
 impl Registration {

@@ -7,6 +7,7 @@ mod budget;
 mod capacity;
 mod configs;
 mod create;
+mod deletion_inputs;
 mod elect;
 mod error;
 mod group_configs;
@@ -77,6 +78,7 @@ pub struct MetadataState {
     cluster_id: Option<Arc<str>>,
     level: ClusterLevel,
     has_testing_marker: bool,
+    deletion_reports: deletion_inputs::DeletionReports,
     mock_key: Option<MockKey>,
     recovery_id: RecoveryId,
     topics: BTreeMap<Arc<str>, Arc<Topic>>,
@@ -256,6 +258,7 @@ impl MetadataState {
     pub fn layers<'a>(&'a self, broker: BrokerId, statics: &'a StaticSettings) -> Layers<'a> {
         Layers {
             statics,
+            majority: self.majority_defaults(),
             cluster: &self.cluster_configs,
             broker: self.broker_configs(broker),
         }

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use highwater_sasl::MockKey;
 use highwater_types::{
-    BackupState, BrokerId, ClusterLevel, DiskProblem, Endpoint, LeaderEpoch, LevelRange, Offset,
-    Principal, Release, SealedSegment, StoreToken, Tier, TopicId, TopicIdPartition,
+    BackupState, BrokerId, ClusterLevel, DeletionInputs, DiskProblem, Endpoint, LeaderEpoch,
+    LevelRange, Offset, Principal, Release, SealedSegment, StoreToken, Tier, TopicId,
+    TopicIdPartition,
 };
 
 use crate::acl::{Acl, Author};
@@ -122,6 +123,13 @@ pub enum MetadataRecord {
     BrokerRegistered {
         /// The broker, whole.
         broker: Arc<BrokerState>,
+    },
+    /// A broker that registered reported what its decisions to delete data would rest on.
+    DeletionInputsReported {
+        /// The broker.
+        broker: BrokerId,
+        /// Its report, which replaces any earlier one.
+        inputs: Arc<DeletionInputs>,
     },
     /// A broker was fenced or unfenced, or its `leaving` flag changed.
     BrokerChanged {
@@ -253,6 +261,7 @@ impl MetadataRecord {
             | Self::MappingChanged { .. } => true,
             Self::AclChanged { .. } | Self::CredentialChanged { .. } => true,
             Self::BrokerRegistered { .. }
+            | Self::DeletionInputsReported { .. }
             | Self::BrokerChanged { .. }
             | Self::LevelChanged { .. }
             | Self::RebalanceChanged { .. }

@@ -64,6 +64,8 @@ impl MetadataState {
         self.next_producer_id = self.next_producer_id.saturating_add(SKIPPED_PRODUCER_IDS);
         // A rebalance was planned for other brokers, and may be removing a survivor.
         self.rebalance = None;
+        // The survivors report again, and the lost brokers must not outvote them.
+        self.deletion_reports = Default::default();
         for id in survivors {
             self.decommissioned.remove(id);
             let unregistered = || Arc::new(BrokerState::started(*id, NO_INCARNATION));

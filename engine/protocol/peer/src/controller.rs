@@ -2,8 +2,8 @@
 
 use highwater_codec::{encoded, tagged};
 use highwater_types::{
-    BrokerId, DiskProblem, Endpoint, IsrChange, LeaderEpoch, LevelRange, LogEndReport, Release,
-    SealedReport, TopicIdPartition,
+    BrokerId, DeletionInputs, DiskProblem, Endpoint, IsrChange, LeaderEpoch, LevelRange,
+    LogEndReport, Release, SealedReport, TopicIdPartition,
 };
 
 use crate::message;
@@ -29,7 +29,7 @@ message! {
     /// Registers a broker's incarnation and addresses. Repeated if the controller does not know
     /// that incarnation. The response is the index of the commit, which the broker must apply
     /// before it serves clients. Kafka: BrokerRegistration.
-    key 3, version 1: Registration {
+    key 3, version 2: Registration {
         /// The node id.
         pub node: BrokerId,
         /// The incarnation id.
@@ -50,6 +50,8 @@ message! {
         pub after: Vec<u64>,
         /// The release of this incarnation.
         pub release: Release,
+        /// Its settings file, volume and clock.
+        pub deletion_inputs: DeletionInputs,
     } -> u64;
 
     /// Reports to the controller that a broker is alive, and its metadata progress. Kafka:

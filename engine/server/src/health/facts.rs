@@ -41,6 +41,7 @@ pub(super) struct Facts {
 pub(super) struct ClusterFacts {
     /// Whether no controller has been heard from recently. The other fields may then be stale.
     pub lacks_controller: bool,
+    pub deletion: super::retention::DeletionFacts,
     /// The number of nodes: registered brokers and members of the quorum.
     pub node_count: usize,
     pub voter_count: usize,

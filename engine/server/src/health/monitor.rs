@@ -42,7 +42,6 @@ pub(crate) struct Monitor {
     mqtt: Arc<MqttFrontend>,
     /// Security settings change only with a restart.
     security_digests: Vec<(String, u64)>,
-    default_retention_ms: u64,
     pub(super) tls_probe: OnceLock<TlsProbe>,
     /// Counting locks every replica, so the polls of other brokers get the last count.
     offline_replicas: AtomicU64,
@@ -75,7 +74,6 @@ impl Monitor {
             kafka: Arc::clone(kafka),
             mqtt: Arc::clone(mqtt),
             security_digests: security::digests(statics, settings.security.has_authorizer),
-            default_retention_ms: retention::default_ms(statics),
             tls_probe: OnceLock::new(),
             offline_replicas: AtomicU64::new(0),
             responses: Lock::default(),
@@ -154,6 +152,7 @@ impl Monitor {
             let previous = responses.get(&id);
             // Polls can overlap, and end in any order.
             if previous.is_none_or(|it| it.requested_at <= began) {
+                self.broker.peer_clocks().observe(id, health.wall_ms);
                 let health = Arc::new(health);
                 plant!("health-keeps-first-report" => let health =
                     Arc::clone(previous.map_or(&health, |it| &it.health)));
@@ -164,14 +163,6 @@ impl Monitor {
                 };
                 responses.insert(id, response);
             }
-        }
-        let reported = responses.values().map(|it| it.health.default_retention_ms);
-        if let Some(longest) = reported.max() {
-            let is_longer = longest > self.default_retention_ms;
-            self.broker
-                .retention_budget()
-                .peer_retention_ms
-                .store(if is_longer { longest } else { 0 }, Ordering::Relaxed);
         }
     }
 
@@ -220,6 +211,7 @@ impl Monitor {
             interval_ms: self.broker.settings().remote.backup_interval_ms,
             now_ms: self.broker.runtime().wall_ms(),
         };
+        cluster.deletion = retention::DeletionFacts::of(&state, self.broker.peer_clocks());
         let own = BrokerFacts::of(&self.broker);
         plant!("health-ignores-isolation" => cluster.lacks_controller = false);
         plant!("health-ignores-isolation" => let own = BrokerFacts {
@@ -284,7 +276,7 @@ impl Monitor {
             default_replication_factor: settings.default_replication_factor,
             listed_nodes: settings.cluster_nodes.iter().map(|it| it.id).collect(),
             security_digests,
-            default_retention_ms: self.default_retention_ms,
+            wall_ms: self.broker.runtime().wall_ms(),
             tls_problems: self.tls_probe.get().map(tls::codes).unwrap_or_default(),
             reached_limits: limits::reached(&self.broker),
             exceeded_limits: limits::exceeded(&self.broker),

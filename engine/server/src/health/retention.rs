@@ -1,39 +1,65 @@
-//! Compares the default retention in the brokers' startup settings. Whichever broker leads a partition
-//! deletes its records on all replicas.
+//! Names the brokers whose clock, or whose startup settings that delete data, differ from the others'.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
-use highwater_metadata::settings::{Configs, Layers};
-use highwater_metadata::{StaticSettings, Topic};
+use highwater_broker::PeerClocks;
+use highwater_metadata::MetadataState;
+use highwater_types::BrokerId;
 
-use super::facts::Brokers;
+use super::facts::id_list;
 use super::{Report, Status};
 
-/// For how long a topic without settings keeps its records; `u64::MAX` for no limit.
-pub(super) fn default_ms(statics: &StaticSettings) -> u64 {
-    let topic = Topic::with_configs(Configs::new());
-    Layers::of_statics(statics)
-        .topic_settings(&topic)
-        .retention_ms
-        .unwrap_or(u64::MAX)
+/// The brokers that the majority overrules.
+#[derive(Default)]
+pub(super) struct DeletionFacts {
+    /// By setting: the brokers that were started with another value than the one in effect.
+    other_settings: BTreeMap<&'static str, Vec<BrokerId>>,
+    other_clocks: Vec<BrokerId>,
 }
 
-pub(super) fn assess(brokers: &Brokers, report: &mut Report) {
-    let values = BTreeSet::from_iter(brokers.values().map(|it| it.default_retention_ms));
-    if values.len() > 1 {
-        let shorter = brokers
-            .iter()
-            .filter(|(_, it)| Some(&it.default_retention_ms) < values.last());
-        let shorter = Vec::from_iter(shorter.map(|(id, _)| *id));
-        let message = "log.retention.ms or log.cleanup.policy is not the same on all brokers. A broker \
-                       without a value uses the longest retention that the others report. Correct the \
-                       settings files and restart those brokers.";
-        report
-            .add(
-                Status::Warning,
-                "retention_settings_differ",
-                message.to_owned(),
-            )
-            .set_brokers(&shorter);
+impl DeletionFacts {
+    pub(super) fn of(state: &MetadataState, clocks: &PeerClocks) -> Self {
+        let mut other_settings = BTreeMap::<_, Vec<_>>::new();
+        for broker in state.brokers() {
+            let Some(inputs) = state.deletion_inputs(broker.id) else {
+                continue;
+            };
+            for key in state.majority_defaults().differences(&inputs.settings) {
+                other_settings.entry(key).or_default().push(broker.id);
+            }
+        }
+        Self {
+            other_settings,
+            other_clocks: clocks.outliers(),
+        }
+    }
+
+    pub(super) fn assess(&self, report: &mut Report) {
+        if !self.other_settings.is_empty() {
+            let settings = self.other_settings.iter();
+            let settings = settings.map(|(key, ids)| format!("{key} (brokers {})", id_list(ids)));
+            let message = format!(
+                "Settings that delete data are not the same on all brokers: {}. These brokers use the \
+                 value of the others instead of their own. Correct the settings files and restart them.",
+                Vec::from_iter(settings).join("; ")
+            );
+            let mut brokers = Vec::from_iter(self.other_settings.values().flatten().copied());
+            brokers.sort();
+            brokers.dedup();
+            report
+                .add(Status::Warning, "retention_settings_differ", message)
+                .set_brokers(&brokers);
+        }
+        if !self.other_clocks.is_empty() {
+            let message = format!(
+                "A clock differs from those of the other brokers by more than a minute (brokers {}). \
+                 Retention goes no further than the time of the majority, but these brokers give \
+                 MQTT messages wrong timestamps. Check NTP.",
+                id_list(&self.other_clocks)
+            );
+            report
+                .add(Status::Warning, "clocks_differ", message)
+                .set_brokers(&self.other_clocks);
+        }
     }
 }

@@ -7,7 +7,7 @@ use highwater_types::BrokerId;
 
 use super::Status::{self, Degraded, Down, Warning};
 use super::facts::{Affected, BrokerFacts, ClusterFacts, Facts, VOTERS_MIN, id_list};
-use super::{Report, dead_letters, limits, remote, retention, security, tls, unmappable};
+use super::{Report, dead_letters, limits, remote, security, tls, unmappable};
 use crate::peer::BrokerHealth;
 
 /// Whether a broker serves clients. Problems of other brokers or of single partitions do not count:
@@ -93,7 +93,7 @@ pub(super) fn assess(facts: &Facts) -> Report {
         facts.cluster.backups.assess(&mut report);
     }
     assess_disks(facts, &mut report);
-    retention::assess(&facts.brokers, &mut report);
+    facts.cluster.deletion.assess(&mut report);
     limits::assess(&facts.brokers, &mut report);
     tls::assess(&facts.brokers, &mut report);
     dead_letters::assess(&facts.topics, &mut report);

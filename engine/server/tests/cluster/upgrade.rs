@@ -333,6 +333,7 @@ fn an_old_release_cannot_register() {
             clean: true,
             is_unverified: false,
             after: Vec::new(),
+            deletion_inputs: Default::default(),
         };
         assert_eq!(
             call_broker(&brokers[0], request).await,

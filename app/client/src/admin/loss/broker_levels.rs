@@ -62,9 +62,9 @@ impl BrokerLevels {
 
     pub(super) fn layers(&self) -> Layers<'_> {
         Layers {
-            statics: &self.statics,
             cluster: &self.cluster,
             broker: &self.broker,
+            ..Layers::of_statics(&self.statics)
         }
     }
 

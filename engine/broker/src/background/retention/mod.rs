@@ -13,15 +13,14 @@ mod reporter;
 mod usage;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use highwater_metadata::TopicSettings;
-use highwater_metadata::settings::Source;
+use highwater_metadata::settings::Layers;
 use highwater_partition::{Partition, Pressure};
 use highwater_runtime::task::timeout;
 use highwater_runtime::{LogLimiter, info};
-use highwater_types::{LeaderEpoch, Offset};
+use highwater_types::{LeaderEpoch, Offset, TopicIdPartition};
 
 use self::budget::BudgetPlanner;
 use self::plan::{Cause, Input, TierInput, plan};
@@ -59,32 +58,35 @@ pub(crate) fn snapshot(
         })
     });
     let (start, segments) = partition.with_log(|log| (log.start(), log.segments().collect()));
+    let among_replicas = settings_among_replicas(ctx, key);
+    let settings = among_replicas.as_ref().unwrap_or(settings);
     Input {
         start,
         segments,
         bytes_max: settings.retention_bytes,
-        expiry_ms: settings
-            .retention_ms
-            .map(|ms| ms.max(peer_retention_ms(ctx, partition)))
-            .map(|ms| ctx.runtime.wall_ms().saturating_sub_unsigned(ms)),
+        expiry_ms: settings.retention_ms.map(|ms| {
+            ctx.peer_clocks
+                .deletion_time_ms()
+                .saturating_sub_unsigned(ms)
+        }),
         needed_from: ctx.frontends.retention_limit(key),
         tier,
         ..Input::default()
     }
 }
 
-/// A broker whose settings file lacks the retention of the others must not delete their replicas' records.
-fn peer_retention_ms(ctx: &BrokerContext, partition: &Partition) -> u64 {
-    let ms = ctx.budget.peer_retention_ms.load(Ordering::Relaxed);
+/// The settings of a partition's topic by the majority of its replicas, if the brokers' defaults differ.
+fn settings_among_replicas(ctx: &BrokerContext, key: TopicIdPartition) -> Option<TopicSettings> {
     let state = ctx.metadata.state();
-    let layers = state.layers(ctx.metadata.broker(), ctx.metadata.statics());
-    let topic = state
-        .topic_by_id(partition.topic_id())
-        .filter(|it| ms > 0 && !it.internal);
-    let is_unset = topic.is_some_and(|it| {
-        layers.topic_value("retention.ms", &it.configs).source == Source::Default
-    });
-    if is_unset { ms } else { 0 }
+    if state.majority_defaults().is_empty() {
+        return None;
+    }
+    let majority = state.majority_defaults_of(&state.partition_by_id(key)?.replicas);
+    let layers = Layers {
+        majority: &majority,
+        ..state.layers(ctx.metadata.broker(), ctx.metadata.statics())
+    };
+    Some(layers.topic_settings(state.topic_by_id(key.topic)?))
 }
 
 impl Retention {

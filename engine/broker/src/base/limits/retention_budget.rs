@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use highwater_metadata::settings::BrokerSettings;
@@ -26,9 +25,6 @@ pub struct RetentionBudget {
     pub limit_awaited: Arc<ReadySet>,
     /// Notified while a deletion will have to wait for [`RetentionBudget::set_inspected`].
     pub inspection_due: Arc<ReadySet>,
-    /// The longest default `retention.ms` in the other brokers' startup settings, if it exceeds this
-    /// broker's, or else 0. It applies where this broker has no value.
-    pub peer_retention_ms: AtomicU64,
     pub(crate) state: Lock<BudgetState>,
 }
 
@@ -53,11 +49,7 @@ impl RetentionBudget {
 
     /// The budget that follows from the size of the volume. Costs a system call.
     pub(crate) fn default_bytes(runtime: &Runtime) -> Option<u64> {
-        // A file system without a limit may report the size 0.
-        let total = runtime.limits()?.total_bytes;
-        (1..u64::MAX)
-            .contains(&total)
-            .then_some(total / VOLUME_DIVISOR)
+        Some(volume_bytes(runtime)? / VOLUME_DIVISOR)
     }
 
     /// The bytes on this broker that count against the budget.
@@ -100,4 +92,10 @@ impl RetentionBudget {
     pub(crate) fn wake(&self) {
         self.changed.notify(TopicIdPartition::new(TopicId::NONE, 0));
     }
+}
+
+/// The size of the data directory's file system, if it is known. Costs a system call.
+pub(crate) fn volume_bytes(runtime: &Runtime) -> Option<u64> {
+    // A file system without a limit may report the size 0.
+    Some(runtime.limits()?.total_bytes).filter(|total| (1..u64::MAX).contains(total))
 }

@@ -80,6 +80,7 @@ impl Controller {
             clean: asked.clean,
             is_unverified: asked.is_unverified,
             earlier_incarnations: asked.after,
+            deletion_inputs: asked.deletion_inputs.into(),
         };
         // A registered broker that is not a quorum member would never receive metadata.
         if let Err(error) = ensure_member(ctx, asked.node).await {

@@ -9,10 +9,11 @@ use highwater_metadata::state::Registration as Registered;
 use highwater_protocol_peer::{Heartbeat, HeartbeatAck, PeerRejection, Registration, Response};
 use highwater_runtime::task::{select_biased, timeout};
 use highwater_runtime::{LogLimiter, error, warn};
-use highwater_types::Release;
+use highwater_types::{DeletionInputs, Release};
 
 use crate::base::config::ClusterConfig;
 use crate::base::context::BrokerContext;
+use crate::base::limits::retention_budget::volume_bytes;
 use crate::base::peer::Probe;
 use crate::control::controller::Controller;
 use crate::control::controller_client::{
@@ -90,6 +91,7 @@ impl Membership {
             // The metadata is in the same data directory, so an old copy of one is an old copy of
             // both.
             earlier_incarnations: Vec::new(),
+            deletion_inputs: self.deletion_inputs().into(),
         };
         let start = registration.broker.incarnation;
         // If the broker rejoins a cluster, its next incarnation must name this one.
@@ -126,6 +128,15 @@ impl Membership {
         }
     }
 
+    fn deletion_inputs(&self) -> DeletionInputs {
+        let ctx = &self.ctx;
+        DeletionInputs {
+            settings: ctx.metadata.statics().deleting(),
+            volume_bytes: volume_bytes(&ctx.runtime),
+            wall_ms: ctx.runtime.wall_ms(),
+        }
+    }
+
     /// Registers with the controller and waits until this node has applied that commit. Its
     /// metadata has then caught up, so no client is served stale metadata (KIP-631).
     ///
@@ -144,6 +155,7 @@ impl Membership {
             clean,
             is_unverified: !clean || !ctx.data_dir.was_fully_synced(),
             after: ctx.data_dir.incarnations().to_vec(),
+            deletion_inputs: self.deletion_inputs(),
         };
         self.client
             .retry_disk_write(|| ctx.data_dir.add_incarnation(registration.incarnation))

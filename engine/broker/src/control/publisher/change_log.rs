@@ -115,6 +115,7 @@ impl MetadataPublisher {
             | MetadataRecord::GracePeriodGranted { .. }
             | MetadataRecord::ProducerIdsAllocated { .. }
             | MetadataRecord::BrokerRegistered { .. }
+            | MetadataRecord::DeletionInputsReported { .. }
             | MetadataRecord::BrokerChanged { .. }
             | MetadataRecord::RebalanceChanged { .. }
             | MetadataRecord::DecommissionChanged { .. }

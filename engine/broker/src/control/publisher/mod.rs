@@ -41,6 +41,8 @@ pub(crate) struct MetadataPublisher {
     no_effect_log: NoEffectLog,
     mismatch_log: MismatchLog,
     level_writer: LevelWriter,
+    /// Those with which the settings were last applied.
+    majority_defaults: Lock<highwater_metadata::settings::MajorityDefaults>,
 }
 
 impl MetadataPublisher {
@@ -61,6 +63,7 @@ impl MetadataPublisher {
             no_effect_log: NoEffectLog::default(),
             mismatch_log: MismatchLog::default(),
             level_writer: LevelWriter::default(),
+            majority_defaults: Lock::default(),
         })
     }
 

@@ -62,6 +62,7 @@ impl MetadataPublisher {
                 | MetadataRecord::RebalanceChanged { .. }
                 | MetadataRecord::DecommissionChanged { .. }
                 | MetadataRecord::DiskChanged { .. }
+                | MetadataRecord::DeletionInputsReported { .. }
                 | MetadataRecord::AclChanged { .. }
                 | MetadataRecord::CredentialChanged { .. }
                 | MetadataRecord::UsersInitialized
@@ -92,6 +93,9 @@ impl MetadataPublisher {
             ctx.learn_member_addresses();
             (settings_changed, brokers_came) = (true, true);
         }
+        let state = ctx.metadata.state();
+        settings_changed |= *self.majority_defaults.lock() != *state.majority_defaults();
+        drop(state);
         if settings_changed {
             self.broker_configured();
         }
@@ -290,8 +294,10 @@ impl MetadataPublisher {
     /// Applies changed broker settings, which are the defaults of every topic, too.
     pub(super) fn broker_configured(&self) {
         let ctx = &self.ctx;
-        ctx.reload_settings();
+        // Read first: a commit in between then causes another call.
         let state = ctx.metadata.state();
+        *self.majority_defaults.lock() = state.majority_defaults().clone();
+        ctx.reload_settings();
         let catalog = ctx.catalog();
         let entries = catalog.topics().filter_map(|entry| {
             let topic = state.topic_by_id(entry.id)?;

@@ -391,7 +391,7 @@ async fn admit(
             .limit_keep_alive(hub.ctx.broker.settings().mqtt_keep_alive_s_max)
             .map(Property::ServerKeepAlive),
         options
-            .limit_expiry(hub.ctx.settings.expiry_s_max)
+            .limit_expiry(hub.ctx.broker.settings().mqtt.expiry_s_max)
             .map(Property::SessionExpiryInterval),
         Some(Property::MaximumPacketSize(
             frontend.ctx.settings.packet_bytes_max as u32,

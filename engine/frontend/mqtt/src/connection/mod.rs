@@ -160,7 +160,7 @@ impl Connection {
             receive_maximum: settings.receive_maximum,
             in_flight_max: settings.in_flight_max,
             topic_bytes_max: settings.topic_bytes_max,
-            expiry_s_max: settings.expiry_s_max,
+            expiry_s_max: hub.ctx.broker.settings().mqtt.expiry_s_max,
             queues_qos0: settings.queues_qos0,
         };
         let session = Session::new(

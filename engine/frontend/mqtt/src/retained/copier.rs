@@ -317,7 +317,8 @@ impl RetainedCopier {
         let permit = self.appending.acquire().await;
         self.replay(Offset::ZERO, self.replica.offsets().end)
             .await?;
-        let expired = self.state.lock().index.expired(mono_ms, runtime.wall_ms());
+        let now_ms = self.broker.peer_clocks().deletion_time_ms();
+        let expired = self.state.lock().index.expired(mono_ms, now_ms);
         if expired.is_empty() {
             return None;
         }

@@ -84,6 +84,11 @@ pub(super) fn samples() -> Vec<Sample> {
         clean: true,
         is_unverified: true,
         after: vec![7, 8],
+        deletion_inputs: highwater_types::DeletionInputs {
+            settings: [("k".to_owned(), "v".to_owned())].into(),
+            volume_bytes: Some(3),
+            wall_ms: 4,
+        },
     };
     let join = Join {
         levels: LEVELS,
