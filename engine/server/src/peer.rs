@@ -61,6 +61,8 @@ encoded! {
         pub listed_nodes: Vec<BrokerId>,
         /// The name of each security setting, with a digest of its value.
         pub security_digests: Vec<(String, u64)>,
+        /// Whether its volume has no room for what the other replicas keep in the retention budget.
+        pub exceeds_volume: bool,
         /// Its wall clock, in ms since the Unix epoch.
         pub wall_ms: i64,
         /// The reason codes of the problems with its TLS files.

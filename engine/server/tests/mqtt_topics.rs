@@ -83,33 +83,82 @@ fn health_warns_only_of_matching_unread_messages_and_their_deletion_is_counted()
     });
 }
 
+/// Starts three brokers, each with the volume size of its entry in `volumes`, and fills the log with 400 kB.
+async fn fill_volumes(runtime: &TestRuntime, volumes: [u64; 3], down: Option<u8>) -> TestCluster {
+    let machines = (1..).zip(volumes).map(|(node, bytes)| {
+        let machine = runtime.machine(node);
+        machine.set_volume_bytes(bytes);
+        let settings = [
+            LISTENER,
+            ("default.replication.factor", "3"),
+            ("min.insync.replicas", "2"),
+        ];
+        (machine, NodeConfig::member(node, 3, &settings))
+    });
+    let cluster = TestCluster::start_machines(runtime, machines).await;
+    runtime.sleep(PAUSE).await;
+    let client = &mut connect(&cluster, b'p').await;
+    publish(runtime, client, "telemetry", 1).await;
+    let _down = down.map(|node| cluster.broker(node).machine().kill());
+    for _ in 0..8 {
+        runtime.sleep(PAUSE).await;
+        publish(runtime, client, "telemetry", 50).await;
+    }
+    cluster
+}
+
+/// A volume with a budget of 50 kB, and one that keeps everything.
+const SMALL: u64 = 200_000;
+const LARGE: u64 = 70 << 30;
+
 #[test]
-fn the_smallest_budget_of_all_replicas_applies() {
+fn one_small_volume_deletes_nothing_and_its_broker_stops_replicating() {
     for small in 1..=3 {
         let runtime = TestRuntime::new(1);
         runtime.block_on(async {
-            let config = |node| {
-                let budget = if node == small {
-                    BUDGET
-                } else {
-                    (BUDGET.0, "-1")
-                };
-                NodeConfig::member(
-                    node,
-                    3,
-                    &[LISTENER, budget, ("default.replication.factor", "3")],
-                )
-            };
-            let cluster = TestCluster::start_nodes(&runtime, (1..=3).map(config)).await;
-            runtime.sleep(PAUSE).await;
-            let client = &mut connect(&cluster, b'p').await;
-            runtime.sleep(PAUSE).await;
-            publish(&runtime, client, "telemetry", 400).await;
-            let bytes = log_bytes(&cluster, small);
+            let volumes = [1, 2, 3].map(|node| if node == small { SMALL } else { LARGE });
+            let cluster = fill_volumes(&runtime, volumes, None).await;
+            let large = cluster.broker(small % 3 + 1);
+            let offsets = large
+                .partition_by_name("mqtt.messages", 0)
+                .unwrap()
+                .offsets();
+            assert_eq!((offsets.start.0, offsets.end.0), (0, 401));
+            assert!(log_bytes(&cluster, small) < SMALL, "broker {small}");
             assert!(
-                (25_000..=100_000).contains(&bytes),
-                "{bytes} on broker {small}"
+                large
+                    .server()
+                    .health()
+                    .codes()
+                    .contains(&"volume_too_small")
             );
+
+            // With a budget that fits, the replica returns.
+            let budget = [(BUDGET.0.to_owned(), Some("50000".to_owned()))];
+            let change = highwater_metadata::ConfigsChange::Replace(&budget);
+            let controller = cluster
+                .brokers()
+                .iter()
+                .find(|it| it.metadata().is_controller());
+            let controller = controller.expect("all brokers are up").metadata();
+            controller
+                .alter_broker_configs(None, change, false)
+                .await
+                .unwrap();
+            runtime.sleep(20 * PAUSE).await;
+            assert_eq!(large.server().health().codes(), [""; 0]);
+        });
+    }
+}
+
+#[test]
+fn the_budget_of_a_majority_applies_also_while_one_of_them_is_down() {
+    for down in [None, Some(3)] {
+        let runtime = TestRuntime::new(1);
+        runtime.block_on(async {
+            let cluster = fill_volumes(&runtime, [LARGE, SMALL, SMALL], down).await;
+            let bytes = log_bytes(&cluster, 2);
+            assert!((12_500..=50_000).contains(&bytes), "{bytes}, {down:?} down");
         });
     }
 }

@@ -31,7 +31,10 @@ async fn start(
     let cluster = TestCluster::start_nodes(world, nodes).await;
     world.sleep(SETTLE).await;
     let topic = NewTopic {
-        assignments: vec![(0, replicas.to_vec())],
+        assignments: vec![highwater_metadata::state::Assignment {
+            partition: 0,
+            brokers: replicas.to_vec(),
+        }],
         configs: pairs(configs).collect(),
         ..NewTopic::named("t")
     };

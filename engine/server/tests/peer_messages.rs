@@ -277,6 +277,7 @@ fn health_checks() -> Vec<Vec<Sample>> {
         default_replication_factor: 5,
         listed_nodes: vec![BrokerId(6)],
         security_digests: vec![("s".into(), 7)],
+        exceeds_volume: true,
         wall_ms: 9,
         tls_problems: vec!["t".into()],
         reached_limits: vec!["r".into()],

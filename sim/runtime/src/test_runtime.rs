@@ -9,7 +9,7 @@ use std::time::Duration;
 use highwater_runtime::task::LocalBoxFuture;
 use highwater_runtime::{
     Disk, Kv, KvError, Lock, LogEvent, Net, ObjectError, Objects, ObjectsConfig, Observation, Pool,
-    Runtime, RuntimeBackend,
+    ProcessLimit, ResourceLimits, Runtime, RuntimeBackend,
 };
 use rand_chacha::rand_core::RngCore;
 
@@ -52,6 +52,7 @@ struct Shared {
     marks: BTreeMap<&'static str, u64>,
     log: Vec<LogEvent>,
     wall_step_ms: i64,
+    volume_bytes: Option<u64>,
 }
 
 impl TestRuntime {
@@ -132,6 +133,7 @@ impl TestRuntime {
             marks: BTreeMap::new(),
             log: Vec::new(),
             wall_step_ms: 0,
+            volume_bytes: None,
         };
         let started = executor.now();
         Self::of(Process {
@@ -211,6 +213,11 @@ impl TestRuntime {
         self.process.executor.resume();
     }
 
+    /// Sets the size that this process sees for its volume. The free space is that of the disk.
+    pub fn set_volume_bytes(&self, bytes: u64) {
+        self.process.lock().volume_bytes = Some(bytes);
+    }
+
     /// Steps the wall clock.
     pub fn step_wall_ms(&self, by: i64) {
         self.process.lock().wall_step_ms += by;
@@ -276,6 +283,18 @@ impl Process {
 }
 
 impl RuntimeBackend for Process {
+    fn limits(&self) -> Option<ResourceLimits> {
+        const PLENTY: u64 = 1 << 20;
+        Some(ResourceLimits {
+            total_bytes: self.lock().volume_bytes?,
+            open_files_max: PLENTY,
+            open_files_limit: ProcessLimit::Descriptors(PLENTY),
+            connections_max: PLENTY,
+            free_bytes: u64::MAX,
+            free_inodes: u64::MAX,
+        })
+    }
+
     fn is_simulated(&self) -> bool {
         true
     }

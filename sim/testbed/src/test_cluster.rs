@@ -44,9 +44,18 @@ impl TestCluster {
         runtime: &TestRuntime,
         configs: impl IntoIterator<Item = NodeConfig>,
     ) -> Self {
-        let starting: Vec<_> = (configs.into_iter().zip(1..))
-            .map(|(config, node)| TestBroker::spawn(&runtime.machine(node), config))
-            .collect();
+        let nodes = configs.into_iter().zip(1..);
+        let machines = nodes.map(|(config, node)| (runtime.machine(node), config));
+        Self::start_machines(runtime, machines).await
+    }
+
+    /// Like [`TestCluster::start_nodes`], on machines that the test has prepared.
+    pub async fn start_machines(
+        runtime: &TestRuntime,
+        machines: impl IntoIterator<Item = (TestRuntime, NodeConfig)>,
+    ) -> Self {
+        let spawn = |(machine, config)| TestBroker::spawn(&machine, config);
+        let starting = Vec::from_iter(machines.into_iter().map(spawn));
         let mut brokers = Vec::new();
         for started in starting {
             brokers.push(started.await.expect("the broker starts"));

@@ -78,7 +78,10 @@ impl IsrUpdater {
                 broker.is_some_and(|broker| !broker.leaving && !broker.fenced)
             };
             let proposal_of = |partition: &Arc<Partition>| {
-                let degraded = state.degraded_replicas(partition.key());
+                let mut degraded = state.degraded_replicas(partition.key());
+                degraded.extend(ctx.budget.followers_without_room(partition.key()));
+                degraded.sort();
+                degraded.dedup();
                 let change = partition.next_isr_change(&degraded, stays)?;
                 Some((Arc::clone(partition), change))
             };
@@ -102,10 +105,14 @@ impl IsrUpdater {
                 // from bouncing between brokers.
                 let is_due = full_at.is_none_or(|at| swept >= at + FULL_PAUSE);
                 let is_full = ctx.disk_space.is_low() && is_due;
-                if is_full {
+                let lacks_budget_room = ctx.budget.exceeds_volume() && is_due;
+                if is_full || lacks_budget_room {
                     full_at = Some(swept);
                 }
-                self.resign_from_unwritable(is_full).await;
+                self.resign_from_unwritable(&|entry| {
+                    is_full || lacks_budget_room && entry.settings.is_in_budget
+                })
+                .await;
                 self.loss_reporter.report_incomplete_replicas().await;
             }
             if !proposals.is_empty() {
@@ -157,7 +164,7 @@ impl IsrUpdater {
     }
 
     /// Resigns from partitions that this broker leads but cannot write to.
-    async fn resign_from_unwritable(&self, is_full: bool) {
+    async fn resign_from_unwritable(&self, is_full: &dyn Fn(&TopicEntry) -> bool) {
         let changes = self.unwritable_resignations(is_full);
         if !changes.is_empty() {
             self.ctx.runtime.mark("partition.unwritable-resigned");
@@ -167,8 +174,8 @@ impl IsrUpdater {
     }
 
     /// Returns resignations for partitions that another live replica can lead: those that could not
-    /// be opened, and with `is_full` all of them.
-    fn unwritable_resignations(&self, is_full: bool) -> Vec<IsrChange> {
+    /// be opened, and all of a topic for which the disk `is_full`.
+    fn unwritable_resignations(&self, is_full: &dyn Fn(&TopicEntry) -> bool) -> Vec<IsrChange> {
         let (state, me) = (self.ctx.metadata.state(), self.ctx.metadata.broker());
         let is_there =
             |id: &BrokerId| *id != me && state.broker(*id).is_some_and(|broker| !broker.fenced);
@@ -181,7 +188,10 @@ impl IsrUpdater {
             here.is_some_and(|one| one.is_leader() && one.status() == Status::Online)
         };
         let mut changes = Vec::new();
-        for entry in catalog.topics().filter(|entry| is_full || lacks_any(entry)) {
+        for entry in catalog
+            .topics()
+            .filter(|entry| is_full(entry) || lacks_any(entry))
+        {
             let known = state.topic_by_id(entry.id);
             let known = known.iter().flat_map(|topic| &topic.partitions);
             for ((hosted, known), partition) in entry.partitions.iter().zip(known).zip(0..) {
@@ -189,7 +199,7 @@ impl IsrUpdater {
                 let mut eligible = known.eligible.iter().filter(|_| is_useless);
                 let has_successor = known.in_sync.iter().any(is_there) || eligible.any(is_there);
                 let others = known.in_sync.iter().filter(|id| **id != me);
-                if known.leader == Some(me) && (is_full || is_useless) && has_successor {
+                if known.leader == Some(me) && (is_full(entry) || is_useless) && has_successor {
                     changes.push(IsrChange {
                         topic: entry.id,
                         partition,

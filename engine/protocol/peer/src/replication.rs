@@ -113,7 +113,7 @@ encoded! {
 
 message! {
     /// Tells a leader what the retention budget of a follower requires.
-    key 24, version 1: ReportBudget(pub Vec<ReplicaBudget>) -> ();
+    key 24, version 2: ReportBudget(pub Vec<ReplicaBudget>) -> ();
 }
 
 encoded! {
@@ -134,5 +134,7 @@ encoded! {
         pub budget_bytes: u64,
         /// Whether publishers must wait until the broker has freed space.
         pub is_throttled: bool,
+        /// Whether the broker has no room for what the other replicas keep, and must leave the ISR.
+        pub exceeds_volume: bool,
     }
 }

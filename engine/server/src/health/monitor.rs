@@ -276,6 +276,7 @@ impl Monitor {
             default_replication_factor: settings.default_replication_factor,
             listed_nodes: settings.cluster_nodes.iter().map(|it| it.id).collect(),
             security_digests,
+            exceeds_volume: self.broker.retention_budget().exceeds_volume(),
             wall_ms: self.broker.runtime().wall_ms(),
             tls_problems: self.tls_probe.get().map(tls::codes).unwrap_or_default(),
             reached_limits: limits::reached(&self.broker),

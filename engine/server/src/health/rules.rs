@@ -255,6 +255,14 @@ fn assess_broker(id: BrokerId, health: &BrokerHealth, report: &mut Report) {
         );
         degraded("mqtt_backlog_at_risk", message);
     }
+    if health.exceeds_volume {
+        let message = format!(
+            "The volume of broker {id} is too small for the MQTT messages that the other replicas keep, \
+             so it no longer replicates them. Check that the right volume is mounted, enlarge it, or \
+             lower mqtt.retention.bytes on all brokers."
+        );
+        degraded("volume_too_small", message);
+    }
     if health.offline_replicas > 0 {
         let subject = counted(health.offline_replicas, "replica");
         let message = format!("{subject} offline on broker {id}. Its log has the cause.");

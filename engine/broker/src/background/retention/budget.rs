@@ -4,23 +4,26 @@
 //!  appends --> measure the local replicas --> plan --+--> leader: roll, and pass the offset to retention
 //!                                                    '--> follower: report to the leader
 //! ```
-//! A leader applies the strictest plan of all replicas, so the smallest volume decides.
+//! A leader applies the strictest plan of all replicas, and no replica plans with a smaller budget
+//! than a majority has.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use highwater_metadata::TopicSettings;
 use highwater_partition::{Partition, Pressure};
 use highwater_protocol_peer::ReplicaBudget;
+use highwater_runtime::warn;
 use highwater_types::{BrokerId, LeaderEpoch, Offset, TopicIdPartition};
 
 use super::reporter::{BudgetReporter, REPORT_LIFETIME};
 use super::usage::{LogUsage, deletions};
 use crate::base::context::BrokerContext;
 use crate::base::limits::disk_space::FREE_BYTES_LARGE_SESSIONS_MIN;
-use crate::base::limits::retention_budget::{BudgetState, RetentionBudget};
+use crate::base::limits::retention_budget::{BudgetState, RetentionBudget, volume_bytes};
 use crate::replicas::key_index::KeyIndex;
 
 /// The bounds of the time between two rounds.
@@ -33,6 +36,8 @@ const THROTTLED_PAUSE: Duration = Duration::from_millis(20);
 const THROTTLE_FREE_BYTES: u64 = 160 << 20;
 /// How long a deletion waits for [`RetentionBudget::set_inspected`].
 const INSPECTION_TIMEOUT: Duration = Duration::from_secs(3);
+/// Under the larger budget of the other replicas, the topics in it may take the volume divided by this.
+const VOLUME_SHARE_DIVISOR: u64 = 2;
 /// Event topics get what the others leave of the budget, and at least the budget divided by this.
 const EVENTS_DIVISOR: u64 = 8;
 /// The front ends' compacted topics get the budget divided by this, in addition to it.
@@ -109,7 +114,14 @@ impl BudgetPlanner {
     pub(super) fn round(&mut self) -> OverBudget {
         let ctx = Arc::clone(&self.ctx);
         let catalog = ctx.catalog();
-        self.budget = RetentionBudget::bytes(&ctx.runtime, &ctx.settings());
+        let own_budget = RetentionBudget::bytes(&ctx.runtime, &ctx.settings());
+        let topics = catalog.topics().filter(|it| it.settings.is_in_budget);
+        let keys = topics
+            .flat_map(|it| it.online_partitions())
+            .map(|it| it.key());
+        let (state, me) = (ctx.metadata.state(), ctx.metadata.broker());
+        self.budget = own_budget.map(|own| RetentionBudget::among_replicas(&state, me, own, keys));
+        drop(state);
         // A leader without a limit still applies the budgets of its followers.
         let has_reports = !ctx.budget.state.lock().reports.is_empty();
         let topics = catalog
@@ -124,6 +136,7 @@ impl BudgetPlanner {
             keys.filter_map(|it| catalog.with_key(it))
                 .for_each(|it| it.set_retention_pressure(Pressure::Low));
             self.is_throttled = false;
+            self.set_exceeds_volume(false);
             *ctx.budget.state.lock() = BudgetState::default();
             return OverBudget::new();
         };
@@ -148,6 +161,13 @@ impl BudgetPlanner {
         }));
         trimmed.extend(events);
         ctx.budget.state.lock().used_bytes = used_bytes + event_bytes;
+        let is_too_large = |volume| used_bytes + event_bytes > volume / VOLUME_SHARE_DIVISOR;
+        let exceeds_volume =
+            self.budget > own_budget && volume_bytes(&ctx.runtime).is_some_and(is_too_large);
+        self.set_exceeds_volume(exceeds_volume);
+        plans
+            .iter_mut()
+            .for_each(|it| it.exceeds_volume = exceeds_volume);
         // The other tiered topics have a budget of their own, so that they displace no MQTT messages.
         if !tiered.is_empty()
             && let Some(budget) = RetentionBudget::default_bytes(&ctx.runtime)
@@ -182,6 +202,19 @@ impl BudgetPlanner {
         self.apply(all, trimmed_count)
     }
 
+    fn set_exceeds_volume(&self, exceeds: bool) {
+        let ctx = &self.ctx;
+        if !ctx.budget.exceeds_volume.swap(exceeds, Ordering::Relaxed) && exceeds {
+            warn!(
+                ctx.runtime,
+                "MQTT's topics take half of this volume, because the other brokers have a larger \
+                 retention budget. Giving up their leaderships, leaving their ISRs and no longer \
+                 fetching them. Check that the right volume is mounted, enlarge it, or lower \
+                 mqtt.retention.bytes on all brokers"
+            );
+        }
+    }
+
     /// Rolls the leaders among `plans` and reports the followers. Only the first `trimmed_count` lose
     /// segments.
     fn apply<'a>(
@@ -198,7 +231,7 @@ impl BudgetPlanner {
         for (at, (partition, own)) in plans.enumerate() {
             partition.subscribe(&ctx.budget.changed);
             let Some(plan) = self.with_reports(partition, own) else {
-                followed.extend((own.budget_bytes < u64::MAX).then_some(own));
+                followed.extend((own.budget_bytes < u64::MAX || own.exceeds_volume).then_some(own));
                 continue;
             };
             if ctx.disk_space.allows_idle_rolls() {
@@ -457,5 +490,6 @@ fn roll_plan(
         segment_bytes,
         budget_bytes,
         is_throttled: false,
+        exceeds_volume: false,
     }
 }

@@ -2,13 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use highwater_metadata::MetadataState;
 use highwater_metadata::settings::BrokerSettings;
 use highwater_partition::ReadySet;
 use highwater_protocol_peer::ReplicaBudget;
 use highwater_runtime::{Lock, Runtime};
-use highwater_types::{BrokerId, Offset, TopicId, TopicIdPartition};
+use highwater_types::{BrokerId, Offset, TopicId, TopicIdPartition, majority_limit};
 
 /// The default budget is the size of the volume divided by this. The rest is for Kafka's topics,
 /// the internal topics, the journal, temporary files and the free-space watermarks.
@@ -25,6 +27,7 @@ pub struct RetentionBudget {
     pub limit_awaited: Arc<ReadySet>,
     /// Notified while a deletion will have to wait for [`RetentionBudget::set_inspected`].
     pub inspection_due: Arc<ReadySet>,
+    pub(crate) exceeds_volume: AtomicBool,
     pub(crate) state: Lock<BudgetState>,
 }
 
@@ -45,6 +48,45 @@ impl RetentionBudget {
             Some(bytes) => (bytes < u64::MAX).then_some(bytes),
             None => Self::default_bytes(runtime),
         }
+    }
+
+    /// The budget by which broker `me` plans, if its own is `own`; `u64::MAX` for no limit.
+    ///
+    /// Its plan deletes on all replicas. So it is no less than the budget of a majority of the
+    /// replicas, for each of the partitions `keys`. Another broker counts with its last registration.
+    pub(crate) fn among_replicas(
+        state: &MetadataState,
+        me: BrokerId,
+        own: u64,
+        keys: impl Iterator<Item = TopicIdPartition>,
+    ) -> u64 {
+        let budget_of = |id: &BrokerId| {
+            let Some(inputs) = state.deletion_inputs(*id).filter(|_| *id != me) else {
+                return own;
+            };
+            let default = inputs.volume_bytes.map(|bytes| bytes / VOLUME_DIVISOR);
+            state.budget_setting(*id).or(default).unwrap_or(u64::MAX)
+        };
+        let partitions = keys.filter_map(|key| state.partition_by_id(key));
+        let majorities =
+            partitions.filter_map(|it| majority_limit(it.replicas.iter().map(budget_of)));
+        majorities.fold(own, u64::max)
+    }
+
+    /// Whether the other replicas keep more than this broker's volume can take beside its other
+    /// data. Its replicas in the budget then give up leadership, leave the ISR and stop fetching.
+    pub fn exceeds_volume(&self) -> bool {
+        self.exceeds_volume.load(Ordering::Relaxed)
+    }
+
+    /// The followers of `partition` that report [`RetentionBudget::exceeds_volume`].
+    pub(crate) fn followers_without_room(&self, partition: TopicIdPartition) -> Vec<BrokerId> {
+        let state = self.state.lock();
+        let reports = state
+            .reports
+            .range((partition, BrokerId(0))..=(partition, BrokerId(u32::MAX)));
+        let without_room = reports.filter(|(_, (report, _))| report.exceeds_volume);
+        without_room.map(|((_, follower), _)| *follower).collect()
     }
 
     /// The budget that follows from the size of the volume. Costs a system call.

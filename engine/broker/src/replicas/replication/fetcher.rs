@@ -23,6 +23,9 @@ use crate::base::context::BrokerContext;
 use crate::base::peer::Link;
 use crate::replicas::replication::throttle::ReplicationThrottle;
 
+/// How often a replica for which the volume has no room checks that again.
+const ROOM_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The maximum record bytes per fetch, and the lower bound to which that shrinks on a slow link.
 const FETCH_BYTES: u32 = 4 << 20;
 const FETCH_BYTES_MIN: u32 = 64 << 10;
@@ -220,6 +223,18 @@ impl ReplicaFetchers {
             followed.insert(key);
             if let Some(partition) = partition.filter(|it| it.awaits_packer()) {
                 partition.refetch_after(PACKER_POLL_INTERVAL);
+                continue;
+            }
+            let is_in_budget = || {
+                catalog
+                    .with_id(key.topic)
+                    .is_some_and(|it| it.settings.is_in_budget)
+            };
+            // In the ISR it must go on: the leader keeps it there only if no other replica can replace it.
+            if self.ctx.budget.exceeds_volume()
+                && let Some(partition) = partition.filter(|it| is_in_budget() && !it.is_in_sync())
+            {
+                partition.refetch_after(ROOM_POLL_INTERVAL);
                 continue;
             }
             // A partition has no position while it recovers from a disk error or fsyncs a truncation or

@@ -246,6 +246,7 @@ pub(super) fn samples() -> Vec<Sample> {
         warn_before: end,
         segment_bytes: 1024,
         budget_bytes: 8192,
+        exceeds_volume: true,
         is_throttled: true,
     };
     let rejections = vec![
