@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use highwater_sim_runtime::{SimRng, Tear, chance};
-use highwater_types::ClusterLevel;
+use highwater_types::{ClusterLevel, LevelRange};
 use serde::{Deserialize, Serialize};
 
 use super::fault::draw_tear;
@@ -16,6 +16,9 @@ pub(crate) const OLD: ClusterLevel = ClusterLevel::LATEST;
 
 /// The highest level of the new release, which only tests have.
 pub(crate) const NEW: ClusterLevel = ClusterLevel::TESTING;
+
+/// The levels of the offline tools, which are those of the new release.
+pub(crate) const TOOL_LEVELS: LevelRange = LevelRange::up_to(NEW);
 
 /// The broker setting that selects the release.
 pub(crate) const LEVEL_MAX_KEY: &str = "testing.cluster.level.max";

@@ -5,12 +5,13 @@ use std::time::Duration;
 use highwater_metadata::settings::{BACKUP_STORE_KEYS, ENCRYPTION_KEY, SettingValue};
 use highwater_recovery::RestoreOptions;
 use highwater_runtime::ObjectsConfig;
-use highwater_types::{BrokerId, LevelRange};
+use highwater_types::BrokerId;
 use serde::{Deserialize, Serialize};
 
 use super::Plan;
 use super::topic::TopicPlan;
 use crate::keys::{Within, ms};
+use crate::plan::release::TOOL_LEVELS;
 
 /// What a run does with the object store, and how that fails.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -66,7 +67,7 @@ impl Plan {
             is_drill: false,
             salvages: false,
             checks_space: true,
-            supported: LevelRange::RELEASED,
+            supported: TOOL_LEVELS,
         }
     }
 

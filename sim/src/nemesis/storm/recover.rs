@@ -11,7 +11,7 @@ use highwater_metadata::{MetadataState, read_state_prefix};
 use highwater_recovery::{Inventory, Plan, RecoveryError, Survivor, plan_recovery, recover};
 use highwater_runtime::{Lock, Runtime};
 use highwater_sim_runtime::Tear;
-use highwater_types::{LevelRange, Offset, TopicIdPartition};
+use highwater_types::{Offset, TopicIdPartition};
 
 use super::ClusterNemesis;
 use crate::cluster::{Node, Status};
@@ -19,6 +19,7 @@ use crate::exec;
 use crate::exec::Machine;
 use crate::history::Failure;
 use crate::nemesis::{lose_power, restart};
+use crate::plan::release::TOOL_LEVELS;
 use crate::plan::{Step, Target};
 
 const COMPLETES: &str = "cluster recovery: the command completes, and the survivors start";
@@ -142,7 +143,7 @@ impl ClusterNemesis {
         let mut members = lost.to_vec();
         members.retain(|it| {
             // The disk handle of the process that lost power reads nothing.
-            let state = read_state_prefix(it.new_process().disk(), LevelRange::RELEASED);
+            let state = read_state_prefix(it.new_process().disk(), TOOL_LEVELS);
             it.disk().kill();
             state.has_cluster_id()
         });
@@ -223,7 +224,7 @@ async fn command(
     with: Option<Vec<Inventory>>,
     crashing: Option<&Node>,
 ) -> Result<Plan, RecoveryError> {
-    let local = vec![Survivor::open(runtime.clone(), LevelRange::RELEASED).await?];
+    let local = vec![Survivor::open(runtime.clone(), TOOL_LEVELS).await?];
     let plan = plan_recovery(&local, with.clone().unwrap_or_default())?;
     if let Some(node) = crashing {
         node.disk()

@@ -11,7 +11,7 @@ use highwater_recovery::{
 use highwater_runtime::Lock;
 use highwater_server::Server;
 use highwater_sim_runtime::SimNet;
-use highwater_types::{BrokerId, ClusterLevel, LevelRange};
+use highwater_types::BrokerId;
 
 use super::ClusterNemesis;
 use crate::cluster::{Node, Status, process};
@@ -19,6 +19,7 @@ use crate::exec;
 use crate::exec::{Machine, VirtualTime};
 use crate::history::Failure;
 use crate::nemesis::restart;
+use crate::plan::release::{NEW, OLD, TOOL_LEVELS};
 use crate::plan::{Origin, Step};
 use crate::trace::Trace;
 
@@ -147,7 +148,7 @@ async fn prepare_and_start(
     match origin {
         Origin::Copy => {}
         Origin::Recovery => {
-            let local = vec![Survivor::open(runtime.clone(), LevelRange::RELEASED).await?];
+            let local = vec![Survivor::open(runtime.clone(), TOOL_LEVELS).await?];
             let plan = plan_recovery(&local, Vec::new())?;
             let checked = check_stopped(&runtime, &plan, &[]).await;
             if !matches!(checked, Err(RecoveryError::NodeRunning(..))) {
@@ -165,6 +166,7 @@ async fn prepare_and_start(
             restore(&runtime, &options, &|_, _| true).await?;
         }
     }
-    let config = process::config(node.plan(), node.number(), ClusterLevel::LATEST);
+    let release = if node.plan().upgrades() { NEW } else { OLD };
+    let config = process::config(node.plan(), node.number(), release);
     Ok(Server::start(node.new_process(), config).await?.0)
 }
