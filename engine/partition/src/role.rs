@@ -300,8 +300,8 @@ impl Partition {
         if matches!(state.role, Role::Leading(_)) {
             self.runtime.mark("partition.deposed");
         }
-        state.lost.awaits_comparison |=
-            matches!(state.role, Role::Resigned { .. }) && wanted.awaits_log_end_of(self.me.0);
+        state.lost.awaits_comparison |= matches!(state.role, Role::Resigned { .. })
+            && wanted.awaits_log_end_of(self.me.0, self.runtime.incarnation());
         state.lost.awaits_comparison &= wanted.leader.is_none();
         state.epoch = wanted.leader_epoch;
         state.role = Role::Following(wanted.leader);

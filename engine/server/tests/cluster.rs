@@ -374,6 +374,25 @@ fn the_last_isr_member_returning_with_an_empty_disk_truncates_no_other_replica()
             let broker = started.await.expect("it starts");
             nodes.push(Node { runtime, broker });
         }
+        world.sleep(LIMIT).await;
+        assert_eq!(
+            partition(&nodes[0], "u").leader,
+            None,
+            "the disk may come back"
+        );
+        let mut all = nodes.iter().map(|node| node.broker.metadata());
+        let controller = all
+            .find(|it| it.is_controller())
+            .expect("all voters are up");
+        let id = controller.state().topic("u").expect("it is known").id;
+        let unclean = highwater_metadata::state::Election::Unclean;
+        assert_eq!(
+            controller
+                .elect(&[(id, 0, unclean)])
+                .await
+                .expect("it is committed"),
+            [Ok(())]
+        );
         until(&world, "both replicas have the surviving record", || {
             nodes[1..].iter().all(|node| log_end(node, "u") == 1)
         })

@@ -1,8 +1,9 @@
-//! The clock or the settings file of one broker deletes nothing that the others would keep (ADR 48).
+//! The clock, the volume or the settings file of one broker deletes nothing that the others would keep (ADR 48).
 
 use std::time::Duration;
 
 use highwater_metadata::NewTopic;
+use highwater_metadata::state::Election;
 use highwater_testbed::{KafkaClient, NodeConfig, TestBroker, TestCluster, TestRuntime, batch_of};
 
 use crate::remote::pairs;
@@ -173,4 +174,78 @@ fn brokers_without_a_retention_setting_keep_what_another_keeps() {
             [1, 3]
         );
     });
+}
+
+/// Restarts `broker` on an empty directory. Also returns the machine state that mounts its volume again.
+async fn start_unmounted(
+    world: &TestRuntime,
+    broker: &TestBroker,
+) -> (TestBroker, impl FnOnce(&TestBroker) -> TestRuntime + use<>) {
+    let disk = broker.machine().sim_disk();
+    disk.kill();
+    let volume = disk.image();
+    disk.wipe();
+    let broker = TestBroker::start(&broker.machine().kill(), config(1, 3, "")).await;
+    world.sleep(SETTLE).await;
+    let mount = |broker: &TestBroker| {
+        broker.machine().sim_disk().kill();
+        broker.machine().sim_disk().restore(volume);
+        broker.machine().kill()
+    };
+    (broker, mount)
+}
+
+fn partition_state(broker: &TestBroker) -> highwater_metadata::state::PartitionState {
+    broker.metadata().state().topic("t").unwrap().partitions[0].clone()
+}
+
+#[test]
+fn the_only_replica_is_offline_while_its_volume_is_missing_and_then_has_all_records() {
+    for (seed, restarts) in [(1, 0), (2, 1), (3, 2)] {
+        let world = TestRuntime::new(seed);
+        world.block_on(async {
+            let cluster = start(&world, &[""; 3], &[1], "").await;
+            let (mut broker, mount) = start_unmounted(&world, cluster.broker(1)).await;
+            for _ in 0..restarts {
+                broker = TestBroker::start(&broker.machine().kill(), config(1, 3, "")).await;
+                world.sleep(SETTLE).await;
+            }
+            assert_eq!(partition_state(cluster.broker(2)).leader, None);
+            assert_eq!(named(cluster.broker(2), "data_directory_missing"), [1]);
+
+            let broker = TestBroker::start(&mount(&broker), config(1, 3, "")).await;
+            world.sleep(2 * SETTLE).await;
+            let mut client = KafkaClient::connect(&world, &broker.kafka_address()).await;
+            assert_eq!(client.read("t", 0).await, [(0, "a".to_owned())]);
+            assert_eq!(partition_state(&broker).unclean.0, 0);
+            assert_eq!(named(&broker, "data_directory_missing"), [0; 0]);
+        });
+    }
+}
+
+#[test]
+fn the_only_replica_restarts_empty_if_the_topic_or_an_operator_allows_that() {
+    for configs in ["", "unclean.leader.election.enable=true"] {
+        let world = TestRuntime::new(1);
+        world.block_on(async {
+            let cluster = start(&world, &[""; 3], &[1], configs).await;
+            let (broker, _) = start_unmounted(&world, cluster.broker(1)).await;
+            if configs.is_empty() {
+                let brokers = [&broker, cluster.broker(2), cluster.broker(3)];
+                let controller = brokers.iter().find(|it| it.metadata().is_controller());
+                let election = (
+                    broker.metadata().state().topic("t").unwrap().id,
+                    0,
+                    Election::Unclean,
+                );
+                let elected = controller.unwrap().metadata().elect(&[election]).await;
+                assert_eq!(elected.unwrap(), [Ok(())]);
+                world.sleep(SETTLE).await;
+            }
+            let mut client = KafkaClient::connect(&world, &broker.kafka_address()).await;
+            let produced = client.produce("t", &batch_of(&["b"])).await;
+            assert_eq!((produced.error_code, produced.base_offset), (0, 0));
+            assert!(partition_state(&broker).unclean.0 > 0);
+        });
+    }
 }

@@ -15,7 +15,7 @@ use crate::mapping::{Boundary, Layout, Mapping, Moves, Routing, TopicHistory, Ve
 use crate::quotas::{QuotaEntity, QuotaKey};
 use crate::rebalance::{Amount, Move, Rebalance, RebalanceGoal};
 use crate::settings::{Configs, Durability};
-use crate::state::{BrokerState, ConfigChange, MetadataState, PartitionState, Topic};
+use crate::state::{BrokerState, ConfigChange, MetadataState, PartitionState, Topic, Unverified};
 
 /// Decodes a commit or a snapshot, and applies its records to an empty state.
 pub fn records(input: &[u8]) -> bool {
@@ -70,7 +70,12 @@ pub(super) fn every_record() -> Vec<MetadataRecord> {
         replicas: vec![BrokerId(1), BrokerId(2), BrokerId(3)],
         in_sync: vec![BrokerId(2)],
         eligible: vec![BrokerId(1)],
-        unverified: [(BrokerId(1), Some(Offset(9))), (BrokerId(3), None)].into(),
+        unverified: [
+            (BrokerId(1), Unverified::Reported(Offset(9))),
+            (BrokerId(2), Unverified::AwaitsDirectory { incarnation: 7 }),
+            (BrokerId(3), Unverified::AwaitsReport),
+        ]
+        .into(),
         adding: vec![BrokerId(3)],
         removing: vec![BrokerId(1)],
         unclean: LeaderEpoch(2),

@@ -6,15 +6,14 @@ use std::sync::Arc;
 use highwater_codec::{BadReason, Field, Input, Output, converted, fields, tagged};
 use highwater_sasl::{Credential, CredentialId, ScramHash};
 use highwater_types::{
-    BrokerId, Endpoint, LeaderEpoch, Offset, Principal, RebalancePhase, Release, TopicId,
-    TopicIdPartition,
+    BrokerId, Endpoint, LeaderEpoch, Principal, RebalancePhase, Release, TopicId, TopicIdPartition,
 };
 
 use crate::acl::{Acl, Author, Operation, PatternType, Permission, ResourceType};
 use crate::quotas::{QuotaEntity, QuotaKey, QuotaValue, QuotaValues};
 use crate::rebalance::{Amount, Move, Rebalance, RebalanceGoal};
 use crate::settings::{Configs, Durability};
-use crate::state::{BrokerState, ConfigChange, PartitionState, RecoveryId, Topic};
+use crate::state::{BrokerState, ConfigChange, PartitionState, RecoveryId, Topic, Unverified};
 use crate::{CredentialChange, GracePeriod};
 
 fields!(RecoveryId {
@@ -48,7 +47,13 @@ fields!(PartitionState {
     removing: Vec<BrokerId>,
     unclean: LeaderEpoch,
     last_known: Option<BrokerId>,
-    unverified: BTreeMap<BrokerId, Option<Offset>>,
+    unverified: BTreeMap<BrokerId, Unverified>,
+});
+
+tagged!(Unverified {
+    0 AwaitsReport,
+    1 Reported(end),
+    2 AwaitsDirectory { incarnation },
 });
 
 impl Field for ConfigChange {

@@ -108,44 +108,16 @@ impl Metadata {
                 return Ok(());
             }
             let is_old_copy = known.is_some_and(|known| registration.is_old_copy(known));
-            let may_have_lost = (!registration.clean || is_old_copy) && known.is_some();
-            let lost = {
-                let state = draft.state();
-                let replicated = |topic: &Topic, _| {
-                    plant!("lossy-replica-stays-in-isr" => {
-                        let layers = state.layers(self.broker(), self.statics());
-                        if layers.topic_settings(topic).min_insync_replicas == 1 {
-                            return false;
-                        }
-                    });
-                    self.acks_before_fsync(state, topic)
-                };
-                match (is_old_copy, may_have_lost) {
-                    (true, _) => state.remove_lost_replicas(id, Loss::Total, &|_, _| true),
-                    (false, true) => state.remove_lost_replicas(id, Loss::Partial, &replicated),
-                    (false, false) => Vec::new(),
-                }
-            };
-            plant!("outage-loss-not-recorded" => let lost = {
-                let mut lost = lost;
-                for record in &mut lost {
-                    if let MetadataRecord::PartitionChanged { state, .. } = record {
-                        state.unclean = Default::default();
-                    }
-                }
-                lost
-            });
+            let may_have_lost = !registration.clean && known.is_some();
             if is_old_copy {
                 self.shared.runtime.mark("broker.stale-copy");
                 warn!(
                     self.shared.runtime,
                     broker = id.0,
-                    "broker {id} registered with an old copy of its data directory: until it has \
-                     caught up, it will not lead partitions that have other replicas"
+                    "broker {id} registered with an older data directory than at its last start: \
+                     it leads no partition until it has caught up"
                 );
-                for record in &lost {
-                    self.log_data_loss(draft.state(), id, record);
-                }
+                self.remove_lost_directory(draft, id);
             }
             let record = draft.state().register(registration);
             draft.add(record);
@@ -154,7 +126,13 @@ impl Metadata {
             if let Some(marker) = draft.state().missing_testing_marker() {
                 draft.add(marker);
             }
-            lost.into_iter().for_each(|record| draft.add(record));
+            for record in draft.state().return_directory(registration) {
+                self.shared.runtime.mark("partition.directory-returned");
+                draft.add(record);
+            }
+            if may_have_lost {
+                self.remove_unsynced_replicas(draft, id);
+            }
             self.reconcile(draft, Some(id));
             plant!("log-ends-not-compared" => return Ok(()));
             if registration.is_unverified && registration.broker.fenced {
@@ -166,6 +144,42 @@ impl Metadata {
         };
         self.run(command, false).await?;
         Ok(self.applied())
+    }
+
+    /// Removes `broker` from the ISR and ELR of the topics that acknowledge records before the fsync.
+    fn remove_unsynced_replicas(&self, draft: &mut Draft<'_>, broker: BrokerId) {
+        let state = draft.state();
+        let replicated = |topic: &Topic, _| {
+            plant!("lossy-replica-stays-in-isr" => {
+                let layers = state.layers(self.broker(), self.statics());
+                if layers.topic_settings(topic).min_insync_replicas == 1 {
+                    return false;
+                }
+            });
+            self.acks_before_fsync(state, topic)
+        };
+        let lost = state.remove_lost_replicas(broker, Loss::Partial, &replicated);
+        plant!("outage-loss-not-recorded" => let lost = {
+            let mut lost = lost;
+            for record in &mut lost {
+                if let MetadataRecord::PartitionChanged { state, .. } = record {
+                    state.unclean = Default::default();
+                }
+            }
+            lost
+        });
+        lost.into_iter().for_each(|record| draft.add(record));
+    }
+
+    /// Records that `broker` no longer has the data directory of its registered incarnation.
+    fn remove_lost_directory(&self, draft: &mut Draft<'_>, broker: BrokerId) {
+        for record in draft
+            .state()
+            .remove_lost_replicas(broker, Loss::Total, &|_, _| true)
+        {
+            self.log_missing_log(draft.state(), broker, &record);
+            draft.add(record);
+        }
     }
 
     /// Sets the `earlier` incarnations recorded in the data directory
@@ -189,14 +203,8 @@ impl Metadata {
         address: &str,
     ) -> Result<(), CommitError<Infallible>> {
         let command = |draft: &mut Draft<'_>| {
+            self.remove_lost_directory(draft, broker);
             if let Some(record) = draft.state().invalidate_incarnations(broker, address) {
-                draft.add(record);
-            }
-            for record in draft
-                .state()
-                .remove_lost_replicas(broker, Loss::Total, &|_, _| true)
-            {
-                self.log_data_loss(draft.state(), broker, &record);
                 draft.add(record);
             }
             self.reconcile(draft, None);
@@ -249,9 +257,9 @@ impl Metadata {
         Ok(self.applied())
     }
 
-    /// Logs possible data loss if `record` changes a partition whose only ISR or ELR member was
-    /// `broker`, which has lost its disk.
-    fn log_data_loss(&self, state: &MetadataState, broker: BrokerId, record: &MetadataRecord) {
+    /// Logs if `record` changes a partition whose only ISR or ELR member is `broker`, which has
+    /// started with another data directory.
+    fn log_missing_log(&self, state: &MetadataState, broker: BrokerId, record: &MetadataRecord) {
         let MetadataRecord::PartitionChanged { id, partition, .. } = record else {
             return;
         };
@@ -259,20 +267,20 @@ impl Metadata {
             return;
         };
         let before = &topic.partitions[*partition as usize];
-        if before.in_sync == [broker] && before.eligible.is_empty() {
+        if before.in_sync == [broker] && before.eligible.is_empty() && before.unverified.is_empty()
+        {
             self.shared.runtime.mark("partition.only-copy-lost");
-            let rest = match before.replicas.len() {
-                1 => "the partition restarts empty",
-                _ => "the other replicas continue with the records they have",
-            };
             error!(
                 self.shared.runtime,
                 topic = %topic.name,
                 partition = *partition,
                 broker = broker.0,
-                "{}-{partition}: only broker {broker}, whose disk is lost, had all acknowledged \
-                 records; {rest}",
-                topic.name
+                "{name}-{partition}: only broker {broker} had all acknowledged records, and it has \
+                 started with an empty or older data directory. Unless the topic allows unclean \
+                 elections, the partition is offline until the broker starts with its previous \
+                 directory. If that is lost, `highwater cluster elect {name}:{partition} --unclean` \
+                 continues without its records",
+                name = topic.name
             );
         }
     }

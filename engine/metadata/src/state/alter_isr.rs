@@ -130,7 +130,9 @@ fn resigned(
 ) -> Result<PartitionState, AlterIsrError> {
     let mut state = state.clone();
     if !is_complete && !from_memory {
-        state.unverified.insert(leader, None);
+        state
+            .unverified
+            .insert(leader, super::Unverified::AwaitsReport);
     }
     let mut successors = state.clone();
     successors.in_sync.retain(|member| *member != leader);

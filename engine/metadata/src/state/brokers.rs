@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use highwater_types::{BrokerId, DiskProblem, TopicId, TopicIdPartition, plant};
 
-use super::MetadataState;
 use super::elect::{BrokerStatus, ElectionContext};
 use super::record::{BrokerState, MetadataRecord, PartitionState, Topic};
+use super::{MetadataState, Unverified};
 
 /// The registration that a broker sends at startup.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,23 +67,6 @@ impl PartitionState {
             id,
             partition,
             state: self,
-        }
-    }
-
-    /// Returns the new ISR after `lost`, the only ISR or ELR member, lost its disk. Prefers
-    /// `last_known`, because followers truncate to the leader's log. If that replica is down,
-    /// returns all other replicas. Replicas being added by a reassignment may be empty too, so they
-    /// are used only if there are no others.
-    fn best_without(&self, lost: BrokerId, is_there: impl Fn(BrokerId) -> bool) -> Vec<BrokerId> {
-        let others = || self.replicas.iter().copied().filter(|one| *one != lost);
-        if let Some(last) = others().find(|one| self.last_known == Some(*one) && is_there(*one)) {
-            return vec![last];
-        }
-        let old: Vec<BrokerId> = others().filter(|one| !self.adding.contains(one)).collect();
-        match (old.is_empty(), others().next()) {
-            (false, _) => old,
-            (true, Some(_)) => others().collect(),
-            (true, None) => vec![lost],
         }
     }
 }
@@ -184,9 +167,9 @@ impl MetadataState {
     /// Returns the records that remove `broker` from the ISR and ELR after a `loss`, in the
     /// partitions selected by `forgotten`.
     ///
-    /// If it was their only member, the best remaining copy forms the ISR: the broker's own after
-    /// [`Loss::Partial`], another replica's after [`Loss::Total`]. After [`Loss::Unreadable`] the
-    /// partition waits for the broker. Source: KIP-966.
+    /// If it was their only member, it stays: after [`Loss::Partial`] its log is the best that remains.
+    /// After [`Loss::Total`] the partition waits for the previous data directory, and after
+    /// [`Loss::Unreadable`] for the broker. Source: KIP-966.
     #[must_use]
     pub fn remove_lost_replicas(
         &self,
@@ -195,9 +178,19 @@ impl MetadataState {
         forgotten: &dyn Fn(&Topic, u32) -> bool,
     ) -> Vec<MetadataRecord> {
         let mut records = Vec::new();
+        let incarnation = self
+            .broker(broker)
+            .map_or(NO_INCARNATION, |it| it.incarnation);
         for topic in self.topics() {
             let partitions = topic.partitions.iter().zip(0..);
             for (state, partition) in partitions.filter(|(_, number)| forgotten(topic, *number)) {
+                // What happens to another directory does not concern this log.
+                if state
+                    .awaited_directory()
+                    .is_some_and(|it| it != (broker, incarnation))
+                {
+                    continue;
+                }
                 let mut next = state.clone();
                 next.eligible.retain(|member| *member != broker);
                 if loss != Loss::Partial {
@@ -208,17 +201,13 @@ impl MetadataState {
                 } else if next.in_sync == [broker] && !next.eligible.is_empty() {
                     // The ELR members have all committed records; this broker no longer does.
                     next.in_sync = std::mem::take(&mut next.eligible);
+                } else if next.in_sync == [broker] && loss == Loss::Total {
+                    next.unverified =
+                        [(broker, Unverified::AwaitsDirectory { incarnation })].into();
                 } else if next.in_sync == [broker]
-                    && match loss {
-                        Loss::Partial => next.replicas.len() > 1,
-                        Loss::Total => true,
-                        Loss::Unreadable => false,
-                    }
+                    && loss == Loss::Partial
+                    && next.replicas.len() > 1
                 {
-                    if loss == Loss::Total {
-                        let is_there = |id| self.broker(id).is_some_and(|broker| !broker.fenced);
-                        next.in_sync = next.best_without(broker, is_there);
-                    }
                     // The next leader may lack committed records.
                     next.unclean = state.leader_epoch.next();
                 }
@@ -230,7 +219,8 @@ impl MetadataState {
                 if next == *state {
                     continue;
                 }
-                if next.leader == Some(broker) && !next.in_sync.contains(&broker) {
+                let may_lead = next.in_sync.contains(&broker) && next.is_verified(broker);
+                if next.leader == Some(broker) && !may_lead {
                     next.leader = None;
                     next.leader_epoch = next.leader_epoch.next();
                 }

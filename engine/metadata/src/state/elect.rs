@@ -111,6 +111,9 @@ impl PartitionState {
         let mut unclean = unclean;
         if !self.unverified.is_empty() {
             verified.to_mut().verify_members(min_in_sync);
+            if unclean {
+                verified.to_mut().give_up_missing_directory(status);
+            }
             unclean = unclean && verified.to_mut().accept_longest_log(status);
         }
         let status = |broker| verified.candidate_status(status, broker);

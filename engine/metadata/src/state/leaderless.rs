@@ -72,8 +72,8 @@ impl fmt::Display for LeaderlessPartitions {
         }
         write!(
             f,
-            "No live replica is known to have all acknowledged records. Start the missing brokers; \
-             if they are permanently lost, `highwater cluster elect {}:{} --unclean` elects a live \
+            "No live replica is known to have all acknowledged records. Start these brokers with their \
+             previous data directories; if they are permanently lost, `highwater cluster elect {}:{} --unclean` elects a live \
              replica, if there is one, and may lose records.",
             first.topic, first.partition
         )

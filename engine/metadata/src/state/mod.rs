@@ -13,6 +13,7 @@ mod error;
 mod group_configs;
 mod leaderless;
 mod level;
+mod missing_directory;
 mod names;
 mod partition_usage;
 mod partitions;
@@ -68,6 +69,7 @@ pub use reassign::ReassignError;
 pub use record::{BrokerState, ConfigChange, MetadataRecord, PartitionState, Topic};
 pub use recovery::{RecoveryId, SKIPPED_EPOCHS};
 pub use remote::StoreOwner;
+pub use unverified::Unverified;
 
 /// How many producer ids a broker gets at once; ids that it does not use are lost.
 pub const PRODUCER_ID_BLOCK: i64 = 1_000;

@@ -10,6 +10,7 @@ use highwater_types::{
     TopicIdPartition,
 };
 
+use super::Unverified;
 use crate::acl::{Acl, Author};
 use crate::mapping::Mapping;
 use crate::quotas::{QuotaEntity, QuotaValues};
@@ -407,10 +408,8 @@ pub struct PartitionState {
     /// The eligible leader replicas (ELR): replicas that left the ISR while it was below min ISR.
     /// They still have all committed records and may be elected. Source: KIP-966.
     pub eligible: Vec<BrokerId>,
-    /// The ISR and ELR members that had a crash or a disk error, and may not lead until their logs
-    /// are known to be complete (ADR 17). Each has the log end offset that it has reported since
-    /// the partition lost its leader.
-    pub unverified: BTreeMap<BrokerId, Option<Offset>>,
+    /// The ISR and ELR members that may not lead until their logs are known to be complete (ADR 17).
+    pub unverified: BTreeMap<BrokerId, Unverified>,
     /// The replica that left the ISR last. It may lack committed records, but fewer than any other
     /// replica outside the ISR and ELR. Source: KIP-966 (last known leader).
     pub last_known: Option<BrokerId>,

@@ -668,13 +668,24 @@ fn a_cancelled_reassignment_keeps_an_added_replica_with_one_of_the_last_copies()
     );
 }
 
+/// The state after an election in which all brokers are live.
+fn elected(state: &PartitionState, is_unclean: bool) -> PartitionState {
+    let elected = state.reconciled(&|_| BrokerStatus::Live, (1, is_unclean), None);
+    elected.unwrap_or_else(|| state.clone())
+}
+
 #[test]
 fn an_empty_disk_never_leads_while_others_have_anything() {
     let after = after_the_loss_of_the_only_one_in_sync(Loss::Total, &[]);
     assert_eq!((after.leader, after.leader_epoch), (None, LeaderEpoch(1)));
-    assert_eq!(after.in_sync, [BrokerId(2), BrokerId(3)]);
+    assert_eq!(elected(&after, false), after, "the disk may come back");
+    assert_eq!(elected(&after, true).in_sync, [BrokerId(2), BrokerId(3)]);
     let after = after_the_loss_of_the_only_one_in_sync(Loss::Total, &[BrokerId(2)]);
-    assert_eq!(after.in_sync, [BrokerId(3)], "2 may have nothing yet");
+    assert_eq!(
+        elected(&after, true).in_sync,
+        [BrokerId(3)],
+        "2 may have nothing yet"
+    );
 }
 
 #[test]
@@ -708,7 +719,7 @@ fn the_last_known_replica_succeeds_a_leader_that_lost_its_disk() {
             state.apply(&record).expect("it fits");
         }
     }
-    let after = &state.topic("t").expect("it is there").partitions[0];
+    let after = elected(&state.topic("t").expect("it is there").partitions[0], true);
     assert_eq!(
         after.in_sync,
         [two],
@@ -720,13 +731,15 @@ fn the_last_known_replica_succeeds_a_leader_that_lost_its_disk() {
 /// Without the unclean epoch, the empty log would reject existing producers forever, because they
 /// continue their old sequence numbers.
 #[test]
-fn a_sole_replica_with_an_empty_disk_stays_leader_and_is_marked_unclean() {
+fn a_sole_replica_with_an_empty_disk_leads_only_after_an_unclean_election() {
     let mut state = with_topic("t");
     let leader = state.topic("t").expect("it is there").partitions[0].replicas[0];
     for record in state.remove_lost_replicas(leader, Loss::Total, &|_, _| true) {
         state.apply(&record).expect("it fits");
     }
-    let after = &state.topic("t").expect("it is there").partitions[0];
+    let waiting = &state.topic("t").expect("it is there").partitions[0];
+    assert_eq!(elected(waiting, false).leader, None);
+    let after = elected(waiting, true);
     assert_eq!(
         (after.leader, &after.in_sync[..]),
         (Some(leader), &[leader][..])

@@ -18,6 +18,20 @@ use super::MetadataState;
 use super::elect::{BrokerStatus, ElectionContext};
 use super::record::{MetadataRecord, PartitionState};
 
+/// What a member that may not lead yet is waiting for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unverified {
+    /// It had a crash or a disk error, and has reported nothing since the partition lost its leader.
+    AwaitsReport,
+    /// It has reported this log end offset, and waits for those of other members.
+    Reported(Offset),
+    /// It is the only member, and has started with another data directory than the one with the log.
+    AwaitsDirectory {
+        /// An incarnation that ran on the directory with the log. Only that one may report the log.
+        incarnation: u64,
+    },
+}
+
 impl PartitionState {
     /// Whether `broker` is an ISR or ELR member that may be elected without a comparison of logs.
     #[must_use]
@@ -25,22 +39,34 @@ impl PartitionState {
         self.is_in_isr_or_elr(broker) && !self.unverified.contains_key(&broker)
     }
 
-    /// Whether the controller needs a [`LogEndReport`] from `broker`.
+    /// Whether the controller needs a [`LogEndReport`] from this `incarnation` of `broker`.
     #[must_use]
-    pub fn awaits_log_end_of(&self, broker: BrokerId) -> bool {
-        self.leader.is_none() && self.unverified.get(&broker) == Some(&None)
+    pub fn awaits_log_end_of(&self, broker: BrokerId, incarnation: u64) -> bool {
+        let awaited = [
+            Unverified::AwaitsReport,
+            Unverified::AwaitsDirectory { incarnation },
+        ];
+        self.leader.is_none()
+            && self
+                .unverified
+                .get(&broker)
+                .is_some_and(|it| awaited.contains(it))
     }
 
     /// The unverified members that have reported their log end offsets, with those offsets.
     pub fn reported_log_ends(&self) -> impl Iterator<Item = (BrokerId, Offset)> {
         let members = self.unverified.iter();
-        members.filter_map(|(broker, end)| Some((*broker, (*end)?)))
+        members.filter_map(|(broker, member)| match member {
+            Unverified::Reported(end) => Some((*broker, *end)),
+            Unverified::AwaitsReport | Unverified::AwaitsDirectory { .. } => None,
+        })
     }
 
     /// The brokers for which an election waits; none if there is a leader. The election may need
     /// only some of them.
     pub fn awaited_brokers(&self) -> impl Iterator<Item = BrokerId> {
-        let has_reported = |broker| matches!(self.unverified.get(&broker), Some(Some(_)));
+        let has_reported =
+            |broker| matches!(self.unverified.get(&broker), Some(Unverified::Reported(_)));
         self.isr_and_elr()
             .filter(move |broker| self.leader.is_none() && !has_reported(*broker))
     }
@@ -61,17 +87,24 @@ impl PartitionState {
     pub(super) fn verify_members(&mut self, min_in_sync: usize) {
         let mut unverified = std::mem::take(&mut self.unverified);
         let needed = self.logs_to_compare(min_in_sync);
-        unverified.retain(|broker, _| needed > 1 && self.is_in_isr_or_elr(*broker));
+        unverified.retain(|broker, member| {
+            let lacks_log = matches!(member, Unverified::AwaitsDirectory { .. });
+            (needed > 1 || lacks_log) && self.is_in_isr_or_elr(*broker)
+        });
         if self.leader.is_some() {
             // The logs grow again.
-            unverified.values_mut().for_each(|end| *end = None);
-        }
-        let mut ends: Vec<Offset> = unverified.values().flatten().copied().collect();
-        ends.sort_unstable();
-        if let Some(sufficient) = ends.get(needed.saturating_sub(1)) {
-            unverified.retain(|_, end| end.is_none_or(|end| end < *sufficient));
+            unverified
+                .values_mut()
+                .for_each(|it| *it = Unverified::AwaitsReport);
         }
         self.unverified = unverified;
+        let mut ends = Vec::from_iter(self.reported_log_ends().map(|(_, end)| end));
+        ends.sort_unstable();
+        if let Some(sufficient) = ends.get(needed.saturating_sub(1)) {
+            let is_long_enough =
+                |it: &Unverified| matches!(it, Unverified::Reported(end) if end >= sufficient);
+            self.unverified.retain(|_, member| !is_long_enough(member));
+        }
     }
 
     /// The number of members among which at least one has all committed records. There are fewer
@@ -114,7 +147,7 @@ impl MetadataState {
             for (state, partition) in topic.partitions.iter().zip(0..) {
                 if state.is_in_isr_or_elr(broker) && state.logs_to_compare(min_in_sync) > 1 {
                     let mut next = state.clone();
-                    next.unverified.insert(broker, None);
+                    next.unverified.insert(broker, Unverified::AwaitsReport);
                     records.extend((next != *state).then(|| next.changed(topic.id, partition)));
                 }
             }
@@ -135,12 +168,13 @@ impl MetadataState {
         let state = topic.partitions.get(report.partition as usize)?;
         if self.broker(broker)?.incarnation != incarnation
             || state.leader_epoch != report.leader_epoch
-            || !state.awaits_log_end_of(broker)
+            || !state.awaits_log_end_of(broker, incarnation)
         {
             return None;
         }
         let mut next = state.clone();
-        next.unverified.insert(broker, Some(report.end));
+        next.unverified
+            .insert(broker, Unverified::Reported(report.end));
         let elected = next.reconciled(context.broker_status, (context.topic)(topic), None);
         let mut next = elected.unwrap_or(next);
         next.partition_epoch = state.partition_epoch;

@@ -1,4 +1,4 @@
-//! Names the brokers whose clock, or whose startup settings that delete data, differ from the others'.
+//! Names the brokers whose data directory, clock or startup settings would delete data if they decided alone.
 
 use std::collections::BTreeMap;
 
@@ -15,6 +15,7 @@ pub(super) struct DeletionFacts {
     /// By setting: the brokers that were started with another value than the one in effect.
     other_settings: BTreeMap<&'static str, Vec<BrokerId>>,
     other_clocks: Vec<BrokerId>,
+    other_directories: Vec<BrokerId>,
 }
 
 impl DeletionFacts {
@@ -31,10 +32,22 @@ impl DeletionFacts {
         Self {
             other_settings,
             other_clocks: clocks.outliers(),
+            other_directories: Vec::from_iter(state.brokers_with_missing_directory()),
         }
     }
 
     pub(super) fn assess(&self, report: &mut Report) {
+        for id in &self.other_directories {
+            let message = format!(
+                "Broker {id} has started with an empty or older data directory, and the previous one \
+                 has the only complete copy of some partitions. They are offline. Mount the right \
+                 volume and restart the broker. If the volume is lost, `highwater cluster elect \
+                 TOPIC:PARTITION --unclean` continues without its records."
+            );
+            report
+                .add(Status::Down, "data_directory_missing", message)
+                .set_brokers(&[*id]);
+        }
         if !self.other_settings.is_empty() {
             let settings = self.other_settings.iter();
             let settings = settings.map(|(key, ids)| format!("{key} (brokers {})", id_list(ids)));

@@ -161,7 +161,8 @@ fn assess_partitions(cluster: &ClusterFacts, report: &mut Report) {
         0 => "without a leader.".to_owned(),
         count => format!(
             "without a leader, waiting for broker{} {}. No live replica is known to have all \
-             acknowledged records. Start the missing brokers; if they are permanently lost, \
+             acknowledged records. Start these brokers with their previous data directories; \
+             if they are permanently lost, \
              `highwater cluster elect TOPIC:PARTITION --unclean` elects a live replica, if there \
              is one, and may lose records.",
             if count == 1 { "" } else { "s" },

@@ -84,7 +84,8 @@ impl UncleanRecovery {
         let mut reports = Vec::new();
         for topic in state.topics() {
             for (state, partition) in topic.partitions.iter().zip(0..) {
-                if state.awaits_log_end_of(self.ctx.metadata.broker())
+                if state
+                    .awaits_log_end_of(self.ctx.metadata.broker(), self.ctx.runtime.incarnation())
                     && let Some(replica) =
                         catalog.with_key(TopicIdPartition::new(topic.id, partition))
                     && let Some(end) = replica.intact_end(state.leader_epoch)

@@ -98,7 +98,11 @@ impl QuorumMember {
                                 Some(_) => HAS_DUPLICATE_ID,
                                 None => HAS_NO_CONTROLLER,
                             };
-                            warn!(ctx.runtime, "waiting to join the cluster: {address} {why}");
+                            warn!(
+                                ctx.runtime,
+                                "waiting to join the cluster: {address} {why}. This node's data directory \
+                                 is empty: if it was a member, check that its volume is mounted"
+                            );
                         }
                     }
                     Ok(Err(PeerRejection::UnsupportedLevel(level))) => {

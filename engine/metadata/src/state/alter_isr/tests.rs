@@ -124,7 +124,7 @@ fn the_last_live_replica_waits_for_another_after_a_disk_error() {
         _ => BrokerStatus::Gone,
     };
     let state = resign(&alone).expect("no other broker is alive");
-    assert!(state.awaits_log_end_of(ONE), "{state:?}");
+    assert!(state.awaits_log_end_of(ONE, 7), "{state:?}");
 }
 
 #[test]
@@ -157,7 +157,10 @@ fn a_live_elr_member_replaces_a_resigning_leader() {
         (state.in_sync, state.eligible),
         (vec![THREE], vec![ONE, TWO])
     );
-    assert_eq!(state.unverified, [(ONE, None)].into());
+    assert_eq!(
+        state.unverified,
+        [(ONE, crate::state::Unverified::AwaitsReport)].into()
+    );
 }
 
 #[test]
@@ -175,7 +178,7 @@ fn with_replicated_durability_a_resignation_waits_for_an_elr_member() {
 #[test]
 fn with_fsync_durability_a_resigning_leader_is_unverified_while_the_others_are_down() {
     let state = resign_from(alone_in_sync(), &only(&[ONE]), false).expect("the leadership ended");
-    assert!(state.awaits_log_end_of(ONE), "{state:?}");
+    assert!(state.awaits_log_end_of(ONE, 7), "{state:?}");
     assert_eq!(state.eligible, [TWO, THREE]);
 }
 

@@ -7,7 +7,11 @@ use super::*;
 /// A partition without a leader, whose ISR members 1, 2, ... have crashed and reported `ends`.
 fn crashed(ends: &[Option<u64>]) -> PartitionState {
     let brokers = (1..).map(BrokerId).take(ends.len());
-    let ends = ends.iter().map(|end| end.map(Offset));
+    let ends = ends.iter().map(|end| {
+        end.map_or(Unverified::AwaitsReport, |it| {
+            Unverified::Reported(Offset(it))
+        })
+    });
     PartitionState {
         unverified: brokers.clone().zip(ends).collect(),
         ..PartitionState::new(brokers.collect(), &[])
@@ -43,7 +47,7 @@ fn the_longer_log_leads_and_the_shorter_one_stays_in_the_elr() {
 fn the_shorter_log_reports_again_if_the_leader_fails() {
     let led = reconciled(&crashed(&[Some(5), Some(9), None]), &[1, 2], (2, false));
     let state = reconciled(&led, &[1], (2, false));
-    assert!(state.awaits_log_end_of(BrokerId(1)), "{state:?}");
+    assert!(state.awaits_log_end_of(BrokerId(1), 7), "{state:?}");
 }
 
 #[test]
