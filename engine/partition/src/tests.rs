@@ -264,6 +264,23 @@ fn producers_continue_after_an_unclean_election_lost_their_records() {
 }
 
 #[test]
+fn an_unclean_election_logs_the_loss_from_the_high_watermark() {
+    let rt = TestRuntime::with_sync_time(1, SYNC);
+    let partition = create(&rt, TWO);
+    partition.apply_partition_state(&led_by(TWO, 1, &[ONE, TWO]), None);
+    // The next leader commits another record at offset 0.
+    append(&partition, 0, "a").expect("space");
+    partition.apply_partition_state(&led_by(ONE, 2, &[ONE, TWO]), None);
+    let unclean = PartitionState {
+        unclean: LeaderEpoch(3),
+        ..led_by(TWO, 3, &[TWO])
+    };
+    partition.apply_partition_state(&unclean, None);
+    let log = rt.take_log().join("\n");
+    assert!(log.contains("from offset 0 on may be lost"), "{log}");
+}
+
+#[test]
 fn a_new_leader_reports_no_offsets_until_its_high_watermark_has_caught_up() {
     let rt = TestRuntime::with_sync_time(1, SYNC);
     let (old, new) = (create(&rt, ONE), create(&rt.isolated_machine(2, SYNC), TWO));
