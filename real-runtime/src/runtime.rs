@@ -242,7 +242,7 @@ impl RuntimeBackend for Backend {
         self.clock.elapsed()
     }
 
-    fn wall_ms(&self) -> i64 {
+    fn system_wall_ms(&self) -> i64 {
         match SystemTime::now().duration_since(UNIX_EPOCH) {
             Ok(since) => i64::try_from(since.as_millis()).unwrap_or(i64::MAX),
             Err(before) => -i64::try_from(before.duration().as_millis()).unwrap_or(i64::MAX),

@@ -21,6 +21,7 @@
 //! | 15 | `service::read_fault` | whether unreadable records are corrupt or have an unknown format |
 //! | 15 | `background::isr_updater` | ISR changes and resignations |
 //! | 14 | `background::disk_monitor` | detects and reports a slow or full disk |
+//! | 14 | `background::clock_monitor` | sets the broker's clock, and records its steps |
 //! | 14 | `background::data_loss` | data loss reports, unclean recovery |
 //! | 13 | `background::rebalance` | rebalancing, decommissioning, preferred leaders, growth of replication factors |
 //! | 13 | `background::tiering` | uploads, expires and reads the tiered records |

@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use highwater_types::{
-    AcquireSession, BrokerId, CleanOffsets, CompactionState, ConnectionEnd, ConnectionId,
-    DeletionInputs, DiskProblem, EndTransaction, Endpoint, EpochEnd, FetchResult, IsrChange,
-    LeaderEpoch, LogEndReport, Offset, OnlineClient, Principal, ProducerEpoch, ProducerId,
-    ProducerIdAndEpoch, ProducerPage, RebalancePhase, ReplicaPosition, SaveSession, SealedReport,
-    SealedSegment, SegmentBoundary, SegmentNo, SessionInfo, SessionKey, SessionRequest,
-    SessionResponse, SessionWill, TopicId, TopicIdPartition, TransactionSequence,
+    AcquireSession, BrokerId, CleanOffsets, ClockStep, CompactionState, ConnectionEnd,
+    ConnectionId, DeletionInputs, DiskProblem, EndTransaction, Endpoint, EpochEnd, FetchResult,
+    IsrChange, LeaderEpoch, LogEndReport, Offset, OnlineClient, Principal, ProducerEpoch,
+    ProducerId, ProducerIdAndEpoch, ProducerPage, RebalancePhase, ReplicaPosition, SaveSession,
+    SealedReport, SealedSegment, SegmentBoundary, SegmentNo, SessionInfo, SessionKey,
+    SessionRequest, SessionResponse, SessionWill, TopicId, TopicIdPartition, TransactionSequence,
 };
 
 use crate::{converted, fields, tagged};
@@ -23,6 +23,11 @@ fields!(DeletionInputs {
     settings: std::collections::BTreeMap<String, String>,
     volume_bytes: Option<u64>,
     wall_ms: i64,
+});
+
+fields!(ClockStep {
+    from_ms: i64,
+    to_ms: i64,
 });
 
 fields!(TopicIdPartition {

@@ -7,6 +7,7 @@
 //! clean-shutdown    written last in a clean shutdown, removed before anything is loaded
 //! no-failed-sync    exists while the page cache can be trusted
 //! incarnations      this broker's recent incarnation ids
+//! clock             a recent reading of the broker's clock
 //! possible-loss     partitions that may have lost acknowledged records, until that is reported
 //! journal/, journal.manifest   the write-ahead journal; absent after a clean shutdown
 //! {topic}-{n}/      a partition            ~{topic id}-{n}/   a deleted partition, being removed
@@ -16,6 +17,7 @@
 //! Specified in `docs/format/log.md`.
 
 mod checkpoint_file;
+mod clock;
 #[cfg(debug_assertions)]
 pub(crate) mod fuzz;
 mod identity;
@@ -40,6 +42,7 @@ use highwater_types::{
 
 use crate::LogCheckpoint;
 
+pub use clock::ClockReading;
 pub use identity::stored_node_id;
 pub use page_cache::{FILE as PAGE_CACHE_TRUST_FILE, PageCacheTrust};
 use possible_loss::PossibleLosses;

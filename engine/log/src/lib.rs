@@ -40,8 +40,8 @@ pub use cleaner::{
 pub use config::{CompactionConfig, LogConfig, OpenOptions, PackingConfig, SegmentCompression};
 pub use content::{Corruption, CorruptionKind, SegmentDigest, SegmentVerifier};
 pub use data_dir::{
-    DataDir, DataDirError, DataDirOptions, PAGE_CACHE_TRUST_FILE, PageCacheTrust, read_checkpoints,
-    stored_node_id,
+    ClockReading, DataDir, DataDirError, DataDirOptions, PAGE_CACHE_TRUST_FILE, PageCacheTrust,
+    read_checkpoints, stored_node_id,
 };
 pub use error::{AppendError, LogError, ReadError, ReplicaError};
 pub use highwater_journal::{JournalSample, ReplayReport, needs_replay};

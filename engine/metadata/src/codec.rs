@@ -52,6 +52,7 @@ tagged!(MetadataRecord {
     32 DiskChanged { broker, problem },
     33 DeadLetterAuthorChanged { group, author },
     34 DeletionInputsReported { broker, inputs },
+    35 ClockStepped { broker, step },
     255 TestingMarker,
 });
 

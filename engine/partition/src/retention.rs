@@ -29,6 +29,7 @@ impl Partition {
         if !state.lifecycle.is_online() {
             return;
         }
+        state.log.limit_deadlines(now_ms);
         let corrupt = state.suspects.take_active_corrupt() && state.has_other_replicas();
         if corrupt {
             let no = state.log.active_segment().no;

@@ -3,9 +3,10 @@
 use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use highwater_types::{BrokerId, Principal};
+use highwater_types::{BrokerId, CLOCK_TOLERANCE_MS, Principal};
 
 use crate::task::LocalBoxFuture;
 use crate::{Disk, Kv, KvError, Lock, LogEvent, Net, Observation};
@@ -24,8 +25,13 @@ struct Shared<B: ?Sized> {
     is_simulated: bool,
     /// A copy of [`RuntimeBackend::is_observed`].
     is_observed: bool,
+    /// The wall-clock time at monotonic time 0, by the last [`Runtime::set_wall_ms`].
+    wall_base_ms: AtomicI64,
     backend: B,
 }
+
+/// The value of `Shared::wall_base_ms` until the clock is set.
+const NO_WALL_BASE: i64 = i64::MIN;
 
 /// A thread pool for CPU-bound jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +54,7 @@ impl Runtime {
             net,
             is_simulated: backend.is_simulated(),
             is_observed: backend.is_observed(),
+            wall_base_ms: AtomicI64::new(NO_WALL_BASE),
             backend,
         }))
     }
@@ -62,6 +69,40 @@ impl Runtime {
     #[inline]
     pub fn disk(&self) -> &Disk {
         &self.0.disk
+    }
+
+    /// Returns wall-clock milliseconds since the Unix epoch. Use it for timestamps only.
+    ///
+    /// It is the system's clock, unless that is more than [`CLOCK_TOLERANCE_MS`] away from the time of
+    /// the last [`Runtime::set_wall_ms`]. Then it continues from that time, so that the broker can check
+    /// and record a step before any timestamp shows it (ADR 52).
+    #[inline]
+    pub fn wall_ms(&self) -> i64 {
+        let (system_ms, base_ms) = (
+            self.system_wall_ms(),
+            self.0.wall_base_ms.load(Ordering::Relaxed),
+        );
+        if base_ms == NO_WALL_BASE {
+            return system_ms;
+        }
+        let expected_ms = base_ms.saturating_add(self.mono_ms());
+        if system_ms.abs_diff(expected_ms) <= CLOCK_TOLERANCE_MS {
+            system_ms
+        } else {
+            expected_ms
+        }
+    }
+
+    /// Makes [`Runtime::wall_ms`] continue from `now_ms`. Call it regularly, because clocks drift.
+    pub fn set_wall_ms(&self, now_ms: i64) {
+        self.0
+            .wall_base_ms
+            .store(now_ms.saturating_sub(self.mono_ms()), Ordering::Relaxed);
+    }
+
+    #[inline]
+    fn mono_ms(&self) -> i64 {
+        self.mono().as_millis() as i64
     }
 
     /// Spawns `task` on the current core. It runs until it completes or the process exits.
@@ -182,9 +223,9 @@ pub trait RuntimeBackend: Send + Sync + 'static {
     /// Returns the monotonic time since process start. Use it for timeouts and leases.
     fn mono(&self) -> Duration;
 
-    /// Returns wall-clock milliseconds since the Unix epoch. Jumps when the system clock is set, so
-    /// use it for timestamps only.
-    fn wall_ms(&self) -> i64;
+    /// Returns the system's clock in milliseconds since the Unix epoch, which jumps when it is set.
+    /// Timestamps come from [`Runtime::wall_ms`].
+    fn system_wall_ms(&self) -> i64;
 
     /// Returns a random number from the named stream. Streams are independent of each other.
     fn draw(&self, stream: &'static str) -> u64;

@@ -31,7 +31,7 @@ message! {
     key 303, version 2: DescribeGroup(pub String) -> (Option<Box<GroupDetails>>, CompleteCounts);
 
     /// Requests what only the receiver knows about its health, and about the topics that it leads.
-    key 304, version 3: DescribeBrokerHealth {} -> (BrokerHealth, TopicHealth);
+    key 304, version 4: DescribeBrokerHealth {} -> (BrokerHealth, TopicHealth);
 }
 
 /// By share group and partition: how many offsets after the start offset are accepted, rejected or
@@ -63,8 +63,10 @@ encoded! {
         pub security_digests: Vec<(String, u64)>,
         /// Whether its volume has no room for what the other replicas keep in the retention budget.
         pub exceeds_volume: bool,
-        /// Its wall clock, in ms since the Unix epoch.
+        /// Its system's clock, in ms since the Unix epoch.
         pub wall_ms: i64,
+        /// The time on which a majority of the clocks agree, as far as it has read them.
+        pub majority_wall_ms: Option<i64>,
         /// The reason codes of the problems with its TLS files.
         pub tls_problems: Vec<String>,
         /// The limits that rejected or delayed clients in the last minute.

@@ -29,3 +29,4 @@ mod streaming;
 mod support;
 mod topic_churn;
 mod unsupported;
+mod wrong_clocks;

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use highwater_frontend_kafka::peer::*;
 use highwater_protocol_admin::*;
-use highwater_protocol_peer::{PrepareTransfer, ProbeDisk, ReportDisk};
+use highwater_protocol_peer::{PrepareTransfer, ProbeDisk, ReportClockStep, ReportDisk};
 use highwater_server::peer::*;
 use highwater_types::*;
 
@@ -279,6 +279,7 @@ fn health_checks() -> Vec<Vec<Sample>> {
         security_digests: vec![("s".into(), 7)],
         exceeds_volume: true,
         wall_ms: 9,
+        majority_wall_ms: Some(10),
         tls_problems: vec!["t".into()],
         reached_limits: vec!["r".into()],
         exceeded_limits: vec!["x".into()],
@@ -309,6 +310,13 @@ fn health_checks() -> Vec<Vec<Sample>> {
 fn leaderships() -> Vec<Vec<Sample>> {
     vec![
         exchange(ReportDisk(Some(DiskProblem::Full)), [()]),
+        exchange(
+            ReportClockStep(highwater_types::ClockStep {
+                from_ms: 1,
+                to_ms: 2,
+            }),
+            [()],
+        ),
         exchange(ProbeDisk {}, [Some(7)]),
         exchange(PrepareTransfer(vec![(PARTITION, LeaderEpoch(5))]), [true]),
     ]

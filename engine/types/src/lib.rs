@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 mod backup;
+mod clock_history;
 mod cluster_level;
 mod compaction;
 mod deletion_inputs;
@@ -34,6 +35,7 @@ pub use backup::{
     BackupFailure, BackupState, BackupSummary, LogCopy, RunningBackup, Verification, VerifyCursor,
     VerifyStep,
 };
+pub use clock_history::{CLOCK_TOLERANCE_MS, ClockHistory, ClockStep};
 pub use cluster_level::{ClusterLevel, LEVELS, LevelRange, Release, UnsupportedLevel};
 pub use compaction::{CleanOffsets, CompactionState};
 pub use deletion_inputs::{DeletionInputs, majority_limit};

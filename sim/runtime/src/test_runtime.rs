@@ -315,7 +315,7 @@ impl RuntimeBackend for Process {
         self.executor.now() - self.started
     }
 
-    fn wall_ms(&self) -> i64 {
+    fn system_wall_ms(&self) -> i64 {
         WALL_MS + self.executor.now().as_millis() as i64 + self.lock().wall_step_ms
     }
 

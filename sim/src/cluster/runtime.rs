@@ -224,6 +224,10 @@ impl RuntimeBackend for Process {
     }
 
     fn mono(&self) -> Duration {
+        // See `system_wall_ms`.
+        if exec::has_ended() {
+            return Duration::ZERO;
+        }
         let ProcessEnv {
             clock,
             machine_state,
@@ -232,7 +236,7 @@ impl RuntimeBackend for Process {
         clock.seen(machine_state.awake() - self.started)
     }
 
-    fn wall_ms(&self) -> i64 {
+    fn system_wall_ms(&self) -> i64 {
         // A request that is dropped writes an audit record.
         if exec::has_ended() {
             return EPOCH_MS;

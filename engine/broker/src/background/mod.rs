@@ -1,6 +1,7 @@
 //! The tasks that maintain the partitions and the object store.
 
 pub(crate) mod backup;
+pub(crate) mod clock_monitor;
 pub(crate) mod data_loss;
 pub(crate) mod disk_monitor;
 pub(crate) mod isr_updater;

@@ -1,4 +1,4 @@
-//! The wall clocks of the other brokers, so that one wrong clock deletes nothing (ADR 48).
+//! The wall clocks of the other brokers, so that one wrong clock deletes nothing (ADR 52).
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -6,11 +6,7 @@ use std::time::Duration;
 
 use highwater_metadata::Metadata;
 use highwater_runtime::{Lock, Runtime};
-use highwater_types::{BrokerId, majority_limit};
-
-/// A clock that differs from the majority's by more is reported. It is far above the error of NTP
-/// and the delay of a response.
-const DIFFERENCE_MS_MAX: u64 = 60_000;
+use highwater_types::{BrokerId, CLOCK_TOLERANCE_MS, majority_limit};
 
 /// The last reading of each other broker's wall clock, advanced by this broker's monotonic clock.
 /// Such an estimate is never ahead of the clock that was read, unless that has stepped back since.
@@ -19,6 +15,8 @@ pub struct PeerClocks {
     metadata: Metadata,
     started_at: Duration,
     readings: Lock<BTreeMap<BrokerId, Reading>>,
+    /// The last time that another broker reported as that of a majority.
+    reported_majority: Lock<Option<Reading>>,
 }
 
 #[derive(Clone, Copy)]
@@ -42,19 +40,54 @@ impl PeerClocks {
             metadata: metadata.clone(),
             started_at: runtime.mono(),
             readings: Lock::default(),
+            reported_majority: Lock::default(),
         }
     }
 
-    /// Records that a response of `broker` with its clock `wall_ms` has just arrived.
-    pub fn observe(&self, broker: BrokerId, wall_ms: i64) {
+    /// Records that a response of `broker` has just arrived, with its system's clock `wall_ms` and its
+    /// [`PeerClocks::majority_time_ms`].
+    pub fn observe(&self, broker: BrokerId, wall_ms: i64, majority_ms: Option<i64>) {
         let received_at = self.runtime.mono();
-        self.readings.lock().insert(
-            broker,
-            Reading {
-                wall_ms,
-                received_at,
-            },
-        );
+        let reading = |wall_ms| Reading {
+            wall_ms,
+            received_at,
+        };
+        self.readings.lock().insert(broker, reading(wall_ms));
+        if let Some(majority_ms) = majority_ms {
+            *self.reported_majority.lock() = Some(reading(majority_ms));
+        }
+    }
+
+    /// The time on which the clocks of a majority of the brokers agree, if this broker has read such
+    /// clocks. It is that of its own system if that is among them.
+    pub fn majority_time_ms(&self) -> Option<i64> {
+        let count = self.metadata.state().brokers().count();
+        let own = [self.runtime.system_wall_ms()];
+        let clocks = Vec::from_iter(own.into_iter().chain(self.estimates().into_values()));
+        let has_majority = |wall_ms: &i64| count_near(clocks.iter(), *wall_ms) > count / 2;
+        clocks.iter().copied().find(has_majority)
+    }
+
+    /// The time that this broker's timestamps should have, if there is more evidence for it than one
+    /// clock. Another broker may have read a clock that this one has not.
+    pub fn agreed_time_ms(&self) -> Option<i64> {
+        let reported = || {
+            Some(
+                self.reported_majority
+                    .lock()
+                    .as_ref()?
+                    .at(self.runtime.mono()),
+            )
+        };
+        self.majority_time_ms().or_else(reported)
+    }
+
+    /// What the clock that made a record's `timestamp` would show now, for its deadline.
+    pub fn time_for(&self, timestamp: i64) -> i64 {
+        self.metadata
+            .state()
+            .clock_history()
+            .time_for(timestamp, self.runtime.wall_ms())
     }
 
     /// The time by which data expires for all replicas, in ms since the Unix epoch: this broker's
@@ -67,7 +100,9 @@ impl PeerClocks {
                 .registered_time_ms()
                 .map_or(own, |other| own.min(other));
         }
-        own.min(reached_by_majority(others.into_values().chain([own])))
+        own.min(reached_by_majority(
+            others.into_values().chain([self.runtime.system_wall_ms()]),
+        ))
     }
 
     /// The unfenced brokers, including this one, whose clock differs from the majority's. Of two
@@ -75,13 +110,8 @@ impl PeerClocks {
     pub fn outliers(&self) -> Vec<BrokerId> {
         let (state, mut clocks) = (self.metadata.state(), self.estimates());
         clocks.retain(|id, _| state.is_unfenced(*id));
-        clocks.insert(self.metadata.broker(), self.runtime.wall_ms());
-        let lacks_majority = |wall_ms: i64| {
-            let near = clocks
-                .values()
-                .filter(|other| other.abs_diff(wall_ms) <= DIFFERENCE_MS_MAX);
-            near.count() <= clocks.len() / 2
-        };
+        clocks.insert(self.metadata.broker(), self.runtime.system_wall_ms());
+        let lacks_majority = |wall_ms| count_near(clocks.values(), wall_ms) <= clocks.len() / 2;
         let outliers = clocks
             .iter()
             .filter(|(_, wall_ms)| lacks_majority(**wall_ms));
@@ -121,6 +151,13 @@ impl PeerClocks {
             .at(self.runtime.mono()),
         )
     }
+}
+
+/// The number of `clocks` that show about `wall_ms`.
+fn count_near<'a>(clocks: impl Iterator<Item = &'a i64>, wall_ms: i64) -> usize {
+    clocks
+        .filter(|other| other.abs_diff(wall_ms) <= CLOCK_TOLERANCE_MS)
+        .count()
 }
 
 /// The latest time that a majority of `clocks` has reached.

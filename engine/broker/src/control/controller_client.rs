@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_protocol_peer::{
-    AlterIsr, Caller, Discover, Discovered, Heartbeat, PeerRejection, Registration, ReportDisk,
-    ReportLogEnds, ReportLost, ReportSealed, ReportUnreadable, Request, Response,
+    AlterIsr, Caller, Discover, Discovered, Heartbeat, PeerRejection, Registration,
+    ReportClockStep, ReportDisk, ReportLogEnds, ReportLost, ReportSealed, ReportUnreadable,
+    Request, Response,
 };
 use highwater_runtime::task::{Either, LocalBoxFuture, select_biased, timeout};
 use highwater_runtime::{DiskError, LogLimiter, error};
@@ -38,7 +39,7 @@ pub(crate) const FORWARD_TIMEOUT: Duration = Duration::from_secs(15);
 const SILENT_MAX: Duration = Duration::from_secs(3);
 
 /// The requests that two successive controllers may both execute.
-const IDEMPOTENT_KEYS: [u16; 8] = [
+const IDEMPOTENT_KEYS: [u16; 9] = [
     Registration::KEY,
     Heartbeat::KEY,
     AlterIsr::KEY,
@@ -47,6 +48,7 @@ const IDEMPOTENT_KEYS: [u16; 8] = [
     ReportUnreadable::KEY,
     ReportLogEnds::KEY,
     ReportDisk::KEY,
+    ReportClockStep::KEY,
 ];
 
 /// Why a request to the controller got no response.

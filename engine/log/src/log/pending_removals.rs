@@ -90,6 +90,13 @@ impl PendingRemovals {
         self.deletes.push(delete);
     }
 
+    /// Makes all deleted files due at `due_ms` at the latest.
+    pub(super) fn limit_due(&mut self, due_ms: i64) {
+        for delete in &mut self.deletes {
+            delete.due_ms = delete.due_ms.min(due_ms);
+        }
+    }
+
     /// Turns the deleted segments into leftovers: after a reset of the log, the log start offset
     /// that they wait for may never be reached.
     pub(super) fn on_reset(&mut self) {

@@ -119,10 +119,10 @@ impl Log {
         is_known
     }
 
-    /// The end of the leading segments whose records are all older than `time_ms`; 0 if there are none.
-    /// A segment without timestamps ages from when it was sealed.
+    /// The end of the leading segments that are expired; 0 if there are none. `is_expired` gets the end
+    /// offset and the largest timestamp of a segment. One without timestamps ages from when it was sealed.
     #[must_use]
-    pub fn end_of_segments_older_than(&self, time_ms: i64) -> Offset {
+    pub fn end_of_expired_segments(&self, is_expired: impl Fn(Offset, i64) -> bool) -> Offset {
         let is_old = |segment: &&Segment| {
             let newest = match self.max_timestamp_of(segment) {
                 Ok(max) if max >= 0 => max,
@@ -132,12 +132,21 @@ impl Log {
                 Ok(_) => self.sealed_ms(segment),
                 Err(_) => self.newest_possible_ms(segment),
             };
-            newest < time_ms
+            is_expired(segment.end, newest)
         };
         let live = self.segments.iter().filter(|it| it.end > self.start);
         live.take_while(is_old)
             .last()
             .map_or(Offset::ZERO, |it| it.end)
+    }
+
+    /// Brings forward the next roll and the removal of files, if the clock was ahead when they were
+    /// scheduled.
+    pub fn limit_deadlines(&mut self, now_ms: i64) {
+        let active = &mut self.active;
+        active.first_append_ms = active.first_append_ms.map(|it| it.min(now_ms));
+        self.removals
+            .limit_due(now_ms.saturating_add_unsigned(self.config.file_delete_delay_ms));
     }
 
     /// Removes the first segment from the log and schedules its file for deletion.

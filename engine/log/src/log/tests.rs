@@ -228,7 +228,7 @@ impl Log {
         let expired = self
             .config
             .retention_ms
-            .map(|ms| self.end_of_segments_older_than(now_ms - ms as i64));
+            .map(|ms| self.end_of_expired_segments(|_, newest| newest < now_ms - ms as i64));
         self.apply_retention(expired.unwrap_or_default(), limit, now_ms)
     }
 }

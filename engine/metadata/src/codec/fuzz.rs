@@ -238,6 +238,13 @@ pub(super) fn every_record() -> Vec<MetadataRecord> {
                 )],
             }),
         },
+        MetadataRecord::ClockStepped {
+            broker: BrokerId(2),
+            step: highwater_types::ClockStep {
+                from_ms: 3,
+                to_ms: 4,
+            },
+        },
         MetadataRecord::DeletionInputsReported {
             broker: BrokerId(2),
             inputs: Arc::new(highwater_types::DeletionInputs {

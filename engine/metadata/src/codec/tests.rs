@@ -98,6 +98,7 @@ fn a_state_round_trips_through_its_records() {
                 | MetadataRecord::DecommissionChanged { .. }
                 | MetadataRecord::DiskChanged { .. }
                 | MetadataRecord::DeletionInputsReported { .. }
+                | MetadataRecord::ClockStepped { .. }
                 | MetadataRecord::BackupVerified { .. }
                 | MetadataRecord::TierChanged { .. }
                 | MetadataRecord::BackupsChanged { .. }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use highwater_runtime::{AlterIsrStep, Observation, error, warn};
 use highwater_types::{
-    BrokerId, DiskProblem, IsrChange, LogEndReport, SealedReport, TopicId, TopicIdPartition,
-    UnsupportedLevel, plant,
+    BrokerId, ClockStep, DiskProblem, IsrChange, LogEndReport, SealedReport, TopicId,
+    TopicIdPartition, UnsupportedLevel, plant,
 };
 
 use super::{CommitError, Metadata};
@@ -321,6 +321,22 @@ impl Metadata {
                 draft.add(MetadataRecord::DiskChanged { broker, problem });
                 self.reconcile(draft, None);
             }
+            Ok(())
+        };
+        self.run(command, false).await.map(drop)
+    }
+
+    /// Records a step of the clock of `broker`.
+    ///
+    /// # Errors
+    /// [`CommitError`].
+    pub async fn record_clock_step(
+        &self,
+        broker: BrokerId,
+        step: ClockStep,
+    ) -> Result<(), CommitError<Infallible>> {
+        let command = |draft: &mut Draft<'_>| {
+            draft.add(MetadataRecord::ClockStepped { broker, step });
             Ok(())
         };
         self.run(command, false).await.map(drop)

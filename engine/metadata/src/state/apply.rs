@@ -189,6 +189,9 @@ impl MetadataState {
             MetadataRecord::BrokerRegistered { broker } => {
                 self.brokers.insert(broker.id, Arc::clone(broker));
             }
+            MetadataRecord::ClockStepped { broker, step } => {
+                Arc::make_mut(&mut self.clock_history).add(*broker, *step);
+            }
             MetadataRecord::DeletionInputsReported { broker, inputs } => {
                 self.deletion_reports.set(*broker, Some(inputs));
             }
@@ -298,6 +301,8 @@ impl MetadataState {
             MetadataRecord::BrokerRegistered { broker }
         }));
         records.extend(self.deletion_reports.records());
+        let steps = self.clock_history.steps();
+        records.extend(steps.map(|(broker, step)| MetadataRecord::ClockStepped { broker, step }));
         records.extend(self.disk_problems.iter().map(|(&broker, &problem)| {
             let problem = Some(problem);
             MetadataRecord::DiskChanged { broker, problem }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use highwater_types::{BrokerId, DeletionInputs};
+use highwater_types::{BrokerId, ClockHistory, DeletionInputs};
 
 use super::{MetadataRecord, MetadataState};
 use crate::settings::{BUDGET_SETTING, MajorityDefaults};
@@ -43,6 +43,12 @@ impl MetadataState {
     #[must_use]
     pub fn deletion_inputs(&self, broker: BrokerId) -> Option<&DeletionInputs> {
         self.deletion_reports.inputs.get(&broker).map(|it| &**it)
+    }
+
+    /// The steps of the brokers' clocks.
+    #[must_use]
+    pub fn clock_history(&self) -> &Arc<ClockHistory> {
+        &self.clock_history
     }
 
     /// The startup settings that all brokers use where theirs differ.

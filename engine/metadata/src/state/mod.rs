@@ -81,6 +81,8 @@ pub struct MetadataState {
     level: ClusterLevel,
     has_testing_marker: bool,
     deletion_reports: deletion_inputs::DeletionReports,
+    /// It outlives a broker's removal and a recovery, as the broker's timestamps do.
+    clock_history: Arc<highwater_types::ClockHistory>,
     mock_key: Option<MockKey>,
     recovery_id: RecoveryId,
     topics: BTreeMap<Arc<str>, Arc<Topic>>,

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use highwater_sasl::MockKey;
 use highwater_types::{
-    BackupState, BrokerId, ClusterLevel, DeletionInputs, DiskProblem, Endpoint, LeaderEpoch,
-    LevelRange, Offset, Principal, Release, SealedSegment, StoreToken, Tier, TopicId,
+    BackupState, BrokerId, ClockStep, ClusterLevel, DeletionInputs, DiskProblem, Endpoint,
+    LeaderEpoch, LevelRange, Offset, Principal, Release, SealedSegment, StoreToken, Tier, TopicId,
     TopicIdPartition,
 };
 
@@ -131,6 +131,13 @@ pub enum MetadataRecord {
         broker: BrokerId,
         /// Its report, which replaces any earlier one.
         inputs: Arc<DeletionInputs>,
+    },
+    /// A broker's clock was set. The broker follows the step once it has applied this record.
+    ClockStepped {
+        /// The broker.
+        broker: BrokerId,
+        /// The step.
+        step: ClockStep,
     },
     /// A broker was fenced or unfenced, or its `leaving` flag changed.
     BrokerChanged {
@@ -274,6 +281,7 @@ impl MetadataRecord {
             | Self::UsersInitialized
             | Self::UserDeleted { .. }
             | Self::DiskChanged { .. }
+            | Self::ClockStepped { .. }
             | Self::DeadLetterAuthorChanged { .. }
             | Self::TestingMarker
             | Self::GracePeriodGranted { .. }

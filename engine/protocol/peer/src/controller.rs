@@ -2,7 +2,7 @@
 
 use highwater_codec::{encoded, tagged};
 use highwater_types::{
-    BrokerId, DeletionInputs, DiskProblem, Endpoint, IsrChange, LeaderEpoch, LevelRange,
+    BrokerId, ClockStep, DeletionInputs, DiskProblem, Endpoint, IsrChange, LeaderEpoch, LevelRange,
     LogEndReport, Release, SealedReport, TopicIdPartition,
 };
 
@@ -108,6 +108,9 @@ message! {
     /// epochs. The response is whether their ISRs have all acks=1 records; if not, repeat the
     /// request.
     key 14, version 1: PrepareTransfer(pub Vec<(TopicIdPartition, LeaderEpoch)>) -> bool;
+
+    /// Reports to the controller that the sender's clock was set.
+    key 15, version 1: ReportClockStep(pub ClockStep) -> ();
 }
 
 encoded! {

@@ -28,8 +28,8 @@ mod upgrade;
 
 pub use controller::{
     AllocateProducerIds, AlterIsr, AlterIsrErrorCode, CreateTopics, Discover, Discovered,
-    Heartbeat, HeartbeatAck, Join, NewTopic, PrepareTransfer, ProbeDisk, Registration, ReportDisk,
-    ReportLogEnds, ReportLost, ReportSealed, ReportUnreadable,
+    Heartbeat, HeartbeatAck, Join, NewTopic, PrepareTransfer, ProbeDisk, Registration,
+    ReportClockStep, ReportDisk, ReportLogEnds, ReportLost, ReportSealed, ReportUnreadable,
 };
 pub use frame::{
     EncodedFrame, Frame, FrameTooLarge, Notice, PEER_FRAME_BYTES_MAX, PEER_LEN_BYTES,

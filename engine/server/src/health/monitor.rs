@@ -15,7 +15,7 @@ use highwater_partition::Status;
 use highwater_protocol_admin::health::DescribeHealth;
 use highwater_protocol_peer::{Handlers, Request};
 use highwater_runtime::Lock;
-use highwater_types::{BrokerId, plant};
+use highwater_types::{BrokerId, CLOCK_TOLERANCE_MS, plant};
 
 use super::facts::{BrokerFacts, Brokers, ClusterFacts, Facts, TopicReports};
 use super::remote::BackupFacts;
@@ -31,6 +31,9 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A broker whose last response is older counts as unreachable. One missed poll does not suffice.
 const RESPONSE_AGE_MAX: Duration = Duration::from_secs(10);
+
+/// How often startup looks whether the clocks of the other brokers have been read.
+const CLOCK_WAIT_STEP: Duration = Duration::from_millis(2);
 
 /// For how long anonymous callers get the same report, unless the metadata changes.
 const CACHE_TIME: Duration = Duration::from_millis(250);
@@ -113,6 +116,36 @@ impl Monitor {
         });
     }
 
+    /// Waits until this broker's clock agrees with a majority, so that it stamps no record with a wrong
+    /// time. Gives up after [`POLL_TIMEOUT`], and at once if there are too few brokers to outvote it.
+    pub(crate) async fn await_agreed_clock(self: &Arc<Self>) {
+        let (runtime, metadata) = (self.broker.runtime(), self.broker.metadata());
+        let mut others = metadata.state().broker_ids();
+        others.retain(|id| *id != metadata.broker());
+        if others.len() < 2 || self.broker.is_alone() {
+            return;
+        }
+        // Fenced brokers count too, because after a power loss all of them are.
+        for id in others {
+            let this = Arc::clone(self);
+            runtime.spawn("read-clock", async move {
+                for (id, (health, _)) in this.call_each(&[id], DescribeBrokerHealth {}).await {
+                    this.broker
+                        .peer_clocks()
+                        .observe(id, health.wall_ms, health.majority_wall_ms);
+                }
+            });
+        }
+        let is_agreed = || {
+            let agreed_ms = self.broker.peer_clocks().agreed_time_ms();
+            agreed_ms.is_some_and(|it| it.abs_diff(runtime.wall_ms()) <= CLOCK_TOLERANCE_MS)
+        };
+        let deadline = runtime.mono() + POLL_TIMEOUT;
+        while !is_agreed() && runtime.mono() < deadline {
+            runtime.sleep(CLOCK_WAIT_STEP).await;
+        }
+    }
+
     /// See [`crate::Server::health`].
     pub(super) fn report(&self) -> Report {
         let now = self.broker.runtime().mono();
@@ -152,7 +185,9 @@ impl Monitor {
             let previous = responses.get(&id);
             // Polls can overlap, and end in any order.
             if previous.is_none_or(|it| it.requested_at <= began) {
-                self.broker.peer_clocks().observe(id, health.wall_ms);
+                self.broker
+                    .peer_clocks()
+                    .observe(id, health.wall_ms, health.majority_wall_ms);
                 let health = Arc::new(health);
                 plant!("health-keeps-first-report" => let health =
                     Arc::clone(previous.map_or(&health, |it| &it.health)));
@@ -277,7 +312,8 @@ impl Monitor {
             listed_nodes: settings.cluster_nodes.iter().map(|it| it.id).collect(),
             security_digests,
             exceeds_volume: self.broker.retention_budget().exceeds_volume(),
-            wall_ms: self.broker.runtime().wall_ms(),
+            wall_ms: self.broker.runtime().system_wall_ms(),
+            majority_wall_ms: self.broker.peer_clocks().majority_time_ms(),
             tls_problems: self.tls_probe.get().map(tls::codes).unwrap_or_default(),
             reached_limits: limits::reached(&self.broker),
             exceeded_limits: limits::exceeded(&self.broker),

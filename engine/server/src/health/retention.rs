@@ -66,8 +66,8 @@ impl DeletionFacts {
         if !self.other_clocks.is_empty() {
             let message = format!(
                 "A clock differs from those of the other brokers by more than a minute (brokers {}). \
-                 Retention goes no further than the time of the majority, but these brokers give \
-                 MQTT messages wrong timestamps. Check NTP.",
+                 Timestamps and retention follow the majority. Without one, each broker stamps \
+                 records by its own clock, and retention follows the earlier. Check NTP.",
                 id_list(&self.other_clocks)
             );
             report

@@ -7,6 +7,7 @@
 //!  what the front ends need -------+
 //! ```
 
+mod age_limit;
 mod budget;
 pub(crate) mod plan;
 mod reporter;
@@ -16,12 +17,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_metadata::TopicSettings;
-use highwater_metadata::settings::Layers;
+use highwater_metadata::settings::{Layers, TimestampType};
 use highwater_partition::{Partition, Pressure};
 use highwater_runtime::task::timeout;
 use highwater_runtime::{LogLimiter, info};
 use highwater_types::{LeaderEpoch, Offset, TopicIdPartition};
 
+use self::age_limit::{AgeLimit, TimestampSource};
 use self::budget::BudgetPlanner;
 use self::plan::{Cause, Input, TierInput, plan};
 use crate::base::context::BrokerContext;
@@ -64,14 +66,37 @@ pub(crate) fn snapshot(
         start,
         segments,
         bytes_max: settings.retention_bytes,
-        expiry_ms: settings.retention_ms.map(|ms| {
-            ctx.peer_clocks
-                .deletion_time_ms()
-                .saturating_sub_unsigned(ms)
+        age_limit: settings.retention_ms.map(|retention_ms| AgeLimit {
+            retention_ms,
+            segment_ms: settings.segment_ms,
+            // In this order: the history has every step that the clock has taken.
+            now_ms: ctx.peer_clocks.deletion_time_ms(),
+            clocks: Arc::clone(ctx.metadata.state().clock_history()),
+            source: timestamp_source(ctx, key, settings),
         }),
         needed_from: ctx.frontends.retention_limit(key),
         tier,
         ..Input::default()
+    }
+}
+
+/// Brokers stamp MQTT messages, dead letters and their own records.
+fn timestamp_source(
+    ctx: &BrokerContext,
+    key: TopicIdPartition,
+    settings: &TopicSettings,
+) -> TimestampSource {
+    let state = ctx.metadata.state();
+    let is_stamped = state.topic_by_id(key.topic).is_some_and(|topic| {
+        topic.internal
+            || topic.accepts_dead_letters()
+            || state.mapping().is_target(topic.id, &topic.name)
+            || ctx.frontends.is_event_topic(&topic.name)
+    });
+    if is_stamped || settings.timestamp_type == TimestampType::LogAppendTime {
+        TimestampSource::Brokers
+    } else {
+        TimestampSource::Producers
     }
 }
 
@@ -163,8 +188,11 @@ impl Retention {
                         ..snapshot(&self.ctx, partition, settings)
                     };
                     input.bytes_max = input.bytes_max.filter(|_| is_check);
-                    input.expired_end =
-                        end_older_than(partition, input.expiry_ms.filter(|_| is_check));
+                    if let Some(limit) = input.age_limit.as_ref().filter(|_| is_check) {
+                        let is_expired = limit.for_segments(&input.segments);
+                        input.expired_end =
+                            partition.with_log(|log| log.end_of_expired_segments(is_expired));
+                    }
                     self.age_tiered(partition, settings, &mut input);
                     self.delete(partition, epoch, &input);
                 }
@@ -247,6 +275,6 @@ impl Retention {
 
 fn end_older_than(partition: &Partition, time_ms: Option<i64>) -> Offset {
     time_ms.map_or(Offset::ZERO, |it| {
-        partition.with_log(|log| log.end_of_segments_older_than(it))
+        partition.with_log(|log| log.end_of_expired_segments(|_, newest| newest < it))
     })
 }

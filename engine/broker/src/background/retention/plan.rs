@@ -3,6 +3,8 @@
 use highwater_log::SegmentInfo;
 use highwater_types::{Extent, Offset, RemoteLog, plant};
 
+use super::age_limit::AgeLimit;
+
 /// A leader's log and its limits. An offset of 0 deletes nothing.
 #[derive(Debug, Default)]
 pub(crate) struct Input {
@@ -12,8 +14,8 @@ pub(crate) struct Input {
     pub(crate) segments: Vec<SegmentInfo>,
     /// `retention.bytes`, if it is checked now.
     pub(crate) bytes_max: Option<u64>,
-    /// Records older than this exceed `retention.ms`, if it is checked now.
-    pub(crate) expiry_ms: Option<i64>,
+    /// `retention.ms`, if it is checked now.
+    pub(crate) age_limit: Option<AgeLimit>,
     /// The end of the segments that exceed `retention.ms`.
     pub(crate) expired_end: Offset,
     /// The end of the segments that do not fit into the retention budget.
@@ -87,7 +89,7 @@ pub(crate) fn plan(input: &Input) -> Plan {
             .map(|it| (it.end, cause)),
         awaits_frontend: input.needed_from.max(input.start) < end,
         tier: Expiry {
-            before_ms: input.expiry_ms,
+            age_limit: input.age_limit.clone(),
             size_max: input.bytes_max.map(|it| it.saturating_sub(untiered_bytes)),
         },
     }
@@ -108,8 +110,7 @@ fn end_over_size(segments: &[SegmentInfo], bytes_max: Option<u64>) -> Offset {
 
 /// `retention.ms` and `retention.bytes`, for the chunks of one tier.
 pub(crate) struct Expiry {
-    /// Chunks with only older timestamps expire.
-    before_ms: Option<i64>,
+    age_limit: Option<AgeLimit>,
     /// `retention.bytes`, less the local bytes after the tier.
     size_max: Option<u64>,
 }
@@ -117,7 +118,9 @@ pub(crate) struct Expiry {
 impl Expiry {
     /// Whether the oldest `chunk` expires, if the later ones have the size `rest`.
     pub(crate) fn is_due(&self, chunk: &Extent, rest: u64) -> bool {
-        self.before_ms.is_some_and(|it| chunk.max_timestamp < it)
+        self.age_limit
+            .as_ref()
+            .is_some_and(|it| it.is_chunk_expired(chunk.max_timestamp))
             || self.size_max.is_some_and(|it| rest >= it)
     }
 

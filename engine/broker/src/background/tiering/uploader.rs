@@ -147,7 +147,7 @@ impl Uploader {
         let delay_ms = ctx.settings().initial_task_delay_ms.unwrap_or(0);
         if ctx.runtime.mono() < Duration::from_millis(delay_ms) {
             input.bytes_max = None;
-            input.expiry_ms = None;
+            input.age_limit = None;
         }
         let tier = ctx.metadata.state().tier(key).cloned().unwrap_or_default();
         // Otherwise the records of a commit in between would count twice.

@@ -7,8 +7,8 @@ use highwater_metadata::state::{AlterIsrError, CapacityError, CreateTopicError, 
 use highwater_metadata::{CommitError, NewTopic, Topic};
 use highwater_protocol_peer::{
     AllocateProducerIds, AlterIsr, AlterIsrErrorCode, CreateTopics, Handlers, Heartbeat, Join,
-    PeerRejection, Registration, ReportDisk, ReportLogEnds, ReportLost, ReportSealed,
-    ReportUnreadable, Response,
+    PeerRejection, Registration, ReportClockStep, ReportDisk, ReportLogEnds, ReportLost,
+    ReportSealed, ReportUnreadable, Response,
 };
 use highwater_runtime::warn;
 use highwater_types::{BrokerId, IsrChange, Principal, TopicIdPartition, UnsupportedLevel};
@@ -73,6 +73,11 @@ impl Controller {
             this.mark_unresponsive_brokers();
             let changed = this.ctx.metadata.change_disk(from.node, problem).await;
             changed.map_err(commit_rejection)
+        });
+        handlers.add(self, async |this, from, ReportClockStep(step)| {
+            this.check_registered(&from)?;
+            let recorded = this.ctx.metadata.record_clock_step(from.node, step).await;
+            recorded.map_err(commit_rejection)
         });
         handlers.add(self, async |this, _, _: AllocateProducerIds| {
             this.check_active()?;

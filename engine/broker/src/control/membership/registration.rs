@@ -133,7 +133,7 @@ impl Membership {
         DeletionInputs {
             settings: ctx.metadata.statics().deleting(),
             volume_bytes: volume_bytes(&ctx.runtime),
-            wall_ms: ctx.runtime.wall_ms(),
+            wall_ms: ctx.runtime.system_wall_ms(),
         }
     }
 

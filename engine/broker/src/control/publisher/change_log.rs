@@ -116,6 +116,7 @@ impl MetadataPublisher {
             | MetadataRecord::ProducerIdsAllocated { .. }
             | MetadataRecord::BrokerRegistered { .. }
             | MetadataRecord::DeletionInputsReported { .. }
+            | MetadataRecord::ClockStepped { .. }
             | MetadataRecord::BrokerChanged { .. }
             | MetadataRecord::RebalanceChanged { .. }
             | MetadataRecord::DecommissionChanged { .. }

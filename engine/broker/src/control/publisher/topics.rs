@@ -63,6 +63,7 @@ impl MetadataPublisher {
                 | MetadataRecord::DecommissionChanged { .. }
                 | MetadataRecord::DiskChanged { .. }
                 | MetadataRecord::DeletionInputsReported { .. }
+                | MetadataRecord::ClockStepped { .. }
                 | MetadataRecord::AclChanged { .. }
                 | MetadataRecord::CredentialChanged { .. }
                 | MetadataRecord::UsersInitialized

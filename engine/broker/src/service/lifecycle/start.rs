@@ -13,6 +13,7 @@ use highwater_runtime::{Kv, KvError, LimitMonitor, Runtime, error, info, warn};
 use highwater_types::{BrokerId, plant};
 
 use crate::Broker;
+use crate::background::clock_monitor::ClockMonitor;
 use crate::background::data_loss::unclean_recovery::UncleanRecovery;
 use crate::background::repair::report_sealed::SealedReporter;
 use crate::background::repair::scrub::Scrubber;
@@ -141,6 +142,7 @@ impl Startup {
                 );
             }
             let runtime = &ctx.runtime;
+            runtime.spawn("clock", ClockMonitor::new(ctx, &broker.client).run());
             runtime.spawn("scheduler", Arc::clone(&broker.scheduler).run(self.jobs));
             JobRunner::spawn(ctx, LogCleaner::new(ctx));
             JobRunner::spawn(ctx, Packer::new(ctx));

@@ -14,6 +14,7 @@ use highwater_types::{Offset, TopicId, TopicIdPartition};
 use crate::context::authorization::AclSnapshot;
 use crate::delivery::filtered;
 use crate::frontend::MqttFrontend;
+use crate::mapping::has_expired;
 use crate::mapping::source::RecordMapper;
 use crate::mapping::{as_topic_name, topics};
 
@@ -208,14 +209,11 @@ impl Search<'_> {
         newest: &mut VecDeque<HistoryMessage>,
     ) -> usize {
         let (broker, mut count) = (self.router.broker(), 0);
-        let (mut mapper, now_ms) = (
-            RecordMapper::new(broker, self.partition),
-            broker.runtime().wall_ms(),
-        );
+        let mut mapper = RecordMapper::new(broker, self.partition);
         for frame in records.frames().filter(|it| range.contains(&it.offset)) {
             if let Some((offset, message)) = mapper.messages([frame].into_iter()).next()
                 && message.topic == self.name
-                && message.fields.expiry_ms.is_none_or(|at| at >= now_ms)
+                && !has_expired(broker, &message)
             {
                 let payload_len = message.payload.len();
                 newest.push_front(HistoryMessage {

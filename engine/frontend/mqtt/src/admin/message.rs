@@ -75,6 +75,7 @@ impl<'a> MessageView<'a> {
 /// Maps the records of one partition to messages.
 pub struct MessageViewer {
     mapper: RecordMapper,
+    clocks: std::sync::Arc<highwater_types::ClockHistory>,
     properties: BytesMut,
 }
 
@@ -84,6 +85,7 @@ impl MessageViewer {
     pub fn new(state: &MetadataState, partition: TopicIdPartition) -> Self {
         Self {
             mapper: RecordMapper::of(state, partition),
+            clocks: state.clock_history().clone(),
             properties: BytesMut::new(),
         }
     }
@@ -106,6 +108,7 @@ impl MessageViewer {
             .messages([frame].into_iter())
             .next()
             .ok_or(why)?;
+        let now_ms = self.clocks.time_for(message.timestamp, now_ms);
         match message.fields.expiry_ms {
             Some(at) if remaining_seconds(at, now_ms).is_none() => Err("it has expired"),
             _ => Ok(MessageView::new(&message, &mut self.properties)),

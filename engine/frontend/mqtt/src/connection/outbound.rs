@@ -331,7 +331,9 @@ fn encode_next(
             checksum,
             ticket,
         },
-        expiry_ms: entry.expiry_ms.map(|at| (at, hub.runtime().wall_ms())),
+        expiry_ms: entry
+            .expiry_ms
+            .map(|at| (at, hub.ctx.broker.peer_clocks().time_for(entry.timestamp))),
     };
     if session.subscriptions().has_replay() {
         replay::put_properties(connection, session, &message, entry.timestamp, extra);

@@ -136,6 +136,15 @@ pub(crate) fn remaining_seconds(expiry_ms: i64, now_ms: i64) -> Option<u32> {
     Some(remaining_ms.div_ceil(1_000).try_into().unwrap_or(u32::MAX))
 }
 
+/// Whether the message expiry interval of `message` has passed.
+pub(crate) fn has_expired(broker: &highwater_broker::Broker, message: &Message<'_>) -> bool {
+    let now_ms = || broker.peer_clocks().time_for(message.timestamp);
+    message
+        .fields
+        .expiry_ms
+        .is_some_and(|at| remaining_seconds(at, now_ms()).is_none())
+}
+
 /// The CRC-32C of a message's topic name and payload, by which a stored session recognizes it.
 pub(crate) fn checksum(topic: &str, payload: &[u8]) -> u32 {
     crc::append(crc::crc32c(topic.as_bytes()), payload)

@@ -11,5 +11,5 @@ pub(crate) mod unmappable;
 
 pub(crate) use message::{
     Message, OwnedPublish, REPLAY_PROPERTY_PREFIX, as_topic_name, check_name, check_properties,
-    checksum, encode_properties, remaining_seconds, to_record,
+    checksum, encode_properties, has_expired, remaining_seconds, to_record,
 };

@@ -398,8 +398,16 @@ impl RetainedCopier {
         for frame in records.frames().filter(|it| it.offset >= state.replayed) {
             if let Some(record) = RetainedRecord::decode(&frame) {
                 let expiry_ms = frame.mqtt().and_then(|it| it.expiry_ms);
-                let expiry =
-                    expiry_ms.map(|it| Expiry::new((frame.timestamp, it), mono_ms, wall_ms));
+                let expiry = expiry_ms.map(|at| {
+                    // The index compares the deadline with the present clock.
+                    let step_ms =
+                        wall_ms.saturating_sub(self.broker.peer_clocks().time_for(frame.timestamp));
+                    let times = (
+                        frame.timestamp.saturating_add(step_ms),
+                        at.saturating_add(step_ms),
+                    );
+                    Expiry::new(times, mono_ms, wall_ms)
+                });
                 let holding = Message::from_record(&frame).as_ref().map(Holding::of);
                 plant!("retained-usage-not-loaded" => let holding = holding.filter(|_| state.is_loaded));
                 state.index.apply(frame.offset, record, expiry, holding);

@@ -15,6 +15,7 @@ use super::unread::Reader;
 use crate::delivery::filtered;
 use crate::delivery::trie::{Matches, SubscriptionTrie};
 use crate::filter::{filter_cost, topic_filter};
+use crate::mapping::has_expired;
 use crate::mapping::source::RecordMapper;
 use crate::mapping::{Message, topics};
 
@@ -106,12 +107,9 @@ async fn count(
             Ok(records) if records.end() <= from => runtime.sleep(topics::RETRY_BACKOFF).await,
             Ok(records) => {
                 let mut mapper = RecordMapper::new(router.broker(), partition);
-                let (mut matches, now_ms) = (Matches::default(), runtime.wall_ms());
+                let mut matches = Matches::default();
                 for (offset, message) in mapper.messages(records.frames()) {
-                    let is_due = |it: &Message<'_>| {
-                        it.fields.qos > 0 && it.fields.expiry_ms.is_none_or(|at| at >= now_ms)
-                    };
-                    if !is_due(&message) {
+                    if message.fields.qos == 0 || has_expired(router.broker(), &message) {
                         continue;
                     }
                     trie.find(message.topic, &mut matches);

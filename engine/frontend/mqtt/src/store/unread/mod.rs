@@ -23,6 +23,7 @@ pub(super) use self::candidates::Reader;
 use self::candidates::{Candidates, Unread};
 use super::backlog::Counted;
 use crate::context::{MqttContext, stats};
+use crate::mapping::has_expired;
 use crate::mapping::source::{self, RecordMapper};
 use crate::peer::ListStoredSessions;
 
@@ -258,14 +259,14 @@ impl Watched {
         else {
             return;
         };
-        let (mut mapper, now_ms) = (RecordMapper::new(broker, key), broker.runtime().wall_ms());
+        let mut mapper = RecordMapper::new(broker, key);
         let frames = records
             .frames()
             .filter(|it| it.mqtt().is_none_or(|fields| fields.qos > 0));
         let bytes_before = self.candidates.bytes;
         for (offset, message) in mapper.messages(frames) {
             let fields = &message.fields;
-            if fields.qos > 0 && fields.expiry_ms.is_none_or(|at| at >= now_ms) {
+            if fields.qos > 0 && !has_expired(broker, &message) {
                 self.candidates
                     .add(message.topic, offset, fields.client_id.unwrap_or_default());
             }

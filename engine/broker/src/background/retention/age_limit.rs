@@ -1,0 +1,151 @@
+//! Decides which segments and chunks exceed `retention.ms` (ADR 52).
+
+use std::sync::Arc;
+
+use highwater_log::SegmentInfo;
+use highwater_types::{ClockHistory, Offset};
+
+/// Who makes the timestamps of a topic's records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TimestampSource {
+    /// They are compared with the clock, as in Kafka. Only transaction markers come from a broker.
+    Producers,
+    /// They age by the time that passes, whatever the clocks show.
+    Brokers,
+}
+
+/// `retention.ms` of one log, at one time.
+#[derive(Clone, Debug)]
+pub(crate) struct AgeLimit {
+    pub(crate) retention_ms: u64,
+    /// `segment.ms`, which bounds the time between the records of a chunk.
+    pub(crate) segment_ms: u64,
+    pub(crate) now_ms: i64,
+    pub(crate) source: TimestampSource,
+    pub(crate) clocks: Arc<ClockHistory>,
+}
+
+impl AgeLimit {
+    /// Returns whether the records below an offset of `segments` are expired, given their largest
+    /// timestamp.
+    pub(crate) fn for_segments(
+        &self,
+        segments: &[SegmentInfo],
+    ) -> impl Fn(Offset, i64) -> bool + use<> {
+        // After a step, the largest timestamp need not be that of the newest record. But every record
+        // is older than the segments that follow it.
+        let old = segments
+            .iter()
+            .rfind(|it| self.exceeds(it.created_ms, self.retention_ms));
+        let old_end = old.map_or(Offset::ZERO, |it| it.start);
+        let (limit, lowest) = (self.clone(), self.lowest_kept_timestamp());
+        move |end, max_timestamp| {
+            let is_old = || {
+                max_timestamp < limit.now_ms.saturating_sub_unsigned(limit.retention_ms)
+                    || max_timestamp > limit.now_ms
+                        && limit.exceeds(max_timestamp, limit.retention_ms)
+            };
+            max_timestamp < lowest || end <= old_end && is_old()
+        }
+    }
+
+    /// Whether a chunk with this largest timestamp is expired. A tier does not store when its segments
+    /// were created.
+    pub(crate) fn is_chunk_expired(&self, max_timestamp: i64) -> bool {
+        max_timestamp < self.lowest_kept_timestamp()
+            || self.exceeds(
+                max_timestamp,
+                self.retention_ms.saturating_add(self.segment_ms),
+            )
+    }
+
+    /// No record that must be kept has a lower timestamp.
+    fn lowest_kept_timestamp(&self) -> i64 {
+        match self.source {
+            TimestampSource::Producers => self.now_ms.saturating_sub_unsigned(self.retention_ms),
+            TimestampSource::Brokers => {
+                self.clocks.lowest_timestamp(self.retention_ms, self.now_ms)
+            }
+        }
+    }
+
+    /// Whether more than `age_ms` has passed since a broker made `timestamp`.
+    fn exceeds(&self, timestamp: i64, age_ms: u64) -> bool {
+        u64::try_from(self.clocks.age_ms(timestamp, self.now_ms)).is_ok_and(|it| it > age_ms)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_types::{BrokerId, ClockStep};
+
+    use super::TimestampSource::{Brokers, Producers};
+    use super::*;
+
+    const DAY: i64 = 86_400_000;
+
+    /// A limit of a week. All times are in days.
+    fn limit(source: TimestampSource, steps: &[(i64, i64)], now: i64) -> AgeLimit {
+        let mut clocks = ClockHistory::default();
+        for (from, to) in steps {
+            clocks.add(
+                BrokerId(1),
+                ClockStep {
+                    from_ms: from * DAY,
+                    to_ms: to * DAY,
+                },
+            );
+        }
+        AgeLimit {
+            retention_ms: 7 * DAY as u64,
+            segment_ms: 7 * DAY as u64,
+            now_ms: now * DAY,
+            source,
+            clocks: Arc::new(clocks),
+        }
+    }
+
+    /// Whether a segment with the largest timestamp `newest` has expired, if it was sealed at `sealed`.
+    fn is_expired(limit: &AgeLimit, newest: i64, sealed: i64) -> bool {
+        let next = SegmentInfo {
+            start: Offset(1),
+            created_ms: sealed * DAY,
+            ..SegmentInfo::default()
+        };
+        limit.for_segments(&[next])(Offset(1), newest * DAY)
+    }
+
+    #[test]
+    fn a_step_forward_expires_only_the_timestamps_of_producers() {
+        let expired = |source, now| is_expired(&limit(source, &[(100, 110)], now), 100, 100);
+        assert!(expired(Producers, 110));
+        assert_eq!(
+            [110, 117, 118].map(|now| expired(Brokers, now)),
+            [false, false, true]
+        );
+    }
+
+    #[test]
+    fn a_timestamp_from_a_clock_that_was_ahead_expires_but_that_of_a_producer_does_not() {
+        let glitch = [(100, 1_200), (1_200, 100)];
+        for source in [Producers, Brokers] {
+            let expired = |newest, now| is_expired(&limit(source, &glitch, now), newest, 103);
+            assert_eq!([expired(1_200, 110), expired(1_200, 111)], [false, true]);
+            assert!(!expired(500, 300));
+        }
+        let chunk = |now| limit(Brokers, &glitch, now).is_chunk_expired(1_200 * DAY);
+        assert_eq!([114, 115].map(chunk), [false, true]);
+    }
+
+    #[test]
+    fn a_gateway_that_starts_daily_in_1970_keeps_a_week_after_each_roll() {
+        let days = (20_000..20_020).flat_map(|day| [(day, 0), (0, day)]);
+        let limit = limit(Brokers, &Vec::from_iter(days), 20_019);
+        assert!(
+            !is_expired(&limit, 20_005, 20_013),
+            "later records may have lower timestamps"
+        );
+        assert!(is_expired(&limit, 20_005, 20_011));
+        assert!(is_expired(&limit, 0, 20_011));
+    }
+}
