@@ -11,7 +11,9 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use highwater_runtime::task::LocalBoxFuture;
-use highwater_runtime::{DiskBackend, DiskError, DiskErrorKind, KvBackend, KvError, KvOp};
+use highwater_runtime::{
+    DiskBackend, DiskError, DiskErrorKind, KvBackend, KvError, KvOp, WriteClass,
+};
 use rocksdb::{
     BlockBasedOptions, Cache, DB, DBCompressionType, DBRawIterator, FlushOptions, Options,
     ReadOptions, WriteBatch, WriteOptions,
@@ -35,11 +37,11 @@ const LOG_FILE_BYTES_MAX: usize = 1024 * 1024;
 /// segment can add one. Reads and flushes build an index of them that is several times their size.
 const RANGE_TOMBSTONES_MAX: usize = 1_024;
 
-/// Free space required before RocksDB may write: two full write buffers, their compaction, and
-/// headroom for other writers. Debian builds RocksDB with assertions enabled, and one of them
+/// What RocksDB may write before the next call: two full write buffers, and their compaction.
+/// Debian builds RocksDB with assertions enabled, and one of them
 /// aborts the process when RocksDB reuses a file after a failed write. An index is not worth a
 /// crash, so RocksDB is never asked to write to a nearly full disk.
-const FREE_BYTES_MIN: u64 = 64 * 1024 * 1024;
+const BURST_BYTES: u64 = 4 * WRITE_BUFFER_BYTES as u64;
 
 /// The minimum file size limit (`RLIMIT_FSIZE`), for the same reason: RocksDB's tables grow to a
 /// little over 64 MiB.
@@ -206,11 +208,13 @@ struct Location {
 }
 
 impl Location {
-    /// Rejects calls that might write while a write could fail: see [`FREE_BYTES_MIN`] and
+    /// Rejects calls that might write while a write could fail: see [`BURST_BYTES`] and
     /// [`FILE_BYTES_MIN`].
     fn check_writable(&self, op: &'static str) -> Result<(), KvError> {
         let limit = limit_of(libc::RLIMIT_FSIZE);
-        let kind = if self.disk.free_bytes().map_err(KvError::Disk)? < FREE_BYTES_MIN {
+        // The same writes delete the entries of deleted segments.
+        let volume = self.disk.measure().map_err(KvError::Disk)?;
+        let kind = if !volume.admits(WriteClass::Replication, BURST_BYTES) {
             DiskErrorKind::Full
         } else if limit.is_some_and(|limit| limit.rlim_cur < FILE_BYTES_MIN) {
             DiskErrorKind::SizeLimit

@@ -202,14 +202,10 @@ impl RuntimeBackend for Backend {
     }
 
     fn limits(&self) -> Option<ResourceLimits> {
-        let [free_bytes, total_bytes, free_inodes] = self.disk.space();
         Some(ResourceLimits {
             open_files_max: BUDGET.files,
             open_files_limit: BUDGET.files_limit,
             connections_max: BUDGET.connections / self.broker_count,
-            free_bytes,
-            total_bytes,
-            free_inodes,
         })
     }
 

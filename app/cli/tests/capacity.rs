@@ -101,10 +101,7 @@ impl Limited {
     fn fill_disk(&self, free_mib: u64) {
         let path = self.root.join("ballast");
         let disk = highwater_real_runtime::RealDisk::open_read_only(&self.root);
-        let free = disk
-            .expect("it exists")
-            .free_bytes()
-            .expect("it is mounted");
+        let free = disk.expect("it exists").volume().free_bytes;
         let len = usize::try_from(free - (free_mib << 20)).expect("a small disk");
         fs::write(path, vec![1; len]).expect("it fits");
     }
@@ -219,7 +216,7 @@ fn partitions_beyond_any_limit_are_rejected_before_they_are_committed() {
             DiskSpace | Inodes => 300,
         };
         if let DiskSpace = it.limit {
-            it.fill_disk(67);
+            it.fill_disk(16);
         }
         it.rejects(&format!("topic create big -p {count} --dry-run"), "", name);
         it.rejects(&format!("topic create big -p {count}"), "", name);
@@ -304,9 +301,9 @@ fn a_nearly_full_disk_rejects_only_produce_and_new_partitions() {
         for line in ["produce old", "produce expiring"] {
             succeeded(&[line], it.run(line, "a\nb\n"));
         }
-        // Leaves about 60 MiB or 60 inodes.
+        // Produce needs an eighth of this small volume, and 64 inodes.
         if let Limit::DiskSpace = it.limit {
-            it.fill_disk(60);
+            it.fill_disk(11);
         } else {
             let path = |number| it.root.join(format!("ballast{number}"));
             let created = (0..1_000).take_while(|n| File::create(path(*n)).is_ok());
@@ -362,7 +359,7 @@ fn segment_rolls_of_all_partitions_leave_the_inodes_that_deletion_needs() {
     std::thread::sleep(Duration::from_millis(1_500));
 
     let disk = highwater_real_runtime::RealDisk::open_read_only(&it.root).expect("it exists");
-    let free_inodes = disk.free_bytes().expect("it is mounted") >> 20;
+    let free_inodes = disk.volume().free_inodes;
     assert!(free_inodes >= 64, "{free_inodes} inodes are free");
     it.ok("topic delete t --yes");
     await_log(&it, "accepting produce requests again");

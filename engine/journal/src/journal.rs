@@ -82,14 +82,15 @@ impl Journal {
     /// the journal off. Call it periodically: it also starts background work that is due.
     pub fn set_limit(&self, bytes: u64) {
         let limits = self.runtime().limits();
+        let total_bytes = self.runtime().disk().volume().total_bytes;
         let mut inner = self.lock();
         let state = &mut inner.state;
         // A file with entries has unsynced writes, so closing it would fsync it on a serving core.
         let files_max = limits.map_or(u64::MAX, |it| it.open_files_max / 2);
         state.runs_max = files_max.min(RUNS_MAX as u64) as usize;
         // The size of some file systems varies with their use, so only its magnitude is taken.
-        let share = limits.map_or(u64::MAX, |it| {
-            1 << (it.total_bytes / VOLUME_DIVISOR).max(1).ilog2()
+        let share = total_bytes.map_or(u64::MAX, |total| {
+            1 << (total / VOLUME_DIVISOR).max(1).ilog2()
         });
         if state.files.set_limit(bytes.min(share)) {
             state.abandon_files();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use highwater_runtime::{Disk, DiskError, DiskErrorKind, block_buffer, debug};
+use highwater_runtime::{Disk, DiskError, DiskErrorKind, WriteClass, block_buffer, debug};
 
 use crate::Journal;
 use crate::files::JournalFile;
@@ -14,8 +14,6 @@ use crate::state::Step;
 /// With three times the bytes of a commit, the file is ready before the active one is full.
 const FILL_BYTES_MIN: u64 = 512 << 10;
 const FILL_BYTES_MAX: u64 = 8 << 20;
-/// No file is created unless this much space stays free, which is more than Produce needs.
-const FREE_BYTES_MIN: u64 = 128 << 20;
 /// After this many failed attempts in a row, those who wait for the manifest get the error.
 const ATTEMPTS_MAX: u32 = 10;
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -152,7 +150,7 @@ impl Store {
 
     fn create(&mut self, disk: &Disk, len: u64) -> Result<JournalFile, DiskError> {
         let (no, path) = (self.next_no, file_path(self.next_no));
-        if disk.free_bytes()? < len + FREE_BYTES_MIN {
+        if !disk.measure()?.admits(WriteClass::Optional, len) {
             return Err(DiskError {
                 op: "create",
                 path,

@@ -36,6 +36,8 @@ pub struct PackingConfig {
     pub compression: SegmentCompression,
     /// A segment is packed this many milliseconds after its roll (`segment.compression.delay.ms`).
     pub delay_ms: u64,
+    /// Whether disk space is short, so that [`SegmentCompression::Producer`] packs all segments.
+    pub is_space_short: bool,
     /// The cache through which packed segments are read.
     pub blocks: BlockCache,
 }

@@ -364,14 +364,17 @@ impl Metadata {
 
     /// Checks that the disk has space for a commit of `bytes` bytes.
     fn check_space(&self, bytes: usize) -> Result<(), DiskError> {
-        match self.shared.runtime.disk().free_bytes() {
-            Ok(free) if free < bytes as u64 + FRAME_BYTES => Err(DiskError {
-                op: "append",
-                path: "quorum".to_owned(),
-                kind: DiskErrorKind::Full,
-            }),
-            // If the free space is unknown, the write itself will report a full disk.
-            Ok(_) | Err(_) => Ok(()),
+        let volume = self.shared.runtime.disk().volume();
+        if volume.admits(
+            highwater_runtime::WriteClass::Metadata,
+            bytes as u64 + FRAME_BYTES,
+        ) {
+            return Ok(());
         }
+        Err(DiskError {
+            op: "append",
+            path: "quorum".to_owned(),
+            kind: DiskErrorKind::Full,
+        })
     }
 }

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use highwater_log::{
     CleanError, CleanLimits, CleanerPass, GroupRewrite, RewrittenSegment, SegmentId, Tally,
 };
-use highwater_runtime::{DiskError, DiskErrorKind};
+use highwater_runtime::{DiskError, DiskErrorKind, WriteClass};
 use highwater_types::{Offset, plant};
 
 use crate::Partition;
@@ -99,7 +99,13 @@ impl Partition {
 
     async fn run_pass(self: &Arc<Self>, pass: CleanerPass) -> Result<PassReport, CleanError> {
         let pass = Arc::new(self.map_keys(pass).await?);
-        let groups = pass.groups();
+        // A merged file may not fit where those of its segments do, one after the other.
+        let split = |group: Vec<SegmentId>| {
+            let fits = self.admits_pass(group.iter().map(|it| it.len).sum());
+            let parts = group.chunks(if fits { group.len() } else { 1 });
+            Vec::from_iter(parts.map(<[SegmentId]>::to_vec))
+        };
+        let groups = Vec::from_iter(pass.groups().into_iter().flat_map(split));
         let inputs = groups.iter().flatten();
         let mut report = PassReport {
             dirty: pass.dirty(),
@@ -161,6 +167,16 @@ impl Partition {
                 return Ok((probe.tally, only.len));
             }
         }
+        if !self.admits_pass(group.iter().map(|it| it.len).sum()) {
+            let mut measured = GroupRewrite::measuring();
+            for id in group {
+                measured = self.rewrite(pass, *id, measured).await?;
+            }
+            if !self.admits_pass(measured.measured_len()) {
+                self.runtime.mark("cleaner.lacks-space");
+                return Err(self.lock().no_space());
+            }
+        }
         let writer = {
             // Under the lock, because the directory of a deleted partition may get a new owner.
             let state = self.lock();
@@ -190,6 +206,14 @@ impl Partition {
             self.runtime.mark("cleaner.tombstone-removed");
         }
         Ok((tally, len))
+    }
+
+    /// Whether packing or compaction may write `len` more bytes.
+    pub(crate) fn admits_pass(&self, len: u64) -> bool {
+        self.runtime
+            .disk()
+            .volume()
+            .admits(WriteClass::Cleanup, len)
     }
 
     /// Filters the segment `id` into `output`.
@@ -250,7 +274,7 @@ impl State {
     /// Checks that a pass may go on. The last free space of the disk is reserved for metadata.
     pub(crate) fn check_writable(&self) -> Result<(), CleanError> {
         self.check_online()?;
-        if self.config.disk_full.load(Ordering::Relaxed) {
+        if self.config.packer.is_stopped.load(Ordering::Relaxed) {
             Err(self.no_space())
         } else {
             Ok(())

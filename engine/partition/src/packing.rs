@@ -60,7 +60,7 @@ impl Partition {
     pub fn has_segment_to_pack(&self) -> bool {
         let state = self.lock();
         let (committed, now_ms) = (state.offsets.high_watermark, self.packing_time(&state));
-        state.check_packable().is_ok() && state.log.has_segment_to_pack(committed, now_ms)
+        state.check_writable().is_ok() && state.log.has_segment_to_pack(committed, now_ms)
     }
 
     /// Packs a segment that is due. Returns the lengths of its plain and its packed file,
@@ -77,7 +77,7 @@ impl Partition {
     async fn try_pack_segment(self: &Arc<Self>) -> Result<Option<(u64, u64)>, CleanError> {
         let packer = {
             let state = self.lock();
-            state.check_packable()?;
+            state.check_writable()?;
             let (committed, now_ms) = (state.offsets.high_watermark, self.packing_time(&state));
             state.log.begin_packing(committed, now_ms)?
         };
@@ -123,11 +123,15 @@ impl Partition {
             {
                 // Under the lock, because the directory of a deleted partition may get a new owner.
                 let mut state = self.lock();
-                state.check_packable()?;
+                state.check_writable()?;
                 if step == PackStep::Declined {
                     state.log.keep_plain(&packer);
                     self.runtime.mark("packed.declined");
                     return Ok(None);
+                }
+                if !self.admits_pass(packer.remaining_len()) {
+                    self.runtime.mark("packed.lacks-space");
+                    return Err(state.no_space());
                 }
                 state.log.create_packed_file(&mut packer)?;
             }

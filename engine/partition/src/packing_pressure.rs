@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::Duration;
 
-use highwater_log::CleanError;
 use highwater_types::{BrokerId, Offset, ReplicaPosition, TopicId, TopicIdPartition};
 
 use crate::partition::State;
@@ -31,8 +30,8 @@ pub enum Pressure {
 pub struct PackerSignal {
     /// Wakes the packer.
     pub wakeup: Arc<ReadySet>,
-    /// Whether there is space for packed files, even if replication has stopped for lack of it.
-    pub has_room: AtomicBool,
+    /// Whether the disk has no space even for packing and compaction.
+    pub is_stopped: AtomicBool,
     disk_pressure: AtomicU8,
 }
 
@@ -69,6 +68,16 @@ impl Partition {
         state.packing.retention_pressure = pressure;
         if pressure > Pressure::Low {
             self.wake_packer(&state, state.offsets.high_watermark, i64::MAX);
+        }
+    }
+
+    /// Sets [`highwater_log::PackingConfig::is_space_short`].
+    pub fn set_space_short(&self, is_short: bool) {
+        let log = &mut self.lock().log;
+        if log.config().packing.is_space_short != is_short {
+            let mut config = log.config().clone();
+            config.packing.is_space_short = is_short;
+            log.reconfigure(config);
         }
     }
 
@@ -163,16 +172,7 @@ impl Partition {
 
 impl State {
     pub(crate) fn can_pack(&self) -> bool {
-        !self.packing.has_failed && self.check_packable().is_ok()
-    }
-
-    /// Packing frees space, so it may use more of the disk's reserve than other writers.
-    pub(crate) fn check_packable(&self) -> Result<(), CleanError> {
-        if self.config.packer.has_room.load(Ordering::Relaxed) {
-            self.check_online()
-        } else {
-            self.check_writable()
-        }
+        !self.packing.has_failed && self.check_writable().is_ok()
     }
 
     fn pressure(&self) -> Pressure {

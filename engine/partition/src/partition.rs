@@ -255,14 +255,14 @@ impl Partition {
     ///
     /// On a nearly full disk no producer snapshot is written; the next startup replays the log.
     pub async fn close(self: &Arc<Self>) -> LogCheckpoint {
-        /// The free MiB and inodes that the snapshots of many partitions must not use up: the clean
-        /// shutdown marker, the next startup and offset commits need them.
-        const RESERVE: u64 = 48;
-
         self.lock().log.set_journal(None);
         self.sync_now().await;
-        let limits = self.runtime.limits();
-        let has_space = limits.is_none_or(|it| it.free_inodes.min(it.free_bytes >> 20) > RESERVE);
+        // The clean-shutdown marker, the next startup and offset commits need the rest.
+        let has_space = self
+            .runtime
+            .disk()
+            .volume()
+            .admits(highwater_runtime::WriteClass::Sessions, 0);
         {
             let mut state = self.lock();
             state.lifecycle.close();

@@ -84,6 +84,7 @@ mod tests {
             packed_bytes: None,
             retention_bytes: 0,
             awaits_packing: false,
+            may_shrink: false,
             created_ms: 0,
             sealed: true,
             broken,

@@ -16,6 +16,7 @@ use std::fmt;
 
 use bytes::{Buf, Bytes, BytesMut};
 
+use crate::Volume;
 use crate::handle::handle;
 use crate::task::LocalBoxFuture;
 
@@ -123,11 +124,16 @@ pub trait DiskBackend: Send + Sync + 'static {
     /// See [`DiskErrorKind`]. The file has either the old or the new content.
     fn publish(&self, path: &str, content: Bytes) -> DiskFuture;
 
-    /// Returns the free space in bytes. A disk on which no new file can be created counts as full.
+    /// Measures the file system. Costs a system call.
     ///
     /// # Errors
     /// See [`DiskErrorKind`].
-    fn free_bytes(&self) -> Result<u64, DiskError>;
+    fn measure(&self) -> Result<Volume, DiskError>;
+
+    /// Like [`DiskBackend::measure`], with [`Volume::UNLIMITED`] after an error.
+    fn volume(&self) -> Volume {
+        self.measure().unwrap_or(Volume::UNLIMITED)
+    }
 
     /// Returns the machine's boot id, or `None` if it is unknown. Processes with the same boot id
     /// share one page cache, so they see each other's unsynced writes.

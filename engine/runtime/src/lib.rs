@@ -28,6 +28,7 @@ mod runtime;
 mod socket;
 mod table;
 pub mod task;
+mod volume;
 
 pub use disk::{
     BLOCK_BYTES, DirEntry, DirectFile, DirectFileBackend, Disk, DiskBackend, DiskError,
@@ -49,3 +50,4 @@ pub use peer_certificate::{CertificateId, ChainIds, PeerCertificate};
 pub use runtime::{Pool, Runtime, RuntimeBackend};
 pub use socket::{Reader, ReaderBackend, Writer, WriterBackend};
 pub use table::{Charge, Table};
+pub use volume::{Volume, WriteClass};

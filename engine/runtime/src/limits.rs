@@ -12,12 +12,6 @@ pub struct ResourceLimits {
     pub open_files_limit: ProcessLimit,
     /// How many client connections fit beside the open files.
     pub connections_max: u64,
-    /// Free space for the data directory, in bytes; `u64::MAX` if unknown.
-    pub free_bytes: u64,
-    /// The size of the data directory's file system, in bytes; `u64::MAX` if unknown.
-    pub total_bytes: u64,
-    /// Free inodes for the data directory; `u64::MAX` if unknown or not counted.
-    pub free_inodes: u64,
 }
 
 impl ResourceLimits {

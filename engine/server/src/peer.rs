@@ -63,6 +63,11 @@ encoded! {
         pub security_digests: Vec<(String, u64)>,
         /// Whether its volume has no room for what the other replicas keep in the retention budget.
         pub exceeds_volume: bool,
+        /// If its replicas will fill the disk before they reach `retention.bytes`: the bytes that they
+        /// need at their limits, and the bytes that they can have.
+        pub retention_shortage: Option<(u64, u64)>,
+        /// Whether files of deleted partitions or segments could not be removed.
+        pub has_failed_removals: bool,
         /// Its system's clock, in ms since the Unix epoch.
         pub wall_ms: i64,
         /// The time on which a majority of the clocks agree, as far as it has read them.

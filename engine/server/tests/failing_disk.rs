@@ -96,7 +96,7 @@ fn group_writes_are_rate_limited_on_a_nearly_full_disk() {
         assert_eq!(create(&mut client, "t").await, NONE);
         let large = "g".repeat(30_000);
         assert_eq!(commit_in(&mut client, &large, 1).await, NONE);
-        world.sim_disk().set_free(200 << 20);
+        world.sim_disk().set_free(120 << 20);
         world.sleep(Duration::from_secs(2)).await;
         let mut accepted = 0;
         while commit_in(&mut client, &large, 2).await == NONE {

@@ -278,6 +278,8 @@ fn health_checks() -> Vec<Vec<Sample>> {
         listed_nodes: vec![BrokerId(6)],
         security_digests: vec![("s".into(), 7)],
         exceeds_volume: true,
+        retention_shortage: Some((12, 11)),
+        has_failed_removals: true,
         wall_ms: 9,
         majority_wall_ms: Some(10),
         tls_problems: vec!["t".into()],

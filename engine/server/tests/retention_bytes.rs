@@ -153,3 +153,74 @@ fn a_producer_whose_plain_records_exceed_the_free_space_is_not_rejected() {
         assert!(log_size(broker) < sent + 9 * MIB);
     });
 }
+
+/// Starts a broker on a volume of 64 MiB, and produces `mib` of uncompressed 40-byte
+/// records. Returns it with the number of rejected requests.
+async fn fill_small_volume(world: &TestRuntime, configs: &str, mib: u64) -> (TestBroker, u64) {
+    let machine = world.machine(1);
+    machine.set_volume_bytes(64 * MIB);
+    machine.sim_disk().set_free(64 * MIB);
+    let broker = TestBroker::spawn(&machine, NodeConfig::single_node(&[]))
+        .await
+        .unwrap();
+    create(world, &broker, configs).await;
+    let mut client = KafkaClient::connect(world, &broker.kafka_address()).await;
+    let value = |_| {
+        format!(
+            "{:016x}{:016x}{:08}",
+            world.draw("value"),
+            world.draw("value"),
+            0
+        )
+    };
+    let values = Vec::from_iter((0..20_000).map(value));
+    let batches = values
+        .chunks(5_000)
+        .map(|it| Vec::from_iter(it.iter().map(String::as_str)));
+    let batches =
+        Vec::from_iter(batches.map(|it| batch::write(&batch_of(&it), Codec::None).freeze()));
+    let mut rejected = 0;
+    for batch in batches
+        .iter()
+        .cycle()
+        .take((mib * MIB) as usize / batches[0].len())
+    {
+        client.send_batches("t", &[&[0]], batch, -1).await;
+        rejected += u64::from(client.produced().await.error_code != 0);
+        world.sleep(Duration::from_millis(200)).await;
+    }
+    (broker, rejected)
+}
+
+#[test]
+fn a_limit_that_fits_in_the_producers_bytes_protects_the_disk_and_loses_nothing_within_it() {
+    for segments in ["segment.bytes=1048576", ""] {
+        let world = TestRuntime::new(1);
+        world.block_on(async {
+            let configs = format!("retention.bytes={} {segments}", 38 * MIB);
+            let (broker, rejected) = fill_small_volume(&world, &configs, 37).await;
+            assert_eq!((rejected, log_start(&broker)), (0, 0), "{segments}");
+            assert_eq!(broker.server().health().codes(), [""; 0]);
+        });
+    }
+}
+
+#[test]
+fn health_warns_early_of_a_limit_that_cannot_fit() {
+    for (configs, needed_mib) in [
+        (
+            format!("retention.bytes={} segment.compression=none", 38 * MIB),
+            66..70,
+        ),
+        (format!("retention.bytes={}", 100 * MIB), 100..101),
+    ] {
+        let world = TestRuntime::new(1);
+        world.block_on(async {
+            let (broker, _) = fill_small_volume(&world, &configs, 3).await;
+            assert_eq!(broker.server().health().codes(), ["retention_exceeds_disk"]);
+            let (needed, available) = broker.disk_space().retention_shortage().unwrap();
+            assert!(needed_mib.contains(&(needed / MIB)), "{needed}");
+            assert!((50..56).contains(&(available / MIB)), "{available}");
+        });
+    }
+}

@@ -37,7 +37,8 @@ async fn subscribe_and_leave(world: &TestRuntime, broker: &TestBroker) {
 
 /// Publishes a message to `name` that expires after `seconds`.
 async fn publish(world: &TestRuntime, broker: &TestBroker, name: &str, seconds: u32) {
-    let properties = highwater_testbed::mqtt::encoded(&[Property::MessageExpiryInterval(seconds)]);
+    let mut properties = bytes::BytesMut::new();
+    Property::MessageExpiryInterval(seconds).encode(&mut properties);
     let mut client = connect(world, broker, b'p').await;
     let publish = Publish {
         properties: Properties::from_encoded(&properties),

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use highwater_log::PAGE_CACHE_TRUST_FILE;
+use highwater_runtime::{Volume, WriteClass};
 
 use super::file::FileInner;
 use crate::blocking::Blocking;
@@ -112,21 +113,21 @@ pub(super) fn sync_dir(root: &Path, dir: io::Result<fs::File>) -> io::Result<()>
     synced.inspect_err(|_| drop(fs::remove_file(root.join(PAGE_CACHE_TRUST_FILE))))
 }
 
-/// The bytes available to this user on the file system that contains `path`.
-pub(super) fn free_bytes(path: &Path) -> io::Result<u64> {
-    Ok(usable_bytes(&statvfs(path)?))
-}
-
-/// The free bytes, total bytes and free inodes of the file system of `path`. The inodes are
-/// `u64::MAX` if it does not count them.
-pub(super) fn space(path: &Path) -> io::Result<[u64; 3]> {
+/// Measures the file system that contains `path`.
+pub(super) fn volume(path: &Path) -> io::Result<Volume> {
     let facts = statvfs(path)?;
-    let inodes = match facts.f_files {
-        0 => u64::MAX,
-        _ => widen(facts.f_favail),
-    };
     let bytes = |blocks| widen(blocks) * facts.f_frsize;
-    Ok([bytes(facts.f_bavail), bytes(facts.f_blocks), inodes])
+    Ok(Volume {
+        free_bytes: bytes(facts.f_bavail),
+        // A file system without a limit may report 0 for either total.
+        total_bytes: Some(bytes(facts.f_blocks)).filter(|total| *total > 0),
+        free_inodes: if facts.f_files == 0 {
+            u64::MAX
+        } else {
+            widen(facts.f_favail)
+        },
+        ..Volume::UNLIMITED
+    })
 }
 
 /// Fails with ENOSPC if `path` is a partition's first `partition.meta` and few inodes are free.
@@ -134,11 +135,10 @@ pub(super) fn space(path: &Path) -> io::Result<[u64; 3]> {
 /// After a restart every partition writes that file for its new leader epoch. A log can do without
 /// it, but checkpoints, offset commits and the next startup cannot do without inodes.
 pub(super) fn check_inode_reserve(path: &Path) -> io::Result<()> {
-    const RESERVED_INODES: u64 = 44;
-
+    let lacks_inodes = |it: Volume| it.free_inodes <= it.reserved_inodes(WriteClass::Sessions);
     let is_new = path.ends_with("partition.meta") && !path.exists();
     match path.parent() {
-        Some(dir) if is_new && space(dir)?[2] <= RESERVED_INODES => {
+        Some(dir) if is_new && lacks_inodes(volume(dir)?) => {
             Err(io::Error::from_raw_os_error(libc::ENOSPC))
         }
         Some(_) | None => Ok(()),
@@ -154,16 +154,6 @@ fn statvfs(path: &Path) -> io::Result<libc::statvfs> {
     }
     // SAFETY: the call succeeded, so it filled the whole struct.
     Ok(unsafe { facts.assume_init() })
-}
-
-/// The free bytes, capped at [`INODE_BYTES`] per free inode, because a log that cannot roll a
-/// segment accepts no records. No cap applies if the file system does not count inodes.
-fn usable_bytes(facts: &libc::statvfs) -> u64 {
-    let bytes = widen(facts.f_bavail) * facts.f_frsize;
-    match facts.f_files {
-        0 => bytes,
-        _ => bytes.min(widen(facts.f_favail).saturating_mul(INODE_BYTES)),
-    }
 }
 
 /// Fails with `NotFound` if `path` leads to a directory whose name differs in case. The default file
@@ -188,31 +178,4 @@ pub(super) fn check_directory_case(path: &Path) -> io::Result<()> {
 /// The counts of `statvfs` have 32 bits on macOS.
 fn widen(count: impl Into<u64>) -> u64 {
     count.into()
-}
-
-/// The bytes that one free inode counts for. The broker's free-space watermarks are a few dozen
-/// MiB, so they also reserve a few dozen inodes.
-const INODE_BYTES: u64 = 1 << 20;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_disk_without_inodes_is_full() {
-        let with = |inodes, free| {
-            // SAFETY: the struct contains only integers, for which zero is valid.
-            let mut facts: libc::statvfs = unsafe { std::mem::zeroed() };
-            (facts.f_bavail, facts.f_frsize) = (1 << 20, 4096);
-            (facts.f_files, facts.f_favail) = (inodes, free);
-            usable_bytes(&facts) >> 20
-        };
-        let rooms = [
-            with(200, 0),
-            with(200, 7),
-            with(libc::fsfilcnt_t::MAX, libc::fsfilcnt_t::MAX),
-            with(0, 0),
-        ];
-        assert_eq!(rooms, [0, 7, 4096, 4096]);
-    }
 }

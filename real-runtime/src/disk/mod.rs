@@ -24,7 +24,7 @@ use std::{fs, io};
 use bytes::Bytes;
 use highwater_log::{DataDirError, PAGE_CACHE_TRUST_FILE, stored_node_id};
 use highwater_runtime::{
-    DirEntry, DirectFile, DiskBackend, DiskError, DiskErrorKind, DiskFuture, File,
+    DirEntry, DirectFile, DiskBackend, DiskError, DiskErrorKind, DiskFuture, File, Volume,
 };
 use highwater_types::LevelRange;
 
@@ -164,11 +164,6 @@ impl RealDisk {
     #[must_use]
     pub fn pool(&self) -> &Blocking {
         &self.inner.pool
-    }
-
-    /// The free bytes, total bytes and free inodes of the file system; `u64::MAX` if unknown.
-    pub(crate) fn space(&self) -> [u64; 3] {
-        files::space(&self.inner.root).unwrap_or([u64::MAX; 3])
     }
 
     /// The thread pool that runs fsyncs of `path`.
@@ -404,8 +399,8 @@ impl DiskBackend for RealDisk {
         })
     }
 
-    fn free_bytes(&self) -> Result<u64, DiskError> {
-        files::free_bytes(&self.inner.root).map_err(|error| disk_error("free_bytes", "", &error))
+    fn measure(&self) -> Result<Volume, DiskError> {
+        files::volume(&self.inner.root).map_err(|error| disk_error("measure", "", &error))
     }
 
     fn boot(&self) -> Option<u64> {

@@ -12,6 +12,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use highwater_runtime::{Volume, WriteClass};
+
 use super::{files, map};
 use crate::blocking::Blocking;
 use crate::os;
@@ -25,8 +27,8 @@ const FILE_BYTES_MIN: u64 = 256 << 10;
 /// Discarding this much takes a device about 10 ms.
 const STEP_BYTES: u64 = 8 << 20;
 
-/// The disk is nearly full below this much free space, or below a twentieth of its size.
-const FREE_BYTES_MIN: u64 = 1 << 30;
+/// By how much writers may get ahead of the thread before it stops pausing.
+const LAG_BYTES_MAX: u64 = 1 << 30;
 
 /// How long a file may stay open or mapped. After that it is unlinked, and its last user frees it.
 const IN_USE_MAX: Duration = Duration::from_secs(60);
@@ -214,11 +216,11 @@ enum Pace {
 }
 
 impl Pace {
-    /// `free_before` is the free space when the trash was last empty. All are in bytes.
-    fn of(free: u64, free_before: u64, total: u64) -> Self {
-        if free < FREE_BYTES_MIN.max(total / 20) {
+    /// `free_before` is the free space in bytes when the trash was last empty.
+    fn of(volume: Volume, free_before: u64) -> Self {
+        if !volume.admits(WriteClass::Optional, LAG_BYTES_MAX) {
             Self::WholeFiles
-        } else if free < free_before.saturating_sub(FREE_BYTES_MIN) {
+        } else if volume.free_bytes < free_before.saturating_sub(LAG_BYTES_MAX) {
             Self::Steps
         } else {
             Self::StepsWithPauses
@@ -315,9 +317,9 @@ impl<'a> Pass<'a> {
 
     fn pace(&mut self) -> Pace {
         let root = &self.shared.root;
-        match (files::free_bytes(root), files::space(root)) {
-            (Ok(free), Ok([_, total, _])) if !self.shared.lock().is_closed => {
-                Pace::of(free, *self.free_before.get_or_insert(free), total)
+        match files::volume(root) {
+            Ok(volume) if !self.shared.lock().is_closed => {
+                Pace::of(volume, *self.free_before.get_or_insert(volume.free_bytes))
             }
             _ => Pace::WholeFiles,
         }

@@ -5,7 +5,7 @@ use std::sync::{Arc, MutexGuard};
 use bytes::Bytes;
 use highwater_runtime::{
     DirEntry, DirectFile, DiskBackend, DiskError, DiskErrorKind, DiskFuture, File, FileBackend,
-    Lock,
+    Lock, Volume,
 };
 
 use crate::direct::SimDirectFile;
@@ -307,8 +307,13 @@ impl DiskBackend for SimDisk {
         Box::pin(self.clone().publish_at(path.to_owned(), content))
     }
 
-    fn free_bytes(&self) -> Result<u64, DiskError> {
-        Ok(self.enter("free_bytes", "")?.free())
+    fn measure(&self) -> Result<Volume, DiskError> {
+        let mut state = self.enter("measure", "")?;
+        Ok(Volume {
+            free_bytes: state.free(),
+            total_bytes: state.faults.volume_bytes,
+            ..Volume::UNLIMITED
+        })
     }
 
     fn boot(&self) -> Option<u64> {

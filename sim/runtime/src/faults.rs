@@ -90,6 +90,9 @@ pub struct Faults {
     pub write_back_permille: u32,
     /// The disk capacity in bytes.
     pub capacity: u64,
+    /// The size that the disk reports. It is independent of `capacity`, so that a few records can fill
+    /// a share of it.
+    pub volume_bytes: Option<u64>,
     /// Whether all writes are rejected.
     pub read_only: bool,
     /// File syncs report success without writing anything. For planted bugs only.
@@ -113,6 +116,7 @@ impl Default for Faults {
             append_fail_permille: 0,
             write_back_permille: 100,
             capacity: u64::MAX,
+            volume_bytes: None,
             read_only: false,
             phantom_sync: false,
             phantom_sync_dir: false,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use highwater_runtime::task::LocalBoxFuture;
 use highwater_runtime::{
     Disk, Kv, KvError, Lock, LogEvent, Net, ObjectError, Objects, ObjectsConfig, Observation, Pool,
-    ProcessLimit, ResourceLimits, Runtime, RuntimeBackend,
+    Runtime, RuntimeBackend,
 };
 use rand_chacha::rand_core::RngCore;
 
@@ -52,7 +52,6 @@ struct Shared {
     marks: BTreeMap<&'static str, u64>,
     log: Vec<LogEvent>,
     wall_step_ms: i64,
-    volume_bytes: Option<u64>,
 }
 
 impl TestRuntime {
@@ -133,7 +132,6 @@ impl TestRuntime {
             marks: BTreeMap::new(),
             log: Vec::new(),
             wall_step_ms: 0,
-            volume_bytes: None,
         };
         let started = executor.now();
         Self::of(Process {
@@ -215,7 +213,8 @@ impl TestRuntime {
 
     /// Sets the size that this process sees for its volume. The free space is that of the disk.
     pub fn set_volume_bytes(&self, bytes: u64) {
-        self.process.lock().volume_bytes = Some(bytes);
+        self.sim_disk()
+            .set_faults(|faults| faults.volume_bytes = Some(bytes));
     }
 
     /// Steps the wall clock.
@@ -283,18 +282,6 @@ impl Process {
 }
 
 impl RuntimeBackend for Process {
-    fn limits(&self) -> Option<ResourceLimits> {
-        const PLENTY: u64 = 1 << 20;
-        Some(ResourceLimits {
-            total_bytes: self.lock().volume_bytes?,
-            open_files_max: PLENTY,
-            open_files_limit: ProcessLimit::Descriptors(PLENTY),
-            connections_max: PLENTY,
-            free_bytes: u64::MAX,
-            free_inodes: u64::MAX,
-        })
-    }
-
     fn is_simulated(&self) -> bool {
         true
     }

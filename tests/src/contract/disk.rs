@@ -192,7 +192,7 @@ fn step_on_names<W: World>(
             };
             assert_eq!(kind_of(&synced), expected, "sync_dir {dir:?}, {at}");
             assert!(
-                disk.free_bytes().expect("a healthy disk responds") > 0,
+                disk.measure().expect("a healthy disk responds").free_bytes > 0,
                 "{at}"
             );
             check_all(disk, model, at);

@@ -24,7 +24,7 @@ const ROLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Tail caches and buffers that are unused for this long release their memory.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How often the scheduler retries partitions that could not be created or opened.
+/// How often the scheduler retries partitions that could not be created, opened or removed.
 const RETRY_OFFLINE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How often the index store is synced, unless checkpoints are rarer. A power loss may lose newer
@@ -118,9 +118,7 @@ impl Scheduler {
 
     async fn run_due_jobs(&self, done: &mut LastRun, jobs: &[PeriodicJob]) {
         let ctx = &self.ctx;
-        let replica_count = ctx.catalog().partitions().count();
-        ctx.disk_space.set_replica_count(replica_count);
-        ctx.disk_space.check(&ctx.runtime);
+        ctx.disk_space.check();
         self.logs.maintain_journal();
         self.logs.update_gauges();
         self.connections.end_grace_periods().await;
@@ -175,6 +173,7 @@ impl Scheduler {
         }
         if due(&mut done.retry_offline, RETRY_OFFLINE_INTERVAL) {
             self.publisher.retry_offline_partitions().await;
+            self.logs.retry_removals().await;
         }
     }
 

@@ -244,6 +244,11 @@ impl Broker {
         self.ctx.disk_space.is_low()
     }
 
+    /// Whether files of deleted partitions or segments could not be removed at the last attempt.
+    pub fn has_failed_removals(&self) -> bool {
+        self.logs.has_failed_removals() || self.ctx.disk_space.retention().has_failed_removals
+    }
+
     /// The limit on retained messages from Kafka clients.
     pub fn ownerless_retained(&self) -> &OwnerlessRetained {
         &self.ctx.ownerless_retained
@@ -259,7 +264,7 @@ impl Broker {
         &self.ctx.peer_clocks
     }
 
-    /// The free-space watermarks.
+    /// Which writes the free disk space admits.
     pub fn disk_space(&self) -> &DiskSpace {
         &self.ctx.disk_space
     }

@@ -42,6 +42,8 @@ pub struct GroupRewrite {
     /// Whether any batch has changed so far.
     pub has_changes: bool,
     rewriter: BatchRewriter,
+    /// Set if the output is only measured: the bytes so far.
+    measured_len: Option<u64>,
 }
 
 /// The counts of a pass, or of a part of it.
@@ -75,6 +77,21 @@ impl PassInput {
 }
 
 impl GroupRewrite {
+    /// Filters the whole group without writing, to find the length of its file.
+    #[must_use]
+    pub fn measuring() -> Self {
+        Self {
+            measured_len: Some(0),
+            ..Self::new(None)
+        }
+    }
+
+    /// The length that [`GroupRewrite::measuring`] has found, without the placeholders for gaps.
+    #[must_use]
+    pub fn measured_len(&self) -> u64 {
+        self.measured_len.unwrap_or(0)
+    }
+
     /// Starts to write a group to `writer`, or to probe it.
     #[must_use]
     pub fn new(writer: Option<SegmentWriter>) -> Self {
@@ -83,6 +100,7 @@ impl GroupRewrite {
             tally: Tally::default(),
             has_changes: false,
             rewriter: BatchRewriter::default(),
+            measured_len: None,
         }
     }
 }
@@ -178,6 +196,18 @@ impl CleanerPass {
         input.reader.read(|batch| {
             let edit = filter.apply(batch, &mut survivors, &mut group.tally)?;
             group.has_changes |= edit.is_some();
+            if let Some(len) = &mut group.measured_len {
+                let mut output = bytes::BytesMut::new();
+                *len += match edit {
+                    None => batch.bytes.len(),
+                    Some(edit) if survivors.is_empty() && edit.producer.is_none() => 0,
+                    Some(edit) => {
+                        group.rewriter.write(batch, &survivors, edit, &mut output);
+                        output.len()
+                    }
+                } as u64;
+                return Ok(());
+            }
             let Some(writer) = &mut group.writer else {
                 return Ok(());
             };
@@ -195,7 +225,7 @@ impl CleanerPass {
         })?;
         match &mut group.writer {
             Some(writer) => writer.flush()?,
-            None if group.has_changes => return Ok(true),
+            None if group.has_changes && group.measured_len.is_none() => return Ok(true),
             None => {}
         }
         Ok(input.reader.is_done())

@@ -27,6 +27,8 @@ pub struct SegmentInfo {
     pub retention_bytes: u64,
     /// Whether the file is plain, and expected to be packed.
     pub awaits_packing: bool,
+    /// Whether the file is plain, and would be packed at the latest when space is short.
+    pub may_shrink: bool,
     /// The creation time, in wall-clock ms.
     pub created_ms: i64,
     /// Whether the segment is sealed, that is, no longer appended to.
@@ -111,6 +113,7 @@ impl Log {
             packed_bytes: segment.packed.as_ref().map(|_| segment.stored_len()),
             retention_bytes: self.retention_len(segment),
             awaits_packing: self.awaits_packing(segment),
+            may_shrink: self.may_shrink(segment),
             created_ms: segment.created_ms,
             sealed: segment.no != active,
             broken: segment.broken.is_some(),

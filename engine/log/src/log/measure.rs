@@ -104,7 +104,7 @@ impl Log {
     }
 
     fn packing_of(&self, segment: &Segment) -> Packing {
-        if segment.packed.is_some() || self.awaits_packing(segment) {
+        if segment.packed.is_some() || self.is_packed_by_settings(segment) {
             Packing::Packed
         } else {
             Packing::Plain

@@ -39,10 +39,12 @@ impl Log {
     }
 
     /// Whether this process has written a segment that ends at or below `end` and is due for packing, at
-    /// the latest after its fsync.
+    /// the latest after its fsync. While space is short, older segments count too.
     #[must_use]
     pub fn has_packing_backlog(&self, end: Offset, now_ms: i64) -> bool {
-        self.due_for_packing(end, now_ms).any(|it| it.is_backlog)
+        let counts_all = self.config.packing.is_space_short;
+        self.due_for_packing(end, now_ms)
+            .any(|it| it.is_backlog || counts_all)
     }
 
     /// The plain bytes of the active segment and of those that this process has written, as far as they
@@ -57,6 +59,27 @@ impl Log {
             .filter(|it| self.awaits_packing(it))
             .map(|it| it.len)
             .sum()
+    }
+
+    /// The largest file that packing or compaction may write, also if space gets short.
+    #[must_use]
+    pub fn pass_bytes_max(&self) -> u64 {
+        let is_compacted = self.config.compaction.is_some();
+        let rewritten = self
+            .segments
+            .iter()
+            .filter(|it| is_compacted || self.may_shrink(it));
+        rewritten.map(|it| it.len).max().unwrap_or(0)
+    }
+
+    /// Whether `segment` is plain, and packing it is allowed and not known to be futile.
+    pub(super) fn may_shrink(&self, segment: &Segment) -> bool {
+        let packing = &self.config.packing;
+        let was_tried = packing.is_space_short || segment.size.packed_estimate.is_some();
+        packing.compression != SegmentCompression::None
+            && segment.packed.is_none()
+            && segment.broken.is_none()
+            && !(segment.stays_plain && was_tried)
     }
 
     /// Starts packing a segment that is due, if any: the oldest of the backlog, or else the oldest. At
@@ -79,6 +102,7 @@ impl Log {
             self.crc_seed,
             (self.config.segment_bytes / 2).min(BLOCK_BYTES) as usize,
             config.compression == SegmentCompression::Producer
+                && !config.is_space_short
                 && segment.arrived_compressed.is_none(),
         )))
     }
@@ -181,6 +205,12 @@ impl Log {
     }
 
     pub(super) fn awaits_packing(&self, segment: &Segment) -> bool {
+        self.is_packed_by_settings(segment)
+            || self.config.packing.is_space_short && self.may_shrink(segment)
+    }
+
+    /// Whether `segment` is plain, and will be packed however much space is free.
+    pub(super) fn is_packed_by_settings(&self, segment: &Segment) -> bool {
         let is_wanted = match self.config.packing.compression {
             SegmentCompression::Producer if segment.no == self.last().no => {
                 self.active_arrived_compressed() == Some(true)

@@ -14,6 +14,8 @@ use highwater_types::{Offset, SegmentNo};
 pub(super) struct PendingRemovals {
     /// Whether the current leftover segments are renamed instead of removed.
     pub(super) keeps_leftovers: bool,
+    /// Whether a deleted file that was due could not be removed at the last attempt.
+    pub(super) has_failed: bool,
     /// Oldest first.
     deletes: Vec<PendingDelete>,
     /// Each with whether it starts with a complete batch, which a power loss could restore.
@@ -129,10 +131,12 @@ impl PendingRemovals {
         self.check(sync_count);
         let deletes = std::mem::take(&mut self.deletes);
         let count = deletes.len();
+        self.has_failed = false;
         for delete in deletes {
             let is_due =
                 self.may_remove(&delete, durable_start, sync_count) && delete.due_ms <= now_ms;
             if !(is_due && remove(&delete.path)) {
+                self.has_failed |= is_due;
                 self.deletes.push(delete);
             }
         }
@@ -228,7 +232,7 @@ mod tests {
     fn a_failed_removal_stays_pending() {
         let mut removals = two_deletes();
         let removed = removals.remove_due((Offset(20), 1), 50, |path| path == "1");
-        assert_eq!(removed, 1);
+        assert_eq!((removed, removals.has_failed), (1, true));
         assert_eq!(removals.restorable_starts(Offset::ZERO), [Offset(0)]);
     }
 

@@ -205,7 +205,7 @@ impl Log {
             // If the log were reset to the batch's offset and then had no space for the batch, it
             // could end before committed records.
             let needed = len as u64 + FIRST_BATCH_AT;
-            if self.disk.free_bytes().is_ok_and(|free| free < needed) {
+            if self.disk.volume().free_bytes < needed {
                 return Err(ReplicaError::Full(self.no_space("append")));
             }
             self.start_at(boundary, at)

@@ -227,6 +227,12 @@ impl Log {
         self.removals.has_deletes()
     }
 
+    /// Whether the last attempt to remove the file of a deleted segment has failed.
+    #[must_use]
+    pub fn has_failed_removal(&self) -> bool {
+        self.removals.has_failed
+    }
+
     /// Removes the files of deleted segments that are due. Returns their number.
     fn remove_pending_deletes(&mut self, now_ms: i64) -> usize {
         let durable = (self.meta.durable_start(), self.sync.done_count());
@@ -268,10 +274,14 @@ impl Log {
 
     /// Replaces the settings. They apply from the next append, roll or retention pass.
     pub fn reconfigure(&mut self, config: crate::LogConfig) {
-        if config.packing != self.config.packing {
-            self.segments
-                .iter_mut()
-                .for_each(|it| it.stays_plain = false);
+        let (old, new) = (&self.config.packing, &config.packing);
+        let has_new_settings = (old.compression, old.delay_ms) != (new.compression, new.delay_ms);
+        let is_newly_short = new.is_space_short && !old.is_space_short;
+        for segment in &mut self.segments {
+            // Without an estimate, it stayed plain only because its batches arrived uncompressed.
+            if has_new_settings || is_newly_short && segment.size.packed_estimate.is_none() {
+                segment.stays_plain = false;
+            }
         }
         self.config = config;
     }

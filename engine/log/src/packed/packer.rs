@@ -178,6 +178,13 @@ impl SegmentPacker {
         })
     }
 
+    /// The bytes that are still to be written, extrapolated from the blocks so far.
+    #[must_use]
+    pub fn remaining_len(&self) -> u64 {
+        let written = self.output.as_ref().map_or(0, |(_, file)| file.len());
+        self.estimated_len().unwrap_or(0).saturating_sub(written)
+    }
+
     /// The length of the packed file, extrapolated from the blocks so far; `None` without any.
     pub(crate) fn estimated_len(&self) -> Option<u64> {
         self.table.end_offset()?;

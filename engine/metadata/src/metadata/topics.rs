@@ -74,7 +74,11 @@ impl Metadata {
         validate_only: bool,
     ) -> Result<(Vec<Result<Arc<Topic>, CreateTopicError>>, Applied), CommitError<Infallible>> {
         let ids: Vec<TopicId> = topics.iter().map(|_| self.fresh_topic_id()).collect();
-        let limits = self.shared.runtime.limits();
+        let limits = self
+            .shared
+            .runtime
+            .limits()
+            .map(|it| (it, self.shared.runtime.disk().volume()));
         let command = |draft: &mut Draft<'_>| {
             let settings = draft
                 .state()
@@ -141,7 +145,11 @@ impl Metadata {
         budget: BudgetAccess,
         validate_only: bool,
     ) -> Result<Applied, CommitError<CreatePartitionsError>> {
-        let limits = self.shared.runtime.limits();
+        let limits = self
+            .shared
+            .runtime
+            .limits()
+            .map(|it| (it, self.shared.runtime.disk().volume()));
         let command = |draft: &mut Draft<'_>| {
             let settings = draft
                 .state()

@@ -13,5 +13,5 @@ mod tests;
 
 pub(crate) use growth::BATCH_MAX;
 pub use operation::{Amount, Move, Rebalance, RebalanceGoal};
-pub use plan::{BrokerLoad, DISK_RESERVE_BYTES, DiskUsage, Plan, RebalanceError};
+pub use plan::{BrokerLoad, DiskUsage, Plan, RebalanceError};
 pub use targets::{BrokerDisk, Candidate, ReplicationTargets, Shortages};

@@ -9,9 +9,6 @@ use super::operation::Move;
 use super::planner::{self, Broker, Partition};
 use crate::MetadataState;
 
-/// The disk space that a plan or a restore must leave free on a broker that gains bytes.
-pub const DISK_RESERVE_BYTES: u64 = 128 << 20;
-
 /// Larger reported sizes are capped, so that no sum overflows.
 pub(super) const PARTITION_BYTES_MAX: u64 = 1 << 44;
 
@@ -20,7 +17,7 @@ pub(super) const PARTITION_BYTES_MAX: u64 = 1 << 44;
 pub struct DiskUsage {
     /// The bytes of each partition on its leader. A missing one is empty.
     pub partitions: BTreeMap<TopicIdPartition, u64>,
-    /// The free bytes of each broker, where known.
+    /// The bytes that each broker has free for new replicas, where known.
     pub free: BTreeMap<BrokerId, u64>,
 }
 
@@ -88,14 +85,14 @@ pub enum RebalanceError {
     /// The new replicas do not fit.
     #[error(
         "broker {broker} needs {needed_mib} MiB of free disk space for its new replicas, but has \
-         {free_mib} MiB: free disk space, or add a broker"
+         {free_mib} MiB besides its reserve: free disk space, or add a broker"
     )]
     DiskSpace {
         /// The broker.
         broker: BrokerId,
-        /// The required free space, with a reserve.
+        /// The size of the new replicas.
         needed_mib: u64,
-        /// The free space.
+        /// The free space without the reserve.
         free_mib: u64,
     },
     /// The removal of brokers has begun.
@@ -132,7 +129,7 @@ impl Plan {
 
     fn check_disk_space(&self, usage: &DiskUsage) -> Result<(), RebalanceError> {
         for (&broker, [before, after]) in &self.loads {
-            let needed = after.bytes.saturating_sub(before.bytes) + DISK_RESERVE_BYTES;
+            let needed = after.bytes.saturating_sub(before.bytes);
             if let Some(&free) = usage.free.get(&broker)
                 && after.bytes > before.bytes
                 && needed > free

@@ -8,7 +8,7 @@ use highwater_types::{BrokerId, TopicId, TopicIdPartition};
 
 use super::growth::would_need_all;
 use super::operation::Move;
-use super::plan::{DISK_RESERVE_BYTES, PARTITION_BYTES_MAX};
+use super::plan::PARTITION_BYTES_MAX;
 use super::planner::{self, Partition};
 use crate::settings::Layers;
 use crate::{BrokerSettings, MetadataRecord, MetadataState};
@@ -31,7 +31,7 @@ pub struct ReplicationTargets {
 pub struct BrokerDisk {
     /// The bytes of its replicas of the partitions that have a target. A missing one is empty.
     pub replicas: BTreeMap<TopicIdPartition, u64>,
-    /// The free bytes, if they are known.
+    /// The bytes that it has free for new replicas, if they are known.
     pub free: Option<u64>,
 }
 
@@ -242,7 +242,7 @@ impl MetadataState {
         let mut needed = BTreeMap::new();
         for one in moves {
             for id in one.added() {
-                *needed.entry(id).or_insert(DISK_RESERVE_BYTES) += one.bytes;
+                *needed.entry(id).or_insert(0_u64) += one.bytes;
             }
         }
         for key in self.replication_targets.factors.keys() {
@@ -253,7 +253,7 @@ impl MetadataState {
             }
         }
         let short = needed.into_iter().filter_map(|(id, bytes)| {
-            (disks.get(&id)?.free? < bytes).then_some((id, bytes.div_ceil(1 << 30)))
+            (disks.get(&id)?.free? < bytes.max(1)).then_some((id, bytes.max(1).div_ceil(1 << 30)))
         });
         short.collect()
     }

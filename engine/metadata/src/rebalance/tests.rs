@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use highwater_types::{BrokerId, TopicId, TopicIdPartition};
 
-use crate::rebalance::{BrokerDisk, DISK_RESERVE_BYTES, DiskUsage, Move, Shortages};
+use crate::rebalance::{BrokerDisk, DiskUsage, Move, Shortages};
 use crate::{BrokerState, MetadataRecord, MetadataState, PartitionState, Topic};
 use crate::{SettingsLimits, StaticSettings};
 
@@ -86,11 +86,11 @@ fn a_new_replica_on_a_fenced_broker_is_removed_even_without_a_replacement() {
 #[test]
 fn a_new_replica_needs_space_for_the_rest_of_the_copies_in_progress() {
     let state = cluster(vec![partition(&[BrokerId(2)]), partition(&[])]);
-    let needed = 5 * GIB + DISK_RESERVE_BYTES;
+    let needed = 5 * GIB;
     let (moves, shortages) = plan_targets(&state, needed);
     assert_eq!((moves.len(), shortages), (1, Shortages::new()));
     let (moves, shortages) = plan_targets(&state, needed - 1);
-    assert_eq!((moves.len(), shortages), (0, [(BrokerId(2), 6)].into()));
+    assert_eq!((moves.len(), shortages), (0, [(BrokerId(2), 5)].into()));
 }
 
 #[test]
@@ -102,9 +102,9 @@ fn a_rebalance_that_does_not_fit_is_rejected_with_the_sizes() {
         };
         cluster(vec![partition(&[])]).plan_rebalance(&[BrokerId(1), BrokerId(3)], &usage)
     };
-    let needed = GIB + DISK_RESERVE_BYTES;
+    let needed = GIB;
     plan(needed).expect("it fits");
     let error = plan(needed - 1).expect_err("it does not fit").to_string();
-    assert!(error.contains("needs 1152 MiB"), "{error}");
-    assert!(error.contains("has 1151"), "{error}");
+    assert!(error.contains("needs 1024 MiB"), "{error}");
+    assert!(error.contains("has 1023"), "{error}");
 }

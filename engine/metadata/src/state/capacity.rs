@@ -1,6 +1,6 @@
 //! Decides whether new replicas fit within a broker's file descriptors, memory maps and disk.
 
-use highwater_runtime::{ProcessLimit, ResourceLimits};
+use highwater_runtime::{ProcessLimit, ResourceLimits, Volume, WriteClass};
 use highwater_types::{BrokerId, LimitExceeded, Principal};
 use thiserror::Error;
 
@@ -15,11 +15,6 @@ const INODES_AT_CREATION: u64 = 2;
 const INODES_LATER: u64 = 2 + ResourceLimits::INODES_PER_ROLL;
 /// The space that a small file or a directory takes.
 const BLOCK_BYTES: u64 = 4 << 10;
-
-/// The MiB, and the inodes, that must stay free: the level below which Produce is rejected.
-const RESERVE: u64 = 64;
-/// The same for an internal topic, which consumer groups need even on a nearly full disk.
-const RESERVE_INTERNAL: u64 = 16;
 
 /// Why new partitions do not fit on a broker. Nothing was created; the operator must act.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -69,7 +64,7 @@ pub enum CapacityError {
 pub(crate) struct Capacity {
     broker: BrokerId,
     /// `None` admits everything.
-    limits: Option<ResourceLimits>,
+    limits: Option<(ResourceLimits, Volume)>,
     /// The broker's replicas before the request.
     hosted: u64,
     /// The replicas admitted so far.
@@ -81,7 +76,7 @@ impl Capacity {
     pub(crate) fn new(
         state: &MetadataState,
         broker: BrokerId,
-        limits: Option<ResourceLimits>,
+        limits: Option<(ResourceLimits, Volume)>,
     ) -> Self {
         let topics = state.topics();
         let hosted = topics.map(|topic| replicas_on(broker, &topic.partitions));
@@ -103,7 +98,7 @@ impl Capacity {
         rules: &PlacementRules<'_>,
     ) -> Result<(), CapacityError> {
         if let Some(creator) = creator {
-            let replicas_max = self.limits.map(|it| replicas_max(it.open_files_max));
+            let replicas_max = self.limits.map(|(it, _)| replicas_max(it.open_files_max));
             self.usage.admit(creator, placement, rules, replicas_max)?;
         }
         self.admit_count(placement.replicas_on(self.broker), is_internal)?;
@@ -112,30 +107,33 @@ impl Capacity {
     }
 
     fn admit_count(&mut self, count: u64, is_internal: bool) -> Result<(), CapacityError> {
-        let Some(limits) = self.limits.filter(|_| count > 0) else {
+        let Some((limits, volume)) = self.limits.filter(|_| count > 0) else {
             return Ok(());
         };
         let (added, files) = (self.added + count, limits.open_files_max);
         let total = self.hosted + added;
-        let (max, reserve, growing) = if is_internal {
-            (files.max(self.hosted + files / 8), RESERVE_INTERNAL, added)
+        let (max, class, growing) = if is_internal {
+            // Consumer groups need their topic even on a nearly full disk.
+            (
+                files.max(self.hosted + files / 8),
+                WriteClass::Cleanup,
+                added,
+            )
         } else {
-            (replicas_max(files), RESERVE, total)
+            (replicas_max(files), WriteClass::Records, total)
         };
         if total > max {
             let limit = limits.open_files_limit;
             return Err(CapacityError::OpenFiles { total, max, limit });
         }
         let inodes = added * INODES_AT_CREATION + growing * INODES_LATER;
-        let needed_mib = (inodes * BLOCK_BYTES).div_ceil(1 << 20) + reserve;
-        let free_mib = limits.free_bytes >> 20;
-        if needed_mib > free_mib {
+        if inodes * BLOCK_BYTES > volume.room(class) {
             return Err(CapacityError::DiskSpace {
-                needed_mib,
-                free_mib,
+                needed_mib: (inodes * BLOCK_BYTES + volume.reserved_bytes(class)).div_ceil(1 << 20),
+                free_mib: volume.free_bytes >> 20,
             });
         }
-        let (needed, free) = (inodes + reserve, limits.free_inodes);
+        let (needed, free) = (inodes + volume.reserved_inodes(class), volume.free_inodes);
         if needed > free {
             return Err(CapacityError::Inodes { needed, free });
         }
@@ -166,13 +164,19 @@ mod tests {
             open_files_max: 800,
             open_files_limit: LIMIT,
             connections_max: 400,
+        };
+        let volume = Volume {
             free_bytes: free_mib << 20,
-            total_bytes: u64::MAX,
             free_inodes,
+            ..Volume::UNLIMITED
         };
         Capacity {
             hosted: 100,
-            ..Capacity::new(&MetadataState::default(), BrokerId(1), Some(limits))
+            ..Capacity::new(
+                &MetadataState::default(),
+                BrokerId(1),
+                Some((limits, volume)),
+            )
         }
     }
 

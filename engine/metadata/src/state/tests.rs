@@ -293,11 +293,12 @@ fn partitions_beyond_the_capacity_are_rejected_without_being_built() {
         open_files_max: 800,
         open_files_limit: limit,
         connections_max: 400,
-        free_bytes: u64::MAX,
-        total_bytes: u64::MAX,
-        free_inodes: u64::MAX,
     };
-    let mut capacity = Capacity::new(&state, BrokerId(1), Some(limits));
+    let mut capacity = Capacity::new(
+        &state,
+        BrokerId(1),
+        Some((limits, highwater_runtime::Volume::UNLIMITED)),
+    );
     let (partitions, total, max) = (2_100_000_000, 700_000_000, 700);
     let rejected = CapacityError::OpenFiles { total, max, limit };
 

@@ -31,7 +31,7 @@ message! {
     key 413, version 1: CancelRebalance {} -> bool;
 
     /// Requests the sizes of the receiver's replicas.
-    key 25, version 1: DescribeLogSizes {
+    key 25, version 2: DescribeLogSizes {
         /// The partitions; `None` for those that the receiver leads.
         pub partitions: Option<Vec<TopicIdPartition>>,
     } -> LogSizes;
@@ -133,8 +133,10 @@ encoded! {
     /// The response to [`DescribeLogSizes`].
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct LogSizes {
-        /// The free disk space, if it is known.
+        /// The free disk space for new replicas, if it is known.
         pub free_bytes: Option<u64>,
+        /// Whether the broker rejects records for lack of space.
+        pub is_disk_full: bool,
         /// The bytes of each log that is not empty.
         pub logs: Vec<(TopicIdPartition, u64)>,
     }

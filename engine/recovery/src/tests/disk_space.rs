@@ -1,7 +1,7 @@
 //! The check of the free space before a restore.
 
 use highwater_metadata::NewTopic;
-use highwater_metadata::rebalance::DISK_RESERVE_BYTES;
+use highwater_runtime::{Volume, WriteClass};
 
 use super::backups::{URL, options, wiped};
 use super::*;
@@ -41,7 +41,9 @@ fn a_restore_that_does_not_fit_writes_nothing_and_reports_the_size_on_disk() {
             world.sleep(2 * SETTLE).await;
             let machine = wiped(cluster.broker(1).machine());
 
-            machine.sim_disk().set_free(DISK_RESERVE_BYTES);
+            machine
+                .sim_disk()
+                .set_free(Volume::UNLIMITED.reserved_bytes(WriteClass::Optional));
             let rejected = restore(&machine, &options(), &|_, _| true).await;
             let Err(RestoreError::DiskSpace { needed, free }) = rejected else {
                 panic!("{rejected:?}");

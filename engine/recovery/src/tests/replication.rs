@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use highwater_metadata::rebalance::DISK_RESERVE_BYTES;
 use highwater_metadata::{MetadataState, NewTopic, PartitionState};
+use highwater_runtime::{Volume, WriteClass};
 
 use super::backups::{URL, options, wiped};
 use super::*;
@@ -168,7 +168,9 @@ fn another_controller_continues_after_a_crash() {
     world.block_on(async {
         let machines = lose_and_restore(&world, original(&world, &[]).await.brokers()).await;
         // This delays the copies until all three nodes vote.
-        machines[2].sim_disk().set_free(DISK_RESERVE_BYTES);
+        machines[2]
+            .sim_disk()
+            .set_free(Volume::UNLIMITED.reserved_bytes(WriteClass::Optional));
         let brokers = join(1, &machines).await;
         world.sleep(SETTLE).await;
         add_latency(&world);
@@ -263,12 +265,14 @@ fn a_broker_without_space_for_its_share_is_reported_until_another_takes_it() {
     let world = TestRuntime::new(6);
     world.block_on(async {
         let machines = lose_and_restore(&world, original(&world, &[]).await.brokers()).await;
-        machines[2].sim_disk().set_free(DISK_RESERVE_BYTES);
+        machines[2]
+            .sim_disk()
+            .set_free(Volume::UNLIMITED.reserved_bytes(WriteClass::Optional));
         let brokers = join(1, &machines).await;
         world.sleep(SETTLE).await;
         machines[2]
             .sim_disk()
-            .set_free(DISK_RESERVE_BYTES + 400_000);
+            .set_free(Volume::UNLIMITED.reserved_bytes(WriteClass::Optional) + 400_000);
         world.sleep(SETTLE).await;
         let health = brokers[1].server().health();
         assert_eq!(

@@ -142,14 +142,14 @@ impl Reporter {
             pace(at).await;
         }
         let traffic = Traffic::of(&self.broker, &self.kafka, &self.mqtt);
-        let total_bytes = runtime.limits().map(|it| it.total_bytes);
+        let volume = runtime.disk().measure().ok();
         StatusReport {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             started_ms: self.started_ms,
             time_ms: runtime.wall_ms(),
             log_bytes,
-            disk_free_bytes: runtime.disk().free_bytes().ok(),
-            disk_total_bytes: total_bytes.filter(|it| *it != u64::MAX),
+            disk_free_bytes: volume.map(|it| it.free_bytes),
+            disk_total_bytes: volume.and_then(|it| it.total_bytes),
             is_disk_full: self.broker.disk_is_full(),
             fsync_count: traffic.fsync_count,
             fsync_us: (traffic.fsync_seconds * 1e6) as u64,

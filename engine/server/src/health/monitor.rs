@@ -312,6 +312,8 @@ impl Monitor {
             listed_nodes: settings.cluster_nodes.iter().map(|it| it.id).collect(),
             security_digests,
             exceeds_volume: self.broker.retention_budget().exceeds_volume(),
+            retention_shortage: self.broker.disk_space().retention_shortage(),
+            has_failed_removals: self.broker.has_failed_removals(),
             wall_ms: self.broker.runtime().system_wall_ms(),
             majority_wall_ms: self.broker.peer_clocks().majority_time_ms(),
             tls_problems: self.tls_probe.get().map(tls::codes).unwrap_or_default(),

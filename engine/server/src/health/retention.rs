@@ -1,4 +1,5 @@
-//! Names the brokers whose data directory, clock or startup settings would delete data if they decided alone.
+//! Names the brokers whose data directory, clock or startup settings would delete data if they decided alone,
+//! and those on which retention cannot keep the disk from filling.
 
 use std::collections::BTreeMap;
 
@@ -8,6 +9,7 @@ use highwater_types::BrokerId;
 
 use super::facts::id_list;
 use super::{Report, Status};
+use crate::peer::BrokerHealth;
 
 /// The brokers that the majority overrules.
 #[derive(Default)]
@@ -50,7 +52,7 @@ impl DeletionFacts {
         }
         if !self.other_settings.is_empty() {
             let settings = self.other_settings.iter();
-            let settings = settings.map(|(key, ids)| format!("{key} (brokers {})", id_list(ids)));
+            let settings = settings.map(|(key, ids)| format!("{key} on {}", named(ids)));
             let message = format!(
                 "Settings that delete data are not the same on all brokers: {}. These brokers use the \
                  value of the others instead of their own. Correct the settings files and restart them.",
@@ -65,14 +67,45 @@ impl DeletionFacts {
         }
         if !self.other_clocks.is_empty() {
             let message = format!(
-                "A clock differs from those of the other brokers by more than a minute (brokers {}). \
+                "A clock differs from those of the other brokers by more than a minute: {}. \
                  Timestamps and retention follow the majority. Without one, each broker stamps \
                  records by its own clock, and retention follows the earlier. Check NTP.",
-                id_list(&self.other_clocks)
+                named(&self.other_clocks)
             );
             report
                 .add(Status::Warning, "clocks_differ", message)
                 .set_brokers(&self.other_clocks);
         }
+    }
+}
+
+/// `broker 2`, `brokers 2, 3`.
+fn named(brokers: &[BrokerId]) -> String {
+    let plural = if brokers.len() == 1 { "" } else { "s" };
+    format!("broker{plural} {}", id_list(brokers))
+}
+
+pub(super) fn assess_space(id: BrokerId, health: &BrokerHealth, report: &mut Report) {
+    let mut warning = |code, message| {
+        report
+            .add(Status::Warning, code, message)
+            .set_brokers(&[id])
+    };
+    if let Some((needed, available)) = health.retention_shortage {
+        let message = format!(
+            "The disk of broker {id} will be full before its replicas reach retention.bytes. At their \
+             limits they take {} MiB, but they can have only {} MiB. Lower retention.bytes, enlarge \
+             the disk, or allow packing where segment.compression is none.",
+            needed.div_ceil(1 << 20),
+            available >> 20
+        );
+        warning("retention_exceeds_disk", message);
+    }
+    if health.has_failed_removals {
+        let message = format!(
+            "Broker {id} cannot remove the files of deleted partitions or segments, and keeps trying. \
+             Check its disk and the permissions in its data directory."
+        );
+        warning("deletion_failing", message);
     }
 }

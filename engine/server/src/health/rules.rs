@@ -7,7 +7,7 @@ use highwater_types::BrokerId;
 
 use super::Status::{self, Degraded, Down, Warning};
 use super::facts::{Affected, BrokerFacts, ClusterFacts, Facts, VOTERS_MIN, id_list};
-use super::{Report, dead_letters, limits, remote, security, tls, unmappable};
+use super::{Report, dead_letters, limits, remote, retention, security, tls, unmappable};
 use crate::peer::BrokerHealth;
 
 /// Whether a broker serves clients. Problems of other brokers or of single partitions do not count:
@@ -100,6 +100,7 @@ pub(super) fn assess(facts: &Facts) -> Report {
     unmappable::assess(&facts.topics, &mut report);
     for (id, health) in &facts.brokers {
         assess_broker(*id, health, &mut report);
+        retention::assess_space(*id, health, &mut report);
         remote::assess_store(*id, health, &mut report);
     }
     add_affected(

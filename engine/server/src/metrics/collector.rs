@@ -106,10 +106,8 @@ impl Collector {
 
     fn add_disk(&self, scrape: &mut Scrape) {
         let (broker, runtime) = (&self.server.broker, self.server.broker.runtime());
-        let (free, total) = match runtime.limits() {
-            Some(limits) => (limits.free_bytes, limits.total_bytes),
-            None => (runtime.disk().free_bytes().unwrap_or(u64::MAX), u64::MAX),
-        };
+        let volume = runtime.disk().volume();
+        let (free, total) = (volume.free_bytes, volume.total_bytes.unwrap_or(u64::MAX));
         for (metric, bytes) in [(M::DiskFree, free), (M::DiskTotal, total)] {
             if bytes < u64::MAX {
                 scrape.count(metric, &[], bytes);

@@ -47,6 +47,7 @@ pub(super) fn all() -> Vec<Vec<Sample>> {
     };
     let sizes = LogSizes {
         free_bytes: Some(1),
+        is_disk_full: true,
         logs: vec![(PARTITION, 2)],
     };
     vec![

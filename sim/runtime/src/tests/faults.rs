@@ -100,12 +100,12 @@ fn a_full_disk_rejects_the_whole_append_and_frees_space_with_the_file() {
         file.append(&[&[2; 6], &[3; 5]]).expect_err("full").kind,
         DiskErrorKind::Full
     );
-    assert_eq!((file.len(), disk.free_bytes()), (60, Ok(10)));
+    assert_eq!((file.len(), disk.volume().free_bytes), (60, 10));
     file.append(&[&[2; 10]]).expect("fits exactly");
     disk.remove("a").expect("remove");
-    assert_eq!(disk.free_bytes(), Ok(0), "an open file holds its space");
+    assert_eq!(disk.volume().free_bytes, 0, "an open file holds its space");
     drop(file);
-    assert_eq!(disk.free_bytes(), Ok(70));
+    assert_eq!(disk.volume().free_bytes, 70);
 }
 
 #[test]

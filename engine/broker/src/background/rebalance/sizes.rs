@@ -6,11 +6,11 @@ use std::time::Duration;
 use highwater_metadata::MetadataState;
 use highwater_metadata::rebalance::{BrokerDisk, DiskUsage, Rebalance};
 use highwater_protocol_peer::{DescribeLogSizes, LogSizes, PeerRejection};
+use highwater_runtime::WriteClass;
 use highwater_runtime::task::join_all;
 use highwater_types::{BrokerId, TopicIdPartition};
 
 use crate::base::context::BrokerContext;
-use crate::base::limits::disk_space::FREE_BYTES_MIN;
 
 /// How long a plan waits for a broker.
 const PLAN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -36,7 +36,8 @@ pub(super) async fn describe(ctx: &BrokerContext, request: DescribeLogSizes) -> 
     });
     LogSizes {
         logs: logs.await,
-        free_bytes: ctx.runtime.disk().free_bytes().ok(),
+        free_bytes: Some(ctx.disk_space.volume().room(WriteClass::Optional)),
+        is_disk_full: ctx.disk_space.is_low(),
     }
 }
 
@@ -103,7 +104,7 @@ pub(super) async fn copied_bytes(
     let responses = call_unfenced(ctx, requests, PROGRESS_TIMEOUT).await;
     let full = responses
         .iter()
-        .find_map(|(id, sizes)| (sizes.as_ref()?.free_bytes? < FREE_BYTES_MIN).then_some(*id));
+        .find_map(|(id, sizes)| sizes.as_ref()?.is_disk_full.then_some(*id));
     let logs = responses
         .into_iter()
         .filter_map(|(_, sizes)| sizes)

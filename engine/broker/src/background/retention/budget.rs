@@ -22,7 +22,6 @@ use highwater_types::{BrokerId, LeaderEpoch, Offset, TopicIdPartition};
 use super::reporter::{BudgetReporter, REPORT_LIFETIME};
 use super::usage::{LogUsage, deletions};
 use crate::base::context::BrokerContext;
-use crate::base::limits::disk_space::FREE_BYTES_LARGE_SESSIONS_MIN;
 use crate::base::limits::retention_budget::{BudgetState, RetentionBudget, volume_bytes};
 use crate::replicas::key_index::KeyIndex;
 
@@ -31,9 +30,6 @@ const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// The upper bound while publishers wait.
 const THROTTLED_PAUSE: Duration = Duration::from_millis(20);
-/// Below this much free space, publishers wait while space is being freed. It is above the limits
-/// at which the journal, the index store and Produce requests stop.
-const THROTTLE_FREE_BYTES: u64 = 160 << 20;
 /// How long a deletion waits for [`RetentionBudget::set_inspected`].
 const INSPECTION_TIMEOUT: Duration = Duration::from_secs(3);
 /// Under the larger budget of the other replicas, the topics in it may take the volume divided by this.
@@ -177,15 +173,8 @@ impl BudgetPlanner {
         }
         self.force_cleaning(&compacted);
         let (rolls, is_cleaning) = self.plan_compacted(budget, &compacted);
-        // On a full disk the watermarks apply instead.
-        let is_short = || {
-            !ctx.disk_space.is_low()
-                && ctx
-                    .runtime
-                    .disk()
-                    .free_bytes()
-                    .is_ok_and(|free| free < THROTTLE_FREE_BYTES)
-        };
+        // A full disk rejects the publishes instead.
+        let is_short = || ctx.disk_space.is_short() && !ctx.disk_space.is_low();
         let is_throttled = (is_freeing || is_cleaning) && is_short();
         plans
             .iter_mut()
@@ -355,12 +344,7 @@ impl BudgetPlanner {
             return;
         }
         self.force_cleaning_at = now + FORCED_CLEANING_INTERVAL;
-        let is_short = || {
-            ctx.runtime
-                .disk()
-                .free_bytes()
-                .is_ok_and(|free| free < FREE_BYTES_LARGE_SESSIONS_MIN)
-        };
+        let is_short = || ctx.disk_space.is_short();
         for partition in replicas.iter().filter(|it| {
             measure(it, CountedPlain::All).1.bytes() >= FORCED_CLEANING_BYTES_MIN && is_short()
         }) {

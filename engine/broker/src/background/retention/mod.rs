@@ -25,19 +25,26 @@ use highwater_types::{LeaderEpoch, Offset, TopicIdPartition};
 
 use self::age_limit::{AgeLimit, TimestampSource};
 use self::budget::BudgetPlanner;
-use self::plan::{Cause, Input, TierInput, plan};
+use self::plan::{Cause, Input, TierInput, disk_bytes_at_limit, plan};
 use crate::base::context::BrokerContext;
+use crate::base::limits::disk_space::RetentionUsage;
 use crate::replicas::key_index::KeyIndex;
 
 /// The lower bound of `log.retention.check.interval.ms`, and its upper bound while the disk is full.
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(250);
 const FULL_DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// How often the limits of all replicas are summed up, for health.
+const USAGE_INTERVAL: Duration = Duration::from_secs(2);
+
 /// The retention task of one broker.
 pub(crate) struct Retention {
     ctx: Arc<BrokerContext>,
     budget: BudgetPlanner,
     checked_at: Duration,
+    /// When the limits in bytes are next applied while space is short, and next summed up.
+    size_check_at: Duration,
+    usage_at: Duration,
     /// `log.initial.task.delay.ms`, until the first check.
     first_interval: Option<Duration>,
     budget_log: LogLimiter,
@@ -120,6 +127,8 @@ impl Retention {
             ctx: Arc::clone(ctx),
             budget: BudgetPlanner::new(ctx, key_index),
             checked_at: ctx.runtime.mono(),
+            size_check_at: Duration::ZERO,
+            usage_at: Duration::ZERO,
             first_interval: ctx
                 .settings()
                 .initial_task_delay_ms
@@ -135,6 +144,7 @@ impl Retention {
         while !ctx.is_stopping() {
             drop(ctx.budget.changed.take());
             self.round();
+            self.update_usage();
             let pause = self.budget.pause();
             let longest = pause.end.min(self.time_to_check());
             runtime.sleep(pause.start.min(longest)).await;
@@ -167,17 +177,27 @@ impl Retention {
             self.checked_at = self.ctx.runtime.mono();
             self.first_interval = None;
         }
+        let (now, space) = (self.ctx.runtime.mono(), &self.ctx.disk_space);
+        // A disk that is short of space waits neither for the interval nor for `file.delete.delay.ms`.
+        let is_urgent = (space.is_short() || space.packs_all()) && now >= self.size_check_at;
+        if is_urgent {
+            self.size_check_at = now + CHECK_INTERVAL_MIN;
+        }
+        let checks_size = is_check || is_urgent;
         let over_budget = self.budget.round();
         let catalog = self.ctx.catalog();
         let topics = catalog
             .topics()
-            .filter(|it| is_check || it.settings.is_in_budget || it.settings.tiering.is_some());
+            .filter(|it| checks_size || it.settings.is_in_budget || it.settings.tiering.is_some());
         for topic in topics {
             let settings = &topic.settings;
             for partition in topic.online_partitions() {
                 let over_budget = over_budget.get(&partition.key());
                 if partition.is_leader()
-                    && (is_check || over_budget.is_some() || settings.tiering.is_some())
+                    && (is_check
+                        || is_urgent && settings.retention_bytes.is_some()
+                        || over_budget.is_some()
+                        || settings.tiering.is_some())
                 {
                     // A change of the leader in between cancels the deletion.
                     let (epoch, over_budget_end) = over_budget
@@ -187,7 +207,7 @@ impl Retention {
                         over_budget_end,
                         ..snapshot(&self.ctx, partition, settings)
                     };
-                    input.bytes_max = input.bytes_max.filter(|_| is_check);
+                    input.bytes_max = input.bytes_max.filter(|_| checks_size);
                     if let Some(limit) = input.age_limit.as_ref().filter(|_| is_check) {
                         let is_expired = limit.for_segments(&input.segments);
                         input.expired_end =
@@ -196,17 +216,14 @@ impl Retention {
                     self.age_tiered(partition, settings, &mut input);
                     self.delete(partition, epoch, &input);
                 }
-                if over_budget.is_some() || settings.tiering.is_some() {
+                if is_urgent || over_budget.is_some() || settings.tiering.is_some() {
                     partition.free_deleted_segments();
                 }
                 if is_check {
                     partition.clean_up(self.ctx.runtime.wall_ms());
                 }
                 if !budget::applies_to(settings) {
-                    let limit = settings
-                        .tiering
-                        .and_then(|it| it.local_retention_bytes)
-                        .or(settings.retention_bytes);
+                    let limit = local_bytes_max(settings);
                     let is_over = limit.is_some_and(|it| partition.with_log(|log| log.size()) > it);
                     partition.set_retention_pressure(if is_over {
                         Pressure::High
@@ -216,6 +233,31 @@ impl Retention {
                 }
             }
         }
+    }
+
+    /// Sums up the limits of the replicas that have records.
+    fn update_usage(&mut self) {
+        let now = self.ctx.runtime.mono();
+        if now < self.usage_at {
+            return;
+        }
+        self.usage_at = now + USAGE_INTERVAL;
+        let mut usage = RetentionUsage::default();
+        for topic in self.ctx.catalog().topics() {
+            for partition in topic.online_partitions() {
+                partition.with_log(|log| {
+                    usage.has_failed_removals |= log.has_failed_removal();
+                    let limit = local_bytes_max(&topic.settings)
+                        .filter(|_| !budget::applies_to(&topic.settings));
+                    if let Some(limit) = limit.filter(|_| log.start() < log.end()) {
+                        let needed = disk_bytes_at_limit(&Vec::from_iter(log.segments()), limit);
+                        usage.limit_bytes = usage.limit_bytes.saturating_add(needed);
+                        usage.used_bytes += log.size();
+                    }
+                });
+            }
+        }
+        self.ctx.disk_space.set_retention(usage);
     }
 
     /// Looks up `local.retention.ms`. An active segment of that age is rolled, so that it is uploaded, but
@@ -271,6 +313,14 @@ impl Retention {
             "{name}: segments deleted because of {why}; the log starts at offset {start} now"
         );
     }
+}
+
+/// The limit on the local bytes of a replica outside the retention budget.
+fn local_bytes_max(settings: &TopicSettings) -> Option<u64> {
+    settings
+        .tiering
+        .and_then(|it| it.local_retention_bytes)
+        .or(settings.retention_bytes)
 }
 
 fn end_older_than(partition: &Partition, time_ms: Option<i64>) -> Offset {

@@ -1,129 +1,129 @@
-//! Free-space watermarks: which writes are rejected as the disk fills up.
+//! Measures the free space, and tells the broker's writers what [`Volume`] admits (ADR 53).
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
 use highwater_partition::{PackerSignal, Pressure};
-use highwater_runtime::{ResourceLimits, Runtime, error, info};
+use highwater_runtime::{Lock, ResourceLimits, Runtime, Volume, WriteClass, error, info};
 
-/// Below this much free space, Produce is rejected. The rest is reserved for checkpoints, metadata,
-/// consumer groups and deletion.
-pub(crate) const FREE_BYTES_MIN: u64 = 64 << 20;
-
-/// Below this much free space, MQTT wills and presence records wait. Clients can cause any number of
-/// them, which must not stop replication.
-const FREE_BYTES_WILLS_MIN: u64 = 40 << 20;
-/// MQTT sessions take no new wills and subscriptions below the first limit, and no large ones below
-/// the second. Publishing the stored wills and compacting need the rest.
-const FREE_BYTES_SESSIONS_MIN: u64 = 48 << 20;
-pub(crate) const FREE_BYTES_LARGE_SESSIONS_MIN: u64 = 128 << 20;
-const LARGE_SESSION_BYTES: usize = 16 << 10;
-
-/// A user with this many bytes of MQTT session state cannot add sessions or subscriptions below
-/// [`FREE_BYTES_LARGE_HOLDERS_MIN`] of free space, so its sessions do not make Produce fail.
-const LARGE_HOLDER_BYTES: usize = 1 << 20;
-const FREE_BYTES_LARGE_HOLDERS_MIN: u64 = 76 << 20;
-
-/// Below this much free space, the writes of consumer groups are rate-limited. It leaves room above
-/// [`FREE_BYTES_MIN`] for the segments that are not compacted yet.
-const FREE_BYTES_SCARCE: u64 = 256 << 20;
-/// Below this much free space, replication and offset commits stop too. The limit is lower, so that
-/// followers still get the records that leaders accepted before they stopped.
-const FREE_BYTES_REPLICATION_MIN: u64 = 32 << 20;
-
-/// Only small records of consumer groups are written below this much free space, which compaction
-/// needs.
-const FREE_BYTES_GROUPS_MIN: u64 = 16 << 20;
-const SMALL_GROUP_RECORDS_BYTES: usize = 1 << 10;
-
-/// Above this much free space, Produce is accepted again; the gap prevents flapping.
-const FREE_BYTES_RESUME: u64 = 96 << 20;
-
-/// Writers wait for the packer below this much free space, plus the size of its backlog.
-const FREE_BYTES_PACKING_MIN: u64 = 160 << 20;
 /// The smallest size at which an active segment rolls so that it can be packed.
 const PACKED_ROLL_BYTES_MIN: u64 = 256 << 10;
 
-/// Free space is also checked after this many produced bytes: fast producers could otherwise use up
-/// the reserve between two ticks of the scheduler.
-const UNCHECKED_BYTES_MAX: usize = 8 << 20;
+/// The active segments take at most this part of the room, and packing begins when the backlog does.
+const BACKLOG_DIVISOR: u64 = 4;
 
-/// The watermarks that free disk space was below at the last check.
-#[derive(Default)]
+/// The space is measured this often while one unit of it is written.
+const CHECKS_PER_UNIT: u64 = 2;
+
+/// What the local replicas need of the volume.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Demand {
+    pub(crate) replica_count: u64,
+    /// The plain bytes that await packing.
+    pub(crate) backlog_bytes: u64,
+    /// The largest segment that may be packed or compacted.
+    pub(crate) pass_bytes: u64,
+}
+
+/// What the retention task has found in the local replicas.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct RetentionUsage {
+    /// The bytes that the replicas with a limit in bytes take now, and once they have reached it.
+    pub(crate) used_bytes: u64,
+    pub(crate) limit_bytes: u64,
+    pub(crate) has_failed_removals: bool,
+}
+
+/// The state of one broker's volume, as of the last check.
 pub struct DiskSpace {
-    low: AtomicBool,
-    scarce: AtomicBool,
-    /// Shared with the partitions, whose followers read it.
+    runtime: Runtime,
+    /// The first [`WriteClass`] that is stopped, as a number. All later ones are too.
+    first_stopped: AtomicU8,
+    /// Whether [`WriteClass::Replication`] is stopped. Shared with the partitions.
     pub(crate) critical: Arc<AtomicBool>,
     pub(crate) packer: Arc<PackerSignal>,
-    /// The plain bytes that await packing, as of the packer's last check.
-    packing_backlog: AtomicU64,
-    unchecked_bytes: AtomicUsize,
-    /// The inodes that one roll of every local replica takes. They do not count as free.
-    roll_inodes: AtomicU64,
+    packs_all: AtomicBool,
     lacks_inodes: AtomicBool,
+    /// Appended bytes, and the count at which the next check is due.
+    appended_bytes: AtomicU64,
+    check_at_bytes: AtomicU64,
+    /// With `appended_bytes` at the time when it was measured.
+    demand: Lock<(Demand, u64)>,
+    retention: Lock<RetentionUsage>,
 }
 
 impl DiskSpace {
-    /// Whether Produce must be rejected.
-    pub fn is_low(&self) -> bool {
-        self.low.load(Ordering::Relaxed)
-    }
-
-    /// Whether replication and offset commits must be rejected too.
-    pub fn is_critical(&self) -> bool {
-        self.critical.load(Ordering::Relaxed)
-    }
-
-    /// Whether the writes of consumer groups must be rate-limited.
-    pub(crate) fn is_scarce(&self) -> bool {
-        self.scarce.load(Ordering::Relaxed)
-    }
-
-    /// Whether a user may add MQTT sessions and subscriptions. `held` returns the bytes that it has.
-    pub fn admits_new_sessions(&self, runtime: &Runtime, held: impl FnOnce() -> usize) -> bool {
-        !self.is_scarce()
-            || held() < LARGE_HOLDER_BYTES
-            || !runtime
-                .disk()
-                .free_bytes()
-                .is_ok_and(|free| free < FREE_BYTES_LARGE_HOLDERS_MIN)
-    }
-
-    /// Whether `len` bytes of optional data can be written without getting near the watermarks.
-    pub(crate) fn has_spare(runtime: &Runtime, len: u64) -> bool {
-        runtime
-            .disk()
-            .free_bytes()
-            .is_ok_and(|free| free >= FREE_BYTES_RESUME + len)
-    }
-
-    /// Whether an append that may use the reserve is accepted even if [`DiskSpace::is_low`].
-    pub(crate) fn has_reserve(&self, runtime: &Runtime) -> bool {
-        let free = runtime.disk().free_bytes();
-        !self.lacks_inodes.load(Ordering::Relaxed)
-            && free.is_ok_and(|free| free >= FREE_BYTES_WILLS_MIN)
-    }
-
-    /// Whether an MQTT session may grow by `len` bytes. If so, they are counted as an append.
-    pub fn admits_session_growth(&self, runtime: &Runtime, len: usize) -> bool {
-        let has = |bytes| !runtime.disk().free_bytes().is_ok_and(|free| free < bytes);
-        let has_room = match len {
-            LARGE_SESSION_BYTES.. => has(FREE_BYTES_LARGE_SESSIONS_MIN),
-            _ => !self.is_low() || has(FREE_BYTES_SESSIONS_MIN),
-        };
-        if has_room {
-            self.record_append(runtime, len);
+    pub(crate) fn new(runtime: &Runtime) -> Self {
+        Self {
+            runtime: runtime.clone(),
+            first_stopped: AtomicU8::new(u8::MAX),
+            critical: Arc::default(),
+            packer: Arc::default(),
+            packs_all: AtomicBool::new(false),
+            lacks_inodes: AtomicBool::new(false),
+            appended_bytes: AtomicU64::new(0),
+            check_at_bytes: AtomicU64::new(0),
+            demand: Lock::default(),
+            retention: Lock::default(),
         }
-        has_room
     }
 
-    /// Whether a consumer group may append `len` bytes. No byte quota applies to these.
-    pub(crate) fn admits_group_records(&self, runtime: &Runtime, len: usize) -> bool {
-        let needed = FREE_BYTES_GROUPS_MIN + len as u64;
-        len <= SMALL_GROUP_RECORDS_BYTES
-            || !self.is_critical()
-            || !runtime.disk().free_bytes().is_ok_and(|free| free < needed)
+    /// Whether the writes of `class` were stopped at the last check. Costs no system call.
+    #[inline]
+    pub fn is_stopped(&self, class: WriteClass) -> bool {
+        class as u8 >= self.first_stopped.load(Ordering::Relaxed)
+    }
+
+    /// Whether Produce must be rejected.
+    #[inline]
+    pub fn is_low(&self) -> bool {
+        self.is_stopped(WriteClass::Records)
+    }
+
+    /// Whether space must be freed as early as possible, because optional writes have stopped.
+    pub fn is_short(&self) -> bool {
+        self.is_stopped(WriteClass::Optional)
+    }
+
+    /// Whether `len` bytes of `class` may be written now. Costs a system call.
+    pub fn admits(&self, class: WriteClass, len: u64) -> bool {
+        self.volume().admits(class, len)
+    }
+
+    /// Measures the volume.
+    pub fn volume(&self) -> Volume {
+        self.with_demand(self.runtime.disk().volume())
+    }
+
+    fn with_demand(&self, volume: Volume) -> Volume {
+        let (demand, _) = *self.demand.lock();
+        Volume {
+            pass_bytes: demand.pass_bytes,
+            roll_inodes: demand.replica_count * ResourceLimits::INODES_PER_ROLL,
+            ..volume
+        }
+    }
+
+    /// If the disk will be full before the replicas reach their limits in bytes: the bytes that they
+    /// need at these limits, and the bytes that they can have. Costs a system call.
+    pub fn retention_shortage(&self) -> Option<(u64, u64)> {
+        let usage = self.retention();
+        let room = self.runtime.disk().volume().room(WriteClass::Records);
+        let available = usage.used_bytes.saturating_add(room);
+        (usage.limit_bytes > available).then_some((usage.limit_bytes, available))
+    }
+
+    pub(crate) fn retention(&self) -> RetentionUsage {
+        *self.retention.lock()
+    }
+
+    pub(crate) fn set_retention(&self, usage: RetentionUsage) {
+        *self.retention.lock() = usage;
+    }
+
+    /// Whether the topics are packed that would otherwise stay plain, unless they forbid it.
+    pub(crate) fn packs_all(&self) -> bool {
+        self.packs_all.load(Ordering::Relaxed)
     }
 
     /// Whether segments may roll because of their age. Unlike appends, this continues when only
@@ -132,94 +132,165 @@ impl DiskSpace {
         !self.lacks_inodes.load(Ordering::Relaxed)
     }
 
-    /// Sets the number of local replicas, for the next check.
-    pub(crate) fn set_replica_count(&self, count: usize) {
-        let inodes = count as u64 * ResourceLimits::INODES_PER_ROLL;
-        self.roll_inodes.store(inodes, Ordering::Relaxed);
+    /// Replaces the demand, and checks the volume.
+    pub(crate) fn set_demand(&self, demand: Demand) {
+        *self.demand.lock() = (demand, self.appended_bytes.load(Ordering::Relaxed));
+        self.check();
     }
 
-    /// Records that `bytes` in `replica_count` replicas await packing. If space is short, returns the size
-    /// at which their active segments must roll, so that these take at most a quarter of it.
-    pub(crate) fn set_packing_backlog(
-        &self,
-        runtime: &Runtime,
-        bytes: u64,
-        replica_count: usize,
-    ) -> Option<u64> {
-        self.packing_backlog.store(bytes, Ordering::Relaxed);
-        if bytes == 0 || self.packer.disk_pressure() == Pressure::Low || !self.allows_idle_rolls() {
+    /// If their space is needed: the size at which the active segments of `replica_count` replicas
+    /// must roll, so that they can be packed.
+    pub(crate) fn packed_roll_bytes(&self, replica_count: usize) -> Option<u64> {
+        if self.packer.disk_pressure() == Pressure::Low || !self.allows_idle_rolls() {
             return None;
         }
-        let spare = runtime
-            .disk()
-            .free_bytes()
-            .ok()?
-            .saturating_sub(FREE_BYTES_RESUME);
-        Some((spare / 4 / replica_count as u64).max(PACKED_ROLL_BYTES_MIN))
+        let room = self
+            .volume()
+            .without_resume_margin()
+            .room(WriteClass::Records);
+        let share = (room / BACKLOG_DIVISOR).checked_div(replica_count as u64)?;
+        Some(share.max(PACKED_ROLL_BYTES_MIN))
     }
 
-    /// Counts `bytes` that a producer or a replica fetcher appends, and checks the free space every few MiB.
-    pub fn record_append(&self, runtime: &Runtime, bytes: usize) {
-        if self.unchecked_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes >= UNCHECKED_BYTES_MAX {
-            self.check(runtime);
+    /// Counts `bytes` that are appended. Fast writers could otherwise use up a reserve between two
+    /// ticks of the scheduler.
+    #[inline]
+    pub fn record_append(&self, bytes: usize) {
+        let before = self
+            .appended_bytes
+            .fetch_add(bytes as u64, Ordering::Relaxed);
+        if before + bytes as u64 >= self.check_at_bytes.load(Ordering::Relaxed) {
+            self.check();
         }
     }
 
-    /// Compares the free space with the watermarks, and logs when Produce stops or resumes.
-    pub(crate) fn check(&self, runtime: &Runtime) {
-        self.unchecked_bytes.store(0, Ordering::Relaxed);
-        // Free space is unknown: on a full disk the append itself fails.
-        let Ok(free) = runtime.disk().free_bytes() else {
+    /// Measures the volume, and logs when Produce stops or resumes.
+    pub(crate) fn check(&self) {
+        let Ok(volume) = self.runtime.disk().measure().map(|it| self.with_demand(it)) else {
             return;
         };
-        self.scarce
-            .store(free < FREE_BYTES_SCARCE, Ordering::Relaxed);
-        self.packer
-            .has_room
-            .store(free >= FREE_BYTES_GROUPS_MIN, Ordering::Relaxed);
-        let backlog = self.packing_backlog.load(Ordering::Relaxed);
-        self.packer.set_disk_pressure(match free {
-            _ if free < FREE_BYTES_PACKING_MIN + backlog => Pressure::Critical,
-            _ if free < FREE_BYTES_SCARCE + 4 * backlog => Pressure::High,
-            _ => Pressure::Low,
-        });
-        let limit = if self.is_critical() {
-            FREE_BYTES_MIN
+        let appended = self.appended_bytes.load(Ordering::Relaxed);
+        let check_at = appended + volume.unit_bytes() / CHECKS_PER_UNIT;
+        self.check_at_bytes.store(check_at, Ordering::Relaxed);
+
+        let stopped = first_stopped(volume, |class| self.is_stopped(class));
+        let rank = stopped.map_or(u8::MAX, |class| class as u8);
+        let was_low = WriteClass::Records as u8 >= self.first_stopped.swap(rank, Ordering::Relaxed);
+        self.critical
+            .store(self.is_stopped(WriteClass::Replication), Ordering::Relaxed);
+        let for_records = if was_low {
+            volume.without_resume_margin()
         } else {
-            FREE_BYTES_REPLICATION_MIN
+            volume
         };
-        self.critical.store(free < limit, Ordering::Relaxed);
-        let limit = if self.is_low() {
-            FREE_BYTES_RESUME
-        } else {
-            FREE_BYTES_MIN
-        };
-        // One free inode counts as one free MiB.
-        let roll_inodes = self.roll_inodes.load(Ordering::Relaxed);
-        let free_inodes = runtime.limits().map_or(u64::MAX, |it| it.free_inodes);
-        let lacks_inodes = free_inodes < roll_inodes + (limit >> 20);
+        let lacks_inodes = for_records.free_inodes < volume.reserved_inodes(WriteClass::Records);
         self.lacks_inodes.store(lacks_inodes, Ordering::Relaxed);
-        let is_low = free < limit || lacks_inodes;
-        if self.low.swap(is_low, Ordering::Relaxed) == is_low {
-            return;
+        self.update_packer(volume, appended);
+        if self.is_low() != was_low {
+            self.log_change(volume, lacks_inodes);
         }
-        let (count, unit, reserve) = if lacks_inodes || free_inodes <= free >> 20 {
-            (free_inodes, "inodes", roll_inodes)
+    }
+
+    fn update_packer(&self, volume: Volume, appended: u64) {
+        let (demand, measured_at) = *self.demand.lock();
+        let room = volume.room(WriteClass::Optional);
+        let margin = volume.reserved_bytes(WriteClass::Optional);
+        // Later, the packed file of the largest segment might no longer fit beside it.
+        let packs_all_below = demand.pass_bytes + if self.packs_all() { margin } else { 0 };
+        let packs_all = room <= packs_all_below;
+        self.packs_all.store(packs_all, Ordering::Relaxed);
+        // The segments have grown since the packer has measured them.
+        let may_be_short = room <= packs_all_below + appended.saturating_sub(measured_at);
+        self.packer
+            .is_stopped
+            .store(self.is_stopped(WriteClass::Cleanup), Ordering::Relaxed);
+        self.packer
+            .set_disk_pressure(if room <= demand.backlog_bytes {
+                Pressure::Critical
+            } else if may_be_short || room < margin + BACKLOG_DIVISOR * demand.backlog_bytes {
+                Pressure::High
+            } else {
+                Pressure::Low
+            });
+    }
+
+    fn log_change(&self, volume: Volume, lacks_inodes: bool) {
+        let (margin_bytes, margin_inodes) = volume.resume_margin();
+        let (count, unit, needed) = if lacks_inodes {
+            (
+                volume.free_inodes,
+                "inodes",
+                volume.reserved_inodes(WriteClass::Records) + margin_inodes,
+            )
         } else {
-            (free >> 20, "MiB", 0)
+            let needed = volume.reserved_bytes(WriteClass::Records) + margin_bytes;
+            (volume.free_bytes >> 20, "MiB", needed.div_ceil(1 << 20))
         };
-        if is_low {
+        if self.is_low() {
             error!(
-                runtime,
+                self.runtime,
                 "the disk has only {count} {unit} free: rejecting produce requests until it has \
-                 {}. Delete topics or records, lower retention, or enlarge the disk",
-                (FREE_BYTES_RESUME >> 20) + reserve
+                 {needed}. Delete topics or records, lower retention, or enlarge the disk"
             )
         } else {
             info!(
-                runtime,
+                self.runtime,
                 "the disk has {count} {unit} free: accepting produce requests again"
             )
         }
+    }
+}
+
+/// The first class that `volume` does not admit. Those that move leaderships or change ISRs resume only
+/// with a margin, if they `were_stopped`.
+fn first_stopped(volume: Volume, were_stopped: impl Fn(WriteClass) -> bool) -> Option<WriteClass> {
+    WriteClass::ALL.into_iter().find(|class| {
+        let needs_margin =
+            matches!(class, WriteClass::Replication | WriteClass::Records) && were_stopped(*class);
+        let volume = if needs_margin {
+            volume.without_resume_margin()
+        } else {
+            volume
+        };
+        !volume.admits(*class, 0)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_and_replication_resume_only_with_a_margin() {
+        let mut stopped = None;
+        let after = [128, 127, 63, 95, 96, 31, 63, 64, 0].map(|free_mib: u64| {
+            let volume = Volume {
+                free_bytes: free_mib << 20,
+                ..Volume::UNLIMITED
+            };
+            stopped = first_stopped(volume, |class| stopped.is_some_and(|it| it <= class));
+            stopped
+        });
+        let [cleanup, replication, records, optional] = [
+            WriteClass::Cleanup,
+            WriteClass::Replication,
+            WriteClass::Records,
+            WriteClass::Optional,
+        ]
+        .map(Some);
+        assert_eq!(
+            after,
+            [
+                None,
+                optional,
+                records,
+                records,
+                optional,
+                replication,
+                replication,
+                records,
+                cleanup
+            ]
+        );
     }
 }

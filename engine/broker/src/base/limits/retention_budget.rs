@@ -13,7 +13,7 @@ use highwater_runtime::{Lock, Runtime};
 use highwater_types::{BrokerId, Offset, TopicId, TopicIdPartition, majority_limit};
 
 /// The default budget is the size of the volume divided by this. The rest is for Kafka's topics,
-/// the internal topics, the journal, temporary files and the free-space watermarks.
+/// the internal topics, the journal, temporary files and the reserves.
 const VOLUME_DIVISOR: u64 = 4;
 
 /// One limit on the disk space of all topics with `retention.budget.enable`.
@@ -138,6 +138,5 @@ impl RetentionBudget {
 
 /// The size of the data directory's file system, if it is known. Costs a system call.
 pub(crate) fn volume_bytes(runtime: &Runtime) -> Option<u64> {
-    // A file system without a limit may report the size 0.
-    Some(runtime.limits()?.total_bytes).filter(|total| (1..u64::MAX).contains(total))
+    runtime.disk().volume().total_bytes
 }

@@ -9,6 +9,7 @@ use highwater_runtime::{LogLimiter, debug, warn};
 use super::{Outcome, PartitionJob};
 use crate::base::catalog::TopicEntry;
 use crate::base::context::BrokerContext;
+use crate::base::limits::disk_space::Demand;
 
 /// The packer of one broker.
 pub(crate) struct Packer {
@@ -36,22 +37,24 @@ impl PartitionJob for Packer {
         Arc::clone(&self.ctx.disk_space.packer.wakeup)
     }
 
-    /// Measures the backlog, and seals active segments whose space is needed.
+    /// Measures what the replicas need of the volume, and seals active segments whose space is needed.
     fn begin_check(&self) {
-        let catalog = self.ctx.catalog();
-        let backlogs = catalog
-            .partitions()
-            .map(|it| (it, it.with_log(|log| log.packing_backlog_bytes())));
-        let backlogs = Vec::from_iter(backlogs.filter(|(_, bytes)| *bytes > 0));
-        let bytes = backlogs.iter().map(|(_, bytes)| bytes).sum();
-        if let Some(roll_bytes) =
-            self.ctx
-                .disk_space
-                .set_packing_backlog(&self.ctx.runtime, bytes, backlogs.len())
-        {
-            backlogs
+        let (catalog, space) = (self.ctx.catalog(), &self.ctx.disk_space);
+        let (mut demand, mut with_backlog) = (Demand::default(), Vec::new());
+        for partition in catalog.partitions() {
+            partition.set_space_short(space.packs_all());
+            let (backlog_bytes, pass_bytes) =
+                partition.with_log(|log| (log.packing_backlog_bytes(), log.pass_bytes_max()));
+            demand.replica_count += 1;
+            demand.backlog_bytes += backlog_bytes;
+            demand.pass_bytes = demand.pass_bytes.max(pass_bytes);
+            with_backlog.extend((backlog_bytes > 0).then_some(partition));
+        }
+        space.set_demand(demand);
+        if let Some(roll_bytes) = space.packed_roll_bytes(with_backlog.len()) {
+            with_backlog
                 .iter()
-                .for_each(|(it, _)| it.roll_at_size(roll_bytes));
+                .for_each(|it| it.roll_at_size(roll_bytes));
         }
     }
 

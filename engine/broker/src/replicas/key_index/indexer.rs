@@ -6,14 +6,13 @@ use std::time::Duration;
 
 use highwater_partition::Partition;
 use highwater_record::CrcSeed;
-use highwater_runtime::{DiskError, warn};
+use highwater_runtime::{DiskError, WriteClass, warn};
 use highwater_types::Offset;
 
 use super::builder::Builder;
 use super::format::{DIR, FileName};
 use super::{KeyIndex, cursor, is_current, name_in};
 use crate::base::catalog::TopicEntry;
-use crate::base::limits::disk_space::DiskSpace;
 use crate::replicas::jobs::{Outcome, PartitionJob};
 
 /// The size of one read from the log.
@@ -63,7 +62,7 @@ impl Indexer {
         let (ctx, key) = (&self.0.ctx, partition.key());
         let next_wanted = |from| ctx.frontends.next_indexed_offset(key, from);
         next_wanted(Offset::ZERO)?;
-        if ctx.disk_space.is_low() || ctx.is_stopping() {
+        if ctx.disk_space.is_short() || ctx.is_stopping() {
             return None;
         }
         let (offsets, _) = partition.replica_watermarks(None).ok()?;
@@ -174,7 +173,7 @@ impl Indexer {
     async fn store(&self, name: FileName, bytes: Vec<u8>, needs_fsync: bool) -> Outcome {
         let (index, len) = (&self.0, bytes.len() as u64);
         let (runtime, counters) = (&index.ctx.runtime, &index.ctx.counters.key_index);
-        if index.ctx.is_stopping() || !DiskSpace::has_spare(runtime, len) {
+        if index.ctx.is_stopping() || !index.ctx.disk_space.admits(WriteClass::Optional, len) {
             return Outcome::Failed;
         }
         if let Err(error) = self.write(name, bytes, needs_fsync).await {

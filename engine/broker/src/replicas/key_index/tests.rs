@@ -206,6 +206,7 @@ fn a_tail_is_due_by_its_size_or_after_many_scans() {
             packed_bytes: None,
             retention_bytes: 0,
             awaits_packing: false,
+            may_shrink: false,
             created_ms: 0,
             sealed: false,
             broken: false,

@@ -1,6 +1,7 @@
 //! The log manager: opens, creates, configures, checkpoints and deletes the local logs. Kafka:
 //! LogManager.
 
+mod deleted;
 pub(crate) mod dirs;
 mod open;
 pub(crate) mod start_report;
@@ -17,7 +18,7 @@ use highwater_partition::{
 };
 use highwater_runtime::Gauge;
 use highwater_runtime::task::{Semaphore, oneshot};
-use highwater_runtime::{DiskError, warn};
+use highwater_runtime::{Lock, warn};
 use highwater_types::{TopicId, TopicPartition};
 
 use crate::base::catalog::Catalog;
@@ -37,6 +38,7 @@ pub(crate) struct LogManager {
     group_commit: Arc<GroupCommit>,
     /// Notified by partitions with a sealed segment that may be corrupt.
     corruption: Arc<ReadySet>,
+    failed_removals: Lock<deleted::FailedRemovals>,
 }
 
 impl LogManager {
@@ -62,6 +64,7 @@ impl LogManager {
             page_cache: Arc::default(),
             group_commit: GroupCommit::new(&ctx.runtime, ctx.data_dir.journal()),
             corruption: Arc::clone(corruption),
+            failed_removals: Lock::default(),
         })
     }
 
@@ -122,6 +125,7 @@ impl LogManager {
                 packing: PackingConfig {
                     compression: segment_compression(settings),
                     delay_ms: settings.segment_compression_delay_ms,
+                    is_space_short: ctx.disk_space.packs_all(),
                     blocks: self.blocks.clone(),
                 },
             },
@@ -136,43 +140,6 @@ impl LogManager {
             counters: Arc::clone(&ctx.counters.partitions),
             group_commit: Some(Arc::clone(&self.group_commit)),
         }
-    }
-
-    /// Removes the files and index entries of replicas that are closed.
-    pub(crate) async fn delete_partition_dirs(&self, dirs: &[(TopicPartition, TopicId)]) {
-        let ctx = &self.ctx;
-        if dirs.is_empty() {
-            return;
-        }
-        for (name, topic) in dirs {
-            if let Some(kv) = &ctx.kv {
-                // Leftover entries take space but are never used.
-                let _ = highwater_log::delete_partition_index(kv, *topic, name.partition);
-            }
-        }
-        for (name, error) in ctx.data_dir.delete_partitions(dirs).await {
-            self.log_leftover(&name, &error);
-        }
-        if let Err(error) = ctx.data_dir.remove_deleted() {
-            warn!(
-                ctx.runtime,
-                "cannot remove files of deleted topics: {error}"
-            );
-        }
-        // These replicas must be removed from the checkpoint. If one is reassigned back and this
-        // broker crashes, its new log would otherwise appear to have lost the old one's records.
-        self.write_checkpoint().await;
-    }
-
-    /// Logs a directory that could not be removed. It is harmless: no partition of this broker uses
-    /// it.
-    fn log_leftover(&self, name: &TopicPartition, error: &DiskError) {
-        warn!(
-            self.ctx.runtime,
-            topic = %name.topic,
-            partition = name.partition,
-            "cannot remove the directory of deleted partition {name} until a restart: {error}"
-        );
     }
 
     /// Checkpoints the durable end of every log, so that recovery scans only later data.

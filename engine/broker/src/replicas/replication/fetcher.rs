@@ -270,9 +270,7 @@ impl ReplicaFetchers {
                 continue;
             }
             if let FetchResult::Records { bytes, .. } = &one.result {
-                self.ctx
-                    .disk_space
-                    .record_append(&self.ctx.runtime, bytes.len());
+                self.ctx.disk_space.record_append(bytes.len());
             }
             partition.apply_fetch_result(one.leader_epoch, one.result);
         }

@@ -10,6 +10,7 @@ use highwater_protocol_peer::{
     Append, AppendOutcome, PEER_FRAME_BYTES_MAX, PeerRejection, Response,
 };
 use highwater_record::{CrcSeed, StagedBatch};
+use highwater_runtime::WriteClass;
 use highwater_types::{LimitExceeded, Principal, ProducerId, TopicIdPartition};
 
 use super::routing_epoch;
@@ -108,9 +109,7 @@ fn append_with_space(
     if batch.len() > STORED_BYTES_MAX {
         return Err(AppendRejection::TooLarge(batch.len()));
     }
-    broker
-        .disk_space()
-        .record_append(broker.runtime(), batch.len());
+    broker.disk_space().record_append(batch.len());
     let now_ms = broker.runtime().wall_ms();
     if settings.timestamp_type == TimestampType::LogAppendTime {
         batch.stamp_append_time(now_ms);
@@ -168,7 +167,7 @@ pub(super) fn append_and_commit(
     let replica = catalog.with_key(key).zip(catalog.with_id(key.topic));
     let appended = replica.map(|(partition, topic)| {
         let leader = (partition, &topic.settings);
-        let appended = if uses_reserve && broker.disk_space().has_reserve(broker.runtime()) {
+        let appended = if uses_reserve && broker.disk_space().admits(WriteClass::Wills, 0) {
             append_with_space(broker, leader, batch, None, Acks::All, None)
         } else if topic.settings.is_in_budget && broker.ctx.budget.is_throttled(key)
             || awaits_packer(broker, partition, &topic.settings)

@@ -154,7 +154,7 @@ impl<S: Service> Shard<S> {
             let token = Token(state.tokens);
             let event = request(token);
             let writer = S::writer(&event)
-                .filter(|_| ctx.disk_space.is_scarce())
+                .filter(|_| ctx.disk_space.is_short())
                 .cloned();
             if let Some(writer) = &writer
                 && let Err(exceeded) = ctx.group_writes.lock().admit(writer, self.runtime.mono())
@@ -171,8 +171,7 @@ impl<S: Service> Shard<S> {
             if let Some(quota) = quota {
                 quota.record(state.stored_len);
             }
-            ctx.disk_space
-                .record_append(&self.runtime, state.appended_len);
+            ctx.disk_space.record_append(state.appended_len);
             if let Some(writer) = &writer {
                 ctx.group_writes.lock().record(writer, state.appended_len);
             }

@@ -135,12 +135,7 @@ impl Startup {
             if !ctx.is_single_node() {
                 spawn_cluster_tasks(broker, unclean_recovery);
             }
-            if let Err(error) = ctx.data_dir.remove_deleted() {
-                warn!(
-                    ctx.runtime,
-                    "cannot remove files of deleted topics: {error}"
-                );
-            }
+            broker.logs.remove_renamed_dirs();
             let runtime = &ctx.runtime;
             runtime.spawn("clock", ClockMonitor::new(ctx, &broker.client).run());
             runtime.spawn("scheduler", Arc::clone(&broker.scheduler).run(self.jobs));
@@ -222,7 +217,7 @@ impl Broker {
             );
             let broker = Arc::new(Self::new(Arc::clone(&ctx), config.tail_bytes));
             ctx.learn_member_addresses();
-            ctx.disk_space.check(&ctx.runtime);
+            ctx.disk_space.check();
             Ok(Startup {
                 broker,
                 dispatcher,

@@ -147,7 +147,7 @@ pub(crate) async fn describe_log_dirs(
     let result = DescribeLogDirsResult::default()
         .with_log_dir(StrBytes::from_string(broker.settings().data_dir.clone()))
         .with_topics(topics);
-    let result = match broker.runtime().disk().free_bytes() {
+    let result = match broker.runtime().disk().measure().map(|it| it.free_bytes) {
         // Responses before version 4 have neither field.
         Ok(free) if context.version() >= 4 => result
             .with_total_bytes(wire_bytes(used + free))

@@ -16,7 +16,7 @@ use highwater_broker::access::{ReadFailure, Records, Router, read_local};
 use highwater_partition::{Ack, CleaningPause, Partition};
 use highwater_record::StagedBatch;
 use highwater_runtime::task::{Permit, Semaphore, oneshot, yield_now};
-use highwater_runtime::{Gauge, Lock, Runtime, warn};
+use highwater_runtime::{Gauge, Lock, Runtime, WriteClass, warn};
 use highwater_types::{LeaderEpoch, Offset, TopicId, TopicIdPartition, plant};
 
 use self::read_sizes::ReadSizes;
@@ -39,10 +39,6 @@ const READ_WAIT: Duration = Duration::from_secs(1);
 /// A checkpoint is written after this many bytes without a retained record. It bounds what the next
 /// leader reads again.
 const CHECKPOINT_BYTES: usize = 64 << 20;
-
-/// The copy leaves this much disk space free. That is far below the watermarks for clients, because
-/// retention and DeleteRecords can free space only behind the copy.
-const FREE_BYTES_MIN: u64 = 8 << 20;
 
 /// How often expired messages are deleted.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -357,9 +353,9 @@ impl RetainedCopier {
     }
 
     async fn commit_with(&self, permit: Permit, mut batches: Vec<StagedBatch>) -> Option<()> {
-        let free_bytes = self.broker.runtime().disk().free_bytes();
         let len: u64 = batches.iter().map(|it| it.len() as u64).sum();
-        if !self.is_current() || free_bytes.is_ok_and(|free| free < len + FREE_BYTES_MIN) {
+        // Retention and DeleteRecords can free space only behind the copy.
+        if !self.is_current() || !self.broker.disk_space().admits(WriteClass::Cleanup, len) {
             return None;
         }
         let count: u32 = batches.iter().map(|it| it.facts().record_count).sum();

@@ -33,7 +33,7 @@ pub(super) struct RetainedLimits {
 impl RetainedLimits {
     /// The limits without `mqtt.max.retained.bytes`. Costs a system call.
     pub(super) fn defaults(broker: &Broker) -> Self {
-        let volume = broker.runtime().limits().map_or(0, |it| it.total_bytes);
+        let volume = broker.runtime().disk().volume().total_bytes.unwrap_or(0);
         Self {
             disk: (volume / 8).max(1 << 30) as usize,
             memory: broker.settings().memory.mqtt_retained_bytes,

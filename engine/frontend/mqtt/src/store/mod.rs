@@ -32,6 +32,7 @@ use highwater_coordinator::sessions::{Call, Event, SessionCoordinator, SessionUs
 use highwater_metadata::settings::{BrokerSettings, InternalTopicSettings};
 use highwater_metadata::state::SESSIONS_TOPIC;
 use highwater_protocol_peer::{PeerRejection, Response};
+use highwater_runtime::WriteClass;
 use highwater_runtime::metrics::Counter;
 use highwater_runtime::task::yield_now;
 use highwater_runtime::{Gauge, Lock, info};
@@ -45,6 +46,11 @@ pub(crate) use handle::{
     AcquireError, FindError, SaveError, SessionHandle, Snapshot, describe, find,
 };
 pub(crate) use will_recovery::WillRecovery;
+
+/// A change of a session from this size on, and the sessions of a user who has this many bytes, count as
+/// optional writes. They could otherwise use up the space of Produce requests.
+const LARGE_CHANGE_BYTES: usize = 16 << 10;
+const LARGE_HOLDER_BYTES: usize = 1 << 20;
 
 /// About what the record of a session takes in the log, without its key and its progress.
 pub(crate) const SESSION_RECORD_BYTES: usize = StateQuota::RECORD_BYTES + 64;
@@ -201,16 +207,22 @@ impl SessionStore {
         if key.as_str().len() > SessionKey::BYTES_MAX {
             return Err(PeerRejection::impossible("the session key is too long"));
         }
-        let may_grow = |len| {
-            self.broker
-                .disk_space()
-                .admits_session_growth(self.broker.runtime(), len)
+        let space = self.broker.disk_space();
+        let may_grow = |len: usize| {
+            let class = if len < LARGE_CHANGE_BYTES {
+                WriteClass::Sessions
+            } else {
+                WriteClass::Optional
+            };
+            let is_admitted = space.admits(class, len as u64);
+            if is_admitted {
+                space.record_append(len);
+            }
+            is_admitted
         };
         let may_add = || {
             let held = || self.coordinators.service().usage.lock().bytes_of(&key);
-            self.broker
-                .disk_space()
-                .admits_new_sessions(self.broker.runtime(), held)
+            !space.is_short() || held() < LARGE_HOLDER_BYTES
         };
         let adds_filters =
             matches!(request, SessionRequest::Save(_)) && key.internal_name().is_none();

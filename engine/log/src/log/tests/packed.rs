@@ -16,6 +16,7 @@ fn packing(compression: SegmentCompression) -> LogConfig {
     LogConfig {
         segment_bytes: 4_000,
         packing: PackingConfig {
+            is_space_short: false,
             compression,
             delay_ms: 0,
             blocks: BlockCache::new(1 << 20),

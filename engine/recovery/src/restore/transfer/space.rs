@@ -8,11 +8,10 @@ use std::pin::pin;
 
 use futures_util::{StreamExt, stream};
 use highwater_log::SegmentCompression;
-use highwater_metadata::rebalance::DISK_RESERVE_BYTES;
 use highwater_partition::segment_compression;
 use highwater_record::{BatchSizes, CrcSeed, StoredBatch};
 use highwater_remote::{Block, ObjectId};
-use highwater_runtime::ObjectError;
+use highwater_runtime::{ObjectError, WriteClass};
 use highwater_types::{Extent, ObjectKind, Position, TopicIdPartition};
 
 use super::{CONCURRENT_REQUESTS, RETRY_LIMIT, RestoreError, Transfer};
@@ -44,7 +43,7 @@ impl Transfer<'_> {
     /// Fails unless the logs leave enough space for the broker to accept writes.
     pub(in crate::restore) async fn check_space(&self) -> Result<(), RestoreError> {
         // If the free space is unknown, a full disk fails the write instead.
-        let Ok(free) = self.runtime.disk().free_bytes() else {
+        let Ok(free) = self.runtime.disk().measure().map(|it| it.free_bytes) else {
             return Ok(());
         };
         let mut chunks = self.extents(self.plan.local_roots()).await?;
@@ -90,7 +89,11 @@ impl Transfer<'_> {
             log.on_disk += chunk.on_disk;
         }
         let mut len = self.plan.metadata.partition_count() * PARTITION_OVERHEAD_BYTES;
-        let mut spare_len = DISK_RESERVE_BYTES;
+        let mut spare_len = self
+            .runtime
+            .disk()
+            .volume()
+            .reserved_bytes(WriteClass::Optional);
         for (key, log) in logs {
             let saved_len = log.plain.saturating_sub(log.on_disk);
             len += log.on_disk + saved_len.min(PLAIN_TAIL_BYTES_MAX);

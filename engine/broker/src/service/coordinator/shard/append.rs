@@ -8,6 +8,7 @@ use highwater_coordinator::machine::{Append, AppendFailure, AppendId, Record, Si
 use highwater_log::{AppendError, ProducerRejection};
 use highwater_partition::{Ack, ProduceError, Status};
 use highwater_record::{BatchBuilder, BatchFacts, Flags, NewRecord, Producer, StagedBatch};
+use highwater_runtime::WriteClass;
 use highwater_types::ProducerIdAndEpoch;
 
 use super::{Phase, Service, Shard, State};
@@ -16,6 +17,9 @@ use super::{Phase, Service, Shard, State};
 /// followers can fetch it, unless it is an [`Append::Atomic`]. Of the others only offset commits
 /// get that large, and each of their records stands alone.
 const BATCH_BYTES: usize = 8 << 20;
+
+/// Up to this size an append counts as metadata, so that groups can rebalance on a full disk.
+const SMALL_APPEND_BYTES: usize = 1 << 10;
 
 impl<S: Service> Shard<S> {
     /// Executes `append`. If its outcome is known immediately, adds that to `signals`.
@@ -72,10 +76,11 @@ impl<S: Service> Shard<S> {
         if len > 0 && state.is_over_quota {
             return false;
         }
-        let has_space = self
-            .broker
-            .upgrade()
-            .is_none_or(|it| it.disk_space().admits_group_records(&self.runtime, len));
+        let has_space = len <= SMALL_APPEND_BYTES
+            || self.broker.upgrade().is_none_or(|broker| {
+                let space = broker.disk_space();
+                !space.is_short() || space.admits(WriteClass::Cleanup, len as u64)
+            });
         if has_space {
             state.appended_len += len;
         } else if self.append_log.allows(self.runtime.mono()) {

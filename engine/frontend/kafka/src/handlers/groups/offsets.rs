@@ -154,7 +154,10 @@ pub(crate) async fn commit_offsets(
     commit: Commit,
 ) -> Result<Vec<Result<(), GroupError>>, ResponseError> {
     let broker = &frontend.broker;
-    if broker.disk_space().is_critical() {
+    if broker
+        .disk_space()
+        .is_stopped(highwater_runtime::WriteClass::Replication)
+    {
         // Retriable: the client's next commit succeeds once disk space has been freed.
         return Err(ResponseError::CoordinatorNotAvailable);
     }

@@ -1,0 +1,91 @@
+//! Removes the directories of deleted replicas, and retries the removals that fail.
+
+use std::collections::BTreeMap;
+
+use highwater_runtime::{DiskError, LogLimiter, warn};
+use highwater_types::{TopicId, TopicPartition};
+
+use super::LogManager;
+use crate::base::catalog::HostedPartition;
+
+/// What could not be removed. It only takes space: no partition of this broker uses it.
+#[derive(Default)]
+pub(super) struct FailedRemovals {
+    /// The directories that still have the name of their partition.
+    named: BTreeMap<TopicPartition, TopicId>,
+    /// Whether renamed directories remain.
+    has_renamed: bool,
+    log: LogLimiter,
+}
+
+impl LogManager {
+    /// Removes the files and index entries of replicas that are closed.
+    pub(crate) async fn delete_partition_dirs(&self, dirs: &[(TopicPartition, TopicId)]) {
+        let ctx = &self.ctx;
+        if dirs.is_empty() {
+            return;
+        }
+        for (name, topic) in dirs {
+            if let Some(kv) = &ctx.kv {
+                // Leftover entries take space but are never used.
+                let _ = highwater_log::delete_partition_index(kv, *topic, name.partition);
+            }
+        }
+        let failed = BTreeMap::from_iter(ctx.data_dir.delete_partitions(dirs).await);
+        let named = dirs.iter().filter(|(name, _)| failed.contains_key(name));
+        self.failed_removals.lock().named.extend(named.cloned());
+        failed
+            .values()
+            .for_each(|error| self.log_failed_removal(error));
+        self.remove_renamed_dirs();
+        // These replicas must be removed from the checkpoint. If one is reassigned back and this
+        // broker crashes, its new log would otherwise appear to have lost the old one's records.
+        self.write_checkpoint().await;
+    }
+
+    /// Removes the directories that were renamed for their removal, also by an earlier run.
+    pub(crate) fn remove_renamed_dirs(&self) {
+        let removed = self.ctx.data_dir.remove_deleted();
+        self.failed_removals.lock().has_renamed = removed.is_err();
+        if let Err(error) = removed {
+            self.log_failed_removal(&error);
+        }
+    }
+
+    /// Whether files of deleted replicas could not be removed.
+    pub(crate) fn has_failed_removals(&self) -> bool {
+        let failed = self.failed_removals.lock();
+        failed.has_renamed || !failed.named.is_empty()
+    }
+
+    /// Repeats the removals that have failed.
+    pub(crate) async fn retry_removals(&self) {
+        if !self.has_failed_removals() {
+            return;
+        }
+        // No replica is created meanwhile. One that was created since has taken over the directory.
+        let _turn = self.ctx.metadata.changes().await;
+        let catalog = self.ctx.catalog();
+        let is_unused = |name: &TopicPartition| {
+            let hosted = catalog
+                .named(&name.topic)
+                .and_then(|it| it.partitions.get(name.partition as usize));
+            hosted.is_none_or(|it| matches!(it, HostedPartition::None))
+        };
+        let mut dirs = Vec::from_iter(std::mem::take(&mut self.failed_removals.lock().named));
+        dirs.retain(|(name, _)| is_unused(name));
+        self.delete_partition_dirs(&dirs).await;
+        self.remove_renamed_dirs();
+    }
+
+    fn log_failed_removal(&self, error: &DiskError) {
+        let runtime = &self.ctx.runtime;
+        runtime.mark("partition.removal-failed");
+        if self.failed_removals.lock().log.allows(runtime.mono()) {
+            warn!(
+                runtime,
+                "cannot remove the files of a deleted partition, and will retry: {error}"
+            );
+        }
+    }
+}
