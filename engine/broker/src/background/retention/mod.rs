@@ -11,7 +11,6 @@ mod age_limit;
 mod budget;
 pub(crate) mod plan;
 mod reporter;
-mod usage;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +23,7 @@ use highwater_runtime::{LogLimiter, info};
 use highwater_types::{LeaderEpoch, Offset, TopicIdPartition};
 
 use self::age_limit::{AgeLimit, TimestampSource};
-use self::budget::BudgetPlanner;
+use self::budget::BudgetEnforcer;
 use self::plan::{Cause, Input, TierInput, disk_bytes_at_limit, plan};
 use crate::base::context::BrokerContext;
 use crate::base::limits::disk_space::RetentionUsage;
@@ -40,7 +39,7 @@ const USAGE_INTERVAL: Duration = Duration::from_secs(2);
 /// The retention task of one broker.
 pub(crate) struct Retention {
     ctx: Arc<BrokerContext>,
-    budget: BudgetPlanner,
+    budget: BudgetEnforcer,
     checked_at: Duration,
     /// When the limits in bytes are next applied while space is short, and next summed up.
     size_check_at: Duration,
@@ -125,7 +124,7 @@ impl Retention {
     pub(crate) fn new(ctx: &Arc<BrokerContext>, key_index: &Arc<KeyIndex>) -> Self {
         Self {
             ctx: Arc::clone(ctx),
-            budget: BudgetPlanner::new(ctx, key_index),
+            budget: BudgetEnforcer::new(ctx, key_index),
             checked_at: ctx.runtime.mono(),
             size_check_at: Duration::ZERO,
             usage_at: Duration::ZERO,

@@ -1,5 +1,8 @@
 //! Decides which records of a partition are deleted, on disk and in its tier.
 
+pub(super) mod budget;
+pub(super) mod usage;
+
 use highwater_log::SegmentInfo;
 use highwater_types::{Extent, Offset, RemoteLog, plant};
 

@@ -12,39 +12,39 @@ const KEPT_DIVISOR: u64 = 4;
 
 /// The disk space that one replica takes.
 #[derive(Clone, Debug, Default)]
-pub(super) struct LogUsage {
+pub(crate) struct LogUsage {
     /// The end offset and size of each sealed and committed segment, oldest first.
-    pub(super) sealed: Vec<(Offset, u64)>,
+    pub(crate) sealed: Vec<(Offset, u64)>,
     /// The size of the later segments.
-    pub(super) tail_bytes: u64,
+    pub(crate) tail_bytes: u64,
     /// The size of the indexes and snapshots, which shrink with the log.
-    pub(super) index_bytes: u64,
+    pub(crate) index_bytes: u64,
     /// The plain size of the segments that await packing, and count as empty above.
-    pub(super) uncounted_bytes: u64,
+    pub(crate) uncounted_bytes: u64,
 }
 
 impl LogUsage {
-    pub(super) fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.sealed_bytes() + self.tail_bytes + self.index_bytes
     }
 
-    pub(super) fn sealed_bytes(&self) -> u64 {
+    pub(crate) fn sealed_bytes(&self) -> u64 {
         self.sealed.iter().map(|(_, bytes)| bytes).sum()
     }
 
     /// The size at which the active segment rolls, if `count` replicas share `budget`. A replica's
     /// share is an equal one, or its size if the others leave it more.
-    pub(super) fn segment_bytes(&self, budget: u64, count: usize) -> u64 {
+    pub(crate) fn segment_bytes(&self, budget: u64, count: usize) -> u64 {
         self.sealed_bytes().clamp(budget / count as u64, budget) / SEGMENTS_PER_SHARE
     }
 }
 
 /// For each of `logs`, the offset below which it must be deleted so that all fit into `budget`; 0
 /// if it keeps everything. The largest log loses its oldest segment first.
-pub(super) fn deletions(budget: u64, logs: &[LogUsage]) -> Vec<Offset> {
+pub(crate) fn deletions(budget: u64, logs: &[&LogUsage]) -> Vec<Offset> {
     let mut offsets = vec![Offset::ZERO; logs.len()];
     let share = budget / logs.len().max(1) as u64;
-    let mut total: u64 = logs.iter().map(LogUsage::bytes).sum();
+    let mut total: u64 = logs.iter().map(|log| log.bytes()).sum();
     let entries = logs.iter().enumerate();
     let mut largest: BinaryHeap<_> = entries
         .map(|(at, log)| (log.bytes(), at, log.sealed_bytes(), &log.sealed[..]))
@@ -81,7 +81,10 @@ mod tests {
     }
 
     fn deleted(budget: u64, logs: &[LogUsage]) -> Vec<u64> {
-        deletions(budget, logs).iter().map(|it| it.0).collect()
+        deletions(budget, &Vec::from_iter(logs))
+            .iter()
+            .map(|it| it.0)
+            .collect()
     }
 
     #[test]
