@@ -353,3 +353,31 @@ fn a_failure_is_logged_with_its_reason_and_its_repetition_is_not() {
         );
     });
 }
+
+#[test]
+fn a_removal_that_fails_shows_in_health_and_is_retried() {
+    for is_recreated in [false, true] {
+        let world = TestRuntime::new(1);
+        world.block_on(async {
+            let (broker, _, address) = start(&world).await;
+            let mut client = KafkaClient::connect(&world, &address).await;
+            assert_eq!(create(&mut client, "t").await, NONE);
+            world.sim_disk().set_faults(|it| it.fails_removals = true);
+            assert_eq!(delete(&mut client, "t").await, NONE);
+            world.sleep(Duration::from_secs(12)).await;
+            assert_eq!(broker.server().health().codes(), ["deletion_failing"]);
+
+            world.sim_disk().set_faults(|it| it.fails_removals = false);
+            if is_recreated {
+                assert_eq!(create(&mut client, "t").await, NONE);
+                assert_eq!(
+                    client.produce("t", &batch_of(&["a"])).await.error_code,
+                    NONE
+                );
+            }
+            world.sleep(Duration::from_secs(12)).await;
+            assert!(broker.server().health().is_ok());
+            assert_eq!(world.disk().list("t-0").is_ok(), is_recreated);
+        });
+    }
+}

@@ -95,6 +95,8 @@ pub struct Faults {
     pub volume_bytes: Option<u64>,
     /// Whether all writes are rejected.
     pub read_only: bool,
+    /// Whether files and directories cannot be removed.
+    pub fails_removals: bool,
     /// File syncs report success without writing anything. For planted bugs only.
     pub phantom_sync: bool,
     /// Directory syncs report success without writing anything. For planted bugs only.
@@ -118,6 +120,7 @@ impl Default for Faults {
             capacity: u64::MAX,
             volume_bytes: None,
             read_only: false,
+            fails_removals: false,
             phantom_sync: false,
             phantom_sync_dir: false,
             silent_sync_failure: false,

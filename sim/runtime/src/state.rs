@@ -129,7 +129,7 @@ impl State {
 
     /// Rejects writes to a read-only disk.
     pub fn writable(&self, op: &'static str, path: &str) -> Result<(), DiskError> {
-        if self.faults.read_only {
+        if self.faults.read_only || self.faults.fails_removals && op.starts_with("remove") {
             return Err(error(op, path, DiskErrorKind::ReadOnly));
         }
         Ok(())

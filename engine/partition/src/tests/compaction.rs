@@ -34,6 +34,28 @@ fn a_pass_keeps_the_newest_record_of_each_key_and_merges_sealed_segments() {
 }
 
 #[test]
+fn a_pass_on_a_nearly_full_disk_writes_only_if_its_output_fits() {
+    let mut world = World::new(1, 1, 1 << 20);
+    let record = format!("a={}", "x".repeat(1_000));
+    write_segment(&mut world, &[record.as_str(); 20]);
+    write_segment(&mut world, &["b=1"]);
+    let rt = world.replicas[0].rt.clone();
+    let reserve = rt
+        .disk()
+        .volume()
+        .reserved_bytes(highwater_runtime::WriteClass::Cleanup);
+    rt.sim_disk().set_free(reserve + 500);
+    let failed = rt.block_on(world.at(0).clean(Offset::MAX, world.map_bytes));
+    assert!(matches!(failed, Err(CleanError::Write(_))), "{failed:?}");
+    assert_eq!(rt.marked("cleaner.lacks-space"), 1);
+
+    // The input is ten times as large.
+    rt.sim_disk().set_free(reserve + 2_000);
+    let report = world.clean(0).expect("the log is dirty");
+    assert_eq!(report.tally.records_after, 2);
+}
+
+#[test]
 fn a_tombstone_goes_after_its_delete_horizon_unless_cleaning_is_paused() {
     let mut world = World::new(1, 1, 1 << 20);
     write_segment(&mut world, &["a=1", "a", "b=1"]);
