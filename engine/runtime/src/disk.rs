@@ -103,6 +103,12 @@ pub trait DiskBackend: Send + Sync + 'static {
     /// `NotFound` if the directory does not exist; otherwise see [`DiskErrorKind`].
     fn remove_dir(&self, path: &str) -> Result<(), DiskError>;
 
+    /// A disk may free the space of removed files in the background. Repeats that where it has failed,
+    /// and returns whether it has.
+    fn retry_removals(&self) -> bool {
+        false
+    }
+
     /// Renames a file or directory, replacing any file at `to`. Until both parent directories are
     /// synced, either name may survive a power loss.
     ///

@@ -399,6 +399,10 @@ impl DiskBackend for RealDisk {
         })
     }
 
+    fn retry_removals(&self) -> bool {
+        self.inner.trash.as_ref().is_some_and(Trash::retry_failed)
+    }
+
     fn measure(&self) -> Result<Volume, DiskError> {
         files::volume(&self.inner.root).map_err(|error| disk_error("measure", "", &error))
     }

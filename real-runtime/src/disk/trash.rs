@@ -50,6 +50,8 @@ struct Shared {
 #[derive(Default)]
 struct State {
     queue: VecDeque<Entry>,
+    /// The entries that wait for [`Trash::retry_failed`].
+    failed: Vec<Entry>,
     is_running: bool,
     is_closed: bool,
 }
@@ -59,6 +61,7 @@ struct Entry {
     path: PathBuf,
     removal: Removal,
     since: Instant,
+    has_failed: bool,
 }
 
 /// Whether a power loss can restore the former name, under which the engine expects a whole file.
@@ -122,6 +125,17 @@ impl Trash {
         Ok(())
     }
 
+    /// Queues the entries again that could not be freed, and returns whether there are any.
+    pub(super) fn retry_failed(&self) -> bool {
+        let state = &mut *self.shared.lock();
+        let has_failed = !state.failed.is_empty();
+        state.queue.extend(state.failed.drain(..));
+        if has_failed {
+            self.start(state);
+        }
+        has_failed
+    }
+
     fn next_path(&self) -> PathBuf {
         let no = self.next_no.fetch_add(1, Ordering::Relaxed);
         self.shared.root.join(format!("{PREFIX}{no}"))
@@ -134,7 +148,12 @@ impl Trash {
             path,
             removal,
             since,
+            has_failed: false,
         });
+        self.start(&state);
+    }
+
+    fn start(&self, state: &State) {
         if !state.is_running {
             let shared = Arc::clone(&self.shared);
             drop(self.thread.run(move || shared.run()));
@@ -181,9 +200,9 @@ impl Shared {
         state.is_running = true;
         let mut pass = Pass::new(self);
         while !state.queue.is_empty() {
-            let mut entries = std::mem::take(&mut state.queue);
+            let queued = std::mem::take(&mut state.queue);
             drop(state);
-            entries.retain_mut(|entry| !pass.free_entry(entry));
+            let entries = Vec::from_iter(queued.into_iter().filter_map(|it| pass.free_entry(it)));
             if !entries.is_empty() {
                 self.pause(IN_USE_POLL_INTERVAL);
             }
@@ -242,28 +261,32 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// Returns false if a file is still in use.
-    fn free_entry(&mut self, entry: &mut Entry) -> bool {
-        self.free(&entry.path.clone(), entry).unwrap_or_else(|error| {
-            if error.kind() != io::ErrorKind::NotFound {
-                tracing::warn!(
-                    "cannot remove {}: {error}. It holds only deleted data; remove it, or restart \
-                     the broker to retry",
-                    entry.path.display()
-                );
+    /// Returns the entry if a file is still in use.
+    fn free_entry(&mut self, mut entry: Entry) -> Option<Entry> {
+        match self.free(&entry.path.clone(), &mut entry) {
+            Ok(is_freed) => return (!is_freed).then_some(entry),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => {
+                if !std::mem::replace(&mut entry.has_failed, true) {
+                    let path = entry.path.display();
+                    tracing::warn!(
+                        "cannot remove {path}, and will retry: {error}. It holds only deleted data"
+                    );
+                }
+                self.shared.lock().failed.push(entry);
             }
-            true
-        })
+        }
+        None
     }
 
     fn free(&mut self, path: &Path, entry: &mut Entry) -> io::Result<bool> {
         let facts = fs::symlink_metadata(path)?;
         if facts.is_dir() {
-            let mut is_empty = true;
-            for child in fs::read_dir(path)? {
-                is_empty &= self.free(&child?.path(), entry)?;
-            }
-            return if is_empty {
+            // One file that cannot be removed does not keep the others.
+            let freed =
+                Vec::from_iter(fs::read_dir(path)?.map(|child| self.free(&child?.path(), entry)));
+            let freed = freed.into_iter().collect::<io::Result<Vec<bool>>>()?;
+            return if !freed.contains(&false) {
                 fs::remove_dir(path).map(|()| true)
             } else {
                 Ok(false)

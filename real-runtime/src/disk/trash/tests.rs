@@ -101,3 +101,21 @@ fn pauses_end_when_writers_are_faster_and_steps_when_the_disk_is_nearly_full() {
     assert_eq!(pace(50_000, 52_000), Pace::Steps);
     assert_eq!(pace(1_100, 100), Pace::WholeFiles);
 }
+
+#[test]
+fn an_entry_that_cannot_be_freed_is_retried() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let (trash, parent) = (Trash::open(root.path()), root.path().join("parent"));
+    // A path through a file fails for every user.
+    fs::write(&parent, "").expect("it is writable");
+    trash.push(parent.join("file"), Removal::Durable);
+    trash.shared.run();
+    assert_eq!(trash.shared.lock().failed.len(), 1);
+
+    fs::remove_file(&parent).expect("it exists");
+    fs::create_dir(&parent).expect("a new name");
+    fs::write(parent.join("file"), "").expect("it is writable");
+    assert!(trash.retry_failed());
+    trash.shared.run();
+    assert!(!trash.retry_failed() && !parent.join("file").exists());
+}

@@ -15,6 +15,8 @@ pub(super) struct FailedRemovals {
     named: BTreeMap<TopicPartition, TopicId>,
     /// Whether renamed directories remain.
     has_renamed: bool,
+    /// Whether the disk could not free files that it had accepted for removal.
+    has_unfreed: bool,
     log: LogLimiter,
 }
 
@@ -55,11 +57,12 @@ impl LogManager {
     /// Whether files of deleted replicas could not be removed.
     pub(crate) fn has_failed_removals(&self) -> bool {
         let failed = self.failed_removals.lock();
-        failed.has_renamed || !failed.named.is_empty()
+        failed.has_renamed || failed.has_unfreed || !failed.named.is_empty()
     }
 
     /// Repeats the removals that have failed.
     pub(crate) async fn retry_removals(&self) {
+        self.failed_removals.lock().has_unfreed = self.ctx.runtime.disk().retry_removals();
         if !self.has_failed_removals() {
             return;
         }
