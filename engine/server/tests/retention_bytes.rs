@@ -206,13 +206,25 @@ fn a_limit_that_fits_in_the_producers_bytes_protects_the_disk_and_loses_nothing_
 }
 
 #[test]
+fn a_first_segment_of_the_default_size_does_not_keep_retention_from_deleting() {
+    let world = TestRuntime::new(1);
+    world.block_on(async {
+        let configs = format!("retention.bytes={} segment.compression=none", 22 * MIB);
+        let (broker, rejected) = fill_small_volume(&world, &configs, 45).await;
+        assert_eq!(rejected, 0);
+        assert!(log_start(&broker) > 0);
+        assert_eq!(broker.server().health().codes(), [""; 0]);
+    });
+}
+
+#[test]
 fn health_warns_early_of_a_limit_that_cannot_fit() {
     for (configs, needed_mib) in [
         (
             format!("retention.bytes={} segment.compression=none", 38 * MIB),
-            66..70,
+            66..78,
         ),
-        (format!("retention.bytes={}", 100 * MIB), 100..101),
+        (format!("retention.bytes={}", 100 * MIB), 100..105),
     ] {
         let world = TestRuntime::new(1);
         world.block_on(async {

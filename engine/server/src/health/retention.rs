@@ -93,9 +93,10 @@ pub(super) fn assess_space(id: BrokerId, health: &BrokerHealth, report: &mut Rep
     };
     if let Some((needed, available)) = health.retention_shortage {
         let message = format!(
-            "The disk of broker {id} will be full before its replicas reach retention.bytes. At their \
-             limits they take {} MiB, but they can have only {} MiB. Lower retention.bytes, enlarge \
-             the disk, or allow packing where segment.compression is none.",
+            "The disk of broker {id} will be full before retention deletes enough. With retention.bytes, \
+             one more segment for each partition and MQTT's retention budget, its replicas need {} MiB, \
+             but they can have only {} MiB. Lower retention.bytes, segment.bytes or \
+             mqtt.retention.bytes, enlarge the disk, or allow packing where segment.compression is none.",
             needed.div_ceil(1 << 20),
             available >> 20
         );

@@ -233,7 +233,7 @@ fn assess_disks(facts: &Facts, report: &mut Report) {
     let severity = if are_all { Down } else { Degraded };
     let message = format!(
         "{} out of disk space and rejecting writes. Delete topics or records, lower retention, or \
-         enlarge the disk.",
+         enlarge the disk. The log says how many MiB or inodes must be free.",
         named(&full)
     );
     report

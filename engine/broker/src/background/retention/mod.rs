@@ -9,6 +9,7 @@
 
 mod age_limit;
 mod budget;
+mod limit_totals;
 pub(crate) mod plan;
 mod reporter;
 
@@ -24,26 +25,23 @@ use highwater_types::{LeaderEpoch, Offset, TopicIdPartition};
 
 use self::age_limit::{AgeLimit, TimestampSource};
 use self::budget::BudgetEnforcer;
-use self::plan::{Cause, Input, TierInput, disk_bytes_at_limit, plan};
+use self::limit_totals::{LimitTotals, local_bytes_max};
+use self::plan::{Cause, Input, TierInput, plan};
 use crate::base::context::BrokerContext;
-use crate::base::limits::disk_space::RetentionUsage;
 use crate::replicas::key_index::KeyIndex;
 
 /// The lower bound of `log.retention.check.interval.ms`, and its upper bound while the disk is full.
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(250);
 const FULL_DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often the limits of all replicas are summed up, for health.
-const USAGE_INTERVAL: Duration = Duration::from_secs(2);
-
 /// The retention task of one broker.
 pub(crate) struct Retention {
     ctx: Arc<BrokerContext>,
     budget: BudgetEnforcer,
     checked_at: Duration,
-    /// When the limits in bytes are next applied while space is short, and next summed up.
+    /// When the limits in bytes are next applied while space is short.
     size_check_at: Duration,
-    usage_at: Duration,
+    totals: LimitTotals,
     /// `log.initial.task.delay.ms`, until the first check.
     first_interval: Option<Duration>,
     budget_log: LogLimiter,
@@ -127,7 +125,7 @@ impl Retention {
             budget: BudgetEnforcer::new(ctx, key_index),
             checked_at: ctx.runtime.mono(),
             size_check_at: Duration::ZERO,
-            usage_at: Duration::ZERO,
+            totals: LimitTotals::default(),
             first_interval: ctx
                 .settings()
                 .initial_task_delay_ms
@@ -142,8 +140,8 @@ impl Retention {
         let runtime = &ctx.runtime;
         while !ctx.is_stopping() {
             drop(ctx.budget.changed.take());
+            self.totals.round(&ctx);
             self.round();
-            self.update_usage();
             let pause = self.budget.pause();
             let longest = pause.end.min(self.time_to_check());
             runtime.sleep(pause.start.min(longest)).await;
@@ -177,7 +175,7 @@ impl Retention {
             self.first_interval = None;
         }
         let (now, space) = (self.ctx.runtime.mono(), &self.ctx.disk_space);
-        // A disk that is short of space waits neither for the interval nor for `file.delete.delay.ms`.
+        // A disk that is short of space waits for no interval, and not for `file.delete.delay.ms`.
         let is_urgent = (space.is_short() || space.packs_all()) && now >= self.size_check_at;
         if is_urgent {
             self.size_check_at = now + CHECK_INTERVAL_MIN;
@@ -218,6 +216,9 @@ impl Retention {
                 if is_urgent || over_budget.is_some() || settings.tiering.is_some() {
                     partition.free_deleted_segments();
                 }
+                if is_urgent && settings.cleanup_policy.compact {
+                    self.ctx.budget.cleaning_due.notify(partition.key());
+                }
                 if is_check {
                     partition.clean_up(self.ctx.runtime.wall_ms());
                 }
@@ -232,31 +233,6 @@ impl Retention {
                 }
             }
         }
-    }
-
-    /// Sums up the limits of the replicas that have records.
-    fn update_usage(&mut self) {
-        let now = self.ctx.runtime.mono();
-        if now < self.usage_at {
-            return;
-        }
-        self.usage_at = now + USAGE_INTERVAL;
-        let mut usage = RetentionUsage::default();
-        for topic in self.ctx.catalog().topics() {
-            for partition in topic.online_partitions() {
-                partition.with_log(|log| {
-                    usage.has_failed_removals |= log.has_failed_removal();
-                    let limit = local_bytes_max(&topic.settings)
-                        .filter(|_| !budget::applies_to(&topic.settings));
-                    if let Some(limit) = limit.filter(|_| log.start() < log.end()) {
-                        let needed = disk_bytes_at_limit(&Vec::from_iter(log.segments()), limit);
-                        usage.limit_bytes = usage.limit_bytes.saturating_add(needed);
-                        usage.used_bytes += log.size();
-                    }
-                });
-            }
-        }
-        self.ctx.disk_space.set_retention(usage);
     }
 
     /// Looks up `local.retention.ms`. An active segment of that age is rolled, so that it is uploaded, but
@@ -312,14 +288,6 @@ impl Retention {
             "{name}: segments deleted because of {why}; the log starts at offset {start} now"
         );
     }
-}
-
-/// The limit on the local bytes of a replica outside the retention budget.
-fn local_bytes_max(settings: &TopicSettings) -> Option<u64> {
-    settings
-        .tiering
-        .and_then(|it| it.local_retention_bytes)
-        .or(settings.retention_bytes)
 }
 
 fn end_older_than(partition: &Partition, time_ms: Option<i64>) -> Offset {

@@ -1,15 +1,13 @@
 //! Decides which records of a partition are deleted, on disk and in its tier.
 
 pub(super) mod budget;
+pub(super) mod fit;
 pub(super) mod usage;
 
 use highwater_log::SegmentInfo;
 use highwater_types::{Extent, Offset, RemoteLog, plant};
 
 use super::age_limit::AgeLimit;
-
-/// From this many counted bytes on, a log shows how much disk space they take.
-const SAMPLE_BYTES_MIN: u64 = 64 << 10;
 
 /// A leader's log and its limits. An offset of 0 deletes nothing.
 #[derive(Debug, Default)]
@@ -114,27 +112,6 @@ fn end_over_size(segments: &[SegmentInfo], bytes_max: Option<u64>) -> Offset {
     last.map_or(Offset::ZERO, |it| it.end)
 }
 
-/// The disk space that a log with `segments` needs once it has reached its limit of `bytes_max`. Packed
-/// segments count with no more than their files, so only those that stay plain take more than they count.
-pub(crate) fn disk_bytes_at_limit(segments: &[SegmentInfo], bytes_max: u64) -> u64 {
-    let measured = || segments.iter().filter(|it| it.retention_bytes > 0);
-    let on_disk = |it: &SegmentInfo| {
-        if it.may_shrink {
-            it.retention_bytes
-        } else {
-            it.packed_bytes.unwrap_or(it.bytes)
-        }
-    };
-    let counted: u64 = measured().map(|it| it.retention_bytes).sum();
-    // The headers of a nearly empty log are no sample.
-    if counted < SAMPLE_BYTES_MIN {
-        return bytes_max;
-    }
-    let scaled = u128::from(bytes_max) * u128::from(measured().map(on_disk).sum::<u64>())
-        / u128::from(counted);
-    u64::try_from(scaled).unwrap_or(u64::MAX)
-}
-
 /// `retention.ms` and `retention.bytes`, for the chunks of one tier.
 pub(crate) struct Expiry {
     age_limit: Option<AgeLimit>,
@@ -210,20 +187,6 @@ mod tests {
         input.needed_from = Offset(19);
         assert_eq!(start(&input), 10);
         assert!(plan(&input).awaits_frontend);
-    }
-
-    #[test]
-    fn a_log_that_stays_plain_needs_more_than_its_limit() {
-        let needed = |may_shrink| {
-            let segment = SegmentInfo {
-                bytes: 1_800_000,
-                retention_bytes: 1_000_000,
-                may_shrink,
-                ..SegmentInfo::default()
-            };
-            disk_bytes_at_limit(&[segment], 5_000_000)
-        };
-        assert_eq!([true, false].map(needed), [5_000_000, 9_000_000]);
     }
 
     #[test]

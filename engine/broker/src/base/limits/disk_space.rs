@@ -31,6 +31,8 @@ pub(crate) struct RetentionUsage {
     /// The bytes that the replicas with a limit in bytes take now, and once they have reached it.
     pub(crate) used_bytes: u64,
     pub(crate) limit_bytes: u64,
+    /// The retention budget, if its topics have records.
+    pub(crate) budget_bytes: u64,
     pub(crate) has_failed_removals: bool,
 }
 
@@ -108,9 +110,20 @@ impl DiskSpace {
     /// need at these limits, and the bytes that they can have. Costs a system call.
     pub fn retention_shortage(&self) -> Option<(u64, u64)> {
         let usage = self.retention();
-        let room = self.runtime.disk().volume().room(WriteClass::Records);
-        let available = usage.used_bytes.saturating_add(room);
-        (usage.limit_bytes > available).then_some((usage.limit_bytes, available))
+        let volume = self.runtime.disk().volume();
+        let available = usage
+            .used_bytes
+            .saturating_add(volume.room(WriteClass::Records));
+        // The default budget is a share of the volume, whatever other programs use of it. So it counts
+        // only against that size, or most brokers on a shared disk would have this warning.
+        let usable = volume
+            .total_bytes
+            .unwrap_or(u64::MAX)
+            .saturating_sub(volume.reserved_bytes(WriteClass::Records));
+        let with_budget = usage.limit_bytes.saturating_add(usage.budget_bytes);
+        [(usage.limit_bytes, available), (with_budget, usable)]
+            .into_iter()
+            .find(|(needed, available)| needed > available)
     }
 
     pub(crate) fn retention(&self) -> RetentionUsage {
