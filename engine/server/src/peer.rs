@@ -70,7 +70,7 @@ encoded! {
         pub has_failed_removals: bool,
         /// Its system's clock, in ms since the Unix epoch.
         pub wall_ms: i64,
-        /// The time on which a majority of the clocks agree, as far as it has read them.
+        /// The time on which a majority of the clocks last agreed, as far as it knows, advanced until now.
         pub majority_wall_ms: Option<i64>,
         /// The reason codes of the problems with its TLS files.
         pub tls_problems: Vec<String>,

@@ -86,7 +86,7 @@ fn a_leader_whose_clock_is_ahead_deletes_nothing_until_a_majority_agrees() {
             for broker in cluster.brokers() {
                 assert_eq!(named(broker, "clocks_differ"), [1]);
             }
-            step(&world, &cluster.brokers()[1..2], 8).await;
+            step(&world, &cluster.brokers()[1..2], 3 * 365).await;
             assert_eq!(log_start(cluster.broker(1)), 1);
         });
     }

@@ -154,3 +154,50 @@ fn a_broker_that_starts_with_a_wrong_clock_stamps_with_the_time_of_the_others() 
         });
     }
 }
+
+#[test]
+fn two_brokers_that_know_no_third_clock_lose_nothing_by_their_difference() {
+    for error_days in [-10, 10] {
+        let world = TestRuntime::new(1);
+        world.block_on(async {
+            let cluster = TestCluster::start(&world, 3, SETTINGS).await;
+            world.sleep(SETTLE).await;
+            subscribe_and_leave(&world, cluster.broker(1)).await;
+            publish(&world, cluster.broker(1), "before", 3_600).await;
+            let [first, _down, third] = [1, 2, 3].map(|node| cluster.broker(node).machine().kill());
+            first.step_wall_ms(error_days * DAY_MS);
+            let member =
+                |machine, node| TestBroker::spawn(machine, NodeConfig::member(node, 3, SETTINGS));
+            let (wrong, right) = (member(&first, 1), member(&third, 3));
+            let (wrong, _right) = (wrong.await.unwrap(), right.await.unwrap());
+            world.sleep(SETTLE).await;
+            publish(&world, &wrong, "during", 3_600).await;
+            let first = first.kill();
+            first.step_wall_ms(-error_days * DAY_MS);
+            let corrected = member(&first, 1).await.unwrap();
+            world.sleep(SETTLE).await;
+            assert_eq!(
+                waiting(&world, &corrected).await,
+                ["before", "during"],
+                "{error_days} days"
+            );
+        });
+    }
+}
+
+#[test]
+fn a_clock_that_fell_behind_at_one_restart_and_is_corrected_at_the_next_expires_nothing() {
+    let world = TestRuntime::new(1);
+    world.block_on(async {
+        let mut broker = start(&world.machine(1)).await;
+        subscribe_and_leave(&world, &broker).await;
+        for (days, name) in [(-10, "behind"), (10, "corrected")] {
+            let machine = broker.machine().kill();
+            machine.step_wall_ms(days * DAY_MS);
+            broker = start(&machine).await;
+            publish(&world, &broker, name, 3_600).await;
+            world.sleep(SETTLE).await;
+        }
+        assert_eq!(waiting(&world, &broker).await, ["behind", "corrected"]);
+    });
+}

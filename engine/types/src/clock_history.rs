@@ -42,7 +42,12 @@ impl ClockHistory {
         let steps = self.0.entry(broker).or_default();
         if steps.last() != Some(&step) {
             steps.push(step);
-            steps.drain(..steps.len().saturating_sub(STEPS_MAX));
+        }
+        if steps.len() > STEPS_MAX {
+            // The records before it then look older or younger by its size, so a small one goes.
+            let size = |at: &usize| steps[*at].from_ms.abs_diff(steps[*at].to_ms);
+            let smallest = (0..STEPS_MAX / 2).min_by_key(size);
+            steps.remove(smallest.expect("the range is not empty"));
         }
     }
 
@@ -187,10 +192,11 @@ mod tests {
     }
 
     #[test]
-    fn a_repeated_step_counts_once_and_the_oldest_are_dropped() {
+    fn a_repeated_step_counts_once_and_small_old_ones_are_dropped() {
         assert_eq!(history(&[(9, 1), (9, 1)]).steps().count(), 1);
-        let many = history(&Vec::from_iter((0..200).map(|hour| (0, hour))));
-        assert_eq!(many.steps().count(), STEPS_MAX);
-        assert_eq!(many.last(BrokerId(1)).map(|it| it.to_ms), Some(199 * HOUR));
+        let flapping = (0..100).flat_map(|_| [(340, 341), (341, 340)]);
+        let steps = Vec::from_iter([(100, 340)].into_iter().chain(flapping));
+        assert_eq!(history(&steps).steps().count(), STEPS_MAX);
+        assert_eq!(age(&steps, 100, 342), 2);
     }
 }

@@ -1,7 +1,7 @@
 //! Sets the clock from which this broker's timestamps come, and records its steps (ADR 52).
 //!
 //! ```text
-//!  the majority's time, or else the system's --+-- within the tolerance ----------------> set the clock
+//!  the time that the brokers agree on ---------+-- within the tolerance ----------------> set the clock
 //!                                              '-- a step --> commit it to the metadata --> set the clock
 //! ```
 //! Every replica thus learns of a step no later than its broker makes a timestamp after it.
@@ -34,32 +34,28 @@ pub(crate) struct ClockMonitor {
 }
 
 impl ClockMonitor {
-    /// From now on the broker's clock follows no step by itself.
-    pub(crate) fn new(ctx: &Arc<BrokerContext>, client: &Arc<ControllerClient>) -> Self {
-        ctx.runtime.set_wall_ms(ctx.runtime.system_wall_ms());
-        Self {
+    /// Spawns the task. From now on the broker's clock follows no step by itself.
+    pub(crate) async fn start(ctx: &Arc<BrokerContext>, client: &Arc<ControllerClient>) {
+        let mut this = Self {
             ctx: Arc::clone(ctx),
             client: Arc::clone(client),
             store_at: Duration::ZERO,
             stored_offsets: None,
-        }
+        };
+        let system_ms = ctx.runtime.system_wall_ms();
+        ctx.runtime
+            .set_wall_ms(this.time_before_step(system_ms).unwrap_or(system_ms));
+        this.store_reading().await;
+        ctx.runtime.spawn("clock", this.run());
     }
 
-    /// Runs until the broker stops.
-    pub(crate) async fn run(mut self) {
+    async fn run(mut self) {
         let ctx = Arc::clone(&self.ctx);
         let runtime = &ctx.runtime;
-        if let Some(step) = self.step_at_startup() {
-            while !ctx.is_stopping() && !self.record(step).await {
-                runtime.sleep(TICK).await;
-            }
-        }
         while !ctx.is_stopping() {
-            let agreed_ms = ctx.peer_clocks.agreed_time_ms();
-            plant!("clock-ignores-majority" => let agreed_ms = None);
             let step = ClockStep {
                 from_ms: runtime.wall_ms(),
-                to_ms: agreed_ms.unwrap_or_else(|| runtime.system_wall_ms()),
+                to_ms: ctx.peer_clocks.agreed_time_ms(),
             };
             let began = runtime.mono();
             if step.from_ms.abs_diff(step.to_ms) <= CLOCK_TOLERANCE_MS || self.record(step).await {
@@ -71,22 +67,30 @@ impl ClockMonitor {
         }
     }
 
-    /// The step back since the previous run, if there is one. A step forward counts as time during
-    /// which the broker was stopped.
-    fn step_at_startup(&self) -> Option<ClockStep> {
+    /// The last time of the previous run, if there is evidence that the clock was set to `to_ms` since.
+    /// Otherwise a later time means that the broker was stopped for that long.
+    fn time_before_step(&self, to_ms: i64) -> Option<i64> {
         let stored = self.ctx.data_dir.clock_reading();
         // A crash after a step can leave a reading from before it.
         let stored = stored.filter(|it| it.last_step_ms == self.last_step_ms());
-        let step = ClockStep {
-            from_ms: stored.map(|it| it.wall_ms).or(self.last_step_ms())?,
-            to_ms: self.ctx.runtime.wall_ms(),
-        };
-        (step.from_ms > step.to_ms.saturating_add_unsigned(CLOCK_TOLERANCE_MS)).then_some(step)
+        let from_ms = stored.map(|it| it.wall_ms).or(self.last_step_ms())?;
+        // The clock was behind a time that it had shown, and no longer is: it was probably corrected.
+        let has_caught_up = self
+            .last_step()
+            .is_some_and(|it| from_ms < it.from_ms && it.from_ms <= to_ms);
+        (to_ms < from_ms || has_caught_up).then_some(from_ms)
+    }
+
+    fn last_step(&self) -> Option<ClockStep> {
+        self.ctx
+            .metadata
+            .state()
+            .clock_history()
+            .last(self.ctx.metadata.broker())
     }
 
     fn last_step_ms(&self) -> Option<i64> {
-        let (state, me) = (self.ctx.metadata.state(), self.ctx.metadata.broker());
-        state.clock_history().last(me).map(|step| step.to_ms)
+        self.last_step().map(|step| step.to_ms)
     }
 
     /// Commits `step`, and returns whether this broker has applied it. If not, the step may still be
@@ -115,7 +119,7 @@ impl ClockMonitor {
         warn!(
             runtime,
             "this broker's clock moves {direction} by {} s, to follow the system's clock or those of \
-             a majority of the brokers. Records with a broker's timestamp keep their age",
+             the other brokers. Records with a broker's timestamp keep their age",
             step.from_ms.abs_diff(step.to_ms) / 1_000
         );
         (self.store_at, self.stored_offsets) = (Duration::ZERO, None);

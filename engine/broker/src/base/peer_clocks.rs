@@ -8,6 +8,9 @@ use highwater_metadata::Metadata;
 use highwater_runtime::{Lock, Runtime};
 use highwater_types::{BrokerId, CLOCK_TOLERANCE_MS, majority_limit};
 
+/// A broker whose clock was read within this time takes part in the choice of a clock without a majority.
+const RECENT: Duration = Duration::from_secs(10);
+
 /// The last reading of each other broker's wall clock, advanced by this broker's monotonic clock.
 /// Such an estimate is never ahead of the clock that was read, unless that has stepped back since.
 pub struct PeerClocks {
@@ -15,8 +18,8 @@ pub struct PeerClocks {
     metadata: Metadata,
     started_at: Duration,
     readings: Lock<BTreeMap<BrokerId, Reading>>,
-    /// The last time that another broker reported as that of a majority.
-    reported_majority: Lock<Option<Reading>>,
+    /// The last time of a majority that this broker has found, or that another has reported.
+    last_majority: Lock<Option<Reading>>,
 }
 
 #[derive(Clone, Copy)]
@@ -40,12 +43,12 @@ impl PeerClocks {
             metadata: metadata.clone(),
             started_at: runtime.mono(),
             readings: Lock::default(),
-            reported_majority: Lock::default(),
+            last_majority: Lock::default(),
         }
     }
 
     /// Records that a response of `broker` has just arrived, with its system's clock `wall_ms` and its
-    /// [`PeerClocks::majority_time_ms`].
+    /// [`PeerClocks::last_majority_time_ms`].
     pub fn observe(&self, broker: BrokerId, wall_ms: i64, majority_ms: Option<i64>) {
         let received_at = self.runtime.mono();
         let reading = |wall_ms| Reading {
@@ -54,7 +57,7 @@ impl PeerClocks {
         };
         self.readings.lock().insert(broker, reading(wall_ms));
         if let Some(majority_ms) = majority_ms {
-            *self.reported_majority.lock() = Some(reading(majority_ms));
+            *self.last_majority.lock() = Some(reading(majority_ms));
         }
     }
 
@@ -68,18 +71,34 @@ impl PeerClocks {
         clocks.iter().copied().find(has_majority)
     }
 
-    /// The time that this broker's timestamps should have, if there is more evidence for it than one
-    /// clock. Another broker may have read a clock that this one has not.
-    pub fn agreed_time_ms(&self) -> Option<i64> {
-        let reported = || {
-            Some(
-                self.reported_majority
-                    .lock()
-                    .as_ref()?
-                    .at(self.runtime.mono()),
-            )
+    /// Like [`PeerClocks::majority_time_ms`], or else the last such time, advanced until now.
+    pub fn last_majority_time_ms(&self) -> Option<i64> {
+        let (current, received_at) = (self.majority_time_ms(), self.runtime.mono());
+        let mut last = self.last_majority.lock();
+        *last = current
+            .map(|wall_ms| Reading {
+                wall_ms,
+                received_at,
+            })
+            .or(*last);
+        last.map(|reading| reading.at(received_at))
+    }
+
+    /// The time that this broker's timestamps should have.
+    ///
+    /// Brokers that run together must use the same, or they misjudge the age of each other's records.
+    /// If no majority was ever known they take the latest, because a wrong clock is usually behind.
+    pub fn agreed_time_ms(&self) -> i64 {
+        let (own, now) = (self.runtime.system_wall_ms(), self.runtime.mono());
+        let latest_other = {
+            let readings = self.readings.lock();
+            let recent = readings.values().filter(|it| now < it.received_at + RECENT);
+            recent.map(|it| it.at(now)).max()
         };
-        self.majority_time_ms().or_else(reported)
+        match latest_other {
+            Some(other) => self.last_majority_time_ms().unwrap_or(own.max(other)),
+            None => self.majority_time_ms().unwrap_or(own),
+        }
     }
 
     /// What the clock that made a record's `timestamp` would show now, for its deadline.
@@ -106,12 +125,16 @@ impl PeerClocks {
     }
 
     /// The unfenced brokers, including this one, whose clock differs from the majority's. Of two
-    /// brokers that differ, it is both.
+    /// brokers that differ and know no third clock, it is both.
     pub fn outliers(&self) -> Vec<BrokerId> {
         let (state, mut clocks) = (self.metadata.state(), self.estimates());
         clocks.retain(|id, _| state.is_unfenced(*id));
         clocks.insert(self.metadata.broker(), self.runtime.system_wall_ms());
-        let lacks_majority = |wall_ms| count_near(clocks.values(), wall_ms) <= clocks.len() / 2;
+        let majority_ms = self.majority_time_ms();
+        let lacks_majority = |wall_ms: i64| match majority_ms {
+            Some(majority_ms) => majority_ms.abs_diff(wall_ms) > CLOCK_TOLERANCE_MS,
+            None => count_near(clocks.values(), wall_ms) <= clocks.len() / 2,
+        };
         let outliers = clocks
             .iter()
             .filter(|(_, wall_ms)| lacks_majority(**wall_ms));

@@ -1,6 +1,8 @@
 //! Collects the facts for the health rules: polls the other brokers, and responds to their polls.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -116,29 +118,29 @@ impl Monitor {
         });
     }
 
-    /// Waits until this broker's clock agrees with a majority, so that it stamps no record with a wrong
-    /// time. Gives up after [`POLL_TIMEOUT`], and at once if there are too few brokers to outvote it.
+    /// Waits until this broker has read the other clocks and follows the agreed time, so that it stamps
+    /// no record with a wrong one. Gives up after [`POLL_TIMEOUT`].
     pub(crate) async fn await_agreed_clock(self: &Arc<Self>) {
         let (runtime, metadata) = (self.broker.runtime(), self.broker.metadata());
-        let mut others = metadata.state().broker_ids();
-        others.retain(|id| *id != metadata.broker());
-        if others.len() < 2 || self.broker.is_alone() {
-            return;
-        }
         // Fenced brokers count too, because after a power loss all of them are.
+        let mut others = metadata.state().broker_ids();
+        others.retain(|id| *id != metadata.broker() && !self.broker.is_alone());
+        let pending = Rc::new(Cell::new(others.len()));
         for id in others {
-            let this = Arc::clone(self);
+            let (this, pending) = (Arc::clone(self), pending.clone());
             runtime.spawn("read-clock", async move {
                 for (id, (health, _)) in this.call_each(&[id], DescribeBrokerHealth {}).await {
                     this.broker
                         .peer_clocks()
                         .observe(id, health.wall_ms, health.majority_wall_ms);
                 }
+                pending.update(|count| count - 1);
             });
         }
+        let clocks = self.broker.peer_clocks();
         let is_agreed = || {
-            let agreed_ms = self.broker.peer_clocks().agreed_time_ms();
-            agreed_ms.is_some_and(|it| it.abs_diff(runtime.wall_ms()) <= CLOCK_TOLERANCE_MS)
+            (pending.get() == 0 || clocks.last_majority_time_ms().is_some())
+                && clocks.agreed_time_ms().abs_diff(runtime.wall_ms()) <= CLOCK_TOLERANCE_MS
         };
         let deadline = runtime.mono() + POLL_TIMEOUT;
         while !is_agreed() && runtime.mono() < deadline {
@@ -315,7 +317,7 @@ impl Monitor {
             retention_shortage: self.broker.disk_space().retention_shortage(),
             has_failed_removals: self.broker.has_failed_removals(),
             wall_ms: self.broker.runtime().system_wall_ms(),
-            majority_wall_ms: self.broker.peer_clocks().majority_time_ms(),
+            majority_wall_ms: self.broker.peer_clocks().last_majority_time_ms(),
             tls_problems: self.tls_probe.get().map(tls::codes).unwrap_or_default(),
             reached_limits: limits::reached(&self.broker),
             exceeded_limits: limits::exceeded(&self.broker),

@@ -41,10 +41,10 @@ impl DeletionFacts {
     pub(super) fn assess(&self, report: &mut Report) {
         for id in &self.other_directories {
             let message = format!(
-                "Broker {id} has started with an empty or older data directory, and the previous one \
-                 has the only complete copy of some partitions. They are offline. Mount the right \
-                 volume and restart the broker. If the volume is lost, `highwater cluster elect \
-                 TOPIC:PARTITION --unclean` continues without its records."
+                "Broker {id} has started with an empty or older data directory. Some partitions are \
+                 offline, because their only complete copy is in the directory with which it last led \
+                 them. Mount that volume and restart the broker. If those records are lost or not \
+                 needed, `highwater cluster elect TOPIC:PARTITION --unclean` continues without them."
             );
             report
                 .add(Status::Down, "data_directory_missing", message)
@@ -68,8 +68,7 @@ impl DeletionFacts {
         if !self.other_clocks.is_empty() {
             let message = format!(
                 "A clock differs from those of the other brokers by more than a minute: {}. \
-                 Timestamps and retention follow the majority. Without one, each broker stamps \
-                 records by its own clock, and retention follows the earlier. Check NTP.",
+                 Timestamps and retention follow the majority, if one is known. Check NTP.",
                 named(&self.other_clocks)
             );
             report

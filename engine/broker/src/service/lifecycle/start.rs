@@ -129,6 +129,7 @@ impl Startup {
             ctx.frontends
                 .notify(|frontend| frontend.leadership_changed());
             drop(turn);
+            ClockMonitor::start(ctx, &broker.client).await;
             broker.loss_reporter.report_data_loss(report).await;
             let unclean_recovery = UncleanRecovery::new(ctx, &broker.client, &broker.leadership);
             unclean_recovery.report_log_ends().await;
@@ -137,7 +138,6 @@ impl Startup {
             }
             broker.logs.remove_renamed_dirs();
             let runtime = &ctx.runtime;
-            runtime.spawn("clock", ClockMonitor::new(ctx, &broker.client).run());
             runtime.spawn("scheduler", Arc::clone(&broker.scheduler).run(self.jobs));
             JobRunner::spawn(ctx, LogCleaner::new(ctx));
             JobRunner::spawn(ctx, Packer::new(ctx));
