@@ -38,7 +38,7 @@ pub enum Exemption {
     /// has met. The scrub finds it once the segment is sealed.
     ActiveSegmentUnread,
     /// The operator forces an unclean election: the partition may have lost records already, and
-    /// the only member of its ISR and ELR is corrupt.
+    /// the only member of its ISR and ELR is corrupt or has lost its disk.
     OperatorElection,
     /// A single node is restarted, because read errors made it give up on a segment.
     RestartAfterReadErrors,

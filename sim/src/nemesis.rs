@@ -30,6 +30,7 @@ const SETTLE_LIMIT: Duration = Duration::from_secs(1);
 
 /// Injects the plan's faults until the safety phase ends.
 pub async fn run(run: &Rc<Run>) {
+    exec::spawn(unclean_election::give_up_lost_disks(Rc::clone(run)));
     storm::run(run).await;
     run.marks.traps.disarm();
 }
@@ -197,6 +198,8 @@ async fn inject(run: &Run, node: &Node, fault: &Fault) -> Option<&'static str> {
             others().for_each(|other| net.unblock(other, node.number()));
         }
         Fault::ClockStep { by_ms } => has_effect = node.machine_state().step_wall_ms(*by_ms),
+        Fault::SmallVolume { bytes } => node.disk().set_faults(|it| it.volume_bytes = Some(*bytes)),
+        Fault::Unmount { lasts } => disk::unmount(run, node, *lasts).await,
         Fault::Reset => {
             let mut others = run.cluster.senders_to(node.number());
             has_effect = others.any(|other| node.net().is_connected(node.number(), other));
@@ -233,7 +236,7 @@ fn end_pending_faults(run: &Run) {
         node.device().heal(run.plan.sync_mean);
         let disk = node.disk();
         disk.end_failures();
-        disk.set_faults(|faults| faults.capacity = u64::MAX);
+        disk.set_faults(|faults| (faults.capacity, faults.volume_bytes) = (u64::MAX, None));
     }
 }
 

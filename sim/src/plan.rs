@@ -22,6 +22,7 @@ pub(crate) mod store;
 mod target;
 mod topic;
 mod workload;
+mod wrong_broker;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -188,6 +189,9 @@ pub struct Plan {
     /// Broker settings, which override those that follow from the other fields.
     #[serde(skip)]
     pub settings: BTreeMap<&'static str, String>,
+    /// The broker whose settings file has defaults that would delete records at once; 0 for none.
+    #[serde(default, with = "Within::<0, 9>")]
+    pub wrong_settings: u8,
     /// The longest allowed gap between two acknowledgements of a partition.
     #[serde(skip)]
     pub unavailability_max: Option<Duration>,

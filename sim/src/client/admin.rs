@@ -44,7 +44,15 @@ pub(crate) async fn create_planned_topics(run: &Rc<Run>) -> Result<(), Failure> 
             ("min.insync.replicas", plan.min_in_sync.to_string()),
             ("unclean.leader.election.enable", plan.unclean.to_string()),
         ];
-        if number == crate::history::MQTT_TOPIC && run.plan.retention_budget().is_some() {
+        if run.plan.uses_default_retention(plan) && plan.compaction.is_none() {
+            configs.retain(|(key, _)| *key != "retention.ms");
+        }
+        let is_outvoted = run.plan.has_small_volume()
+            && run.plan.stays_replicated(plan)
+            && plan.retention_bytes.is_none();
+        if number == crate::history::MQTT_TOPIC
+            && (run.plan.retention_budget().is_some() || is_outvoted)
+        {
             configs.retain(|(key, _)| *key != "retention.bytes");
         }
         if let Some(compaction) = plan.compaction {

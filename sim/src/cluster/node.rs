@@ -470,6 +470,22 @@ impl Node {
         self.disk().wipe();
     }
 
+    /// Leaves an empty directory in place of the disk, and returns the disk. The machine must be down.
+    pub fn unmount_disk(&self) -> Image {
+        self.trace_line("volume unmounted".to_owned());
+        *self.inner.disk_number.lock() += 1;
+        let volume = self.disk().image();
+        self.disk().wipe();
+        volume
+    }
+
+    /// Ends [`Node::unmount_disk`]. The machine must be down.
+    pub fn mount_disk(&self, volume: Image) {
+        self.trace_line("volume mounted".to_owned());
+        *self.inner.disk_number.lock() += 1;
+        self.disk().restore(volume);
+    }
+
     /// Records that the broker may fail to start, because the file `path` is corrupt.
     pub fn expect_failed_start(&self, path: &str) {
         self.inner.fatal_files.lock().push(path.to_owned());

@@ -223,6 +223,11 @@ pub fn settings(plan: &Plan, node: u8) -> BTreeMap<&'static str, String> {
         pairs.push((key, i64::MAX.to_string()));
     }
     pairs.extend(plan.settings.clone());
+    pairs.extend(
+        plan.wrong_settings_of(node)
+            .iter()
+            .map(|(key, value)| (*key, (*value).to_owned())),
+    );
     pairs.into_iter().collect()
 }
 

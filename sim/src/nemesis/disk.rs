@@ -96,6 +96,15 @@ pub(super) async fn change(run: &Run, node: &Node, fault: &Fault) -> Option<&'st
     Some(if is_changed { fault } else { &lesser }.kind())
 }
 
+/// Runs the broker on an empty directory for `lasts`. No disk loses anything, so no checker excuses a
+/// loss. The broker's votes and replicas of that time are gone afterwards, so the others must be healthy.
+pub(super) async fn unmount(run: &Run, node: &Node, lasts: Duration) {
+    let down = Duration::from_millis(100);
+    let volume = while_down(run, node, down, || node.unmount_disk()).await;
+    exec::sleep(lasts).await;
+    while_down(run, node, down, || node.mount_disk(volume)).await;
+}
+
 /// Makes `files` unreadable while the process is down. Returns whether there were any.
 async fn make_unreadable(run: &Run, node: &Node, files: Files, down: Duration) -> bool {
     run.note_checkpoint_corrupt(node.number());

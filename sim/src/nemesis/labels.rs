@@ -80,6 +80,8 @@ fn machine_label(fault: &Fault) -> String {
             Files::Index => "index files unreadable".into(),
             Files::Quorum => "Raft log unreadable".into(),
         },
+        Fault::SmallVolume { bytes } => format!("volume of {bytes} bytes"),
+        Fault::Unmount { .. } => "restarted without its volume".into(),
         Fault::Wipe { .. } => "disk replaced with an empty one".into(),
         Fault::OldDisk { .. } => "disk restored from an old copy".into(),
         Fault::LoseLogHead { .. } => "oldest segments deleted".into(),

@@ -1,4 +1,4 @@
-//! The operator, who follows the broker's advice when a partition's last replica is corrupt.
+//! The operator, who follows the broker's advice when a partition's last replica is corrupt or lost.
 //!
 //! After an unclean election, or a power loss of all replicas with `durability=replicated`, the ISR
 //! and ELR have one member. If its log is corrupt where the others need it, only an unclean election
@@ -7,6 +7,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use highwater_metadata::state::{MetadataState, Unverified};
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 use kafka_protocol::messages::{AddRaftVoterRequest, ElectLeadersRequest, RemoveRaftVoterRequest};
 
@@ -47,7 +48,10 @@ pub async fn replace_corrupt_leaders(run: &Rc<Run>) {
         node.kill();
         let (mut route, until) = (Router::new(run, "operator"), exec::now() + STEP_TIMEOUT);
         while corrupt_last_member(run, partition).is_some() && exec::now() < until {
-            if let Err(error) = route.call_any(1, &election(partition)).await {
+            if let Err(error) = route
+                .call_any(1, &election(&partition.topic_name(), partition.partition))
+                .await
+            {
                 run.log_error("operator", &error);
             }
             exec::sleep(Duration::from_millis(200)).await;
@@ -55,6 +59,48 @@ pub async fn replace_corrupt_leaders(run: &Rc<Run>) {
         nemesis::restart(run, node);
         node.wait_until_up(STEP_TIMEOUT).await;
     }
+}
+
+/// Elects another replica, or the empty one, wherever a partition waits for a disk that was replaced.
+/// Runs until the end of the run.
+pub async fn give_up_lost_disks(run: Rc<Run>) {
+    let mut route = Router::new(&run, "operator");
+    loop {
+        let state = run.cluster.latest_metadata();
+        for (topic, index) in state.iter().flat_map(|it| awaiting_lost_disks(&run, it)) {
+            run.exemptions.excuses(Exemption::OperatorElection, true);
+            run.log(
+                "operator",
+                format!("{topic}-{index}: unclean election without the lost disk"),
+            );
+            if let Err(error) = route.call_any(1, &election(&topic, index)).await {
+                run.log_error("operator", &error);
+            }
+        }
+        exec::sleep(Duration::from_millis(500)).await;
+    }
+}
+
+fn awaiting_lost_disks(run: &Run, state: &MetadataState) -> Vec<(String, i32)> {
+    let mut lost = state.brokers_with_missing_directory();
+    lost.retain(|id| run.cluster.node(id.0 as u8).data_losses().disks > 0);
+    let mut awaiting = Vec::new();
+    for topic in state.topics().filter(|_| !lost.is_empty()) {
+        for (partition, index) in topic.partitions.iter().zip(0..) {
+            let awaits = |id| {
+                matches!(
+                    partition.unverified.get(id),
+                    Some(Unverified::AwaitsDirectory { .. })
+                )
+            };
+            awaiting.extend(
+                lost.iter()
+                    .any(awaits)
+                    .then(|| (topic.name.to_string(), index)),
+            );
+        }
+    }
+    awaiting
 }
 
 /// Makes `new` the only voter of a cluster of two, which needs a controller while `old` is stopped.
@@ -94,10 +140,10 @@ fn corrupt_last_member(run: &Run, partition: TopicPartition) -> Option<u8> {
         .then_some(node)
 }
 
-fn election(topic_partition: TopicPartition) -> ElectLeadersRequest {
+fn election(topic: &str, index: i32) -> ElectLeadersRequest {
     let partition = TopicPartitions::default()
-        .with_topic(wire::topic(&topic_partition.topic_name()))
-        .with_partitions(vec![topic_partition.partition]);
+        .with_topic(wire::topic(topic))
+        .with_partitions(vec![index]);
     ElectLeadersRequest::default()
         .with_election_type(UNCLEAN_ELECTION)
         .with_topic_partitions(Some(vec![partition]))

@@ -67,6 +67,7 @@ impl Plan {
         if has_faults {
             plan.add_staged();
             plan.add_mark_faults();
+            plan.add_wrong_broker();
         }
         plan.raise_replication();
         plan.steps.sort_by_key(|step| step.at);

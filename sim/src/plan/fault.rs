@@ -206,6 +206,18 @@ pub enum Fault {
         #[serde(with = "Via::<ClockKeys>")]
         by_ms: i64,
     },
+    /// Until the faults end, the volume reports this size, from which the retention budget follows.
+    SmallVolume {
+        /// The size, in bytes.
+        #[serde(default = "number::<100_000, _>")]
+        bytes: u64,
+    },
+    /// The broker is killed, runs on an empty directory, and then restarts with its own again.
+    Unmount {
+        /// How long it runs on the empty directory.
+        #[serde(rename = "for", default = "ms::<2_000>")]
+        lasts: Duration,
+    },
     /// The disk is replaced with an empty one.
     Wipe {
         /// The downtime.
@@ -261,7 +273,11 @@ impl Fault {
 
     /// Whether the fault is instantaneous and leaves the process running.
     pub fn is_momentary(&self) -> bool {
-        self.is_io_error() || matches!(self, Self::Reset | Self::ClockStep { .. })
+        self.is_io_error()
+            || matches!(
+                self,
+                Self::Reset | Self::ClockStep { .. } | Self::SmallVolume { .. }
+            )
     }
 
     /// Whether the fault makes the next disk operations of some kind fail.
@@ -320,6 +336,8 @@ impl Fault {
             Self::Pause { .. } => "pause",
             Self::Suspend { .. } => "suspend",
             Self::ClockStep { .. } => "clock-step",
+            Self::SmallVolume { .. } => "small-volume",
+            Self::Unmount { .. } => "unmounted-volume",
             Self::Wipe { .. } => "empty-disk",
             Self::LoseLogHead { .. } => "lost-log-head",
             Self::SwapDirs { .. } => "swapped-directories",

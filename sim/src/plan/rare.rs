@@ -179,7 +179,7 @@ fn suspend(plan: &Plan, rng: &mut SimRng) -> Fault {
 
 /// Draws a clock jump of one to ten hours. Producer state expires after a day, so two clocks must
 /// stay closer than that.
-fn step_clock(_: &Plan, rng: &mut SimRng) -> Fault {
+pub(super) fn step_clock(_: &Plan, rng: &mut SimRng) -> Fault {
     let hour = Duration::from_secs(3_600).as_millis() as u64;
     let ms = pick_ms(rng, hour, 10 * hour).as_millis() as i64;
     Fault::ClockStep {

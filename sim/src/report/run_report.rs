@@ -190,6 +190,9 @@ impl<'a> RunReport<'a> {
         )?;
         write!(f, "\nClients: {}", joined(clients))?;
         write!(f, "\nCluster: {}", counted(plan.brokers, "broker"))?;
+        if plan.wrong_settings > 0 {
+            write!(f, ", wrong settings on broker {}", plan.wrong_settings)?;
+        }
         for topic in self.plan.describe_topics() {
             write!(f, "\n  {topic}")?;
         }

@@ -1,7 +1,7 @@
 //! No early deletion: each advance of a leader's log start offset is justified by a DeleteRecords
 //! request, by `retention.bytes` or by `retention.ms`. Source: KIP-107, KAFKA-5634.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use highwater_types::TopicIdPartition;
@@ -12,11 +12,13 @@ use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::losses::ANY_OFFSET;
 use crate::history::{EPOCH_MS, Failure, MQTT_TOPIC, Outcome, SentRecord, TopicPartition};
-use crate::plan::Target;
 
 /// What a record and a batch take in a segment at least, besides keys, values and headers.
 const FRAME_BYTES: usize = 47;
 const BATCH_FACTS_BYTES: usize = 37;
+
+/// The offsets, drifts and steps of two clocks that brokers tolerate add up to less than this.
+const SMALL_CLOCK_ERRORS: Duration = Duration::from_secs(4);
 
 /// What may be deleted from each partition.
 #[derive(Default)]
@@ -26,8 +28,6 @@ pub struct Retention(BTreeMap<TopicPartition, Deletable>);
 struct Deletable {
     /// The highest log start offset that is justified so far.
     start_max: i64,
-    /// The brokers that have led the partition, by whose wall clocks `retention.ms` is measured.
-    leaders: BTreeSet<u8>,
     /// The highest observed high watermark.
     committed_end: i64,
     /// The highest observed end of the tier, up to which replicas may have deleted their segments.
@@ -94,9 +94,6 @@ impl Retention {
     pub fn check(&mut self, run: &Run, partition: TopicPartition) -> Result<(), Failure> {
         let deletable = self.0.entry(partition).or_default();
         let retention_bytes = run.plan.topic(partition).retention_bytes;
-        deletable
-            .leaders
-            .extend(run.cluster.resolve(Target::Leader(partition)));
         if run.plan.disables_tiering(partition.topic)
             && let Some(state) = run.cluster.latest_metadata()
             && let Some(topic) = state.topic(&partition.topic_name())
@@ -124,7 +121,6 @@ impl Retention {
                 });
             }
             if replica.leader.is_some() {
-                deletable.leaders.insert(replica.node.number());
                 // The tier may expire records that are still on disk.
                 let tier = run
                     .cluster
@@ -238,18 +234,32 @@ impl Deletable {
         let now_ms = EPOCH_MS + exec::now().as_millis() as i64;
         let cluster = &run.cluster;
         let errors = |node: u8| cluster.wall_clock_errors_ms(node, Duration::ZERO);
-        let ahead_ms = self
-            .leaders
-            .iter()
-            .map(|node| errors(*node).1)
-            .max()
-            .expect("a leader has deleted");
+        // The clock that is furthest ahead decides nothing, unless it is the only one.
+        let mut ahead = Vec::from_iter((1..=run.plan.brokers).map(|node| errors(node).1));
+        ahead.sort_unstable();
+        let is_alone = cluster
+            .latest_metadata()
+            .is_some_and(|it| it.brokers().count() == 1);
+        let ahead_ms = ahead[ahead.len().saturating_sub(if is_alone { 1 } else { 2 })];
         // Any broker may have given an MQTT message its timestamp.
         let behind_ms = (1..=run.plan.brokers)
             .map(|node| -errors(node).0)
             .fold(0, i64::max);
         let is_young = |timestamp: i64| timestamp + retention_ms as i64 > now_ms + ahead_ms;
         let size = size.map_or(String::new(), |size| format!(", and {size}"));
+        let stamped = run
+            .workloads
+            .iter()
+            .filter_map(|it| it.youngest_stamped(run, partition, from..start));
+        let is_known =
+            run.plan.knows_ages() && topic.compaction.is_none() && run.cuts(partition).is_empty();
+        if let Some((age, offset)) = stamped.min().filter(|_| is_known)
+            && age + SMALL_CLOCK_ERRORS < Duration::from_millis(retention_ms)
+        {
+            return Some(format!(
+                "the message at offset {offset} was published {age:?} ago with retention.ms={retention_ms}{size}"
+            ));
+        }
         let Some((timestamp, offset)) = newest_record(run, partition, from..start) else {
             let is_any_old = !is_young(EPOCH_MS - behind_ms);
             let is_excused = (run.exemptions).excuses(Exemption::DeletedAgeUnknown, is_any_old);

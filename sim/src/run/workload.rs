@@ -1,6 +1,7 @@
 //! The steps in which a workload takes part in a run.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
@@ -53,6 +54,17 @@ pub(crate) trait Workload: WorkloadPlan {
 
     /// Ends the faults that the workload injects itself.
     fn heal(&self, _run: &Run) {}
+
+    /// The true age and the offset of this workload's youngest record at `offsets` that a broker has
+    /// stamped.
+    fn youngest_stamped(
+        &self,
+        _run: &Run,
+        _partition: TopicPartition,
+        _offsets: Range<i64>,
+    ) -> Option<(Duration, i64)> {
+        None
+    }
 
     /// Waits for operations that must end before every partition can have a full ISR.
     fn settle<'a>(&'a self, _run: &'a Rc<Run>) -> Checked<'a> {

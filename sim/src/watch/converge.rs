@@ -80,6 +80,7 @@ pub async fn await_health(run: &Run) -> Result<(), Failure> {
                 codes.iter().all(|code| match *code {
                     // A clock that has stepped ahead stays there.
                     "backup_overdue" | "clocks_differ" => run.plan.steps_clocks(),
+                    "retention_settings_differ" => run.plan.wrong_settings > 0,
                     "limit_reached" => may_show_limits,
                     "mqtt_unmappable_records" => run.setup.has_unmappable_records,
                     "state_above_limit" => run.setup.fills_state,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use highwater_metadata::Metadata;
 use highwater_runtime::{Lock, Runtime};
-use highwater_types::{BrokerId, CLOCK_TOLERANCE_MS, majority_limit};
+use highwater_types::{BrokerId, CLOCK_TOLERANCE_MS, majority_limit, plant};
 
 /// A broker whose clock was read within this time takes part in the choice of a clock without a majority.
 const RECENT: Duration = Duration::from_secs(10);
@@ -113,6 +113,7 @@ impl PeerClocks {
     /// wall clock, but no later than a majority of the brokers' clocks. A broker that is down counts
     /// with its last reading.
     pub fn deletion_time_ms(&self) -> i64 {
+        plant!("retention-trusts-own-clock" => return self.runtime.system_wall_ms());
         let (own, others) = (self.runtime.wall_ms(), self.estimates());
         if others.is_empty() {
             return self

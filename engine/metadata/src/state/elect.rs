@@ -15,7 +15,7 @@
 
 use std::borrow::Cow;
 
-use highwater_types::{BrokerId, TopicId};
+use highwater_types::{BrokerId, TopicId, plant};
 use thiserror::Error;
 
 use super::record::{MetadataRecord, PartitionState, Topic};
@@ -111,6 +111,7 @@ impl PartitionState {
         let mut unclean = unclean;
         if !self.unverified.is_empty() {
             verified.to_mut().verify_members(min_in_sync);
+            plant!("empty-directory-leads" => verified.to_mut().give_up_missing_directory(status));
             if unclean {
                 verified.to_mut().give_up_missing_directory(status);
             }

@@ -128,7 +128,8 @@ fn target(run: &Run, partition: TopicPartition, rng: &mut SimRng) -> Vec<i32> {
     }
     // One replica is enough if no fault affects fsynced data.
     let is_safe = topic.durability == Durability::Fsync && run.plan.preserves_durable_data();
-    let least = if is_safe {
+    // The defaults and the volume of its broker would then decide alone what is deleted.
+    let least = if is_safe && run.plan.wrong_settings == 0 && !run.plan.has_small_volume() {
         1
     } else {
         usize::from(topic.min_in_sync.max(2)).min(brokers.len())

@@ -10,7 +10,7 @@ use highwater_metadata::settings::BrokerSettings;
 use highwater_partition::ReadySet;
 use highwater_protocol_peer::ReplicaBudget;
 use highwater_runtime::{Lock, Runtime};
-use highwater_types::{BrokerId, Offset, TopicId, TopicIdPartition, majority_limit};
+use highwater_types::{BrokerId, Offset, TopicId, TopicIdPartition, majority_limit, plant};
 
 /// The default budget is the size of the volume divided by this. The rest is for Kafka's topics,
 /// the internal topics, the journal, temporary files and the reserves.
@@ -60,6 +60,7 @@ impl RetentionBudget {
         own: u64,
         keys: impl Iterator<Item = TopicIdPartition>,
     ) -> u64 {
+        plant!("budget-ignores-majority" => return own);
         let budget_of = |id: &BrokerId| {
             let Some(inputs) = state.deletion_inputs(*id).filter(|_| *id != me) else {
                 return own;
