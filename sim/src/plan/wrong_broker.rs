@@ -43,9 +43,17 @@ impl Plan {
     /// Whether `topic` never has a single replica. That one would be a majority, so its broker's defaults
     /// and volume would apply.
     pub(crate) fn stays_replicated(&self, topic: &TopicPlan) -> bool {
-        let is_disaster =
-            |action: &Action| matches!(action, Action::Recover { .. } | Action::Restore { .. });
-        topic.replicas > 1 && !self.steps.iter().any(|step| is_disaster(&step.action))
+        topic.replicas > 1 && self.first_rebuild_at().is_none()
+    }
+
+    /// When an operator first rebuilds the cluster from its survivors or from a backup. The cluster may
+    /// then have one broker until the others join.
+    pub(crate) fn first_rebuild_at(&self) -> Option<Duration> {
+        self.steps
+            .iter()
+            .filter(|it| matches!(it.action, Action::Recover { .. } | Action::Restore { .. }))
+            .map(|it| it.at)
+            .min()
     }
 
     /// The mistakes in the settings file of `node`.
@@ -100,7 +108,7 @@ impl Plan {
             .steps
             .iter()
             .filter(|it| clock_of(&it.action).is_none());
-        self.brokers >= 3 && is_one_node
+        self.brokers >= 3 && is_one_node && self.first_rebuild_at().is_none()
             || others.all(|it| it.at > *last_at + Duration::from_secs(2))
     }
 }

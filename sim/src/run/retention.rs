@@ -237,9 +237,11 @@ impl Deletable {
         // The clock that is furthest ahead decides nothing, unless it is the only one.
         let mut ahead = Vec::from_iter((1..=run.plan.brokers).map(|node| errors(node).1));
         ahead.sort_unstable();
-        let is_alone = cluster
-            .latest_metadata()
-            .is_some_and(|it| it.brokers().count() == 1);
+        let is_rebuilt = (run.plan.first_rebuild_at()).is_some_and(|at| at <= exec::now());
+        let is_alone = is_rebuilt
+            || cluster
+                .latest_metadata()
+                .is_some_and(|it| it.brokers().count() == 1);
         let ahead_ms = ahead[ahead.len().saturating_sub(if is_alone { 1 } else { 2 })];
         // Any broker may have given an MQTT message its timestamp.
         let behind_ms = (1..=run.plan.brokers)
