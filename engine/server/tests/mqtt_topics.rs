@@ -146,7 +146,8 @@ fn one_small_volume_deletes_nothing_and_its_broker_stops_replicating() {
                 .await
                 .unwrap();
             runtime.sleep(20 * PAUSE).await;
-            assert_eq!(large.server().health().codes(), [""; 0]);
+            // This volume is smaller than the reserves of a real one, so that warning remains.
+            assert_eq!(large.server().health().codes(), ["retention_exceeds_disk"]);
         });
     }
 }
