@@ -176,6 +176,15 @@ impl Plan {
         }
     }
 
+    /// Whether the controller may execute a forwarded request twice, and the second response may win.
+    pub(crate) fn duplicates_forwards(&self) -> bool {
+        let forward = kind("forward").map(MessageKind::Peer);
+        self.steps.iter().any(|step| {
+            matches!(&step.action, Action::Messages(message)
+                if Some(message.kind) == forward && matches!(message.fault, MessageFault::Duplicate))
+        })
+    }
+
     /// Adds a fault in which a follower loses the oldest segments of its logs. Usually also kills
     /// the leader while the follower refetches them, which exposes bugs in that path.
     fn add_log_head_loss(&mut self, rng: &mut SimRng) {

@@ -77,8 +77,10 @@ impl Inspector {
         };
         let count = before.partitions.len() + 1;
         let validate_only = count > PARTITIONS_MAX || chance(&mut self.rng, 500);
-        // An earlier request, which got no response, may have added the partition.
-        let expected: &[i16] = if self.topic.requested_partitions >= count {
+        // An earlier request that got no response, or a duplicate of this one, may have added the partition.
+        let may_exist =
+            self.topic.requested_partitions >= count || self.run.plan.duplicates_forwards();
+        let expected: &[i16] = if may_exist {
             &[0, INVALID_PARTITIONS]
         } else {
             &[0]
