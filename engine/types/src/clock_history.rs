@@ -199,4 +199,25 @@ mod tests {
         assert_eq!(history(&steps).steps().count(), STEPS_MAX);
         assert_eq!(age(&steps, 100, 342), 2);
     }
+
+    /// An expected failure: the first step is dropped, and the record looks ten days older.
+    #[test]
+    #[should_panic(expected = "the age is overestimated")]
+    fn a_full_history_overestimates_no_age() {
+        let (hour, day) = (3_600_000, 86_400_000);
+        let mut history = ClockHistory::default();
+        let mut add = |from_ms, to_ms| history.add(BrokerId(1), ClockStep { from_ms, to_ms });
+        let (timestamp, made_ms) = (990 * day, 1_000 * day);
+        add(timestamp, made_ms);
+        let mut now_ms = made_ms;
+        for _ in 0..STEPS_MAX / 2 {
+            now_ms += hour;
+            add(now_ms, now_ms - 20 * day);
+            add(now_ms - 20 * day, now_ms);
+        }
+        assert!(
+            history.age_ms(timestamp, now_ms) <= now_ms - made_ms,
+            "the age is overestimated"
+        );
+    }
 }
