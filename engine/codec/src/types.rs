@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use highwater_types::{
-    AcquireSession, BrokerId, CleanOffsets, ClockStep, CompactionState, ConnectionEnd,
-    ConnectionId, DeletionInputs, DiskProblem, EndTransaction, Endpoint, EpochEnd, FetchResult,
-    IsrChange, LeaderEpoch, LogEndReport, Offset, OnlineClient, Principal, ProducerEpoch,
-    ProducerId, ProducerIdAndEpoch, ProducerPage, RebalancePhase, ReplicaPosition, SaveSession,
-    SealedReport, SealedSegment, SegmentBoundary, SegmentNo, SessionInfo, SessionKey,
+    AcquireSession, BrokerClock, BrokerId, CleanOffsets, ClockPeriod, ClockStep, CompactionState,
+    ConnectionEnd, ConnectionId, DeletionInputs, DiskProblem, EndTransaction, Endpoint, EpochEnd,
+    FetchResult, IsrChange, LeaderEpoch, LogEndReport, Offset, OnlineClient, Principal,
+    ProducerEpoch, ProducerId, ProducerIdAndEpoch, ProducerPage, RebalancePhase, ReplicaPosition,
+    SaveSession, SealedReport, SealedSegment, SegmentBoundary, SegmentNo, SessionInfo, SessionKey,
     SessionRequest, SessionResponse, SessionWill, TopicId, TopicIdPartition, TransactionSequence,
 };
 
@@ -28,6 +28,19 @@ fields!(DeletionInputs {
 fields!(ClockStep {
     from_ms: i64,
     to_ms: i64,
+});
+
+fields!(ClockPeriod {
+    first_ms: i64,
+    last_ms: i64,
+    continued_ms: i64,
+    next_ms: i64,
+    lead_ms: i64,
+});
+
+fields!(BrokerClock {
+    last_step: ClockStep,
+    periods: Vec<ClockPeriod>,
 });
 
 fields!(TopicIdPartition {

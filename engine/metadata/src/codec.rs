@@ -53,6 +53,7 @@ tagged!(MetadataRecord {
     33 DeadLetterAuthorChanged { group, author },
     34 DeletionInputsReported { broker, inputs },
     35 ClockStepped { broker, step },
+    36 ClockRestored { broker, clock },
     255 TestingMarker,
 });
 

@@ -1,5 +1,8 @@
 //! The steps of the brokers' clocks, from which the age of a timestamp follows (ADR 52).
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeMap;
 
 use crate::BrokerId;
@@ -8,8 +11,8 @@ use crate::BrokerId;
 /// of NTP and the delay of a response.
 pub const CLOCK_TOLERANCE_MS: u64 = 60_000;
 
-/// The steps that are kept of each broker: two months of a gateway that starts daily without a clock.
-const STEPS_MAX: usize = 128;
+/// The periods that are kept of each broker: two months of a gateway that starts daily without a clock.
+const PERIODS_MAX: usize = 128;
 
 /// A broker's clock was set. Both times are in ms since the Unix epoch, and either may be the wrong one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,48 +23,131 @@ pub struct ClockStep {
     pub to_ms: i64,
 }
 
-/// The recent clock steps of each broker, oldest first.
+/// What the clock of each broker has shown.
 ///
 /// A timestamp does not say which broker made it, nor when. So it counts as made at the latest time at
 /// which any clock can have shown it, and its age is never overestimated.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ClockHistory(BTreeMap<BrokerId, Vec<ClockStep>>);
+pub struct ClockHistory(BTreeMap<BrokerId, BrokerClock>);
 
-/// The readings of a clock between two steps.
-struct Period {
-    /// A restart can hide a step, so earlier readings are possible too.
-    first_ms: i64,
-    last_ms: i64,
-    /// The time that has passed since it ended.
-    age_ms: i64,
+/// The history of one broker's clock.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BrokerClock {
+    /// The step that began the current period.
+    pub last_step: ClockStep,
+    /// The periods that a step has ended; at most 128.
+    pub periods: Vec<ClockPeriod>,
+}
+
+/// The readings of a clock between two steps, or of several such periods that were merged. All
+/// fields are in ms.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClockPeriod {
+    /// The lowest reading. A restart can hide a step, so earlier readings are possible too.
+    pub first_ms: i64,
+    /// The highest reading.
+    pub last_ms: i64,
+    /// What the clock would have shown at the broker's last step, had it never been set.
+    pub continued_ms: i64,
+    /// The first reading after the period.
+    pub next_ms: i64,
+    /// How far the clock was ahead of that reading.
+    pub lead_ms: i64,
+}
+
+impl ClockPeriod {
+    /// A period that covers both, and by which no timestamp is older than by either.
+    fn merge(self, other: Self) -> Self {
+        Self {
+            first_ms: self.first_ms.min(other.first_ms),
+            last_ms: self.last_ms.max(other.last_ms),
+            continued_ms: self.continued_ms.min(other.continued_ms),
+            next_ms: self.next_ms.min(other.next_ms),
+            lead_ms: self.lead_ms.min(other.lead_ms),
+        }
+    }
+
+    /// How much younger a merge can make a record, in millionths of its age.
+    fn merge_error(self, other: Self) -> u128 {
+        let continued_ms = self.continued_ms.abs_diff(other.continued_ms);
+        let error_ms = continued_ms.max(self.lead_ms.abs_diff(other.lead_ms));
+        let age_ms = |period: Self| elapsed_ms(period.last_ms, period.continued_ms).unsigned_abs();
+        u128::from(error_ms) * 1_000_000 / u128::from(age_ms(self).min(age_ms(other)) + 1)
+    }
+}
+
+impl BrokerClock {
+    fn add(&mut self, step: ClockStep) {
+        let first_ms = self.last_step.to_ms;
+        for period in &mut self.periods {
+            let passed_ms = elapsed_ms(first_ms, step.from_ms);
+            period.continued_ms = period.continued_ms.saturating_add(passed_ms);
+        }
+        self.periods.push(ended_period(first_ms, step));
+        self.last_step = step;
+        if self.periods.len() > PERIODS_MAX {
+            self.merge_closest();
+        }
+    }
+
+    /// Dropping a period instead would make its records look older by the error of its clock.
+    fn merge_closest(&mut self) {
+        let periods = &mut self.periods;
+        let pairs = (0..periods.len()).flat_map(|later| (0..later).map(move |at| (at, later)));
+        let closest = pairs.min_by_key(|(at, later)| periods[*at].merge_error(periods[*later]));
+        let (at, later) = closest.expect("the history is full");
+        let removed = periods.remove(later);
+        periods[at] = periods[at].merge(removed);
+    }
+
+    /// What the clock of `period` would show when the current one shows `now_ms`.
+    fn reading_ms(&self, period: &ClockPeriod, now_ms: i64) -> i64 {
+        let passed_ms = elapsed_ms(self.last_step.to_ms, now_ms);
+        let continued_ms = period.continued_ms.saturating_add(passed_ms);
+        if period.next_ms > now_ms {
+            return continued_ms;
+        }
+        // A restart with a clock that was ahead makes a later period look longer than it was.
+        continued_ms.min(now_ms.saturating_add(period.lead_ms))
+    }
+}
+
+fn ended_period(first_ms: i64, step: ClockStep) -> ClockPeriod {
+    ClockPeriod {
+        first_ms,
+        last_ms: step.from_ms,
+        continued_ms: step.from_ms,
+        next_ms: step.to_ms,
+        lead_ms: step.from_ms.saturating_sub(step.to_ms),
+    }
 }
 
 impl ClockHistory {
     /// Adds the next step of `broker`, unless it repeats the last one.
     pub fn add(&mut self, broker: BrokerId, step: ClockStep) {
-        let steps = self.0.entry(broker).or_default();
-        if steps.last() != Some(&step) {
-            steps.push(step);
-        }
-        if steps.len() > STEPS_MAX {
-            // The records before it then look older or younger by its size, so a small one goes.
-            let size = |at: &usize| steps[*at].from_ms.abs_diff(steps[*at].to_ms);
-            let smallest = (0..STEPS_MAX / 2).min_by_key(size);
-            steps.remove(smallest.expect("the range is not empty"));
+        let clock = self.0.entry(broker).or_insert_with(|| BrokerClock {
+            last_step: step,
+            periods: vec![ended_period(i64::MIN, step)],
+        });
+        if clock.last_step != step {
+            clock.add(step);
         }
     }
 
     /// The last step of `broker`.
     #[must_use]
     pub fn last(&self, broker: BrokerId) -> Option<ClockStep> {
-        self.0.get(&broker)?.last().copied()
+        self.0.get(&broker).map(|clock| clock.last_step)
     }
 
-    /// All steps, in an order in which they can be added again.
-    pub fn steps(&self) -> impl Iterator<Item = (BrokerId, ClockStep)> {
-        self.0
-            .iter()
-            .flat_map(|(id, steps)| steps.iter().map(|step| (*id, *step)))
+    /// The history of each broker, for a snapshot.
+    pub fn clocks(&self) -> impl Iterator<Item = (BrokerId, &BrokerClock)> {
+        self.0.iter().map(|(broker, clock)| (*broker, clock))
+    }
+
+    /// Replaces the history of `broker` by one from a snapshot.
+    pub fn restore(&mut self, broker: BrokerId, clock: BrokerClock) {
+        self.0.insert(broker, clock);
     }
 
     /// The time in ms that has passed at least since a broker made `timestamp`, if the clock shows
@@ -73,13 +159,9 @@ impl ClockHistory {
         let by_current_clock = now_ms.saturating_sub(timestamp);
         let is_past = is_reached(timestamp, now_ms);
         self.periods(now_ms)
-            .filter(|period| is_reached(timestamp, period.last_ms))
-            .filter(|period| is_past || is_reached(period.first_ms, timestamp))
-            .map(|period| {
-                period
-                    .age_ms
-                    .saturating_add(elapsed_ms(timestamp, period.last_ms))
-            })
+            .filter(|(period, _)| is_reached(timestamp, period.last_ms))
+            .filter(|(period, _)| is_past || is_reached(period.first_ms, timestamp))
+            .map(|(period, reading_ms)| elapsed_ms(timestamp.min(period.last_ms), reading_ms))
             .chain(is_past.then_some(by_current_clock))
             .min()
             .unwrap_or(by_current_clock)
@@ -96,128 +178,22 @@ impl ClockHistory {
     #[must_use]
     pub fn lowest_timestamp(&self, window_ms: u64, now_ms: i64) -> i64 {
         self.periods(now_ms)
-            .filter_map(|period| {
-                let rest_ms = window_ms.checked_sub(period.age_ms.unsigned_abs())?;
-                Some(period.last_ms.saturating_sub_unsigned(rest_ms))
+            .filter_map(|(period, reading_ms)| {
+                let start_ms = reading_ms.saturating_sub_unsigned(window_ms);
+                (start_ms <= period.last_ms).then_some(start_ms)
             })
             .fold(now_ms.saturating_sub_unsigned(window_ms), i64::min)
     }
 
-    /// The periods that a step has ended.
-    fn periods(&self, now_ms: i64) -> impl Iterator<Item = Period> {
-        self.0.values().flat_map(move |steps| {
-            let (mut later_ms, mut end_ms) = (0_i64, now_ms);
-            steps.iter().enumerate().rev().map(move |(index, step)| {
-                later_ms = later_ms.saturating_add(elapsed_ms(step.to_ms, end_ms));
-                end_ms = step.from_ms;
-                // A restart with a clock that was ahead makes a later period look longer than it was.
-                let is_past = step.to_ms <= now_ms;
-                let bound_ms = if is_past {
-                    elapsed_ms(step.to_ms, now_ms)
-                } else {
-                    i64::MAX
-                };
-                Period {
-                    first_ms: steps[..index].last().map_or(i64::MIN, |it| it.to_ms),
-                    last_ms: step.from_ms,
-                    age_ms: later_ms.min(bound_ms),
-                }
-            })
+    /// The periods that a step has ended, each with what its clock would show now.
+    fn periods(&self, now_ms: i64) -> impl Iterator<Item = (&ClockPeriod, i64)> {
+        self.0.values().flat_map(move |clock| {
+            let periods = clock.periods.iter();
+            periods.map(move |period| (period, clock.reading_ms(period, now_ms)))
         })
     }
 }
 
 fn elapsed_ms(from_ms: i64, to_ms: i64) -> i64 {
     to_ms.saturating_sub(from_ms).max(0)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const HOUR: i64 = 3_600_000;
-
-    /// One broker's steps, in hours.
-    fn history(steps: &[(i64, i64)]) -> ClockHistory {
-        let mut history = ClockHistory::default();
-        for (from, to) in steps {
-            history.add(
-                BrokerId(1),
-                ClockStep {
-                    from_ms: from * HOUR,
-                    to_ms: to * HOUR,
-                },
-            );
-        }
-        history
-    }
-
-    fn age(steps: &[(i64, i64)], timestamp: i64, now: i64) -> i64 {
-        history(steps).age_ms(timestamp * HOUR, now * HOUR) / HOUR
-    }
-
-    #[test]
-    fn a_step_adds_nothing_to_an_age_and_takes_nothing_from_it() {
-        assert_eq!(age(&[], 90, 100), 10);
-        assert_eq!(
-            age(&[(100, 340)], 98, 345),
-            7,
-            "made before NTP set the clock"
-        );
-        assert_eq!(age(&[(100, 340)], 342, 345), 3);
-        let glitch = [(100, 9_000), (9_001, 101)];
-        assert_eq!(
-            age(&glitch, 9_000, 105),
-            5,
-            "made while the clock was ahead"
-        );
-        assert_eq!(age(&glitch, 90, 105), 15);
-    }
-
-    #[test]
-    fn a_future_timestamp_that_no_clock_has_shown_is_not_old() {
-        assert_eq!(age(&[(100, 9_000), (9_001, 101)], 5_000, 105), -4_895);
-    }
-
-    #[test]
-    fn a_restart_with_a_clock_that_is_ahead_does_not_age_an_earlier_step() {
-        assert_eq!(age(&[(100, 340), (9_000, 345)], 100, 346), 6);
-    }
-
-    #[test]
-    fn a_step_lowers_the_lowest_timestamp_only_within_the_window() {
-        let lowest =
-            |now| history(&[(100, 340)]).lowest_timestamp(24 * HOUR as u64, now * HOUR) / HOUR;
-        assert_eq!([340, 360, 365].map(lowest), [76, 96, 341]);
-    }
-
-    #[test]
-    fn a_repeated_step_counts_once_and_small_old_ones_are_dropped() {
-        assert_eq!(history(&[(9, 1), (9, 1)]).steps().count(), 1);
-        let flapping = (0..100).flat_map(|_| [(340, 341), (341, 340)]);
-        let steps = Vec::from_iter([(100, 340)].into_iter().chain(flapping));
-        assert_eq!(history(&steps).steps().count(), STEPS_MAX);
-        assert_eq!(age(&steps, 100, 342), 2);
-    }
-
-    /// An expected failure: the first step is dropped, and the record looks ten days older.
-    #[test]
-    #[should_panic(expected = "the age is overestimated")]
-    fn a_full_history_overestimates_no_age() {
-        let (hour, day) = (3_600_000, 86_400_000);
-        let mut history = ClockHistory::default();
-        let mut add = |from_ms, to_ms| history.add(BrokerId(1), ClockStep { from_ms, to_ms });
-        let (timestamp, made_ms) = (990 * day, 1_000 * day);
-        add(timestamp, made_ms);
-        let mut now_ms = made_ms;
-        for _ in 0..STEPS_MAX / 2 {
-            now_ms += hour;
-            add(now_ms, now_ms - 20 * day);
-            add(now_ms - 20 * day, now_ms);
-        }
-        assert!(
-            history.age_ms(timestamp, now_ms) <= now_ms - made_ms,
-            "the age is overestimated"
-        );
-    }
 }

@@ -35,7 +35,7 @@ pub use backup::{
     BackupFailure, BackupState, BackupSummary, LogCopy, RunningBackup, Verification, VerifyCursor,
     VerifyStep,
 };
-pub use clock_history::{CLOCK_TOLERANCE_MS, ClockHistory, ClockStep};
+pub use clock_history::{BrokerClock, CLOCK_TOLERANCE_MS, ClockHistory, ClockPeriod, ClockStep};
 pub use cluster_level::{ClusterLevel, LEVELS, LevelRange, Release, UnsupportedLevel};
 pub use compaction::{CleanOffsets, CompactionState};
 pub use deletion_inputs::{DeletionInputs, majority_limit};

@@ -245,6 +245,22 @@ pub(super) fn every_record() -> Vec<MetadataRecord> {
                 to_ms: 4,
             },
         },
+        MetadataRecord::ClockRestored {
+            broker: BrokerId(3),
+            clock: highwater_types::BrokerClock {
+                last_step: highwater_types::ClockStep {
+                    from_ms: 1,
+                    to_ms: 2,
+                },
+                periods: vec![highwater_types::ClockPeriod {
+                    first_ms: 3,
+                    last_ms: 4,
+                    continued_ms: 5,
+                    next_ms: 6,
+                    lead_ms: 7,
+                }],
+            },
+        },
         MetadataRecord::DeletionInputsReported {
             broker: BrokerId(2),
             inputs: Arc::new(highwater_types::DeletionInputs {

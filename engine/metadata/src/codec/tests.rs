@@ -99,6 +99,7 @@ fn a_state_round_trips_through_its_records() {
                 | MetadataRecord::DiskChanged { .. }
                 | MetadataRecord::DeletionInputsReported { .. }
                 | MetadataRecord::ClockStepped { .. }
+                | MetadataRecord::ClockRestored { .. }
                 | MetadataRecord::BackupVerified { .. }
                 | MetadataRecord::TierChanged { .. }
                 | MetadataRecord::BackupsChanged { .. }

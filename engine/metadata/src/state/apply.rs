@@ -189,6 +189,9 @@ impl MetadataState {
             MetadataRecord::BrokerRegistered { broker } => {
                 self.brokers.insert(broker.id, Arc::clone(broker));
             }
+            MetadataRecord::ClockRestored { broker, clock } => {
+                Arc::make_mut(&mut self.clock_history).restore(*broker, clock.clone());
+            }
             MetadataRecord::ClockStepped { broker, step } => {
                 Arc::make_mut(&mut self.clock_history).add(*broker, *step);
             }
@@ -301,8 +304,10 @@ impl MetadataState {
             MetadataRecord::BrokerRegistered { broker }
         }));
         records.extend(self.deletion_reports.records());
-        let steps = self.clock_history.steps();
-        records.extend(steps.map(|(broker, step)| MetadataRecord::ClockStepped { broker, step }));
+        for (broker, clock) in self.clock_history.clocks() {
+            let clock = clock.clone();
+            records.push(MetadataRecord::ClockRestored { broker, clock });
+        }
         records.extend(self.disk_problems.iter().map(|(&broker, &problem)| {
             let problem = Some(problem);
             MetadataRecord::DiskChanged { broker, problem }

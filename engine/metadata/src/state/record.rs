@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use highwater_sasl::MockKey;
 use highwater_types::{
-    BackupState, BrokerId, ClockStep, ClusterLevel, DeletionInputs, DiskProblem, Endpoint,
-    LeaderEpoch, LevelRange, Offset, Principal, Release, SealedSegment, StoreToken, Tier, TopicId,
-    TopicIdPartition,
+    BackupState, BrokerClock, BrokerId, ClockStep, ClusterLevel, DeletionInputs, DiskProblem,
+    Endpoint, LeaderEpoch, LevelRange, Offset, Principal, Release, SealedSegment, StoreToken, Tier,
+    TopicId, TopicIdPartition,
 };
 
 use super::Unverified;
@@ -138,6 +138,13 @@ pub enum MetadataRecord {
         broker: BrokerId,
         /// The step.
         step: ClockStep,
+    },
+    /// The history of a broker's clock. Only a snapshot has this record.
+    ClockRestored {
+        /// The broker.
+        broker: BrokerId,
+        /// Its history.
+        clock: BrokerClock,
     },
     /// A broker was fenced or unfenced, or its `leaving` flag changed.
     BrokerChanged {
@@ -282,6 +289,7 @@ impl MetadataRecord {
             | Self::UserDeleted { .. }
             | Self::DiskChanged { .. }
             | Self::ClockStepped { .. }
+            | Self::ClockRestored { .. }
             | Self::DeadLetterAuthorChanged { .. }
             | Self::TestingMarker
             | Self::GracePeriodGranted { .. }

@@ -117,6 +117,7 @@ impl MetadataPublisher {
             | MetadataRecord::BrokerRegistered { .. }
             | MetadataRecord::DeletionInputsReported { .. }
             | MetadataRecord::ClockStepped { .. }
+            | MetadataRecord::ClockRestored { .. }
             | MetadataRecord::BrokerChanged { .. }
             | MetadataRecord::RebalanceChanged { .. }
             | MetadataRecord::DecommissionChanged { .. }

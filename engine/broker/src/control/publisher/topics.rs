@@ -64,6 +64,7 @@ impl MetadataPublisher {
                 | MetadataRecord::DiskChanged { .. }
                 | MetadataRecord::DeletionInputsReported { .. }
                 | MetadataRecord::ClockStepped { .. }
+                | MetadataRecord::ClockRestored { .. }
                 | MetadataRecord::AclChanged { .. }
                 | MetadataRecord::CredentialChanged { .. }
                 | MetadataRecord::UsersInitialized
