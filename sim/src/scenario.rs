@@ -126,7 +126,8 @@ impl Scenario {
 
 /// Parses the table `settings`.
 fn add_settings(plan: &mut Plan, fields: &Fields<'_>) -> Result<(), String> {
-    for key in effective_broker_keys() {
+    let small_buffers = highwater_metadata::settings::broker_key("testing.memory.kind.bytes");
+    for key in effective_broker_keys().chain(small_buffers) {
         if let Some(value) = fields.text(key.name)? {
             key.check(&value, SettingsLimits::TINY)
                 .map_err(|error| error.to_string())?;

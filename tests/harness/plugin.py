@@ -23,7 +23,7 @@ TARGET = Path(os.environ.get("CARGO_TARGET_DIR", TESTS.parent / "target")).absol
 SHARING_FILE, BOOTSTRAP = TESTS / "clients/test_kafka.py", "HIGHWATER_TEST_BOOTSTRAP"
 # The compaction cases wait for several passes of the cleaner. Retention would delete the records with old timestamps.
 # The memory bounds of the hostile cases must not depend on the machine.
-SHARED_SETTINGS = {"queued.max.response.bytes": 256 << 20, "log.cleaner.backoff.ms": 500, "log.retention.check.interval.ms": 86_400_000}
+SHARED_SETTINGS = {"testing.memory.kind.bytes": 64 << 20, "log.cleaner.backoff.ms": 500, "log.retention.check.interval.ms": 86_400_000}
 
 
 def pytest_addoption(parser):

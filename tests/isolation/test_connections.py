@@ -2,7 +2,6 @@
 
 import collections
 import contextlib
-import resource
 import signal
 import struct
 import threading
@@ -15,7 +14,7 @@ from harness.kafka.connection import Closed, Connection
 from harness.mqtt import wire
 from harness.ports import reserve_port
 
-from .world import OTHER, World
+from .world import OTHER, World, raise_descriptor_limit
 
 QUOTA_EXCEEDED = 0x97
 
@@ -64,15 +63,15 @@ def test_a_user_takes_all_descriptors(launcher):
 
 @pytest.mark.parametrize("listener", ["KAFKA", "MQTT"])
 def test_unfinished_first_requests_hold_bounded_memory(launcher, listener):
-    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-    world, flood = World(launcher, {"memory.limit": 4 << 30}), []
+    raise_descriptor_limit()
+    world, flood = World(launcher, {"memory.limit": 96 << 20}), []
     head = struct.pack(">i", 65_000) if listener == "KAFKA" else b"\x10" + wire.varint(65_000)
-    with world.others_succeed(memory_mib=64):
+    with world.others_succeed(memory_mib=world.limit * 2 // 3 >> 20):
         for _ in range(4_000):
             flood.append(Connection(world.address(listener)))
             with contextlib.suppress(Closed):
                 flood[-1].send_bytes(head + bytes(64_000))
-    assert "login_bytes, limited by memory.logins.bytes" in world.http("/health")
+    assert "connection_input_bytes, limited by memory.limit" in world.http("/health")
 
 
 def test_connections_from_the_same_address_never_log_in(launcher):

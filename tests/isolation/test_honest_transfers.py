@@ -13,7 +13,7 @@ from harness.mqtt import wire
 from .world import OTHER, World, produce, produce_and_fetch
 
 
-@pytest.mark.parametrize("limit_gib", [2, 12])
+@pytest.mark.parametrize("limit_gib", [1, 12])
 def test_devices_on_slow_links_all_publish_large_messages_and_a_producer_does_not_wait(launcher, limit_gib):
     world = World(launcher, {"memory.limit": limit_gib << 30})
     devices = [world.mqtt(f"device-{number}", OTHER)[0] for number in range(200)]
@@ -32,8 +32,8 @@ def test_devices_on_slow_links_all_publish_large_messages_and_a_producer_does_no
         assert not any(it.done() for it in published), "the producer has waited for a device"
         for it in published:
             it.result()
-    is_delayed = world.size_of("queued.max.request.bytes") < len(devices) * len(packet)
-    equal("queued.max.request.bytes" in world.http("/health"), is_delayed, "whether health names the setting")
+    is_delayed = world.limit // 4 < len(devices) * len(packet)
+    equal("limited by memory.limit" in world.http("/health"), is_delayed, "whether health names the setting")
 
 
 def test_consumers_that_stop_reading_do_not_shrink_the_fetches_of_another(launcher):

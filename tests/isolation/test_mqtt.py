@@ -15,7 +15,7 @@ from harness.kafka import record_batch
 from harness.mqtt import wire
 from harness.mqtt.wire import Message
 
-from .world import GREEDY, OTHER, World, produce
+from .world import GREEDY, OTHER, World, produce, scaled
 
 TOPIC_AUTHORIZATION_FAILED = 29
 POLICY_VIOLATION = 44
@@ -58,7 +58,7 @@ def test_large_properties_are_not_copied_for_every_stalled_subscriber(launcher):
         client.subscribe(GREEDY)
     # A copy for each would take 1.1 GB.
     with world.others_succeed(512):
-        publisher.publish(Message(GREEDY, b"x", 1, properties={"user": [("k", "v" * 60_000)] * 240}))
+        publisher.publish(Message(GREEDY, b"x", 1, properties={"user": [("k", "v" * 60_000)] * scaled(240)}))
         world.expect_named("mqtt_queued_bytes")
 
 
@@ -80,8 +80,7 @@ def test_kafka_records_cannot_exceed_the_limit_on_retained_messages(launcher):
 @pytest.mark.parametrize("kind, subscriber_count", [*itertools.product(["plain", "shared"], [5, 100, 900]), ("retained", 1)])
 def test_clients_that_publish_to_each_other_do_not_delay_the_deliveries_of_another_user(launcher, kind, subscriber_count):
     prefix = "$share/{}/" if kind == "shared" else ""
-    # The groups and the 50,000 retained messages must also fit under a small memory.limit.
-    world = World(launcher, {"mqtt.max.shared.groups": 1_000, "memory.mqtt.retained.bytes": 32 << 20})
+    world = World(launcher)
     world.acls.allow(GREEDY, "ALL", f"mqtt:{GREEDY}/#", f"group:{GREEDY}*")
     clients = [world.mqtt(f"{GREEDY}-{number}")[0] for number in range(subscriber_count)]
     for number, client in enumerate(clients):

@@ -12,13 +12,13 @@ from harness.kafka import protocol
 from harness.kafka.connection import RequestFailed
 from harness.kafka.record_batch import batch, compress, record, varint
 
-from .world import GREEDY, LIMIT_MIB, OTHER, World, produce
+from .world import GREEDY, LIMIT_MIB, OTHER, World, produce, scaled
 
 MIB = 1 << 20
 MESSAGE_TOO_LARGE, POLICY_VIOLATION = 10, 44
 ZSTD, TOPIC, GROUP = 4, 2, 32
 # Pools that a test can fill, on a machine of any size.
-POOLS = {} if LIMIT_MIB else {"memory.limit": 4 << 30, "queued.max.request.bytes": 128 * MIB, "queued.max.response.bytes": 256 * MIB}
+POOLS = {} if LIMIT_MIB else {"memory.limit": 4 << 30, "queued.max.request.bytes": 128 * MIB, "testing.memory.kind.bytes": 32 * MIB}
 # A large batch within inflated.batch.bytes.max.
 BATCH_MIB = LIMIT_MIB // 16 or 40
 
@@ -61,7 +61,7 @@ def test_a_byte_quota_bounds_the_stored_bytes_but_not_ordinary_compression(launc
         assert admin.call("AlterClientQuotas", 0, Entries=[quota])["Entries"][0]["ErrorCode"] == 0
         began = time.monotonic()
         # Ten times the burst, compressed by 20.
-        ordinary = batch([record(random.Random(1).randbytes(500_000) * 20)], codec="zstd")
+        ordinary = batch([record(random.Random(1).randbytes(scaled(500_000)) * 20)], codec="zstd")
         response = connect().call("Produce", 8, **produce_request(ordinary, 1))
         assert (response["Responses"][0]["PartitionResponses"][0]["ErrorCode"], response["ThrottleTimeMs"]) == (0, 0)
         # Many batches in each request, pipelining, and new connections.
@@ -89,7 +89,7 @@ def test_unfinished_requests_delay_only_their_user(launcher):
 def test_unread_responses_are_reclaimed_from_their_user(launcher):
     world, connect = start(launcher)
     # Each response has 36 MB, because it repeats the names.
-    resources = [{"ResourceType": TOPIC, "ResourceName": f"{index:01000}"} for index in range(33_000)]
+    resources = [{"ResourceType": TOPIC, "ResourceName": f"{index:01000}"} for index in range(scaled(33_000))]
     frame = protocol.request("DescribeConfigs", 1, 1, GREEDY, {"Resources": resources})
     # 256 MiB and one response, 128 MiB and one request that wait, and the request that is being handled.
     with world.others_succeed(memory_mib=256 + 128 + 5 * 36):
@@ -119,7 +119,7 @@ def test_unread_fetches_do_not_starve_other_consumers(launcher):
 def test_one_describe_configs_response_is_bounded(launcher):
     world, connect = start(launcher)
     world.acls.allow(GREEDY, "ALL", f"group:{GREEDY}*")
-    resources = [{"ResourceType": GROUP, "ResourceName": f"{GREEDY}{index:06}"} for index in range(150_000)]
+    resources = [{"ResourceType": GROUP, "ResourceName": f"{GREEDY}{index:06}"} for index in range(scaled(150_000))]
     with world.others_succeed(memory_mib=256):
         results = connect().call("DescribeConfigs", 3, Resources=resources, IncludeDocumentation=True)["Results"]
     assert (results[0]["ErrorCode"], results[-1]["ErrorCode"]) == (0, POLICY_VIOLATION)
@@ -132,7 +132,7 @@ def test_many_large_responses_at_the_same_time_are_bounded(launcher):
     session, groups = connect(), [f"{GREEDY}{index}" for index in range(8)]
     for group in groups:
         joined = session.call("JoinGroup", 3, GroupId=group, SessionTimeoutMs=600_000, RebalanceTimeoutMs=600_000,
-                              ProtocolType="test", Protocols=[{"Name": "range", "Metadata": bytes(min(4_000_000, world.size_of("group.coordinator.max.bytes") // 16))}])
+                              ProtocolType="test", Protocols=[{"Name": "range", "Metadata": bytes(min(4_000_000, world.limit // 128))}])
         session.call("SyncGroup", 2, GroupId=group, MemberId=joined["MemberId"], GenerationId=joined["GenerationId"])
     sessions = [connect() for _ in range(60)]
     # 256 MiB and two responses, and those that the cores are building.
@@ -157,7 +157,7 @@ def test_more_connections_get_no_more_cpu_time(launcher):
 def test_a_core_serves_others_while_one_of_its_connections_has_a_large_request(launcher):
     world = World(launcher, {"num.threads": 1})
     world.acls.allow(GREEDY, "ALL", f"group:{GREEDY}*")
-    resources = [{"ResourceType": GROUP, "ResourceName": f"{GREEDY}{index:050}", "ConfigurationKeys": ["a"]} for index in range(75_000)]
+    resources = [{"ResourceType": GROUP, "ResourceName": f"{GREEDY}{index:050}", "ConfigurationKeys": ["a"]} for index in range(scaled(75_000))]
     frame = protocol.request("DescribeConfigs", 1, 1, GREEDY, {"Resources": resources})
     with world.kafka() as greedy, world.kafka(OTHER) as other:
         greedy.send_frame(frame)
@@ -171,10 +171,10 @@ def test_a_core_serves_others_while_one_of_its_connections_has_a_large_request(l
 def test_unknown_partitions_in_a_fetch_take_little_memory(launcher):
     world, connect = start(launcher)
     world.acls.allow(GREEDY, "READ", f"topic:{GREEDY}")
-    topics = [{"Topic": GREEDY, "Partitions": [{"Partition": index} for index in range(100_000)]}]
+    topics = [{"Topic": GREEDY, "Partitions": [{"Partition": index} for index in range(scaled(100_000))]}]
     with world.others_succeed(memory_mib=60):
         response = connect().call("Fetch", 11, SessionEpoch=0, Topics=topics)
-    assert len(response["Responses"][0]["Partitions"]) == 100_000
+    assert len(response["Responses"][0]["Partitions"]) == scaled(100_000)
 
 
 def test_a_request_with_more_elements_than_the_memory_allows_is_rejected(launcher):

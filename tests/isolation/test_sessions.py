@@ -5,7 +5,7 @@ from harness.checks import equal
 from harness.mqtt.raw import Closed
 from harness.mqtt.wire import Message
 
-from .world import GREEDY, OTHER, World
+from .world import GREEDY, OTHER, World, state_limit
 
 STORED = {"clean": False, "session_expiry": 3600}
 QUOTA_EXCEEDED = 0x97
@@ -17,7 +17,8 @@ def store(world, client_id, filters=()):
     with client.socket:
         try:
             if filters and not code:
-                equal(client.subscribe(*filters), [1] * len(filters), "SUBACK")
+                if QUOTA_EXCEEDED in client.subscribe(*filters):
+                    return QUOTA_EXCEEDED
         except Closed as closed:
             return closed.reason
     return code
@@ -34,16 +35,16 @@ def test_sessions_up_to_the_limit(launcher):
 
 @pytest.mark.parametrize("limit_mib", [16, pytest.param(None, marks=pytest.mark.slow)])
 def test_large_sessions(launcher, limit_mib):
-    # The filters of a few closing connections must also fit under a small memory.limit.
-    world = World(launcher, {"mqtt.max.filter.levels": 100_000} | ({"mqtt.max.session.bytes": limit_mib << 20} if limit_mib else {}))
+    world = World(launcher, state_limit(limit_mib << 10) if limit_mib else {"memory.limit": 1 << 30})
     world.acls.allow(GREEDY, "READ", f"mqtt:{GREEDY}/#")
-    filters, limit_mib = [f"{GREEDY}/{number}".ljust(65_000, "x") for number in range(16)], limit_mib or world.limit // 10 >> 20
+    filters, limit_mib = [f"{GREEDY}/{number}".ljust(65_000, "x") for number in range(16)], limit_mib or world.limit // 2 >> 20
     with world.others_succeed(limit_mib * 5 // 4 + 96):
         # A session has 1 MiB of filters, and a second copy of those whose retained messages it has not read.
-        codes = [store(world, f"c{number}", filters) for number in range(limit_mib * 3 // 4 + 16)]
+        codes = [store(world, f"c{number}", filters if number else filters[:2]) for number in range(limit_mib + 16)]
         equal((set(codes[:limit_mib // 3]), codes[-1]), ({0}, QUOTA_EXCEEDED), "the first and the last reason codes")
-        equal(store(world, "c0", filters), 0, "reason code for an existing session")
-    world.expect_named("mqtt_session_bytes")
+        equal(store(world, "c0", filters[:2]), 0, "reason code for an existing session")
+    # The filters are charged to the connection and to the stored session, and either can be the one that does not fit.
+    assert {"mqtt_session_bytes", "mqtt_subscription_bytes"} & set(world.reached_limits())
 
 
 def test_a_session_with_the_client_id_of_an_offline_device(launcher):

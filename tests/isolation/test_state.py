@@ -8,7 +8,7 @@ from harness.kafka import record_batch
 from harness.mqtt.raw import Closed
 from harness.mqtt.wire import Message
 
-from .world import GREEDY, OTHER, World, produce
+from .world import GREEDY, OTHER, World, produce, state_limit
 
 INVALID_COMMIT_OFFSET_SIZE, POLICY_VIOLATION, INVALID_PRODUCER_ID_MAPPING, GROUP_MAX_SIZE_REACHED = 28, 44, 49, 81
 MESSAGES = "mqtt.messages"
@@ -34,7 +34,7 @@ def end_offset(session, topic):
 
 
 def test_members_of_a_deleted_user_fill_the_group_coordinators(launcher):
-    world = World(launcher, {"group.coordinator.max.bytes": 32 << 20})
+    world = World(launcher, state_limit(32 << 10))
     world.acls.allow(GREEDY, "READ", f"group:{GREEDY}*")
     with world.others_succeed(80), world.kafka() as session, world.kafka(ADMIN) as admin:
         for size in (4_000_000, 250_000, 15_000, 0):
@@ -46,8 +46,9 @@ def test_members_of_a_deleted_user_fill_the_group_coordinators(launcher):
     world.expect_named("group_member_bytes")
 
 
-def test_offsets_and_transactional_ids(launcher):
-    world = World(launcher, {"group.coordinator.offsets.max.bytes": 400_000, "transaction.coordinator.max.bytes": 80_000})
+@pytest.mark.parametrize("kind", ["group_offset_bytes", "transactional_id_bytes"])
+def test_offsets_and_transactional_ids(launcher, kind):
+    world = World(launcher, state_limit(2_000))
     world.acls.allow(GREEDY, "ALL", f"group:{GREEDY}*", f"topic:{OTHER}", f"transaction:{GREEDY}*")
     offsets = [{"Name": OTHER, "Partitions": [{"PartitionIndex": 0, "CommittedOffset": 1}]}]
 
@@ -58,34 +59,36 @@ def test_offsets_and_transactional_ids(launcher):
         return session.call("InitProducerId", 1, TransactionalId=name, TransactionTimeoutMs=1_000)["ErrorCode"]
 
     with world.others_succeed(50), world.kafka() as session, world.kafka(ADMIN) as admin:
-        for request, error in ((commit, INVALID_COMMIT_OFFSET_SIZE), (init, POLICY_VIOLATION)):
-            codes = [request(session, f"{GREEDY}-{number}") for number in range(200)]
-            equal(codes[-4:], [error] * 4, "error codes for new entries")
-            equal([request(session, f"{GREEDY}-0"), request(admin, "new")], [0, 0], "an update, and the entry of another user")
-    world.expect_named("group_offset_bytes")
-    world.expect_named("transactional_id_bytes")
+        request, error = (commit, INVALID_COMMIT_OFFSET_SIZE) if kind == "group_offset_bytes" else (init, POLICY_VIOLATION)
+        codes = [request(session, f"{GREEDY}-{number}") for number in range(2_000)]
+        equal(codes[-4:], [error] * 4, "error codes for new entries")
+        equal([request(session, f"{GREEDY}-0"), request(admin, "new")], [0, 0], "an update, and the entry of another user")
+    world.expect_named(kind)
 
 
 def test_a_flood_of_producer_ids_still_counts_after_a_restart(launcher):
-    world = World(launcher, {"producer.state.max.entries": 100}, faults=True)
+    world = World(launcher, state_limit(1_000), faults=True)
     world.acls.allow(GREEDY, "WRITE", f"topic:{OTHER}", "mqtt:#")
+    world.mqtt(GREEDY, clean=False, session_expiry=600)[0].disconnect()
     with world.others_succeed(50), world.kafka() as session:
         first = new_producer(session)
-        equal({produce_as(session, OTHER, first + number) for number in range(110)}, {0, POLICY_VIOLATION}, "error codes")
+        equal({produce_as(session, OTHER, first + number) for number in range(2_000)}, {0, POLICY_VIOLATION}, "error codes")
     world.cluster.stop()
     world.cluster.start()
     with world.kafka() as session, world.kafka(OTHER) as other:
         equal(produce_as(other, OTHER, new_producer(other)), 0, "a new producer of the other user")
-        equal(produce_as(session, OTHER, new_producer(session)), POLICY_VIOLATION, "a new producer")
+        device, _ = world.mqtt(GREEDY, clean=False, session_expiry=600)
+        # The connections that have ended have left a little room.
+        codes = [produce_as(session, OTHER, new_producer(session)) for _ in range(100)]
+        equal(codes[-1], POLICY_VIOLATION, "a new producer")
         equal(produce_as(session, OTHER, first, 1), 0, "an existing producer")
-    with world.kafka(ADMIN) as admin:
+    with world.kafka(ADMIN) as admin, world.kafka():
         before = end_offset(admin, MESSAGES)
         world.mqtt(OTHER, OTHER, clean=False, session_expiry=60)[0].publish(Message(f"{OTHER}/a", b"", 2))
-        client, _ = world.mqtt(GREEDY, clean=False, session_expiry=60)
         with pytest.raises(Closed, match="0x97"):
-            client.publish(Message("a", b"", 2))
+            device.publish(Message("a", b"", 2))
         equal(end_offset(admin, MESSAGES), before + 1, "the log end after the QoS 2 publishes of two new sessions")
-    world.expect_named("producer_state_entries")
+    world.expect_named("producer_state_bytes")
 
 
 def test_five_batches_under_the_producer_id_of_the_broker_hide_no_publish(launcher):

@@ -5,6 +5,7 @@ import contextlib
 import itertools
 import os
 import re
+import resource
 import threading
 import time
 import urllib.request
@@ -19,13 +20,39 @@ from harness.checks import equal, eventually
 from harness.kafka import record_batch
 from harness.mqtt.raw import Raw
 from harness.mqtt.wire import Message
+from harness.process import run
 
 GREEDY, OTHER = "greedy", "other"
 # Generous for a busy machine, and well below the 60 s after which the broker closes a stalled connection.
 ROUND_S_MAX = 20
 PAYLOAD = b"x" * 500_000
+# MQTT clients need no login, and may do everything.
+OPEN = {"listener.security.protocol.map": "KAFKA:SASL_PLAINTEXT,MQTT:PLAINTEXT,HTTP:SASL_PLAINTEXT",
+        "super.users": f"User:{ADMIN};User:ANONYMOUS"}
 # If it is set, every broker has this memory.limit.
 LIMIT_MIB = int(os.environ.get("MEMORY_LIMIT_MIB", 0))
+
+
+def scaled(count):
+    """The size of an item that needs a memory.limit of 256 MiB, or less under a lower one."""
+    return count * min(LIMIT_MIB or 256, 256) // 256
+
+
+def state_limit(kib):
+    """The setting with which little state fills the account, whatever memory.limit is."""
+    return {"testing.memory.state.bytes": kib << 10}
+
+
+def tls_settings(launcher, provider):
+    """Makes the MQTT listener one with TLS and without logins."""
+    path = launcher.directory / "secure"
+    run(launcher.binary, "secure", "init", path)
+    return {"listener.security.protocol.map": "KAFKA:SASL_PLAINTEXT,MQTT:SSL,HTTP:SASL_PLAINTEXT", "ssl.provider": provider,
+            "ssl.keystore.location": path / "server.pem", "ssl.key.location": path / "server-key.pem"}
+
+
+def raise_descriptor_limit():
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
 
 
 class World:
@@ -60,9 +87,19 @@ class World:
     def metric(self, series):
         return int(float(re.search(rf"^{re.escape(series)} (.*)", self.http("/metrics"), re.MULTILINE)[1]))
 
-    def size_of(self, setting):
-        """The bytes of a part of the memory limit."""
-        return self.metric(f'highwater_memory_part_limit_bytes{{setting="{setting}"}}')
+    def used(self, kind=""):
+        """The bytes that the account has for `kind`, or for all state."""
+        label = f'kind="{kind}"' if kind else 'class="state"'
+        lines = re.findall(r"^highwater_memory_used_bytes(\S+) (.*)", self.http("/metrics"), re.MULTILINE)
+        return sum(int(float(value)) for labels, value in lines if label in labels)
+
+    def reached_limits(self):
+        return re.findall(r"has reached its share of (?:the memory for state, and cannot add )?(\w+)", self.broker.log.read_text())
+
+    def restart(self):
+        """Needs `faults`."""
+        self.cluster.stop()
+        self.cluster.start()
 
     def address(self, listener):
         """The address of KAFKA, MQTT or HTTP, which changes at a restart."""
@@ -78,7 +115,7 @@ class World:
     def mqtt(self, client_id, user=GREEDY, **options):
         """Returns the client and the reason code of its CONNACK."""
         client = Raw(self.address("MQTT"))
-        return client, client.connect(client_id, login=(user, scram.password_of(user)), **options)
+        return client, client.connect(client_id, login=user and (user, scram.password_of(user)), **options)
 
     def create_topic(self, name, user=ADMIN, configs=None, partitions=1):
         """Returns the error code."""
@@ -93,13 +130,13 @@ class World:
         with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=60) as response:
             return response.read().decode()
 
-    def expect_named(self, resource, user=GREEDY):
-        """Checks that the metric and the log name `user` as limited in `resource`, and health the resource."""
-        parts = ("highwater_share_exceeded_total", f'resource="{resource}"', f'principal="User:{user}"')
+    def expect_named(self, name, user=GREEDY):
+        """Checks that the metric and the log name `user` as limited in the resource `name`, and health the resource."""
+        parts = ("highwater_share_exceeded_total", f'resource="{name}"', f'principal="User:{user}"')
         eventually(lambda: any(all(part in line for part in parts) for line in self.http("/metrics").splitlines()), parts)
-        line = f"User:{user} has reached its share of {resource}"
-        eventually(lambda: line in self.broker.log.read_text(), line)
-        eventually(lambda: f" {resource}, limited by" in self.http("/health"), "the limit in /health")
+        line = f"User:{user} has reached its share of (the memory for state, and cannot add )?{name}"
+        eventually(lambda: re.search(line, self.broker.log.read_text()), line)
+        eventually(lambda: f" {name}, limited by" in self.http("/health"), "the limit in /health")
 
     @contextlib.contextmanager
     def others_succeed(self, memory_mib):

@@ -12,7 +12,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_types::{FairUsage, Principal, Resource};
+use highwater_runtime::Gauge;
+use highwater_types::{FairUsage, MemoryKind, Principal, Resource};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -21,10 +22,6 @@ use crate::EngineHandle;
 const CONNECTIONS: Resource = Resource {
     name: "http_connections",
     limit: "http.max.connections, or the file descriptor limit",
-};
-const UNSENT_BYTES: Resource = Resource {
-    name: "http_unsent_bytes",
-    limit: "memory.http.bytes",
 };
 
 /// How long a new connection may take for its TLS handshake and the headers of its first request.
@@ -38,8 +35,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) struct Connections {
     open: RefCell<Vec<Weak<Connection>>>,
     max: usize,
-    /// The maximum size of all response bodies that are not completely sent. One body may be larger.
-    unsent_bytes_max: usize,
+    /// The response bodies that are not completely sent. Before the broker has started, all are small.
+    unsent: std::cell::OnceCell<Gauge>,
     engine: EngineHandle,
 }
 
@@ -57,12 +54,12 @@ pub(crate) struct Connection {
 }
 
 impl Connections {
-    pub(crate) fn new(max: usize, unsent_bytes_max: usize, engine: EngineHandle) -> Self {
+    pub(crate) fn new(max: usize, engine: EngineHandle) -> Self {
         let open = RefCell::default();
         Self {
             open,
             max,
-            unsent_bytes_max,
+            unsent: Default::default(),
             engine,
         }
     }
@@ -92,6 +89,16 @@ impl Connections {
     /// Counts `body` as an unsent response of `connection` until the result is dropped, and closes
     /// connections until the total is within the limit.
     pub(crate) fn track_unsent(&self, connection: &Connection, body: Bytes) -> Bytes {
+        if let Some(memory) = self.engine.memory() {
+            self.unsent
+                .get_or_init(|| memory.gauge(MemoryKind::HttpResponses));
+        }
+        let Some(gauge) = self.unsent.get().cloned() else {
+            return body;
+        };
+        // One body may be larger.
+        let bytes_max = 2 * gauge.account().buffer_limit(MemoryKind::HttpResponses);
+        gauge.add(body.len());
         let count = Arc::clone(&connection.unsent_bytes);
         count.fetch_add(body.len(), Ordering::Relaxed);
         let mut open = self.open.borrow_mut();
@@ -99,15 +106,15 @@ impl Connections {
         let mut total: usize = all.map(|it| it.unsent_bytes()).sum();
         let has_unsent = |it: &Connection| it.unsent_bytes() > 0;
         // The new response is not spared, because its principal could then displace all others.
-        let pool = (UNSENT_BYTES, self.unsent_bytes_max);
-        while total > self.unsent_bytes_max
+        let pool = (MemoryKind::HttpResponses.resource(), bytes_max);
+        while total > bytes_max
             && total > connection.unsent_bytes()
             && let Some(closed) =
                 self.displace(&mut open, pool, Connection::unsent_bytes, &has_unsent)
         {
             total -= closed.unsent_bytes();
         }
-        Bytes::from_owner(UnsentBody { body, count })
+        Bytes::from_owner(UnsentBody { body, count, gauge })
     }
 
     /// Closes a connection that `is_candidate`, and removes it from `open`: the least recently active
@@ -138,6 +145,7 @@ impl Connections {
 struct UnsentBody {
     body: Bytes,
     count: Arc<AtomicUsize>,
+    gauge: Gauge,
 }
 
 impl AsRef<[u8]> for UnsentBody {
@@ -148,6 +156,7 @@ impl AsRef<[u8]> for UnsentBody {
 
 impl Drop for UnsentBody {
     fn drop(&mut self) {
+        self.gauge.sub(self.body.len());
         self.count.fetch_sub(self.body.len(), Ordering::Relaxed);
     }
 }
@@ -204,7 +213,7 @@ mod tests {
 
     #[test]
     fn the_principal_with_the_most_connections_loses_its_oldest() {
-        let connections = Connections::new(3, 64 << 20, EngineHandle::default());
+        let connections = Connections::new(3, EngineHandle::default());
         let all =
             ["ann", "eve", "eve", "eve"].map(|it| connections.admit(Principal::user(it)).unwrap());
         assert_eq!(
@@ -215,7 +224,12 @@ mod tests {
 
     #[test]
     fn the_principal_with_the_most_unsent_bytes_loses_its_responses() {
-        let connections = Connections::new(16, 64 << 20, EngineHandle::default());
+        let connections = Connections::new(16, EngineHandle::default());
+        let memory =
+            highwater_runtime::MemoryAccount::new(highwater_types::MemoryBudget::new(128 << 20));
+        connections
+            .unsent
+            .get_or_init(|| memory.gauge(MemoryKind::HttpResponses));
         let all = [("ann", 1), ("eve", 40), ("eve", 64)].map(|(user, mib)| {
             let connection = connections.admit(Principal::user(user)).unwrap();
             let body = connections.track_unsent(&connection, vec![0; mib << 20].into());

@@ -17,11 +17,11 @@ use axum::http::{HeaderValue, Method, Request, StatusCode, header, response};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
 use highwater_metadata::settings::{ConsoleMode, is_same_origin};
-use highwater_runtime::Table;
+use highwater_runtime::Lock;
 use highwater_runtime::task::Semaphore;
 use highwater_server::health::Report;
 use highwater_server::logins::Accepted;
-use highwater_types::Resource;
+use highwater_types::{FairUsage, Principal, Resource};
 use hyper::body::Incoming;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
@@ -53,6 +53,18 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Each call of the engine holds a clone, because it continues if its client disconnects.
 type Permit = Arc<dyn Send + Sync>;
 
+/// An API request, which counts for its user until it is dropped.
+struct Call {
+    calls: Arc<Lock<FairUsage>>,
+    owner: Principal,
+}
+
+impl Drop for Call {
+    fn drop(&mut self) {
+        self.calls.lock().sub(&self.owner, 1);
+    }
+}
+
 /// Responds to the requests of all connections.
 pub(crate) struct Dispatcher {
     pub(crate) connections: Connections,
@@ -67,18 +79,14 @@ pub(crate) struct Dispatcher {
     scrapes: Semaphore,
     /// API requests of authenticated users. This also bounds their bodies, their long polls and
     /// the queue of the API thread.
-    calls: Table,
+    calls: Arc<Lock<FairUsage>>,
 }
 
 impl Dispatcher {
     pub(crate) fn new(config: HttpConfig, lifecycle: Lifecycle, engines: Engines) -> Self {
         let permits = |divisor| Semaphore::new(config.connections_max / divisor);
         let [logins, checks, scrapes] = [4, 8, 8].map(permits);
-        let connections = Connections::new(
-            config.connections_max,
-            config.unsent_bytes_max,
-            engines.api.clone(),
-        );
+        let connections = Connections::new(config.connections_max, engines.api.clone());
         let state = AppState {
             engine: engines.api,
             scraper: engines.scrapes,
@@ -92,7 +100,7 @@ impl Dispatcher {
             logins,
             checks,
             scrapes,
-            calls: Table::unmonitored(CALLS),
+            calls: Arc::new(Lock::new(FairUsage::new(CALLS))),
         }
     }
 
@@ -232,8 +240,15 @@ impl Dispatcher {
     /// 429 if the user of `connection` has reached its share of the API requests.
     fn admit_call(&self, connection: &Connection) -> Result<Permit, ApiError> {
         let limit = self.state.config.connections_max / 4;
-        match self.calls.try_charge(&connection.owner(), 1, limit) {
-            Ok(charge) => Ok(Arc::new(charge)),
+        let (owner, mut calls) = (connection.owner().clone(), self.calls.lock());
+        match calls.admit(&owner, 1, limit) {
+            Ok(()) => {
+                calls.add(&owner, 1);
+                Ok(Arc::new(Call {
+                    calls: Arc::clone(&self.calls),
+                    owner,
+                }))
+            }
             Err(exceeded) => {
                 self.state.engine.report(&exceeded);
                 let message =

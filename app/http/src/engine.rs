@@ -74,6 +74,11 @@ impl EngineHandle {
         }
     }
 
+    /// The broker's memory account, unless the broker is still starting.
+    pub(crate) fn memory(&self) -> Option<&highwater_runtime::MemoryAccount> {
+        self.0.get().map(|(_, monitor)| monitor.memory())
+    }
+
     pub(crate) fn is_attached(&self) -> bool {
         self.0.get().is_some()
     }

@@ -34,8 +34,6 @@ pub struct HttpConfig {
     /// The maximum number of open connections, at least 16. The limits on concurrent requests are
     /// fractions of it.
     pub connections_max: usize,
-    /// `memory.http.bytes`.
-    pub unsent_bytes_max: usize,
 }
 
 /// The bytes of a connection, after any decryption.

@@ -177,7 +177,6 @@ fn config(
         connections_max: (clients_max / 8)
             .clamp(CONNECTIONS_MIN, broker.memory.http_connections as u64)
             as usize,
-        unsent_bytes_max: broker.memory.http_bytes,
     };
     let handshake_limit = Duration::from_millis(broker.authentication_timeout_ms);
     (config, handshake_limit)

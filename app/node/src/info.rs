@@ -1,7 +1,7 @@
 //! The addresses and the state of a broker at the end of its startup.
 
 use highwater_broker::{Broker, StartReport};
-use highwater_metadata::settings::{MemoryPart, MemorySettings};
+use highwater_metadata::settings::MemorySettings;
 use highwater_types::{BrokerId, ClusterLevel};
 
 use crate::Bound;
@@ -24,8 +24,6 @@ pub struct NodeInfo {
     pub retention_budget: Option<u64>,
     /// The memory limit and the thread count.
     pub memory: MemorySettings,
-    /// How that limit is divided.
-    pub memory_parts: Vec<MemoryPart>,
     /// `None` for a single-node broker.
     pub cluster: Option<ClusterInfo>,
 }
@@ -95,7 +93,6 @@ impl NodeInfo {
             access,
             retention_budget: highwater_broker::RetentionBudget::bytes(broker.runtime(), &settings),
             memory: settings.memory,
-            memory_parts: settings.memory_parts.clone(),
             cluster,
         }
     }

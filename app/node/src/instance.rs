@@ -99,7 +99,9 @@ impl Instance {
             settings: plan.settings.clone(),
             endpoints: bound.endpoints(),
             cluster: plan.cluster.as_ref().map(|(_, config)| config.clone()),
-            tail_bytes: memory.tail_cache_bytes,
+            tail_bytes: memory
+                .budget
+                .size_max(highwater_types::MemoryKind::TailCache),
         };
         let on_registered = || lifecycle.enter(Phase::Recovering);
         let starting = Server::start_with_progress(runtime.handle(), config, &on_registered);

@@ -21,6 +21,7 @@ use crate::state_machine::{
 
 mod cluster;
 mod level;
+mod memory;
 mod open;
 mod producers;
 mod quotas;
@@ -74,6 +75,9 @@ pub enum CommitError<E> {
     /// The disk is full; nothing changed. Retry after freeing space.
     #[error("{0}")]
     Full(DiskError),
+    /// The memory is full; nothing changed. Delete what is unused, or raise `memory.limit`.
+    #[error("{0}. Delete what is unused, or raise memory.limit")]
+    NoMemory(Box<highwater_types::LimitExceeded>),
     /// The disk failed. The outcome is unknown until the metadata log accepts writes again.
     #[error("cannot change metadata because the disk has failed: {0}")]
     Offline(DiskError),
@@ -115,6 +119,7 @@ struct Shared {
     changes: Arc<ChangeQueue>,
     /// The unused part of this broker's producer id block: `[first, end)`.
     producer_ids: Lock<(i64, i64)>,
+    memory: memory::MetadataMemory,
 }
 
 impl Metadata {
@@ -226,9 +231,14 @@ impl Metadata {
                 let mut inner = state_machine.lock();
                 match inner.availability() {
                     Availability::Leader(term) => {
-                        let room = |bytes| self.check_space(bytes);
-                        let ran = inner.run(term, !validate_only, room, command);
-                        let mut ran = ran.map_err(CommitError::Full)?;
+                        let room = |bytes, growths: &[_]| {
+                            self.check_space(bytes).map_err(CommitError::Full)?;
+                            self.shared
+                                .memory
+                                .charge(growths)
+                                .map_err(CommitError::NoMemory)
+                        };
+                        let mut ran = inner.run(term, !validate_only, room, command)?;
                         let is_proposed = ran.proposal.is_some();
                         // Under the lock, so that proposals reach the quorum in ticket order.
                         match ran.proposal.take().map(|it| inner.held.hold(it)) {

@@ -24,9 +24,10 @@ use highwater_types::{
 use crate::changes::{ChangeQueue, Commit};
 use crate::codec;
 use crate::held_proposals::{HeldProposals, LeaderTransfers, Submission};
-use crate::metadata::Applied;
+use crate::metadata::{Applied, CommitError};
 use crate::state::{
-    MetadataRecord, MetadataState, NO_INCARNATION, ResponsiveBrokers, lacks_incarnation,
+    MetadataGrowth, MetadataRecord, MetadataState, NO_INCARNATION, ResponsiveBrokers,
+    lacks_incarnation,
 };
 
 /// The outcome of a proposal.
@@ -105,6 +106,7 @@ pub struct Draft<'a> {
     responsive: &'a ResponsiveBrokers,
     records: Vec<MetadataRecord>,
     transfers: LeaderTransfers,
+    growths: Vec<MetadataGrowth>,
 }
 
 impl Draft<'_> {
@@ -136,6 +138,7 @@ impl Draft<'_> {
             let transfer = (TopicIdPartition::new(*id, *partition), state.leader_epoch);
             self.transfers.entry(leader).or_default().push(transfer);
         }
+        self.growths.extend(self.state.memory_growth(&record));
         self.state
             .apply(&record)
             .expect("a command's records are consistent with the state they came from");
@@ -265,6 +268,14 @@ impl Inner {
         self.applied
     }
 
+    /// The state after all pending proposals.
+    pub(crate) fn latest(&self) -> Arc<MetadataState> {
+        match &self.pending {
+            Some(pending) if !self.queue.is_empty() => Arc::new(pending.clone()),
+            _ => Arc::clone(&self.visible),
+        }
+    }
+
     /// The cluster level after all pending proposals.
     pub(crate) fn proposed_level(&self) -> ClusterLevel {
         self.pending.as_ref().unwrap_or(&self.visible).level()
@@ -324,7 +335,7 @@ impl Inner {
 
     /// Runs `command` on the latest state. [`Inner::availability`] must have shown that this node
     /// leads in `term`. The state is left unchanged unless `keep` is set. `room` checks that the
-    /// given number of bytes can be written.
+    /// given number of bytes can be written, and that the memory suffices.
     ///
     /// # Errors
     /// The error of `room`; nothing changed.
@@ -332,9 +343,9 @@ impl Inner {
         &mut self,
         term: u64,
         keep: bool,
-        room: impl FnOnce(usize) -> Result<(), DiskError>,
+        room: impl FnOnce(usize, &[MetadataGrowth]) -> Result<(), CommitError<E>>,
         command: impl FnOnce(&mut Draft<'_>) -> Result<T, E>,
-    ) -> Result<CommandOutput<T, E>, DiskError> {
+    ) -> Result<CommandOutput<T, E>, CommitError<E>> {
         let mut rehearsal;
         let pending = self.pending.as_mut().expect("this node is the leader");
         let state = if keep {
@@ -348,11 +359,13 @@ impl Inner {
             responsive: &self.responsive,
             records: Vec::new(),
             transfers: LeaderTransfers::new(),
+            growths: Vec::new(),
         };
         let response = command(&mut draft);
         // A proposal that raises the level precedes this one in the log, so it is committed first.
         let level = draft.state.level();
         // A failover does not wait for the broker that has failed.
+        let growths = draft.growths;
         let mut transfers = draft.transfers;
         transfers.retain(|id, _| {
             draft.state.is_unfenced(*id) && draft.state.disk_problem(*id).is_none()
@@ -374,7 +387,7 @@ impl Inner {
         }
         // The Raft log keeps the payload in memory, so it must have no spare capacity.
         let payload = Bytes::copy_from_slice(&codec::encode_all(level, &records));
-        if let Err(full) = room(payload.len()) {
+        if let Err(full) = room(payload.len(), &growths) {
             self.rebuild();
             return Err(full);
         }

@@ -65,6 +65,6 @@ pub use read::{EpochFence, Fetching, Isolation, Lookup, Parked, ReadBudget, Read
 pub use ready_set::{Notified, ReadySet};
 pub use role::AlterIsrOutcome;
 pub use scrub::UnreportedSegments;
-pub use tail::{TailBatch, TailBudget};
+pub use tail::{TailBatch, TailMemory};
 pub use timestamps::FoundTime;
 pub use transactions::{Verification, marker_batch};

@@ -23,7 +23,7 @@ use crate::ready_set::{ReadySet, Subscribers};
 use crate::role::Role;
 use crate::suspect_segments::SuspectSegments;
 use crate::sync_state::SyncState;
-use crate::tail::{TailBudget, TailCache};
+use crate::tail::{TailCache, TailMemory};
 use crate::verification::Verifications;
 use crate::{AckError, AppendCounts, GroupCommit, Offsets, PartitionCounters};
 
@@ -40,7 +40,7 @@ pub struct PartitionConfig {
     /// How long a follower may lag before it is removed from the ISR (`replica.lag.time.max.ms`).
     pub lag_max: Duration,
     /// The tail cache's memory budget, shared by all partitions of this broker.
-    pub tails: Arc<TailBudget>,
+    pub tails: TailMemory,
     /// Notified when a sealed segment of this partition may be corrupt.
     pub corruption: Arc<ReadySet>,
     /// Set while the disk is too full to replicate records. The remaining space is reserved for

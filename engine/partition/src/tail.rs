@@ -6,10 +6,9 @@
 //! served.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
+use highwater_runtime::Gauge;
 use highwater_types::{LeaderEpoch, Offset};
 
 use crate::Partition;
@@ -39,55 +38,20 @@ impl TailBatch {
     }
 }
 
-/// The memory budget shared by all tail caches of a broker.
-#[derive(Debug)]
-pub struct TailBudget {
-    bytes_max: usize,
-    bytes_used: AtomicUsize,
-}
-
-impl TailBudget {
-    /// Creates a budget of `bytes_max` bytes; 0 disables the tail cache.
-    #[must_use]
-    pub fn new(bytes_max: usize) -> Arc<Self> {
-        Arc::new(Self {
-            bytes_max,
-            bytes_used: AtomicUsize::new(0),
-        })
-    }
-
-    /// Whether the tail cache is enabled.
-    #[must_use]
-    pub fn is_enabled(&self) -> bool {
-        self.bytes_max > 0
-    }
-
-    /// The total size of all cached batches, in bytes.
-    #[must_use]
-    pub fn bytes_used(&self) -> usize {
-        self.bytes_used.load(Ordering::Relaxed)
-    }
-
-    /// Reserves `bytes`; returns `false` if the budget is exhausted.
-    fn try_reserve(&self, bytes: usize) -> bool {
-        let used = self.bytes_used.fetch_add(bytes, Ordering::Relaxed);
-        let fits = used.saturating_add(bytes) <= self.bytes_max;
-        if !fits {
-            self.release(bytes);
-        }
-        fits
-    }
-
-    fn release(&self, bytes: usize) {
-        self.bytes_used.fetch_sub(bytes, Ordering::Relaxed);
-    }
+/// The memory of all tail caches of a broker.
+#[derive(Clone, Debug, Default)]
+pub struct TailMemory {
+    /// The maximum size in bytes; 0 disables the tail cache.
+    pub bytes_max: usize,
+    /// Its part of the memory account.
+    pub gauge: Gauge,
 }
 
 /// The newest batches of a partition, contiguous up to the log's end, within the shared budget.
 #[derive(Debug)]
 pub(crate) struct TailCache {
     batches: VecDeque<TailBatch>,
-    budget: Arc<TailBudget>,
+    memory: TailMemory,
     /// The lowest offset that was added or asked for since the last [`TailCache::release_idle`].
     used_from: Option<Offset>,
     /// A consumer has looked for a batch since the last [`TailCache::release_idle`].
@@ -105,10 +69,10 @@ impl Partition {
 }
 
 impl TailCache {
-    pub(crate) fn new(budget: &Arc<TailBudget>) -> Self {
+    pub(crate) fn new(memory: &TailMemory) -> Self {
         Self {
             batches: VecDeque::new(),
-            budget: Arc::clone(budget),
+            memory: memory.clone(),
             used_from: None,
             has_readers: false,
             unread_bytes: 0,
@@ -142,12 +106,14 @@ impl TailCache {
             epoch,
             wire,
         };
-        while !self.budget.try_reserve(batch.memory_bytes()) {
+        let size = self.memory.gauge.cache_size(self.memory.bytes_max);
+        while self.memory.gauge.get() + batch.memory_bytes() > size {
             if self.batches.is_empty() {
                 return;
             }
             self.drop_oldest();
         }
+        self.memory.gauge.add(batch.memory_bytes());
         self.batches.push_back(batch);
     }
 
@@ -207,13 +173,14 @@ impl TailCache {
 
     pub(crate) fn clear(&mut self) {
         let batches = std::mem::take(&mut self.batches);
-        self.budget
-            .release(batches.iter().map(TailBatch::memory_bytes).sum());
+        self.memory
+            .gauge
+            .sub(batches.iter().map(TailBatch::memory_bytes).sum());
     }
 
     fn drop_oldest(&mut self) {
         let oldest = self.batches.pop_front().expect("the cache is not empty");
-        self.budget.release(oldest.memory_bytes());
+        self.memory.gauge.sub(oldest.memory_bytes());
     }
 }
 
@@ -230,7 +197,10 @@ mod tests {
     const EPOCH: LeaderEpoch = LeaderEpoch(0);
 
     fn cache_of(batches: &[(u64, u64)], count_max: usize) -> TailCache {
-        let mut cache = TailCache::new(&TailBudget::new(count_max * (10 + ENTRY_BYTES)));
+        let mut cache = TailCache::new(&TailMemory {
+            bytes_max: count_max * (10 + ENTRY_BYTES),
+            ..TailMemory::default()
+        });
         for (base, end) in batches {
             let wire = Bytes::from(vec![0; 10]);
             cache.push(Offset(*base), Offset(*end), EPOCH, wire);
@@ -274,13 +244,16 @@ mod tests {
 
     #[test]
     fn an_idle_cache_releases_its_memory() {
-        let budget = TailBudget::new(1_000);
+        let budget = TailMemory {
+            bytes_max: 1_000,
+            ..TailMemory::default()
+        };
         let mut cache = TailCache::new(&budget);
         cache.push(Offset(0), Offset(1), EPOCH, Bytes::from(vec![0; 10]));
         cache.release_idle();
-        assert_eq!(budget.bytes_used(), 10 + ENTRY_BYTES);
+        assert_eq!(budget.gauge.get(), 10 + ENTRY_BYTES);
         cache.release_idle();
-        assert_eq!(budget.bytes_used(), 0);
+        assert_eq!(budget.gauge.get(), 0);
         assert!(bases(&mut cache, 0, 1, 100).is_empty());
     }
 

@@ -20,7 +20,7 @@ use highwater_types::{
 
 use crate::{
     Ack, AckError, Acks, Isolation, OffsetError, Partition, PartitionConfig, ProduceError,
-    ReadBudget, ReadySet, Status, TailBudget,
+    ReadBudget, ReadySet, Status, TailMemory,
 };
 
 type TestPartition = Arc<Partition>;
@@ -46,7 +46,7 @@ fn config() -> PartitionConfig {
         fsync: true,
         min_in_sync: 1,
         lag_max: Duration::from_secs(10),
-        tails: TailBudget::new(0),
+        tails: TailMemory::default(),
         corruption: ReadySet::new(),
         packer: Arc::default(),
         disk_full: Arc::new(AtomicBool::new(false)),

@@ -18,6 +18,7 @@ mod limits;
 mod lock;
 pub mod log;
 mod lru_cache;
+mod memory;
 pub mod metrics;
 mod net;
 mod objects;
@@ -26,7 +27,6 @@ mod once_signal;
 mod peer_certificate;
 mod runtime;
 mod socket;
-mod table;
 pub mod task;
 mod volume;
 
@@ -35,11 +35,12 @@ pub use disk::{
     DiskErrorKind, DiskFuture, File, FileBackend, block_buffer,
 };
 pub use kv::{Kv, KvBackend, KvError, KvOp};
-pub use limit_monitor::{Gauge, LimitMonitor};
+pub use limit_monitor::LimitMonitor;
 pub use limits::{ProcessLimit, ResourceLimits};
 pub use lock::Lock;
 pub use log::{LogEvent, LogLimiter};
 pub use lru_cache::LruCache;
+pub use memory::{Charge, Gauge, MemoryAccount, Table};
 pub use net::{Listener, ListenerBackend, Net, NetBackend, NetError, NetFuture};
 pub use objects::{
     ObjectError, ObjectErrorKind, ObjectFuture, Objects, ObjectsBackend, ObjectsConfig,
@@ -48,6 +49,5 @@ pub use observation::{AlterIsrStep, DispatcherMember, DispatcherState, MqttStep,
 pub use once_signal::OnceSignal;
 pub use peer_certificate::{CertificateId, ChainIds, PeerCertificate};
 pub use runtime::{Pool, Runtime, RuntimeBackend};
-pub use socket::{Reader, ReaderBackend, Writer, WriterBackend};
-pub use table::{Charge, Table};
+pub use socket::{Reader, ReaderBackend, Received, Writer, WriterBackend};
 pub use volume::{Volume, WriteClass};

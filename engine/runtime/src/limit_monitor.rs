@@ -1,47 +1,23 @@
-//! Collects how much of each limit is in use, and which principals it has rejected or delayed.
+//! Collects which principals each limit has rejected or delayed.
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_types::{LimitExceeded, Principal};
 
-use crate::{Lock, LogLimiter, Runtime, warn};
+use crate::{Lock, LogLimiter, MemoryAccount, Runtime, warn};
 
 /// How many principals are counted for each resource. Bounds the number of metric series.
 const PRINCIPALS_MAX: usize = 8;
 
-/// A handle to the reports of one broker. Shared by all cores.
+/// A handle to the reports and the memory account of one broker. Shared by all cores.
 #[derive(Clone)]
 pub struct LimitMonitor {
     runtime: Runtime,
     resources: Arc<Lock<BTreeMap<&'static str, Reports>>>,
-    gauges: Arc<Lock<Gauges>>,
-}
-
-/// By the name of the setting.
-type Gauges = BTreeMap<&'static str, Vec<Weak<AtomicUsize>>>;
-
-/// How much one pool, cache or table holds, in the unit of its setting. It counts until its last
-/// clone is dropped. The default counts nowhere.
-#[derive(Clone, Debug, Default)]
-pub struct Gauge(Arc<AtomicUsize>);
-
-impl Gauge {
-    /// Replaces the amount. It takes no lock.
-    #[inline]
-    pub fn set(&self, amount: usize) {
-        self.0.store(amount, Ordering::Relaxed);
-    }
-
-    /// The last amount.
-    #[inline]
-    #[must_use]
-    pub fn get(&self) -> usize {
-        self.0.load(Ordering::Relaxed)
-    }
+    memory: MemoryAccount,
 }
 
 /// The reports about one resource.
@@ -57,41 +33,19 @@ struct Reports {
 impl LimitMonitor {
     /// Logs through `runtime`.
     #[must_use]
-    pub fn new(runtime: &Runtime) -> Self {
+    pub fn new(runtime: &Runtime, memory: MemoryAccount) -> Self {
         Self {
             runtime: runtime.clone(),
             resources: Arc::default(),
-            gauges: Arc::default(),
+            memory,
         }
     }
 
-    /// A new gauge that adds to the usage of `setting`.
+    /// The broker's memory account.
+    #[inline]
     #[must_use]
-    pub fn gauge(&self, setting: &'static str) -> Gauge {
-        let (gauge, mut all) = (Gauge::default(), self.gauges.lock());
-        let gauges = all.entry(setting).or_default();
-        if gauges.len() == gauges.capacity() {
-            gauges.retain(|it| it.strong_count() > 0);
-        }
-        gauges.push(Arc::downgrade(&gauge.0));
-        gauge
-    }
-
-    /// Whether a gauge was ever created for `setting`.
-    #[must_use]
-    pub fn has_gauge(&self, setting: &str) -> bool {
-        self.gauges.lock().contains_key(setting)
-    }
-
-    /// The sum of the gauges of `setting`.
-    #[must_use]
-    pub fn used(&self, setting: &str) -> usize {
-        let all = self.gauges.lock();
-        let gauges = all.get(setting).into_iter().flatten();
-        gauges
-            .filter_map(Weak::upgrade)
-            .map(|it| Gauge(it).get())
-            .sum()
+    pub fn memory(&self) -> &MemoryAccount {
+        &self.memory
     }
 
     /// The last report about each resource, unless it is older than `age`.
@@ -117,13 +71,18 @@ impl LimitMonitor {
             .try_log(self.runtime.mono(), LogLimiter::INTERVAL);
         drop(resources);
         if let Some(suppressed) = suppressed {
+            let remedy = match exceeded.largest_state {
+                Some(_) => "Delete what is unused, or raise memory.limit",
+                None => {
+                    "If that load is not expected, find its connections with `highwater client list`"
+                }
+            };
             warn!(
                 self.runtime,
                 principal = %principal,
                 resource = resource,
                 suppressed = suppressed,
-                "{exceeded}. If that load is not expected, find its connections with \
-                 `highwater client list`"
+                "{exceeded}. {remedy}"
             );
         }
     }

@@ -48,7 +48,7 @@ impl<K: Copy + Ord, V: Clone> LruCache<K, V> {
         Self { bytes_max, state }
     }
 
-    /// This cache, which shows its size in `gauge`.
+    /// This cache, which shows its size in `gauge` and shrinks when its account is short of memory.
     #[must_use]
     pub fn with_gauge(self, gauge: Gauge) -> Self {
         self.state.lock().gauge = gauge;
@@ -95,7 +95,8 @@ impl<K: Copy + Ord, V: Clone> LruCache<K, V> {
         state.bytes += len;
         state.entries.insert(key, Entry { value, len, used });
         state.by_use.insert(used, key);
-        state.evict_while(|state, oldest| state.bytes > self.bytes_max && oldest < used);
+        let size = state.gauge.cache_size(self.bytes_max);
+        state.evict_while(|state, oldest| state.bytes > size && oldest < used);
     }
 
     /// Drops the entries that were not used since the last call.

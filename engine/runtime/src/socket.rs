@@ -12,17 +12,26 @@ use crate::{NetError, NetFuture, PeerCertificate};
 pub struct Reader(Box<dyn ReaderBackend>, Option<ReadMeter>);
 
 /// Is called with the length of each read, until it returns false.
-type ReadMeter = Box<dyn FnMut(usize) -> bool>;
+type ReadMeter = Box<dyn FnMut(Received) -> bool>;
+
+/// The memory that one attempt to read has added to a connection.
+#[derive(Clone, Copy, Debug)]
+pub struct Received {
+    /// The bytes that were read.
+    pub len: usize,
+    /// The bytes that TLS keeps for an incomplete record or handshake.
+    pub kept_len: usize,
+}
 
 /// The sending half of a connection. Dropping both halves closes it.
 pub struct Writer(Box<dyn WriterBackend>);
 
 /// The operations of a [`Reader`], which are also available through `Deref`.
 pub trait ReaderBackend: 'static {
-    /// Implements [`Reader::handshake`], and passes the length of each read to `on_read`.
+    /// Implements [`Reader::handshake`], and passes each read to `on_read`.
     fn handshake<'a>(
         &'a mut self,
-        _on_read: &'a mut dyn FnMut(usize),
+        _on_read: &'a mut dyn FnMut(Received),
     ) -> NetFuture<'a, Option<PeerCertificate>> {
         Box::pin(std::future::ready(Ok(None)))
     }
@@ -48,6 +57,11 @@ pub trait ReaderBackend: 'static {
 
     /// The caller no longer waits for the last poll, which was pending, and needs no wake-up.
     fn cancel(&mut self) {}
+
+    /// See [`Received::kept_len`].
+    fn kept_len(&self) -> usize {
+        0
+    }
 }
 
 /// The operations of a [`Writer`], which are also available through `Deref`.
@@ -70,8 +84,8 @@ impl Reader {
         Self(Box::new(backend), None)
     }
 
-    /// Passes the length of each read, also in the TLS handshake, to `meter` until it returns false.
-    pub fn set_meter(&mut self, meter: impl FnMut(usize) -> bool + 'static) {
+    /// Passes each read, also in the TLS handshake, to `meter` until it returns false.
+    pub fn set_meter(&mut self, meter: impl FnMut(Received) -> bool + 'static) {
         self.1 = Some(Box::new(meter));
     }
 
@@ -84,7 +98,7 @@ impl Reader {
     /// [`NetError::Failed`], which says what to correct. Drop the connection.
     pub async fn handshake(&mut self) -> Result<Option<PeerCertificate>, NetError> {
         self.0
-            .handshake(&mut |len| drop(self.1.take_if(|meter| !meter(len))))
+            .handshake(&mut |read| drop(self.1.take_if(|meter| !meter(read))))
             .await
     }
 
@@ -96,8 +110,14 @@ impl Reader {
         into: &mut BytesMut,
     ) -> Poll<Result<usize, NetError>> {
         let read = self.0.poll_read(cx, into);
-        if let Poll::Ready(Ok(len)) = read {
-            self.1.take_if(|meter| !meter(len));
+        if self.1.is_some() {
+            let len = if let Poll::Ready(Ok(len)) = read {
+                len
+            } else {
+                0
+            };
+            let kept_len = self.0.kept_len();
+            self.1.take_if(|meter| !meter(Received { len, kept_len }));
         }
         read
     }

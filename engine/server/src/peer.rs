@@ -76,8 +76,10 @@ encoded! {
         pub tls_problems: Vec<String>,
         /// The limits that rejected or delayed clients in the last minute.
         pub reached_limits: Vec<String>,
-        /// The settings whose limit its stored state exceeds.
+        /// The size of its state, if that exceeds its limit.
         pub exceeded_limits: Vec<String>,
+        /// The bytes of state that others may still replicate to it.
+        pub replicated_room_bytes: u64,
         /// The activities that currently fail on the object store. The errors may name topics and buckets.
         pub failing_store_activities: Vec<String>,
         /// Whether a topic is tiered, although this broker has no `remote.storage.url`.
@@ -303,26 +305,30 @@ message! {
 }
 
 encoded! {
-    /// A broker's memory limit and its parts.
+    /// A broker's memory limit, and what uses it.
     #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
     pub struct MemoryReport {
         /// `memory.limit`.
         pub limit_bytes: u64,
-        /// The pools, caches and tables.
-        pub parts: Vec<MemoryPartReport>,
+        /// The state from which the largest holder cannot add any.
+        pub state_limit_bytes: u64,
+        /// All rows of the account.
+        pub kinds: Vec<MemoryKindReport>,
     }
 }
 
 encoded! {
-    /// One pool, cache or table.
+    /// One row of the memory account.
     #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
-    pub struct MemoryPartReport {
-        /// The setting that overrides its size.
-        pub setting: String,
-        /// Its size.
-        pub limit_bytes: u64,
-        /// What is in use or reserved, if that is measured.
-        pub used_bytes: Option<u64>,
+    pub struct MemoryKindReport {
+        /// Its label in metrics and log lines.
+        pub name: String,
+        /// `state`, `buffers` or `caches`.
+        pub class: String,
+        /// What it holds, in words.
+        pub description: String,
+        /// What is in use or reserved.
+        pub used_bytes: u64,
     }
 }
 

@@ -15,6 +15,7 @@ use crate::metrics::scrape;
 use crate::support::consumer::joining;
 
 const POLICY_VIOLATION: i16 = 44;
+const STATE_BYTES: &str = "testing.memory.state.bytes";
 const MIN_IDLE: (&str, &str) = ("producer.eviction.min.idle.ms", "60000");
 /// Longer than the minimum and the interval at which producer state is counted.
 const LONG: Duration = Duration::from_secs(70);
@@ -69,7 +70,7 @@ fn a_new_transactional_id_for_each_checkpoint_is_never_rejected() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let settings = [
-            ("memory.limit", "67108864"),
+            (STATE_BYTES, "1500000"),
             ("transaction.state.log.num.partitions", "50"),
             MIN_IDLE,
         ];
@@ -99,9 +100,8 @@ fn a_new_coordinator_evicts_old_transactional_ids_but_no_young_ones() {
     let world = TestRuntime::new(2);
     world.block_on(async {
         let topic = "__transaction_state";
-        // 10 ids fit.
         let settings = [
-            ("transaction.coordinator.max.bytes", "14000"),
+            (STATE_BYTES, "80000"),
             ("transaction.state.log.num.partitions", "1"),
             MIN_IDLE,
         ];
@@ -111,16 +111,20 @@ fn a_new_coordinator_evicts_old_transactional_ids_but_no_young_ones() {
         let mut client = cluster.kafka_client(leader(cluster.broker(1), topic)).await;
         for age in ["old", "young"] {
             world.sleep(LONG).await;
-            for number in 0..4 {
+            for number in 0..20 {
                 assert_eq!(init(&mut client, &format!("{age}{number}")).await, 0);
             }
         }
-        let mut client = fail_over(&world, &cluster, topic).await;
-        for number in 4..10 {
-            assert_eq!(init(&mut client, &format!("young{number}")).await, 0);
+        let (mut client, mut count) = (fail_over(&world, &cluster, topic).await, 20);
+        while init(&mut client, &format!("young{count}")).await == 0 {
+            count += 1;
+            world.sleep(Duration::from_millis(1)).await;
         }
+        // A broker is down, so the others may use the room for its state.
+        assert!((50..96).contains(&count), "{count} ids");
         assert_eq!(init(&mut client, "more").await, POLICY_VIOLATION);
-        assert_eq!(count_ids(&mut client, "young.").await, 10);
+        assert_eq!(count_ids(&mut client, "young.*").await, count);
+        assert_eq!(count_ids(&mut client, "old.*").await, 0);
     });
 }
 
@@ -128,35 +132,39 @@ fn a_new_coordinator_evicts_old_transactional_ids_but_no_young_ones() {
 fn all_replicas_evict_idle_producers_and_young_ones_survive_a_failover() {
     let world = TestRuntime::new(3);
     world.block_on(async {
-        let limit = "producer.state.max.entries";
-        let settings = [(limit, "40"), ("default.replication.factor", "3"), MIN_IDLE];
+        let settings = [
+            (STATE_BYTES, "85000"),
+            ("default.replication.factor", "3"),
+            MIN_IDLE,
+        ];
         let cluster = TestCluster::start(&world, 3, &settings).await;
         world.sleep(FAILOVER).await;
         cluster.kafka_client(1).await.auto_create("t").await;
         let mut client = cluster.kafka_client(leader(cluster.broker(1), "t")).await;
-        for producers in [0..40, 40..80] {
-            world.sleep(LONG).await;
-            for id in producers {
-                assert_eq!(produce(&mut client, id, 0).await, (0, id));
-            }
+        let mut end = 40;
+        for id in 0..end {
+            assert_eq!(produce(&mut client, id, 0).await, (0, id));
         }
-        assert_eq!(produce(&mut client, 80, 0).await.0, POLICY_VIOLATION);
+        world.sleep(LONG).await;
+        while produce(&mut client, end, 0).await == (0, end) {
+            end += 1;
+        }
+        assert_eq!(produce(&mut client, end, 0).await.0, POLICY_VIOLATION);
+        assert!(end > 140, "{end} producers");
         world.sleep(Duration::from_secs(6)).await;
         for broker in cluster.brokers() {
-            assert_eq!(broker.limit_monitor().used(limit), 40);
             let metrics = scrape(broker.server()).await;
-            assert_eq!(
-                metrics.get(Metric::Evicted, &["producer_state_entries"]),
-                40
-            );
+            // A follower has no connection, and so room for ten more.
+            let evicted = metrics.get(Metric::Evicted, &["producer_state_entries"]);
+            assert!((25..=40).contains(&evicted), "{evicted} evicted");
         }
 
         let mut client = fail_over(&world, &cluster, "t").await;
-        for id in 40..80 {
+        for id in 40..end {
             assert_eq!(produce(&mut client, id, 0).await, (0, id), "a retry");
         }
         world.sleep(LONG).await;
-        assert_eq!(produce(&mut client, 0, 1).await, (0, 80), "it was evicted");
+        assert_eq!(produce(&mut client, 0, 1).await, (0, end), "it was evicted");
     });
 }
 
@@ -164,15 +172,19 @@ fn all_replicas_evict_idle_producers_and_young_ones_survive_a_failover() {
 fn all_group_coordinators_of_a_broker_share_its_limit() {
     let world = TestRuntime::new(4);
     world.block_on(async {
-        let settings = [("group.coordinator.offsets.max.bytes", "10000")];
+        let settings = [(STATE_BYTES, "100000")];
         let cluster = TestCluster::start(&world, 1, &settings).await;
         let mut client = cluster.kafka_client(1).await;
         client.auto_create("t").await;
-        // Each group is in another partition.
-        for (group, code) in [("a", 0), ("b", 0), ("c", 28)] {
-            assert_eq!(client.commit(group, "t", 1).await, code);
+        // Consecutive groups are in different partitions.
+        let mut count = 0;
+        while client.commit(&count.to_string(), "t", 1).await == 0 {
+            count += 1;
+            world.sleep(Duration::from_secs(1)).await;
         }
-        let request = DeleteGroupsRequest::default().with_groups_names(vec![text("a").into()]);
+        assert!((8..25).contains(&count), "{count} groups");
+        assert_eq!(client.commit("c", "t", 1).await, 28);
+        let request = DeleteGroupsRequest::default().with_groups_names(vec![text("0").into()]);
         client.send(ApiKey::DeleteGroups, 2, &request).await;
         let _: DeleteGroupsResponse = client.receive(ApiKey::DeleteGroups, 2).await;
         world.sleep(Duration::from_secs(6)).await;

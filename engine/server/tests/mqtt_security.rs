@@ -194,7 +194,7 @@ impl ListenerBackend for WithCertificate<Listener> {
 impl ReaderBackend for WithCertificate<Reader> {
     fn handshake<'a>(
         &'a mut self,
-        _on_read: &'a mut dyn FnMut(usize),
+        _on_read: &'a mut dyn FnMut(highwater_runtime::Received),
     ) -> NetFuture<'a, Option<PeerCertificate>> {
         let chain = ChainIds {
             trusted_by: vec![[1; 16]],

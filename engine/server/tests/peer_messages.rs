@@ -244,10 +244,12 @@ fn console() -> Vec<Vec<Sample>> {
             DescribeMemory {},
             [MemoryReport {
                 limit_bytes: 9,
-                parts: vec![MemoryPartReport {
-                    setting: "s".into(),
-                    limit_bytes: 2,
-                    used_bytes: Some(1),
+                state_limit_bytes: 2,
+                kinds: vec![MemoryKindReport {
+                    name: "n".into(),
+                    class: "c".into(),
+                    description: "d".into(),
+                    used_bytes: 3,
                 }],
             }],
         ),
@@ -285,6 +287,7 @@ fn health_checks() -> Vec<Vec<Sample>> {
         tls_problems: vec!["t".into()],
         reached_limits: vec!["r".into()],
         exceeded_limits: vec!["x".into()],
+        replicated_room_bytes: 13,
         failing_store_activities: vec!["a".into()],
         lacks_store: true,
     };

@@ -120,7 +120,7 @@ fn a_large_batch_waits_while_unread_responses_hold_twice_their_budget() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (broker, _, address) =
-            crate::support::start_with(&world, &[("queued.max.response.bytes", "268435456")]).await;
+            crate::support::start_with(&world, &[("memory.limit", "1073741824")]).await;
         let mut client = KafkaClient::connect(&world, &address).await;
         client.auto_create("t").await;
         let large = "v".repeat(100 << 10);

@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use crate::{Principal, plant};
+use crate::{MemoryKind, Principal, plant};
 
 #[cfg(test)]
 mod tests;
@@ -57,6 +57,8 @@ pub struct LimitExceeded {
     pub used: usize,
     /// The limit, without the headroom.
     pub limit: usize,
+    /// For state, the kind of which there is most. The amounts are then those of all kinds.
+    pub largest_state: Option<MemoryKind>,
 }
 
 impl FairUsage {
@@ -118,6 +120,17 @@ impl FairUsage {
             return Ok(());
         }
         Err(self.exceeded(principal, limit))
+    }
+
+    /// What is left for `principal` however much the largest holder has, if all hold `used`. For
+    /// memory that is charged after it was allocated, where one item can exceed any headroom.
+    #[must_use]
+    pub fn headroom_left(&self, principal: &Principal, used: usize, limit: usize) -> usize {
+        plant!("headroom-missing" => return 0);
+        let largest = self.largest().filter(|(largest, _)| *largest != principal);
+        largest.map_or(0, |(_, held)| {
+            Self::headroom(limit).saturating_sub(used.saturating_sub(held))
+        })
     }
 
     /// Whose cache entries or unacknowledged work to drop: the largest holder's, if the total is
@@ -202,6 +215,7 @@ impl FairUsage {
             held: self.held(principal),
             used: self.used,
             limit,
+            largest_state: None,
         }
     }
 }
@@ -216,6 +230,7 @@ impl LimitExceeded {
             held: amount,
             used: amount,
             limit,
+            largest_state: None,
         }
     }
 }
@@ -229,7 +244,18 @@ impl fmt::Display for LimitExceeded {
             held,
             used,
             limit,
+            largest_state,
         } = self;
+        if let Some(largest) = largest_state {
+            return write!(
+                f,
+                "{principal} has reached its share of the memory for state, and cannot add {}: it holds \
+                 {held} of the {used} bytes in use, and memory.limit allows {limit}. The largest part \
+                 is \"{}\"",
+                resource.name,
+                largest.description()
+            );
+        }
         write!(
             f,
             "{principal} has reached its share of {}: it holds {held} of the {used} in use, and \

@@ -15,6 +15,8 @@ mod fetch_result;
 mod ids;
 mod isr_change;
 mod log_end;
+mod memory_budget;
+mod memory_kind;
 mod mqtt_session;
 mod offset;
 mod plant;
@@ -49,6 +51,8 @@ pub use ids::{
 };
 pub use isr_change::IsrChange;
 pub use log_end::LogEndReport;
+pub use memory_budget::{Growth, MemoryBudget, MemoryUse, StateLimits};
+pub use memory_kind::{MemoryClass, MemoryKind};
 pub use mqtt_session::{
     AcquireSession, ConnectionEnd, ConnectionId, OnlineClient, SaveSession, SessionInfo,
     SessionRequest, SessionResponse, SessionWill,

@@ -141,7 +141,7 @@ pub enum SessionResponse {
     Described(Option<Box<SessionInfo>>),
     /// Several users have a session with the client id of a [`SessionRequest::Find`].
     Ambiguous,
-    /// The user has reached its share of `mqtt.max.session.bytes`. Nothing has changed.
+    /// The user has reached its share of `memory.limit`. Nothing has changed.
     TooManyBytes,
     /// The coordinator cannot write. The request may still take effect. Retry after a backoff.
     Unavailable,

@@ -63,9 +63,16 @@ fn halves(half: Half<OwnedReadHalf>, writer: Half<OwnedWriteHalf>) -> (Reader, W
 }
 
 impl ReaderBackend for RealReader {
+    fn kept_len(&self) -> usize {
+        match &self.half {
+            Half::Plain { .. } => 0,
+            Half::Tls(stream) => stream.kept_len(),
+        }
+    }
+
     fn handshake<'a>(
         &'a mut self,
-        on_read: &'a mut dyn FnMut(usize),
+        on_read: &'a mut dyn FnMut(highwater_runtime::Received),
     ) -> NetFuture<'a, Option<PeerCertificate>> {
         match &self.half {
             Half::Plain { .. } => Box::pin(std::future::ready(Ok(None))),

@@ -37,6 +37,11 @@ pub(super) trait Connection {
     fn verified_chain(&self, truststore: &Truststore)
     -> Result<Vec<Certificate>, CertificateError>;
 
+    /// The bytes that the library has allocated for a handshake or a record that is not complete.
+    fn kept_len(&self) -> usize {
+        0
+    }
+
     /// The most plaintext in a record that [`Connection::seal`] writes to `out`.
     fn record_len(&self) -> usize {
         RECORD_BYTES
@@ -109,6 +114,11 @@ impl Session {
         truststore: &Truststore,
     ) -> Result<Vec<Certificate>, CertificateError> {
         self.connection.verified_chain(truststore)
+    }
+
+    /// The memory of what was received but not read, in bytes.
+    pub(super) fn kept_len(&self) -> usize {
+        self.incomplete.capacity() + self.output.plaintext.len() + self.connection.kept_len()
     }
 
     /// The bytes that the input of the next [`Session::receive`] must start with.

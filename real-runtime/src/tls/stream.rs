@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use highwater_runtime::task::Semaphore;
-use highwater_runtime::{NetError, PeerCertificate};
+use highwater_runtime::{NetError, PeerCertificate, Received};
 use highwater_types::Principal;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -100,12 +100,15 @@ impl TlsStream {
 
     pub(crate) async fn handshake(
         &self,
-        on_read: &mut dyn FnMut(usize),
+        on_read: &mut dyn FnMut(Received),
     ) -> Result<Option<PeerCertificate>, NetError> {
         let mut has_received = false;
         let on_read = |len| {
             has_received = true;
-            on_read(len);
+            on_read(Received {
+                len,
+                kept_len: self.kept_len(),
+            });
         };
         match self.exchange_handshake(on_read).await {
             Ok(()) => self.watch_revocation(),
@@ -121,6 +124,10 @@ impl TlsStream {
                 Err(error)
             }
         }
+    }
+
+    pub(crate) fn kept_len(&self) -> usize {
+        self.session.borrow().kept_len()
     }
 
     pub(crate) fn poll_readable(&self, cx: &mut Context<'_>) -> Poll<Result<(), NetError>> {

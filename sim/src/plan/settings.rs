@@ -60,6 +60,10 @@ impl Plan {
                 .insert("memory.limit", (mib << 20).to_string());
         }
         let has_small_limits = chance(rng, 100);
+        if has_small_limits {
+            self.settings
+                .insert("testing.memory.kind.bytes", "65536".to_owned());
+        }
         for (name, draw) in settings_of(BROKER_SETTINGS).filter(|_| has_small_limits) {
             if let Draw::Small(value) = draw
                 && chance(rng, 700)

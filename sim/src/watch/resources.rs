@@ -10,6 +10,7 @@ use std::time::Duration;
 use highwater_broker::Usage;
 use highwater_log::Log;
 use highwater_metadata::state::{OFFSETS_TOPIC, SESSIONS_TOPIC, TRANSACTIONS_TOPIC};
+use highwater_types::MemoryKind;
 
 use crate::cluster::{Node, SimBroker};
 use crate::exec;
@@ -17,12 +18,12 @@ use crate::history::{Failure, RECOVERY_TIME};
 use crate::plan::Plan;
 use crate::run::Run;
 
-/// The internal topics, and the settings that limit the memory of their coordinators.
-const COORDINATOR_LIMITS: [(&str, &str); 4] = [
-    (OFFSETS_TOPIC, "group.coordinator.max.bytes"),
-    (OFFSETS_TOPIC, "group.coordinator.offsets.max.bytes"),
-    (SESSIONS_TOPIC, "mqtt.max.session.bytes"),
-    (TRANSACTIONS_TOPIC, "transaction.coordinator.max.bytes"),
+/// The internal topics, and the kinds of memory of their coordinators.
+const COORDINATOR_MEMORY: [(&str, MemoryKind); 4] = [
+    (OFFSETS_TOPIC, MemoryKind::GroupMembers),
+    (OFFSETS_TOPIC, MemoryKind::GroupOffsets),
+    (SESSIONS_TOPIC, MemoryKind::MqttSessions),
+    (TRANSACTIONS_TOPIC, MemoryKind::TransactionalIds),
 ];
 
 /// The resource limits of a broker in one run.
@@ -35,8 +36,8 @@ pub struct Limits {
     files: usize,
     /// The peak segment count of each node. Files of deleted segments remain for a while.
     segments: BTreeMap<u8, usize>,
-    /// Since when each node has used one of [`COORDINATOR_LIMITS`] without being a coordinator.
-    unreleased: BTreeMap<(u8, &'static str), Duration>,
+    /// Since when each node has used one of [`COORDINATOR_MEMORY`] without being a coordinator.
+    unreleased: BTreeMap<(u8, MemoryKind), Duration>,
 }
 
 impl Limits {
@@ -73,9 +74,9 @@ impl Limits {
         broker: &SimBroker,
     ) -> Result<(), Failure> {
         let state = broker.metadata().state();
-        for (topic, setting) in COORDINATOR_LIMITS {
-            let key = (node.number(), setting);
-            let used = broker.limit_monitor().used(setting);
+        for (topic, kind) in COORDINATOR_MEMORY {
+            let key = (node.number(), kind);
+            let used = broker.limit_monitor().memory().used(kind);
             let mut partitions = state.topic(topic).into_iter().flat_map(|it| &it.partitions);
             if used == 0 || partitions.any(|it| it.leader == Some(broker.metadata().broker())) {
                 self.unreleased.remove(&key);
@@ -87,7 +88,7 @@ impl Limits {
                 return Err(Failure::safety(
                     "no resource leaks: an unloaded coordinator releases its memory",
                     format!(
-                        "broker {} leads no partition of {topic}, but uses {used} of {setting}",
+                        "broker {} leads no partition of {topic}, but holds {used} bytes of {kind:?}",
                         node.number()
                     ),
                 ));

@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use highwater_metadata::StaticSettings;
 use highwater_metadata::settings::{
-    ConsoleMode, Durability, Layers, Listener, MemoryUse, Protocol, SecurityProtocol,
+    ConsoleMode, Durability, Layers, Listener, Protocol, SecurityProtocol,
 };
 use highwater_node::{
     Bound, BoundListener, ClusterInfo, Directory, MQTT_PORT, NodeInfo, StartReport,
@@ -181,17 +181,12 @@ fn mqtt(text: &mut String, label: &str, bound: &Bound) {
 
 /// Appends the memory limit, what it is for, and the thread count.
 fn memory(text: &mut String, node: &NodeInfo, scope: &str) {
-    let [buffers, state, caches] =
-        [MemoryUse::Buffers, MemoryUse::State, MemoryUse::Caches].map(|kind| {
-            let parts = node.memory_parts.iter().filter(|it| it.kind == kind);
-            size(parts.map(|it| it.bytes).fold(0, u64::saturating_add))
-        });
-    let (limit, threads) = (size(node.memory.limit as u64), node.memory.threads);
+    let (limit, threads) = (size(node.memory.budget.limit as u64), node.memory.threads);
     let _ = writeln!(
         text,
-        "  Memory   up to {limit}{scope} (memory.limit): buffers {buffers}, client state {state}, caches {caches}   threads: {threads}"
+        "  Memory   up to {limit}{scope} (memory.limit), half of it for clients' state and buffers   threads: {threads}"
     );
-    if node.memory.limit as u64 > node.memory.available {
+    if node.memory.budget.limit as u64 > node.memory.available {
         let available = size(node.memory.available);
         let _ = writeln!(
             text,

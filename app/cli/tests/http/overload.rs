@@ -56,7 +56,7 @@ fn unread_responses_hold_no_permit_and_the_oldest_is_dropped_at_the_byte_limit()
         reserved_addresses(),
     );
     let mut command = Broker::command(dir.path(), "127.0.0.1:0", &["--http", &addr]);
-    command.args(["-c", "memory.http.bytes=64MiB"]);
+    command.args(["-c", "memory.limit=128MiB"]);
     // This leaves 16 connections and 4 concurrent API requests.
     crate::limits::limit(&mut command, libc::RLIMIT_NOFILE, 256);
     let broker = Broker::launch(command, dir.path()).expect("the broker starts");

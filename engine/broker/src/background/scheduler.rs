@@ -93,6 +93,7 @@ impl Scheduler {
             index: start,
         };
         self.count_producers().await;
+        ctx.limit_monitor.memory().mark_loaded();
         loop {
             ctx.runtime.sleep(TICK).await;
             // This task sets its busy flag and then reads `stopping`. `stop` does the reverse, so
@@ -121,6 +122,8 @@ impl Scheduler {
         ctx.disk_space.check();
         self.logs.maintain_journal();
         self.logs.update_gauges();
+        ctx.shrink_buffers();
+        self.connections.shrink_input();
         self.connections.end_grace_periods().await;
         if ctx.metadata.has_waiting_changes() {
             self.publisher.publish().await;
@@ -138,6 +141,7 @@ impl Scheduler {
         let may_roll = ctx.disk_space.allows_idle_rolls();
         plant!("idle-log-never-rolls" => let may_roll = false);
         if due(&mut done.roll, ROLL_INTERVAL) {
+            ctx.metadata.count_memory();
             for partition in ctx.catalog().partitions() {
                 partition.roll_by_time(now_ms, may_roll);
                 partition.retry_stalled_sync();

@@ -11,7 +11,9 @@ use highwater_metadata::settings::BrokerSettings;
 use highwater_metadata::settings::TierSettings;
 use highwater_protocol_peer::{Handlers, Join, PeerRejection, Pending, Request, Response};
 use highwater_runtime::{Kv, LimitMonitor, Lock, Runtime};
-use highwater_types::{BrokerId, ClusterLevel, Endpoint, TopicIdPartition, UnsupportedLevel};
+use highwater_types::{
+    BrokerId, ClusterLevel, Endpoint, MemoryKind, TopicIdPartition, UnsupportedLevel,
+};
 
 use crate::base::catalog::Catalog;
 use crate::base::config::BrokerConfig;
@@ -22,6 +24,8 @@ use crate::base::limits::group_writes::GroupWrites;
 use crate::base::limits::ownerless_retained::OwnerlessRetained;
 use crate::base::limits::producer_usage::ProducerUsage;
 use crate::base::limits::rejected_topics::RejectedTopics;
+use crate::base::limits::request_memory::RequestMemory;
+use crate::base::limits::response_memory::ResponseMemory;
 use crate::base::limits::retention_budget::RetentionBudget;
 use crate::base::peer::{Caller, Peers};
 use crate::base::peer_clocks::PeerClocks;
@@ -54,6 +58,8 @@ pub(crate) struct BrokerContext {
     pub(crate) budget: RetentionBudget,
     pub(crate) peer_clocks: PeerClocks,
     pub(crate) producer_usage: ProducerUsage,
+    pub(crate) request_memory: RequestMemory,
+    pub(crate) response_memory: ResponseMemory,
     pub(crate) group_writes: Lock<GroupWrites>,
     pub(crate) ownerless_retained: OwnerlessRetained,
     pub(crate) limit_monitor: LimitMonitor,
@@ -61,10 +67,19 @@ pub(crate) struct BrokerContext {
 }
 
 impl BrokerContext {
-    /// Evicts idle producer state if its table is full. Takes the lock of every partition.
+    /// Closes connections with buffers that the memory no longer has room for.
+    pub(crate) fn shrink_buffers(&self) {
+        self.request_memory.shrink();
+        self.response_memory.shrink();
+    }
+
+    /// Evicts idle producer state if state is full. Takes the lock of every partition.
     pub(crate) fn evict_producers(&self) {
-        self.producer_usage
-            .make_room(&self.runtime, &self.settings(), self.catalog().partitions());
+        self.producer_usage.make_room(
+            &self.runtime,
+            self.settings().producer_eviction_idle_ms_min,
+            self.catalog().partitions(),
+        );
     }
 
     pub(crate) fn new(
@@ -85,11 +100,15 @@ impl BrokerContext {
                 .clone()
         });
         let settings = metadata.broker_settings();
-        let read_cache = ReadCache::new(
-            settings.memory.read_cache_bytes,
-            limit_monitor.gauge("memory.read.cache.bytes"),
-        );
+        let (bytes_max, gauge) = limit_monitor.memory().cache(MemoryKind::ReadCache);
+        let read_cache = ReadCache::new(bytes_max, gauge);
         Arc::new(Self {
+            request_memory: RequestMemory::new(
+                &runtime,
+                &limit_monitor,
+                settings.queued_request_bytes_max,
+            ),
+            response_memory: ResponseMemory::new(&runtime, &limit_monitor),
             settings: Lock::new(Arc::new(settings)),
             producer_usage: ProducerUsage::new(&limit_monitor),
             group_writes: Lock::new(GroupWrites::new()),

@@ -70,8 +70,6 @@ pub struct Broker {
     pub(crate) loss_reporter: Arc<LossReporter>,
     pub(crate) isr_updater: Arc<IsrUpdater>,
     pub(crate) scheduler: Arc<Scheduler>,
-    request_memory: RequestMemory,
-    response_memory: ResponseMemory,
     /// Corruption messages that have been logged.
     logged_corruptions: Lock<BTreeSet<String>>,
 }
@@ -108,16 +106,6 @@ impl Broker {
                 &connections,
             ),
             connections,
-            request_memory: RequestMemory::new(
-                &ctx.runtime,
-                &ctx.limit_monitor,
-                ctx.settings().queued_request_bytes_max,
-            ),
-            response_memory: ResponseMemory::new(
-                &ctx.runtime,
-                &ctx.limit_monitor,
-                ctx.settings().queued_response_bytes_max,
-            ),
             logged_corruptions: Lock::default(),
             ctx,
             logs,
@@ -172,12 +160,17 @@ impl Broker {
 
     /// The memory held by partially received requests, over all front ends.
     pub fn request_memory(&self) -> &RequestMemory {
-        &self.request_memory
+        &self.ctx.request_memory
+    }
+
+    /// Closes connections with buffers that the memory no longer has room for.
+    pub fn shrink_buffers(&self) {
+        self.ctx.shrink_buffers();
     }
 
     /// The memory held by responses that clients have not read yet, over all front ends.
     pub fn response_memory(&self) -> &ResponseMemory {
-        &self.response_memory
+        &self.ctx.response_memory
     }
 
     /// How many producer state entries this broker has evicted since it started.

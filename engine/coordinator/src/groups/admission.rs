@@ -8,18 +8,15 @@ use highwater_types::Principal;
 use crate::groups::join::new_member_id;
 use crate::groups::pending::Change;
 use crate::groups::usage::{OffsetGrowth, Size, assignment_bytes, group_bytes, member_bytes};
-use crate::groups::{Commit, Config, Coordinator, Effect, GroupState, Join, Sync};
+use crate::groups::{Commit, Coordinator, Effect, GroupState, Join, Sync};
 use crate::machine::Now;
 
 impl Coordinator {
     /// Releases the charges for memory that was freed. Call it every few seconds: it counts each time
-    /// only once a table is half full, because other coordinators may then need that memory.
-    pub fn update_usage(&mut self, config: &Config, now: Now) {
-        let half = Size {
-            members: config.all_members_bytes_max / 2,
-            offsets: config.all_offsets_bytes_max / 2,
-        };
-        if self.usage.needs_count(half, config, now) || self.usage.is_outdated(now) {
+    /// only once state is half full, because others may then need that memory.
+    pub fn update_usage(&mut self, now: Now) {
+        let half = self.usage.account().state_limit() / 2;
+        if self.usage.needs_count(half, now) || self.usage.is_outdated(now) {
             self.usage.count(&self.groups, &self.log, now);
         }
     }
@@ -39,12 +36,12 @@ impl Coordinator {
         if !self.groups.contains_key(id) {
             growth.offsets += group_bytes(id, None);
         }
-        if self.usage.needs_count(growth, &self.config, now) {
+        if self.usage.needs_count(growth.members + growth.offsets, now) {
             self.groups
                 .retain(|other, group| **other == *id || !group.is_unused());
             self.usage.count(&self.groups, &self.log, now);
         }
-        let charged = self.usage.charge(owner, growth, &self.config);
+        let charged = self.usage.charge(owner, growth);
         charged
             .map_err(|exceeded| effects.push(Effect::Limited(exceeded)))
             .is_ok()

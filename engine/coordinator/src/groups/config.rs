@@ -18,14 +18,12 @@ pub struct Config {
     pub protocols_max: usize,
     /// The maximum size in bytes of one member's metadata, summed over its protocols.
     pub member_bytes_max: usize,
-    /// The memory in bytes for the members, pending members and assignments on this broker, without
-    /// the headroom (`group.coordinator.max.bytes`).
-    pub all_members_bytes_max: usize,
-    /// The same for the groups themselves and their offsets (`group.coordinator.offsets.max.bytes`).
-    pub all_offsets_bytes_max: usize,
     /// The maximum size in bytes of a group's record, including members and assignments. The record
     /// is replicated, together with others, in one message of at most 128 MiB.
     pub group_bytes_max: usize,
+    /// The most memory that one request may add for the topics of a group, in bytes. It bounds the
+    /// work on a regular expression before the result is admitted.
+    pub subscribed_bytes_max: usize,
     /// How long an assignment may take to become durable before the members must rejoin.
     pub write_timeout_ms: u64,
     /// The maximum size in bytes of a committed offset's metadata (`offset.metadata.max.bytes`).
@@ -96,9 +94,8 @@ impl Default for Config {
             group_size_max: i32::MAX as usize,
             protocols_max: 100,
             member_bytes_max: 4 << 20,
-            all_members_bytes_max: 64 << 20,
+            subscribed_bytes_max: 64 << 20,
             group_bytes_max: 48 << 20,
-            all_offsets_bytes_max: 128 << 20,
             write_timeout_ms: 5_000,
             metadata_bytes_max: 4_096,
             offsets_retention_ms: 7 * 24 * 3_600_000,

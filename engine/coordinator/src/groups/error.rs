@@ -22,7 +22,7 @@ pub enum GroupError {
     )]
     GroupFull,
     /// The offset is new, and the user has reached its share: delete unused groups.
-    #[error("the user has reached its share of group.coordinator.offsets.max.bytes")]
+    #[error("the user has reached its share of memory.limit")]
     OffsetsFull,
     /// The first JoinGroup had no member id: rejoin with the id in the response (KIP-394).
     #[error("join again with the given member id")]

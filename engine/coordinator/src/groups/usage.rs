@@ -6,25 +6,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use highwater_runtime::{Charge, LimitMonitor, Table};
-use highwater_types::{FairUsage, LimitExceeded, Principal, Resource};
+use highwater_runtime::{Charge, MemoryAccount, Table};
+use highwater_types::{Growth, LimitExceeded, MemoryKind, Principal};
 
 use crate::groups::group::Group;
 use crate::groups::pending::{Change, PendingLog};
-use crate::groups::{Committed, Config, GroupValue, Protocol};
+use crate::groups::{Committed, GroupValue, Protocol};
 use crate::machine::Now;
 
-const MEMBERS: Resource = Resource {
-    name: "group_member_bytes",
-    limit: "group.coordinator.max.bytes",
-};
-const OFFSETS: Resource = Resource {
-    name: "group_offset_bytes",
-    limit: "group.coordinator.offsets.max.bytes",
-};
-
 /// The memory of each kind of entry besides its strings, including B-tree nodes and timers.
-const GROUP_BYTES: usize = 3_072;
+const GROUP_BYTES: usize = 2_048;
 const MEMBER_BYTES: usize = 1_024;
 const PROTOCOL_BYTES: usize = 96;
 const TOPIC_BYTES: usize = 1_280;
@@ -39,7 +30,7 @@ const ENTRIES_PER_MS: u64 = 500;
 /// The interval of the counts that only update the metrics.
 const COUNT_INTERVAL_MS: u64 = 60_000;
 
-/// An amount of memory in each of the two pools, in bytes.
+/// An amount of memory of each of the two kinds, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Size {
     pub(crate) members: usize,
@@ -64,12 +55,12 @@ pub struct Tables {
 }
 
 impl Tables {
-    /// Empty tables, whose totals `monitor` shows.
+    /// Empty tables in `account`.
     #[must_use]
-    pub fn new(monitor: &LimitMonitor) -> Self {
+    pub fn new(account: &MemoryAccount) -> Self {
         Self {
-            members: Table::new(MEMBERS, monitor),
-            offsets: Table::new(OFFSETS, monitor),
+            members: Table::unmonitored(MemoryKind::GroupMembers, account),
+            offsets: Table::unmonitored(MemoryKind::GroupOffsets, account),
         }
     }
 }
@@ -77,10 +68,7 @@ impl Tables {
 /// For a coordinator outside a broker.
 impl Default for Tables {
     fn default() -> Self {
-        Self {
-            members: Table::unmonitored(MEMBERS),
-            offsets: Table::unmonitored(OFFSETS),
-        }
+        Self::new(&MemoryAccount::default())
     }
 }
 
@@ -139,36 +127,34 @@ impl Usage {
         now.mono_ms >= self.next_count_ms + COUNT_INTERVAL_MS
     }
 
-    /// Whether to count again before deciding on `growth`.
-    pub(crate) fn needs_count(&self, growth: Size, config: &Config, now: Now) -> bool {
-        let mut pools = self.pools(growth, config).into_iter();
-        now.mono_ms >= self.next_count_ms
-            && pools
-                .any(|(pool, bytes, limit)| bytes > 0 && pool.with(FairUsage::used) + bytes > limit)
+    pub(crate) fn account(&self) -> &MemoryAccount {
+        self.tables.members.account()
     }
 
-    /// Charges `growth` to `owner` if both of its shares allow that.
-    pub(crate) fn charge(
-        &mut self,
-        owner: &Principal,
-        growth: Size,
-        config: &Config,
-    ) -> Result<(), LimitExceeded> {
-        for (pool, bytes, limit) in self.pools(growth, config) {
-            pool.with(|it| it.admit(owner, bytes, limit))?;
-        }
+    /// Whether to count again before deciding on `bytes` more.
+    pub(crate) fn needs_count(&self, bytes: usize, now: Now) -> bool {
+        now.mono_ms >= self.next_count_ms && bytes > self.account().state_room()
+    }
+
+    /// Charges `growth` to `owner` if its share allows that.
+    pub(crate) fn charge(&mut self, owner: &Principal, growth: Size) -> Result<(), LimitExceeded> {
+        // A group that exists can be joined as long as its user's clients can connect.
+        let why = if growth.offsets == 0 {
+            Growth::Existing
+        } else {
+            Growth::New
+        };
+        let Tables { members, offsets } = &self.tables;
+        let named = if growth.members > growth.offsets {
+            members
+        } else {
+            offsets
+        };
+        named.admit(owner, growth.members + growth.offsets, why)?;
         let [members, offsets] = self.charges_of(owner);
         members.resize(members.amount() + growth.members);
         offsets.resize(offsets.amount() + growth.offsets);
         Ok(())
-    }
-
-    fn pools(&self, growth: Size, config: &Config) -> [(&Table, usize, usize); 2] {
-        let Tables { members, offsets } = &self.tables;
-        [
-            (members, growth.members, config.all_members_bytes_max),
-            (offsets, growth.offsets, config.all_offsets_bytes_max),
-        ]
     }
 
     fn charges_of(&mut self, owner: &Principal) -> &mut [Charge; 2] {

@@ -38,7 +38,7 @@ pub struct SessionCoordinator {
 
 impl Machine for SessionCoordinator {
     /// The memory for unpublished presence events, in bytes.
-    type Config = usize;
+    type Config = highwater_runtime::MemoryAccount;
     type Event = Event;
     type Response = SessionResponse;
     type Call = Call;
@@ -114,9 +114,8 @@ impl Machine for SessionCoordinator {
             .min()
     }
 
-    fn configure(&mut self, presence_bytes_max: usize) {
-        self.presence.bytes_max = presence_bytes_max;
-    }
+    /// A broker's account never changes.
+    fn configure(&mut self, _: Self::Config) {}
 }
 
 impl SessionCoordinator {
@@ -139,8 +138,6 @@ impl SessionCoordinator {
             this.sessions
                 .insert(&key, session, this.wills.delay_s(&key));
         }
-        this.sessions.usage.mark_loaded();
-        this.wills.usage.mark_loaded();
         let orphans = this
             .wills
             .stored

@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use highwater_runtime::{MemoryAccount, Table};
 use highwater_types::{
-    BrokerId, ConnectionEnd, FairUsage, Principal, Resource, SessionKey, TopicIdPartition,
+    BrokerId, ConnectionEnd, Growth, MemoryKind, Principal, SessionKey, TopicIdPartition,
 };
 
 use super::Call;
@@ -17,11 +18,6 @@ use super::record::Key;
 use super::table::Session;
 use super::writer::{Effects, SessionWriter};
 use crate::machine::{Effect, Now};
-
-const QUEUED: Resource = Resource {
-    name: "mqtt_presence_bytes",
-    limit: "mqtt.max.session.bytes",
-};
 
 /// The events in one round.
 const ROUND_EVENTS_MAX: usize = 1_000;
@@ -73,11 +69,9 @@ impl DisconnectReason {
 /// The unpublished events of one partition.
 #[derive(Debug)]
 pub(super) struct PresenceQueue {
-    /// The [`weight`] of `events`.
-    usage: FairUsage,
-    /// Above it, the new connections of the user with the most must ask again later. A disconnect is
-    /// never dropped.
-    pub(super) bytes_max: usize,
+    /// The [`weight`] of `events`. When it is full, the new connections of the user with the most
+    /// must ask again later. A disconnect is never dropped.
+    usage: Table,
     /// The numbers start again whenever this is empty, so that compaction leaves few tombstones.
     pub(super) events: BTreeMap<u64, PresenceEvent>,
     /// How many of the first events are being prepared.
@@ -91,8 +85,7 @@ pub(super) struct PresenceQueue {
 impl Default for PresenceQueue {
     fn default() -> Self {
         Self {
-            usage: FairUsage::new(QUEUED),
-            bytes_max: usize::MAX,
+            usage: Table::unmonitored(MemoryKind::MqttPresence, &MemoryAccount::default()),
             events: BTreeMap::new(),
             preparing_count: 0,
             round: None,
@@ -102,6 +95,11 @@ impl Default for PresenceQueue {
 }
 
 impl PresenceQueue {
+    /// Charges the events to `account`. Call it before [`Self::resume`].
+    pub(super) fn set_account(&mut self, account: &MemoryAccount) {
+        self.usage = Table::unmonitored(MemoryKind::MqttPresence, account);
+    }
+
     /// Counts the loaded events, and continues the round of the previous coordinator.
     pub(super) fn resume(&mut self, writer: &mut SessionWriter) {
         for PresenceEvent { key, .. } in self.events.values() {
@@ -114,7 +112,7 @@ impl PresenceQueue {
     pub(super) fn admit(&mut self, key: &SessionKey, writer: &mut SessionWriter) -> bool {
         let admitted = self
             .usage
-            .admit(&Principal::user(key.user()), weight(key), self.bytes_max);
+            .admit(&Principal::user(key.user()), weight(key), Growth::New);
         self.skipped_count += u64::from(admitted.is_err());
         admitted.map_err(|exceeded| writer.report(exceeded)).is_ok()
     }

@@ -316,8 +316,8 @@ impl Loader<SessionCoordinator> for SessionLoader {
         Ok(input.end()?)
     }
 
-    fn finish(mut self, presence_bytes_max: usize, now: Now) -> SessionCoordinator {
-        self.presence.bytes_max = presence_bytes_max;
+    fn finish(mut self, account: highwater_runtime::MemoryAccount, now: Now) -> SessionCoordinator {
+        self.presence.set_account(&account);
         for (key, session) in &mut self.sessions {
             session.subscriptions = self.subscriptions.remove(key).unwrap_or_default();
         }

@@ -131,7 +131,7 @@ impl Session {
         }
     }
 
-    /// What the session counts for in `mqtt.max.session.bytes`, without its will.
+    /// What the session counts for in the memory account, without its will.
     pub(super) fn bytes(&self, key: &SessionKey) -> usize {
         session_bytes(key, self.expiry_s) + self.subscriptions.bytes + self.progress.len()
     }

@@ -19,6 +19,7 @@ const OLD_STATE: &[u8] = b"state";
 /// Runs a coordinator as the runtime does.
 #[derive(Default)]
 struct Harness {
+    account: highwater_runtime::MemoryAccount,
     machine: SessionCoordinator,
     key: &'static str,
     /// `None` until the first event, which sets limits that are never reached.
@@ -60,7 +61,7 @@ impl Harness {
 
     fn usage(&mut self) -> &mut SessionUsage {
         self.usage
-            .get_or_insert(SessionUsage::new(1 << 30, 1 << 30))
+            .get_or_insert(SessionUsage::new(1 << 30, &Default::default()))
     }
 
     fn handle(&mut self, event: Event) {
@@ -231,7 +232,7 @@ impl Harness {
             .iter()
             .for_each(|it| loader.record(it, None).expect("it was written"));
         self.started_ms = self.now_ms;
-        self.machine = loader.finish(usize::MAX, self.now());
+        self.machine = loader.finish(self.account.clone(), self.now());
         self.handle(Signal::Tick.into());
     }
 }

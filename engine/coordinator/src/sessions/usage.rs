@@ -3,17 +3,15 @@
 //! The limits are those of a broker, so each coordinator reports its [`UsageChange`]s to the
 //! broker's one [`SessionUsage`], and gets a [`Room`] with each request.
 
+use highwater_runtime::{MemoryAccount, Table};
 use highwater_types::{
-    AcquireSession, FairUsage, LimitExceeded, Principal, Resource, SessionKey, SessionRequest,
+    AcquireSession, FairUsage, Growth, LimitExceeded, MemoryKind, Principal, Resource, SessionKey,
+    SessionRequest,
 };
 
 const SESSIONS: Resource = Resource {
     name: "mqtt_sessions",
     limit: "mqtt.max.sessions",
-};
-const BYTES: Resource = Resource {
-    name: "mqtt_session_bytes",
-    limit: "mqtt.max.session.bytes",
 };
 
 /// The memory of a session, a will and a subscription, without their variable parts.
@@ -27,16 +25,9 @@ const GROUP_BYTES: usize = 4 << 10;
 /// The stored sessions and their bytes on one broker, by user.
 #[derive(Debug)]
 pub struct SessionUsage {
-    sessions: Pool,
-    bytes: Pool,
-    /// The lowest total of `bytes` since a partition was loaded.
-    loaded_bytes: usize,
-}
-
-#[derive(Debug)]
-struct Pool {
-    usage: FairUsage,
-    limit: usize,
+    sessions: FairUsage,
+    sessions_max: usize,
+    bytes: Table,
 }
 
 /// Which kinds of growth a request may cause. Only the coordinator knows which it would.
@@ -46,8 +37,7 @@ pub struct Room {
     pub session: Result<(), LimitExceeded>,
     /// For the bytes of a new session with its will, or of new subscriptions.
     pub new_bytes: Result<(), LimitExceeded>,
-    /// For the progress and the will of an existing session. A quarter of the limit is reserved for
-    /// these, so that the sessions of a user who is at its share keep working.
+    /// For the progress and the will of an existing session. See [`Growth::Existing`].
     pub existing_bytes: Result<(), LimitExceeded>,
     /// Whether the disk has space for another stored session.
     pub has_disk_space: bool,
@@ -60,7 +50,6 @@ pub struct UsageChange {
     key: SessionKey,
     sessions: isize,
     bytes: isize,
-    is_load: bool,
 }
 
 /// The changes that are not reported yet.
@@ -68,17 +57,13 @@ pub struct UsageChange {
 pub(super) struct UsageChanges(Vec<UsageChange>);
 
 impl SessionUsage {
-    /// Takes `mqtt.max.sessions` and `mqtt.max.session.bytes`.
+    /// Takes `mqtt.max.sessions`.
     #[must_use]
-    pub fn new(sessions_max: usize, bytes_max: usize) -> Self {
-        let pool = |resource, limit| Pool {
-            usage: FairUsage::new(resource),
-            limit,
-        };
+    pub fn new(sessions_max: usize, account: &MemoryAccount) -> Self {
         Self {
-            sessions: pool(SESSIONS, sessions_max),
-            bytes: pool(BYTES, bytes_max),
-            loaded_bytes: 0,
+            sessions: FairUsage::new(SESSIONS),
+            sessions_max,
+            bytes: Table::unmonitored(MemoryKind::MqttSessions, account),
         }
     }
 
@@ -104,19 +89,10 @@ impl SessionUsage {
             | SessionRequest::ListOnline { .. } => (0, 0),
         };
         let user = Principal::user(key.user());
-        let limit = self.bytes.limit;
-        // Sessions that were loaded above the limit have their quarter too. Each restart would add
-        // another, so that ends at three times the limit.
-        let existing_limit = (self.loaded_bytes + limit / 4).clamp(limit, limit.saturating_mul(3));
-        let wanted = self.bytes.usage.held(&user) + bytes;
-        let new_limit = match self.bytes.usage.largest() {
-            Some((_, largest)) if largest > wanted => existing_limit,
-            _ => limit - limit / 4,
-        };
         Room {
-            session: self.sessions.admit(&user, sessions, self.sessions.limit),
-            new_bytes: self.bytes.admit(&user, bytes, new_limit),
-            existing_bytes: self.bytes.admit(&user, bytes, existing_limit),
+            session: self.sessions.admit(&user, sessions, self.sessions_max),
+            new_bytes: self.bytes.admit(&user, bytes, Growth::New),
+            existing_bytes: self.bytes.admit(&user, bytes, Growth::Existing),
             has_disk_space: true,
         }
     }
@@ -124,36 +100,27 @@ impl SessionUsage {
     /// The bytes of all sessions of the user of `key`.
     #[must_use]
     pub fn bytes_of(&self, key: &SessionKey) -> usize {
-        self.bytes.usage.held(&Principal::user(key.user()))
+        let user = Principal::user(key.user());
+        self.bytes.with_usage(|usage| usage.held(&user))
     }
 
     /// Applies a change of a coordinator of this broker.
     pub fn apply(&mut self, change: &UsageChange) {
-        let user = self.bytes.usage.intern(&Principal::user(change.key.user()));
-        self.sessions.apply(&user, change.sessions);
-        self.bytes.apply(&user, change.bytes);
-        if change.is_load || self.bytes.usage.used() < self.loaded_bytes {
-            self.loaded_bytes = self.bytes.usage.used();
+        let user = self.sessions.intern(&Principal::user(change.key.user()));
+        match change.sessions {
+            ..0 => self.sessions.sub(&user, change.sessions.unsigned_abs()),
+            _ => self.sessions.add(&user, change.sessions.unsigned_abs()),
+        }
+        match change.bytes {
+            ..0 => self.bytes.sub(&user, change.bytes.unsigned_abs()),
+            _ => self.bytes.add(&user, change.bytes.unsigned_abs()),
         }
     }
 
     /// The number of stored sessions, and their bytes.
     #[must_use]
     pub fn used(&self) -> (usize, usize) {
-        (self.sessions.usage.used(), self.bytes.usage.used())
-    }
-}
-
-impl Pool {
-    fn admit(&self, user: &Principal, amount: usize, limit: usize) -> Result<(), LimitExceeded> {
-        self.usage.admit(user, amount, limit)
-    }
-
-    fn apply(&mut self, user: &Principal, amount: isize) {
-        match amount {
-            ..0 => self.usage.sub(user, amount.unsigned_abs()),
-            _ => self.usage.add(user, amount.unsigned_abs()),
-        }
+        (self.sessions.used(), self.bytes.used())
     }
 }
 
@@ -185,11 +152,6 @@ impl UsageChanges {
         self.push(key, -sessions.cast_signed(), -bytes.cast_signed());
     }
 
-    /// Notes that the changes so far come from loading a partition.
-    pub(super) fn mark_loaded(&mut self) {
-        self.0.iter_mut().for_each(|it| it.is_load = true);
-    }
-
     pub(super) fn take(&mut self) -> impl Iterator<Item = UsageChange> + use<> {
         let all = std::mem::take(&mut self.0).into_iter();
         all.filter(|it| (it.sessions, it.bytes) != (0, 0))
@@ -206,7 +168,6 @@ impl UsageChanges {
                 key: key.clone(),
                 sessions,
                 bytes,
-                is_load: false,
             }),
         }
     }

@@ -112,7 +112,7 @@ impl Wills {
         (!self.is_pending(key)).then_some(will.delay_s)
     }
 
-    /// What the will of `key` counts for in `mqtt.max.session.bytes`.
+    /// What the will of `key` counts for in the memory account.
     pub(super) fn bytes(&self, key: &SessionKey) -> usize {
         self.stored
             .get(key)

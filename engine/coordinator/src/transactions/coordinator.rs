@@ -31,17 +31,6 @@ pub struct Config {
     pub id_expiration_ms: u64,
     /// How long an idle one is kept even if memory is short (`producer.eviction.min.idle.ms`).
     pub idle_ms_min: u64,
-    /// The memory in bytes of all coordinators of the broker, without the headroom
-    /// (`transaction.coordinator.max.bytes`).
-    pub bytes_max: usize,
-}
-
-impl Config {
-    /// The part of `bytes_max` for ids. The rest is for the partitions of open transactions.
-    #[must_use]
-    pub fn id_bytes_max(&self) -> usize {
-        self.bytes_max / 4 * 3
-    }
 }
 
 /// An input to the transaction coordinator.
@@ -265,10 +254,7 @@ impl TransactionCoordinator {
                     break;
                 }
                 Ok(Decision::Write(next)) => {
-                    if let Err(exceeded) =
-                        self.usage
-                            .admit(entry.charge.as_ref(), id, &next, &self.config)
-                    {
+                    if let Err(exceeded) = self.usage.admit(entry.charge.as_ref(), id, &next) {
                         effects.push(Effect::Limited(exceeded));
                         effects.push(Effect::Respond(token, Err(TransactionError::LimitExceeded)));
                     } else {

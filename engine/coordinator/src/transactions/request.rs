@@ -67,7 +67,7 @@ pub enum TransactionError {
     #[error("the change could not be written")]
     NotWritten,
     /// The user must use fewer transactional ids, or the operator must raise the limit.
-    #[error("the user has reached its share of transaction.coordinator.max.bytes")]
+    #[error("the user has reached its share of memory.limit")]
     LimitExceeded,
     /// The transactional id is new or its epochs are used up: repeat the request with `new_id`.
     #[error("the request needs a new producer id")]

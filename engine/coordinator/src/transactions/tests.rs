@@ -17,7 +17,6 @@ const CONFIG: Config = Config {
     timeout_ms_max: 60_000,
     id_expiration_ms: 100_000,
     idle_ms_min: 1_000,
-    bytes_max: 26_668,
 };
 const A: TopicIdPartition = TopicIdPartition::new(TopicId([1; 16]), 0);
 const B: TopicIdPartition = TopicIdPartition::new(TopicId([1; 16]), 1);
@@ -47,6 +46,13 @@ fn init(current: Option<ProducerIdAndEpoch>) -> Request {
     }
 }
 
+/// A loader with memory for 19 ids.
+fn replay() -> Replay {
+    let account = highwater_runtime::MemoryAccount::default();
+    account.set_state_limit(20_000);
+    Replay::new(Tables::new(&account))
+}
+
 fn end(producer: ProducerIdAndEpoch, commit: bool, bumps_epoch: bool) -> Request {
     Request::End {
         producer,
@@ -64,7 +70,7 @@ impl World {
             wall_ms: 1_000_000,
         };
         let mut world = Self {
-            coordinator: Replay::default().finish(CONFIG, now),
+            coordinator: replay().finish(CONFIG, now),
             now,
             log: Vec::new(),
             fails_appends: false,
@@ -136,7 +142,7 @@ impl World {
     }
 
     fn restart(&mut self) {
-        let mut replay = Replay::default();
+        let mut replay = replay();
         self.log
             .iter()
             .for_each(|it| replay.record(it, None).unwrap());

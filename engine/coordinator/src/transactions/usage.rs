@@ -1,22 +1,11 @@
 //! The memory that each principal holds in the transaction coordinators of a broker.
 //!
-//! Ids and the partitions of their transactions are separate tables, so that a principal that cannot
-//! have more ids can still use those that it has.
+//! A principal that cannot have more ids can still add partitions to the transactions of its ids.
 
-use highwater_runtime::{Charge, LimitMonitor, Table};
-use highwater_types::{LimitExceeded, Resource};
+use highwater_runtime::{Charge, MemoryAccount, Table};
+use highwater_types::{Growth, LimitExceeded, MemoryKind};
 
-use super::{Config, TransactionMetadata};
-
-const LIMIT: &str = "transaction.coordinator.max.bytes";
-const IDS: Resource = Resource {
-    name: "transactional_id_bytes",
-    limit: LIMIT,
-};
-const PARTITIONS: Resource = Resource {
-    name: "transaction_partition_bytes",
-    limit: LIMIT,
-};
+use super::TransactionMetadata;
 
 /// The memory of an id besides its name, with its timer and its queue of requests.
 const ID_BYTES: usize = 1_024;
@@ -34,12 +23,12 @@ pub struct Tables {
 }
 
 impl Tables {
-    /// Empty tables, whose totals `monitor` shows.
+    /// Empty tables in `account`.
     #[must_use]
-    pub fn new(monitor: &LimitMonitor) -> Self {
+    pub fn new(account: &MemoryAccount) -> Self {
         Self {
-            ids: Table::new(IDS, monitor),
-            partitions: Table::new(PARTITIONS, monitor),
+            ids: Table::unmonitored(MemoryKind::TransactionalIds, account),
+            partitions: Table::unmonitored(MemoryKind::TransactionPartitions, account),
         }
     }
 
@@ -49,12 +38,11 @@ impl Tables {
         current: Option<&[Charge; 2]>,
         id: &str,
         next: &TransactionMetadata,
-        config: &Config,
     ) -> Result<(), LimitExceeded> {
-        let limits = [config.id_bytes_max(), config.bytes_max / 4];
+        let growths = [Growth::New, Growth::Existing];
         for (at, (table, bytes)) in self.sizes(id, next).into_iter().enumerate() {
-            let growth = bytes.saturating_sub(current.map_or(0, |it| it[at].amount()));
-            table.with(|it| it.admit(&next.owner, growth, limits[at]))?;
+            let added = bytes.saturating_sub(current.map_or(0, |it| it[at].amount()));
+            table.admit(&next.owner, added, growths[at])?;
         }
         Ok(())
     }
@@ -86,10 +74,7 @@ impl Tables {
 /// For a coordinator outside a broker.
 impl Default for Tables {
     fn default() -> Self {
-        Self {
-            ids: Table::unmonitored(IDS),
-            partitions: Table::unmonitored(PARTITIONS),
-        }
+        Self::new(&MemoryAccount::default())
     }
 }
 

@@ -91,7 +91,7 @@ impl FreeList {
     }
 
     fn put(&mut self, buffer: BytesMut) {
-        if self.bytes.get() + buffer.capacity() <= self.bytes_max {
+        if self.bytes.get() + buffer.capacity() <= self.bytes.cache_size(self.bytes_max) {
             self.bytes.set(self.bytes.get() + buffer.capacity());
             self.free.push(buffer);
         }

@@ -13,7 +13,7 @@ use highwater_protocol_kafka::message::{MessageError, RequestHeader};
 use highwater_protocol_peer::Handlers;
 use highwater_runtime::task::{LocalBoxFuture, Semaphore};
 use highwater_runtime::{Listener, Lock, LogLimiter, Runtime, warn};
-use highwater_types::{LimitExceeded, Principal, TopicId, TopicIdPartition};
+use highwater_types::{LimitExceeded, MemoryKind, Principal, TopicId, TopicIdPartition};
 
 use crate::authorization::Access;
 use crate::buffers::Buffers;
@@ -28,7 +28,7 @@ use crate::large_requests::{LargeRequests, RequestSpawner};
 use crate::metrics::KafkaCounters;
 use crate::peer::{AccessShareState, Forward, LoadSharePartitions};
 use crate::scratch::ScratchPool;
-use crate::sequence_gaps::{RETRIES_SETTING, SequenceGaps};
+use crate::sequence_gaps::{SequenceGaps, retry_entries_max};
 use crate::share::{ShareManager, ShareTotals, load_share_partitions, resume_dead_letters};
 use crate::transactions::{self, Transactions};
 use crate::unsupported::{Feature, UnsupportedLog, is_mqtt_connect, is_tls_handshake};
@@ -80,13 +80,12 @@ impl KafkaFrontend {
         let stale_after =
             std::time::Duration::from_millis(broker.settings().fetch_session_eviction_ms);
         let slots = usize::try_from(broker.settings().fetch_session_slots).unwrap_or(usize::MAX);
-        let (memory, monitor) = (broker.settings().memory, broker.limit_monitor());
-        let sessions =
-            SessionCache::new(slots, stale_after).within(memory.fetch_session_bytes, monitor);
-        let compressed = CompressedBatches::new(
-            memory.compressed_cache_bytes / 2,
-            monitor.gauge("memory.compressed.cache.bytes"),
-        );
+        let memory = broker.limit_monitor().memory().clone();
+        let (session_bytes, session_gauge) = memory.cache(MemoryKind::FetchSessions);
+        let sessions = SessionCache::new(slots, stale_after).within(session_bytes, session_gauge);
+        let (compressed_bytes, compressed_gauge) = memory.cache(MemoryKind::CompressedCache);
+        let compressed = CompressedBatches::new(compressed_bytes / 2, compressed_gauge);
+        let (buffer_bytes, buffer_gauge) = memory.cache(MemoryKind::BufferCache);
         Arc::new(Self {
             groups: Coordinators::new(Arc::clone(&broker), Groups::new(&broker)),
             transactions: Coordinators::new(Arc::clone(&broker), Transactions::new(&broker)),
@@ -94,18 +93,15 @@ impl KafkaFrontend {
             quotas,
             share: ShareManager::new(&broker),
             scratch: ScratchPool::default(),
-            buffers: Buffers::new(
-                memory.buffer_cache_bytes,
-                monitor.gauge("memory.buffer.cache.bytes"),
-            ),
-            loaded_bytes_max: memory.block_cache_bytes / 4,
+            buffers: Buffers::new(buffer_bytes, buffer_gauge),
+            loaded_bytes_max: memory.budget().size_max(MemoryKind::BlockCache) / 4,
             compressed: Arc::new(compressed),
             sequence_gaps: SequenceGaps::new(
-                memory.retry_entries / 2,
-                monitor.gauge(RETRIES_SETTING),
+                retry_entries_max(&broker),
+                memory.gauge(MemoryKind::Retries),
             ),
             forwarding: Forwarding::new(broker.limit_monitor()),
-            large_requests: LargeRequests::new(),
+            large_requests: LargeRequests::new(&memory),
             controller_requests: Semaphore::new(CONTROLLER_REQUESTS_MAX),
             compute_jobs: Semaphore::new(COMPUTE_JOBS_MAX),
             sessions: Lock::new(sessions),
@@ -301,6 +297,7 @@ impl Frontend for KafkaFrontend {
         self.buffers.release_idle();
         self.compressed.release_idle();
         crate::groups::update_usage(self);
+        crate::transactions::make_room(self, "");
         resume_dead_letters(self);
     }
 

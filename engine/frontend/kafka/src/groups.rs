@@ -28,15 +28,14 @@ pub(crate) struct Groups(Tables);
 
 impl Groups {
     pub(crate) fn new(broker: &Broker) -> Self {
-        Self(Tables::new(broker.limit_monitor()))
+        Self(Tables::new(broker.limit_monitor().memory()))
     }
 }
 
 /// Releases the charges for the memory that the group coordinators have freed.
 pub(crate) fn update_usage(frontend: &KafkaFrontend) {
-    let config = Groups::config(&frontend.broker);
     for shard in frontend.groups.open_shards() {
-        shard.update(|it, now| it.update_usage(&config, now));
+        shard.update(|it, now| it.update_usage(now));
     }
 }
 
@@ -75,8 +74,7 @@ impl Service for Groups {
             session_timeout_ms_min: settings.group_session_timeout_ms_min,
             session_timeout_ms_max: settings.group_session_timeout_ms_max,
             group_size_max: count(u64::from(settings.group_size_max)),
-            all_members_bytes_max: count(settings.group_coordinator_bytes_max),
-            all_offsets_bytes_max: count(settings.group_offsets_bytes_max),
+            subscribed_bytes_max: settings.memory.budget.limit / 16,
             write_timeout_ms: settings.offsets_commit_timeout_ms,
             metadata_bytes_max: count(settings.offset_metadata_bytes_max),
             offsets_retention_ms: settings.offsets_retention_ms,

@@ -20,7 +20,7 @@ const SIZE: Resource = Resource {
 };
 const ELEMENTS: Resource = Resource {
     name: "request_elements",
-    limit: "socket.request.max.elements",
+    limit: "memory.limit",
 };
 
 /// Minimum buffer space for one read: enough for many small requests, or the start of a large one.
@@ -92,7 +92,7 @@ pub(crate) async fn next_frame(
             needed = FRAME_LEN_BYTES + len;
             if input.bytes.len() >= needed {
                 memory.set_input(input.bytes.len());
-                let (frame, max) = (input.take_frame(needed), settings.memory.request_elements);
+                let (frame, max) = (input.take_frame(needed), elements_max(broker));
                 // An element has at least one byte.
                 if len > max
                     && let count = element_count(&frame)
@@ -114,6 +114,7 @@ pub(crate) async fn next_frame(
             let arrival = input
                 .arrival
                 .get_or_insert_with(|| PartialRequest::begin(Protocol::Kafka, now));
+            arrival.buffer_len = input.buffer_len;
             match arrival.next(all, &memory.holder, now, arrived, needed) {
                 Next::Read(limit) => limit,
                 Next::Pause(pause) => {
@@ -199,4 +200,13 @@ fn reserve(bytes: &mut BytesMut, buffer_len: &mut usize, needed: usize, hint: us
         bytes.reserve(room);
         *buffer_len = bytes.capacity();
     }
+}
+
+/// The most partitions, topics and other array elements that a request may have now.
+#[inline]
+fn elements_max(broker: &Broker) -> usize {
+    let memory = broker.limit_monitor().memory();
+    let bytes = memory.working_room().min(memory.budget().limit / 10 * 3);
+    // Each is decoded, and has an entry in the response.
+    (bytes / (2 * crate::connection_memory::ELEMENT_BYTES)).min(500_000)
 }

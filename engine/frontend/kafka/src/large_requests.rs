@@ -13,10 +13,12 @@ use bytes::Bytes;
 use highwater_broker::QuotaClient;
 use highwater_protocol_kafka::message::{ApiKey, RequestHeader};
 use highwater_runtime::task::{Either, LocalBoxFuture, Permit, Semaphore, oneshot, select_biased};
+use highwater_runtime::{Gauge, MemoryAccount};
+use highwater_types::MemoryKind;
 
 use crate::KafkaFrontend;
 use crate::client::Caller;
-use crate::connection_memory::ConnectionMemory;
+use crate::connection_memory::{ConnectionMemory, ELEMENT_BYTES, element_count};
 use crate::dispatch::{Reply, dispatch};
 use crate::sasl::has_key;
 
@@ -40,13 +42,16 @@ pub type RequestSpawner = Box<dyn Fn(RequestTask) + Send + Sync>;
 /// The queue of a broker's large requests.
 pub(crate) struct LargeRequests {
     turn: Semaphore,
+    /// An estimate of what the running request allocates.
+    work: Gauge,
     /// Without it, as in a simulation, the task runs on the connection's core.
     pub(crate) spawner: OnceLock<RequestSpawner>,
 }
 
 impl LargeRequests {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(memory: &MemoryAccount) -> Self {
         Self {
+            work: memory.gauge(MemoryKind::LargeRequest),
             turn: Semaphore::new(1),
             spawner: OnceLock::new(),
         }
@@ -130,14 +135,26 @@ async fn run(
         client_id: id.as_deref().unwrap_or_default(),
     };
     throttles.time.bind(frontend, client);
+    // A response can repeat the request, and is built and then encoded.
+    let work_len = 3 * frame.len() + 2 * ELEMENT_BYTES * element_count(&frame);
+    let work = &frontend.large_requests.work;
     let mut handled = pin!(dispatch(frontend, &mut caller, frame));
     let mut turn = Some(turn);
     let mut reply = poll_fn(|context| {
         // A request that waits, such as JoinGroup, holds up no other.
-        let _turn = turn.take();
-        throttles
+        let turn = turn.take();
+        if turn.is_some() {
+            work.set(work_len);
+            frontend.broker.shrink_buffers();
+        }
+        let runtime = frontend.broker.runtime();
+        let polled = throttles
             .time
-            .measure(frontend.broker.runtime(), || handled.as_mut().poll(context))
+            .measure(runtime, || handled.as_mut().poll(context));
+        if turn.is_some() {
+            work.set(0);
+        }
+        polled
     })
     .await;
     throttles.time.record(frontend);

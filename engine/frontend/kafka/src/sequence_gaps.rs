@@ -11,16 +11,17 @@ use std::collections::BTreeMap;
 use highwater_log::RejectedBatch;
 use highwater_record::Producer;
 use highwater_runtime::{Gauge, Lock};
-use highwater_types::{LimitExceeded, Principal, ProducerId, Resource, TopicId};
+use highwater_types::{LimitExceeded, MemoryKind, Principal, ProducerId, Resource, TopicId};
 
 use crate::error_code::{OUTCOME_UNKNOWN, ResponseError};
 use crate::eviction::largest_holders;
 
-pub(crate) const RETRIES_SETTING: &str = "producer.retry.max.entries";
+/// The memory of an entry here, or of a producer whose batches are forwarded.
+const ENTRY_BYTES: usize = 400;
 
 const ENTRIES: Resource = Resource {
     name: "sequence_gaps",
-    limit: RETRIES_SETTING,
+    limit: "memory.limit",
 };
 
 /// A topic id and partition index, as given in a request.
@@ -37,15 +38,21 @@ pub(crate) struct SequenceGaps {
     /// invent producer ids.
     max: usize,
     /// The size at the last rejection.
-    count: Gauge,
+    bytes: Gauge,
+}
+
+/// The maximum size of each of the two tables that keep retries in order.
+pub(crate) fn retry_entries_max(broker: &highwater_broker::Broker) -> usize {
+    let budget = broker.limit_monitor().memory().budget();
+    (budget.size_max(MemoryKind::Retries) / ENTRY_BYTES / 2).max(512)
 }
 
 impl SequenceGaps {
-    pub(crate) fn new(max: usize, count: Gauge) -> Self {
+    pub(crate) fn new(max: usize, bytes: Gauge) -> Self {
         Self {
             entries: Lock::default(),
             max,
-            count,
+            bytes,
         }
     }
 
@@ -68,7 +75,7 @@ impl SequenceGaps {
         );
         if is_for_now {
             let mut entries = self.entries.lock();
-            self.count.set(entries.len());
+            self.bytes.set(entries.len() * ENTRY_BYTES);
             if entries.len() >= self.max {
                 evicted = largest_holders(ENTRIES, self.max, entries.keys().map(|key| &key.2));
                 entries.retain(|key, _| !evicted.contains_key(&key.2));

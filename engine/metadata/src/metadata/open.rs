@@ -19,7 +19,7 @@ use crate::state::{Limits, MetadataRecord, MetadataState};
 use crate::state_machine::MetadataStateMachine;
 
 /// Options for the metadata store. [`Default`] gives the production values.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct MetadataOptions {
     /// The limits on partition counts.
     pub limits: Limits,
@@ -30,6 +30,8 @@ pub struct MetadataOptions {
     pub joins: bool,
     /// The highest cluster level that all initial nodes support, if there are several.
     pub common_level: Option<ClusterLevel>,
+    /// The broker's monitor and memory account. Without them, memory is not limited.
+    pub limit_monitor: Option<highwater_runtime::LimitMonitor>,
 }
 
 impl Default for MetadataOptions {
@@ -39,6 +41,7 @@ impl Default for MetadataOptions {
             raft_log_bytes_max: 4 << 20,
             joins: false,
             common_level: None,
+            limit_monitor: None,
         }
     }
 }
@@ -144,7 +147,10 @@ impl Metadata {
         let mut turn = changes.acquire().await;
         while turn.next_commit().is_some() {}
         drop(turn);
+        let unlimited = || highwater_runtime::LimitMonitor::new(&runtime, Default::default());
+        let monitor = options.limit_monitor.unwrap_or_else(unlimited);
         let shared = Shared {
+            memory: super::memory::MetadataMemory::new(monitor),
             runtime,
             quorum,
             state_machine,

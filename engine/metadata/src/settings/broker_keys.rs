@@ -119,8 +119,6 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         Some("false"),
         "Whether a broker that does not lead a partition forwards Produce requests to the leader instead of returning NOT_LEADER_OR_FOLLOWER. Use it when clients reach all brokers through one address. Specific to Highwater.",
     ),
-    key("group.coordinator.max.bytes", long(1024), None, "The memory for the members and assignments of all groups that a broker coordinates. Beyond it, the joins and larger subscriptions of the user who holds the most get GROUP_MAX_SIZE_REACHED. Specific to Highwater."),
-    key("group.coordinator.offsets.max.bytes", long(1024), None, "The memory for the groups and committed offsets that a broker coordinates. Beyond it, the new offsets of the user who holds the most get INVALID_COMMIT_OFFSET_SIZE, and its new groups GROUP_MAX_SIZE_REACHED. Specific to Highwater."),
     key(
         "group.initial.rebalance.delay.ms",
         int(0),
@@ -287,8 +285,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "The ordered rules that map MQTT topic names to Kafka topics; other names map to `mqtt.messages`. `highwater map` changes them. Use the same value on all brokers: the controller's applies.",
     )
     .privileged(),
-    key("mqtt.max.filter.levels", int(1_024), None, "The levels in the topic filters of the MQTT clients that are connected to this broker, at about 300 bytes each. The first 64 of each client do not count.").at_start(),
-    key("mqtt.max.inflight.messages", Kind::Int { min: 1, max: 1_024 }, Some("128"), "How many QoS 1 and 2 messages the broker sends to one client before it waits for an acknowledgement. An MQTT 5 client can ask for fewer.").at_start(),
+    key("mqtt.max.inflight.messages", Kind::Int { min: 1, max: 65_535 }, None, "How many QoS 1 and 2 messages the broker sends to one client before it waits for an acknowledgement. By default, the Receive Maximum that an MQTT 5 client announces, and 128 for other clients.").at_start(),
     key("mqtt.max.keep.alive.seconds", Kind::Int { min: 0, max: 65_535 }, Some("0"), "An MQTT 5 client that asks for a longer keep alive, or for none, is given this one as the Server Keep Alive. Earlier versions cannot be told, and keep their own. 0 is no limit."),
     key("mqtt.max.outbound.topic.aliases", Kind::Int { min: 0, max: 64 }, Some("64"), "How many topic aliases the broker uses for an MQTT 5 client that announces a Topic Alias Maximum. Set it to 0 if such a client cannot resolve them.").at_start(),
     key(
@@ -298,14 +295,12 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "The maximum size of a packet from an MQTT client. `max.message.bytes` does not apply to MQTT.",
     )
     .at_start(),
-    key("mqtt.max.queued.bytes", int(1 << 19), None, "The memory of one core for messages that wait for MQTT subscribers. Raise it if many clients receive different large messages over slow links.").at_start(),
+    key("mqtt.max.queued.bytes", int(1 << 19), None, "An optional cap on the memory of one core for messages that wait for MQTT subscribers. By default only `memory.limit` applies.").at_start(),
     key("mqtt.max.retained.bytes", long(0), None, "The size of the retained messages of the cluster, each of which counts as at least 1 KiB. By default an eighth of the data directory's volume, and at least 1 GiB. Beyond it, the user who holds most can only replace and clear retained messages."),
-    key("mqtt.max.session.bytes", Kind::Int { min: 0, max: i64::MAX }, None, "The memory for the MQTT sessions and wills that this broker coordinates. From three quarters of it on, the user who holds the most cannot add sessions or subscriptions. Other users have a headroom of a quarter beyond it.").at_start(),
     key("mqtt.max.session.expiry.seconds", int(0), Some("0"), "A stored MQTT session ends, with its unread messages, when its client has been offline for this long, even if the client asked for more. It applies to a session from its next connection on. 0 is no limit.").at_start(),
-    key("mqtt.max.sessions", int(0), Some("2147483647"), "The number of stored MQTT sessions that this broker coordinates. Beyond it, the user who has the most cannot create one. By default only `mqtt.max.session.bytes` limits them.").at_start(),
-    key("mqtt.max.shared.groups", int(0), None, "The maximum number of shared subscription groups that this broker coordinates, including those whose members are offline.").at_start(),
+    key("mqtt.max.sessions", int(0), Some("2147483647"), "The number of stored MQTT sessions that this broker coordinates. Beyond it, the user who has the most cannot create one. By default only `memory.limit` limits them.").at_start(),
     key("mqtt.max.shared.member.bytes", Kind::Int { min: 1_024, max: 64 << 20 }, Some("8388608"), "The size of the members of one shared subscription, at 1 KiB each plus its client id and user name. Every save of the group writes all members. Beyond it, a SUBSCRIBE gets 0x97.").at_start(),
-    key("mqtt.max.subscriptions", int(0), Some("2147483647"), "The maximum number of subscriptions of one MQTT session. By default only `mqtt.max.filter.levels` limits them.").at_start(),
+    key("mqtt.max.subscriptions", int(0), Some("2147483647"), "The maximum number of subscriptions of one MQTT session. By default only `memory.limit` limits them.").at_start(),
     key(
         "mqtt.max.topic.bytes",
         Kind::Int { min: 1, max: 65_535 },
@@ -385,9 +380,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         Some("86400000"),
         "How long the broker keeps the state of an idempotent producer that has stopped writing.",
     ),
-    key("producer.state.max.entries", long(1), None, "The number of idempotent producers whose state a broker keeps, counted once for each partition. Beyond it, idle ones are evicted. If there are none, the new producers of the user who holds the most get POLICY_VIOLATION. Specific to Highwater."),
-    key("queued.max.request.bytes", long(-1), None, "The memory for Kafka requests and MQTT packets, at which the broker stops reading from the user who holds most of it. A request reserves its whole length before it is read. -1 and 0, which mean no limit in Kafka, select the default.").at_start(),
-    key("queued.max.response.bytes", long(1024), None, "The memory for Fetch responses that clients have not read yet, and half as much for all other Kafka responses. As it runs out, the user who holds most of it gets smaller or later responses, and then loses connections. Specific to Highwater.").at_start(),
+    key("queued.max.request.bytes", long(-1), Some("-1"), "An optional cap on the memory for Kafka requests and MQTT packets, at which the broker stops reading from the user who holds most of it. With -1 or 0, only `memory.limit` applies.").at_start(),
     key(
         "replica.lag.time.max.ms",
         int(10),
@@ -400,7 +393,6 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         Some("104857600"),
         "The maximum request size. The broker closes a connection that announces a larger request.",
     ),
-    key("transaction.coordinator.max.bytes", long(1024), None, "The memory for the transactional ids that a broker coordinates; a quarter of it is for the partitions of open transactions. Beyond it, idle ids are evicted. If there are none, the new ids of the user who holds the most get POLICY_VIOLATION. Specific to Highwater."),
     key("transaction.max.timeout.ms", int(1), Some("900000"), "The largest `transaction.timeout.ms` that a producer may request. An open transaction holds back `read_committed` consumers and MQTT subscribers until it ends or times out."),
     key("transaction.state.log.min.isr", int(1), Some("2"), "The `min.insync.replicas` with which `__transaction_state` is created.").at_start(),
     key("transaction.state.log.num.partitions", int(1), Some("4"), "The number of partitions with which `__transaction_state` is created; later changes have no effect. Kafka's default is 50.").at_start(),

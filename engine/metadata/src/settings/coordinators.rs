@@ -18,8 +18,6 @@ pub struct TransactionSettings {
     pub timeout_ms_max: u32,
     /// `transactional.id.expiration.ms`.
     pub id_expiration_ms: u64,
-    /// `transaction.coordinator.max.bytes`.
-    pub bytes_max: u64,
     /// The settings of `__transaction_state`.
     pub topic: InternalTopicSettings,
 }

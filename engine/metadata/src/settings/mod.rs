@@ -63,8 +63,9 @@ pub use listener::{
 pub use listener_keys::LISTENER_KEYS;
 pub use listener_settings::{ListenerError, ListenerSettings};
 pub use majority::{BUDGET_SETTING, MajorityDefaults};
-pub use memory_budget::{Machine, MemoryPart, MemoryUse};
+pub use memory_budget::Machine;
 pub use memory_keys::MemorySettings;
+pub(crate) use memory_keys::is_replaced_by_memory_limit;
 pub use metrics_keys::{MetricsDetail, MetricsSettings};
 pub use nearest::{is_misspelling, nearest};
 pub use networks::Networks;

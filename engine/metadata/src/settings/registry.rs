@@ -44,6 +44,16 @@ pub fn broker_key(name: &str) -> Result<&'static Key, SettingError> {
     if level_keys::TESTING_BROKER.has_name(name) {
         return Ok(&level_keys::TESTING_BROKER);
     }
+    if let Some(key) = super::memory_keys::TESTING
+        .iter()
+        .find(|key| key.has_name(name))
+    {
+        return Ok(key);
+    }
+    if super::is_replaced_by_memory_limit(name) {
+        let key = shown_key(name).into_owned();
+        return Err(SettingError::ReplacedByMemoryLimit { key });
+    }
     let mut found = find(broker_keys(), "broker", kafka_only::broker, name);
     // The name that is spelled most like a topic key is often not its broker default.
     if let Err(SettingError::UnknownKey { nearest, .. }) = &mut found

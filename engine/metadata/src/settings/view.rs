@@ -170,10 +170,6 @@ pub struct BrokerSettings {
     pub durability_default: Durability,
     /// `fetch.max.bytes`.
     pub fetch_bytes_max: u64,
-    /// `group.coordinator.max.bytes`.
-    pub group_coordinator_bytes_max: u64,
-    /// `group.coordinator.offsets.max.bytes`.
-    pub group_offsets_bytes_max: u64,
     /// The settings of `/metrics`.
     pub metrics: MetricsSettings,
     /// `group.initial.rebalance.delay.ms`.
@@ -266,18 +262,12 @@ pub struct BrokerSettings {
     pub producer_id_expiration_ms: u64,
     /// `producer.eviction.min.idle.ms`.
     pub producer_eviction_idle_ms_min: u64,
-    /// `producer.state.max.entries`.
-    pub producer_entries_max: u64,
     /// `socket.request.max.bytes`.
     pub request_bytes_max: u64,
-    /// `memory.limit`, and the sizes of pools and caches.
+    /// `memory.limit` and the thread count.
     pub memory: super::MemorySettings,
-    /// How `memory.limit` is divided.
-    pub memory_parts: Vec<super::MemoryPart>,
-    /// `queued.max.request.bytes`.
+    /// `queued.max.request.bytes`; `usize::MAX` for no cap.
     pub queued_request_bytes_max: usize,
-    /// `queued.max.response.bytes`.
-    pub queued_response_bytes_max: usize,
     /// The settings of authentication and authorization.
     pub security: SecuritySettings,
 }
@@ -300,24 +290,18 @@ pub struct MqttSettings {
     pub client_id_header: bool,
     /// `mqtt.will.skip.superseded`.
     pub skips_superseded_wills: bool,
-    /// `mqtt.max.filter.levels`.
-    pub filter_levels_max: usize,
-    /// `mqtt.max.queued.bytes`.
+    /// `mqtt.max.queued.bytes`; `usize::MAX` if it is not set.
     pub queued_bytes_max: usize,
-    /// `mqtt.max.shared.groups`.
-    pub shared_groups_max: usize,
     /// `mqtt.max.shared.member.bytes`.
     pub shared_member_bytes_max: usize,
     /// `mqtt.max.packet.bytes`.
     pub packet_bytes_max: usize,
     /// `mqtt.max.topic.bytes`.
     pub topic_bytes_max: usize,
-    /// `mqtt.max.inflight.messages`.
-    pub in_flight_max: u16,
+    /// `mqtt.max.inflight.messages`, if it is set.
+    pub in_flight_max: Option<u16>,
     /// `mqtt.max.sessions`.
     pub sessions_max: usize,
-    /// `mqtt.max.session.bytes`.
-    pub session_bytes_max: usize,
     /// `mqtt.max.subscriptions`.
     pub subscriptions_max: usize,
     /// `mqtt.max.outbound.topic.aliases`.
@@ -461,8 +445,6 @@ impl Layers<'_> {
                 _ => Durability::Fsync,
             },
             fetch_bytes_max: count("fetch.max.bytes"),
-            group_coordinator_bytes_max: count("group.coordinator.max.bytes"),
-            group_offsets_bytes_max: count("group.coordinator.offsets.max.bytes"),
             group_initial_rebalance_delay_ms: count("group.initial.rebalance.delay.ms"),
             group_session_timeout_ms_max: count("group.max.session.timeout.ms"),
             group_session_timeout_ms_min: count("group.min.session.timeout.ms"),
@@ -471,15 +453,13 @@ impl Layers<'_> {
             mqtt: MqttSettings {
                 skips_superseded_wills: flag("mqtt.will.skip.superseded"),
                 client_id_header: flag("mqtt.client.id.header"),
-                filter_levels_max: count("mqtt.max.filter.levels") as usize,
-                queued_bytes_max: count("mqtt.max.queued.bytes") as usize,
+                queued_bytes_max: optional("mqtt.max.queued.bytes")
+                    .map_or(usize::MAX, |bytes| bytes as usize),
                 shared_member_bytes_max: count("mqtt.max.shared.member.bytes") as usize,
-                shared_groups_max: count("mqtt.max.shared.groups") as usize,
                 packet_bytes_max: count("mqtt.max.packet.bytes") as usize,
                 topic_bytes_max: count("mqtt.max.topic.bytes") as usize,
-                in_flight_max: count("mqtt.max.inflight.messages") as u16,
+                in_flight_max: optional("mqtt.max.inflight.messages").map(|count| count as u16),
                 sessions_max: count("mqtt.max.sessions") as usize,
-                session_bytes_max: count("mqtt.max.session.bytes") as usize,
                 subscriptions_max: count("mqtt.max.subscriptions") as usize,
                 outbound_aliases_max: count("mqtt.max.outbound.topic.aliases") as u16,
                 expiry_s_max: match count("mqtt.max.session.expiry.seconds") {
@@ -553,7 +533,6 @@ impl Layers<'_> {
             transactions: TransactionSettings {
                 timeout_ms_max: narrow(self.number("transaction.max.timeout.ms")),
                 id_expiration_ms: count("transactional.id.expiration.ms"),
-                bytes_max: count("transaction.coordinator.max.bytes"),
                 topic: InternalTopicSettings {
                     partitions: narrow(self.number("transaction.state.log.num.partitions")),
                     replication: narrow(self.number("transaction.state.log.replication.factor")),
@@ -573,12 +552,12 @@ impl Layers<'_> {
             slow_disk_timeout_ms: count("broker.slow.disk.timeout.ms"),
             producer_id_expiration_ms: count("producer.id.expiration.ms"),
             producer_eviction_idle_ms_min: count("producer.eviction.min.idle.ms"),
-            producer_entries_max: count("producer.state.max.entries"),
             request_bytes_max: count("socket.request.max.bytes"),
-            queued_request_bytes_max: self.size("queued.max.request.bytes") as usize,
+            queued_request_bytes_max: match self.number("queued.max.request.bytes") {
+                ..=0 => usize::MAX,
+                bytes => bytes as usize,
+            },
             memory: self.memory_settings(),
-            memory_parts: self.memory_parts(),
-            queued_response_bytes_max: count("queued.max.response.bytes") as usize,
             security: self.security_settings(),
         }
     }

@@ -376,6 +376,7 @@ impl MetadataState {
         };
         for ConfigChange { key, value } in changes {
             match value {
+                Some(_) if crate::settings::is_replaced_by_memory_limit(key) => None,
                 Some(value) => configs.insert(key.clone(), value.clone()),
                 None => configs.remove(key),
             };

@@ -47,6 +47,15 @@ impl Default for GroupConfigs {
 }
 
 impl GroupConfigs {
+    pub(super) fn overrides(&self, group: &str) -> Option<&Configs> {
+        self.groups.get(group).map(|(configs, _)| configs)
+    }
+
+    pub(super) fn with_creators(&self) -> impl Iterator<Item = (&str, &Configs, &Principal)> {
+        let groups = self.groups.iter();
+        groups.map(|(group, (configs, creator))| (&**group, configs, creator))
+    }
+
     pub(super) fn configure(
         &mut self,
         group: &Arc<str>,

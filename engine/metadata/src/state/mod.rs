@@ -13,6 +13,7 @@ mod error;
 mod group_configs;
 mod leaderless;
 mod level;
+mod memory;
 mod missing_directory;
 mod names;
 mod partition_usage;
@@ -64,6 +65,7 @@ pub use error::{
 };
 pub use leaderless::LeaderlessPartitions;
 pub use level::FinalizeError;
+pub(crate) use memory::MetadataGrowth;
 pub use names::{TOPIC_NAME_BYTES_MAX, check_topic_name};
 pub use reassign::ReassignError;
 pub use record::{BrokerState, ConfigChange, MetadataRecord, PartitionState, Topic};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use highwater_broker::Broker;
-use highwater_metadata::settings::MemoryUse;
+use highwater_types::MemoryClass;
 
 use super::facts::{Brokers, id_list};
 use super::{Report, Status};
@@ -21,13 +21,13 @@ const REASONS: [(&str, LimitsOf, &str, &str); 2] = [
         "limit_reached",
         |health| &health.reached_limits,
         "Clients were rejected or delayed in the last minute",
-        "The log names the user. If that load is expected, raise the limit; sizes follow from memory.limit unless they are set.",
+        "The log names the user. If that load is expected, raise the limit.",
     ),
     (
         "state_above_limit",
         |health| &health.exceeded_limits,
         "Stored state exceeds its limit",
-        "All of it is loaded, but new entries may be rejected. Raise that setting or memory.limit, or delete unused state.",
+        "All of it is loaded, but new entries may be rejected. Raise memory.limit, or delete unused state.",
     ),
 ];
 
@@ -44,11 +44,17 @@ pub(super) fn reached(broker: &Broker) -> Vec<String> {
 
 /// [`BrokerHealth::exceeded_limits`].
 pub(super) fn exceeded(broker: &Broker) -> Vec<String> {
-    let settings = broker.settings();
-    let parts = settings.memory_parts.iter();
-    let state = parts.filter(|it| it.kind == MemoryUse::State);
-    let above = state.filter(|it| crate::metrics::used_bytes(broker, it) > Some(it.bytes));
-    above.map(|it| it.setting.to_string()).collect()
+    let memory = broker.limit_monitor().memory();
+    let (used, limit) = (memory.class_used(MemoryClass::State), memory.state_limit());
+    let largest = memory.largest_state().description();
+    let text = || {
+        format!(
+            "{} MiB where memory.limit allows {} MiB, mostly \"{largest}\"",
+            used >> 20,
+            limit >> 20
+        )
+    };
+    Vec::from_iter((used > limit).then(text))
 }
 
 pub(super) fn assess(brokers: &Brokers, report: &mut Report) {

@@ -201,6 +201,13 @@ impl Monitor {
                 responses.insert(id, response);
             }
         }
+        let rooms = responses
+            .values()
+            .map(|response| response.health.replicated_room_bytes as usize);
+        self.broker
+            .limit_monitor()
+            .memory()
+            .set_peer_room(rooms.min());
     }
 
     /// Sends `request` to `brokers`, and returns the responses that arrive in time.
@@ -321,6 +328,7 @@ impl Monitor {
             tls_problems: self.tls_probe.get().map(tls::codes).unwrap_or_default(),
             reached_limits: limits::reached(&self.broker),
             exceeded_limits: limits::exceeded(&self.broker),
+            replicated_room_bytes: self.broker.limit_monitor().memory().replicated_room() as u64,
             failing_store_activities: store_problems
                 .iter()
                 .map(|(it, _)| it.name().to_owned())

@@ -65,10 +65,10 @@ metrics! {
         "Resident memory that the kernel cannot reclaim: without mapped files.";
     MemoryLimit: Gauge "memory_limit_bytes" []
         "`memory.limit`.";
-    MemoryPartLimit: Gauge "memory_part_limit_bytes" [setting]
-        "The size of each pool, cache and table, by the setting that overrides it.";
-    MemoryPartUsed: Gauge "memory_part_used_bytes" [setting]
-        "How much of that size is in use or reserved.";
+    MemoryStateLimit: Gauge "memory_state_limit_bytes" []
+        "The memory for client state. Once it is used, the user who holds the most cannot add any.";
+    MemoryUsed: Gauge "memory_used_bytes" [class kind]
+        "The memory that is held for clients. The classes are `state`, `buffers` and `caches`.";
     ProcessFds: Gauge "process_open_fds" []
         "Open file descriptors.";
     ProcessFdsMax: Gauge "process_max_fds" []

@@ -1,38 +1,30 @@
-//! `memory.limit`, its parts, and how much of each is in use.
+//! `memory.limit`, and what uses it.
 
 use highwater_broker::Broker;
-use highwater_metadata::settings::MemoryPart;
+use highwater_types::MemoryKind;
 
 use super::{Metric as M, Scrape};
-use crate::peer::{MemoryPartReport, MemoryReport};
-
-/// `None` if the part is not measured, or has not been used yet.
-pub(crate) fn used_bytes(broker: &Broker, part: &MemoryPart) -> Option<u64> {
-    let monitor = broker.limit_monitor();
-    monitor
-        .has_gauge(part.setting)
-        .then(|| monitor.used(part.setting) as u64 * part.unit)
-}
+use crate::peer::{MemoryKindReport, MemoryReport};
 
 pub(crate) fn memory_report(broker: &Broker) -> MemoryReport {
-    let settings = broker.settings();
-    let parts = settings.memory_parts.iter().map(|part| MemoryPartReport {
-        setting: part.setting.to_owned(),
-        limit_bytes: part.bytes,
-        used_bytes: used_bytes(broker, part),
+    let memory = broker.limit_monitor().memory();
+    let kinds = MemoryKind::ALL.iter().map(|kind| MemoryKindReport {
+        name: kind.name().to_owned(),
+        class: kind.class().name().to_owned(),
+        description: kind.description().to_owned(),
+        used_bytes: memory.used(*kind) as u64,
     });
     MemoryReport {
-        limit_bytes: settings.memory.limit as u64,
-        parts: parts.collect(),
+        limit_bytes: memory.budget().limit as u64,
+        state_limit_bytes: memory.state_limit() as u64,
+        kinds: kinds.collect(),
     }
 }
 
 pub(super) fn add(scrape: &mut Scrape, report: &MemoryReport) {
     scrape.count(M::MemoryLimit, &[], report.limit_bytes);
-    for part in &report.parts {
-        scrape.count(M::MemoryPartLimit, &[&part.setting], part.limit_bytes);
-        if let Some(bytes) = part.used_bytes {
-            scrape.count(M::MemoryPartUsed, &[&part.setting], bytes);
-        }
+    scrape.count(M::MemoryStateLimit, &[], report.state_limit_bytes);
+    for kind in &report.kinds {
+        scrape.count(M::MemoryUsed, &[&kind.class, &kind.name], kind.used_bytes);
     }
 }

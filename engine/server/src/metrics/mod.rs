@@ -18,7 +18,7 @@ use std::pin::Pin;
 
 pub use catalog::{FAMILIES, Family, Kind, Metric};
 pub use highwater_runtime::metrics::{BUCKET_BOUNDS_US, Distribution};
-pub(crate) use memory::{memory_report, used_bytes};
+pub(crate) use memory::memory_report;
 pub use scrape::{Scrape, Series, Value};
 pub(crate) use topics::TopicAppends;
 pub use traffic::{ProtocolTraffic, Traffic};

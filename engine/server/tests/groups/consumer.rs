@@ -121,27 +121,3 @@ fn the_migration_policy_decides_whether_a_classic_group_is_upgraded() {
         }
     });
 }
-
-#[test]
-fn the_memory_limit_of_a_coordinator_can_be_raised_without_a_restart() {
-    const GROUP_MAX_SIZE_REACHED: i16 = 81;
-    let world = TestRuntime::with_sync_time(1, SYNC);
-    world.block_on(async {
-        let (_broker, _, address) = start(&world).await;
-        let mut client = KafkaClient::connect(&world, &address).await;
-        client.auto_create("t").await;
-        for (bytes, code) in [("1024", GROUP_MAX_SIZE_REACHED), ("1000000", 0)] {
-            configure(
-                &mut client,
-                CLUSTER,
-                "group.coordinator.max.bytes",
-                Some(bytes),
-            )
-            .await;
-            assert_eq!(
-                client.heartbeat(&joining("a", &["t"])).await.error_code,
-                code
-            );
-        }
-    });
-}

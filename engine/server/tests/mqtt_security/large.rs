@@ -28,12 +28,16 @@ fn twenty_thousand_filters_of_seven_levels_are_granted_and_resumed() {
             assert_eq!(client.rest().await, names);
             client.disconnect().await;
         }
-        let monitor = world.servers[0].broker().limit_monitor();
-        assert_eq!(monitor.used("mqtt.max.filter.levels"), 0);
+        let memory = world.servers[0].broker().limit_monitor().memory();
+        world.pass(1).await;
+        assert_eq!(
+            memory.used(highwater_types::MemoryKind::MqttSubscriptions),
+            0
+        );
         world.publish(&names, 1, false).await;
         let mut client = world.connect(1, stored("admin", "c")).await;
         assert_eq!(client.rest().await, names);
-        assert_eq!(monitor.used("mqtt.max.filter.levels"), 140_000 - 64);
+        assert!(memory.used(highwater_types::MemoryKind::MqttSubscriptions) > 120_000 * 300);
     });
 }
 

@@ -3,10 +3,13 @@
 use bytes::BytesMut;
 use highwater_metadata::acl::Operation;
 use highwater_protocol_mqtt::{Packet, Properties, Property, Publish, Version};
+use highwater_runtime::{Charge, Table};
+use highwater_types::{MemoryKind, Principal};
 
 use super::client::{MqttClient, clean, encoded, message, stored, with_will};
 use super::{SASL_PORT, World, on, with_settings};
 
+const SMALL: &[(&str, &str)] = &[("testing.memory.state.bytes", "4000000")];
 const ACCEPTED: &str = "PUBACK 1 00";
 const REJECTED: &str = "PUBACK 1 97";
 
@@ -22,12 +25,20 @@ impl World {
         )
     }
 
-    fn assert_limits_bob(&self, resource: &str) {
-        let (log, line) = (
-            self.log(),
-            format!("User:bob has reached its share of {resource}"),
-        );
-        assert!(log.contains(&line), "{log}");
+    /// Charges other state to `user`, so that the first broker has `room` bytes left.
+    pub(super) async fn fill_state(&self, user: &str, room: usize) -> Charge {
+        self.pass(2).await;
+        let memory = self.servers[0].broker().limit_monitor().memory();
+        let table = Table::unmonitored(MemoryKind::GroupOffsets, memory);
+        table.charge(&Principal::user(user), memory.state_room() - room)
+    }
+
+    pub(super) fn assert_limits_bob(&self, resource: &str) {
+        let log = self.log();
+        let is_report = |line: &str| {
+            line.contains("User:bob has reached its share of") && line.contains(resource)
+        };
+        assert!(log.lines().any(is_report), "{log}");
     }
 }
 
@@ -77,38 +88,40 @@ fn the_largest_holder_of_retained_messages_can_only_replace_and_clear_them() {
 }
 
 #[test]
-fn filter_levels_are_shared_and_released_with_their_connection() {
-    with_settings(1, &[("mqtt.max.filter.levels", "1024")], async |world| {
+fn subscriptions_are_shared_and_released_with_their_connection() {
+    with_settings(1, SMALL, async |world| {
         let ((mut alice, mut bob), mut more) = (world.both_users().await, Vec::new());
-        let deep = [&*"/".repeat(127)];
-        for _ in 0..16 {
+        let _held = world.fill_state("bob", 470_000).await;
+        let deep = |first: usize| format!("{first}{}", "/".repeat(127));
+        for first in 0..8 {
             let mut client = world.connect(1, clean("bob", "")).await;
-            assert_eq!(client.subscribe(&deep, 1).await, "SUBACK [01]");
+            assert_eq!(client.subscribe(&[&deep(first)], 1).await, "SUBACK [01]");
             more.push(client);
         }
-        assert_eq!(bob.subscribe(&deep, 1).await, "SUBACK [97]");
-        assert_eq!(alice.subscribe(&deep, 1).await, "SUBACK [01]");
-        world.assert_limits_bob("mqtt_filter_levels");
-        more.truncate(14);
+        assert_eq!(bob.subscribe(&[&deep(8)], 1).await, "SUBACK [97]");
+        assert_eq!(alice.subscribe(&[&deep(9)], 1).await, "SUBACK [01]");
+        world.assert_limits_bob("mqtt_subscription_bytes");
+        more.truncate(5);
         world.pass(1).await;
-        assert_eq!(bob.subscribe(&deep, 1).await, "SUBACK [01]");
+        assert_eq!(bob.subscribe(&[&deep(8)], 1).await, "SUBACK [01]");
     });
 }
 
 #[test]
 fn active_groups_are_shared() {
-    with_settings(1, &[("mqtt.max.shared.groups", "2")], async |world| {
+    with_settings(1, SMALL, async |world| {
         let (mut alice, mut bob) = world.both_users().await;
+        let _held = world.fill_state("bob", 27_000).await;
         let groups = ["$share/a/t", "$share/b/t", "$share/c/t"];
         assert_eq!(bob.subscribe(&groups, 1).await, "SUBACK [01, 01, 97]");
         assert_eq!(alice.subscribe(&groups, 1).await, "SUBACK [01, 01, 01]");
-        world.assert_limits_bob("mqtt_shared_groups");
+        world.assert_limits_bob("mqtt_shared_group_bytes");
     });
 }
 
 #[test]
 fn groups_that_outlive_their_sessions_are_charged_until_the_sweep_deletes_them() {
-    with_settings(1, &[("mqtt.max.shared.groups", "2")], async |world| {
+    with_settings(1, SMALL, async |world| {
         let (mut alice, mut bob) = world.both_users().await;
         for group in 0..2 {
             let mut member = world.connect(1, stored("bob", "member")).await;
@@ -118,9 +131,10 @@ fn groups_that_outlive_their_sessions_are_charged_until_the_sweep_deletes_them()
             world.pass(7).await;
             world.connect(1, clean("bob", "member")).await;
         }
+        let _held = world.fill_state("bob", 0).await;
         assert_eq!(bob.subscribe(&["$share/b/t"], 1).await, "SUBACK [97]");
         assert_eq!(alice.subscribe(&["$share/a/t"], 1).await, "SUBACK [01]");
-        world.assert_limits_bob("mqtt_shared_groups");
+        world.assert_limits_bob("mqtt_shared_group_bytes");
         world.pass(360).await;
         assert_eq!(bob.subscribe(&["$share/b/t"], 1).await, "SUBACK [01]");
     });
@@ -175,16 +189,20 @@ fn a_user_with_expensive_filters_lags_and_loses_nothing() {
 
 #[test]
 fn the_names_of_retained_messages_are_limited_by_memory() {
-    let setting = "memory.mqtt.retained.bytes";
-    with_settings(1, &[(setting, "65536")], async |world| {
+    with_settings(1, SMALL, async |world| {
         let (alice, bob) = &mut world.both_users().await;
+        let _held = world.fill_state("bob", 70_000).await;
         let name = |number: usize| format!("{number:04000}");
         for number in 0..8 {
             assert_eq!(retain(bob, &name(number), 1).await, ACCEPTED);
         }
         world.pass(2).await;
         assert_eq!(
-            world.servers[0].broker().limit_monitor().used(setting),
+            world.servers[0]
+                .broker()
+                .limit_monitor()
+                .memory()
+                .used(MemoryKind::MqttRetained),
             8 * 8_160
         );
         assert_eq!(retain(bob, &name(8), 1).await, REJECTED);
@@ -195,9 +213,10 @@ fn the_names_of_retained_messages_are_limited_by_memory() {
 }
 
 #[test]
-fn the_long_names_of_topic_aliases_count_as_filter_levels() {
-    with_settings(1, &[("mqtt.max.filter.levels", "1024")], async |world| {
-        let (_, mut bob) = world.both_users().await;
+fn the_long_names_of_topic_aliases_count_as_state() {
+    with_settings(1, SMALL, async |world| {
+        let (_alice, mut bob) = world.both_users().await;
+        let _held = world.fill_state("bob", 330_000).await;
         let name = "t".repeat(60_000);
         for alias in 1..=6 {
             let alias = encoded(&[Property::TopicAlias(alias)]);

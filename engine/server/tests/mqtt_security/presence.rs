@@ -129,11 +129,15 @@ fn the_list_of_online_clients_obeys_the_filter_and_the_acls() {
 
 #[test]
 fn a_client_that_finds_the_queue_of_presence_events_full_gets_its_record_later() {
-    let settings = [("mqtt.max.session.bytes", "40000")];
+    let settings = [("testing.memory.kind.bytes", "65536")];
     with_settings(1, &settings, async |world| {
         let mut clients = Vec::new();
         for number in 0..60 {
-            clients.push(world.connect(1, clean("admin", &number.to_string())).await);
+            clients.push(
+                world
+                    .connect(1, clean("admin", &format!("{number:02000}")))
+                    .await,
+            );
         }
         set_presence(world, "true").await;
         assert!(cluster_sum(&world.servers, Metric::MqttPresenceSkipped, &[]).await > 0);

@@ -134,39 +134,39 @@ fn an_acl_restricts_client_ids_except_assigned_ones() {
 
 #[test]
 fn a_subscription_beyond_the_share_closes_the_connection_and_keeps_the_session() {
-    with_settings(1, &[("mqtt.max.session.bytes", "40000")], async |world| {
-        world.allow("*", All, "#").await;
-        let mut observer = world.observer().await;
-        let mut bob = world
-            .connect(1, with_will(stored("bob", "b"), "will"))
-            .await;
-        let (mut response, mut accepted) = (bob.subscribe(&["a"], 1).await, 0);
-        while response == "SUBACK [01]" && accepted < 40 {
-            accepted += 1;
-            response = bob.subscribe(&[&format!("{accepted:01000}")], 1).await;
-        }
-        assert_eq!(response, "DISCONNECT 97");
-        // A filter counts twice until its read of retained messages is saved as complete.
-        assert!((13..30).contains(&accepted), "{accepted} filters");
-        assert_eq!(observer.rest().await, ["will"]);
-        assert!(
-            world
-                .log()
-                .contains("User:bob has reached its share of mqtt_session_bytes")
-        );
+    with_settings(
+        1,
+        &[("testing.memory.state.bytes", "1000000")],
+        async |world| {
+            world.allow("*", All, "#").await;
+            let mut observer = world.observer().await;
+            let mut bob = world
+                .connect(1, with_will(stored("bob", "b"), "will"))
+                .await;
+            let (mut response, mut accepted) = (bob.subscribe(&["a"], 1).await, 0);
+            let _held = world.fill_state("bob", 12_000).await;
+            while response == "SUBACK [01]" && accepted < 40 {
+                accepted += 1;
+                response = bob.subscribe(&[&format!("{accepted:01000}")], 1).await;
+            }
+            assert_eq!(response, "DISCONNECT 97");
+            assert!((2..8).contains(&accepted), "{accepted} filters");
+            assert_eq!(observer.rest().await, ["will"]);
+            world.assert_limits_bob("mqtt_session_bytes");
 
-        let mut alice = world.connect(1, stored("alice", "a")).await;
-        assert_eq!(
-            alice.subscribe(&[&"y".repeat(3_000)], 1).await,
-            "SUBACK [01]"
-        );
-        world.publish(&["a"], 1, false).await;
-        let mut bob = world
-            .connect(1, with_will(stored("bob", "b"), "will"))
-            .await;
-        assert_eq!(bob.rest().await, ["a"]);
-        assert_eq!(world.session("b").await.subscriptions.len(), accepted);
-    });
+            let mut alice = world.connect(1, stored("alice", "a")).await;
+            assert_eq!(
+                alice.subscribe(&[&"y".repeat(3_000)], 1).await,
+                "SUBACK [01]"
+            );
+            world.publish(&["a"], 1, false).await;
+            let mut bob = world
+                .connect(1, with_will(stored("bob", "b"), "will"))
+                .await;
+            assert_eq!(bob.rest().await, ["a"]);
+            assert_eq!(world.session("b").await.subscriptions.len(), accepted);
+        },
+    );
 }
 
 #[test]

@@ -106,23 +106,20 @@ fn a_member_that_loses_the_group_or_the_filter_leaves() {
 }
 
 #[test]
-fn a_broker_with_many_shared_subscriptions_allows_a_session_only_a_few() {
-    super::with_settings(1, &[("mqtt.max.filter.levels", "1024")], async |world| {
-        let filters: Vec<_> = (0..32).map(|it| format!("$share/g/{it}")).collect();
-        let filters: Vec<_> = filters.iter().map(String::as_str).collect();
-        let mut clients = Vec::new();
-        for (number, count) in [32, 28, 4, 3].into_iter().enumerate() {
-            let id = &number.to_string();
-            let mut client = world.connect(1, clean("admin", id)).await;
-            let response = client.subscribe(&filters, 1).await;
-            assert_eq!(
-                response.matches("97").count(),
-                filters.len() - count,
-                "{id}"
-            );
-            clients.push(client);
-        }
-    });
+fn a_broker_without_room_for_state_allows_a_session_only_a_few_shared_subscriptions() {
+    super::with_settings(
+        1,
+        &[("testing.memory.state.bytes", "4000000")],
+        async |world| {
+            let filters: Vec<_> = (0..32).map(|it| format!("$share/g/{it}")).collect();
+            let filters: Vec<_> = filters.iter().map(String::as_str).collect();
+            let mut first = world.connect(1, clean("admin", "first")).await;
+            assert_eq!(first.subscribe(&filters, 1).await.matches("01").count(), 32);
+            let _held = world.fill_state("admin", 0).await;
+            let mut second = world.connect(1, clean("admin", "second")).await;
+            assert_eq!(second.subscribe(&filters, 1).await.matches("01").count(), 3);
+        },
+    );
 }
 
 #[test]

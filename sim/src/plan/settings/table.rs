@@ -108,14 +108,12 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
         "delete.topic.enable group.consumer.max.heartbeat.interval.ms
          group.consumer.max.session.timeout.ms group.consumer.max.size
          group.consumer.migration.policy group.consumer.min.heartbeat.interval.ms
-         group.consumer.min.session.timeout.ms group.coordinator.max.bytes
-         group.coordinator.offsets.max.bytes producer.state.max.entries
-         transaction.coordinator.max.bytes producer.eviction.min.idle.ms
+         group.consumer.min.session.timeout.ms producer.eviction.min.idle.ms
          group.coordinator.rebalance.protocols group.max.session.timeout.ms group.max.size
          group.min.session.timeout.ms inflated.batch.bytes.max log.message.timestamp.before.max.ms
          max.connections max.connections.per.ip max.connections.per.ip.overrides message.max.bytes
-         mqtt.max.filter.levels mqtt.max.packet.bytes mqtt.max.session.bytes
-         mqtt.max.sessions mqtt.max.shared.groups mqtt.max.shared.member.bytes
+         mqtt.max.packet.bytes
+         mqtt.max.sessions mqtt.max.shared.member.bytes
          mqtt.max.subscriptions mqtt.max.topic.bytes mqtt.receive.maximum offset.metadata.max.bytes
          sasl.enabled.mechanisms sasl.server.max.receive.size socket.request.max.bytes
          mqtt.max.retained.bytes
@@ -157,17 +155,9 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
         Not("simulated clients accept no topic aliases, and draw their own session expiry"),
     ),
     ("memory.limit", Planned),
+    ("queued.max.request.bytes", Small("262144")),
     (
-        "memory.block.cache.bytes memory.buffer.cache.bytes memory.compressed.cache.bytes
-         memory.fetch.sessions.bytes memory.journal.bytes memory.key.index.cache.bytes
-         memory.mqtt.cache.bytes memory.mqtt.publish.bytes memory.read.cache.bytes",
-        Small("65536"),
-    ),
-    ("queued.max.request.bytes queued.max.response.bytes", Small("262144")),
-    (
-        "memory.audit.bytes memory.forwarded.bytes memory.http.bytes memory.logins.bytes
-         memory.share.groups.bytes memory.tail.cache.bytes memory.tiered.cache.bytes num.threads
-         memory.mqtt.retained.bytes producer.retry.max.entries socket.request.max.elements",
+        "num.threads",
         Not("it follows from memory.limit, which is drawn"),
     ),
     (

@@ -83,9 +83,8 @@ impl Attack {
     pub fn limit(self) -> (&'static str, usize) {
         match self {
             Self::Requests => ("queued.max.request.bytes", 512 << 10),
-            Self::Responses => ("queued.max.response.bytes", 256 << 10),
-            Self::Members => ("group.coordinator.max.bytes", 4 << 20),
-            Self::Offsets => ("group.coordinator.offsets.max.bytes", 1 << 20),
+            Self::Responses => ("testing.memory.kind.bytes", 64 << 10),
+            Self::Members | Self::Offsets => ("testing.memory.state.bytes", 4 << 20),
             Self::Sessions => ("mqtt.max.sessions", 256),
         }
     }

@@ -238,7 +238,7 @@ def with_full_window(world):
     return client
 
 
-@case("hostile", settings=("mqtt.max.filter.levels=100000",))
+@case("hostile", settings=(f"testing.memory.state.bytes={40 * MIB}",))
 def filters_and_wills_cannot_take_unbounded_memory(world):
     with unharmed(world, 700):
         deep = [world.connect(node=1).subscribe(f"{number}" + "/" * 60_000)[0] for number in range(40)]

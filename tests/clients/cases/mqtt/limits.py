@@ -68,11 +68,12 @@ def a_publish_beyond_the_receive_maximum_gets_0x93(world):
     reader.expect(sent[:4])
 
 
-@case("limits", nodes=(1,), settings=("mqtt.max.filter.levels=1024", "mqtt.max.shared.groups=2"))
-def filter_levels_and_shared_groups_beyond_their_limits_get_0x97(world):
-    equal(world.connect().subscribe("/" * 1079, "a"), [1, 0x97], "SUBACK")
-    codes = [world.connect().subscribe(f"$share/{number}/t")[0] for number in range(3)]
-    equal(codes, [1] * 2 + [0x97], "SUBACK for each group")
+@case("limits", nodes=(1,), settings=("testing.memory.state.bytes=1000000",), alone=True)
+def filters_and_shared_groups_beyond_the_memory_get_0x97(world):
+    equal(world.connect().subscribe("/" * 1_000, "/" * 3_000), [1, 0x97], "SUBACK")
+    client = world.connect()
+    codes = [client.subscribe(f"$share/{number}/t")[0] for number in range(100)]
+    equal((codes[0], codes[-1]), (1, 0x97), "SUBACK for the first and the last group")
 
 
 @case("limits", nodes=(1,), settings=("connection.authentication.timeout.ms=500",), alone=True)

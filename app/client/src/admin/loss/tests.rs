@@ -27,7 +27,7 @@ const HARMLESS: &str = "
     group.consumer.max.heartbeat.interval.ms group.consumer.max.session.timeout.ms
     group.consumer.max.size group.consumer.migration.policy
     group.consumer.min.heartbeat.interval.ms group.consumer.min.session.timeout.ms
-    group.coordinator.max.bytes group.coordinator.offsets.max.bytes
+   
     group.coordinator.rebalance.protocols group.initial.rebalance.delay.ms
     group.max.session.timeout.ms group.max.size group.min.session.timeout.ms index.interval.bytes
     inflated.batch.bytes.max journal.bytes leader.imbalance.check.interval.seconds
@@ -42,14 +42,14 @@ const HARMLESS: &str = "
     mqtt.max.keep.alive.seconds mqtt.max.retained.bytes mqtt.num.partitions mqtt.presence.enable
     mqtt.sessions.topic.replication.factor mqtt.sys.interval.ms num.partitions
     offset.metadata.max.bytes offsets.topic.replication.factor peer.compression
-    producer.id.expiration.ms producer.state.max.entries remote.log.copy.disable
+    producer.id.expiration.ms remote.log.copy.disable
     remote.log.delete.on.disable remote.storage.delete.delay.ms remote.storage.s3.access.key.id
     remote.storage.s3.region remote.storage.s3.secret.access.key replica.lag.time.max.ms
     segment.bytes segment.compression segment.compression.delay.ms segment.ms
     share.assignment.interval.ms share.auto.offset.reset share.delivery.count.limit
     share.heartbeat.interval.ms share.isolation.level share.partition.max.record.locks
     share.record.lock.duration.ms share.renew.acknowledge.enable share.session.timeout.ms
-    socket.request.max.bytes transaction.coordinator.max.bytes transaction.max.timeout.ms
+    socket.request.max.bytes transaction.max.timeout.ms
     transaction.state.log.replication.factor transactional.id.expiration.ms";
 
 #[test]

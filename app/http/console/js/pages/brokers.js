@@ -21,7 +21,7 @@ const STATES = {
   unreachable: ["Unreachable", "bad"],
 };
 const DISK_WARNING_FRACTION = 0.9;
-const MEMORY_PARTS_SHOWN = 5;
+const MEMORY_KINDS_SHOWN = 5;
 
 export function brokersPage() {
   const cluster = clusterQuery();
@@ -115,10 +115,10 @@ function traffic(report, rates) {
   );
 }
 
-function memory({ limit_bytes: limit, parts }) {
-  const largest = parts.filter((it) => it.used_bytes).sort((a, b) => b.used_bytes - a.used_bytes);
+function memory({ limit_bytes: limit, kinds }) {
+  const largest = kinds.filter((it) => it.used_bytes).sort((a, b) => b.used_bytes - a.used_bytes);
   const used = largest.reduce((sum, it) => sum + it.used_bytes, 0);
-  const row = (it) => [it.setting, figure(`${bytes(it.used_bytes)} of ${bytes(it.limit_bytes)}`)];
+  const row = (it) => [it.description, figure(bytes(it.used_bytes))];
   return [
     h(
       "header",
@@ -126,7 +126,7 @@ function memory({ limit_bytes: limit, parts }) {
       h("span.actions.muted", `${bytes(used)} of ${bytes(limit)} held for clients`),
     ),
     meter(used / limit),
-    properties(largest.slice(0, MEMORY_PARTS_SHOWN).map(row)),
+    properties(largest.slice(0, MEMORY_KINDS_SHOWN).map(row)),
   ];
 }
 

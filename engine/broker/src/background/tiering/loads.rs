@@ -10,7 +10,7 @@ use bytes::Bytes;
 use highwater_remote::{ChunkTable, ClusterStore, Manifest, ObjectId};
 use highwater_runtime::task::{LocalBoxFuture, Semaphore, oneshot};
 use highwater_runtime::{Lock, LruCache, ObjectError, Runtime};
-use highwater_types::Principal;
+use highwater_types::{MemoryKind, Principal};
 
 use crate::background::remote::{Activity, RemoteError, RemoteStore, StoreRole};
 use crate::base::context::BrokerContext;
@@ -81,10 +81,9 @@ struct Running {
 impl Loads {
     pub(super) fn new(ctx: &BrokerContext, store: &Arc<RemoteStore>) -> Arc<Self> {
         // For manifests and tables, for downloaded sections, and for unpacked blocks.
-        let sizes = [2, 6, 3].map(|it| ctx.settings().memory.tiered_cache_bytes / 11 * it);
-        let cache = |bytes| {
-            LruCache::new(bytes).with_gauge(ctx.limit_monitor.gauge("memory.tiered.cache.bytes"))
-        };
+        let memory = ctx.limit_monitor.memory();
+        let sizes = [2, 6, 3].map(|it| memory.budget().size_max(MemoryKind::TieredCache) / 11 * it);
+        let cache = |bytes| LruCache::new(bytes).with_gauge(memory.gauge(MemoryKind::TieredCache));
         Arc::new(Self {
             runtime: ctx.runtime.clone(),
             store: Arc::clone(store),

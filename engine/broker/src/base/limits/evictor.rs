@@ -1,13 +1,12 @@
-//! Chooses the idle transactional ids or producer state entries that make room in a full table.
+//! Chooses the idle transactional ids or producer state entries that make room when state is full.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::time::Duration;
 
-use highwater_runtime::{Lock, Runtime};
-use highwater_types::{FairUsage, Principal};
+use highwater_runtime::{Lock, MemoryAccount, Runtime};
+use highwater_types::{FairUsage, MemoryClass, Principal};
 
-/// A pass visits the whole table, so it frees one of this many parts at once.
+/// A pass visits the whole table, so it frees one of this many parts of the limit on state at once.
 const PARTS: usize = 32;
 /// The pause after a pass, for each entry that it has visited without a result. It limits the time
 /// that a flood of rejected requests can take.
@@ -39,34 +38,48 @@ impl Evictor {
         }
     }
 
-    /// Returns the entries to evict so that `usage` falls below `limit`: at each step the oldest
-    /// one of the largest holder that has any. Each holder keeps an equal part of a quarter of the
-    /// limit, so that a flood does not cost a small user its idle producers.
+    /// Whether state is so close to its limit that `wanted` more bytes should start a pass.
+    #[must_use]
+    pub fn is_due(account: &MemoryAccount, wanted: usize) -> bool {
+        account.state_room() < wanted + account.state_limit() / (2 * PARTS)
+    }
+
+    /// Returns the entries to evict from one kind of state, which has `usage`: at each step the oldest
+    /// one of its largest holder, until that holder has no idle entry. The kind keeps one part of the
+    /// limit, so that a flood of other state costs nobody the idle entries of ordinary producers.
     #[must_use]
     pub fn select<K>(
+        account: &MemoryAccount,
         usage: &FairUsage,
-        limit: usize,
-        idle: BTreeMap<Principal, Vec<IdleEntry<K>>>,
+        mut idle: BTreeMap<Principal, Vec<IdleEntry<K>>>,
     ) -> Vec<K> {
-        let mut excess = usage.used().saturating_sub(limit - limit.div_ceil(PARTS));
-        let kept = limit / 4 / usage.holders().len().max(1);
-        let mut largest = BinaryHeap::new();
-        let mut queues = Vec::new();
-        for (owner, mut entries) in idle {
-            entries.sort_by_key(|it| Reverse(it.idle_ms));
-            largest.push((usage.held(&owner), queues.len()));
-            queues.push(entries.into_iter());
+        let (limit, state) = (
+            account.state_limit(),
+            account.class_used(MemoryClass::State),
+        );
+        let part = limit.div_ceil(PARTS);
+        let lacking = (state.saturating_sub(limit) + part).saturating_sub(account.state_room());
+        let mut excess = lacking.min(usage.used().saturating_sub(part));
+        for entries in idle.values_mut() {
+            entries.sort_by_key(|entry| entry.idle_ms);
         }
+        let mut holders = BinaryHeap::from_iter(usage.holders().map(|(owner, held)| {
+            // Of equal holders, one with idle entries comes first.
+            (held, idle.contains_key(owner), owner)
+        }));
         let mut selected = Vec::new();
         while excess > 0
-            && let Some((held, at)) = largest.pop()
-            && held > kept
+            && let Some((held, _, owner)) = holders.pop()
+            && let Some(entries) = idle.get_mut(owner)
+            && let Some(entry) = entries.pop()
         {
-            if let Some(entry) = queues[at].next() {
-                excess = excess.saturating_sub(entry.amount);
-                largest.push((held.saturating_sub(entry.amount), at));
-                selected.push(entry.key);
-            }
+            excess = excess.saturating_sub(entry.amount);
+            holders.push((
+                held.saturating_sub(entry.amount),
+                !entries.is_empty(),
+                owner,
+            ));
+            selected.push(entry.key);
         }
         selected
     }
@@ -74,16 +87,15 @@ impl Evictor {
 
 #[cfg(test)]
 mod tests {
-    use highwater_types::Resource;
+    use highwater_runtime::Table;
+    use highwater_types::{MemoryBudget, MemoryKind};
 
     use super::*;
 
     /// Takes each user with the number of its entries and of its idle ones. The limit is 32.
     fn selected(users: &[(&str, usize, u64)]) -> String {
-        let mut usage = FairUsage::new(Resource {
-            name: "",
-            limit: "",
-        });
+        let account = MemoryAccount::new(MemoryBudget::new(64));
+        let usage = Table::unmonitored(MemoryKind::Producers, &account);
         let mut idle = BTreeMap::new();
         for &(user, held, idle_count) in users {
             usage.add(&Principal::user(user), held);
@@ -94,16 +106,18 @@ mod tests {
             };
             idle.insert(Principal::user(user), (1..=idle_count).map(entry).collect());
         }
-        Evictor::select(&usage, 32, idle).join(" ")
+        usage
+            .with_usage(|usage| Evictor::select(&account, usage, idle))
+            .join(" ")
     }
 
     #[test]
     fn the_oldest_entries_of_the_largest_holder_are_evicted_first() {
-        assert_eq!(selected(&[("a", 20, 2), ("b", 14, 9)]), "a2 a1 b9");
+        assert_eq!(selected(&[("a", 18, 3), ("b", 17, 9)]), "a3 b9 a2 b8");
     }
 
     #[test]
-    fn a_flood_of_young_entries_leaves_a_small_holder_its_part() {
-        assert_eq!(selected(&[("a", 99, 0), ("b", 5, 5)]), "b5");
+    fn a_flood_of_young_entries_costs_a_smaller_holder_nothing() {
+        assert_eq!(selected(&[("a", 99, 0), ("b", 5, 5)]), "");
     }
 }

@@ -15,8 +15,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Waker;
 use std::time::Duration;
 
-use highwater_runtime::{Gauge, LimitMonitor, Lock, Runtime};
-use highwater_types::{FairUsage, Principal, Resource, plant};
+use highwater_runtime::{Gauge, LimitMonitor, Lock, MemoryAccount, Runtime};
+use highwater_types::{FairUsage, MemoryKind, Principal, Resource, plant};
 
 /// Ordinary clients release their memory within this time.
 const GRACE: Duration = Duration::from_secs(1);
@@ -24,49 +24,63 @@ const GRACE: Duration = Duration::from_secs(1);
 /// Of a limit that several pools share, each may use this fraction whatever the others hold.
 const OWN_FRACTION: usize = 16;
 
-/// What the pools under one setting have in common.
+/// What the pools of one kind of buffer have in common.
 #[derive(Clone, Debug)]
 pub(super) struct PoolConfig {
     pub(super) runtime: Runtime,
     pub(super) monitor: LimitMonitor,
-    pub(super) setting: &'static str,
-    pub(super) limit: usize,
-    /// The part of each reservation that is not counted: every connection may hold that much.
-    pub(super) uncounted: usize,
+    pub(super) kind: MemoryKind,
+    /// A setting that lowers the account's limit, with its value in bytes.
+    pub(super) cap: Option<(&'static str, usize)>,
+    /// A pool has this fraction of the limit.
+    pub(super) divisor: usize,
     /// A connection has stalled if it has made no progress for this long.
     pub(super) stalled_after: Duration,
-    /// The totals of the pools that share `limit`. If it is empty, a pool has the limit to itself.
-    pub(super) shared_with: Vec<Gauge>,
+    /// Whether the other pools of the kind count against the limit.
+    pub(super) is_shared: bool,
 }
 
 impl PoolConfig {
-    pub(super) fn new(
-        runtime: &Runtime,
-        monitor: &LimitMonitor,
-        setting: &'static str,
-        limit: usize,
-    ) -> Self {
+    pub(super) fn new(runtime: &Runtime, monitor: &LimitMonitor, kind: MemoryKind) -> Self {
         Self {
             runtime: runtime.clone(),
             monitor: monitor.clone(),
-            setting,
-            limit,
-            uncounted: (limit / 1_024)
-                .clamp(8 << 10, 64 << 10)
-                .min(limit / 64)
-                .max(1 << 10),
+            kind,
+            cap: None,
+            divisor: 1,
             // Longer than the request timeout of most clients.
             stalled_after: Duration::from_secs(60),
-            shared_with: Vec::new(),
+            is_shared: false,
         }
     }
 
-    /// A pool whose total is `used`.
-    pub(super) fn pool_with(&self, name: &'static str, used: Gauge) -> Arc<MemoryPool> {
+    #[inline]
+    fn account(&self) -> &MemoryAccount {
+        self.monitor.memory()
+    }
+
+    /// The current limit of a pool, in bytes.
+    #[inline]
+    pub(super) fn limit(&self) -> usize {
+        let limit = self.account().buffer_limit(self.kind);
+        self.cap.map_or(limit, |(_, cap)| limit.min(cap)) / self.divisor
+    }
+
+    /// The part of each reservation that is not counted: every connection may hold that much.
+    #[inline]
+    pub(super) fn uncounted(&self) -> usize {
+        let size_max = self.account().budget().size_max(self.kind);
+        let cap = self.cap.map_or(size_max, |(_, cap)| cap);
+        self.account()
+            .uncounted_bytes()
+            .min((cap / 64).max(1 << 10))
+    }
+
+    pub(super) fn pool(&self, name: &'static str) -> Arc<MemoryPool> {
         let state = Lock::new(State {
             usage: FairUsage::new(Resource {
                 name,
-                limit: self.setting,
+                limit: self.cap.map_or("memory.limit", |(setting, _)| setting),
             }),
             entries: BTreeMap::new(),
             closing: BTreeSet::new(),
@@ -75,13 +89,9 @@ impl PoolConfig {
         });
         Arc::new(MemoryPool {
             config: self.clone(),
-            used,
+            used: self.account().gauge(self.kind),
             state,
         })
-    }
-
-    pub(super) fn pool(&self, name: &'static str) -> Arc<MemoryPool> {
-        self.pool_with(name, self.monitor.gauge(self.setting))
     }
 }
 
@@ -162,17 +172,18 @@ impl MemoryPool {
 
     #[inline]
     pub(super) fn is_full(&self) -> bool {
-        self.used() >= self.config.limit / OWN_FRACTION && self.used() >= self.available()
+        self.used() > 0 && self.used() >= self.available()
     }
 
     /// The limit, less what the other pools use of it.
     fn available(&self) -> usize {
-        let total: usize = self.config.shared_with.iter().map(Gauge::get).sum();
-        let left = self
-            .config
-            .limit
-            .saturating_sub(total.saturating_sub(self.used()));
-        left.max(self.config.limit / OWN_FRACTION)
+        let limit = self.config.limit();
+        if !self.config.is_shared {
+            return limit;
+        }
+        let total = self.config.account().used(self.config.kind);
+        let left = limit.saturating_sub(total.saturating_sub(self.used()));
+        left.max(limit / OWN_FRACTION)
     }
 
     /// Sets `bytes` aside for `holder` if its principal is admitted. They are reclaimed only if the
@@ -197,7 +208,7 @@ impl MemoryPool {
         bytes: usize,
     ) -> bool {
         let state = &mut *self.state.lock();
-        let fits = self.used() + bytes <= self.config.limit && !holder.is_reclaimed();
+        let fits = self.used() + bytes <= self.config.limit() && !holder.is_reclaimed();
         if fits {
             self.set(state, reservation, holder, bytes);
         }
@@ -220,8 +231,9 @@ impl MemoryPool {
         holder: &Arc<MemoryHolder>,
         bytes: usize,
     ) {
-        if bytes > self.config.uncounted {
-            self.count(reservation, holder, bytes - self.config.uncounted);
+        let uncounted = self.config.uncounted();
+        if bytes > uncounted {
+            self.count(reservation, holder, bytes - uncounted);
         } else if reservation.0.is_some() {
             *reservation = Reservation::default();
         }
@@ -241,7 +253,7 @@ impl MemoryPool {
         // Another connection frees its memory only when its task runs, and any number of tasks can
         // allocate before that. The calling connection frees it at once.
         let is_behind = !state.closing.is_empty();
-        while let Some(old) = state.next_above(self.config.limit.saturating_mul(2)) {
+        while let Some(old) = state.next_above(self.config.limit().saturating_mul(2)) {
             let takes_own = is_behind && old.0 == own.0 && old.1 < own.1 && !holder.is_reclaimed();
             self.reclaim(state, if takes_own { own } else { &old });
         }
@@ -282,7 +294,7 @@ impl MemoryPool {
 
     fn admit_or_reclaim(&self, state: &mut State, principal: &Principal) -> bool {
         while self.is_full()
-            && state.headroom_left(principal, self.config.limit) == 0
+            && state.headroom_left(principal, self.config.limit()) == 0
             && let Err(exceeded) = state.usage.admit(principal, 1, self.available())
         {
             let Some(key) = state.next_stalled(Some(principal), &self.config) else {
@@ -304,11 +316,20 @@ impl MemoryPool {
         }
     }
 
+    /// Closes the largest holder's connections if other memory has grown, and left the pool with
+    /// more than twice its limit.
+    pub(super) fn shrink(&self) {
+        let state = &mut *self.state.lock();
+        while let Some(key) = state.next_above(self.config.limit().saturating_mul(2)) {
+            self.reclaim(state, &key);
+        }
+    }
+
     /// The bytes that are left for `principal` however much the largest holder has.
     pub(super) fn headroom_left(&self, principal: &Principal) -> usize {
         self.state
             .lock()
-            .headroom_left(principal, self.config.limit)
+            .headroom_left(principal, self.config.limit())
     }
 
     /// Reports that `principal` gets less than it has asked for.
@@ -317,14 +338,14 @@ impl MemoryPool {
             .state
             .lock()
             .usage
-            .exceeded(principal, self.config.limit);
+            .exceeded(principal, self.config.limit());
         self.config.monitor.report(&exceeded);
     }
 
     fn reclaim(&self, state: &mut State, key: &Key) {
         self.config
             .monitor
-            .report(&state.usage.exceeded(&key.0, self.config.limit));
+            .report(&state.usage.exceeded(&key.0, self.config.limit()));
         let entry = self.remove(state, key).expect("it was just found");
         state.closing.insert(key.1);
         entry.holder.is_reclaimed.store(true, Ordering::Release);
@@ -347,11 +368,8 @@ impl State {
     }
 
     fn headroom_left(&self, principal: &Principal, limit: usize) -> usize {
-        plant!("headroom-missing" => return 0);
-        let largest = self.usage.largest().filter(|(it, _)| *it != principal);
-        largest.map_or(0, |(_, held)| {
-            FairUsage::headroom(limit).saturating_sub(self.usage.used() - held)
-        })
+        self.usage
+            .headroom_left(principal, self.usage.used(), limit)
     }
 
     /// The reservation to reclaim if all but the largest one exceed `bytes`. The largest holder's

@@ -8,24 +8,23 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use highwater_metadata::settings::BrokerSettings;
 use highwater_partition::Partition;
-use highwater_runtime::{Gauge, LimitMonitor, Lock, Runtime};
-use highwater_types::{FairUsage, LimitExceeded, OwnerTag, Principal, Resource};
+use highwater_runtime::{LimitMonitor, Lock, Runtime, Table};
+use highwater_types::{FairUsage, Growth, LimitExceeded, MemoryKind, OwnerTag, Principal};
 
 use super::evictor::{Evictor, IdleEntry};
 
-const ENTRIES: Resource = Resource {
-    name: "producer_state_entries",
-    limit: "producer.state.max.entries",
-};
+/// The memory of an entry in a half-full B-tree node, and its copy in a snapshot.
+const ENTRY_BYTES: usize = 512;
 /// A count yields to other tasks after the partition in which it has passed this many entries.
 const YIELD_AFTER_ENTRIES: usize = 20_000;
 
-/// The number of producer state entries of each [`OwnerTag`].
+/// The memory of the producer state of each [`OwnerTag`].
 pub(crate) struct ProducerUsage {
-    usage: Lock<FairUsage>,
-    used: Gauge,
+    table: Table,
+    /// The first user who was seen with each tag, so that its producers count with its other state.
+    /// A log does not have the name. There are at most 32,768 tags.
+    owners: Lock<BTreeMap<OwnerTag, Principal>>,
     evictor: Evictor,
     evicted: AtomicU64,
 }
@@ -35,21 +34,45 @@ type Counts = BTreeMap<OwnerTag, usize>;
 impl ProducerUsage {
     pub(crate) fn new(monitor: &LimitMonitor) -> Self {
         Self {
-            usage: Lock::new(FairUsage::new(ENTRIES)),
-            used: monitor.gauge(ENTRIES.limit),
+            table: Table::new(MemoryKind::Producers, monitor),
+            owners: Lock::new(BTreeMap::from([(OwnerTag::NONE, Principal::anonymous())])),
             evictor: Evictor::default(),
             evicted: AtomicU64::new(0),
         }
     }
 
     /// Charges one entry to `tag` for a request of `sender`. May be called under a partition lock.
-    pub(crate) fn admit(
-        &self,
-        sender: &Principal,
-        tag: OwnerTag,
-        settings: &BrokerSettings,
-    ) -> Result<(), LimitExceeded> {
-        admit(&mut self.usage.lock(), sender, tag, limit(settings))
+    pub(crate) fn admit(&self, sender: &Principal, tag: OwnerTag) -> Result<(), LimitExceeded> {
+        let owners = &mut *self.owners.lock();
+        let is_own = tag == OwnerTag::of(sender);
+        if is_own && !owners.contains_key(&tag) {
+            let unnamed = holder(owners, tag);
+            let held = self.table.with_usage(|usage| usage.held(&unnamed));
+            self.table.add(sender, held);
+            self.table.sub(&unnamed, held);
+            owners.insert(tag, sender.clone());
+        }
+        let (holder, account) = (holder(owners, tag), self.table.account());
+        // A foreign id, such as an imported one, must not make another user the largest holder.
+        let limit = account.state_limit() / 4;
+        let held = self.table.with_usage(|usage| usage.held(&holder));
+        if !is_own && (held >= limit || account.state_room() < ENTRY_BYTES) {
+            let resource = MemoryKind::Producers.resource();
+            return Err(LimitExceeded::alone(resource, sender, held, limit));
+        }
+        // An application that restarts gets new ids, and must be able to write beside other state.
+        let growth = if held < account.state_limit() / 32 {
+            Growth::Existing
+        } else {
+            Growth::New
+        };
+        let admitted = self.table.admit(&holder, ENTRY_BYTES, growth);
+        admitted.map_err(|exceeded| LimitExceeded {
+            principal: sender.clone(),
+            ..exceeded
+        })?;
+        self.table.add(&holder, ENTRY_BYTES);
+        Ok(())
     }
 
     /// Replaces the charges by the entries that `partitions` have.
@@ -67,19 +90,19 @@ impl ProducerUsage {
                 runtime.yield_to_io().await;
             }
         }
-        self.replace(to_usage(counts));
+        self.replace(&counts);
     }
 
-    /// If the table is full, counts `partitions` again and evicts idle entries from them.
+    /// If state is full, counts `partitions` again and evicts idle entries from them.
     pub(crate) fn make_room<'a>(
         &self,
         runtime: &Runtime,
-        settings: &BrokerSettings,
+        idle_ms_min: u64,
         partitions: impl Iterator<Item = &'a Arc<Partition>>,
     ) {
-        let idle_ms_min = settings.producer_eviction_idle_ms_min;
+        let account = self.table.account();
         self.evictor.run(runtime, || {
-            if self.usage.lock().used() < limit(settings) {
+            if !Evictor::is_due(account, ENTRY_BYTES) {
                 return (0, 0);
             }
             let mut counts = Counts::new();
@@ -91,24 +114,27 @@ impl ProducerUsage {
                     for (id, idle_ms) in log.evictable_producers(idle_ms_min) {
                         idle.entry(id.owner_tag()).or_default().push(IdleEntry {
                             idle_ms,
-                            amount: 1,
+                            amount: ENTRY_BYTES,
                             key: (partition, id),
                         });
                     }
                 });
             }
-            let mut usage = to_usage(counts);
-            let idle = idle.into_iter().map(|(tag, it)| (holder(tag), it));
-            for (partition, id) in Evictor::select(&usage, limit(settings), idle.collect()) {
+            let before = self.table.used();
+            let usage = self.replace(&counts);
+            let mut by_holder = BTreeMap::new();
+            for (tag, entries) in idle {
+                by_holder.insert(holder(&self.owners.lock(), tag), entries);
+            }
+            for (partition, id) in Evictor::select(account, &usage, by_holder) {
                 if partition.evict_producer(id, idle_ms_min) {
-                    usage.sub(&holder(id.owner_tag()), 1);
+                    *counts.get_mut(&id.owner_tag()).expect("it was counted") -= 1;
                     self.evicted.fetch_add(1, Ordering::Relaxed);
                 }
             }
             // The count also frees the entries that were charged twice, or never created.
-            let freed = self.usage.lock().used().saturating_sub(usage.used());
-            self.replace(usage);
-            (visited, freed)
+            let freed = before.saturating_sub(self.replace(&counts).used());
+            (visited, freed / ENTRY_BYTES)
         });
     }
 
@@ -116,33 +142,15 @@ impl ProducerUsage {
         self.evicted.load(Ordering::Relaxed)
     }
 
-    fn replace(&self, usage: FairUsage) {
-        self.used.set(usage.used());
-        *self.usage.lock() = usage;
+    fn replace(&self, counts: &Counts) -> FairUsage {
+        let owners = self.owners.lock();
+        let mut usage = FairUsage::new(MemoryKind::Producers.resource());
+        for (tag, count) in counts {
+            usage.add(&holder(&owners, *tag), count * ENTRY_BYTES);
+        }
+        self.table.replace_all(&usage);
+        usage
     }
-}
-
-fn admit(
-    usage: &mut FairUsage,
-    sender: &Principal,
-    tag: OwnerTag,
-    limit: usize,
-) -> Result<(), LimitExceeded> {
-    let holder = holder(tag);
-    let is_admitted = if tag == OwnerTag::of(sender) {
-        usage.admit(&holder, 1, limit).is_ok()
-    } else {
-        // For example an imported id. It must not make another user the largest holder.
-        usage.used() < limit && usage.held(&holder) < limit / 4
-    };
-    if !is_admitted {
-        return Err(LimitExceeded {
-            principal: sender.clone(),
-            ..usage.exceeded(&holder, limit)
-        });
-    }
-    usage.add(&holder, 1);
-    Ok(())
 }
 
 /// Adds the entries of `partition` to `counts`, updates their idle times, and returns their number.
@@ -158,33 +166,25 @@ fn count(partition: &Partition, counts: &mut Counts) -> usize {
     total
 }
 
-fn to_usage(counts: Counts) -> FairUsage {
-    let mut usage = FairUsage::new(ENTRIES);
-    for (tag, count) in counts {
-        usage.add(&holder(tag), count);
-    }
-    usage
-}
-
-fn limit(settings: &BrokerSettings) -> usize {
-    usize::try_from(settings.producer_entries_max).unwrap_or(usize::MAX)
-}
-
-/// The key of `tag` in [`FairUsage`]. A log does not have the name of the user.
-fn holder(tag: OwnerTag) -> Principal {
-    Principal::user(&tag.0.to_string())
+/// Who is charged for the producers with `tag`.
+fn holder(owners: &BTreeMap<OwnerTag, Principal>, tag: OwnerTag) -> Principal {
+    let unnamed = || Principal::user(&format!("(producers {})", tag.0));
+    owners.get(&tag).cloned().unwrap_or_else(unnamed)
 }
 
 #[cfg(test)]
 mod tests {
+    use highwater_sim_runtime::TestRuntime;
+
     use super::*;
+    use crate::base::limits::memory_pool::tests::monitor;
 
     #[test]
     fn ids_without_an_owner_do_not_let_a_user_block_anonymous_clients() {
-        let mut usage = FairUsage::new(ENTRIES);
-        let mut fill = |sender: &Principal, tag| {
+        let usage = ProducerUsage::new(&monitor(&TestRuntime::new(1), 50 * ENTRY_BYTES));
+        let fill = |sender: &Principal, tag| {
             (0..1_000)
-                .take_while(|_| admit(&mut usage, sender, tag, 100).is_ok())
+                .take_while(|_| usage.admit(sender, tag).is_ok())
                 .count()
         };
         let ann = Principal::user("ann");

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use highwater_metadata::settings::Protocol;
 use highwater_runtime::{LimitMonitor, Runtime};
+use highwater_types::MemoryKind;
 
 use super::memory_pool::{MemoryHolder, MemoryPool, PoolConfig, Reservation};
 
@@ -40,6 +41,8 @@ const STALLED_AFTER: Duration = Duration::from_secs(10);
 
 /// Memory accounting for the requests of a broker. The pools share one limit.
 pub struct RequestMemory {
+    /// The buffers of partial requests beyond their reservations. It only closes connections.
+    unreserved: Arc<MemoryPool>,
     /// Requests that have reserved only twice their received bytes.
     partial: Arc<MemoryPool>,
     kafka: Arc<MemoryPool>,
@@ -73,6 +76,10 @@ pub struct PartialRequest {
     /// The request is read without a pause until this many bytes have arrived.
     reserved: usize,
     reservation: Reservation,
+    /// The size of the connection's buffer, if that can exceed what has arrived.
+    pub buffer_len: usize,
+    /// The part of the buffer that `reservation` does not cover.
+    unreserved: Reservation,
 }
 
 impl PartialRequest {
@@ -84,6 +91,8 @@ impl PartialRequest {
             progress: 0,
             reserved: FIRST_BYTES,
             reservation: Reservation::default(),
+            buffer_len: 0,
+            unreserved: Reservation::default(),
         }
     }
 
@@ -104,10 +113,16 @@ impl PartialRequest {
             self.progress = arrived;
             self.reservation.mark_progress();
         }
-        if len > SMALL_BYTES_MAX
+        let must_wait = len > SMALL_BYTES_MAX
             && arrived >= self.reserved
-            && !self.reserve(all, holder, arrived, len)
-        {
+            && !self.reserve(all, holder, arrived, len);
+        let reserved = Some(self.reserved).filter(|bytes| *bytes > FIRST_BYTES);
+        let unreserved = arrived
+            .max(self.buffer_len)
+            .saturating_sub(reserved.unwrap_or(0));
+        all.unreserved
+            .resize(&mut self.unreserved, holder, unreserved);
+        if must_wait {
             // The client has not stalled: it waits for the broker.
             self.reservation.mark_progress();
             self.due += MemoryPool::RETRY_INTERVAL;
@@ -141,7 +156,7 @@ impl PartialRequest {
             _ => &all.mqtt,
         };
         let Some(whole) = pool.try_reserve(holder, len) else {
-            all.partial.reclaim_stalled(all.partial.config.limit / 2);
+            all.partial.reclaim_stalled(all.partial.config.limit() / 2);
             return false;
         };
         self.reservation = whole;
@@ -152,38 +167,51 @@ impl PartialRequest {
     /// Counts the request as pending from now on, because all of its `len` bytes have arrived.
     pub fn complete(&mut self, all: &RequestMemory, holder: &Arc<MemoryHolder>, len: usize) {
         self.reservation = all.pending.reserve(holder, len);
+        self.unreserved = Reservation::default();
         self.reserved = usize::MAX;
     }
 }
 
 impl RequestMemory {
+    /// `bytes_max` is `queued.max.request.bytes`, or `usize::MAX`.
     pub(crate) fn new(runtime: &Runtime, monitor: &LimitMonitor, bytes_max: usize) -> Self {
-        let mut config = PoolConfig::new(runtime, monitor, SETTING, bytes_max);
+        let mut config = PoolConfig::new(runtime, monitor, MemoryKind::Requests);
+        let unreserved = PoolConfig::new(runtime, monitor, MemoryKind::RequestStarts);
+        config.cap = (bytes_max < usize::MAX).then_some((SETTING, bytes_max));
         // Complete requests move here from the other pools, so it may use the whole limit.
         let pending = config.pool("pending_request_bytes");
-        let [kafka, mqtt, large] = std::array::from_fn(|_| monitor.gauge(SETTING));
         config.stalled_after = STALLED_AFTER;
         let partial = PoolConfig {
-            limit: bytes_max / 4,
+            divisor: 4,
             ..config.clone()
         };
-        let partial = partial.pool("request_bytes");
-        config.shared_with = [&kafka, &mqtt, &large, &pending.used, &partial.used]
-            .map(Clone::clone)
-            .into();
+        config.is_shared = true;
         Self {
-            partial,
-            kafka: config.pool_with("request_bytes", kafka),
-            mqtt: config.pool_with("mqtt_request_bytes", mqtt),
-            large: config.pool_with("large_request_bytes", large),
+            unreserved: unreserved.pool(MemoryKind::RequestStarts.name()),
+            partial: partial.pool("request_bytes"),
+            kafka: config.pool("request_bytes"),
+            mqtt: config.pool("mqtt_request_bytes"),
+            large: config.pool("large_request_bytes"),
             pending,
+        }
+    }
+
+    /// Gives back the memory that other kinds now need.
+    pub(crate) fn shrink(&self) {
+        self.unreserved.shrink();
+        self.pending.shrink();
+        for pool in [&self.partial, &self.kafka, &self.mqtt, &self.large] {
+            pool.reclaim_stalled(pool.config.limit().saturating_mul(2));
         }
     }
 
     /// Whether a Kafka connection may have to pause. It then avoids a large first read.
     #[inline]
     pub fn is_full(&self) -> bool {
-        self.kafka.is_full() || self.large.is_full() || self.pending.is_full()
+        self.kafka.is_full()
+            || self.large.is_full()
+            || self.pending.is_full()
+            || self.unreserved.is_full()
     }
 }
 
@@ -192,7 +220,7 @@ mod tests {
     use highwater_sim_runtime::TestRuntime;
 
     use super::*;
-    use crate::base::limits::memory_pool::tests::holder;
+    use crate::base::limits::memory_pool::tests::{holder, monitor};
 
     const MIB: usize = 1 << 20;
 
@@ -222,7 +250,7 @@ mod tests {
 
     fn memory() -> (TestRuntime, RequestMemory) {
         let world = TestRuntime::new(1);
-        let all = RequestMemory::new(&world, &LimitMonitor::new(&world), 32 * MIB);
+        let all = RequestMemory::new(&world, &monitor(&world, 1 << 30), 32 * MIB);
         (world, all)
     }
 
@@ -257,7 +285,14 @@ mod tests {
         assert!(devices.iter_mut().all(|it| it.is_read(&all, MIB - 1)));
         assert!(Sender::new("b", Protocol::Mqtt, MIB).is_read(&all, MIB / 2));
         drop((devices, producers, large));
-        assert_eq!(all.pending.config.monitor.used(SETTING), 0);
+        assert_eq!(
+            all.pending
+                .config
+                .monitor
+                .memory()
+                .used(MemoryKind::Requests),
+            0
+        );
     }
 
     #[test]

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use highwater_runtime::{LimitMonitor, Runtime};
-use highwater_types::Principal;
+use highwater_types::{MemoryKind, Principal};
 
 use super::memory_pool::{MemoryPool, PoolConfig};
 
@@ -15,34 +15,39 @@ use super::memory_pool::{MemoryPool, PoolConfig};
 pub struct ResponseMemory {
     /// Fetch responses, also while they are read and compressed.
     pub fetch: Arc<MemoryPool>,
-    /// All other responses. Connections are closed at twice a pool's limit, so this one has half of
-    /// the setting.
+    /// All other responses.
     pub other: Arc<MemoryPool>,
 }
 
 impl ResponseMemory {
-    pub(crate) fn new(runtime: &Runtime, monitor: &LimitMonitor, bytes_max: usize) -> Self {
-        let config = |bytes| PoolConfig::new(runtime, monitor, "queued.max.response.bytes", bytes);
+    pub(crate) fn new(runtime: &Runtime, monitor: &LimitMonitor) -> Self {
+        let pool = |kind| PoolConfig::new(runtime, monitor, kind).pool(kind.name());
         Self {
-            fetch: config(bytes_max).pool("fetch_response_bytes"),
-            other: config(bytes_max / 2).pool("response_bytes"),
+            fetch: pool(MemoryKind::FetchResponses),
+            other: pool(MemoryKind::Responses),
         }
+    }
+
+    /// Gives back the memory that other kinds now need.
+    pub(crate) fn shrink(&self) {
+        self.fetch.shrink();
+        self.other.shrink();
     }
 
     /// The size limit for the next Fetch response of `principal`: a quarter of what is left for it,
     /// so that several connections get a part.
     #[inline]
     pub fn room(&self, principal: &Principal) -> usize {
-        let config = &self.fetch.config;
-        let room = match config.limit.saturating_sub(self.fetch.used()) {
-            left if left >= config.limit / 4 => left / 4,
+        let (config, limit) = (&self.fetch.config, self.fetch.config.limit());
+        let room = match limit.saturating_sub(self.fetch.used()) {
+            left if left >= limit / 4 => left / 4,
             _ => self.scarce_room(principal),
         };
-        room.max(config.uncounted)
+        room.max(config.uncounted().min(limit / 16))
     }
 
     fn scarce_room(&self, principal: &Principal) -> usize {
-        let (pool, limit) = (&self.fetch, self.fetch.config.limit);
+        let (pool, limit) = (&self.fetch, self.fetch.config.limit());
         pool.reclaim_stalled(limit - limit / 4);
         let left = limit
             .saturating_sub(pool.used())
@@ -59,7 +64,7 @@ impl ResponseMemory {
     /// can have tens of megabytes.
     #[inline]
     pub fn allows_oversize(&self, principal: &Principal) -> bool {
-        self.fetch.used() / 3 < self.fetch.config.limit / 2 || self.fetch.admit(principal)
+        self.fetch.used() / 3 < self.fetch.config.limit() / 2 || self.fetch.admit(principal)
     }
 }
 
@@ -68,12 +73,12 @@ mod tests {
     use highwater_sim_runtime::TestRuntime;
 
     use super::*;
-    use crate::base::limits::memory_pool::tests::holder;
+    use crate::base::limits::memory_pool::tests::{holder, monitor};
 
     #[test]
     fn unread_responses_shrink_the_fetches_of_their_principal_until_they_are_sent() {
         let world = TestRuntime::new(1);
-        let memory = ResponseMemory::new(&world, &LimitMonitor::new(&world), 256 << 20);
+        let memory = ResponseMemory::new(&world, &monitor(&world, 256 << 20));
         let limits = |user| {
             let user = Principal::user(user);
             (memory.room(&user), memory.allows_oversize(&user))
@@ -89,7 +94,7 @@ mod tests {
     #[test]
     fn consumers_that_stop_reading_leave_room_for_others_with_their_login_and_are_closed_later() {
         let (world, user) = (TestRuntime::new(1), Principal::user("app"));
-        let memory = ResponseMemory::new(&world, &LimitMonitor::new(&world), 512 << 20);
+        let memory = ResponseMemory::new(&world, &monitor(&world, 512 << 20));
         let unread = |_| memory.fetch.reserve(&holder("app"), memory.room(&user));
         let _held: Vec<_> = (0..64).map(unread).collect();
         assert!((1 << 20..4 << 20).contains(&memory.room(&user)));

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use highwater_metadata::acl::Identity;
 use highwater_metadata::settings;
-use highwater_runtime::{Listener, LogLimiter, NetError, Reader, Runtime, Writer, warn};
+use highwater_runtime::{Listener, LogLimiter, NetError, Reader, Received, Runtime, Writer, warn};
 use highwater_types::{LimitExceeded, Principal};
 
 use super::registry::LOGGED_IN;
@@ -28,8 +28,11 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const FULL_TIMEOUT: Duration = Duration::from_secs(2);
 const FULL_PAUSE: Duration = Duration::from_millis(10);
 
-/// An ordinary login sends less, with its TLS handshake, and is never closed for its memory.
-const LOGIN_FREE_BYTES: usize = 8 << 10;
+/// The memory of an idle connection, and what each TLS library adds to it.
+const KAFKA_BYTES: u16 = 5 << 10;
+const MQTT_BYTES: u16 = 3_584;
+const RUSTLS_BYTES: u16 = 5 << 10;
+const OPENSSL_BYTES: u16 = 20 << 10;
 
 /// Counts a connection until it is dropped.
 struct OpenConnection {
@@ -165,7 +168,12 @@ impl Connections {
         if is_full && reclaimed.is_none() {
             return None;
         }
-        let connection = registry.open(peer, listener.protocol, self.ctx.runtime.wall_ms());
+        let connection = registry.open(
+            peer,
+            (listener.protocol, memory_len(listener)),
+            self.ctx.runtime.wall_ms(),
+        );
+        let reclaimed = registry.shrink_input().or(reclaimed);
         drop(registry);
         if let Some(exceeded) = reclaimed {
             self.report(exceeded);
@@ -218,7 +226,7 @@ impl Connections {
                 }
             },
         };
-        reader.set_meter(self.login_meter(connection));
+        reader.set_meter(self.input_meter(connection, listener.tls.is_some()));
         admission.wait(runtime).await;
         let from = (client, Arc::clone(&listener));
         let accepted = Accepted::establish(runtime, limit, reader, from, log).await;
@@ -237,26 +245,33 @@ impl Connections {
         Some((accepted, admission))
     }
 
-    /// Charges what `connection` receives to its address, in any protocol, until it has logged in.
-    fn login_meter(
+    /// Charges all that `connection` receives until it has logged in, in any protocol, and from then
+    /// on what its TLS library keeps between two reads.
+    fn input_meter(
         self: &Arc<Self>,
         connection: &Arc<ClientConnection>,
-    ) -> impl FnMut(usize) -> bool + use<> {
-        let (own, connection, mut total) = (Arc::clone(self), Arc::clone(connection), 0);
-        move |len| {
-            total += len;
-            let is_pending = connection.key().0.user_name().is_none();
-            if is_pending && total > LOGIN_FREE_BYTES {
-                let limit = own.ctx.settings().memory.login_bytes;
-                let reclaimed =
-                    own.registry
-                        .lock()
-                        .charge_login(&connection, total - LOGIN_FREE_BYTES, limit);
-                if let Some(exceeded) = &reclaimed {
-                    own.ctx.limit_monitor.report(exceeded);
-                }
+        has_tls: bool,
+    ) -> impl FnMut(Received) -> bool + use<> {
+        let (own, connection) = (Arc::clone(self), Arc::clone(connection));
+        let (mut total, mut charged, mut is_pending) = (0, 0, true);
+        move |received| {
+            if is_pending && connection.key().0.user_name().is_some() {
+                (is_pending, charged) = (false, 0);
             }
-            is_pending
+            let monitor = &own.ctx.limit_monitor;
+            let uncounted = monitor.memory().uncounted_bytes();
+            let bytes = if is_pending {
+                total += received.len;
+                // A buffer grows by doubling.
+                usize::from(connection.memory_len) + 2 * total + received.kept_len
+            } else {
+                received.kept_len.saturating_sub(uncounted)
+            };
+            if std::mem::replace(&mut charged, bytes) != bytes {
+                let reclaimed = own.registry.lock().charge_input(&connection, bytes);
+                reclaimed.inspect(|exceeded| monitor.report(exceeded));
+            }
+            is_pending || has_tls
         }
     }
 
@@ -270,4 +285,17 @@ impl Connections {
             );
         }
     }
+}
+
+/// The memory of an idle connection on `listener`, in bytes.
+fn memory_len(listener: &settings::Listener) -> u16 {
+    let tls = listener.tls.as_ref().map(|tls| match tls.openssl {
+        Some(_) => OPENSSL_BYTES,
+        None => RUSTLS_BYTES,
+    });
+    let plain = match listener.protocol {
+        settings::Protocol::Kafka => KAFKA_BYTES,
+        _ => MQTT_BYTES,
+    };
+    plain + tls.unwrap_or(0)
 }

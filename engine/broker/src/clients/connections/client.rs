@@ -20,6 +20,8 @@ pub struct ClientConnection {
     /// Whether `State::close_reason` is set, for reading without the lock.
     is_closing: AtomicBool,
     is_cancellable: AtomicBool,
+    /// The memory of the idle connection, in bytes.
+    pub(super) memory_len: u16,
     state: Lock<State>,
 }
 
@@ -56,7 +58,7 @@ pub enum CloseReason {
 }
 
 impl ClientConnection {
-    pub(super) fn new(id: u64, peer: SocketAddr, protocol: Protocol) -> Arc<Self> {
+    pub(super) fn new(id: u64, peer: SocketAddr, protocol: Protocol, memory_len: u16) -> Arc<Self> {
         let info = ClientInfo {
             principal: Principal::address(peer.ip()),
             address: (peer.ip().to_canonical(), peer.port()),
@@ -69,6 +71,7 @@ impl ClientConnection {
             id,
             is_closing: AtomicBool::new(false),
             is_cancellable: AtomicBool::new(true),
+            memory_len,
             state: Lock::new(State {
                 info,
                 close_reason: None,

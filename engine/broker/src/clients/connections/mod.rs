@@ -14,7 +14,7 @@ use highwater_metadata::acl::Identity;
 use highwater_metadata::settings::{Listener, Protocol};
 use highwater_runtime::{Lock, LogLimiter, info};
 use highwater_sasl::Jwks;
-use highwater_types::{LimitExceeded, Principal, plant};
+use highwater_types::{LimitExceeded, MemoryKind, Principal, plant};
 
 use self::registry::Registry;
 use crate::base::context::BrokerContext;
@@ -29,8 +29,6 @@ const PAGE_COUNT: usize = 1_000;
 /// While the limit is reached, this many more connections may be logging in, or a sixteenth of the
 /// descriptors for connections if that is less.
 const LOGIN_RESERVE_MAX: usize = 1_024;
-/// Unless `max.connections` is set, there is one connection for this much of `memory.limit`.
-const CONNECTION_BYTES: usize = 16 << 10;
 
 /// The client connections of one broker, over all listeners and cores.
 pub struct Connections {
@@ -54,8 +52,7 @@ impl Connections {
             .runtime
             .limits()
             .map_or(u64::MAX, |it| it.connections_max);
-        let mut registry = Registry::new();
-        registry.login_gauge = ctx.limit_monitor.gauge(registry::LOGIN_BYTES.limit);
+        let registry = Registry::new(ctx.limit_monitor.memory());
         Arc::new(Self {
             ctx: Arc::clone(ctx),
             registry: Lock::new(registry),
@@ -187,6 +184,14 @@ impl Connections {
         }
     }
 
+    /// Closes connections with input that the memory no longer has room for.
+    pub(crate) fn shrink_input(&self) {
+        let reclaimed = self.registry.lock().shrink_input();
+        if let Some(exceeded) = reclaimed {
+            self.report(exceeded);
+        }
+    }
+
     /// Whether an MQTT client is connected. One whose CONNECT was rejected has no client id.
     pub(crate) fn has_mqtt_clients(&self) -> bool {
         let registry = self.registry.lock();
@@ -201,7 +206,9 @@ impl Connections {
 
     /// Whether the limit would be reached if every client opened a second connection.
     pub fn is_half_full(&self) -> bool {
+        let memory = self.ctx.limit_monitor.memory();
         self.count() > self.logged_in_max().0 / 2
+            || memory.used(MemoryKind::Connections) > memory.state_room()
     }
 
     /// Whether the credential of `client` is revoked. Schedules the end of its grace period.
@@ -222,14 +229,10 @@ impl Connections {
 
     /// The number of clients that may be logged in, and the limit that it follows from.
     fn logged_in_max(&self) -> (usize, &'static str) {
-        let settings = self.ctx.settings();
-        let own = match settings.connections_max {
-            max if max < i32::MAX as u32 => (max as usize, "max.connections"),
-            _ => (
-                settings.memory.limit / CONNECTION_BYTES,
-                "memory.limit, unless max.connections is set",
-            ),
-        };
+        let own = (
+            self.ctx.settings().connections_max as usize,
+            "max.connections",
+        );
         let descriptors = self.descriptors - self.login_reserve();
         own.min((
             descriptors,
@@ -239,7 +242,9 @@ impl Connections {
 
     /// Reports a lack of connections under the limit that causes it.
     fn report(&self, mut exceeded: LimitExceeded) {
-        (_, exceeded.resource.limit) = self.logged_in_max();
+        if exceeded.resource.limit == registry::LOGGED_IN.limit {
+            (_, exceeded.resource.limit) = self.logged_in_max();
+        }
         self.ctx.limit_monitor.report(&exceeded);
     }
 

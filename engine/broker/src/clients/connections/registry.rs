@@ -15,8 +15,8 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use highwater_metadata::settings::Protocol;
-use highwater_runtime::Gauge;
-use highwater_types::{FairUsage, LimitExceeded, Principal, Resource};
+use highwater_runtime::{MemoryAccount, Table};
+use highwater_types::{FairUsage, Growth, LimitExceeded, MemoryKind, Principal, Resource};
 
 use super::client::{ClientConnection, CloseReason};
 
@@ -28,10 +28,6 @@ const PENDING: Resource = Resource {
     name: "pending_logins",
     limit: "max.connections",
 };
-pub(super) const LOGIN_BYTES: Resource = Resource {
-    name: "login_bytes",
-    limit: "memory.logins.bytes",
-};
 
 /// A position in the connections, which are ordered by principal and then by age.
 pub type Cursor = (Principal, u64);
@@ -42,24 +38,25 @@ pub(super) struct Registry {
     entries: BTreeMap<Cursor, Arc<ClientConnection>>,
     pending: FairUsage,
     logged_in: FairUsage,
-    /// The pending connections that are charged for what they have sent.
+    /// The memory of the logged-in connections.
+    memory: Table,
+    /// The charges in `input`: all of a pending connection, and the TLS leftovers of any other.
     received: BTreeMap<Cursor, usize>,
-    login_bytes: FairUsage,
-    pub(super) login_gauge: Gauge,
+    input: Table,
     /// With those that are closing, because they still have a descriptor.
     open_count: usize,
     last_id: u64,
 }
 
 impl Registry {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(account: &MemoryAccount) -> Self {
         Self {
             entries: BTreeMap::new(),
             pending: FairUsage::new(PENDING),
             logged_in: FairUsage::new(LOGGED_IN),
             received: BTreeMap::new(),
-            login_bytes: FairUsage::new(LOGIN_BYTES),
-            login_gauge: Gauge::default(),
+            memory: Table::unmonitored(MemoryKind::Connections, account),
+            input: Table::unmonitored(MemoryKind::ConnectionInput, account),
             open_count: 0,
             last_id: 0,
         }
@@ -73,13 +70,14 @@ impl Registry {
     pub(super) fn open(
         &mut self,
         peer: SocketAddr,
-        protocol: Protocol,
+        (protocol, memory_len): (Protocol, u16),
         now_ms: i64,
     ) -> Arc<ClientConnection> {
         let now_us = u64::try_from(now_ms).unwrap_or(0).saturating_mul(1_000);
         self.last_id = now_us.max(self.last_id + 1);
-        let connection = ClientConnection::new(self.last_id, peer, protocol);
+        let connection = ClientConnection::new(self.last_id, peer, protocol, memory_len);
         self.open_count += 1;
+        self.memory.account().set_connection_count(self.open_count);
         self.insert(&connection);
         connection
     }
@@ -94,26 +92,42 @@ impl Registry {
         Some(exceeded)
     }
 
-    /// Charges `bytes` in total to a pending connection. Beyond `limit`, closes charged connections of
-    /// the address that holds the most, the oldest first.
-    pub(super) fn charge_login(
+    /// Charges `bytes` of input in total to a connection, and then calls [`Self::shrink_input`].
+    pub(super) fn charge_input(
         &mut self,
         connection: &ClientConnection,
         bytes: usize,
-        limit: usize,
     ) -> Option<LimitExceeded> {
         let key = Some(connection.key()).filter(|it| self.entries.contains_key(it))?;
-        let before = self.received.insert(key.clone(), bytes).unwrap_or(0);
-        self.login_bytes.replace(&key.0, before, bytes);
-        self.login_gauge.set(self.login_bytes.used());
+        self.set_input(key, bytes);
+        self.shrink_input()
+    }
+
+    /// While input exceeds its share of the buffers, closes the charged connections of the address or
+    /// user that holds the most, the oldest first.
+    pub(super) fn shrink_input(&mut self) -> Option<LimitExceeded> {
+        // Nothing can be delayed here, so only the limit at which connections are closed applies.
+        let limit = 2 * self
+            .input
+            .account()
+            .buffer_limit(MemoryKind::ConnectionInput);
         let mut reclaimed = None;
-        while let Some(exceeded) = self.login_bytes.reclaim_from(limit) {
+        while let Some(exceeded) = self.input.with_usage(|usage| usage.reclaim_from(limit)) {
             let mut charged = self.received.range((exceeded.principal.clone(), 0)..);
             let oldest = Arc::clone(&self.entries[charged.next().expect("it holds bytes").0]);
             self.close(&oldest, CloseReason::Reclaimed);
             reclaimed = Some(exceeded);
         }
         reclaimed
+    }
+
+    fn set_input(&mut self, key: Cursor, bytes: usize) {
+        self.input.add(&key.0, bytes);
+        self.input
+            .sub(&key.0, self.received.remove(&key).unwrap_or(0));
+        if bytes > 0 {
+            self.received.insert(key, bytes);
+        }
     }
 
     /// Charges a pending connection of a proxy to its `client`.
@@ -127,8 +141,8 @@ impl Registry {
         }
     }
 
-    /// Charges `connection` to `user`, unless it is charged already. If `max` have logged in,
-    /// it replaces the newest connection of the largest holder, who is returned.
+    /// Charges `connection` to `user`, unless it is charged already. If `max` have logged in, or the
+    /// memory is full, it replaces the newest connection of the largest holder, who is returned.
     ///
     /// # Errors
     /// The user would then hold more than that holder. The connection stays pending.
@@ -142,12 +156,28 @@ impl Registry {
             return Ok(None);
         }
         let (user, mut reclaimed) = (self.logged_in.intern(user), None);
-        if connection.key().0 != user && self.logged_in.used() >= max {
+        if connection.key().0 != user
+            && let Some(exceeded) = self.exceeded(connection, &user, max)
+        {
             let (largest, wanted) = (self.logged_in.largest(), self.logged_in.held(&user) + 1);
-            let Some((largest, _)) = largest.filter(|(_, held)| *held > wanted) else {
-                return Err(self.logged_in.exceeded(&user, max));
+            let account = self.memory.account();
+            // Whoever has filled the memory with other state takes no connections from a fleet.
+            let is_fair = |largest| {
+                exceeded.resource == LOGGED_IN || account.state_of(largest) > exceeded.held
             };
-            reclaimed = Some(self.logged_in.exceeded(largest, max));
+            let largest = largest.filter(|(largest, held)| *held > wanted && is_fair(largest));
+            let Some((largest, held)) = largest else {
+                return Err(exceeded);
+            };
+            reclaimed = Some(LimitExceeded {
+                principal: largest.clone(),
+                held: if exceeded.resource == LOGGED_IN {
+                    held
+                } else {
+                    account.state_of(largest)
+                },
+                ..exceeded
+            });
             let newest = Arc::clone(
                 self.of(largest)
                     .next_back()
@@ -162,6 +192,20 @@ impl Registry {
         Ok(reclaimed)
     }
 
+    /// The limit that `connection` of `user` would exceed.
+    fn exceeded(
+        &self,
+        connection: &ClientConnection,
+        user: &Principal,
+        max: usize,
+    ) -> Option<LimitExceeded> {
+        if self.logged_in.used() >= max {
+            return Some(self.logged_in.exceeded(user, max));
+        }
+        let bytes = connection.memory_len.into();
+        self.memory.admit(user, bytes, Growth::Existing).err()
+    }
+
     /// Returns false if `connection` was closing or closed already.
     pub(super) fn close(&mut self, connection: &ClientConnection, reason: CloseReason) -> bool {
         let was_open = self.remove(connection);
@@ -174,6 +218,7 @@ impl Registry {
     pub(super) fn release(&mut self, connection: &ClientConnection) {
         self.remove(connection);
         self.open_count -= 1;
+        self.memory.account().set_connection_count(self.open_count);
         self.check();
     }
 
@@ -202,6 +247,10 @@ impl Registry {
     fn insert(&mut self, connection: &Arc<ClientConnection>) {
         let key = connection.key();
         self.usage_of(&key.0).add(&key.0, 1);
+        match key.0.user_name() {
+            Some(_) => self.memory.add(&key.0, connection.memory_len.into()),
+            None => self.set_input(key.clone(), connection.memory_len.into()),
+        }
         self.entries.insert(key, Arc::clone(connection));
         self.check();
     }
@@ -210,10 +259,10 @@ impl Registry {
         let key = connection.key();
         let was_present = self.entries.remove(&key).is_some();
         self.usage_of(&key.0).sub(&key.0, was_present.into());
-        if let Some(bytes) = self.received.remove(&key) {
-            self.login_bytes.sub(&key.0, bytes);
-            self.login_gauge.set(self.login_bytes.used());
+        if was_present && key.0.user_name().is_some() {
+            self.memory.sub(&key.0, connection.memory_len.into());
         }
+        self.set_input(key, 0);
         was_present
     }
 

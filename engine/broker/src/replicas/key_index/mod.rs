@@ -27,7 +27,7 @@ use highwater_log::Log;
 use highwater_partition::Partition;
 
 use highwater_runtime::{DiskErrorKind, Lock, LogLimiter, LruCache, warn};
-use highwater_types::{Offset, TopicIdPartition};
+use highwater_types::{MemoryKind, Offset, TopicIdPartition};
 
 pub(crate) use builder::Builder as KeyIndexBuilder;
 use file_set::FileSet;
@@ -58,8 +58,13 @@ pub(crate) struct KeyIndex {
 
 impl KeyIndex {
     pub(crate) fn new(ctx: &Arc<BrokerContext>) -> Arc<Self> {
-        let third = ctx.settings().memory.key_index_cache_bytes / 3;
-        let gauge = || ctx.limit_monitor.gauge("memory.key.index.cache.bytes");
+        let third = ctx
+            .limit_monitor
+            .memory()
+            .budget()
+            .size_max(MemoryKind::KeyIndexCache)
+            / 3;
+        let gauge = || ctx.limit_monitor.memory().gauge(MemoryKind::KeyIndexCache);
         Arc::new(Self {
             ctx: Arc::clone(ctx),
             partitions: Lock::default(),

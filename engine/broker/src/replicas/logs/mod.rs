@@ -14,12 +14,12 @@ use highwater_log::{
 };
 use highwater_metadata::settings::{Durability, TopicSettings};
 use highwater_partition::{
-    GroupCommit, PartitionConfig, ReadySet, TailBudget, segment_compression,
+    GroupCommit, PartitionConfig, ReadySet, TailMemory, segment_compression,
 };
 use highwater_runtime::Gauge;
 use highwater_runtime::task::{Semaphore, oneshot};
 use highwater_runtime::{Lock, warn};
-use highwater_types::{TopicId, TopicPartition};
+use highwater_types::{MemoryKind, TopicId, TopicPartition};
 
 use crate::base::catalog::Catalog;
 use crate::base::context::BrokerContext;
@@ -30,9 +30,8 @@ const CLOSES_MAX: usize = 16;
 /// The resources that all logs of a broker share.
 pub(crate) struct LogManager {
     ctx: Arc<BrokerContext>,
-    tails: Arc<TailBudget>,
+    tails: TailMemory,
     blocks: BlockCache,
-    tail_gauge: Gauge,
     journal_gauge: Gauge,
     page_cache: Arc<PageCacheTrust>,
     group_commit: Arc<GroupCommit>,
@@ -48,19 +47,19 @@ impl LogManager {
         tail_bytes: usize,
         corruption: &Arc<ReadySet>,
     ) -> Arc<Self> {
-        let memory = ctx.settings().memory;
+        let memory = ctx.limit_monitor.memory();
+        let (block_bytes, block_gauge) = memory.cache(MemoryKind::BlockCache);
         ctx.data_dir
             .journal()
-            .set_buffer_limit(memory.journal_bytes);
+            .set_buffer_limit(memory.budget().size_max(MemoryKind::Journal));
         Arc::new(Self {
             ctx: Arc::clone(ctx),
-            tails: TailBudget::new(tail_bytes),
-            blocks: BlockCache::with_gauge(
-                memory.block_cache_bytes,
-                ctx.limit_monitor.gauge("memory.block.cache.bytes"),
-            ),
-            tail_gauge: ctx.limit_monitor.gauge("memory.tail.cache.bytes"),
-            journal_gauge: ctx.limit_monitor.gauge("memory.journal.bytes"),
+            tails: TailMemory {
+                bytes_max: tail_bytes,
+                gauge: memory.gauge(MemoryKind::TailCache),
+            },
+            blocks: BlockCache::with_gauge(block_bytes, block_gauge),
+            journal_gauge: memory.gauge(MemoryKind::Journal),
             page_cache: Arc::default(),
             group_commit: GroupCommit::new(&ctx.runtime, ctx.data_dir.journal()),
             corruption: Arc::clone(corruption),
@@ -69,7 +68,7 @@ impl LogManager {
     }
 
     pub(crate) fn has_tail_cache(&self) -> bool {
-        self.tails.is_enabled()
+        self.tails.bytes_max > 0
     }
 
     /// Releases the cached tails and blocks that were not used since the previous call.
@@ -80,9 +79,8 @@ impl LogManager {
         self.blocks.release_idle();
     }
 
-    /// Publishes the sizes that change with every append.
+    /// Publishes the size that changes with every append.
     pub(crate) fn update_gauges(&self) {
-        self.tail_gauge.set(self.tails.bytes_used());
         self.journal_gauge
             .set(self.ctx.data_dir.journal().buffered_bytes());
     }
@@ -132,7 +130,7 @@ impl LogManager {
             fsync: settings.durability == Durability::Fsync,
             min_in_sync: usize::try_from(settings.min_insync_replicas).unwrap_or(usize::MAX),
             lag_max: Duration::from_millis(ctx.settings().replica_lag_ms_max),
-            tails: Arc::clone(&self.tails),
+            tails: self.tails.clone(),
             corruption: Arc::clone(&self.corruption),
             packer: Arc::clone(&ctx.disk_space.packer),
             disk_full: Arc::clone(&ctx.disk_space.critical),

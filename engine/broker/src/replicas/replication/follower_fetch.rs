@@ -9,7 +9,7 @@ use highwater_partition::ReadySet;
 use highwater_protocol_peer::{PartitionFetchResponse, ReplicaFetch};
 use highwater_runtime::Lock;
 use highwater_runtime::task::timeout;
-use highwater_types::{FetchResult, ReplicaPosition, TopicId, TopicIdPartition};
+use highwater_types::{FetchResult, MemoryKind, ReplicaPosition, TopicId, TopicIdPartition};
 
 use super::compression::compress;
 use super::copy_slots::CopySlots;
@@ -87,8 +87,14 @@ impl FollowerSessions {
             by_connection: Lock::default(),
             throttle: ReplicationThrottle::default(),
             blocks: Arc::new(SharedBlocks::new(
-                ctx.settings().memory.compressed_cache_bytes / 2,
-                ctx.limit_monitor.gauge("memory.compressed.cache.bytes"),
+                ctx.limit_monitor
+                    .memory()
+                    .budget()
+                    .size_max(MemoryKind::CompressedCache)
+                    / 2,
+                ctx.limit_monitor
+                    .memory()
+                    .gauge(MemoryKind::CompressedCache),
             )),
         })
     }

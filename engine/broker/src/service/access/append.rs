@@ -94,7 +94,7 @@ fn charge_producer(
     id: ProducerId,
 ) -> Result<(), LimitExceeded> {
     let usage = &broker.ctx.producer_usage;
-    usage.admit(sender, id.owner_tag(), &broker.settings())
+    usage.admit(sender, id.owner_tag())
 }
 
 /// Like [`append_to_leader`], after the free space was checked.

@@ -8,16 +8,11 @@ use std::time::Duration;
 use highwater_metadata::state::{AUDIT_TOPIC, NewTopic};
 use highwater_record::{Flags, NewRecord};
 use highwater_runtime::{Charge, Lock, Runtime, Table, warn};
-use highwater_types::{Principal, Resource, TopicId, TopicIdPartition};
+use highwater_types::{MemoryKind, Principal, TopicId, TopicIdPartition};
 
 use super::record::{Category, Record};
 use crate::Broker;
 use crate::service::access::{self, PartitionWriter, Receipt, Router};
-
-const QUEUE_BYTES: Resource = Resource {
-    name: "audit_queue_bytes",
-    limit: "memory.audit.bytes",
-};
 
 /// The pause between two writes to a partition, and the size at which a write takes no more records.
 const WRITE_INTERVAL: Duration = Duration::from_millis(100);
@@ -32,8 +27,6 @@ const CREATE_PAUSE: Duration = Duration::from_secs(5);
 /// The records that are not committed yet, by category.
 pub(super) struct TopicQueues {
     queues: [Queue; Category::ALL.len()],
-    /// The size of each queue.
-    bytes_max: usize,
 }
 
 struct Queue {
@@ -52,9 +45,8 @@ impl TopicQueues {
         Arc::new(Self {
             queues: Category::ALL.map(|_| Queue {
                 entries: Lock::default(),
-                bytes: Table::new(QUEUE_BYTES, broker.limit_monitor()),
+                bytes: Table::new(MemoryKind::Audit, broker.limit_monitor()),
             }),
-            bytes_max: broker.settings().memory.audit_bytes / Category::ALL.len(),
         })
     }
 
@@ -65,7 +57,7 @@ impl TopicQueues {
         // JSON itself allows some control characters, and operators print these records.
         let json = highwater_types::escaped(&json, &[]).into_bytes();
         let len = size_of::<Entry>() + json.len();
-        if let Ok(charge) = queue.bytes.try_charge(owner, len, self.bytes_max) {
+        if let Ok(charge) = queue.bytes.try_charge(owner, len) {
             queue.entries.lock().push_back(Entry {
                 time: record.time,
                 json: json.into(),

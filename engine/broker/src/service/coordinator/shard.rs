@@ -254,6 +254,7 @@ impl<S: Service> Shard<S> {
         if let Some(event) = first {
             self.run(&mut state, event);
         }
+        broker.limit_monitor().memory().mark_loaded();
         if !std::mem::replace(&mut state.is_timer_running, true) {
             self.runtime
                 .spawn("coordinator-timers", Arc::clone(self).run_timers());

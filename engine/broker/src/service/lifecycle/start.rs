@@ -203,7 +203,11 @@ impl Broker {
             }
             log_replay(&runtime, &data_dir);
             let kv = open_kv(&runtime, &mut report);
-            let limit_monitor = LimitMonitor::new(&runtime);
+            let budget = highwater_metadata::settings::Layers::of_statics(&config.settings)
+                .memory_settings()
+                .budget;
+            let limit_monitor =
+                LimitMonitor::new(&runtime, highwater_runtime::MemoryAccount::new(budget));
             let opened = open_metadata(&runtime, me, &config, &limit_monitor, &mut report).await?;
             let (dispatcher, peers, metadata) = opened;
             let ctx = BrokerContext::new(
@@ -217,6 +221,7 @@ impl Broker {
             );
             let broker = Arc::new(Self::new(Arc::clone(&ctx), config.tail_bytes));
             ctx.learn_member_addresses();
+            ctx.metadata.count_memory();
             ctx.disk_space.check();
             Ok(Startup {
                 broker,
@@ -275,7 +280,10 @@ async fn open_metadata(
     limit_monitor: &LimitMonitor,
     report: &mut StartReport,
 ) -> Result<(Arc<PeerDispatcher>, Option<Arc<Peers>>, Metadata), StartError> {
-    let mut options = MetadataOptions::default();
+    let mut options = MetadataOptions {
+        limit_monitor: Some(limit_monitor.clone()),
+        ..MetadataOptions::default()
+    };
     let partition_dir = any_partition_dir(runtime)?;
     let has_metadata = Metadata::exists(runtime)?;
     if let (Some(dir), false) = (partition_dir, has_metadata) {

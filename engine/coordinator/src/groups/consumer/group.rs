@@ -146,7 +146,7 @@ impl ConsumerGroup {
             .map(|(_, it)| &it.profile)
             .chain(admission.map(|it| &it.profile));
         let bytes_max = config
-            .all_members_bytes_max
+            .subscribed_bytes_max
             .saturating_add(self.topics_bytes());
         let bytes = self.topics.bytes(metadata, profiles, bytes_max);
         bytes.map_err(|_| GroupError::InvalidRegex)

@@ -220,14 +220,14 @@ fn the_assignor_that_most_members_prefer_is_used() {
 
 #[test]
 fn the_limits_reject_new_members_but_not_existing_ones() {
-    let limits: [fn(&mut Config); 3] = [
-        |it| it.consumer.group_size_max = 2,
-        |it| it.all_members_bytes_max = 3_500,
-        |it| it.group_bytes_max = 900,
+    let limits: [fn(&mut Harness); 3] = [
+        |it| it.coordinator.config.consumer.group_size_max = 2,
+        |it| it.limit_memory(5_200),
+        |it| it.coordinator.config.group_bytes_max = 900,
     ];
     for limit in limits {
         let mut world = Harness::with_topic(1);
-        limit(&mut world.coordinator.config);
+        limit(&mut world);
         world.assigned(first("a"));
         world.assigned(first("b"));
         world.restart();
@@ -251,7 +251,7 @@ fn subscribed_partitions_count_towards_the_memory_limit() {
     for large in [first("a"), by_regex("a", "t")] {
         let mut world = Harness::with_topic(1_000);
         world.cluster.set("u", 1);
-        world.coordinator.config.all_members_bytes_max = 200_000;
+        world.limit_memory(200_000);
         world.assigned(in_group("small", "u"));
         let (epoch, _) = world.assigned(large);
         assert_eq!(world.beat(in_group("h", "t")), Err(GroupError::GroupFull));

@@ -73,7 +73,7 @@ fn the_expiry_check_retries_a_failed_append() {
 #[test]
 fn memory_is_bounded_while_nothing_can_be_written() {
     let mut world = Harness::with_topic(1);
-    world.coordinator.config.all_offsets_bytes_max = 10_000;
+    world.limit_memory(13_000);
     world.fails_appends = true;
     for number in 0..200 {
         let id = format!("m{number}");

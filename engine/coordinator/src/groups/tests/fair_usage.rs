@@ -5,16 +5,14 @@ use highwater_types::Principal;
 
 use super::cluster::*;
 use super::world::*;
-use crate::groups::usage::Size;
 use crate::groups::*;
 
 /// Makes a request as a user for a new group, and returns whether it was accepted.
 type Attempt = fn(&mut Harness, Principal, &str) -> bool;
 
 fn small() -> Harness {
-    let mut world = Harness::with_topic(2);
-    world.coordinator.config.all_members_bytes_max = 100_000;
-    world.coordinator.config.all_offsets_bytes_max = 100_000;
+    let world = Harness::with_topic(2);
+    world.limit_memory(100_000);
     world
 }
 
@@ -78,17 +76,9 @@ fn fill(world: &mut Harness, attempt: Attempt) {
 
 #[test]
 fn only_the_largest_holder_is_rejected_after_a_reload() {
-    let cases: [(Attempt, usize); 6] = [
-        (classic_member, 1 << 30),
-        (consumer, 1 << 30),
-        (classic_member, 60_000),
-        (consumer, 60_000),
-        (empty_group, 100_000),
-        (offset, 100_000),
-    ];
-    for (at, (attempt, offsets_bytes_max)) in cases.into_iter().enumerate() {
+    let cases: [Attempt; 4] = [classic_member, consumer, empty_group, offset];
+    for (at, attempt) in cases.into_iter().enumerate() {
         let mut world = small();
-        world.coordinator.config.all_offsets_bytes_max = offsets_bytes_max;
         fill(&mut world, attempt);
         world.restart();
         assert!(
@@ -119,14 +109,14 @@ fn pending_members_do_not_keep_another_user_out_of_their_group() {
 
 #[test]
 fn an_existing_member_cannot_grow_beyond_the_limit() {
-    let (mut world, large) = (small(), "x".repeat(100_000));
+    let (mut world, large) = (small(), "x".repeat(110_000));
     let (id, generation) = world.stable();
     let mut request = join(&id);
     request.protocols[0].metadata = Bytes::from(large.clone());
     let token = world.join(request);
     assert_eq!(world.joined(token).error, Some(GroupError::GroupFull));
 
-    world.coordinator.config.all_members_bytes_max = 0;
+    world.limit_memory(0);
     world.join(join(&id));
     let token = world.sync(&id, generation + 1, &[(&id, &large)]);
     assert_eq!(world.synced(token), Err(GroupError::GroupFull));
@@ -153,7 +143,7 @@ fn partitions_that_are_created_after_the_subscription_are_admitted_first() {
 fn existing_offsets_are_updated_while_new_ones_are_rejected() {
     let mut world = small();
     world.commit(commit("", -1, "t", 5)).unwrap();
-    world.coordinator.config.all_offsets_bytes_max = 0;
+    world.limit_memory(0);
     let mut both = commit("", -1, "u", 6);
     both.offsets.extend(commit("", -1, "t", 6).offsets);
     let expected = Response::Commit(vec![Err(GroupError::OffsetsFull), Ok(())]);
@@ -189,17 +179,9 @@ fn offsets_count_before_they_are_durable() {
 #[test]
 fn update_usage_releases_the_expired_members_of_a_full_table() {
     let mut world = small();
-    world.coordinator.config.all_offsets_bytes_max = 1 << 30;
     fill(&mut world, classic_member);
     world.pass(20_000);
-    let config = Config {
-        all_members_bytes_max: 100_000,
-        ..Config::default()
-    };
-    world.coordinator.update_usage(&config, world.now);
-    let all = Size {
-        members: config.all_members_bytes_max,
-        offsets: 0,
-    };
-    assert!(!world.coordinator.usage.needs_count(all, &config, world.now));
+    world.coordinator.update_usage(world.now);
+    let account = world.coordinator.usage.account();
+    assert_eq!(account.used(highwater_types::MemoryKind::GroupMembers), 0);
 }

@@ -433,10 +433,10 @@ fn member_metadata_and_group_record_sizes_are_bounded() {
         initial_rebalance_delay_ms: 0,
         member_bytes_max: 100,
         group_bytes_max: 300,
-        all_members_bytes_max: 3_000,
         ..Config::default()
     };
     let mut world = Harness::with(config);
+    world.limit_memory(4_400);
     let metadata = Bytes::from(vec![0; 100]);
     let large = vec![Protocol {
         name: text("range"),

@@ -42,10 +42,8 @@ fn a_member_with_too_many_protocols_is_rejected() {
 
 #[test]
 fn groups_without_a_record_are_limited() {
-    let mut world = Harness::with(Config {
-        all_offsets_bytes_max: 9_000,
-        ..Config::default()
-    });
+    let mut world = Harness::with(Config::default());
+    world.limit_memory(9_000);
     let named = |name: &str| Join {
         group: text(name),
         requires_member_id: true,
@@ -73,10 +71,8 @@ fn groups_without_a_record_are_limited() {
 
 #[test]
 fn members_of_all_groups_share_a_metadata_size_limit() {
-    let mut world = Harness::with(Config {
-        all_members_bytes_max: 5_000,
-        ..Config::default()
-    });
+    let mut world = Harness::with(Config::default());
+    world.limit_memory(7_500);
     let named = |name: &str| Join {
         group: text(name),
         ..join("")

@@ -234,7 +234,7 @@ fn a_group_expires_only_after_its_last_topic_was_deleted() {
 fn an_admitted_member_makes_progress_when_the_memory_is_exhausted() {
     let mut world = Harness::with_topic(1);
     world.assigned(share("a", 0));
-    world.coordinator.config.all_offsets_bytes_max = 0;
+    world.limit_memory(0);
     world.restart();
     assert_eq!(world.beat(share("a", 2)), Ok((2, None)));
     let (id, _) = world.loaded(1);
@@ -251,7 +251,7 @@ fn an_admitted_member_makes_progress_when_the_memory_is_exhausted() {
 #[test]
 fn the_reservations_of_one_user_do_not_keep_another_out() {
     let mut world = Harness::with_topic(50);
-    world.coordinator.config.all_offsets_bytes_max = 1_050_000;
+    world.limit_memory(1_150_000);
     let mut joins = |user: &str, group: u32| {
         world.restart();
         world

@@ -156,6 +156,11 @@ impl Harness {
         }
     }
 
+    /// Sets the bytes of state from which the largest holder is rejected.
+    pub(crate) fn limit_memory(&self, bytes: usize) {
+        self.coordinator.usage.account().set_state_limit(bytes);
+    }
+
     pub(crate) fn token(&mut self) -> Token {
         self.tokens += 1;
         Token(self.tokens)
@@ -230,7 +235,9 @@ impl Harness {
 
     /// Builds a coordinator from the durable records.
     pub(crate) fn replayed(&self) -> Coordinator {
-        let mut replay = Replay::default();
+        let account = highwater_runtime::MemoryAccount::default();
+        account.set_state_limit(self.coordinator.usage.account().state_limit());
+        let mut replay = Replay::new(crate::groups::Tables::new(&account));
         for (_, append) in self.log.iter().filter(|(id, _)| Some(*id) <= self.durable) {
             let (records, producer) = match append {
                 Append::Records(records) | Append::Atomic(records) => (records, None),

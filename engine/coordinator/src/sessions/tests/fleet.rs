@@ -38,7 +38,9 @@ fn a_full_queue_skips_whole_connections_of_the_user_who_filled_it() {
     const QUEUED_MAX: usize = 100;
     let bytes_max = QUEUED_MAX * 161;
     let mut harness = with_blocked_presence();
-    harness.machine.configure(bytes_max);
+    harness.account =
+        highwater_runtime::MemoryAccount::new(highwater_types::MemoryBudget::new(4 * bytes_max));
+    harness.restart();
     for number in 0..QUEUED_MAX as u64 / 2 + 10 {
         assert_eq!(harness.connect(number, true, 0, None), Some(false));
     }
@@ -46,7 +48,6 @@ fn a_full_queue_skips_whole_connections_of_the_user_who_filled_it() {
     assert_eq!(harness.machine.queued_presence_count(), QUEUED_MAX + 1);
     assert_eq!(harness.machine.take_skipped_presence_count(), 9);
     harness.restart();
-    harness.machine.configure(bytes_max);
     for (key, skipped) in [("c", 1), ("c\0ann", 0)] {
         harness.key = key;
         harness.connect(0, true, 0, None);

@@ -9,8 +9,11 @@ use crate::sessions::will_queue::WillQueue;
 
 impl Harness {
     fn with_limits(sessions_max: usize, bytes_max: usize) -> Self {
+        let account = highwater_runtime::MemoryAccount::default();
+        account.set_state_limit(bytes_max);
         Self {
-            usage: Some(SessionUsage::new(sessions_max, bytes_max)),
+            usage: Some(SessionUsage::new(sessions_max, &account)),
+            account,
             ..Self::default()
         }
     }
@@ -46,13 +49,14 @@ fn a_user_at_the_session_limit_blocks_no_other_even_after_a_failover() {
     // The next broker is far above its limit.
     let mut harness = Harness {
         log: harness.log,
-        ..Harness::with_limits(20, 10_000)
+        ..Harness::with_limits(20, 16_000)
     };
     harness.restart();
+    harness.account.mark_loaded();
     assert_eq!(harness.open("eve", 40, 1), None);
     assert_eq!(harness.open("ann", 0, 1), Some(false));
     assert_eq!(harness.open("eve", 0, 2), Some(true));
-    assert_eq!(harness.grow(1, None, 1_000), Some(Saved));
+    assert_eq!(harness.grow(1, None, 100), Some(Saved));
 }
 
 #[test]
@@ -64,17 +68,17 @@ fn the_reserve_is_for_existing_sessions_and_the_headroom_for_other_users() {
     harness.save(1, 1, 9, Some(ConnectionEnd::WithoutWill));
     assert!((1..1_000).any(|it| harness.open("eve", it, 1).is_none()));
     let used = harness.usage().used();
-    assert!((74_000..=75_000).contains(&used.1), "{used:?}");
+    assert!((99_000..=100_000).contains(&used.1), "{used:?}");
     harness.restart();
     assert_eq!(harness.usage().used(), used);
 
     assert_eq!(harness.open("eve", 0, 2), Some(true));
     assert_eq!(harness.grow(1, filter(), 0), Some(TooManyBytes));
-    assert_eq!(harness.grow(2, None, 24_000), Some(Saved));
-    assert_eq!(harness.grow(3, None, 27_000), Some(TooManyBytes));
-    assert_eq!(harness.grow(4, None, 24_000), Some(Saved));
+    assert_eq!(harness.grow(2, None, 5_000), Some(Saved));
+    assert_eq!(harness.grow(3, None, 8_000), Some(TooManyBytes));
+    assert_eq!(harness.grow(4, None, 5_000), Some(Saved));
     assert_eq!(harness.open("ann", 0, 2), Some(false));
-    assert_eq!(harness.grow(1, filter(), 5_000), Some(Saved));
+    assert_eq!(harness.grow(1, filter(), 1_000), Some(Saved));
     assert_eq!(harness.limited, ["User:eve mqtt_session_bytes"; 3]);
 }
 

@@ -14,6 +14,7 @@ impl<E: WireCode> WireCode for CommitError<E> {
         match self {
             Self::Rejected(error) => error.wire(),
             Self::NotController(_) => ResponseError::NotController,
+            Self::NoMemory(_) => ResponseError::PolicyViolation,
             Self::Undecided => ResponseError::RequestTimedOut,
             Self::Full(_) | Self::Offline(_) => ResponseError::KafkaStorageError,
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use highwater_metadata::state::TOPIC_NAME_BYTES_MAX;
-use highwater_runtime::{Gauge, LimitMonitor};
+use highwater_runtime::Gauge;
 use highwater_types::{FairUsage, LimitExceeded, Principal, Resource};
 
 use super::state::{FetchParams, Key, Session};
@@ -20,7 +20,7 @@ const SLOTS: Resource = Resource {
 
 const PARTITIONS: Resource = Resource {
     name: "fetch_session_partitions",
-    limit: "memory.fetch.sessions.bytes",
+    limit: "memory.limit",
 };
 
 /// A fetch session error. The client responds by starting a new session.
@@ -106,10 +106,10 @@ impl SessionCache {
     }
 
     /// Limits the partitions of all sessions to `bytes_max`. A request beyond that gets no session.
-    pub(crate) fn within(self, bytes_max: usize, monitor: &LimitMonitor) -> Self {
+    pub(crate) fn within(self, bytes_max: usize, bytes: Gauge) -> Self {
         Self {
             partitions_max: bytes_max / PARTITION_BYTES,
-            bytes: monitor.gauge(PARTITIONS.limit),
+            bytes,
             ..self
         }
     }

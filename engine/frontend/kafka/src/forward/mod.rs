@@ -15,7 +15,7 @@ mod single;
 use std::sync::Arc;
 
 use highwater_runtime::{LimitMonitor, Lock, Table};
-use highwater_types::Resource;
+use highwater_types::MemoryKind;
 
 use order::ForwardOrder;
 use queue::Queue;
@@ -34,13 +34,7 @@ pub(crate) struct Forwarding {
 impl Forwarding {
     pub(crate) fn new(monitor: &LimitMonitor) -> Self {
         Self {
-            forwarded: Table::new(
-                Resource {
-                    name: "forwarded_bytes",
-                    limit: "memory.forwarded.bytes",
-                },
-                monitor,
-            ),
+            forwarded: Table::new(MemoryKind::Forwarded, monitor),
             lines: Arc::default(),
             queue: Queue::default(),
         }

@@ -14,7 +14,7 @@ use crate::eviction::largest_holders;
 
 const STREAMS: Resource = Resource {
     name: "forwarded_producers",
-    limit: crate::sequence_gaps::RETRIES_SETTING,
+    limit: "memory.limit",
 };
 
 /// Identifies one producer's batches for one partition: topic name, topic id, partition, producer

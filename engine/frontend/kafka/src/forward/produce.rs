@@ -22,7 +22,7 @@ use highwater_protocol_kafka::message::messages::{ProduceRequest, ProduceRespons
 use highwater_protocol_kafka::message::{ApiKey, produce_response};
 use highwater_record::Producer;
 use highwater_runtime::{Charge, Lock};
-use highwater_types::{BrokerId, Principal, TopicId};
+use highwater_types::{BrokerId, MemoryKind, Principal, TopicId};
 
 use super::controller::{forward_call, frame_of};
 use super::order::{ForwardOrder, StreamKey};
@@ -126,7 +126,7 @@ impl KafkaFrontend {
             .forwarding
             .lines
             .lock()
-            .evict(self.broker.settings().memory.retry_entries / 2);
+            .evict(crate::sequence_gaps::retry_entries_max(&self.broker));
         self.report(evicted);
         if request.acks == 0 {
             return self.write_acks_zero(context, request).await;
@@ -263,14 +263,19 @@ impl KafkaFrontend {
     async fn await_forward_capacity(&self, principal: &Principal, part: &ProduceRequest) {
         let partitions = part.topic_data.iter().flat_map(|it| &it.partition_data);
         let len: usize = partitions.flat_map(|it| &it.records).map(Bytes::len).sum();
-        let bytes_max = self.broker.settings().memory.forwarded_bytes;
+        let bytes_max = self
+            .forwarding
+            .forwarded
+            .account()
+            .buffer_limit(MemoryKind::Forwarded);
         // The margin covers the rest of the frame, and other cores that forward at the same time.
         let bytes = (2 * len + 16 * FORWARDED_BYTES_MIN).min(bytes_max);
         let until = self.broker.runtime().mono() + GRACE;
         let is_free = || {
             self.forwarding
                 .forwarded
-                .with(|it| it.admit(principal, bytes, bytes_max).is_ok())
+                .admit(principal, bytes, highwater_types::Growth::New)
+                .is_ok()
         };
         while !is_free() && self.broker.runtime().mono() < until {
             self.broker.runtime().sleep(ROOM_PAUSE).await;
@@ -300,12 +305,16 @@ impl KafkaFrontend {
         let way = (leader, peers.connection_id(leader));
         let mut order = lines.lock();
         // A larger request is forwarded only while no other is in flight.
-        let bytes_max = self.broker.settings().memory.forwarded_bytes;
-        let bytes = frame.len().clamp(FORWARDED_BYTES_MIN, bytes_max);
+        let bytes_max = self
+            .forwarding
+            .forwarded
+            .account()
+            .buffer_limit(MemoryKind::Forwarded);
+        let bytes = frame.len().max(FORWARDED_BYTES_MIN).min(bytes_max);
         let held = self
             .forwarding
             .forwarded
-            .try_charge(context.principal(), bytes, bytes_max);
+            .try_charge(context.principal(), bytes);
         let Some(held) = held.ok().filter(|_| order.try_send(&producers, way)) else {
             // The producer gets an error and has to send the batch to the leader itself.
             self.broker.runtime().mark("produce.not-forwarded");

@@ -42,7 +42,7 @@ const TOPIC_BYTES: usize = 32 << 10;
 
 const DESCRIBED: highwater_types::Resource = highwater_types::Resource {
     name: "described_config_bytes",
-    limit: "queued.max.response.bytes",
+    limit: "memory.limit",
 };
 
 const TOO_MANY: &str = "The response is too large; describe fewer resources.";
@@ -113,7 +113,7 @@ pub(crate) async fn describe(
     let requested =
         requested.filter(|one| seen.insert((one.resource_type, one.resource_name.as_str())));
     // Any name is a valid group, so the resources that exist do not bound the response.
-    let pool = broker.settings().queued_response_bytes_max;
+    let pool = broker.settings().memory.budget.limit / 12;
     let bytes_max =
         pool.min(pool / 16 + broker.metadata().state().partition_count() as usize * TOPIC_BYTES);
     let mut bytes = 0;
@@ -398,6 +398,7 @@ async fn alter_one(
     done.map(drop).map_err(|error| match &error {
         CommitError::Rejected(rejected) => (wire(rejected), error.to_string()),
         CommitError::NotController(_) => (ResponseError::NotController, error.to_string()),
+        CommitError::NoMemory(_) => (ResponseError::PolicyViolation, error.to_string()),
         CommitError::Undecided => (ResponseError::RequestTimedOut, error.to_string()),
         CommitError::Full(_) | CommitError::Offline(_) => {
             (ResponseError::KafkaStorageError, error.to_string())

@@ -46,7 +46,7 @@ pub(super) struct DeadLetterLimits {
 }
 
 impl DeadLetterLimits {
-    /// `bytes_max` is `memory.share.groups.bytes`. A write has up to four copies of its batch.
+    /// The writes may take `bytes_max`. A write has up to four copies of its batch.
     pub(super) fn new(bytes_max: usize) -> Self {
         Self {
             writes: Semaphore::new(1 + bytes_max / (4 * BATCH_BYTES)),

@@ -9,7 +9,7 @@ use highwater_broker::Broker;
 use highwater_metadata::settings::ShareGroupConfig;
 use highwater_runtime::task::Semaphore;
 use highwater_runtime::{Lock, LogLimiter, Table};
-use highwater_types::{LeaderEpoch, Principal, Resource, TopicId, TopicIdPartition};
+use highwater_types::{LeaderEpoch, MemoryKind, Principal, TopicId, TopicIdPartition};
 
 use super::cached_partition::CachedPartition;
 use super::dead_letters::DeadLetterLimits;
@@ -40,7 +40,6 @@ pub(crate) struct ShareManager {
     is_closed: AtomicBool,
     /// Of sessions and share partitions.
     pub(super) memory: Table,
-    pub(super) bytes_max: usize,
     pub(super) calls: Semaphore,
     pub(super) dead_letters: DeadLetterLimits,
     pub(super) delivery_limit_log: LogLimiter,
@@ -49,23 +48,17 @@ pub(crate) struct ShareManager {
 
 impl ShareManager {
     pub(crate) fn new(broker: &Arc<Broker>) -> Arc<Self> {
-        let resource = Resource {
-            name: "share_group_bytes",
-            limit: "memory.share.groups.bytes",
-        };
-        let memory = Table::new(resource, broker.limit_monitor());
-        let bytes_max = broker.settings().memory.share_group_bytes;
+        let memory = Table::new(MemoryKind::ShareGroups, broker.limit_monitor());
         Arc::new(Self {
             broker: Arc::clone(broker),
-            sessions: Lock::new(ShareSessions::new(memory.clone(), bytes_max)),
+            sessions: Lock::new(ShareSessions::new(memory.clone())),
             partitions: Lock::default(),
             totals: Arc::default(),
             clock: AtomicU64::new(0),
             is_closed: AtomicBool::new(false),
             memory,
-            bytes_max,
             calls: Semaphore::new(CALLS_MAX),
-            dead_letters: DeadLetterLimits::new(bytes_max),
+            dead_letters: DeadLetterLimits::new(broker.settings().memory.budget.limit / 64),
             delivery_limit_log: LogLimiter::default(),
             failure_log: LogLimiter::default(),
         })

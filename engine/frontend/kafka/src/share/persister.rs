@@ -296,7 +296,7 @@ impl Persister {
     fn charge(&mut self, len: usize) -> Result<(), Failure> {
         let len = (1 + len / BASE_BYTES) * BASE_BYTES + self.cached.group.len();
         self.charge
-            .try_resize(len, self.frontend.share.bytes_max)
+            .try_resize(len, highwater_types::Growth::Existing)
             .map_err(|_| Failure::Limited)
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use highwater_runtime::{Charge, Lock, Table};
-use highwater_types::{FairUsage, LimitExceeded, Principal, Resource, TopicIdPartition};
+use highwater_types::{FairUsage, Growth, LimitExceeded, Principal, Resource, TopicIdPartition};
 
 use super::spans::Owner;
 
@@ -86,11 +86,10 @@ pub(super) struct ShareSessions {
     by_connection: BTreeMap<u64, BTreeSet<SessionId>>,
     counts: FairUsage,
     bytes: Table,
-    bytes_max: usize,
 }
 
 impl ShareSessions {
-    pub(super) fn new(bytes: Table, bytes_max: usize) -> Self {
+    pub(super) fn new(bytes: Table) -> Self {
         Self {
             sessions: BTreeMap::new(),
             by_connection: BTreeMap::new(),
@@ -99,7 +98,6 @@ impl ShareSessions {
                 limit: "group.share.max.share.sessions",
             }),
             bytes,
-            bytes_max,
         }
     }
 
@@ -124,7 +122,7 @@ impl ShareSessions {
         self.counts
             .admit(principal, usize::from(own.is_none()), sessions_max)?;
         self.bytes
-            .with(|it| it.admit(principal, len.saturating_sub(freed), self.bytes_max))?;
+            .admit(principal, len.saturating_sub(freed), Growth::Existing)?;
         let member = Arc::new(Member {
             owner: self.remove(&id).map_or(Owner(now), |it| it.owner),
             id: id.clone(),
@@ -183,7 +181,7 @@ impl ShareSessions {
         }
         let admitted = self
             .bytes
-            .with(|it| it.admit(&id.principal, new * PARTITION_BYTES, self.bytes_max));
+            .admit(&id.principal, new * PARTITION_BYTES, Growth::Existing);
         admitted.map_err(ShareSessionError::Limited)?;
         for key in change.added {
             partitions.entry(*key).or_insert(added_at(now));
@@ -238,13 +236,10 @@ mod tests {
     use super::*;
 
     fn empty() -> ShareSessions {
-        ShareSessions::new(
-            Table::unmonitored(Resource {
-                name: "",
-                limit: "",
-            }),
-            1 << 20,
-        )
+        ShareSessions::new(Table::unmonitored(
+            highwater_types::MemoryKind::ShareGroups,
+            &Default::default(),
+        ))
     }
 
     fn open(
@@ -275,7 +270,10 @@ mod tests {
         assert_eq!(opened, [true, true, false, true, true]);
         assert_eq!(sessions.disconnect(1).len(), 3);
         assert_eq!(
-            (sessions.counts.used(), sessions.bytes.with(FairUsage::used)),
+            (
+                sessions.counts.used(),
+                sessions.bytes.with_usage(FairUsage::used)
+            ),
             (0, 0)
         );
     }

@@ -26,7 +26,7 @@ use highwater_protocol_peer::{Handlers, PeerRejection, Request, Response};
 use highwater_runtime::Lock;
 use highwater_runtime::task::Semaphore;
 use highwater_types::{
-    EndTransaction, FairUsage, LeaderEpoch, Principal, TopicIdPartition, TransactionSequence, plant,
+    EndTransaction, LeaderEpoch, Principal, TopicIdPartition, TransactionSequence, plant,
 };
 
 use crate::peer::{VerifyTransaction, WriteTxnMarker};
@@ -58,7 +58,7 @@ impl Transactions {
         Self {
             calls: Semaphore::new(CALLS_MAX),
             outcomes: Lock::default(),
-            tables: Tables::new(broker.limit_monitor()),
+            tables: Tables::new(broker.limit_monitor().memory()),
             evictor: Evictor::default(),
         }
     }
@@ -85,7 +85,6 @@ impl Service for Transactions {
         plant!("transactional-ids-stay" => let id_expiration_ms = u64::MAX);
         Config {
             timeout_ms_max: settings.transactions.timeout_ms_max,
-            bytes_max: usize::try_from(settings.transactions.bytes_max).unwrap_or(usize::MAX),
             id_expiration_ms,
             idle_ms_min: settings.producer_eviction_idle_ms_min,
         }
@@ -164,10 +163,8 @@ pub(crate) fn make_room(frontend: &KafkaFrontend, id: &str) {
     } = frontend.transactions.service();
     // The requests on other threads must fit too.
     let wanted = id_bytes(id) * frontend.broker.settings().memory.threads;
-    let limit = Transactions::config(&frontend.broker)
-        .id_bytes_max()
-        .saturating_sub(wanted);
-    if tables.ids.with(FairUsage::used) <= limit {
+    let account = tables.ids.account();
+    if !Evictor::is_due(account, wanted) {
         return;
     }
     evictor.run(frontend.broker.runtime(), || {
@@ -184,13 +181,11 @@ pub(crate) fn make_room(frontend: &KafkaFrontend, id: &str) {
                 }
             });
         }
-        let usage = tables.ids.with(FairUsage::clone);
-        for (shard, id) in Evictor::select(&usage, limit, idle) {
+        let usage = tables.ids.with_usage(Clone::clone);
+        for (shard, id) in Evictor::select(account, &usage, idle) {
             shard.event(Event::Evict(id));
         }
-        let freed = usage
-            .used()
-            .saturating_sub(tables.ids.with(FairUsage::used));
+        let freed = usage.used().saturating_sub(tables.ids.used());
         (usage.used() / id_bytes(""), freed / id_bytes(""))
     });
 }

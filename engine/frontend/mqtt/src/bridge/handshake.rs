@@ -197,10 +197,9 @@ fn read_connack(
     options.keep_alive_s = bridge.keep_alive_s;
     options.apply(connack.properties);
     // The notification is not among the session's messages in flight.
-    let free = options
-        .receive_maximum
-        .saturating_sub(bridge.notifications.remote.into());
-    options.receive_maximum = free.clamp(1, bridge.in_flight_max);
+    let announced = options.receive_maximum.unwrap_or(u16::MAX);
+    let free = announced.saturating_sub(bridge.notifications.remote.into());
+    options.receive_maximum = Some(free.clamp(1, bridge.in_flight_max));
     options.packet_bytes_max = options.packet_bytes_max.min(bridge.packet_bytes_max);
     // That of the local session, whatever the remote broker grants.
     options.expiry_s = SESSION_EXPIRY_S;

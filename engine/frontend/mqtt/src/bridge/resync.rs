@@ -41,7 +41,7 @@ impl ResyncTask<'_> {
         let bridge = self.bridge;
         let backlog_ends: StartOffsets = self.hub.delivery.tailer.positions().into_iter().collect();
         self.state().copies = topics::retained_partition(&self.hub.ctx.broker);
-        self.state().free_len = self.hub.ctx.settings.queued_bytes_max;
+        self.state().free_len = self.hub.ctx.broker.settings().memory.budget.limit / 80;
         if !bridge.inbound.is_empty() {
             if self.connection.session().options().version == Version::V5 {
                 self.subscribe(RetainHandling::Never);

@@ -169,7 +169,7 @@ async fn acquire(
         )),
         Some(Err(AcquireError::TooManyBytes)) => Err((
             ReasonCode::QUOTA_EXCEEDED,
-            "its session or will would exceed mqtt.max.session.bytes",
+            "its session or will would exceed its user's share of memory.limit",
         )),
         Some(Err(AcquireError::Abandoned)) => Err((
             ReasonCode::SERVER_BUSY,

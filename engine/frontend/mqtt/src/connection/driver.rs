@@ -6,15 +6,16 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use highwater_runtime::Writer;
 use highwater_runtime::task::{LocalBoxFuture, timeout};
+use highwater_runtime::{Charge, Writer};
+use highwater_types::Growth;
 
 use super::inbound::Inbound;
 use super::input::Input;
 use super::jobs::{Job, Jobs};
 use super::outbound::Outbound;
 use super::{Connection, FLUSH_TIMEOUT, presence, refill, replay, sys};
-use crate::session::{End, Rejection, Stored};
+use crate::session::{End, InFlight, Rejection, Stored};
 use crate::store::registry::Registration;
 
 /// How long a closing connection waits for the commits that its last responses depend on.
@@ -32,6 +33,8 @@ pub(crate) struct Driver {
     timer: Option<(Duration, LocalBoxFuture<'static, ()>)>,
     /// This connection's part of the core's count.
     in_flight_count: u64,
+    /// For a window beyond the default.
+    window: Option<Box<Charge>>,
 }
 
 impl Driver {
@@ -44,6 +47,7 @@ impl Driver {
             jobs: Jobs::default(),
             timer: None,
             in_flight_count: 0,
+            window: None,
         })
     }
 
@@ -85,7 +89,16 @@ impl Driver {
             .is_ready();
         assert!(!is_done, "only a closed session has a last packet");
         self.start_jobs(context)?;
-        let count = self.connection.session().in_flight().len();
+        let (count, wanted) = {
+            let session = self.connection.session();
+            (
+                session.in_flight().len(),
+                session.in_flight().wanted_window(),
+            )
+        };
+        if let Some(window) = wanted {
+            self.resize_window(context, window);
+        }
         self.count_in_flight(count as u64);
         self.poll_timer(context).map(Ok)
     }
@@ -195,6 +208,23 @@ impl Driver {
             .map_or(Poll::Pending, Poll::Ready)
     }
 
+    /// Without memory the window stays, and the next acknowledgement or message tries again.
+    #[cold]
+    fn resize_window(&mut self, context: &mut Context<'_>, window: u16) {
+        let Connection {
+            hub, subscriber, ..
+        } = &*self.connection;
+        let empty = || Box::new(hub.ctx.windows.charge(subscriber.identity.owner(), 0));
+        let charge = self.window.get_or_insert_with(empty);
+        if charge
+            .try_resize(InFlight::window_bytes(window), Growth::New)
+            .is_ok()
+        {
+            self.connection.session().in_flight_mut().grant(window);
+            context.waker().wake_by_ref();
+        }
+    }
+
     fn count_in_flight(&mut self, count: u64) {
         let total = &self.connection.hub.delivery.counters.in_flight;
         total.set(total.get() + count - std::mem::replace(&mut self.in_flight_count, count));
@@ -271,7 +301,7 @@ impl Driver {
             let _ = jobs.start(context, Job::Release, async move {
                 connection.release(end).await;
                 // The next connection of the session charges its filters again.
-                connection.subscriber.charged_levels.take();
+                connection.subscriber.charge.take();
                 drop(registration);
                 Ok(())
             });

@@ -444,7 +444,7 @@ fn input_failed(connection: &Connection, error: InputError) -> Result<End, Rejec
         ),
         InputError::Reclaimed => Rejection::new(
             ReasonCode::QUOTA_EXCEEDED,
-            "the packets of its user exceed their share of queued.max.request.bytes",
+            "the packets of its user exceed their share of memory.limit or queued.max.request.bytes",
         ),
         InputError::TooLarge(len) => Rejection::new(
             ReasonCode::PACKET_TOO_LARGE,

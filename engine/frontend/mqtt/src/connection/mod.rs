@@ -188,6 +188,7 @@ impl Connection {
             connection.resume(resumed);
             hub.delivery.levels.update(&connection.subscriber);
             hub.delivery.restore_filters(&connection.subscriber).await;
+            hub.delivery.levels.update_nodes_of(&connection.subscriber);
         }
         Rc::new(connection)
     }
@@ -260,8 +261,7 @@ impl Connection {
         if self.hub.delivery.levels.try_grow(&self.subscriber, |_| ()) {
             return Ok(());
         }
-        let why =
-            "the long names of its topic aliases exceed its user's share of mqtt.max.filter.levels";
+        let why = "the long names of its topic aliases exceed its user's share of memory.limit";
         Err(Rejection::new(ReasonCode::QUOTA_EXCEEDED, why))
     }
 

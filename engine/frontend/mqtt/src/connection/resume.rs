@@ -10,8 +10,8 @@ use highwater_protocol_mqtt::ReasonCode;
 use highwater_types::{Offset, Principal, TopicIdPartition, plant};
 
 use super::{Connection, presence, replay};
-use crate::delivery::filter_levels::Usage;
 use crate::delivery::queue::RetainedScan;
+use crate::delivery::subscription_memory::Usage;
 use crate::filter::{filter_cost, is_presence, is_replay};
 use crate::frontend::Hub;
 use crate::mapping::offsets::StartOffsets;
@@ -84,19 +84,21 @@ impl Resumed {
             }
         }
         let usage = Usage {
-            levels: subscriptions.iter().map(|it| filter_cost(&it.filter)).sum(),
+            new_levels: subscriptions.iter().map(|it| filter_cost(&it.filter)).sum(),
+            count: subscriptions.len(),
+            text_len: subscriptions.iter().map(|it| it.filter.len()).sum(),
             scan_levels: progress.scans.iter().map(|it| filter_cost(&it.0)).sum(),
             member_count: subscriptions
                 .iter()
                 .filter(|it| matches!(it.source, Source::Member(_)))
                 .count(),
         };
-        let _turn = hub.delivery.levels.turn(principal, usage.levels).await;
+        let _turn = hub.delivery.levels.turn(principal, usage.new_levels).await;
         // After the last await, so that concurrent CONNECTs see each other's filters.
         if !hub.delivery.levels.admits(principal, usage) {
             return Err((
                 ReasonCode::QUOTA_EXCEEDED,
-                "the filters of its session exceed its user's share of mqtt.max.filter.levels",
+                "the filters of its session exceed its user's share of memory.limit",
             ));
         }
         Ok(Self {

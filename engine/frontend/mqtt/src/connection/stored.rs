@@ -142,7 +142,7 @@ impl Connection {
                 Some(Ok(_)) => Ok(()),
                 Some(Err(SaveError::TooManyBytes)) => Err(Rejection::new(
                     ReasonCode::QUOTA_EXCEEDED,
-                    "its session would exceed mqtt.max.session.bytes",
+                    "its session would exceed its user's share of memory.limit",
                 )),
                 Some(Err(SaveError::Fenced)) => Err(ReasonCode::SESSION_TAKEN_OVER.into()),
                 None => {

@@ -14,10 +14,10 @@ use highwater_types::{Resource, plant};
 
 use super::{Connection, presence};
 use crate::context::stats;
-use crate::delivery::filter_levels::TURN_LEVELS;
 use crate::delivery::presence::OFF_REASON;
 use crate::delivery::queue::RetainedScan;
 use crate::delivery::replay;
+use crate::delivery::subscription_memory::TURN_LEVELS;
 use crate::filter::{filter_cost, is_presence, is_replay, topic_filter};
 use crate::mapping::offsets::StartOffsets;
 use crate::retained;
@@ -294,7 +294,9 @@ impl Connection {
             .delivery
             .levels
             .try_grow(&self.subscriber, |usage| {
-                usage.levels += filter_cost(filter);
+                usage.new_levels += filter_cost(filter);
+                usage.count += 1;
+                usage.text_len += filter.len();
                 usage.member_count += usize::from(topic::is_shared(filter));
             });
         let session = self.session();
@@ -311,10 +313,11 @@ impl Connection {
                 .subscriptions()
                 .has_room(filter, offset_count, limits);
         if !fits {
-            self.log_unsupported(
-                "a SUBSCRIBE exceeds mqtt.max.subscriptions, mqtt.max.filter.levels, 255 replays, \
-                 or the size of a stored session",
-            );
+            self.log_unsupported(if has_levels {
+                "a SUBSCRIBE exceeds mqtt.max.subscriptions, the 255 $replay filters of a session, or the size of a stored session"
+            } else {
+                "a SUBSCRIBE exceeds its user's share of memory.limit"
+            });
         }
         fits
     }

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use highwater_broker::{Broker, ClientQuotas, Security};
 use highwater_metadata::settings::{HostNames, MqttSettings};
 use highwater_runtime::{Lock, LogLimiter, Table};
-use highwater_types::Resource;
+use highwater_types::MemoryKind;
 
 use self::availability::Availability;
 use self::bridges::BridgeStatus;
@@ -26,18 +26,14 @@ use self::dialer::BridgeDialer;
 use self::metadata_watch::MetadataWatch;
 use self::stats::MqttStats;
 
-const FILTER_LEVELS: Resource = Resource {
-    name: "mqtt_filter_levels",
-    limit: "mqtt.max.filter.levels",
-};
-
 /// Shared by all cores.
 pub(crate) struct MqttContext {
     pub(crate) broker: Arc<Broker>,
     pub(crate) security: Arc<Security>,
     pub(crate) quotas: Arc<ClientQuotas>,
     pub(crate) settings: MqttSettings,
-    pub(crate) filter_levels: Table,
+    pub(crate) subscriptions: Table,
+    pub(crate) windows: Table,
     pub(crate) stats: MqttStats,
     /// By name. A bridge has an entry for as long as its task runs.
     pub(crate) bridges: Lock<BTreeMap<String, BridgeStatus>>,
@@ -61,7 +57,8 @@ impl MqttContext {
     ) -> Arc<Self> {
         Arc::new(Self {
             settings: broker.settings().mqtt,
-            filter_levels: Table::new(FILTER_LEVELS, broker.limit_monitor()),
+            subscriptions: Table::new(MemoryKind::MqttSubscriptions, broker.limit_monitor()),
+            windows: Table::new(MemoryKind::MqttInFlight, broker.limit_monitor()),
             dialer: Lock::new(Arc::new(broker.runtime().net().clone())),
             sys: SysCounters::new(broker.runtime().mono()),
             client_log: ClientLog::new(broker.runtime().clone()),

@@ -17,10 +17,10 @@ use highwater_runtime::task::{Permit, Semaphore};
 use highwater_types::{Offset, TopicIdPartition};
 
 use super::catch_up::BlockCache;
-use super::filter_levels::{FilterLevels, TURN_LEVELS};
 use super::idle_positions::IdlePositions;
 use super::mailbox::Mailbox;
 use super::memory::DeliveryMemory;
+use super::subscription_memory::{SubscriptionMemory, TURN_LEVELS};
 use super::tailer::Tailer;
 use super::{Subscriber, SubscriberTrie, presence, reclaim};
 use crate::context::MqttContext;
@@ -63,7 +63,7 @@ pub(crate) struct DeliveryHub {
     pub(crate) retained_reads: Semaphore,
     /// Held by the few sessions that poll for memory, while the others wait.
     memory_polls: Semaphore,
-    pub(crate) levels: FilterLevels,
+    pub(crate) levels: SubscriptionMemory,
     pub(crate) topic_creation: Semaphore,
     mailbox: Arc<Mailbox>,
     pub(crate) subscribers: RefCell<BTreeMap<u64, Rc<Subscriber>>>,
@@ -81,20 +81,21 @@ impl DeliveryHub {
         router: Rc<Router>,
         mailbox: Arc<Mailbox>,
     ) -> Rc<Self> {
+        let node_bytes = Rc::default();
         Rc::new(Self {
             ctx: Arc::clone(ctx),
             router,
-            trie: RefCell::default(),
+            trie: RefCell::new(SubscriberTrie::counted_in(&node_bytes)),
             acls: AclCache::new(ctx),
             tailer: Tailer::default(),
             blocks: BlockCache::new(&ctx.broker),
-            memory: DeliveryMemory::new(ctx.settings.queued_bytes_max, ctx.broker.limit_monitor()),
+            memory: DeliveryMemory::new(ctx),
             counters: ctx.sys.cores.add_core(),
             catch_up_reads: Semaphore::new(CONCURRENT_READS_MAX),
             tiered_reads: Semaphore::new(CONCURRENT_READS_MAX),
             retained_reads: Semaphore::new(CONCURRENT_READS_MAX),
             memory_polls: Semaphore::new(CONCURRENT_READS_MAX),
-            levels: FilterLevels::new(ctx),
+            levels: SubscriptionMemory::new(ctx, node_bytes),
             topic_creation: Semaphore::new(1),
             mailbox,
             subscribers: RefCell::default(),
@@ -307,8 +308,9 @@ impl DeliveryHub {
             for (partition, history) in partitions {
                 self.follow_if_needed(partition, history);
             }
+            self.memory.update();
             reclaim::check(&self);
-            self.memory.update_gauge();
+            self.levels.release_nodes();
             self.count_subscriptions();
             self.acls.release();
             let has_no_caches = self.blocks.release_idle();

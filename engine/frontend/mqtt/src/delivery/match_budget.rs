@@ -123,6 +123,7 @@ impl Exclusion {
     /// The report for `principal`, the excluded owner.
     pub(crate) fn exceeded(self, principal: &Principal) -> LimitExceeded {
         LimitExceeded {
+            largest_state: None,
             resource: STEPS,
             principal: principal.clone(),
             held: self.steps,

@@ -1,11 +1,10 @@
 //! Counts the memory of messages that wait for subscribers.
 //!
 //! Subscribers share their message sets, so only the total is kept up to date. While it exceeds the
-//! limit, [`super::reclaim`] finds the largest holder, whose bytes do not count against the others.
-//! A fixed headroom would not do, because one message can be larger.
+//! limit, [`super::reclaim`] counts what each principal holds.
 //!
-//! Backlogs stop growing at half of `mqtt.max.queued.bytes`, and live messages at all of it. The
-//! buffers of blocked writes take another quarter. A large message holds its memory for as long as a
+//! Backlogs stop growing at half of the core's part of the account's limit, and live messages at all of it. A
+//! large message holds its memory for as long as a
 //! slow link needs for it, so smaller messages can always use an eighth.
 
 use std::cell::{Cell, RefCell};
@@ -13,29 +12,28 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use highwater_runtime::{Charge, Gauge, LimitMonitor, Table};
-use highwater_types::{Principal, Resource};
+use highwater_runtime::{Charge, Gauge, Table};
+use highwater_types::{FairUsage, Growth, MemoryKind, Principal, Resource};
 
 use super::Subscriber;
+use crate::context::MqttContext;
 
 const LARGE_BYTES_MIN: usize = 1 << 20;
 
 /// A payload of this size is written from its message set, without a copy.
 pub(crate) const SHARED_PAYLOAD_BYTES_MIN: usize = 16 << 10;
 
-pub(super) const QUEUED_BYTES: Resource = Resource {
-    name: "mqtt_queued_bytes",
-    limit: "mqtt.max.queued.bytes",
-};
-
 /// The bytes that the subscribers of one core hold.
 #[derive(Debug)]
 pub(crate) struct DeliveryMemory {
     used: Arc<Used>,
     /// Above this many bytes, only subscribers without a backlog get messages.
-    pub(super) bytes_max: usize,
-    /// The largest holder and its bytes, if memory was exhausted at the last check.
-    pub(super) largest: RefCell<Option<(Principal, usize)>>,
+    bytes_max: Cell<usize>,
+    /// `mqtt.max.queued.bytes`, or `usize::MAX`.
+    cap: usize,
+    core_count: usize,
+    /// What each principal held, if memory was exhausted at the last check.
+    pub(super) holders: RefCell<Option<FairUsage>>,
     /// The encoded packets of blocked writes.
     unsent: Table,
     gauge: Gauge,
@@ -73,15 +71,34 @@ struct CountedBuffer {
 }
 
 impl DeliveryMemory {
-    pub(crate) fn new(limit: usize, monitor: &LimitMonitor) -> Self {
-        Self {
+    pub(crate) fn new(ctx: &MqttContext) -> Self {
+        let monitor = ctx.broker.limit_monitor();
+        let memory = Self {
             used: Arc::default(),
-            bytes_max: limit / 2,
-            largest: RefCell::default(),
-            unsent: Table::new(QUEUED_BYTES, monitor),
-            gauge: monitor.gauge(QUEUED_BYTES.limit),
+            bytes_max: Cell::new(0),
+            cap: ctx.settings.queued_bytes_max,
+            core_count: ctx.broker.settings().memory.threads,
+            holders: RefCell::default(),
+            unsent: Table::new(MemoryKind::MqttUnsent, monitor),
+            gauge: monitor.memory().gauge(MemoryKind::MqttQueued),
             last_set_id: Cell::new(0),
+        };
+        memory.update();
+        memory
+    }
+
+    #[inline]
+    pub(super) fn bytes_max(&self) -> usize {
+        self.bytes_max.get()
+    }
+
+    /// How reports name the limit.
+    pub(super) fn resource(&self) -> Resource {
+        let mut resource = MemoryKind::MqttQueued.resource();
+        if self.bytes_max() == self.cap / 2 {
+            resource.limit = "mqtt.max.queued.bytes";
         }
+        resource
     }
 
     #[inline]
@@ -91,11 +108,11 @@ impl DeliveryMemory {
 
     #[inline]
     pub(super) fn is_exhausted(&self) -> bool {
-        self.used() > self.bytes_max
+        self.used() > self.bytes_max()
     }
 
     pub(crate) fn is_half_full(&self) -> bool {
-        self.used() > self.bytes_max / 2
+        self.used() > self.bytes_max() / 2
     }
 
     /// Whether the backlogs of the sessions of `principal` must stop growing.
@@ -106,19 +123,16 @@ impl DeliveryMemory {
 
     #[inline]
     fn is_exhausted_at(&self, used: usize, principal: &Principal) -> bool {
-        used > self.bytes_max
-            && self
-                .largest
-                .borrow()
-                .as_ref()
-                .is_none_or(|(largest, held)| largest == principal || used > self.bytes_max + held)
+        let has_none_left =
+            |holders: &FairUsage| holders.headroom_left(principal, used, 4 * self.bytes_max()) == 0;
+        used > self.bytes_max() && self.holders.borrow().as_ref().is_none_or(has_none_left)
     }
 
     /// Whether `subscriber` may read and queue messages. Call [`Self::check_read`] afterwards.
     pub(crate) fn may_read(&self, subscriber: &Subscriber) -> bool {
         !self.is_exhausted_for(subscriber.identity.owner())
             || !subscriber.awaits_large_message.get()
-                && self.used() < self.used.large.load(Ordering::Relaxed) + self.bytes_max / 4
+                && self.used() < self.used.large.load(Ordering::Relaxed) + self.bytes_max() / 4
     }
 
     /// Drops a large message that `subscriber` has read without room for it. It is read again later.
@@ -139,22 +153,26 @@ impl DeliveryMemory {
     /// bytes are counted already.
     #[inline]
     pub(crate) fn is_overdrawn_for(&self, principal: &Principal, own_len: usize) -> bool {
-        self.used() > 2 * self.bytes_max + own_len && self.is_exhausted_for(principal)
+        self.used() > 2 * self.bytes_max() + own_len && self.is_exhausted_for(principal)
     }
 
     /// Whether a write of `principal` may have more than one message.
     #[inline]
     pub(crate) fn may_batch(&self, principal: &Principal) -> bool {
-        let limit = self.bytes_max / 2;
-        self.unsent.used() < limit || self.unsent.with(|it| it.admit(principal, 1, limit).is_ok())
+        self.unsent.used() < self.bytes_max() / 8
+            || self.unsent.admit(principal, 1, Growth::New).is_ok()
     }
 
     pub(crate) fn charge_unsent(&self, principal: &Principal, len: usize) -> Charge {
         self.unsent.charge(principal, len)
     }
 
-    pub(super) fn update_gauge(&self) {
+    /// Shows the total in the account, and takes the limit from there.
+    pub(super) fn update(&self) {
         self.gauge.set(self.used());
+        let limit = self.gauge.account().buffer_limit(MemoryKind::MqttQueued);
+        self.bytes_max
+            .set((limit / self.core_count).min(self.cap) / 2);
     }
 
     pub(super) fn next_set_id(&self) -> u32 {

@@ -2,7 +2,6 @@
 
 pub(crate) mod catch_up;
 mod dispatch;
-pub(crate) mod filter_levels;
 pub(crate) mod filtered;
 mod hub;
 mod idle_positions;
@@ -16,6 +15,7 @@ mod reclaim;
 mod references;
 pub(crate) mod replay;
 mod subscriber;
+pub(crate) mod subscription_memory;
 pub(crate) mod tailer;
 pub(crate) mod trie;
 

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use highwater_protocol_mqtt::ReasonCode;
 use highwater_types::{FairUsage, LimitExceeded};
 
-use super::memory::QUEUED_BYTES;
 use super::{DeliveryHub, Subscriber};
 
 /// A client has stopped reading if its socket takes no bytes during this many checks: 10 seconds.
@@ -40,7 +39,7 @@ pub(super) fn check(hub: &DeliveryHub) {
 /// Finds the largest holder, if memory is exhausted. A set counts once for each of its principals.
 fn update_largest(hub: &DeliveryHub) -> Option<LimitExceeded> {
     let memory = &hub.memory;
-    memory.largest.take();
+    memory.holders.take();
     if !memory.is_exhausted() {
         return None;
     }
@@ -58,13 +57,13 @@ fn update_largest(hub: &DeliveryHub) -> Option<LimitExceeded> {
             *len += own_len + if sets.insert(id) { set_len as usize } else { 0 };
         }
     }
-    let mut usage = FairUsage::new(QUEUED_BYTES);
+    let mut usage = FairUsage::new(memory.resource());
     for (principal, (_, len)) in holders {
         usage.add(principal, len);
     }
-    let (principal, held) = usage.largest()?;
-    memory.largest.replace(Some((principal.clone(), held)));
-    Some(usage.exceeded(principal, memory.bytes_max))
+    let exceeded = usage.exceeded(usage.largest()?.0, memory.bytes_max());
+    memory.holders.replace(Some(usage));
+    Some(exceeded)
 }
 
 fn close_if_stalled(subscriber: &Subscriber) {

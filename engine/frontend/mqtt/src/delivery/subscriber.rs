@@ -55,8 +55,8 @@ pub(crate) struct Subscriber {
     /// Set when the hub wants the connection closed.
     pub(crate) close_reason: Cell<Option<ReasonCode>>,
     pub(crate) pinned_write: Cell<Option<PinnedWrite>>,
-    /// Its part of the hub's [`super::filter_levels::FilterLevels`].
-    pub(crate) charged_levels: RefCell<Option<Box<Charge>>>,
+    /// Its part of the hub's [`super::subscription_memory::SubscriptionMemory`].
+    pub(crate) charge: RefCell<Option<Box<Charge>>>,
     pub(super) owner: Owner,
     waker: Waker,
 }
@@ -82,7 +82,7 @@ impl Subscriber {
             deleted_offsets: Cell::new(0),
             close_reason: Cell::new(None),
             pinned_write: Cell::new(None),
-            charged_levels: RefCell::default(),
+            charge: RefCell::default(),
             waker,
         })
     }

@@ -4,7 +4,9 @@
 
 use highwater_record::crc;
 use highwater_types::Principal;
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use crate::filter::filter_cost;
 use crate::sorted_map::SortedMap;
@@ -20,6 +22,47 @@ pub(crate) struct SubscriptionTrie<T> {
     /// The sum of [`filter_cost`] over all values.
     cost: usize,
     len: usize,
+    node_bytes: Option<Rc<NodeBytes>>,
+}
+
+/// The memory of a node without its level, if it has children.
+pub(crate) const NODE_BYTES: usize = 400;
+/// The part of that for the first node of its map of children.
+const CHILDREN_BYTES: usize = 240;
+
+/// The memory of the nodes of a trie, by the owner of the filter that has created each.
+#[derive(Debug, Default)]
+pub(crate) struct NodeBytes {
+    bytes: RefCell<BTreeMap<Owner, usize>>,
+    reduced: RefCell<BTreeSet<Owner>>,
+}
+
+impl NodeBytes {
+    pub(crate) fn of(&self, owner: Owner) -> usize {
+        self.bytes.borrow().get(&owner).copied().unwrap_or(0)
+    }
+
+    /// The owners whose nodes were removed since the last call.
+    pub(crate) fn take_reduced(&self) -> BTreeSet<Owner> {
+        self.reduced.take()
+    }
+
+    fn add(&self, owner: Owner, bytes: usize) {
+        *self.bytes.borrow_mut().entry(owner).or_default() += bytes;
+    }
+
+    fn sub(&self, owner: Owner, bytes: usize) {
+        let all = &mut *self.bytes.borrow_mut();
+        match all[&owner] - bytes {
+            0 => all.remove(&owner),
+            left => all.insert(owner, left),
+        };
+        self.reduced.borrow_mut().insert(owner);
+    }
+}
+
+fn node_bytes(level: &str, is_first_child: bool) -> usize {
+    NODE_BYTES - usize::from(!is_first_child) * CHILDREN_BYTES + level.len()
 }
 
 #[derive(Debug)]
@@ -29,6 +72,8 @@ struct Node<T> {
     values: SortedMap<(Owner, u64), T>,
     /// The owner of all filters that have passed through this node, unless there were several.
     owner: Option<Owner>,
+    /// The owner of the filter that has created it, and whether it was its parent's only child then.
+    origin: (Owner, bool),
 }
 
 /// The hash of a filter's principal. Principals with the same hash share a matching budget.
@@ -83,6 +128,7 @@ impl<T> Default for Node<T> {
             children: BTreeMap::new(),
             values: SortedMap::default(),
             owner: None,
+            origin: Default::default(),
         }
     }
 }
@@ -94,6 +140,7 @@ impl<T> Default for SubscriptionTrie<T> {
             free: Vec::new(),
             cost: 0,
             len: 0,
+            node_bytes: None,
         }
     }
 }
@@ -117,6 +164,14 @@ impl<T> Default for Matches<'_, '_, T> {
 }
 
 impl<T> SubscriptionTrie<T> {
+    /// An empty trie that counts its nodes in `node_bytes`.
+    pub(crate) fn counted_in(node_bytes: &Rc<NodeBytes>) -> Self {
+        Self {
+            node_bytes: Some(Rc::clone(node_bytes)),
+            ..Self::default()
+        }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }
@@ -148,6 +203,11 @@ impl<T> SubscriptionTrie<T> {
                         self.nodes.push(Node::default());
                         self.nodes.len() - 1
                     });
+                    let is_first = self.nodes[at].children.is_empty();
+                    if let Some(counted) = &self.node_bytes {
+                        counted.add(session.0, node_bytes(level, is_first));
+                    }
+                    self.nodes[child].origin = (session.0, is_first);
                     self.nodes[at].children.insert(level.into(), child);
                     self.nodes[child].owner = owner;
                     child
@@ -179,13 +239,19 @@ impl<T> SubscriptionTrie<T> {
             && self.nodes[at].children.is_empty()
             && let Some((parent, level)) = path.pop()
         {
-            self.nodes[at] = Node::default();
+            let (creator, is_first) = std::mem::take(&mut self.nodes[at]).origin;
+            if let Some(counted) = &self.node_bytes {
+                counted.sub(creator, node_bytes(level, is_first));
+            }
             self.free.push(at);
             self.nodes[parent].children.remove(level);
             at = parent;
         }
         if self.is_empty() {
-            *self = Self::default();
+            *self = Self {
+                node_bytes: self.node_bytes.take(),
+                ..Self::default()
+            };
         }
     }
 

@@ -11,7 +11,7 @@ use highwater_protocol_peer::{AppendOutcome, PeerRejection};
 use highwater_record::{BatchBuilder, Flags, HeadersBuilder, Producer};
 use highwater_runtime::Charge;
 use highwater_runtime::task::timeout;
-use highwater_types::{Principal, RoutingEpoch, TopicIdPartition};
+use highwater_types::{Growth, Principal, RoutingEpoch, TopicIdPartition};
 
 use super::{Blocked, Publisher, RecordEncoder};
 use crate::context::MqttContext;
@@ -77,15 +77,15 @@ impl Round {
             + publish.topic.len()
             + publish.properties.as_bytes().len()
             + publish.payload.len();
-        if len > SMALL_ROUND_BYTES {
+        if len > SMALL_ROUND_BYTES.min(ctx.broker.limit_monitor().memory().uncounted_bytes()) {
             let charge = self
                 .charge
                 .get_or_insert_with(|| owner.publisher().round_memory.charge(principal, 0));
             if len > charge.amount() {
                 // The packet is in memory already, and may be larger than the limit.
-                let admitted = charge.try_resize(charge.amount() + 1, owner.publisher().bytes_max);
+                let admitted = charge.try_resize(charge.amount() + 1, Growth::New);
                 admitted.map_err(|_| Blocked::NoMemory)?;
-                charge.resize(len.next_multiple_of(SMALL_ROUND_BYTES));
+                charge.resize(len.next_multiple_of(len.next_power_of_two().min(SMALL_ROUND_BYTES)));
             }
         }
         let (runtime, packet_id) = (ctx.broker.runtime(), publish.packet_id);

@@ -5,19 +5,16 @@ use std::collections::VecDeque;
 use highwater_broker::access::{PartitionWriter, Receipt};
 use highwater_record::BatchBuilder;
 use highwater_runtime::LimitMonitor;
-use highwater_types::{FairUsage, Principal, Resource};
+use highwater_types::{FairUsage, MemoryKind, Principal};
 
-/// The writers of a core divide one half of the setting. The rounds of QoS 2 have the other.
-pub(super) const PUBLISH_BYTES: Resource = Resource {
-    name: "mqtt_publish_bytes",
-    limit: "memory.mqtt.publish.bytes",
-};
 /// Enough to keep all batches of a writer in flight. A longer queue would only add latency.
 const PIPELINE_BYTES: usize = 2 << 20;
 
 /// A writer whose backpressure spares the principals that have little in its queue.
 pub(super) struct FairWriter {
     pub(super) inner: PartitionWriter,
+    /// The size of the queue in bytes, as of the time when it was last empty or full.
+    limit: usize,
     /// Only the second half of the queue is charged, so a writer that keeps up does no accounting.
     usage: FairUsage,
     /// Oldest first.
@@ -36,13 +33,14 @@ struct Run {
 impl FairWriter {
     pub(super) fn new(inner: PartitionWriter, monitor: &LimitMonitor) -> Self {
         Self {
-            inner: inner.with_gauge(monitor.gauge(PUBLISH_BYTES.limit)),
-            usage: FairUsage::new(PUBLISH_BYTES),
+            inner: inner.with_gauge(monitor.memory().gauge(MemoryKind::MqttPublishes)),
+            usage: FairUsage::new(MemoryKind::MqttPublishes.resource()),
             runs: VecDeque::new(),
+            limit: 0,
         }
     }
 
-    /// Like [`PartitionWriter::push`], for a queue with `memory_len` bytes of memory.
+    /// Like [`PartitionWriter::push`], for one of about `writer_count` writers of the broker.
     ///
     /// # Errors
     /// The batch to wait for, because `principal` has its share of the queue.
@@ -50,12 +48,17 @@ impl FairWriter {
     pub(super) fn push(
         &mut self,
         principal: &Principal,
-        memory_len: usize,
+        writer_count: usize,
         monitor: &LimitMonitor,
         push: impl FnOnce(&mut BatchBuilder),
     ) -> Result<Receipt, Receipt> {
-        let limit = memory_len.min(PIPELINE_BYTES);
         let before = self.inner.queued_len();
+        if before == 0 || before >= self.limit {
+            // Equal parts, so that an unavailable partition delays no other.
+            let all = monitor.memory().buffer_limit(MemoryKind::MqttPublishes);
+            self.limit = (all / writer_count).min(PIPELINE_BYTES);
+        }
+        let limit = self.limit;
         if before >= limit
             && let Some(oldest) = self.inner.oldest()
         {

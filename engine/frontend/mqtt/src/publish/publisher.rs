@@ -14,9 +14,9 @@ use highwater_protocol_mqtt::Publish;
 use highwater_record::{BatchBuilder, Flags, HeadersBuilder, MqttFields, NewRecord, StagedBatch};
 use highwater_runtime::Table;
 use highwater_runtime::task::{Semaphore, timeout};
-use highwater_types::{RoutingEpoch, TopicIdPartition, plant};
+use highwater_types::{MemoryKind, RoutingEpoch, TopicIdPartition, plant};
 
-use super::fair_writer::{FairWriter, PUBLISH_BYTES};
+use super::fair_writer::FairWriter;
 use crate::context::MqttContext;
 use crate::mapping::routes::{Routes, await_epoch_after};
 use crate::mapping::{self, topics};
@@ -31,8 +31,7 @@ pub(crate) struct Publisher {
     state: RefCell<State>,
     topic_creation: Semaphore,
     pub(super) round_memory: Table,
-    /// The limit of `round_memory`, and that of all writers together.
-    pub(super) bytes_max: usize,
+    core_count: usize,
 }
 
 #[derive(Default)]
@@ -69,8 +68,8 @@ impl Publisher {
             router: Rc::clone(router),
             state: RefCell::default(),
             topic_creation: Semaphore::new(1),
-            bytes_max: ctx.broker.settings().memory.mqtt_publish_bytes / 2,
-            round_memory: Table::new(PUBLISH_BYTES, ctx.broker.limit_monitor()),
+            core_count: ctx.broker.settings().memory.threads,
+            round_memory: Table::new(MemoryKind::MqttPublishes, ctx.broker.limit_monitor()),
         })
     }
 
@@ -96,15 +95,14 @@ impl Publisher {
             user: who.user(),
             routing_epoch: state.current.routes.epoch,
         };
-        // Equal parts, so that an unavailable partition delays no other.
-        let memory_len = self.bytes_max / state.current.by_partition.len().max(1);
+        let writer_count = self.core_count * state.current.by_partition.len().max(1);
         let writer = self.writer(&mut state.current, partition);
         let (broker, headers) = (&self.ctx.broker, &mut state.headers);
         let push = |batch: &mut BatchBuilder| {
             encoder.push(publish, broker.runtime().wall_ms(), headers, batch)
         };
         writer
-            .push(who.owner(), memory_len, broker.limit_monitor(), push)
+            .push(who.owner(), writer_count, broker.limit_monitor(), push)
             .map_err(Blocked::Backpressure)
     }
 

@@ -21,7 +21,7 @@ use crate::peer::{AdmitRetained, RetainedRoom};
 
 /// Why a message is rejected.
 pub(crate) const NO_ROOM: &str = "its user has reached its share of mqtt.max.retained.bytes or \
-    memory.mqtt.retained.bytes; clear retained messages, or raise the setting that health names";
+    memory.limit; clear retained messages, or raise the setting that health names";
 /// Why there is no decision.
 pub(crate) const UNAVAILABLE: &str =
     "__mqtt_retained is unavailable, so mqtt.max.retained.bytes cannot be checked";

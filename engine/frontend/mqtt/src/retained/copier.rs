@@ -16,7 +16,7 @@ use highwater_broker::access::{ReadFailure, Records, Router, read_local};
 use highwater_partition::{Ack, CleaningPause, Partition};
 use highwater_record::StagedBatch;
 use highwater_runtime::task::{Permit, Semaphore, oneshot, yield_now};
-use highwater_runtime::{Gauge, Lock, Runtime, WriteClass, warn};
+use highwater_runtime::{Lock, Runtime, WriteClass, warn};
 use highwater_types::{LeaderEpoch, Offset, TopicId, TopicIdPartition, plant};
 
 use self::read_sizes::ReadSizes;
@@ -25,7 +25,7 @@ use super::format::{RetainedBatches, RetainedRecord, Source};
 use super::index::RetainedIndex;
 use super::select::select;
 use super::skip::{SkipRequests, report_blocked};
-use super::usage::{Holding, NAME_BYTES, RetainedLimits};
+use super::usage::{Holding, RetainedLimits, RetainedUsage};
 use crate::context::MqttContext;
 use crate::mapping::topics::{self, RETRY_BACKOFF};
 use crate::mapping::{Message, source};
@@ -52,7 +52,6 @@ pub(crate) struct RetainedCopier {
     replica: Arc<Partition>,
     epoch: LeaderEpoch,
     limits: RetainedLimits,
-    gauge: Gauge,
     state: Lock<State>,
     /// Held for each append, so that no newer message gets between a lookup and its tombstone.
     appending: Semaphore,
@@ -84,13 +83,14 @@ impl RetainedCopier {
                 .catalog()
                 .with_key(topics::retained_partition(broker)?)?,
         );
+        let mut state = State::default();
+        state.index.usage = RetainedUsage::new(broker.limit_monitor().memory());
         let copier = Self {
             broker: Arc::clone(broker),
             epoch: replica.epoch(),
             replica,
             limits: RetainedLimits::defaults(broker),
-            gauge: broker.limit_monitor().gauge(NAME_BYTES.limit),
-            state: Lock::default(),
+            state: Lock::new(state),
             appending: Semaphore::new(1),
             skips: SkipRequests::default(),
         };
@@ -229,7 +229,7 @@ impl RetainedCopier {
             runtime.sleep(RETRY_BACKOFF).await;
             return Some(from);
         }
-        let memory_len = self.broker.settings().memory.mqtt_retained_bytes / 4;
+        let memory_len = self.broker.settings().memory.budget.limit / 160;
         let bytes_max = self.state.lock().read_sizes.next(source, memory_len);
         let end = match source::read(router, source, from, bytes_max, READ_WAIT).await {
             Ok(records) => {
@@ -306,7 +306,6 @@ impl RetainedCopier {
         let mono_ms = runtime.mono().as_millis() as u64;
         self.load().await?;
         self.state.lock().index.usage.expire(mono_ms);
-        self.gauge.set(self.state.lock().index.usage.names.used());
         if !self.state.lock().index.has_due(mono_ms) {
             return None;
         }
@@ -341,6 +340,7 @@ impl RetainedCopier {
             self.replay(offsets.start, offsets.end).await?;
             let mut state = self.state.lock();
             (state.is_loaded, state.pause) = (true, None);
+            self.broker.limit_monitor().memory().mark_loaded();
         }
         Some(())
     }

@@ -4,17 +4,14 @@
 use std::collections::BTreeMap;
 
 use highwater_broker::Broker;
-use highwater_types::{FairUsage, LimitExceeded, Principal, Resource};
+use highwater_runtime::{MemoryAccount, Table};
+use highwater_types::{FairUsage, Growth, LimitExceeded, MemoryKind, Principal, Resource};
 
 use crate::mapping::Message;
 
 const RETAINED_BYTES: Resource = Resource {
     name: "mqtt_retained_bytes",
     limit: "mqtt.max.retained.bytes",
-};
-pub(super) const NAME_BYTES: Resource = Resource {
-    name: "mqtt_retained_name_bytes",
-    limit: "memory.mqtt.retained.bytes",
 };
 /// The [`cost`] of a message is at least this many times its [`memory_len`].
 const COST_PER_MEMORY_BYTE: usize = 2;
@@ -23,7 +20,7 @@ const COST_UNIT: usize = 1 << 10;
 /// A reservation outlasts the retries of its publish.
 const RESERVATION_MS: u64 = 40_000;
 
-/// The limits on the sums of [`cost`] and of [`memory_len`].
+/// The limit on the sum of [`cost`], and the [`memory_len`] that brokers may admit without asking.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RetainedLimits {
     disk: usize,
@@ -36,7 +33,7 @@ impl RetainedLimits {
         let volume = broker.runtime().disk().volume().total_bytes.unwrap_or(0);
         Self {
             disk: (volume / 8).max(1 << 30) as usize,
-            memory: broker.settings().memory.mqtt_retained_bytes,
+            memory: broker.limit_monitor().memory().state_limit() / 16,
         }
     }
 
@@ -67,7 +64,7 @@ pub(super) struct Holding {
 #[derive(Debug)]
 pub(super) struct RetainedUsage {
     usage: FairUsage,
-    pub(super) names: FairUsage,
+    names: Table,
     /// The growth of each topic name, and the monotonic time in ms until which it is reserved.
     reserved: BTreeMap<Box<str>, (Holding, u64)>,
 }
@@ -112,19 +109,23 @@ impl Holding {
 
 impl Default for RetainedUsage {
     fn default() -> Self {
-        Self {
-            usage: FairUsage::new(RETAINED_BYTES),
-            names: FairUsage::new(NAME_BYTES),
-            reserved: BTreeMap::new(),
-        }
+        Self::new(&MemoryAccount::default())
     }
 }
 
 impl RetainedUsage {
+    pub(super) fn new(account: &MemoryAccount) -> Self {
+        Self {
+            usage: FairUsage::new(RETAINED_BYTES),
+            names: Table::unmonitored(MemoryKind::MqttRetained, account),
+            reserved: BTreeMap::new(),
+        }
+    }
+
     /// Further messages of this total cost fit into `limits`.
     pub(super) fn free(&self, limits: RetainedLimits) -> usize {
         let disk = limits.disk.saturating_sub(self.usage.used());
-        let memory = limits.memory.saturating_sub(self.names.used());
+        let memory = self.names.account().state_room();
         RetainedLimits { disk, memory }.cost()
     }
 
@@ -164,7 +165,7 @@ impl RetainedUsage {
         if growth.cost > reserved {
             if current_cost + reserved == 0 {
                 self.names
-                    .admit(&growth.owner, memory_len(name), limits.memory)?;
+                    .admit(&growth.owner, memory_len(name), Growth::New)?;
             }
             self.usage
                 .admit(&growth.owner, growth.cost - reserved, limits.disk)?;

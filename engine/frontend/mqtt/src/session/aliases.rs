@@ -17,7 +17,7 @@ const LEVEL_BYTES: usize = 300;
 #[derive(Debug, Default)]
 pub(crate) struct TopicAliases {
     received: BTreeMap<u16, Box<str>>,
-    /// Whether the connection must charge [`TopicAliases::cost`] again.
+    /// Whether the connection must charge [`TopicAliases::text_len`] again.
     pub(crate) has_grown: bool,
     /// The first topic names keep their aliases: replacing them costs bytes when there are more names
     /// than aliases, because devices publish in turn.
@@ -25,12 +25,9 @@ pub(crate) struct TopicAliases {
 }
 
 impl TopicAliases {
-    /// The memory of the client's long names, in the unit of [`crate::filter::filter_cost`].
-    pub(crate) fn cost(&self) -> usize {
-        self.received
-            .values()
-            .map(|it| it.len() / LEVEL_BYTES)
-            .sum()
+    /// The bytes of the client's names.
+    pub(crate) fn text_len(&self) -> usize {
+        self.received.values().map(|name| name.len()).sum()
     }
 
     /// Records or looks up the topic alias of `publish`. Returns the topic name if the packet has none.

@@ -11,6 +11,7 @@ use std::collections::VecDeque;
 
 use highwater_protocol_mqtt::{PacketType, QoS, ReasonCode};
 
+use super::options::DEFAULT_WINDOW;
 use super::{Reference, Ticket};
 
 /// The packet ids in use.
@@ -18,7 +19,10 @@ use super::{Reference, Ticket};
 pub(crate) struct InFlight {
     /// In the order of sending, which is also the order of a client's acknowledgements.
     entries: VecDeque<Entry>,
+    /// The send quota.
     pub(crate) limit: u16,
+    /// The part of it for which there is memory.
+    granted: u16,
     pub(crate) last_id: u16,
     /// Whether an entry may owe a PUBREL that no PUBREC has prompted.
     owes_releases: bool,
@@ -55,10 +59,37 @@ impl InFlight {
         Self {
             entries: VecDeque::new(),
             limit,
+            granted: limit.min(DEFAULT_WINDOW),
             last_id: 0,
             owes_releases: false,
             is_wrapped: false,
         }
+    }
+
+    pub(super) fn set_limit(&mut self, limit: u16) {
+        (self.limit, self.granted) = (limit, limit.min(DEFAULT_WINDOW));
+    }
+
+    /// The window that should have memory now, if that differs from the granted one: twice as much
+    /// when that is used up, and the default when all is acknowledged.
+    #[inline]
+    pub(crate) fn wanted_window(&self) -> Option<u16> {
+        let wanted = match self.entries.len() {
+            0 => DEFAULT_WINDOW,
+            len if len < self.granted.into() => return None,
+            len => u16::try_from(2 * len).unwrap_or(u16::MAX),
+        };
+        Some(wanted.min(self.limit)).filter(|wanted| *wanted != self.granted)
+    }
+
+    /// The memory of a `window` beyond the default, in bytes.
+    pub(crate) fn window_bytes(window: u16) -> usize {
+        usize::from(window.saturating_sub(DEFAULT_WINDOW)) * size_of::<Entry>()
+    }
+
+    /// Records that there is memory for `window`, which [`Self::wanted_window`] has returned.
+    pub(crate) fn grant(&mut self, window: u16) {
+        self.granted = window;
     }
 
     /// The number of messages.
@@ -91,13 +122,14 @@ impl InFlight {
 
     /// Whether the send quota allows another message.
     pub(crate) fn has_room(&self) -> bool {
-        self.entries.len() < self.limit.into()
+        self.entries.len() < self.granted.into()
     }
 
     /// Whether the send quota, which may be lower than that of the earlier connection, allows
     /// another resend.
     pub(super) fn has_room_to_resend(&self) -> bool {
-        self.entries.iter().filter(|it| it.is_sent).count() < self.limit.into()
+        let limit = usize::from(self.limit);
+        self.entries.len() <= limit || self.entries.iter().filter(|it| it.is_sent).count() < limit
     }
 
     /// Returns the packet id for a message with QoS 1 or 2. The caller has checked the quota.
@@ -123,14 +155,23 @@ impl InFlight {
         // is the oldest. After that they are out of order until all are acknowledged.
         let oldest = self.entries.front().map(|it| it.message.packet_id);
         self.is_wrapped &= oldest.is_some();
-        loop {
-            self.last_id = self.last_id.checked_add(1).unwrap_or(1);
-            self.is_wrapped |= oldest == Some(self.last_id);
-            if !self.is_wrapped || self.position(self.last_id).is_none() {
-                break;
-            }
+        self.last_id = self.last_id.checked_add(1).unwrap_or(1);
+        self.is_wrapped |= oldest == Some(self.last_id);
+        if self.is_wrapped && self.position(self.last_id).is_some() {
+            self.skip_used_ids();
         }
         self.last_id
+    }
+
+    #[cold]
+    fn skip_used_ids(&mut self) {
+        let mut is_used = vec![false; 1 << 16];
+        for entry in &self.entries {
+            is_used[usize::from(entry.message.packet_id)] = true;
+        }
+        let mut ids = (self.last_id..=u16::MAX).chain(1..self.last_id);
+        let free = ids.find(|id| !is_used[usize::from(*id)]);
+        self.last_id = free.expect("the send quota leaves an id");
     }
 
     /// Records that the PUBLISH `id` is sent again. Returns `false` if the client has acknowledged

@@ -33,9 +33,10 @@ use bytes::Bytes;
 use highwater_protocol_mqtt::ReasonCode;
 
 use self::aliases::TopicAliases;
-use self::in_flight::InFlight;
+pub(crate) use self::in_flight::InFlight;
 use self::ledger::Ledger;
 use self::liveness::Liveness;
+pub(crate) use self::options::DEFAULT_WINDOW;
 use self::responses::{Response, Responses};
 use self::snapshots::Snapshots;
 use crate::mapping::offsets::StartOffsets;
@@ -123,7 +124,7 @@ impl Session {
             responses: Responses::default(),
             unreleased: BTreeMap::new(),
             last_route: Route::Writer,
-            in_flight: InFlight::new(options.receive_maximum.min(limits.in_flight_max)),
+            in_flight: InFlight::new(options.window(limits.in_flight_max)),
             aliases: TopicAliases::default(),
             liveness: Liveness::new(options.keep_alive_s, now),
             stored: is_stored.then(Box::default),
@@ -134,7 +135,9 @@ impl Session {
 
     /// Makes this side the client of a broker whose CONNACK, with these `options`, arrived at `now`.
     pub(crate) fn connected_to(&mut self, remote: Remote, options: ClientOptions, now: Duration) {
-        self.in_flight.limit = options.receive_maximum.min(self.limits.in_flight_max);
+        // What the other broker announces only lowers the window.
+        let window_max = self.limits.in_flight_max.unwrap_or(DEFAULT_WINDOW);
+        self.in_flight.set_limit(options.window(Some(window_max)));
         self.liveness = Liveness::of_client(options.keep_alive_s, now);
         (self.remote, self.options) = (Some(Box::new(remote)), options);
     }
@@ -169,6 +172,10 @@ impl Session {
     /// The packet id for a client's SUBSCRIBE.
     pub(crate) fn next_packet_id(&mut self) -> u16 {
         self.in_flight.next_id()
+    }
+
+    pub(crate) fn in_flight_mut(&mut self) -> &mut InFlight {
+        &mut self.in_flight
     }
 
     pub(crate) fn in_flight(&self) -> &InFlight {

@@ -14,18 +14,22 @@ pub(crate) struct ClientOptions {
     pub(crate) mechanism: Option<Mechanism>,
     /// 0 disables the keep alive.
     pub(crate) keep_alive_s: u16,
-    pub(crate) receive_maximum: u16,
+    /// The Receive Maximum, if the peer has announced one.
+    pub(crate) receive_maximum: Option<u16>,
     pub(crate) topic_alias_maximum: u16,
     pub(crate) packet_bytes_max: usize,
     /// For how many seconds the session outlives the connection; `u32::MAX` is forever.
     pub(crate) expiry_s: u32,
 }
 
+/// The window of a peer that announces none. It counts as a part of the connection's memory.
+pub(crate) const DEFAULT_WINDOW: u16 = 128;
+
 /// The broker's own limits, from the settings of the same names.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     pub(crate) receive_maximum: u16,
-    pub(crate) in_flight_max: u16,
+    pub(crate) in_flight_max: Option<u16>,
     pub(crate) topic_bytes_max: usize,
     pub(crate) expiry_s_max: u32,
     pub(crate) queues_qos0: bool,
@@ -38,7 +42,7 @@ impl ClientOptions {
             is_bridge: connect.is_bridge,
             mechanism: None,
             keep_alive_s: connect.keep_alive_s,
-            receive_maximum: u16::MAX,
+            receive_maximum: None,
             topic_alias_maximum: 0,
             packet_bytes_max: highwater_protocol_mqtt::PACKET_BYTES_MAX,
             // Before MQTT 5 a session without the clean session flag never expires.
@@ -52,11 +56,19 @@ impl ClientOptions {
         options
     }
 
+    /// How many unacknowledged messages the peer may have. Source: MQTT 5, 4.9.
+    pub(crate) fn window(&self, in_flight_max: Option<u16>) -> u16 {
+        let window = self.receive_maximum.or(in_flight_max);
+        window
+            .unwrap_or(DEFAULT_WINDOW)
+            .min(in_flight_max.unwrap_or(u16::MAX))
+    }
+
     /// Applies the properties of the peer's CONNECT or CONNACK.
     pub(crate) fn apply(&mut self, properties: Properties<'_>) {
         for property in properties {
             match property {
-                Property::ReceiveMaximum(count) => self.receive_maximum = count,
+                Property::ReceiveMaximum(count) => self.receive_maximum = Some(count),
                 Property::TopicAliasMaximum(count) => {
                     self.topic_alias_maximum = count.min(TOPIC_ALIAS_MAXIMUM)
                 }

@@ -146,6 +146,11 @@ impl Subscriptions {
         self.by_filter.len()
     }
 
+    /// The bytes of all filters.
+    pub(crate) fn text_len(&self) -> usize {
+        self.text_len
+    }
+
     /// The sum of [`filter_cost`].
     pub(crate) fn cost(&self) -> usize {
         self.cost

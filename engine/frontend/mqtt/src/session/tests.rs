@@ -15,7 +15,7 @@ const OPTIONS: ClientOptions = ClientOptions {
     is_bridge: false,
     mechanism: None,
     keep_alive_s: 10,
-    receive_maximum: 2,
+    receive_maximum: Some(2),
     topic_alias_maximum: 0,
     packet_bytes_max: 100,
     expiry_s: 0,
@@ -28,7 +28,7 @@ fn at(ms: u64) -> Duration {
 fn session(is_stored: bool) -> Session {
     let limits = Limits {
         receive_maximum: 3,
-        in_flight_max: 9,
+        in_flight_max: Some(9),
         topic_bytes_max: 99,
         expiry_s_max: u32::MAX,
         queues_qos0: false,

@@ -11,7 +11,7 @@ use highwater_broker::access::Router;
 use highwater_runtime::task::{oneshot, timeout};
 use highwater_runtime::{Charge, Lock, Observation, Runtime};
 use highwater_types::{
-    LimitExceeded, Offset, Principal, Resource, SessionKey, TopicIdPartition, plant,
+    LimitExceeded, MemoryKind, Offset, Principal, Resource, SessionKey, TopicIdPartition, plant,
 };
 
 use super::access::MemberAccess;
@@ -24,11 +24,19 @@ use crate::peer::{
     Assignment, MemberHeartbeat, MemberReport, SharedSubscriptionAction, SharedSubscriptionRequest,
     SharedSubscriptionResponse,
 };
+use crate::session::DEFAULT_WINDOW;
 use crate::store;
 use crate::store::format::{Progress, Source, decode_subscriptions};
 
 /// How long a call waits for the group to be loaded, or for its change to be durable.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The memory of one assignment, with its copies in a snapshot and in the member's session.
+const ASSIGNMENT_BYTES: usize = 512;
+/// Each save writes all assignments of a group, so beyond this many its members have the default window.
+const ASSIGNMENTS_MAX: usize = 70_000;
+/// The window of each member while its user has no memory for assignments.
+const SCARCE_WINDOW: u16 = 2;
 
 const MEMBERS: Resource = Resource {
     name: "mqtt_shared_member_bytes",
@@ -109,9 +117,28 @@ impl Dispatcher {
         let state = &mut *self.state.lock();
         let (version, group) = (state.visible_version(), state.group.as_mut()?);
         let result = change(group);
+        let backlogs = &self.services.backlogs;
+        let has_memory = |charge: &Charge| {
+            backlogs.used()
+                < backlogs
+                    .account()
+                    .buffer_limit(MemoryKind::MqttSharedBacklog)
+                || backlogs
+                    .admit(charge.principal(), 1, highwater_types::Growth::New)
+                    .is_ok()
+        };
+        group.window_max = match &state.backlog_charge {
+            Some(charge) if !has_memory(charge) => Some(SCARCE_WINDOW),
+            Some(charge) if charge.amount() >= ASSIGNMENTS_MAX * ASSIGNMENT_BYTES => {
+                Some(DEFAULT_WINDOW)
+            }
+            _ => None,
+        };
         self.assign(group);
         if let Some(charge) = &mut state.backlog_charge {
-            charge.resize(group.backlog.memory_len().saturating_sub(SMALL_BYTES));
+            let bytes = group.backlog.memory_len() + group.assigned_count() * ASSIGNMENT_BYTES;
+            // Rounded down, so that a group which keeps up takes no lock.
+            charge.resize(bytes - bytes % SMALL_BYTES);
         }
         self.services
             .notifications
@@ -147,8 +174,7 @@ impl Dispatcher {
         }
         group.backlog.memory_len() + len <= SMALL_BYTES
             || self.owner.as_ref().is_some_and(|owner| {
-                let admitted =
-                    backlogs.with(|it| it.admit(owner, len, ctx.settings.queued_bytes_max / 4));
+                let admitted = backlogs.admit(owner, len, highwater_types::Growth::New);
                 admitted
                     .inspect_err(|it| ctx.broker.limit_monitor().report(it))
                     .is_ok()

@@ -11,9 +11,6 @@ use highwater_types::Principal;
 
 use super::{Coordinator, weight};
 
-/// A stored group counts once more for each this many bytes of its snapshot.
-const GROUP_BYTES: usize = 8 << 10;
-
 /// The groups that were left stored when their dispatchers on this broker ended.
 #[derive(Default)]
 pub(super) struct DormantGroups {
@@ -45,7 +42,7 @@ impl DormantGroups {
         let mut groups = self.groups.lock();
         groups.remove(filter);
         if let Some(it) = group {
-            let charge = table.charge(&it.owner, weight(filter) + it.snapshot_len / GROUP_BYTES);
+            let charge = table.charge(&it.owner, weight(filter) + it.snapshot_len);
             groups.insert(filter.to_owned(), (it.coordinator, it.expires_at, charge));
         }
     }

@@ -71,6 +71,8 @@ pub(super) struct SharedSubscription {
     pub(super) version: u64,
     /// Whether there is another change, which may be saved later.
     pub(super) is_dirty: bool,
+    /// Lowers the windows of all members while there is no room for further assignments.
+    pub(super) window_max: Option<u16>,
 }
 
 /// What the session coordinator has of a member.

@@ -31,7 +31,7 @@ use highwater_partition::ReadySet;
 use highwater_protocol_peer::{PeerRejection, Response};
 use highwater_runtime::task::timeout;
 use highwater_runtime::{Charge, Lock, Table};
-use highwater_types::{LeaderEpoch, Principal, Resource, SessionKey, TopicId, TopicIdPartition};
+use highwater_types::{LeaderEpoch, MemoryKind, Principal, SessionKey, TopicId, TopicIdPartition};
 
 use crate::context::MqttContext;
 use crate::filter::filter_cost;
@@ -56,17 +56,9 @@ const CURSOR_CHECK_TICKS: u64 = 8;
 const DORMANT_MS: u64 = 300_000;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 const SWEEP_GROUPS_MAX: usize = 256;
-/// A group counts once for each this many levels of its filter.
-const GROUP_LEVELS: usize = 32;
-
-const GROUPS: Resource = Resource {
-    name: "mqtt_shared_groups",
-    limit: "mqtt.max.shared.groups",
-};
-const BACKLOG_BYTES: Resource = Resource {
-    name: "mqtt_shared_backlog_bytes",
-    limit: "mqtt.max.queued.bytes",
-};
+/// The memory of a group with its task, and of each level of its filter.
+const GROUP_BYTES: usize = 4 << 10;
+const LEVEL_BYTES: usize = crate::delivery::trie::NODE_BYTES;
 
 /// A partition of `__mqtt_sessions` in one leader epoch.
 type Coordinator = (u32, LeaderEpoch);
@@ -103,8 +95,8 @@ impl SharedSubscriptionDispatchers {
             ctx: Arc::clone(ctx),
             store: Arc::clone(store),
             notifications: Notifications::default(),
-            backlogs: Table::new(BACKLOG_BYTES, ctx.broker.limit_monitor()),
-            groups: Table::new(GROUPS, ctx.broker.limit_monitor()),
+            backlogs: Table::new(MemoryKind::MqttSharedBacklog, ctx.broker.limit_monitor()),
+            groups: Table::new(MemoryKind::MqttSharedGroups, ctx.broker.limit_monitor()),
             dormant: DormantGroups::default(),
         });
         Arc::new(Self {
@@ -278,15 +270,11 @@ impl SharedSubscriptionDispatchers {
         let running = &mut *self.running.lock();
         if !running.by_filter.contains_key(filter) {
             let Services {
-                ctx,
-                groups,
-                dormant,
-                ..
+                groups, dormant, ..
             } = &*self.services;
             let owner = user.map(Principal::user);
             let creator = owner.as_ref().filter(|_| !dormant.resume(filter));
-            let charge = creator
-                .map(|it| groups.try_charge(it, weight(filter), ctx.settings.shared_groups_max));
+            let charge = creator.map(|it| groups.try_charge(it, weight(filter)));
             let charge = charge.transpose().ok()?;
             running.last_id += 1;
             let dispatcher = Dispatcher::new(
@@ -317,5 +305,5 @@ impl Services {
 }
 
 fn weight(filter: &str) -> usize {
-    filter_cost(filter).div_ceil(GROUP_LEVELS)
+    GROUP_BYTES + filter_cost(filter) * LEVEL_BYTES
 }

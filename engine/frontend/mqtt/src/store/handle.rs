@@ -54,7 +54,7 @@ pub(crate) struct Snapshot {
 pub(crate) enum AcquireError {
     /// `mqtt.max.sessions` is reached.
     TooManySessions,
-    /// `mqtt.max.session.bytes` is reached.
+    /// The user's share of `memory.limit` is reached.
     TooManyBytes,
     /// The caller has given up. It may own the session all the same, so it must end its connection.
     Abandoned,
@@ -65,7 +65,7 @@ pub(crate) enum AcquireError {
 pub(crate) enum SaveError {
     /// The session has another owner, its connection counts as lost, or the broker is stopping.
     Fenced,
-    /// `mqtt.max.session.bytes` is reached. An empty snapshot can still end the connection.
+    /// The user's share of `memory.limit` is reached. An empty snapshot can still end the connection.
     TooManyBytes,
 }
 

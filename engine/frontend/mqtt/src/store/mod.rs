@@ -35,7 +35,7 @@ use highwater_protocol_peer::{PeerRejection, Response};
 use highwater_runtime::WriteClass;
 use highwater_runtime::metrics::Counter;
 use highwater_runtime::task::yield_now;
-use highwater_runtime::{Gauge, Lock, info};
+use highwater_runtime::{Lock, MemoryAccount, info};
 use highwater_types::{BrokerId, ConnectionId, LeaderEpoch, SessionKey, SessionRequest, plant};
 
 use crate::peer::{ListStoredSessions, SessionOperation};
@@ -82,7 +82,6 @@ pub(crate) struct SessionStore {
 /// The coordinator service for sessions.
 pub(crate) struct Sessions {
     usage: Lock<SessionUsage>,
-    gauge: Gauge,
     wills: WillPublisher,
     rounds: RoundPublisher,
     security: Arc<Security>,
@@ -108,10 +107,8 @@ impl Service for Sessions {
         &settings.mqtt_sessions_topic
     }
 
-    /// Presence events may take an eighth as much memory as the sessions.
-    fn config(broker: &Broker) -> usize {
-        let settings = broker.settings();
-        settings.mqtt.session_bytes_max / 8 / settings.mqtt_sessions_topic.partitions as usize
+    fn config(broker: &Broker) -> MemoryAccount {
+        broker.limit_monitor().memory().clone()
     }
 
     fn error(error: CoordinatorError) -> CoordinatorError {
@@ -127,9 +124,7 @@ impl Service for Sessions {
         self.counters.presence_skipped.add(skipped);
         self.counters.expired.add(machine.take_expired_count());
         for change in machine.take_usage_changes() {
-            let mut usage = self.usage.lock();
-            usage.apply(&change);
-            self.gauge.set(usage.used().1);
+            self.usage.lock().apply(&change);
         }
     }
 
@@ -165,9 +160,8 @@ impl SessionStore {
         let service = Sessions {
             usage: Lock::new(SessionUsage::new(
                 settings.sessions_max,
-                settings.session_bytes_max,
+                broker.limit_monitor().memory(),
             )),
-            gauge: broker.limit_monitor().gauge("mqtt.max.session.bytes"),
             wills: WillPublisher::default(),
             rounds: RoundPublisher::default(),
             counters: SessionCounters::default(),

@@ -12,9 +12,16 @@ pub(in crate::base::limits) fn holder(user: &str) -> Arc<MemoryHolder> {
     MemoryHolder::new(&Principal::user(user), Waker::noop())
 }
 
+/// The monitor of an account in which a single kind of buffer has a limit of `bytes`.
+pub(in crate::base::limits) fn monitor(world: &Runtime, bytes: usize) -> LimitMonitor {
+    let budget = highwater_types::MemoryBudget::new(4 * bytes);
+    LimitMonitor::new(world, MemoryAccount::new(budget))
+}
+
 fn with_pool(test: impl AsyncFnOnce(&Arc<MemoryPool>)) {
     let world = TestRuntime::new(1);
-    let pool = PoolConfig::new(&world, &LimitMonitor::new(&world), "test", 16 * MIB).pool("test");
+    let pool =
+        PoolConfig::new(&world, &monitor(&world, 16 * MIB), MemoryKind::Responses).pool("test");
     world.block_on(test(&pool));
     assert_eq!(pool.used(), 0);
 }
@@ -26,7 +33,7 @@ fn hold(pool: &Arc<MemoryPool>, user: &str, count: usize) -> Held {
         .map(|it| {
             (
                 Arc::clone(&it),
-                pool.reserve(&it, MIB + pool.config.uncounted),
+                pool.reserve(&it, MIB + pool.config.uncounted()),
             )
         })
         .collect()
@@ -89,5 +96,16 @@ fn a_principal_reclaims_only_stalled_connections_from_itself() {
             assert_eq!(pool.admit(&Principal::user("fleet")), is_admitted);
         }
         assert_eq!(reclaimed(&fleet), [0]);
+    });
+}
+
+#[test]
+fn a_pool_shrinks_when_state_takes_its_memory() {
+    with_pool(async |pool| {
+        let fleet = hold(pool, "fleet", 30);
+        let state = highwater_runtime::Table::new(MemoryKind::Metadata, &pool.config.monitor);
+        state.add(&Principal::anonymous(), 12 * MIB);
+        pool.shrink();
+        assert_eq!((pool.used(), reclaimed(&fleet).len()), (21 * MIB, 9));
     });
 }

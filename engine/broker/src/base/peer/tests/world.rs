@@ -60,7 +60,7 @@ impl TestService {
                 me,
                 listener,
                 Arc::clone(&service),
-                highwater_runtime::LimitMonitor::new(&runtime.handle()),
+                highwater_runtime::LimitMonitor::new(&runtime.handle(), Default::default()),
             ),
         );
         service

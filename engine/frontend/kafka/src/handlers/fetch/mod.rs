@@ -111,6 +111,10 @@ pub(crate) async fn handle(
         // The partitions of the session are not in the request.
         context.memory.add(plan.len() * ELEMENT_BYTES);
     }
+    // Each also has a waiter in its partition, and a part of the response.
+    context
+        .memory
+        .add(plan.len() * (ELEMENT_BYTES + ELEMENT_BYTES / 2));
     let answer_bytes_max = usize::try_from(broker.settings().fetch_bytes_max);
     let mut answer_bytes_max = answer_bytes_max.unwrap_or(usize::MAX).min(allowance);
     let is_follower = access::is_follower(&request);

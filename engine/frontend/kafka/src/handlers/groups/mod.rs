@@ -142,7 +142,13 @@ fn group_of_share_key(key: &str) -> Option<&str> {
 
 /// Copies an engine string into a protocol message.
 pub(crate) fn to_str_bytes(text: &Arc<str>) -> StrBytes {
-    StrBytes::from_string(text.to_string())
+    /// Sharing costs an allocation too, so shorter texts are copied.
+    const SHARED_BYTES_MIN: usize = 64;
+    if text.len() < SHARED_BYTES_MIN {
+        return StrBytes::from_string(text.to_string());
+    }
+    let bytes = bytes::Bytes::from_owner(Arc::<[u8]>::from(Arc::clone(text)));
+    StrBytes::from_utf8(bytes).expect("it is a str")
 }
 
 /// Copies a string out of a protocol message, so that the engine can keep it beyond the request.

@@ -55,7 +55,7 @@ impl Shared<'_> {
             return Ok(());
         }
         let why = "records with mqtt.retain=1 have reached their share of mqtt.max.retained.bytes \
-                   or memory.mqtt.retained.bytes; \
+                   or memory.limit; \
                    clear retained messages, or raise that setting";
         Err(BatchRejection::new(
             ResponseError::PolicyViolation,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use highwater_broker::access::{ReadFailure, Router};
 use highwater_broker::{Broker, RecordBlock, RecordCache};
 use highwater_record::FrameView;
-use highwater_types::{Offset, Position, TopicIdPartition, plant};
+use highwater_types::{MemoryKind, Offset, Position, TopicIdPartition, plant};
 
 use super::NeedsTier;
 
@@ -52,8 +52,9 @@ impl Frames {
 
 impl BlockCache {
     pub(crate) fn new(broker: &Broker) -> Self {
-        let gauge = broker.limit_monitor().gauge("memory.mqtt.cache.bytes");
-        Self(RecordCache::new(broker.settings().memory.mqtt_cache_bytes).with_gauge(gauge))
+        let (bytes_max, gauge) = broker.limit_monitor().memory().cache(MemoryKind::MqttCache);
+        let bytes_max = (bytes_max / broker.settings().memory.threads).clamp(64 << 10, 16 << 20);
+        Self(RecordCache::new(bytes_max).with_gauge(gauge))
     }
 
     /// See [`RecordCache::release_idle`].

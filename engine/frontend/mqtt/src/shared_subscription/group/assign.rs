@@ -84,8 +84,22 @@ impl SharedSubscription {
         names
     }
 
+    fn window_max(&self) -> u16 {
+        self.window_max.unwrap_or(u16::MAX)
+    }
+
+    /// The number of assignments of all members.
+    pub(in crate::shared_subscription) fn assigned_count(&self) -> usize {
+        self.members
+            .values()
+            .map(|member| member.assigned.len())
+            .sum()
+    }
+
     fn has_room(&self) -> bool {
-        self.members.values().any(Member::has_room)
+        self.members
+            .values()
+            .any(|member| member.has_room(self.window_max()))
     }
 
     fn choose(
@@ -101,14 +115,14 @@ impl SharedSubscription {
                 .filter(|(id, it)| it.is_connected && may_read(**id, it));
             let owner = candidates.max_by_key(|(_, it)| weight(it.client_hash, name));
             owner.filter(|(id, it)| {
-                it.has_room()
+                it.has_room(self.window_max())
                     && !waiting_names.contains(&name)
                     && !self.is_held_by_other(name, **id)
             })
         } else {
             let later = members.range((Bound::Excluded(self.last_served), Bound::Unbounded));
             let mut in_turn = later.chain(members.range(..=self.last_served));
-            in_turn.find(|(id, it)| it.has_room() && may_read(**id, it))
+            in_turn.find(|(id, it)| it.has_room(self.window_max()) && may_read(**id, it))
         };
         match chosen {
             Some((id, _)) => Choice::Member(*id),

@@ -98,9 +98,9 @@ impl Member {
             .take_while(move |(_, it)| it.version <= saved_version)
     }
 
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn has_room(&self, window_max: u16) -> bool {
         self.is_connected
             && self.is_responsive
-            && self.assigned.len() < self.properties.window.into()
+            && self.assigned.len() < self.properties.window.min(window_max).into()
     }
 }
