@@ -40,6 +40,12 @@ const PACKET_ID_MARGIN: u16 = 1 << 14;
 const METADATA_DELAY_MAX: Duration = Duration::from_secs(60);
 
 impl RoundOwner for Connection {
+    fn idle_producers(
+        &self,
+    ) -> &highwater_runtime::Lock<crate::session::idle_producers::IdleProducers> {
+        &self.hub.frontend.store.idle_producers
+    }
+
     fn ctx(&self) -> &MqttContext {
         &self.hub.ctx
     }
@@ -292,6 +298,11 @@ impl Connection {
             ConnectionEnd::WithoutWill
         };
         handle.expiry_s.set(self.options().expiry_s);
+        let producers = self
+            .session()
+            .stored
+            .as_mut()
+            .map(|stored| stored.ledger.take_idle_producers());
         let (id, snapshot) = self.snapshot(0).unzip();
         let snapshot = snapshot.flatten();
         let is_complete = snapshot.is_some();
@@ -303,6 +314,17 @@ impl Connection {
         // There is no timeout: without this request the session would stay connected.
         let mut saved = handle.save(&hub.router, &request).await;
         let is_saved = saved.is_ok() && is_complete;
+        // Otherwise the stored session may still use them.
+        if is_saved && request.progress.is_some() {
+            let expiry = Duration::from_millis(hub.ctx.broker.settings().producer_id_expiration_ms);
+            for producer in producers.into_iter().flatten() {
+                hub.frontend.store.idle_producers.lock().add(
+                    producer,
+                    hub.runtime().mono(),
+                    expiry,
+                );
+            }
+        }
         if saved == Err(SaveError::TooManyBytes) {
             // The session keeps its previous snapshot, as after a crash.
             (request.subscriptions, request.progress) = (Vec::new(), None);

@@ -9,9 +9,9 @@ use highwater_broker::access::{self, Completer, Receipt, Router};
 use highwater_protocol_mqtt::{Publish, ReasonCode};
 use highwater_protocol_peer::{AppendOutcome, PeerRejection};
 use highwater_record::{BatchBuilder, Flags, HeadersBuilder, Producer};
-use highwater_runtime::Charge;
 use highwater_runtime::task::timeout;
-use highwater_types::{Growth, Principal, RoutingEpoch, TopicIdPartition};
+use highwater_runtime::{Charge, Lock};
+use highwater_types::{Growth, OwnerTag, Principal, RoutingEpoch, TopicIdPartition};
 
 use super::{Blocked, Publisher, RecordEncoder};
 use crate::context::MqttContext;
@@ -19,6 +19,7 @@ use crate::mapping::routes::await_epoch_after;
 use crate::mapping::topics::RETRY_BACKOFF;
 use crate::mapping::{OwnedPublish, checksum};
 use crate::session::Rejection;
+use crate::session::idle_producers::IdleProducers;
 use crate::session::ledger::{Ledger, State};
 
 /// Once the next round has this many bytes, the connection stops reading.
@@ -35,6 +36,7 @@ pub(crate) trait RoundOwner {
     fn principal(&self) -> &Principal;
     fn router(&self) -> &Router;
     fn publisher(&self) -> &Publisher;
+    fn idle_producers(&self) -> &Lock<IdleProducers>;
     fn client_id(&self) -> &str;
     fn user(&self) -> &str;
     fn ledger(&self) -> RefMut<'_, Ledger>;
@@ -228,6 +230,15 @@ async fn number(
             continue;
         }
         let (broker, principal) = (&owner.ctx().broker, owner.principal());
+        let idle = owner
+            .idle_producers()
+            .lock()
+            .take(partition, OwnerTag::of(principal));
+        if let Some(producer) = idle {
+            broker.runtime().mark("mqtt.qos2-producer-reused");
+            owner.ledger().set_producer(partition, producer);
+            continue;
+        }
         match access::next_producer_id_of(broker, principal).await {
             Ok(id) => {
                 // The producer state outlives the session.

@@ -21,6 +21,10 @@ use highwater_types::{
 /// A producer starts again at this sequence number, so that none wraps.
 pub(crate) const SEQUENCE_MAX: i32 = 1 << 30;
 
+/// A session restarts a producer only within one such range of epochs, and the next session that uses
+/// the id gets the next range. So two never share an epoch, even if a session has lost its last save.
+pub(crate) const EPOCH_RANGE: i16 = 128;
+
 /// The unreleased packet ids of a session, and its producers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ledger {
@@ -104,11 +108,26 @@ impl Ledger {
         Some((sequence.producer, sequence.stored_below < sequence.next))
     }
 
+    /// Removes the producers that have no unconfirmed numbers, and returns them.
+    pub(crate) fn take_idle_producers(&mut self) -> Vec<(TopicIdPartition, ProducerIdAndEpoch)> {
+        let idle = self
+            .producers
+            .extract_if(.., |_, sequence| sequence.stored_below == sequence.next);
+        idle.map(|(partition, sequence)| (partition, sequence.producer))
+            .collect()
+    }
+
     pub(crate) fn add_producer(&mut self, partition: TopicIdPartition, id: ProducerId) {
-        let producer = ProducerIdAndEpoch {
-            id,
-            epoch: ProducerEpoch(0),
-        };
+        let epoch = ProducerEpoch(0);
+        self.set_producer(partition, ProducerIdAndEpoch { id, epoch });
+    }
+
+    /// Starts a sequence in `partition`. No batch of `producer` may have its epoch yet.
+    pub(crate) fn set_producer(
+        &mut self,
+        partition: TopicIdPartition,
+        producer: ProducerIdAndEpoch,
+    ) {
         self.producers.insert(
             partition,
             Sequence {
@@ -152,17 +171,8 @@ impl Ledger {
         }
         let old = self.producers.remove(&partition).map(|it| it.producer);
         let bumped = old.and_then(|old| Some((old.id, ProducerEpoch(old.epoch.0.checked_add(1)?))));
-        if let Some((id, epoch)) = bumped {
-            let producer = ProducerIdAndEpoch { id, epoch };
-            self.producers.insert(
-                partition,
-                Sequence {
-                    producer,
-                    stored_below: 0,
-                    next: 0,
-                    routing_epoch: RoutingEpoch::default(),
-                },
-            );
+        if let Some((id, epoch)) = bumped.filter(|(_, epoch)| epoch.0 % EPOCH_RANGE != 0) {
+            self.set_producer(partition, ProducerIdAndEpoch { id, epoch });
         }
     }
 

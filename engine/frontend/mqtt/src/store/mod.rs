@@ -39,6 +39,7 @@ use highwater_runtime::{Lock, MemoryAccount, info};
 use highwater_types::{BrokerId, ConnectionId, LeaderEpoch, SessionKey, SessionRequest, plant};
 
 use crate::peer::{ListStoredSessions, SessionOperation};
+use crate::session::idle_producers::IdleProducers;
 use rounds::{Outcome, RoundPublisher};
 use wills::WillPublisher;
 
@@ -76,6 +77,7 @@ pub(crate) struct SessionStore {
     broker: Arc<Broker>,
     pub(crate) coordinators: Coordinators<Sessions>,
     pub(crate) will_recovery: WillRecovery,
+    pub(crate) idle_producers: Lock<IdleProducers>,
     connections: AtomicU64,
 }
 
@@ -171,6 +173,7 @@ impl SessionStore {
             coordinators: Coordinators::new(Arc::clone(broker), service),
             will_recovery: WillRecovery::new(broker),
             broker: Arc::clone(broker),
+            idle_producers: Lock::default(),
             connections: AtomicU64::new(0),
         }
     }
