@@ -77,6 +77,7 @@ kinds! {
         ShareGroups "share_group_bytes" "Share sessions and share partitions",
         MqttSessions "mqtt_session_bytes" "Stored MQTT sessions and wills",
         MqttSubscriptions "mqtt_subscription_bytes" "Subscriptions of connected MQTT clients",
+        MqttUnreleased "mqtt_unreleased_bytes" "QoS 2 publishes that await PUBREL",
         MqttSharedGroups "mqtt_shared_group_bytes" "MQTT shared subscriptions",
         MqttRetained "mqtt_retained_name_bytes" "Names of retained MQTT messages",
     }

@@ -384,7 +384,7 @@ async fn admit(
         (exchange.as_ref()).map(|(_, last)| Property::AuthenticationData(last)),
         is_assigned.then_some(Property::AssignedClientIdentifier(&client_id)),
         Some(Property::ReceiveMaximum(
-            frontend.ctx.settings.receive_maximum,
+            super::unreleased::receive_maximum(&hub.ctx),
         )),
         Some(Property::TopicAliasMaximum(TOPIC_ALIAS_MAXIMUM)),
         options

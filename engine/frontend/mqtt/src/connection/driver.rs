@@ -14,6 +14,7 @@ use super::inbound::Inbound;
 use super::input::Input;
 use super::jobs::{Job, Jobs};
 use super::outbound::Outbound;
+use super::unreleased::UnreleasedCharge;
 use super::{Connection, FLUSH_TIMEOUT, presence, refill, replay, sys};
 use crate::session::{End, InFlight, Rejection, Stored};
 use crate::store::registry::Registration;
@@ -35,11 +36,13 @@ pub(crate) struct Driver {
     in_flight_count: u64,
     /// For a window beyond the default.
     window: Option<Box<Charge>>,
+    unreleased: UnreleasedCharge,
 }
 
 impl Driver {
     pub(crate) fn new(connection: Rc<Connection>, registration: Registration) -> Box<Self> {
         Box::new(Self {
+            unreleased: UnreleasedCharge::new(&connection),
             connection,
             registration: Some(registration),
             inbound: Inbound::default(),
@@ -81,6 +84,8 @@ impl Driver {
         if std::mem::take(&mut self.connection.session().aliases.has_grown) {
             self.connection.charge_aliases()?;
         }
+        let unreleased_count = self.connection.session().unreleased_count();
+        self.unreleased.update(&self.connection, unreleased_count)?;
         self.inbound
             .start_round(context, &self.connection, &mut self.jobs)?;
         let is_done = self

@@ -27,6 +27,7 @@ mod stored;
 pub(crate) mod subscribe;
 mod sys;
 mod throttle;
+mod unreleased;
 pub(crate) mod websocket;
 
 use std::cell::{Cell, OnceCell, RefCell, RefMut};

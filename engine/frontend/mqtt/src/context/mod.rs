@@ -34,6 +34,7 @@ pub(crate) struct MqttContext {
     pub(crate) settings: MqttSettings,
     pub(crate) subscriptions: Table,
     pub(crate) windows: Table,
+    pub(crate) unreleased: Table,
     pub(crate) stats: MqttStats,
     /// By name. A bridge has an entry for as long as its task runs.
     pub(crate) bridges: Lock<BTreeMap<String, BridgeStatus>>,
@@ -58,6 +59,7 @@ impl MqttContext {
         Arc::new(Self {
             settings: broker.settings().mqtt,
             subscriptions: Table::new(MemoryKind::MqttSubscriptions, broker.limit_monitor()),
+            unreleased: Table::new(MemoryKind::MqttUnreleased, broker.limit_monitor()),
             windows: Table::new(MemoryKind::MqttInFlight, broker.limit_monitor()),
             dialer: Lock::new(Arc::new(broker.runtime().net().clone())),
             sys: SysCounters::new(broker.runtime().mono()),

@@ -175,6 +175,16 @@ impl Session {
         self.in_flight.next_id()
     }
 
+    /// The number of inbound QoS 2 publishes that await their PUBREL.
+    #[inline]
+    pub(crate) fn unreleased_count(&self) -> usize {
+        let stored = self
+            .stored
+            .as_ref()
+            .map_or(0, |stored| stored.ledger.unreleased_count());
+        stored.max(self.unreleased.len())
+    }
+
     pub(crate) fn in_flight_mut(&mut self) -> &mut InFlight {
         &mut self.in_flight
     }
