@@ -14,6 +14,12 @@ use rustls::CertificateError;
 use super::openssl_context::parse_chain;
 use super::session::{Connection, Output, RECORD_BYTES};
 
+/// The buffers and keys of a handshake.
+const HANDSHAKE_BYTES: usize = 48 << 10;
+/// OpenSSL allocates four thirds of the length that a handshake message announces, which is at most
+/// 128 KiB, before the message arrives.
+const MESSAGE_BYTES_MAX: usize = 172 << 10;
+
 /// Either end of a connection.
 pub(super) struct OpenSslConnection {
     stream: SslStream<Buffers>,
@@ -21,6 +27,8 @@ pub(super) struct OpenSslConnection {
     /// The bytes that reads have queued since the last write, such as alerts that refuse a
     /// renegotiation. Only a write sends them, so they need a bound.
     replies_len: usize,
+    /// Whether the handshake has waited within a message that can be long.
+    has_long_message: bool,
 }
 
 /// Ciphertext. Both buffers are empty between the calls of [`Connection`].
@@ -36,6 +44,7 @@ impl OpenSslConnection {
             stream: SslStream::new(ssl, Buffers::default())?,
             is_handshaking: true,
             replies_len: 0,
+            has_long_message: false,
         })
     }
 
@@ -50,6 +59,24 @@ impl OpenSslConnection {
             let len = self.stream.ssl_read(&mut plaintext)?;
             output.deliver(&plaintext[..len], into);
         }
+    }
+
+    /// The length of the complete records at the start of `input`. The session keeps the rest, where
+    /// it is counted and takes no more than its length. Source: RFC 8446, 5.1.
+    fn whole_records_len(input: &[u8]) -> usize {
+        let mut len = 0;
+        while let [kind, major, _, high, low, ..] = input[len..] {
+            let body_len = usize::from(u16::from_be_bytes([high, low]));
+            if !(20..=24).contains(&kind) || major != 3 || body_len > RECORD_BYTES + 2_048 {
+                // It is no TLS record, and OpenSSL says why.
+                return input.len();
+            }
+            if input.len() - len < 5 + body_len {
+                break;
+            }
+            len += 5 + body_len;
+        }
+        len
     }
 
     fn explain(&self, error: &ssl::Error) -> String {
@@ -73,6 +100,12 @@ impl Connection for OpenSslConnection {
         self.is_handshaking
     }
 
+    fn kept_len(&self) -> usize {
+        let has_message = self.is_handshaking && self.has_long_message;
+        usize::from(self.is_handshaking) * HANDSHAKE_BYTES
+            + usize::from(has_message) * MESSAGE_BYTES_MAX
+    }
+
     fn verified_chain(&self, _: &Truststore) -> Result<Vec<Certificate>, CertificateError> {
         parse_chain(self.stream.ssl().verified_chain()).ok_or(CertificateError::BadEncoding)
     }
@@ -90,8 +123,12 @@ impl Connection for OpenSslConnection {
         // The error queue belongs to the thread, and a stale entry would fail this connection.
         drop(ErrorStack::get());
         let is_established = !self.is_handshaking();
-        self.stream.get_mut().received = Bytes::copy_from_slice(input);
+        let consumed = Self::whole_records_len(input);
+        self.stream.get_mut().received = Bytes::copy_from_slice(&input[..consumed]);
         let result = self.process(output, into);
+        // The states in which it reads a ClientHello and a client's Certificate.
+        self.has_long_message |=
+            !is_established && matches!(self.stream.ssl().state_string(), "TRCH" | "TRCC");
         let replies = mem::take(self.stream.get_mut()).unsent;
         if is_established {
             self.replies_len += replies.len();
@@ -107,7 +144,7 @@ impl Connection for OpenSslConnection {
         if self.replies_len > RECORD_BYTES {
             return Err("it keeps sending handshake messages after the handshake".to_owned());
         }
-        Ok(input.len())
+        Ok(consumed)
     }
 
     fn seal(
