@@ -24,6 +24,11 @@ use crate::response_stream::ResponseStream;
 use crate::throttles::with_throttle_time;
 use crate::{KafkaFrontend, admin, audit};
 
+const RESPONSE_SIZE: highwater_types::Resource = highwater_types::Resource {
+    name: "response_size",
+    limit: "memory.limit",
+};
+
 /// The action that the connection takes after a request has been handled.
 pub(crate) enum Reply {
     /// Send these parts. The number is the first error code in them, for metrics; 0 if there is
@@ -107,11 +112,17 @@ pub(crate) async fn dispatch(
             ));
             handled.await.into_reply(broker, &header)
         }
-        _ => encoded(
-            broker,
-            &header,
-            &*api::handle(frontend, &context, request).await,
-        ),
+        _ => {
+            let response = api::handle(frontend, &context, request).await;
+            // A description of all groups or transactions is about as large as their state.
+            let len = response.body_len(header.version).unwrap_or(0);
+            let max = response_bytes_max(broker) + 2 * frame.len();
+            if len > max {
+                context.memory.report(broker, RESPONSE_SIZE, len, max);
+                return Reply::Close;
+            }
+            encoded(broker, &header, &*response)
+        }
     }
 }
 
@@ -148,6 +159,11 @@ async fn handle_produce(
             broker.runtime().mono() + time,
         ),
     }
+}
+
+/// What one response may take while each thread builds one, and two more wait to be read.
+fn response_bytes_max(broker: &Broker) -> usize {
+    broker.limit_monitor().memory().working_room() / (broker.settings().memory.threads + 2)
 }
 
 fn is_administrative(request: &dyn Api, listener: &str) -> bool {
