@@ -12,7 +12,7 @@ const ESCAPED_PREFIX: &[u8] = b"mqtt.escaped.";
 pub(crate) const REPLAY_PROPERTY_PREFIX: &str = "$replay.";
 
 /// mosquitto closes a bridge on which a topic name with more levels arrives.
-const LEVELS_MAX: usize = 201;
+pub(crate) const LEVELS_MAX: usize = 201;
 
 /// libmosquitto needs quadratic time for the properties of a message, and librdkafka rejects more
 /// than 100,000 headers.

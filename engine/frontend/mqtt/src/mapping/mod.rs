@@ -10,6 +10,6 @@ pub(crate) mod topics;
 pub(crate) mod unmappable;
 
 pub(crate) use message::{
-    Message, OwnedPublish, REPLAY_PROPERTY_PREFIX, as_topic_name, check_name, check_properties,
-    checksum, encode_properties, has_expired, remaining_seconds, to_record,
+    LEVELS_MAX, Message, OwnedPublish, REPLAY_PROPERTY_PREFIX, as_topic_name, check_name,
+    check_properties, checksum, encode_properties, has_expired, remaining_seconds, to_record,
 };

@@ -13,7 +13,7 @@ use highwater_types::{Offset, SessionInfo, SessionKey, TopicIdPartition};
 use super::format::{Progress, Source, StoredSubscription, decode_subscriptions};
 use super::unread::Reader;
 use crate::delivery::filtered;
-use crate::delivery::trie::{Matches, SubscriptionTrie};
+use crate::delivery::trie::{Matches, NODE_BYTES, SubscriptionTrie};
 use crate::filter::{filter_cost, topic_filter};
 use crate::mapping::has_expired;
 use crate::mapping::source::RecordMapper;
@@ -38,14 +38,19 @@ pub(crate) async fn with_backlogs(
     limit: Duration,
 ) -> Vec<SessionDescription> {
     let mut sessions: Vec<Counted> = sessions.into_iter().map(Counted::new).collect();
-    let mut trie = SubscriptionTrie::default();
+    let memory = router.broker().limit_monitor().memory();
+    let cost_max = COST_MAX.min(memory.working_room() / 4 / NODE_BYTES);
+    let (mut trie, work) = (
+        SubscriptionTrie::default(),
+        memory.gauge(highwater_types::MemoryKind::LargeRequest),
+    );
     for (at, session) in (0..).zip(&mut sessions) {
         let cost: usize = session
             .subscriptions
             .iter()
             .map(|it| filter_cost(&it.filter))
             .sum();
-        if trie.cost() + cost > COST_MAX {
+        if trie.cost() + cost > cost_max {
             session.subscriptions.clear();
             session.description.is_backlog_exact = false;
         }
@@ -55,6 +60,7 @@ pub(crate) async fn with_backlogs(
             }
         }
         if at % 256 == 0 || cost > 256 {
+            work.set(trie.cost() * NODE_BYTES);
             yield_now().await;
         }
     }

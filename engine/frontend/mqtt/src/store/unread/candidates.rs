@@ -14,6 +14,8 @@ const NAME_BYTES: usize = 160;
 /// their newest ones, so their sessions are still reported, with a lower count.
 const PAGE_CANDIDATES_MAX: usize = 1 << 20;
 const NEWEST_COUNT: usize = 16;
+/// The filters of a page are matched in parts of this size, which take a few megabytes each.
+const TRIE_LEVELS_MAX: usize = 1 << 14;
 /// Matching yields after this many trie nodes and filters.
 const TURN_STEPS: usize = 8_192;
 
@@ -75,27 +77,33 @@ impl Candidates {
             .filter(|it| it.start < end)
             .map(|it| it.filter)
             .collect();
-        let mut trie = SubscriptionTrie::default();
-        filters
-            .into_iter()
-            .for_each(|filter| trie.insert(filter, 0, filter));
-        let (mut by_filter, mut matches) =
-            (BTreeMap::<_, Vec<Candidate>>::new(), Matches::default());
+        // A filter with more levels than any topic name matches nothing.
+        let is_possible =
+            |filter: &&str| filter.split('/').count() <= crate::mapping::LEVELS_MAX + 1;
+        let mut filters = filters.into_iter().filter(is_possible).peekable();
+        let mut by_filter = BTreeMap::<_, Vec<Candidate>>::new();
         let (mut room, mut steps) = (PAGE_CANDIDATES_MAX, 0);
-        for (name, candidates) in self.by_name.iter().take_while(|_| !trie.is_empty()) {
-            steps += trie.find(name, &mut matches) + matches.values.len();
-            for (_, filter) in &matches.values {
-                let list = by_filter.entry(**filter).or_default();
-                let taken = newest(
-                    candidates,
-                    room.max(NEWEST_COUNT.saturating_sub(list.len())),
-                );
-                room = room.saturating_sub(taken.len());
-                list.extend(taken);
+        while filters.peek().is_some() {
+            let mut trie = SubscriptionTrie::default();
+            while let Some(filter) = filters.next_if(|_| trie.cost() < TRIE_LEVELS_MAX) {
+                trie.insert(filter, 0, filter);
             }
-            if steps >= TURN_STEPS {
-                steps = 0;
-                yield_now().await;
+            let mut matches = Matches::default();
+            for (name, candidates) in &self.by_name {
+                steps += trie.find(name, &mut matches) + matches.values.len();
+                for (_, filter) in &matches.values {
+                    let list = by_filter.entry(**filter).or_default();
+                    let taken = newest(
+                        candidates,
+                        room.max(NEWEST_COUNT.saturating_sub(list.len())),
+                    );
+                    room = room.saturating_sub(taken.len());
+                    list.extend(taken);
+                }
+                if steps >= TURN_STEPS {
+                    steps = 0;
+                    yield_now().await;
+                }
             }
         }
         by_filter.values_mut().for_each(|it| it.sort_unstable());
