@@ -44,7 +44,9 @@ def test_large_sessions(launcher, limit_mib):
         equal((set(codes[:limit_mib // 3]), codes[-1]), ({0}, QUOTA_EXCEEDED), "the first and the last reason codes")
         equal(store(world, "c0", filters[:2]), 0, "reason code for an existing session")
     # The filters are charged to the connection and to the stored session, and either can be the one that does not fit.
-    assert {"mqtt_session_bytes", "mqtt_subscription_bytes"} & set(world.reached_limits())
+    reached = [name for name in world.reached_limits() if name in ("mqtt_session_bytes", "mqtt_subscription_bytes")]
+    assert reached, "the log names neither kind"
+    world.expect_named(reached[-1])
 
 
 def test_a_session_with_the_client_id_of_an_offline_device(launcher):
