@@ -76,7 +76,14 @@ impl Gauge {
     /// Releases `bytes` that were added.
     #[inline]
     pub fn sub(&self, bytes: usize) {
-        self.add(bytes.wrapping_neg());
+        let before = self.0.bytes.fetch_sub(bytes, Relaxed);
+        assert!(
+            bytes <= before,
+            "{:?} released {bytes} of {before} bytes",
+            self.kind()
+        );
+        self.account()
+            .add_wrapping(self.kind(), bytes.wrapping_neg());
     }
 
     /// What a cache of `bytes_max` may hold now.

@@ -233,6 +233,13 @@ impl MemoryAccount {
         StateLimits { limit, loaded }
     }
 
+    /// Asserts that state by principal and state by kind have the same total. Both change only under
+    /// the lock of `state`.
+    fn check(&self, state: &FairUsage) {
+        let (charged, counted) = (state.used(), self.class_used(MemoryClass::State));
+        assert_eq!(charged, counted, "state by principal and by kind");
+    }
+
     /// Adds `bytes`, which wraps around for a release.
     #[inline]
     fn add_wrapping(&self, kind: MemoryKind, bytes: usize) {

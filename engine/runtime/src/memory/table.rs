@@ -67,6 +67,15 @@ impl Table {
         self.0.gauge.get()
     }
 
+    /// Whether this table of buffers is below its limit, so that anyone is admitted. It takes no lock.
+    #[inline]
+    #[must_use]
+    pub fn is_below_limit(&self) -> bool {
+        let (account, kind) = (self.account(), self.0.gauge.kind());
+        let used = account.used(kind);
+        used == 0 || used < account.buffer_limit(kind)
+    }
+
     /// Reads what each principal holds. `read` must not change this table.
     pub fn with_usage<T>(&self, read: impl FnOnce(&FairUsage) -> T) -> T {
         read(&self.0.usage.lock())
@@ -166,12 +175,15 @@ impl Inner {
             return;
         }
         usage.replace(principal, before, after);
-        self.gauge.set(usage.used());
-        if self.gauge.kind().class() == MemoryClass::State {
+        if self.gauge.kind().class() != MemoryClass::State {
+            self.gauge.set(usage.used());
+        } else {
             let account = &self.gauge.account().0;
             let mut state = account.state.lock();
+            self.gauge.set(usage.used());
             state.replace(principal, before, after);
             account.loaded.fetch_min(state.used(), Relaxed);
+            self.gauge.account().check(&state);
         }
     }
 
