@@ -10,6 +10,7 @@ use highwater_metadata::rebalance::Rebalance;
 use highwater_metadata::settings::BrokerSettings;
 use highwater_metadata::settings::TierSettings;
 use highwater_protocol_peer::{Handlers, Join, PeerRejection, Pending, Request, Response};
+use highwater_runtime::task::Semaphore;
 use highwater_runtime::{Kv, LimitMonitor, Lock, Runtime};
 use highwater_types::{
     BrokerId, ClusterLevel, Endpoint, MemoryKind, TopicIdPartition, UnsupportedLevel,
@@ -61,6 +62,8 @@ pub(crate) struct BrokerContext {
     pub(crate) request_memory: RequestMemory,
     pub(crate) response_memory: ResponseMemory,
     pub(crate) group_writes: Lock<GroupWrites>,
+    /// One scan of a compacted partition runs at a time.
+    pub(crate) key_scans: Semaphore,
     pub(crate) ownerless_retained: OwnerlessRetained,
     pub(crate) limit_monitor: LimitMonitor,
     stopping: AtomicBool,
@@ -112,6 +115,7 @@ impl BrokerContext {
             settings: Lock::new(Arc::new(settings)),
             producer_usage: ProducerUsage::new(&limit_monitor),
             group_writes: Lock::new(GroupWrites::new()),
+            key_scans: Semaphore::new(1),
             ownerless_retained: OwnerlessRetained::default(),
             peer_clocks: PeerClocks::new(&runtime, &metadata),
             disk_space: DiskSpace::new(&runtime),

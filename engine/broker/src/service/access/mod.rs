@@ -13,6 +13,7 @@ mod append;
 mod browse;
 mod cached_read;
 mod controller;
+mod live_offsets;
 pub mod message_topics;
 mod read;
 mod read_by_key;
@@ -37,6 +38,7 @@ use browse::{handle_append_once, handle_seek};
 pub use controller::{
     ProducerIdError, create_topics, next_producer_id, next_producer_id_of, rejected_topics,
 };
+pub use live_offsets::LiveOffsets;
 pub use read::{ReadFailure, Records, read_local, read_uncommitted};
 use read::{handle_committed_end, handle_read};
 pub use read_by_key::read_by_key;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_broker::Broker;
-use highwater_broker::access::{ReadFailure, Records, Router, read_local};
+use highwater_broker::access::{LiveOffsets, ReadFailure, Records, Router, read_local};
 use highwater_partition::{Ack, CleaningPause, Partition};
 use highwater_record::StagedBatch;
 use highwater_runtime::task::{Permit, Semaphore, oneshot, yield_now};
@@ -55,6 +55,8 @@ pub(crate) struct RetainedCopier {
     state: Lock<State>,
     /// Held for each append, so that no newer message gets between a lookup and its tombstone.
     appending: Semaphore,
+    /// Held while the log is scanned, so that only one task does that.
+    scanning: Semaphore,
     pub(super) skips: SkipRequests,
 }
 
@@ -67,6 +69,8 @@ struct State {
     is_loaded: bool,
     /// Held from the first attempt to load until `is_loaded`, or a cleared message could stay.
     pause: Option<CleaningPause>,
+    /// The messages to load, from the scan until `is_loaded`.
+    live: Option<LiveOffsets>,
     /// For each source partition that has a task, the offset below which all retained records are
     /// committed to the log and are in `index`.
     copied: BTreeMap<TopicIdPartition, Offset>,
@@ -92,6 +96,7 @@ impl RetainedCopier {
             limits: RetainedLimits::defaults(broker),
             state: Lock::new(state),
             appending: Semaphore::new(1),
+            scanning: Semaphore::new(1),
             skips: SkipRequests::default(),
         };
         copier.is_current().then(|| Arc::new(copier))
@@ -337,10 +342,26 @@ impl RetainedCopier {
             let (offsets, _) = self.replica.watermarks(Some(self.epoch)).ok()?;
             let pause = self.replica.pause_cleaning();
             self.state.lock().pause = Some(pause);
+            self.scan(offsets.end).await?;
             self.replay(offsets.start, offsets.end).await?;
             let mut state = self.state.lock();
-            (state.is_loaded, state.pause) = (true, None);
+            (state.is_loaded, state.pause, state.live) = (true, None, None);
             self.broker.limit_monitor().memory().mark_loaded();
+        }
+        Some(())
+    }
+
+    /// Finds the live messages once. Returns `None` if the records below `end` are not committed.
+    async fn scan(&self, end: Offset) -> Option<()> {
+        if self.replica.offsets().high_watermark < end {
+            let records = read_local(&self.broker, &self.replica, Offset(end.0 - 1), 1, READ_WAIT);
+            records.await.filter(|records| records.end() >= end)?;
+        }
+        let _turn = self.scanning.acquire().await;
+        let is_needed = |state: &State| !state.is_loaded && state.live.is_none();
+        if is_needed(&self.state.lock()) {
+            let live = LiveOffsets::scan(&self.broker, &self.replica).await;
+            self.state.lock().live = Some(live);
         }
         Some(())
     }
@@ -393,6 +414,12 @@ impl RetainedCopier {
         let state = &mut *self.state.lock();
         for frame in records.frames().filter(|it| it.offset >= state.replayed) {
             if let Some(record) = RetainedRecord::decode(&frame) {
+                let is_replaced = |live: &LiveOffsets| !live.contains(frame.offset);
+                if matches!(record, RetainedRecord::Set(..))
+                    && state.live.as_ref().is_some_and(is_replaced)
+                {
+                    continue;
+                }
                 let expiry_ms = frame.mqtt().and_then(|it| it.expiry_ms);
                 let expiry = expiry_ms.map(|at| {
                     // The index compares the deadline with the present clock.

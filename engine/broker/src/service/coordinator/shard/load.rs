@@ -12,6 +12,7 @@ use highwater_runtime::LogLimiter;
 use highwater_types::{Offset, Position};
 
 use super::{LoaderOf, Phase, Service, Shard};
+use crate::access::LiveOffsets;
 
 const BUDGET: ReadBudget = ReadBudget {
     max_bytes: 1 << 20,
@@ -102,19 +103,42 @@ impl<S: Service> Shard<S> {
         }
     }
 
-    /// Replays all records up to the log end offset, waiting for them to be committed. Returns
+    /// Waits until the whole log is committed, and scans it. Returns `None` as [`Self::replay`] does.
+    async fn find_live_records(&self) -> Option<LiveOffsets> {
+        let partition = &self.partition;
+        let is_committed = || {
+            let offsets = partition.offsets();
+            offsets.high_watermark >= offsets.end
+        };
+        while self.is_loading() && partition.status() == Status::Online {
+            if is_committed() {
+                return Some(LiveOffsets::scan(&*self.broker.upgrade()?, partition).await);
+            }
+            // Recovered records are committed only after an fsync.
+            partition.sync_now().await;
+            if !is_committed() {
+                self.runtime.sleep(RETRY_BACKOFF).await;
+            }
+        }
+        None
+    }
+
+    /// Replays the live records up to the log end offset, waiting for them to be committed. Returns
     /// `None` if the shard is closed, or the partition goes offline: its recovery may truncate
     /// records that were already replayed.
     async fn replay(&self, retry_log: &LogLimiter) -> Result<Option<LoaderOf<S>>, LoadError> {
         let (mut loader, partition) = (self.service.loader(), &self.partition);
         // A record that was replayed must not lose its tombstone or marker.
         let _pause = partition.pause_cleaning();
+        let Some(live) = self.find_live_records().await else {
+            return Ok(None);
+        };
         let mut from = partition.offsets().start;
         while self.is_loading() && partition.status() == Status::Online {
             let read = partition.read_with_prefetch(from, BUDGET, Isolation::ReadUncommitted, None);
             let backoff = match read.await {
                 Ok(Readable::Stored { bytes, seed, .. }) if !bytes.is_empty() => {
-                    let applied = apply::<S::Machine>(&mut loader, &bytes, seed);
+                    let applied = apply::<S::Machine>(&mut loader, &live, &bytes, seed);
                     if matches!(applied, Err(LoadError::Corrupt(_))) {
                         partition.suspect_at(from);
                     }
@@ -159,9 +183,10 @@ impl<S: Service> Shard<S> {
     }
 }
 
-/// Applies the `stored` batches to `loader`. Returns the offset after the last one.
+/// Applies the tombstones and `live` records of the `stored` batches to `loader`. Returns the offset after the last one.
 fn apply<M: Machine>(
     loader: &mut M::Loader,
+    live: &LiveOffsets,
     stored: &Bytes,
     seed: CrcSeed,
 ) -> Result<Offset, LoadError> {
@@ -179,6 +204,9 @@ fn apply<M: Machine>(
         let transaction = facts.transactional_producer().map(|producer| producer.id);
         for frame in batch.verified_frames() {
             let frame = frame?;
+            if frame.value.is_some() && !live.contains(frame.offset) {
+                continue;
+            }
             let record = Record {
                 key: stored.slice_ref(frame.key.unwrap_or_default()),
                 value: frame.value.map(|value| stored.slice_ref(value)),
