@@ -11,7 +11,7 @@ use highwater_broker::access::Router;
 use highwater_runtime::task::{oneshot, timeout};
 use highwater_runtime::{Charge, Lock, Observation, Runtime};
 use highwater_types::{
-    LimitExceeded, MemoryKind, Offset, Principal, Resource, SessionKey, TopicIdPartition, plant,
+    LimitExceeded, Offset, Principal, Resource, SessionKey, TopicIdPartition, plant,
 };
 
 use super::access::MemberAccess;
@@ -33,7 +33,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The memory of one assignment, with its copies in a snapshot and in the member's session.
 const ASSIGNMENT_BYTES: usize = 512;
-/// Each save writes all assignments of a group, so beyond this many its members have the default window.
+/// Each save writes all assignments of a group, so beyond this many only one member at a time
+/// gets more than the default window.
 const ASSIGNMENTS_MAX: usize = 70_000;
 /// The window of each member while its user has no memory for assignments.
 const SCARCE_WINDOW: u16 = 2;
@@ -119,21 +120,18 @@ impl Dispatcher {
         let result = change(group);
         let backlogs = &self.services.backlogs;
         let has_memory = |charge: &Charge| {
-            backlogs.used()
-                < backlogs
-                    .account()
-                    .buffer_limit(MemoryKind::MqttSharedBacklog)
+            backlogs.is_below_limit()
                 || backlogs
                     .admit(charge.principal(), 1, highwater_types::Growth::New)
                     .is_ok()
         };
-        group.window_max = match &state.backlog_charge {
-            Some(charge) if !has_memory(charge) => Some(SCARCE_WINDOW),
+        match &state.backlog_charge {
+            Some(charge) if !has_memory(charge) => group.limit_windows(Some(SCARCE_WINDOW)),
             Some(charge) if charge.amount() >= ASSIGNMENTS_MAX * ASSIGNMENT_BYTES => {
-                Some(DEFAULT_WINDOW)
+                group.limit_other_windows(DEFAULT_WINDOW);
             }
-            _ => None,
-        };
+            _ => group.limit_windows(None),
+        }
         self.assign(group);
         if let Some(charge) = &mut state.backlog_charge {
             let bytes = group.backlog.memory_len() + group.assigned_count() * ASSIGNMENT_BYTES;

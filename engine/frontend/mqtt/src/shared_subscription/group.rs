@@ -72,7 +72,9 @@ pub(super) struct SharedSubscription {
     /// Whether there is another change, which may be saved later.
     pub(super) is_dirty: bool,
     /// Lowers the windows of all members while there is no room for further assignments.
-    pub(super) window_max: Option<u16>,
+    window_max: Option<u16>,
+    /// The member to which `window_max` does not apply.
+    unlimited_member: Option<u64>,
 }
 
 /// What the session coordinator has of a member.

@@ -84,8 +84,28 @@ impl SharedSubscription {
         names
     }
 
-    fn window_max(&self) -> u16 {
-        self.window_max.unwrap_or(u16::MAX)
+    /// Whether `member`, with this `id`, may get another assignment.
+    fn has_room_for(&self, id: u64, member: &Member) -> bool {
+        let window_max = self
+            .window_max
+            .filter(|_| self.unlimited_member != Some(id));
+        member.has_room(window_max.unwrap_or(u16::MAX))
+    }
+
+    /// Lowers the windows of all members to `window_max`, or restores them.
+    pub(in crate::shared_subscription) fn limit_windows(&mut self, window_max: Option<u16>) {
+        (self.window_max, self.unlimited_member) = (window_max, None);
+    }
+
+    /// Lowers the windows of all members but the one with the most assignments. If
+    /// all acknowledge only full windows, they then fill them in turn.
+    pub(in crate::shared_subscription) fn limit_other_windows(&mut self, window_max: u16) {
+        let members = self.members.iter();
+        let fullest = members
+            .filter(|(_, it)| it.is_connected && it.is_responsive)
+            .max_by_key(|(_, it)| it.assigned.len());
+        self.unlimited_member = fullest.map(|(id, _)| *id);
+        self.window_max = Some(window_max);
     }
 
     /// The number of assignments of all members.
@@ -98,8 +118,8 @@ impl SharedSubscription {
 
     fn has_room(&self) -> bool {
         self.members
-            .values()
-            .any(|member| member.has_room(self.window_max()))
+            .iter()
+            .any(|(id, member)| self.has_room_for(*id, member))
     }
 
     fn choose(
@@ -115,14 +135,14 @@ impl SharedSubscription {
                 .filter(|(id, it)| it.is_connected && may_read(**id, it));
             let owner = candidates.max_by_key(|(_, it)| weight(it.client_hash, name));
             owner.filter(|(id, it)| {
-                it.has_room(self.window_max())
+                self.has_room_for(**id, it)
                     && !waiting_names.contains(&name)
                     && !self.is_held_by_other(name, **id)
             })
         } else {
             let later = members.range((Bound::Excluded(self.last_served), Bound::Unbounded));
             let mut in_turn = later.chain(members.range(..=self.last_served));
-            in_turn.find(|(id, it)| it.has_room(self.window_max()) && may_read(**id, it))
+            in_turn.find(|(id, it)| self.has_room_for(**id, it) && may_read(**id, it))
         };
         match chosen {
             Some((id, _)) => Choice::Member(*id),

@@ -242,3 +242,15 @@ fn a_stored_group_has_its_golden_bytes() {
         (vec![5], 1)
     );
 }
+
+#[test]
+fn members_with_lowered_windows_fill_theirs_in_turn() {
+    let mut group = group_of(&[1, 2], GroupConfig::default());
+    (0..3).for_each(|offset| assert!(offer(&mut group, offset, 1, "a")));
+    group.limit_other_windows(1);
+    (3..12).for_each(|offset| _ = offer(&mut group, offset, 1, "a"));
+    assert_eq!([1, 2].map(|id| handed(&mut group, id).len()), [4, 1]);
+    complete(&mut group, 1, 4);
+    group.limit_other_windows(1);
+    assert_eq!([1, 2].map(|id| handed(&mut group, id).len()), [1, 4]);
+}
