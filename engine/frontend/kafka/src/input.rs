@@ -91,7 +91,7 @@ pub(crate) async fn next_frame(
             }
             needed = FRAME_LEN_BYTES + len;
             if input.bytes.len() >= needed {
-                memory.set_input(input.bytes.len());
+                memory.set_input(input.memory_len(needed));
                 let (frame, max) = (input.take_frame(needed), elements_max(broker));
                 // An element has at least one byte.
                 if len > max
@@ -150,20 +150,34 @@ pub(crate) async fn next_frame(
 }
 
 impl Input {
+    /// The memory that the buffer takes once its first `frame_len` bytes are taken as a frame. The
+    /// end of a large buffer is not counted, because its pages are unused.
+    fn memory_len(&self, frame_len: usize) -> usize {
+        let len = self.bytes.len();
+        if self.is_small(frame_len) && self.is_small(len - frame_len) {
+            len
+        } else {
+            len.max(self.buffer_len.min(4 * READ_BYTES_MIN))
+        }
+    }
+
+    /// Whether a part of `len` bytes is copied, so that it does not pin the buffer.
+    fn is_small(&self, len: usize) -> bool {
+        self.buffer_len > 4 * len
+    }
+
     /// Removes the first `len` bytes and returns them without the frame's length prefix.
     fn take_frame(&mut self, len: usize) -> Bytes {
         self.last_frame_len = len;
         self.arrival = None;
         let mut frame = self.bytes.split_to(len).freeze();
-        // Only lengths are counted, so a small part must not pin a large buffer.
-        let is_small = |len| self.buffer_len > 4 * READ_BYTES_MIN.max(len);
-        if is_small(len) {
+        if self.is_small(len) {
             frame = Bytes::copy_from_slice(&frame);
         }
         if self.bytes.is_empty() {
             // An idle connection keeps no buffer.
             self.bytes = BytesMut::new();
-        } else if is_small(self.bytes.len()) {
+        } else if self.is_small(self.bytes.len()) {
             self.bytes = BytesMut::from(&self.bytes[..]);
             self.buffer_len = self.bytes.len();
         }
