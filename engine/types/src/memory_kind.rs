@@ -91,6 +91,7 @@ kinds! {
         Forwarded "forwarded_bytes" "Forwarded Produce requests",
         Journal "journal_bytes" "Appends that wait for the journal",
         MqttPublishes "mqtt_publish_bytes" "Uncommitted MQTT publishes",
+        MqttPipelined "mqtt_pipelined_bytes" "Pipelined MQTT packets and their responses",
         MqttQueued "mqtt_queued_bytes" "Messages that wait for MQTT subscribers",
         MqttUnsent "mqtt_unsent_bytes" "Unread MQTT packets",
         MqttInFlight "mqtt_in_flight_bytes" "Unacknowledged MQTT messages",

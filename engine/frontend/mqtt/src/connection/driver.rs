@@ -14,6 +14,7 @@ use super::inbound::Inbound;
 use super::input::Input;
 use super::jobs::{Job, Jobs};
 use super::outbound::Outbound;
+use super::pipeline::{self, PipelineCharge};
 use super::unreleased::UnreleasedCharge;
 use super::{Connection, FLUSH_TIMEOUT, presence, refill, replay, sys};
 use crate::session::{End, InFlight, Rejection, Stored};
@@ -37,6 +38,7 @@ pub(crate) struct Driver {
     /// For a window beyond the default.
     window: Option<Box<Charge>>,
     unreleased: UnreleasedCharge,
+    pipeline: PipelineCharge,
 }
 
 impl Driver {
@@ -51,6 +53,7 @@ impl Driver {
             timer: None,
             in_flight_count: 0,
             window: None,
+            pipeline: PipelineCharge::default(),
         })
     }
 
@@ -75,6 +78,10 @@ impl Driver {
             }
         }
         self.jobs.poll(context)?;
+        input.read_bytes_max = pipeline::bytes_max(&self.connection);
+        self.connection
+            .session()
+            .limit_responses(input.read_bytes_max);
         if let Poll::Ready(end) =
             self.inbound
                 .poll(context, &self.connection, input, &mut self.jobs)?
@@ -94,13 +101,16 @@ impl Driver {
             .is_ready();
         assert!(!is_done, "only a closed session has a last packet");
         self.start_jobs(context)?;
-        let (count, wanted) = {
+        let (count, wanted, responses_len) = {
             let session = self.connection.session();
             (
                 session.in_flight().len(),
                 session.in_flight().wanted_window(),
+                session.responses_memory_len(),
             )
         };
+        self.pipeline
+            .update(&self.connection, responses_len + input.shrink());
         if let Some(window) = wanted {
             self.resize_window(context, window);
         }

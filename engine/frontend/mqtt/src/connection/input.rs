@@ -25,6 +25,10 @@ const LOGIN_READ_BYTES: usize = 1 << 10;
 pub(crate) struct Input {
     reader: Reader,
     bytes: BytesMut,
+    /// The consumed bytes at the start of the allocation of `bytes`.
+    consumed_len: u32,
+    /// Limits how far a read goes beyond the first packet, while memory is short.
+    pub(super) read_bytes_max: Option<u32>,
     /// Counts a packet that took more than one read, until it is consumed.
     partial: Option<Box<Partial>>,
 }
@@ -61,6 +65,8 @@ impl Input {
         Self {
             reader,
             bytes: BytesMut::new(),
+            consumed_len: 0,
+            read_bytes_max: None,
             partial: None,
         }
     }
@@ -102,9 +108,28 @@ impl Input {
     pub(crate) fn consume(&mut self, len: usize) {
         self.bytes.advance(len);
         self.partial = None;
+        self.consumed_len = self.consumed_len.saturating_add(len as u32);
         if self.bytes.is_empty() || len > 4 * READ_BYTES {
-            // Frees the buffer, which the start of the next packet must not keep alive either.
-            self.bytes = BytesMut::from(&self.bytes[..]);
+            self.reallocate();
+        }
+    }
+
+    /// Frees the buffer, which the start of the next packet must not keep alive either.
+    #[inline]
+    fn reallocate(&mut self) {
+        (self.bytes, self.consumed_len) = (BytesMut::from(&self.bytes[..]), 0);
+    }
+
+    /// Frees the consumed part of the buffer if that is most of it. Returns the memory that is left
+    /// and is not counted as a request.
+    #[inline]
+    pub(super) fn shrink(&mut self) -> usize {
+        if self.consumed_len as usize > self.bytes.len() {
+            self.reallocate();
+        }
+        match self.partial {
+            Some(_) => self.consumed_len as usize,
+            None => self.consumed_len as usize + self.bytes.capacity(),
         }
     }
 
@@ -240,6 +265,11 @@ impl Input {
                 self.bytes.reserve(room);
             }
             ready!(self.reader.poll_read(context, &mut self.bytes))
+        } else if let Some(bytes_max) = self.read_bytes_max {
+            let mut buffer = BytesMut::with_capacity(room + bytes_max as usize);
+            let read = ready!(self.reader.poll_read(context, &mut buffer));
+            self.bytes.extend_from_slice(&buffer);
+            read
         } else {
             let buffer = &mut *hub.read_buffer.borrow_mut();
             buffer.clear();
@@ -256,7 +286,7 @@ impl Input {
 
     /// Frees the buffer, with the packets in it.
     pub(super) fn clear(&mut self) {
-        (self.bytes, self.partial) = (BytesMut::new(), None);
+        (self.bytes, self.consumed_len, self.partial) = (BytesMut::new(), 0, None);
     }
 
     /// Discards input until the client closes the connection.

@@ -18,6 +18,7 @@ mod jobs;
 mod login;
 mod members;
 mod outbound;
+mod pipeline;
 mod presence;
 mod refill;
 mod remote_copy;

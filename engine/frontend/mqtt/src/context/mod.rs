@@ -34,6 +34,7 @@ pub(crate) struct MqttContext {
     pub(crate) settings: MqttSettings,
     pub(crate) subscriptions: Table,
     pub(crate) windows: Table,
+    pub(crate) pipelines: Table,
     pub(crate) unreleased: Table,
     pub(crate) stats: MqttStats,
     /// By name. A bridge has an entry for as long as its task runs.
@@ -61,6 +62,7 @@ impl MqttContext {
             subscriptions: Table::new(MemoryKind::MqttSubscriptions, broker.limit_monitor()),
             unreleased: Table::new(MemoryKind::MqttUnreleased, broker.limit_monitor()),
             windows: Table::new(MemoryKind::MqttInFlight, broker.limit_monitor()),
+            pipelines: Table::new(MemoryKind::MqttPipelined, broker.limit_monitor()),
             dialer: Lock::new(Arc::new(broker.runtime().net().clone())),
             sys: SysCounters::new(broker.runtime().mono()),
             client_log: ClientLog::new(broker.runtime().clone()),

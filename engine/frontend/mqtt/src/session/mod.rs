@@ -268,6 +268,18 @@ impl Session {
         self.responses.is_full()
     }
 
+    /// Makes [`Session::is_full`] hold from `bytes` of responses on, or only at the usual size.
+    #[inline]
+    pub(crate) fn limit_responses(&mut self, bytes: Option<u32>) {
+        self.responses.bytes_max = bytes;
+    }
+
+    /// The memory of the responses that are owed, in bytes.
+    #[inline]
+    pub(crate) fn responses_memory_len(&self) -> usize {
+        self.responses.memory_len()
+    }
+
     /// The oldest outstanding append is committed.
     pub(crate) fn committed(&mut self) {
         self.responses.committed();

@@ -32,6 +32,8 @@ pub(super) struct Responses {
     committed: u64,
     /// The size of the encoded responses.
     encoded_len: usize,
+    /// The queue is also full at this many bytes, while memory is short.
+    pub(super) bytes_max: Option<u32>,
 }
 
 impl Responses {
@@ -43,6 +45,20 @@ impl Responses {
         self.entries.len() >= ENTRIES_MAX
             || self.started - self.committed >= ENTRIES_MAX as u64
             || self.encoded_len >= 64 << 10
+            || self
+                .bytes_max
+                .is_some_and(|max| self.len_bytes() >= max as usize)
+    }
+
+    #[inline]
+    fn len_bytes(&self) -> usize {
+        self.entries.len() * size_of::<(u64, Response)>() + self.encoded_len
+    }
+
+    /// The allocated bytes.
+    #[inline]
+    pub(super) fn memory_len(&self) -> usize {
+        self.entries.capacity() * size_of::<(u64, Response)>() + self.encoded_len
     }
 
     /// Queues `response`, to be sent after the appends so far.
