@@ -16,12 +16,16 @@ use crate::exemption::Exemption;
 use crate::history::Failure;
 use crate::plan::up_to;
 use crate::run::{Phase, Run};
+use crate::workloads::mqtt::history::{MqttHistory, Origin};
 use crate::workloads::mqtt::plan::DRAIN_RATE;
 
 pub(super) const NAME: &str = "drainer";
 
 /// How long a healthy broker may take to act on a drain, or to close a connection.
 const REACTION_TIME: Duration = Duration::from_secs(1);
+
+/// For how long a drain waits for the publishes of one client.
+const UNREAD_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Drains one broker after the other until the faults end.
 pub(super) async fn run(run: Rc<Run>, time_max: Duration) {
@@ -106,16 +110,22 @@ fn check(run: &Run, node: u8, since: Duration) {
         .iter()
         .filter(|it| it.node == node && it.accepted.is_some());
     // An abandoned connection stays open for up to one and a half times its keep alive.
-    let open = own
-        .clone()
-        .filter(|it| history.mqtt().closed_by(it).is_none_or(|at| at > since));
+    let open = own.filter(|it| history.mqtt().closed_by(it).is_none_or(|at| at > since));
     let length =
         Duration::from_millis(open.count() as u64 * 1_000 / setting(&run.plan, DRAIN_RATE));
     let limit = since + REACTION_TIME;
-    let late = own
-        .clone()
-        .find(|it| it.opened > limit || it.served > limit + length + REACTION_TIME);
-    let what = late.map(|it| {
+    let late = history
+        .mqtt()
+        .connections
+        .iter()
+        .enumerate()
+        .find(|(index, it)| {
+            let closed_by = || unread_until(history.mqtt(), *index, limit + length) + REACTION_TIME;
+            it.node == node
+                && it.accepted.is_some()
+                && (it.opened > limit || it.served > closed_by())
+        });
+    let what = late.map(|(_, it)| {
         (
             format!(
                 "broker {node}, drained at {since:.3?}, served {} from {:.3?} until {:.3?}",
@@ -136,4 +146,17 @@ fn check(run: &Run, node: u8, since: Duration) {
         let property = "drain: a drained broker rejects and disconnects MQTT clients";
         run.fail(Failure::safety(property, what).about(subject).since(since));
     }
+}
+
+/// Until when, from `since` on, `connection` has always had a publish that was not committed. A
+/// drain waits for a client whose publishes the broker has not read (`docs/operators/operations.md`).
+fn unread_until(history: &MqttHistory, connection: usize, since: Duration) -> Duration {
+    let messages = history.messages.iter();
+    let mut until = since;
+    for message in messages.filter(|it| it.origin == Origin::Publish(connection)) {
+        if let Some((_, committed)) = message.committed.filter(|_| message.sent <= until) {
+            until = until.max(committed + OBSERVE_INTERVAL);
+        }
+    }
+    until.min(since + UNREAD_WAIT_MAX)
 }
