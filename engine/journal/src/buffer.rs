@@ -5,12 +5,14 @@
 
 use std::sync::atomic::Ordering;
 
+use highwater_types::Knob;
+
 use crate::Journal;
 
 /// For more bytes of one file, an fsync costs less than writing them twice.
-const FILE_BYTES_MAX: usize = 256 << 10;
+const FILE_BYTES_MAX: Knob<usize> = Knob::new("journal.buffer.file.bytes", 256 << 10);
 /// The same for one append. A producer of larger batches amortizes the fsync by itself (ADR 33).
-const APPEND_BYTES_MAX: usize = 32 << 10;
+const APPEND_BYTES_MAX: Knob<usize> = Knob::new("journal.buffer.append.bytes", 32 << 10);
 
 /// The bytes of the next entry of one file. An empty buffer holds no memory.
 pub struct AppendBuffer {
@@ -45,8 +47,8 @@ impl AppendBuffer {
         let total = self.journal.buffered();
         if !self.is_incomplete
             && self.journal.is_enabled()
-            && bytes.len() <= APPEND_BYTES_MAX
-            && self.bytes.len() + bytes.len() <= FILE_BYTES_MAX
+            && bytes.len() <= APPEND_BYTES_MAX.get()
+            && self.bytes.len() + bytes.len() <= FILE_BYTES_MAX.get()
             && self.journal.has_buffer_room()
         {
             total.fetch_add(bytes.len(), Ordering::Relaxed);

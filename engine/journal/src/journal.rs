@@ -87,7 +87,7 @@ impl Journal {
         let state = &mut inner.state;
         // A file with entries has unsynced writes, so closing it would fsync it on a serving core.
         let files_max = limits.map_or(u64::MAX, |it| it.open_files_max / 2);
-        state.runs_max = files_max.min(RUNS_MAX as u64) as usize;
+        state.runs_max = files_max.min(RUNS_MAX.get() as u64) as usize;
         // The size of some file systems varies with their use, so only its magnitude is taken.
         let share = total_bytes.map_or(u64::MAX, |total| {
             1 << (total / VOLUME_DIVISOR).max(1).ilog2()

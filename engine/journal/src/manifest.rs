@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 
 use bytes::{Buf, BufMut, Bytes};
 use highwater_runtime::{DirectFile, Disk, DiskError, DiskErrorKind};
+use highwater_types::Knob;
 
 use crate::format::{FrameAddress, HEADER_BYTES, MANIFEST};
 use crate::reader::BlockReader;
@@ -21,7 +22,7 @@ use crate::runs::RunId;
 /// The space of one copy.
 const COPY_BYTES: usize = 64 << 10;
 /// The number of live runs that fit in a copy beside the files.
-pub(crate) const RUNS_MAX: usize = 8_000;
+pub(crate) const RUNS_MAX: Knob<usize> = Knob::new("journal.runs", 8_000);
 /// In place of a salt.
 const MAGIC: u64 = u64::from_be_bytes(*b"HWJOURNL");
 /// The format version of the manifest, and of the files that it lists.
@@ -211,7 +212,7 @@ mod tests {
             is_corrupt: true,
             files: vec![file; crate::files::FILES_MAX],
             next_run: RunId(1 << 40),
-            runs: (0..RUNS_MAX as u64).map(RunId).collect(),
+            runs: (0..RUNS_MAX.get() as u64).map(RunId).collect(),
         };
         let frame = manifest.encode(5, 1);
         let body = address(1).body(&frame).expect("it is valid");

@@ -2,12 +2,13 @@
 
 use bytes::Bytes;
 use highwater_runtime::{BLOCK_BYTES, DirectFile, Disk, DiskError, DiskErrorKind};
+use highwater_types::Knob;
 
 use crate::format::{Entry, FrameAddress, HEADER_BYTES, file_path};
 use crate::manifest::ListedFile;
 
 /// Direct reads have no readahead, so they are large.
-const READ_BYTES: usize = 4 << 20;
+const READ_BYTES: Knob<usize> = Knob::new("journal.read.bytes", 4 << 20);
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
 /// Passes the entries of all valid commits of `listed` to `visit`. Returns false if commits are
@@ -76,7 +77,7 @@ impl<'a> BlockReader<'a> {
     /// At least `len` bytes from `position` on, or all up to the end.
     fn read(&mut self, position: u64, len: usize) -> Result<&[u8], DiskError> {
         if position + len as u64 > self.start + self.buffer.len() as u64 {
-            let len = (len.max(READ_BYTES) as u64).min(self.len - position);
+            let len = (len.max(READ_BYTES.get()) as u64).min(self.len - position);
             let len = (len as usize).next_multiple_of(BLOCK_BYTES);
             let whole = self.file.read(position, len);
             self.buffer = whole.or_else(|_| self.read_each_block(position, len))?;

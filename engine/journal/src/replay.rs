@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, File, Runtime};
+use highwater_types::Knob;
 
 use crate::format::{Entry, dir_of};
 use crate::manifest::Manifest;
@@ -14,7 +15,7 @@ use crate::restore::Unrestored;
 use crate::runs::RunId;
 
 /// Adjacent entries are joined into writes of this size.
-const WRITE_BYTES: usize = 64 << 10;
+const WRITE_BYTES: Knob<usize> = Knob::new("journal.replay.write.bytes", 64 << 10);
 
 /// The result of a replay.
 #[derive(Default)]
@@ -114,7 +115,8 @@ impl Target {
     fn push(&mut self, entry: Entry<'_>) {
         self.runs.insert(entry.run);
         let len = self.pending.len();
-        if len >= WRITE_BYTES || entry.position.checked_sub(self.position) != Some(len as u64) {
+        if len >= WRITE_BYTES.get() || entry.position.checked_sub(self.position) != Some(len as u64)
+        {
             self.write();
             self.position = entry.position;
         }

@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use highwater_runtime::DiskError;
 use highwater_runtime::task::oneshot;
+use highwater_types::Knob;
 
 use crate::files::Files;
 use crate::manifest::Manifest;
 use crate::runs::{RunId, Runs};
 
 /// A run of this age is reclaimed even if the journal has room, so that checkpoints advance.
-const RUN_AGE_MAX: Duration = Duration::from_secs(180);
+const RUN_AGE_MAX: Knob<Duration> = Knob::new("journal.run.age.ms", Duration::from_secs(180));
 /// After an I/O error, no journal file is created for this long.
 const ERROR_PAUSE: Duration = Duration::from_secs(10);
 
@@ -142,7 +143,9 @@ impl State {
     /// Whether the owner of the oldest run should fsync its file.
     pub(crate) fn is_reclaim_due(&self, now: Duration) -> bool {
         let oldest = self.runs.oldest();
-        oldest.is_some_and(|(file, began)| self.files.is_old(file) || now >= began + RUN_AGE_MAX)
+        oldest.is_some_and(|(file, began)| {
+            self.files.is_old(file) || now >= began + RUN_AGE_MAX.get()
+        })
     }
 
     /// Records that runs of `dir` have ended.

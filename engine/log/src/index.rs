@@ -8,10 +8,10 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_codec::Input;
 use highwater_runtime::{Kv, KvError, KvOp};
-use highwater_types::{Offset, SegmentNo, TopicId};
+use highwater_types::{Knob, Offset, SegmentNo, TopicId};
 
 /// The number of log bytes between two entries in the index store.
-pub(crate) const KV_BYTES: u64 = 128 << 10;
+pub(crate) const KV_BYTES: Knob<u64> = Knob::new("log.index.store.bytes", 128 << 10);
 /// The maximum number of entries loaded from the index store for one segment; enough for 4 GiB.
 const KV_ENTRIES_MAX: usize = 40_000;
 /// The position in the key of a sealed segment's summary.

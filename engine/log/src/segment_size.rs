@@ -9,7 +9,7 @@ use bytes::Bytes;
 use highwater_codec::Input;
 use highwater_record::{BatchHead, BatchSizes, CrcSeed};
 use highwater_runtime::{Kv, KvOp};
-use highwater_types::{Offset, Position};
+use highwater_types::{Knob, Offset, Position};
 
 use crate::cleaner::{SegmentId, SegmentReader};
 use crate::packed::{CODEC, compress_batches};
@@ -17,7 +17,7 @@ use crate::segment::FIRST_BATCH_AT;
 use crate::{ReadError, SegmentFile};
 
 /// The sums of the active segment are stored at this interval, which bounds a scan after a restart.
-pub(crate) const STORE_INTERVAL_BYTES: u64 = 4 << 20;
+pub(crate) const STORE_INTERVAL_BYTES: Knob<u64> = Knob::new("log.size.store.bytes", 4 << 20);
 
 /// What is known about the batches of one segment.
 #[derive(Clone, Copy, Debug, Default)]

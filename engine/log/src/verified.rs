@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use highwater_runtime::Lock;
+use highwater_types::Knob;
 
 /// The maximum number of disjoint ranges, enough for that many readers of one segment.
-const RANGES_MAX: usize = 16;
+const RANGES_MAX: Knob<usize> = Knob::new("log.verified.ranges", 16);
 
 /// A set of verified byte ranges `[from, to)`. Clones share the set, so a reader can add a range
 /// without the log's lock. Ranges apply only to the active segment, and only until the scheduler's
@@ -39,7 +40,7 @@ impl VerifiedRanges {
             !touches
         });
         ranges.push(whole);
-        if ranges.len() > RANGES_MAX {
+        if ranges.len() > RANGES_MAX.get() {
             let len = |at: usize| ranges[at].1 - ranges[at].0;
             let shortest = (0..ranges.len()).min_by_key(|at| len(*at));
             ranges.swap_remove(shortest.expect("not empty"));
@@ -69,11 +70,11 @@ mod tests {
     #[test]
     fn the_shortest_range_is_evicted_at_the_limit() {
         let verified = VerifiedRanges::from(10_000);
-        for at in 0..RANGES_MAX as u64 {
+        for at in 0..RANGES_MAX.get() as u64 {
             verified.add(at * 100, at * 100 + 20 + at);
         }
         assert!(!verified.covers(0, 20), "it was the shortest");
         assert!(verified.covers(100, 121) && verified.covers(20_000, 30_000));
-        assert_eq!(verified.0.lock().len(), RANGES_MAX);
+        assert_eq!(verified.0.lock().len(), RANGES_MAX.get());
     }
 }

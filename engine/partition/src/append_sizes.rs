@@ -3,10 +3,10 @@
 
 use std::collections::VecDeque;
 
-use highwater_types::Offset;
+use highwater_types::{Knob, Offset};
 
 /// Beyond this many entries the newest ones are merged, so a delayed fetch may wake slightly late.
-const ENTRIES_MAX: usize = 1_024;
+const ENTRIES_MAX: Knob<usize> = Knob::new("partition.append.sizes", 1_024);
 
 /// The sizes of the uncommitted appends. Byte counts start when the partition is created.
 #[derive(Debug, Default)]
@@ -20,7 +20,7 @@ pub(crate) struct AppendSizes {
 impl AppendSizes {
     /// Records an append of `len` bytes that ends at offset `end`.
     pub(crate) fn push(&mut self, end: Offset, len: u64) {
-        if self.entries.len() >= ENTRIES_MAX {
+        if self.entries.len() >= ENTRIES_MAX.get() {
             self.entries.pop_back();
         }
         self.appended_bytes += len;

@@ -12,11 +12,12 @@ use highwater_journal::{Commit, Journal};
 use highwater_log::SyncDone;
 use highwater_runtime::task::yield_now;
 use highwater_runtime::{Lock, Runtime};
+use highwater_types::Knob;
 
 use crate::Partition;
 
 /// The number of concurrent fsyncs that reclaim journal space. They share the device with commits.
-const RECLAIM_TASKS_MAX: usize = 4;
+const RECLAIM_TASKS_MAX: Knob<usize> = Knob::new("journal.reclaim.tasks", 4);
 
 /// The only writer of a broker's journal.
 pub struct GroupCommit {
@@ -49,9 +50,11 @@ impl GroupCommit {
     /// Starts the fsyncs that the journal asks for. Call it periodically, for idle partitions.
     pub fn reclaim(self: &Arc<Self>) {
         if self.journal.is_reclaim_due() {
-            let running =
-                std::mem::replace(&mut self.state.lock().reclaim_tasks, RECLAIM_TASKS_MAX);
-            for _ in running..RECLAIM_TASKS_MAX {
+            let running = std::mem::replace(
+                &mut self.state.lock().reclaim_tasks,
+                RECLAIM_TASKS_MAX.get(),
+            );
+            for _ in running..RECLAIM_TASKS_MAX.get() {
                 self.runtime
                     .spawn("journal-reclaim", Arc::clone(self).run_reclaims());
             }

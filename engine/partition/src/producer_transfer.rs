@@ -10,7 +10,7 @@
 use std::sync::Arc;
 
 use highwater_runtime::warn;
-use highwater_types::{ProducerPage, ReplicaPosition, plant};
+use highwater_types::{Knob, ProducerPage, ReplicaPosition, plant};
 
 use crate::Partition;
 use crate::follower::REFETCH_BACKOFF;
@@ -18,7 +18,7 @@ use crate::partition::State;
 use crate::role::Role;
 
 /// The producers in one page, which then takes at most 4.2 MB.
-const PAGE_PRODUCERS_MAX: usize = 20_000;
+const PAGE_PRODUCERS_MAX: Knob<usize> = Knob::new("partition.producer.page.count", 20_000);
 
 impl Partition {
     /// Whether this replica may lack the state of producers that have not expired.
@@ -35,13 +35,9 @@ impl Partition {
         let from = position
             .missing_producers
             .filter(|_| !position.requests_log_start())?;
-        // Rare case: the state takes several pages.
-        let count_max = if self.runtime.buggify("replica.small-producer-pages") {
-            2
-        } else {
-            PAGE_PRODUCERS_MAX
-        };
-        state.log.read_producers(position.end, from, count_max)
+        state
+            .log
+            .read_producers(position.end, from, PAGE_PRODUCERS_MAX.get())
     }
 
     /// Applies a page from the leader, and notifies the fetcher when the next request is due.

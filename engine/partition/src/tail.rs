@@ -9,12 +9,12 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use highwater_runtime::Gauge;
-use highwater_types::{LeaderEpoch, Offset};
+use highwater_types::{Knob, LeaderEpoch, Offset};
 
 use crate::Partition;
 
 /// A cache without readers takes this many bytes more, for a consumer that is about to start.
-const UNREAD_BYTES_MAX: usize = 256 << 10;
+const UNREAD_BYTES_MAX: Knob<usize> = Knob::new("partition.tail.unread.bytes", 256 << 10);
 
 /// An estimate of the memory of an entry besides its batch.
 const ENTRY_BYTES: usize = 160;
@@ -80,7 +80,7 @@ impl TailCache {
     }
 
     fn expects_reads(&self) -> bool {
-        self.has_readers || self.unread_bytes < UNREAD_BYTES_MAX
+        self.has_readers || self.unread_bytes < UNREAD_BYTES_MAX.get()
     }
 
     fn mark_used(&mut self, from: Offset) {
@@ -266,7 +266,7 @@ mod tests {
             Offset(1),
             Offset(2),
             LeaderEpoch(0),
-            vec![0; UNREAD_BYTES_MAX].into(),
+            vec![0; UNREAD_BYTES_MAX.get()].into(),
         );
         assert!(cache.expects_reads());
         cache.release_idle();

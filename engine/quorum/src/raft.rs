@@ -12,7 +12,7 @@ use std::ops::Range;
 
 use ::raft::eraftpb::{self, MessageType};
 use ::raft::{Config, INVALID_ID, ProgressState, RawNode, SnapshotStatus, StateRole};
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, Knob};
 
 use self::convert::{
     broker, conf_change, entry_of, envelope_of, raft_command, raft_entry, raft_hard_state, raft_id,
@@ -46,10 +46,10 @@ const VOTE_TICKS_MAX: usize = 8 * VOTE_TICKS;
 const SNAPSHOT_TICKS: u64 = 10;
 
 /// The maximum size of the entries in one message; a single entry may exceed it.
-const MESSAGE_BYTES_MAX: u64 = 1 << 20;
+const MESSAGE_BYTES_MAX: Knob<u64> = Knob::new("quorum.message.bytes", 1 << 20);
 
 /// The maximum number of unacknowledged append messages per follower.
-const IN_FLIGHT_MAX: usize = 64;
+const IN_FLIGHT_MAX: Knob<usize> = Knob::new("quorum.in.flight.messages", 64);
 
 /// A learner that lags by more than this many entries cannot be promoted to voter.
 const LAG_MAX: u64 = 100;
@@ -101,8 +101,8 @@ impl Raft {
             max_election_tick: 2 * ELECTION_TICKS + VOTE_TICKS_MAX,
             heartbeat_tick: HEARTBEAT_TICKS,
             applied: start.applied.index,
-            max_size_per_msg: MESSAGE_BYTES_MAX,
-            max_inflight_msgs: IN_FLIGHT_MAX,
+            max_size_per_msg: MESSAGE_BYTES_MAX.get(),
+            max_inflight_msgs: IN_FLIGHT_MAX.get(),
             check_quorum: true,
             pre_vote: true,
             ..Config::default()

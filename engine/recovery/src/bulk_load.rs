@@ -15,15 +15,15 @@ use highwater_partition::segment_compression;
 use highwater_record::StagedBatch;
 use highwater_runtime::{DiskError, Kv, KvError, Runtime};
 use highwater_types::{
-    BrokerId, CompactionState, EpochEnd, LeaderEpoch, LevelRange, Offset, ProducerId, SegmentNo,
-    TopicId, TopicPartition,
+    BrokerId, CompactionState, EpochEnd, Knob, LeaderEpoch, LevelRange, Offset, ProducerId,
+    SegmentNo, TopicId, TopicPartition,
 };
 
 use crate::logs::disk_full;
 
 /// A log is fsynced after this many bytes or rolls, which bounds its unwritten index entries and
 /// open files.
-const UNSYNCED_BYTES_MAX: u64 = 256 << 20;
+const UNSYNCED_BYTES_MAX: Knob<u64> = Knob::new("restore.unsynced.bytes", 256 << 20);
 const UNSYNCED_ROLLS_MAX: u32 = 32;
 
 /// A last segment of this size is sealed if it will be packed.
@@ -192,7 +192,9 @@ impl BulkLoader {
         }
         bulk.active_len += len;
         bulk.unsynced_len += len;
-        if bulk.unsynced_len > UNSYNCED_BYTES_MAX || bulk.unsynced_roll_count > UNSYNCED_ROLLS_MAX {
+        if bulk.unsynced_len > UNSYNCED_BYTES_MAX.get()
+            || bulk.unsynced_roll_count > UNSYNCED_ROLLS_MAX
+        {
             self.sync(bulk).await?;
         }
         Ok(())

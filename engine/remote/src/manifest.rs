@@ -3,13 +3,13 @@
 use highwater_codec::encoded;
 use highwater_runtime::ObjectError;
 use highwater_types::{
-    Extent, ObjectKind, ObjectName, ObjectWriter, RemoteLog, TopicIdPartition, plant,
+    Extent, Knob, ObjectKind, ObjectName, ObjectWriter, RemoteLog, TopicIdPartition, plant,
 };
 
 use crate::{ClusterStore, NewChunk, ObjectId};
 
 /// The chunks of the root become a page once there are this many.
-const PAGE_CHUNKS: usize = 1_000;
+const PAGE_CHUNKS: Knob<usize> = Knob::new("remote.page.chunks", 1_000);
 
 encoded! {
     /// Consecutive extents, at least one. A root lists pages and then chunks; a page lists chunks.
@@ -202,12 +202,7 @@ impl<'a> LogEditor<'a> {
             .write_chunk(ObjectId(self.partition, extent.object), parts)
             .await?;
         let page_count = self.extents.partition_point(|it| !is_chunk(it));
-        let page_chunks = if store.runtime.buggify("remote.small-pages") {
-            2
-        } else {
-            PAGE_CHUNKS
-        };
-        if self.extents.len() - page_count >= page_chunks {
+        if self.extents.len() - page_count >= PAGE_CHUNKS.get() {
             let chunks = self.extents.split_off(page_count);
             let page = self.write(chunks).await?;
             self.extents.push(page);

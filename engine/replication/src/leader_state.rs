@@ -12,12 +12,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use highwater_types::{BrokerId, Offset};
+use highwater_types::{BrokerId, Knob, Offset};
 
 use crate::degraded_replicas::DegradedReplicas;
 
 /// The backoff after an AlterIsr request was rejected or got no response.
-const ALTER_ISR_BACKOFF: Duration = Duration::from_millis(200);
+const ALTER_ISR_BACKOFF: Knob<Duration> = Knob::new(
+    "replication.alter.isr.backoff.ms",
+    Duration::from_millis(200),
+);
 
 /// A follower that is about to join the ISR stops holding back the high watermark if it has not
 /// fetched for this long.
@@ -429,14 +432,14 @@ impl LeaderState {
     /// backoff (KIP-841).
     pub fn on_rejected(&mut self, now: Duration) {
         self.pending_isr = None;
-        self.retry_at = Some(now + ALTER_ISR_BACKOFF);
+        self.retry_at = Some(now + ALTER_ISR_BACKOFF.get());
     }
 
     /// Handles an AlterIsr request that got no response. The change may have been committed, so the
     /// maximal ISR stays in effect and the request is retried.
     pub fn on_no_response(&mut self, now: Duration) {
         if self.pending_isr.is_some() {
-            self.retry_at = Some(now + ALTER_ISR_BACKOFF);
+            self.retry_at = Some(now + ALTER_ISR_BACKOFF.get());
         }
     }
 

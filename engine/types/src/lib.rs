@@ -14,6 +14,7 @@ mod fair_usage;
 mod fetch_result;
 mod ids;
 mod isr_change;
+mod knob;
 mod log_end;
 mod memory_budget;
 mod memory_kind;
@@ -50,6 +51,7 @@ pub use ids::{
     BrokerId, LeaderEpoch, ProducerEpoch, RoutingEpoch, SegmentNo, TopicId, TopicPartition,
 };
 pub use isr_change::IsrChange;
+pub use knob::{Knob, KnobValue, override_knobs};
 pub use log_end::LogEndReport;
 pub use memory_budget::{Growth, MemoryBudget, MemoryUse, StateLimits};
 pub use memory_kind::{MemoryClass, MemoryKind};

@@ -8,7 +8,7 @@ use highwater_partition::{AlterIsrOutcome, Partition, ReadySet, Status};
 use highwater_protocol_peer::{AlterIsr, AlterIsrErrorCode};
 use highwater_runtime::task::{Either, select_biased, timeout};
 use highwater_runtime::{AlterIsrStep, Observation};
-use highwater_types::{BrokerId, IsrChange, TopicIdPartition, plant};
+use highwater_types::{BrokerId, IsrChange, Knob, TopicIdPartition, plant};
 
 use crate::background::data_loss::report_loss::LossReporter;
 use crate::background::disk_monitor::DiskMonitor;
@@ -28,7 +28,7 @@ const LIMIT: Duration = Duration::from_secs(3);
 const FULL_PAUSE: Duration = Duration::from_secs(10);
 
 /// The maximum number of ISR changes in one request.
-const CHANGES_MAX: usize = 10_000;
+const CHANGES_MAX: Knob<usize> = Knob::new("replication.alter.isr.changes", 10_000);
 
 /// Requests ISR changes for the partitions that this broker leads.
 pub(crate) struct IsrUpdater {
@@ -92,11 +92,11 @@ impl IsrUpdater {
                     catalog
                         .partitions()
                         .filter_map(proposal_of)
-                        .take(CHANGES_MAX),
+                        .take(CHANGES_MAX.get()),
                 );
             } else {
                 let partitions = rung.iter().filter_map(|key| catalog.with_key(*key));
-                proposals.extend(partitions.filter_map(proposal_of).take(CHANGES_MAX));
+                proposals.extend(partitions.filter_map(proposal_of).take(CHANGES_MAX.get()));
             }
             drop(catalog);
             if is_sweep {
@@ -214,7 +214,7 @@ impl IsrUpdater {
                 }
             }
         }
-        changes.truncate(CHANGES_MAX);
+        changes.truncate(CHANGES_MAX.get());
         changes
     }
 

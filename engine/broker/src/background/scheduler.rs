@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use highwater_partition::Partition;
-use highwater_types::plant;
+use highwater_types::{Knob, plant};
 
 use crate::base::context::BrokerContext;
 use crate::clients::connections::Connections;
@@ -22,14 +22,14 @@ const TICK: Duration = Duration::from_millis(250);
 const ROLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Tail caches and buffers that are unused for this long release their memory.
-const IDLE_INTERVAL: Duration = Duration::from_secs(5);
+const IDLE_INTERVAL: Knob<Duration> = Knob::new("cache.idle.ms", Duration::from_secs(5));
 
 /// How often the scheduler retries partitions that could not be created, opened or removed.
 const RETRY_OFFLINE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How often the index store is synced, unless checkpoints are rarer. A power loss may lose newer
 /// entries, which a read rebuilds by scanning.
-const INDEX_INTERVAL: Duration = Duration::from_secs(60);
+const INDEX_INTERVAL: Knob<Duration> = Knob::new("log.index.sync.ms", Duration::from_secs(60));
 
 /// A job of a service outside the core. It runs once per [`IDLE_INTERVAL`].
 pub(crate) type PeriodicJob = Box<dyn Fn()>;
@@ -147,7 +147,7 @@ impl Scheduler {
                 partition.retry_stalled_sync();
             }
         }
-        if due(&mut done.idle, IDLE_INTERVAL) {
+        if due(&mut done.idle, IDLE_INTERVAL.get()) {
             ctx.read_cache.release_idle();
             self.logs.release_idle();
             self.key_index.clean_up();
@@ -170,7 +170,10 @@ impl Scheduler {
             self.logs.write_checkpoint().await;
         }
         if let Some(kv) = &ctx.kv
-            && due(&mut done.index, INDEX_INTERVAL.max(checkpoint_interval))
+            && due(
+                &mut done.index,
+                INDEX_INTERVAL.get().max(checkpoint_interval),
+            )
         {
             // An error is ignored: lost index entries are rebuilt.
             let _ = kv.sync().await;

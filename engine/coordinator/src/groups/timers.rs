@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use highwater_types::Knob;
+
 /// The purpose of a timer. A timer whose group or member no longer exists has no effect.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
@@ -38,7 +40,7 @@ impl Timer {
 type Subject = (u8, Option<Arc<str>>, Option<Arc<str>>);
 
 /// Timers are not pruned before this many bytes of them were armed.
-const PRUNE_AFTER_BYTES: usize = 1 << 20;
+const PRUNE_AFTER_BYTES: Knob<usize> = Knob::new("group.timers.prune.bytes", 1 << 20);
 
 fn timer_bytes((_, group, member): &Subject) -> usize {
     256 + group.iter().chain(member).map(|it| it.len()).sum::<usize>()
@@ -71,7 +73,7 @@ impl Timers {
     /// Drops the timers whose group or member no longer `exists`, which are charged to nobody. Does
     /// nothing until the timers may have doubled, so the cost per timer is constant.
     pub(crate) fn prune(&mut self, exists: impl Fn(&str, Option<&str>) -> bool) {
-        if self.added_bytes <= self.kept_bytes.max(PRUNE_AFTER_BYTES) {
+        if self.added_bytes <= self.kept_bytes.max(PRUNE_AFTER_BYTES.get()) {
             return;
         }
         self.armed.retain(|(_, group, member), _| {

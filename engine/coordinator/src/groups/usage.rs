@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use highwater_runtime::{Charge, MemoryAccount, Table};
-use highwater_types::{Growth, LimitExceeded, MemoryKind, Principal};
+use highwater_types::{Growth, Knob, LimitExceeded, MemoryKind, Principal};
 
 use crate::groups::group::Group;
 use crate::groups::pending::{Change, PendingLog};
@@ -28,7 +28,7 @@ const OFFSET_METADATA_BYTES_MIN: usize = 64;
 /// that a flood of rejected requests can take.
 const ENTRIES_PER_MS: u64 = 500;
 /// The interval of the counts that only update the metrics.
-const COUNT_INTERVAL_MS: u64 = 60_000;
+const COUNT_INTERVAL_MS: Knob<u64> = Knob::new("group.count.interval.ms", 60_000);
 
 /// An amount of memory of each of the two kinds, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -124,7 +124,7 @@ impl Usage {
     }
 
     pub(crate) fn is_outdated(&self, now: Now) -> bool {
-        now.mono_ms >= self.next_count_ms + COUNT_INTERVAL_MS
+        now.mono_ms >= self.next_count_ms + COUNT_INTERVAL_MS.get()
     }
 
     pub(crate) fn account(&self) -> &MemoryAccount {

@@ -5,7 +5,7 @@ mod requests;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 
-use highwater_types::{BrokerId, ConnectionId, SessionInfo, SessionKey, SessionResponse};
+use highwater_types::{BrokerId, ConnectionId, Knob, SessionInfo, SessionKey, SessionResponse};
 
 use super::presence::{DisconnectReason, PresenceQueue};
 use super::record::Key;
@@ -18,9 +18,9 @@ use crate::clock::CoordinatorClock;
 use crate::machine::{Effect, Machine, Now, Signal};
 
 /// One event changes at most this many sessions, which bounds its append and its time.
-const SESSIONS_PER_EVENT: usize = 1_000;
+const SESSIONS_PER_EVENT: Knob<usize> = Knob::new("mqtt.coordinator.event.sessions", 1_000);
 /// A tick ends no more sessions once it has this many records to write.
-const KEYS_PER_TICK: usize = 10_000;
+const KEYS_PER_TICK: Knob<usize> = Knob::new("mqtt.coordinator.tick.keys", 10_000);
 
 /// The coordinator of the sessions in one partition of `__mqtt_sessions`.
 #[derive(Debug, Default)]
@@ -65,7 +65,11 @@ impl Machine for SessionCoordinator {
                     .get(&(node, incarnation))
                     .into_iter()
                     .flatten();
-                for key in owned.take(SESSIONS_PER_EVENT).cloned().collect::<Vec<_>>() {
+                for key in owned
+                    .take(SESSIONS_PER_EVENT.get())
+                    .cloned()
+                    .collect::<Vec<_>>()
+                {
                     if let Some(live_ms) = live_ms {
                         self.wills
                             .allow_superseding(&key, live_ms, &mut self.writer);
@@ -224,9 +228,13 @@ impl SessionCoordinator {
         let time_ms = self.clock.time_ms(now.mono_ms);
         let timers = self.sessions.timers.iter();
         let due = timers.take_while(|(at_ms, _)| *at_ms <= time_ms);
-        for (_, key) in due.take(SESSIONS_PER_EVENT).cloned().collect::<Vec<_>>() {
+        for (_, key) in due
+            .take(SESSIONS_PER_EVENT.get())
+            .cloned()
+            .collect::<Vec<_>>()
+        {
             self.advance(now, &key);
-            if self.writer.dirty_count() >= KEYS_PER_TICK {
+            if self.writer.dirty_count() >= KEYS_PER_TICK.get() {
                 break;
             }
         }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use highwater_runtime::{MemoryAccount, Table};
 use highwater_types::{
-    BrokerId, ConnectionEnd, Growth, MemoryKind, Principal, SessionKey, TopicIdPartition,
+    BrokerId, ConnectionEnd, Growth, Knob, MemoryKind, Principal, SessionKey, TopicIdPartition,
 };
 
 use super::Call;
@@ -20,7 +20,7 @@ use super::writer::{Effects, SessionWriter};
 use crate::machine::{Effect, Now};
 
 /// The events in one round.
-const ROUND_EVENTS_MAX: usize = 1_000;
+const ROUND_EVENTS_MAX: Knob<usize> = Knob::new("mqtt.presence.round.events", 1_000);
 
 /// The start or the end of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -145,7 +145,7 @@ impl PresenceQueue {
     /// Has the next events prepared, unless earlier ones are in progress.
     pub(super) fn prepare(&mut self, effects: &mut Effects) {
         if self.preparing_count == 0 && self.round.is_none() && !self.events.is_empty() {
-            self.preparing_count = self.events.len().min(ROUND_EVENTS_MAX);
+            self.preparing_count = self.events.len().min(ROUND_EVENTS_MAX.get());
             let events = self.events.values().take(self.preparing_count).cloned();
             effects.push(Effect::Call(Call::PreparePresence(events.collect())));
         }

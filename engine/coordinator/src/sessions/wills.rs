@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use highwater_types::{SessionKey, SessionResponse, SessionWill, TopicIdPartition};
+use highwater_types::{Knob, SessionKey, SessionResponse, SessionWill, TopicIdPartition};
 
 use super::record::Key;
 use super::usage::{UsageChanges, will_bytes};
@@ -20,7 +20,7 @@ use crate::machine::Now;
 use crate::machine::{Effect, Token};
 
 /// No more wills are prepared at once when they have this many bytes.
-const ROUND_BYTES: usize = 256 << 10;
+const ROUND_BYTES: Knob<usize> = Knob::new("mqtt.will.round.bytes", 256 << 10);
 
 /// The bytes that a will counts for in a round, on top of its session key and message.
 const WILL_OVERHEAD_BYTES: usize = 64;
@@ -35,7 +35,7 @@ const ROUTE_BACKOFF_MS: u64 = 1_000;
 const MOVE_NOTICE_MS: i64 = 1_000;
 
 /// Bounds the work of one tick.
-const GRACE_PERIODS_PER_TICK: usize = 256;
+const GRACE_PERIODS_PER_TICK: Knob<usize> = Knob::new("mqtt.will.tick.grace.periods", 256);
 
 /// A stored will.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -225,7 +225,7 @@ impl Wills {
             return;
         }
         let (mut wills, mut len) = (Vec::new(), 0);
-        while len < ROUND_BYTES
+        while len < ROUND_BYTES.get()
             && let Some(key) = self.pop_deferred().or_else(|| self.due.next())
         {
             let will = self.stored[&key].clone();
@@ -348,7 +348,7 @@ impl Wills {
     /// Ends grace periods, and retries the wills without a target. Tells the waiters to retry once
     /// their time is up, so that they do not accumulate while a partition is unavailable.
     pub(super) fn tick(&mut self, now_ms: u64, writer: &mut SessionWriter) {
-        for _ in 0..GRACE_PERIODS_PER_TICK {
+        for _ in 0..GRACE_PERIODS_PER_TICK.get() {
             let Some((key, is_due)) = self.grace.pop_ended(now_ms) else {
                 break;
             };

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use highwater_types::{Principal, ProducerId, ProducerIdAndEpoch, TopicIdPartition};
+use highwater_types::{Knob, Principal, ProducerId, ProducerIdAndEpoch, TopicIdPartition};
 
 use super::decision::{Decision, decide};
 use super::usage::{Charges, Tables};
@@ -16,8 +16,8 @@ use crate::clock::CoordinatorClock;
 use crate::machine::{Append, AppendId, Loader, Machine, Now, Record, RecordError, Signal, Token};
 
 /// How long a request may wait in the queue, and how many requests may wait per transactional id.
-const WAIT_MS_MAX: u64 = 1_000;
-const WAITING_MAX: usize = 64;
+const WAIT_MS_MAX: Knob<u64> = Knob::new("transaction.wait.ms", 1_000);
+const WAITING_MAX: Knob<usize> = Knob::new("transaction.waiting.requests", 64);
 
 /// The backoff after the record for a timeout or an expiry could not be written.
 const RETRY_MS: u64 = 1_000;
@@ -137,10 +137,10 @@ impl Machine for TransactionCoordinator {
         match event {
             Event::Request(token, id, request) => {
                 let waiting = &mut self.entries.entry(Arc::clone(&id)).or_default().waiting;
-                if waiting.len() >= WAITING_MAX {
+                if waiting.len() >= WAITING_MAX.get() {
                     return effects.push(Effect::Respond(token, Err(TransactionError::Concurrent)));
                 }
-                waiting.push_back((token, request, now.mono_ms + WAIT_MS_MAX));
+                waiting.push_back((token, request, now.mono_ms + WAIT_MS_MAX.get()));
                 self.advance(now, &id, effects);
             }
             Event::Evict(id) => self.evict(now, &id, effects),

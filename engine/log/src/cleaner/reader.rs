@@ -2,7 +2,7 @@
 
 use highwater_record::{BatchHead, Corrupt, CorruptReason, CrcSeed, StoredBatch};
 use highwater_runtime::FileBackend;
-use highwater_types::{Offset, Position};
+use highwater_types::{Knob, Offset, Position};
 
 use super::SegmentId;
 use crate::scan::is_zero_tail;
@@ -10,7 +10,7 @@ use crate::segment::FIRST_BATCH_AT;
 use crate::{ReadError, SegmentFile};
 
 /// How much is read at once, unless a batch is larger.
-const CHUNK_BYTES: usize = 1 << 20;
+const CHUNK_BYTES: Knob<usize> = Knob::new("log.cleaner.read.bytes", 1 << 20);
 
 /// A sequential reader that checks that the batches cover the segment's offsets without gaps.
 pub(crate) struct SegmentReader {
@@ -40,7 +40,7 @@ impl SegmentReader {
             at: FIRST_BATCH_AT,
             next: segment.start,
             consumed: 0,
-            wanted: CHUNK_BYTES,
+            wanted: CHUNK_BYTES.get(),
         }
     }
 
@@ -78,7 +78,7 @@ impl SegmentReader {
                 }
                 let head = BatchHead::parse(rest, at, self.seed).map_err(corrupt)?;
                 let needed = head.map_or(2 * rest.len(), |head| head.len());
-                self.wanted = needed.max(CHUNK_BYTES);
+                self.wanted = needed.max(CHUNK_BYTES.get());
                 break;
             };
             let (base, end) = (batch.head.base_offset(), batch.head.end_offset());

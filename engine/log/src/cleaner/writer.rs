@@ -7,7 +7,7 @@ use highwater_record::{
     BatchHead, BatchSizes, CrcSeed, SegmentHeader, StoredBatch, write_placeholder,
 };
 use highwater_runtime::{DiskError, File};
-use highwater_types::{LeaderEpoch, Offset, Position, SegmentNo, plant};
+use highwater_types::{Knob, LeaderEpoch, Offset, Position, SegmentNo, plant};
 
 use super::CleanError;
 use crate::content::SegmentVerifier;
@@ -19,7 +19,7 @@ use crate::segment::FIRST_BATCH_AT;
 pub(crate) const SUFFIX: &str = ".cleaned";
 
 /// An fsync is due after this many bytes. One long fsync would delay those of producers.
-pub(crate) const UNSYNCED_BYTES_MAX: u64 = 32 << 20;
+pub(crate) const UNSYNCED_BYTES_MAX: Knob<u64> = Knob::new("log.rewrite.unsynced.bytes", 32 << 20);
 
 /// The maximum number of offsets in one batch.
 const BATCH_OFFSETS_MAX: u64 = 1 << 31;
@@ -157,7 +157,7 @@ impl SegmentWriter {
     /// # Errors
     /// [`CleanError::Write`].
     pub async fn sync_if_due(&mut self) -> Result<(), CleanError> {
-        if self.segment.len - self.synced_len >= UNSYNCED_BYTES_MAX {
+        if self.segment.len - self.synced_len >= UNSYNCED_BYTES_MAX.get() {
             self.synced_len = self.segment.len;
             self.file.sync().await.map_err(CleanError::Write)?;
         }
@@ -230,7 +230,7 @@ impl SegmentWriter {
                 position: u32::try_from(segment.len).expect("the verifier bounds the length"),
                 max_before: segment.max_timestamp,
             };
-            segment.index.maybe_append(entry, KV_BYTES);
+            segment.index.maybe_append(entry, KV_BYTES.get());
             segment.max_timestamp = segment.max_timestamp.max(head.facts.max_timestamp);
             segment.sizes.add(&head.facts);
             segment.len += head.len() as u64;

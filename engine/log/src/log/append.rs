@@ -197,7 +197,7 @@ impl Log {
         };
         let no = self.last().no;
         if position >= self.active.kv_due {
-            self.active.kv_due = position + KV_BYTES;
+            self.active.kv_due = position + KV_BYTES.get();
             self.index_store.put(no, entry);
         }
         let active = &mut self.active;
@@ -215,7 +215,7 @@ impl Log {
         segment.len = position + head.len() as u64;
         segment.end = head.end_offset();
         segment.size.on_append(head);
-        if segment.len / STORE_INTERVAL_BYTES != position / STORE_INTERVAL_BYTES {
+        if segment.len / STORE_INTERVAL_BYTES.get() != position / STORE_INTERVAL_BYTES.get() {
             self.store_size(self.segments.len() - 1);
         }
         self.assign_epoch(head.facts.leader_epoch, head.base_offset());

@@ -10,7 +10,7 @@
 use std::sync::Arc;
 
 use highwater_record::BatchFacts;
-use highwater_types::Offset;
+use highwater_types::{Knob, Offset};
 
 use super::{Log, TempFile};
 use crate::cleaner::{CleanError, SegmentId};
@@ -21,12 +21,12 @@ use crate::segment::{FIRST_BATCH_AT, Segment};
 
 /// The plain size of a block, unless one batch is larger. Smaller blocks compress worse than the
 /// large batches of librdkafka's producers.
-const BLOCK_BYTES: u64 = 512 << 10;
+const BLOCK_BYTES: Knob<u64> = Knob::new("log.pack.block.bytes", 512 << 10);
 
 /// A segment that will be packed rolls at this size, or at the size of the log divided by
 /// `ROLL_DIVISOR` if that is more. The plain active segment thus stays a small part of the log, while
 /// the number of segments grows only with the logarithm of its size, until `segment.bytes` applies.
-const ROLL_BYTES_MIN: u64 = 8 << 20;
+const ROLL_BYTES_MIN: Knob<u64> = Knob::new("log.pack.roll.bytes", 8 << 20);
 const ROLL_DIVISOR: u64 = 8;
 /// After `segment.compression.delay.ms`, it already rolls at that size divided by this.
 const LATE_ROLL_DIVISOR: u64 = 4;
@@ -100,7 +100,7 @@ impl Log {
             (segment.id(), Arc::clone(&segment.version)),
             (self.healthy_file(segment)?, segment.path(&self.dir)),
             self.crc_seed,
-            (self.config.segment_bytes / 2).min(BLOCK_BYTES) as usize,
+            (self.config.segment_bytes / 2).min(BLOCK_BYTES.get()) as usize,
             config.compression == SegmentCompression::Producer
                 && !config.is_space_short
                 && segment.arrived_compressed.is_none(),
@@ -164,7 +164,7 @@ impl Log {
     pub(super) fn plain_bytes_max(&self) -> u64 {
         // Otherwise a backlog would enlarge the next segments, which every later copy writes plain.
         let settled = self.segments.iter().filter(|it| !self.awaits_packing(it));
-        (settled.map(Segment::stored_len).sum::<u64>() / ROLL_DIVISOR).max(ROLL_BYTES_MIN)
+        (settled.map(Segment::stored_len).sum::<u64>() / ROLL_DIVISOR).max(ROLL_BYTES_MIN.get())
     }
 
     pub(super) fn will_pack_active(&self) -> bool {
@@ -185,7 +185,7 @@ impl Log {
     /// How long after its first append the active segment rolls because it will be packed.
     pub(super) fn packed_roll_ms(&self) -> Option<u64> {
         let len = self.last().len.saturating_mul(LATE_ROLL_DIVISOR);
-        let is_large = len >= ROLL_BYTES_MIN && len >= self.packed_roll_bytes()?;
+        let is_large = len >= ROLL_BYTES_MIN.get() && len >= self.packed_roll_bytes()?;
         is_large.then_some(self.config.packing.delay_ms)
     }
 
@@ -193,7 +193,7 @@ impl Log {
     pub(super) fn probe_active_segment(&mut self) {
         let last = self.last();
         // A smaller segment would not roll early, and later appends soon outweigh it.
-        if last.len < ROLL_BYTES_MIN / LATE_ROLL_DIVISOR {
+        if last.len < ROLL_BYTES_MIN.get() / LATE_ROLL_DIVISOR {
             return;
         }
         if let Ok(file) = self.healthy_file(last)

@@ -46,7 +46,7 @@ impl Log {
         // The read itself will report any error.
         let file = self.healthy_file(segment).ok()?;
         if let Some(packed) = file.as_packed() {
-            return packed.unpack_ahead(rt, from, max_bytes.min(PACKED_BYTES_MAX));
+            return packed.unpack_ahead(rt, from, max_bytes.min(PACKED_BYTES_MAX.get()));
         }
         let wanted = delta(from, segment.start);
         if let Some(load) = self.load_index(rt, segment, &file, Some((wanted, max_bytes))) {

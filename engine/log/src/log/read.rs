@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use highwater_record::{CrcSeed, StoredBatch};
 use highwater_runtime::FileBackend;
-use highwater_types::{Offset, Position, SegmentNo};
+use highwater_types::{Knob, Offset, Position, SegmentNo};
 
 use super::Log;
 use super::seek::LocatedBatch;
@@ -16,7 +16,7 @@ use crate::verified::VerifiedRanges;
 
 /// A read from a packed segment returns at most this many bytes, or one batch. They are copied under
 /// the log's lock, and must stay in the block cache between the prefetch and the read.
-pub(super) const PACKED_BYTES_MAX: usize = 2 << 20;
+pub(super) const PACKED_BYTES_MAX: Knob<usize> = Knob::new("log.packed.read.bytes", 2 << 20);
 
 /// Complete batches that may still need checksum verification before they are served.
 ///
@@ -131,7 +131,7 @@ impl Log {
         }
         let (base, at) = (first.head.base_offset(), first.at);
         let max_bytes = match segment.packed {
-            Some(_) => max_bytes.min(PACKED_BYTES_MAX),
+            Some(_) => max_bytes.min(PACKED_BYTES_MAX.get()),
             None => max_bytes,
         };
         let (end_at, end) = self.extent(segment, &first, limit, max_bytes);

@@ -13,13 +13,13 @@
 
 use highwater_record::{BatchHead, Corrupt, CorruptReason, CrcSeed, SegmentHeader, StoredBatch};
 use highwater_runtime::{DiskError, DiskErrorKind, FileBackend};
-use highwater_types::{Position, plant};
+use highwater_types::{Knob, Position, plant};
 
 use crate::SegmentFile;
 use crate::scan::{Probe, ScanError, probe};
 
 /// The number of bytes read, verified and rewritten at once, unless a batch is larger.
-const CHUNK_BYTES: u64 = 1 << 20;
+const CHUNK_BYTES: Knob<u64> = Knob::new("log.rewrite.read.bytes", 1 << 20);
 
 /// Verifies, and optionally rewrites, the batches in `[at, end)` of a file.
 pub(super) struct Rewriter<'a> {
@@ -119,7 +119,7 @@ impl<'a> Rewriter<'a> {
         let skip = self.at - self.chunk_at;
         if skip + want > self.chunk.len() as u64 {
             self.write()?;
-            let len = want.max(CHUNK_BYTES).min(self.end - self.at);
+            let len = want.max(CHUNK_BYTES.get()).min(self.end - self.at);
             self.chunk.resize(to_usize(len), 0);
             let found = self.file.read_at(self.at, &mut self.chunk)?;
             self.chunk.truncate(found);

@@ -3,7 +3,7 @@
 use std::future::Future;
 
 use highwater_runtime::{DiskError, File, FileBackend, Runtime};
-use highwater_types::{Offset, Position, SegmentNo};
+use highwater_types::{Knob, Offset, Position, SegmentNo};
 
 use super::Log;
 use crate::content::{Corruption, CorruptionKind, SegmentDigest, SegmentVerifier};
@@ -12,7 +12,7 @@ use crate::segment::Segment;
 use crate::verified::VerifiedRanges;
 
 /// The chunk size for scrub reads and for sending a segment to another replica.
-const CHUNK_BYTES: u64 = 1 << 20;
+const CHUNK_BYTES: Knob<u64> = Knob::new("log.scrub.read.bytes", 1 << 20);
 
 /// A scrub that verifies every byte of one sealed segment. It does not need the log's lock.
 #[must_use = "a segment is verified only after every chunk has been read"]
@@ -87,7 +87,7 @@ impl Log {
         };
         let file = segment.file(&self.disk, &self.dir)?;
         let left = segment.len.min(file.len()).saturating_sub(at);
-        let (rt, bytes) = (rt.clone(), vec![0; left.min(CHUNK_BYTES) as usize]);
+        let (rt, bytes) = (rt.clone(), vec![0; left.min(CHUNK_BYTES.get()) as usize]);
         Ok(Some(async move {
             prefetch_and_read(&rt, file, at, bytes).await
         }))
@@ -119,7 +119,7 @@ impl SegmentScrub {
             Some(file) => file,
             None => self.detect_format().await?,
         };
-        let want = (self.len - self.at).min(CHUNK_BYTES) as usize;
+        let want = (self.len - self.at).min(CHUNK_BYTES.get()) as usize;
         let mut chunk = std::mem::take(&mut self.chunk);
         chunk.resize(want, 0);
         let found = prefetch_and_read(&self.runtime, file.clone(), self.at, chunk).await;

@@ -162,7 +162,7 @@ impl Log {
         let every = if is_active {
             self.config.index_bytes
         } else {
-            KV_BYTES
+            KV_BYTES.get()
         };
         let last = index.last();
         let mut max = last.map_or(i64::MIN, |entry| entry.max_before);

@@ -5,14 +5,14 @@
 //! replay.
 
 use highwater_runtime::{DiskErrorKind, File};
-use highwater_types::Offset;
+use highwater_types::{Knob, Offset};
 
 use super::Log;
 use crate::producer_state;
 
 pub(crate) const SUFFIX: &str = ".producers";
 /// A sync job takes a snapshot after this many appended bytes, which bounds the replay.
-const EVERY_BYTES: u64 = 4 << 20;
+const EVERY_BYTES: Knob<u64> = Knob::new("log.producer.snapshot.bytes", 4 << 20);
 /// The approximate snapshot size per producer. Large snapshots are written less often.
 const PRODUCER_BYTES: u64 = 200;
 /// This many of the newest snapshots are kept even if they are not at a segment start.
@@ -45,7 +45,8 @@ impl Log {
     pub(super) fn snapshot_is_due(&self) -> bool {
         let aborts = self.producers.transactions.index.aborted.as_slice();
         let table_bytes = self.producers.len() as u64 * PRODUCER_BYTES + size_of_val(aborts) as u64;
-        !self.producers.is_empty() && self.snapshots.since_bytes >= EVERY_BYTES.max(table_bytes * 8)
+        !self.producers.is_empty()
+            && self.snapshots.since_bytes >= EVERY_BYTES.get().max(table_bytes * 8)
     }
 
     /// Writes a snapshot of the producer state at the log end offset, if that state is complete. An

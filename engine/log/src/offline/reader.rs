@@ -2,14 +2,14 @@
 
 use highwater_record::{Corrupt, CorruptReason, CrcSeed, FIXED_BYTES, SegmentHeader, StoredBatch};
 use highwater_runtime::{DiskError, FileBackend};
-use highwater_types::Position;
+use highwater_types::{Knob, Position};
 
 use crate::packed::{SegmentFile, corrupt_blocks_len};
 use crate::scan::is_zero_tail;
 use crate::segment::FIRST_BATCH_AT;
 
 /// The size of a read. A larger batch takes several.
-const READ_BYTES: u64 = 1 << 20;
+const READ_BYTES: Knob<u64> = Knob::new("log.offline.read.bytes", 1 << 20);
 
 /// An element of a segment file.
 #[derive(Debug)]
@@ -175,7 +175,7 @@ impl SegmentReader {
         self.consumed = 0;
         let kept = self.buffer.len();
         let at = self.at + kept as u64;
-        let wanted = self.len.saturating_sub(at).min(READ_BYTES);
+        let wanted = self.len.saturating_sub(at).min(READ_BYTES.get());
         self.buffer.resize(kept + wanted as usize, 0);
         let found = self.file.read_at(at, &mut self.buffer[kept..]);
         self.buffer.truncate(kept + found.as_ref().unwrap_or(&0));

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use highwater_record::{BatchKind, BatchSizes, Corrupt, CorruptReason, CrcSeed, SegmentHeader};
 use highwater_runtime::{File, Runtime};
-use highwater_types::{Offset, Position};
+use highwater_types::{Knob, Offset, Position};
 
 use super::format::{BlockEntry, encode_preamble, read};
 use super::{BlockCodec, SegmentFile, Table, compress_batches};
@@ -21,7 +21,7 @@ pub(crate) const SUFFIX: &str = ".packed";
 pub(crate) const CODEC: BlockCodec = BlockCodec::Zstd { level: 3 };
 
 /// After this many plain bytes, the savings so far decide whether packing goes on.
-const SAMPLE_BYTES: u64 = 4 << 20;
+const SAMPLE_BYTES: Knob<u64> = Knob::new("log.pack.sample.bytes", 4 << 20);
 
 /// How many batches are examined if it is not known how a segment's batches arrived.
 const PROBED_BATCHES: usize = 8;
@@ -134,7 +134,7 @@ impl SegmentPacker {
             stored += table.len() as u64;
             self.pending.extend_from_slice(&table);
         }
-        let is_futile = (is_done || plain >= SAMPLE_BYTES) && stored > plain / 10 * 9;
+        let is_futile = (is_done || plain >= SAMPLE_BYTES.get()) && stored > plain / 10 * 9;
         Ok(match is_done {
             _ if is_futile => PackStep::Declined,
             true if plain != self.id.len => PackStep::Declined,
@@ -153,7 +153,7 @@ impl SegmentPacker {
         let (output, pending) = (file.clone(), std::mem::take(&mut self.pending));
         let appended = rt.compute(move || output.append(&[&pending])).await;
         appended.map_err(CleanError::Write)?;
-        if file.len() - self.synced_len >= UNSYNCED_BYTES_MAX {
+        if file.len() - self.synced_len >= UNSYNCED_BYTES_MAX.get() {
             self.synced_len = file.len();
             file.sync().await.map_err(CleanError::Write)?;
         }

@@ -159,7 +159,7 @@ impl Metadata {
             };
             self.run(command, false).await?;
         }
-        for batch in moves.chunks(BATCH_MAX) {
+        for batch in moves.chunks(BATCH_MAX.get()) {
             let command = |draft: &mut Draft<'_>| {
                 for one in batch {
                     let state = draft.state();

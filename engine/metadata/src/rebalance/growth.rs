@@ -3,7 +3,7 @@
 //! `min.insync.replicas` needs no change: it is capped by the number of replicas without those being
 //! added, so it rises only when the new ones are in the ISR.
 
-use highwater_types::{BrokerId, TopicIdPartition};
+use highwater_types::{BrokerId, Knob, TopicIdPartition};
 
 use super::planner::{self, Broker, Partition};
 use crate::settings::{Layers, Source};
@@ -15,7 +15,7 @@ use crate::{BrokerSettings, MetadataState, PartitionState, Topic};
 const MESSAGE_REPLICAS: u32 = 3;
 
 /// The largest number of partitions that start to grow at once.
-pub(crate) const BATCH_MAX: usize = 1_000;
+pub(crate) const BATCH_MAX: Knob<usize> = Knob::new("rebalance.growth.partitions", 1_000);
 
 impl MetadataState {
     /// Whether the replication factor of `topic` follows the size of the cluster: it is internal, or
@@ -58,7 +58,7 @@ impl MetadataState {
         }
         // `plan_targets` places these.
         partitions.retain(|it| !self.replication_targets.factors.contains_key(&it.key));
-        partitions.truncate(BATCH_MAX);
+        partitions.truncate(BATCH_MAX.get());
         let brokers = self.planner_brokers(live);
         partitions
             .iter()

@@ -11,12 +11,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use highwater_types::{BrokerId, RebalancePhase, TopicIdPartition};
+use highwater_types::{BrokerId, Knob, RebalancePhase, TopicIdPartition};
 
 use crate::MetadataState;
 
 /// The largest number of moves in progress.
-const MOVES_MAX: usize = 256;
+const MOVES_MAX: Knob<usize> = Knob::new("rebalance.moves", 256);
 
 /// A broker gets no further replica while it is fetching this much.
 const PER_BROKER_MAX: Amount = Amount {
@@ -129,7 +129,7 @@ impl Rebalance {
             .values()
             .for_each(|one| charge(&mut fetching, one));
         for _ in 0..planned.len().min(LOOKAHEAD) {
-            let Some(one) = planned.pop_front_if(|_| self.moving.len() < MOVES_MAX) else {
+            let Some(one) = planned.pop_front_if(|_| self.moving.len() < MOVES_MAX.get()) else {
                 break;
             };
             let partition = state.partition_by_id(one.partition);

@@ -17,6 +17,7 @@ pub(crate) mod recover;
 
 use bytes::Bytes;
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, File};
+use highwater_types::Knob;
 
 pub use recover::Truncation;
 pub(crate) use recover::{RecoveredRaftLog, recover};
@@ -29,7 +30,7 @@ pub const DIR_NAME: &str = "quorum";
 
 /// A file grows by the size of its snapshot, but at least by this, and at most by `growth_max`. Its
 /// entries stay in memory at several times their size, and a small snapshot is cheap to write.
-const GROWTH_OF_SMALL_STATE: u64 = 512 << 10;
+const GROWTH_OF_SMALL_STATE: Knob<u64> = Knob::new("quorum.log.growth.bytes", 512 << 10);
 
 const SUFFIX: &str = ".raft";
 
@@ -148,7 +149,7 @@ impl RaftLogWriter {
         Open {
             file,
             synced,
-            full_at: synced + synced.max(GROWTH_OF_SMALL_STATE).min(self.growth_max),
+            full_at: synced + synced.max(GROWTH_OF_SMALL_STATE.get()).min(self.growth_max),
         }
     }
 

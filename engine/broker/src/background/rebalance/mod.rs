@@ -18,7 +18,7 @@ use highwater_metadata::state::{BrokerStatus, Election};
 use highwater_protocol_peer::{Discover, PeerRejection};
 use highwater_runtime::Lock;
 use highwater_runtime::task::Semaphore;
-use highwater_types::{BrokerId, TopicIdPartition};
+use highwater_types::{BrokerId, Knob, TopicIdPartition};
 
 use self::execution::Execution;
 use crate::base::context::BrokerContext;
@@ -34,7 +34,7 @@ const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 const GROWTH_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The largest number of elections in one commit.
-const ELECTIONS_MAX: usize = 1_000;
+const ELECTIONS_MAX: Knob<usize> = Knob::new("rebalance.elections", 1_000);
 
 /// Exists on every node, and is active on the controller.
 pub(crate) struct Rebalancer {
@@ -203,7 +203,7 @@ async fn elect_preferred_leaders(
         });
         Vec::from_iter(due.map(|(key, _)| (key.topic, key.partition, Election::Preferred)))
     };
-    for batch in elections.chunks(ELECTIONS_MAX) {
+    for batch in elections.chunks(ELECTIONS_MAX.get()) {
         ctx.runtime.mark("leader.preferred-election");
         if ctx.metadata.elect(batch).await.is_err() {
             break;

@@ -8,13 +8,13 @@ use highwater_partition::{OffsetError, Partition};
 use highwater_record::{BatchHead, CrcSeed, Packing, write_placeholder};
 use highwater_remote::ChunkBuilder;
 use highwater_runtime::Runtime;
-use highwater_types::{LeaderEpoch, Offset, Position};
+use highwater_types::{Knob, LeaderEpoch, Offset, Position};
 
 use super::RemoteError;
 use crate::replicas::key_index::{FileName, KeyIndexBuilder};
 
 /// A block has about this many bytes of batches. A reader of one record downloads a whole block.
-const BLOCK_BYTES: usize = 256 << 10;
+const BLOCK_BYTES: Knob<usize> = Knob::new("remote.block.bytes", 256 << 10);
 
 /// A local replica, for as long as it leads in `epoch`.
 pub(crate) struct ChunkSource<'a> {
@@ -84,11 +84,7 @@ impl ChunkSource<'_> {
         if from >= end {
             return Ok(block);
         }
-        let len = if self.runtime.buggify("remote.small-blocks") {
-            1
-        } else {
-            BLOCK_BYTES
-        };
+        let len = BLOCK_BYTES.get();
         if let Some(load) = partition.prefetch(from, len, fence) {
             // The read reports any error.
             let _ = load.await;

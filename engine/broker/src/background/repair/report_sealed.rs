@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use highwater_partition::{Partition, UnreportedSegments};
 use highwater_protocol_peer::ReportSealed;
-use highwater_types::{SealedReport, SealedSegment, SegmentNo, TopicIdPartition};
+use highwater_types::{Knob, SealedReport, SealedSegment, SegmentNo, TopicIdPartition};
 
 use crate::background::repair::Repairer;
 use crate::background::repair::scrub::verify_segment;
@@ -23,7 +23,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const LIMIT: Duration = Duration::from_secs(5);
 
 /// The maximum number of partitions in one request.
-const REPORTS_MAX: usize = 2_000;
+const REPORTS_MAX: Knob<usize> = Knob::new("repair.sealed.reports", 2_000);
 
 /// Reports the sealed and deleted segments of the partitions that this broker leads. A lost report is
 /// repeated, because the metadata still lacks it.
@@ -57,7 +57,7 @@ impl PartitionJob for SealedReporter {
         {
             self.unsent.borrow_mut().push(report);
         }
-        if self.unsent.borrow().len() == REPORTS_MAX || runtime.mono() >= self.send_at.get() {
+        if self.unsent.borrow().len() == REPORTS_MAX.get() || runtime.mono() >= self.send_at.get() {
             self.on_drained().await;
         }
         Outcome::Skipped

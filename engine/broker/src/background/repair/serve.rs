@@ -8,12 +8,12 @@ use highwater_protocol_peer::{
     Chunk, CompactedRecords, FetchCompactedRecords, FetchRecords, Handlers, PeerRejection,
     Response, SegmentFetch,
 };
-use highwater_types::TopicIdPartition;
+use highwater_types::{Knob, TopicIdPartition};
 
 use crate::base::context::BrokerContext;
 
 /// Approximate size in bytes of a response to [`FetchRecords`].
-const RECORDS_BYTES: usize = 1 << 20;
+const RECORDS_BYTES: Knob<usize> = Knob::new("repair.response.bytes", 1 << 20);
 
 /// Adds the handlers that serve the repairs of other replicas.
 pub(crate) fn add_handlers(ctx: &Arc<BrokerContext>, handlers: &mut Handlers) {
@@ -39,7 +39,7 @@ fn handle_records_fetch(ctx: &BrokerContext, fetch: &FetchRecords) -> Response<F
         if is_compacted(log) {
             return Ok(Chunk::Compacted);
         }
-        let read = log.repair_read(fetch.from, RECORDS_BYTES);
+        let read = log.repair_read(fetch.from, RECORDS_BYTES.get());
         read.map(Chunk::Bytes).map_err(PeerRejection::unavailable)
     })
 }
@@ -63,7 +63,8 @@ fn handle_compacted_fetch(
     fetch: &FetchCompactedRecords,
 ) -> Response<FetchCompactedRecords> {
     let replica = replica(ctx, fetch.partition)?;
-    let read = replica.read_for_compacted_repair(fetch.from, fetch.resolve_below, RECORDS_BYTES);
+    let read =
+        replica.read_for_compacted_repair(fetch.from, fetch.resolve_below, RECORDS_BYTES.get());
     let (bytes, compaction) = read.map_err(PeerRejection::unavailable)?;
     Ok(CompactedRecords { compaction, bytes })
 }

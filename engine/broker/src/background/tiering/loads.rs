@@ -10,7 +10,7 @@ use bytes::Bytes;
 use highwater_remote::{ChunkTable, ClusterStore, Manifest, ObjectId};
 use highwater_runtime::task::{LocalBoxFuture, Semaphore, oneshot};
 use highwater_runtime::{Lock, LruCache, ObjectError, Runtime};
-use highwater_types::{MemoryKind, Principal};
+use highwater_types::{Knob, MemoryKind, Principal};
 
 use crate::background::remote::{Activity, RemoteError, RemoteStore, StoreRole};
 use crate::base::context::BrokerContext;
@@ -20,10 +20,10 @@ pub(super) const LARGE_BLOCK_BYTES: usize = 2 << 20;
 /// The memory of an entry, without its value.
 const ENTRY_BYTES: usize = 384;
 /// How many loads download, and how many unpack, at once. Principals take turns.
-const DOWNLOADS_MAX: usize = 8;
+const DOWNLOADS_MAX: Knob<usize> = Knob::new("tier.downloads", 8);
 const UNPACKS_MAX: usize = 2;
 /// A principal with this many unfinished loads waits before it starts another.
-const LOADS_PER_PRINCIPAL_MAX: usize = 32;
+const LOADS_PER_PRINCIPAL_MAX: Knob<usize> = Knob::new("tier.principal.loads", 32);
 const BUSY_BACKOFF: Duration = Duration::from_millis(20);
 /// A failed load is not repeated for this long.
 const FAILURE_BACKOFF: Duration = Duration::from_millis(500);
@@ -90,7 +90,7 @@ impl Loads {
             caches: sizes.map(cache),
             stored_bytes_max: sizes[1],
             large_block: cache(0),
-            downloads: Semaphore::new(DOWNLOADS_MAX),
+            downloads: Semaphore::new(DOWNLOADS_MAX.get()),
             unpacks: Semaphore::new(UNPACKS_MAX),
             running: Lock::default(),
         })
@@ -123,7 +123,7 @@ impl Loads {
     ) -> Miss {
         let (this, reader, mut running) = (Arc::clone(self), reader.cloned(), self.running.lock());
         let count = running.counts.entry(reader.clone()).or_default();
-        if *count >= LOADS_PER_PRINCIPAL_MAX {
+        if *count >= LOADS_PER_PRINCIPAL_MAX.get() {
             return Miss::Loading(self.runtime.sleep(BUSY_BACKOFF));
         }
         *count += 1;

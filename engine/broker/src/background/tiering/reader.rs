@@ -13,7 +13,9 @@ use highwater_record::{CrcSeed, StoredBatch};
 use highwater_remote::{Block, ChunkTable, Manifest, ObjectId, Section};
 use highwater_runtime::Lock;
 use highwater_runtime::task::timeout;
-use highwater_types::{Extent, ObjectKind, Offset, Position, Principal, TopicIdPartition, plant};
+use highwater_types::{
+    Extent, Knob, ObjectKind, Offset, Position, Principal, TopicIdPartition, plant,
+};
 
 use super::Tiers;
 use super::loads::{LARGE_BLOCK_BYTES, Miss, Part, Value};
@@ -21,11 +23,12 @@ use super::loads::{LARGE_BLOCK_BYTES, Miss, Part, Value};
 /// A read returns at most this many bytes, or one batch.
 const READ_BYTES_MAX: usize = LARGE_BLOCK_BYTES;
 /// One download reads ahead at most about this many bytes.
-const RANGE_BYTES_MAX: usize = 4 << 20;
+const RANGE_BYTES_MAX: Knob<usize> = Knob::new("tier.range.bytes", 4 << 20);
 /// Blocks are also unpacked ahead while there are at most this many sequential readers.
 const UNPACKING_STREAMS_MAX: usize = 4;
 const STREAMS_MAX: usize = 4_096;
-const STREAM_LIFETIME: Duration = Duration::from_secs(10);
+const STREAM_LIFETIME: Knob<Duration> =
+    Knob::new("tier.stream.lifetime.ms", Duration::from_secs(10));
 /// How long [`TierRead::wait_for`] waits. Below the timeouts of reads between brokers.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
@@ -58,7 +61,7 @@ impl Streams {
     pub(super) fn release_idle(&self, now: Duration) {
         self.0
             .lock()
-            .retain(|_, it| now < it.used_at + STREAM_LIFETIME);
+            .retain(|_, it| now < it.used_at + STREAM_LIFETIME.get());
     }
 }
 
@@ -141,7 +144,7 @@ impl TierRead<'_> {
         }
         let mut stream = known.unwrap_or_default();
         let window = (2 * stream.read_len).min(self.tiers.loads.stored_bytes_max / 2 / count);
-        let range_len = (window / 2).clamp(1, RANGE_BYTES_MAX);
+        let range_len = (window / 2).clamp(1, RANGE_BYTES_MAX.get());
         stream.read_len += passed_len;
         stream.ahead = stream.ahead.max(end);
         stream.ahead_len = stream.ahead_len.saturating_sub(passed_len);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_channel::mpsc::UnboundedReceiver;
 use highwater_runtime::task::{Either, select_biased};
 use highwater_runtime::{Lock, Runtime};
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, Knob};
 
 use super::Identity;
 use super::dial::dial;
@@ -16,7 +16,7 @@ use super::run::spawn_keepalive;
 use super::wire::Wire;
 
 /// Timeout for connecting, including the handshake.
-const DIAL_LIMIT: Duration = Duration::from_secs(3);
+const DIAL_LIMIT: Knob<Duration> = Knob::new("peer.dial.ms", Duration::from_secs(3));
 
 /// Reconnect backoff after the first failure; each further failure doubles it.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
@@ -84,7 +84,7 @@ async fn link(runtime: Runtime, me: Identity, wanted: ConnectRequest) {
         if !left.is_zero() {
             runtime.sleep(left).await;
         }
-        dial(&runtime, &me, &address, Some(node), DIAL_LIMIT).await
+        dial(&runtime, &me, &address, Some(node), DIAL_LIMIT.get()).await
     };
     let dialed = match select_biased(wire.closed(), dialed).await {
         Either::First(()) => return,

@@ -3,6 +3,8 @@
 use std::mem::take;
 use std::time::Duration;
 
+use highwater_types::Knob;
+
 /// How often a connection is checked. A side that sent nothing since the last tick sends a ping.
 pub(super) const TICK: Duration = Duration::from_secs(2);
 
@@ -11,7 +13,7 @@ pub(super) const TICK: Duration = Duration::from_secs(2);
 const DEAD_TICKS: u32 = 4;
 
 /// Ticks without a call or notice after which a connection counts as idle: one minute.
-const UNUSED_TICKS: u32 = 30;
+const UNUSED_TICKS: Knob<u32> = Knob::new("peer.unused.ticks", 30);
 
 /// A connection's activity since the last tick, and its counts of inactive ticks.
 #[derive(Debug, Default)]
@@ -58,7 +60,7 @@ impl Keepalive {
             TickOutcome::WriteTimeout
         } else if wrote || self.is_writing {
             TickOutcome::Healthy
-        } else if self.unused_ticks >= UNUSED_TICKS {
+        } else if self.unused_ticks >= UNUSED_TICKS.get() {
             TickOutcome::Idle
         } else {
             TickOutcome::Ping

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use highwater_protocol_peer::Frame;
 use highwater_runtime::task::{Either, select_biased};
 use highwater_runtime::{NetError, Runtime, Writer};
+use highwater_types::Knob;
 
 use super::CloseReason;
 use super::input::Input;
@@ -16,7 +17,7 @@ use super::keepalive::TICK;
 use super::wire::Wire;
 
 /// Bytes per write. A peer that reads less than this in 6 to 8 s (about 40 KB/s) times out.
-const STEP_BYTES: usize = 256 << 10;
+const STEP_BYTES: Knob<usize> = Knob::new("peer.write.step.bytes", 256 << 10);
 
 /// Sends the queued messages of `wire` and passes each received frame, with its length, to `take`
 /// until the connection closes. `wire` is closed on return.
@@ -80,13 +81,13 @@ async fn write(wire: &Wire, output: &mut Writer) -> CloseReason {
 
 /// Writes `parts` in steps, to distinguish a slow reader from one that has stopped reading.
 async fn write_steps(wire: &Wire, output: &mut Writer, parts: Vec<Bytes>) -> Result<(), NetError> {
-    let (mut step, mut room) = (Vec::with_capacity(parts.len()), STEP_BYTES);
+    let (mut step, mut room) = (Vec::with_capacity(parts.len()), STEP_BYTES.get());
     for mut part in parts {
         while part.len() >= room {
             step.push(part.split_to(room));
             output.write_all(&mut step).await?;
             wire.record_write();
-            room = STEP_BYTES;
+            room = STEP_BYTES.get();
         }
         if !part.is_empty() {
             room -= part.len();

@@ -13,6 +13,7 @@ use highwater_protocol_peer::{
 };
 use highwater_runtime::task::{oneshot, timeout};
 use highwater_runtime::{Lock, Runtime};
+use highwater_types::Knob;
 
 use super::keepalive::{Keepalive, TickOutcome};
 use super::{CloseReason, PeerError};
@@ -27,7 +28,7 @@ const CALLS_BYTES_MAX: usize = 2 * PEER_FRAME_BYTES_MAX;
 pub(super) const CALLS_MAX: usize = 4096;
 
 /// Approximate bytes handed to the socket at once: many small frames, or one large one.
-const WRITE_BYTES: usize = 256 << 10;
+const WRITE_BYTES: Knob<usize> = Knob::new("peer.write.bytes", 256 << 10);
 
 /// The body of a response or the rejection, unless the call has failed.
 type CallResult = Result<Result<Bytes, PeerRejection>, PeerError>;
@@ -242,7 +243,7 @@ impl Wire {
                 return Poll::Pending;
             }
             let (mut parts, mut len) = (Vec::new(), 0);
-            while len < WRITE_BYTES
+            while len < WRITE_BYTES.get()
                 && let Some(message) = state.queue.pop_front()
             {
                 len += message.len;

@@ -4,13 +4,13 @@ use std::ops::Range;
 
 use hashbrown::HashTable;
 use highwater_record::{Check, CrcSeed, Flags, StoredBatch};
-use highwater_types::{Offset, Position};
+use highwater_types::{Knob, Offset, Position};
 use siphasher::sip::SipHasher13;
 
 use super::format::{Encoder, FileName, KEY_BYTES_MAX};
 
 /// A builder is full at any of these limits, which bound its memory to about 24 MiB.
-const RECORDS_MAX: usize = 500_000;
+const RECORDS_MAX: Knob<usize> = Knob::new("key.index.builder.records", 500_000);
 const KEYS_MAX: usize = 200_000;
 const KEY_BYTES_TOTAL_MAX: usize = 6 << 20;
 const LOG_BYTES_MAX: u64 = 256 << 20;
@@ -58,7 +58,7 @@ impl Builder {
     /// Whether the builder is full, or has reached the end of its range.
     pub(crate) fn is_done(&self) -> bool {
         self.rest.is_empty()
-            || self.offsets.len() >= RECORDS_MAX
+            || self.offsets.len() >= RECORDS_MAX.get()
             || self.keys.len() >= KEYS_MAX
             || self.key_bytes.len() >= KEY_BYTES_TOTAL_MAX
             || self.log_len >= LOG_BYTES_MAX

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use highwater_record::crc;
 use highwater_runtime::{Disk, File};
-use highwater_types::{Offset, plant};
+use highwater_types::{Knob, Offset, plant};
 
 use super::format::{
     Encoder, Entry, FOOTER_BYTES, FileError, FileName, KEY_BYTES_MAX, Node, Pointer,
@@ -19,7 +19,7 @@ const MATCHES_MAX: u64 = 1 << 16;
 const SEEKS_MAX: u64 = 1 << 20;
 
 /// A merge passes the offsets of a key to the encoder once it has this many.
-const MERGED_OFFSETS_MAX: usize = 4_096;
+const MERGED_OFFSETS_MAX: Knob<usize> = Knob::new("key.index.merged.offsets", 4_096);
 
 /// The bytes of an index: a local file, or a download from the object store.
 pub(super) enum Source {
@@ -197,7 +197,7 @@ pub(super) fn merge(
                 let (before, next) = (offsets.len(), entry.last.plus(1));
                 offsets.extend(entry.offsets());
                 offsets[before..].reverse();
-                if offsets.len() >= MERGED_OFFSETS_MAX {
+                if offsets.len() >= MERGED_OFFSETS_MAX.get() {
                     encoder.push(&key, &offsets);
                     offsets.clear();
                 }

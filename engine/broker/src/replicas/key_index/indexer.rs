@@ -7,7 +7,7 @@ use std::time::Duration;
 use highwater_partition::Partition;
 use highwater_record::CrcSeed;
 use highwater_runtime::{DiskError, WriteClass, warn};
-use highwater_types::Offset;
+use highwater_types::{Knob, Offset};
 
 use super::builder::Builder;
 use super::format::{DIR, FileName};
@@ -16,7 +16,7 @@ use crate::base::catalog::TopicEntry;
 use crate::replicas::jobs::{Outcome, PartitionJob};
 
 /// The size of one read from the log.
-const READ_BYTES: usize = 1 << 20;
+const READ_BYTES: Knob<usize> = Knob::new("key.index.read.bytes", 1 << 20);
 
 /// For how long the rest of a segment is skipped after a failed read.
 const UNREADABLE_BACKOFF: Duration = Duration::from_secs(10);
@@ -95,14 +95,15 @@ impl Indexer {
         let mut builder = Builder::new(range.clone(), runtime.draw("key-index"));
         while !builder.is_done() && !ctx.is_stopping() {
             let (from, replica) = (builder.end(), Arc::clone(partition));
-            if let Some(fetching) = partition.prefetch(from, READ_BYTES, None) {
+            if let Some(fetching) = partition.prefetch(from, READ_BYTES.get(), None) {
                 // After an I/O error the read fails too.
                 let _ = fetching.await;
             }
             let step = move || {
                 let committed = replica.offsets().high_watermark;
                 // Aborted records are indexed too. Readers omit them.
-                let read = replica.with_log(|log| log.find(from, committed, READ_BYTES, true));
+                let read =
+                    replica.with_log(|log| log.find(from, committed, READ_BYTES.get(), true));
                 if let Ok(batches) = read {
                     builder.add_batches(&batches.into_unverified(), seed);
                 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use highwater_partition::Partition;
 use highwater_runtime::Disk;
-use highwater_types::{Offset, TopicIdPartition, plant};
+use highwater_types::{Knob, Offset, TopicIdPartition, plant};
 use sha2::{Digest, Sha256};
 
 use super::cursor::{Cursor, Source};
@@ -14,7 +14,7 @@ use super::format::{FileError, FileName};
 use super::{KeyIndex, is_current};
 
 /// One job on the compute pool opens no further file after this many files, or this many seeks.
-const JOB_FILES_MAX: usize = 64;
+const JOB_FILES_MAX: Knob<usize> = Knob::new("key.index.job.files", 64);
 const JOB_SEEKS_MAX: u64 = 16_384;
 
 /// The memory of a cached search result, without its offsets.
@@ -80,7 +80,7 @@ impl KeyIndex {
     ) -> ReadPlan {
         let (runtime, from) = (&self.ctx.runtime, range.start);
         let files = self.files_of(partition.key());
-        let mut files: Vec<_> = files.lock().after(from).take(JOB_FILES_MAX).collect();
+        let mut files: Vec<_> = files.lock().after(from).take(JOB_FILES_MAX.get()).collect();
         partition.with_log(|log| files.retain(|it| it.start < range.end && is_current(log, it)));
         let first = match files.first() {
             Some(first) if first.start <= from => *first,

@@ -8,14 +8,14 @@ use highwater_log::{Log, LogError, OpenOptions, RecoveryReport};
 use highwater_metadata::Topic;
 use highwater_partition::{Partition, Status};
 use highwater_runtime::{DiskErrorKind, Lock};
-use highwater_types::{LeaderEpoch, ProducerId, TopicIdPartition, TopicPartition, plant};
+use highwater_types::{Knob, LeaderEpoch, ProducerId, TopicIdPartition, TopicPartition, plant};
 
 use crate::base::catalog::{Catalog, HostedPartition, TopicEntry};
 use crate::replicas::logs::start_report::StartReport;
 use crate::replicas::logs::{LogManager, partition_name};
 
 /// How many recovered logs are fsynced concurrently: half of the disk's sync threads.
-const RECOVERY_SYNCS: usize = 4;
+const RECOVERY_SYNCS: Knob<usize> = Knob::new("log.recovery.syncs", 4);
 
 /// After opening logs for `OPEN_LIMIT`, the task yields to other tasks of this core for
 /// `YIELD_TIME`.
@@ -84,7 +84,7 @@ impl LogManager {
     /// error to readers.
     fn sync_recovered(&self, partitions: Vec<Arc<Partition>>) {
         let waiting = Arc::new(Lock::new(partitions.into_iter()));
-        for _ in 0..RECOVERY_SYNCS {
+        for _ in 0..RECOVERY_SYNCS.get() {
             let waiting = Arc::clone(&waiting);
             let next = move || waiting.lock().next();
             self.ctx.runtime.spawn("recovery-sync", async move {

@@ -13,7 +13,7 @@ use highwater_metadata::settings::Compression;
 use highwater_protocol_peer::{PEER_FRAME_BYTES_MAX, PartitionFetchResponse};
 use highwater_record::BatchFacts;
 use highwater_runtime::{Pool, Runtime};
-use highwater_types::{FetchResult, TopicIdPartition};
+use highwater_types::{FetchResult, Knob, TopicIdPartition};
 
 use super::shared_blocks::{CodecPolicy, Part, SharedBlocks, ZSTD, batches};
 
@@ -21,7 +21,7 @@ use super::shared_blocks::{CodecPolicy, Part, SharedBlocks, ZSTD, batches};
 const BYTES_MIN: usize = 1 << 10;
 
 /// Up to this many plain bytes take about 0.2 ms, and are not worth a wait for a thread pool.
-const INLINE_BYTES_MAX: usize = 64 << 10;
+const INLINE_BYTES_MAX: Knob<usize> = Knob::new("replication.compression.inline.bytes", 64 << 10);
 
 /// Compresses the records in `responses` as `setting` asks. Corrupt batches are sent as they are,
 /// and the follower rejects them.
@@ -62,7 +62,7 @@ pub(super) async fn compress(
         }
         responses
     };
-    if len <= INLINE_BYTES_MAX {
+    if len <= INLINE_BYTES_MAX.get() {
         job()
     } else {
         runtime.compute_on(Pool::Replication, job).await
@@ -94,7 +94,7 @@ pub(super) async fn decompress(
         }
         responses
     };
-    if len <= INLINE_BYTES_MAX {
+    if len <= INLINE_BYTES_MAX.get() {
         job()
     } else {
         runtime.compute_on(Pool::Replication, job).await

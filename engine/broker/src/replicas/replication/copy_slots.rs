@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use highwater_partition::ReadySet;
-use highwater_types::{Offset, TopicIdPartition};
+use highwater_types::{Knob, Offset, TopicIdPartition};
 
 /// As many as a follower packs at a time.
-const SLOT_COUNT: usize = 4;
+const SLOT_COUNT: Knob<usize> = Knob::new("replication.copy.slots", 4);
 /// A partition loses its slot after this time without progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -25,7 +25,7 @@ impl CopySlots {
     /// Returns whether `key`, whose copy ends at `end`, may be read now.
     pub(super) fn acquire(&mut self, key: TopicIdPartition, end: Offset, now: Duration) -> bool {
         match self.held.get(&key) {
-            None if self.held.len() == SLOT_COUNT => {
+            None if self.held.len() == SLOT_COUNT.get() => {
                 self.waiting.insert(key);
                 return false;
             }
@@ -43,7 +43,7 @@ impl CopySlots {
     pub(super) fn wake(&mut self, ready: &ReadySet, now: Duration) {
         self.held
             .retain(|_, (_, since)| now < *since + STALL_TIMEOUT);
-        while self.held.len() < SLOT_COUNT
+        while self.held.len() < SLOT_COUNT.get()
             && let Some(key) = self.waiting.pop_first()
         {
             ready.notify(key);

@@ -15,7 +15,7 @@ use highwater_partition::{PACKER_POLL_INTERVAL, ReadySet};
 use highwater_protocol_peer::{Notice, PartitionFetchResponse, ReplicaFetch};
 use highwater_runtime::Lock;
 use highwater_runtime::task::{Either, select_biased};
-use highwater_types::{BrokerId, FetchResult, ReplicaPosition, TopicIdPartition};
+use highwater_types::{BrokerId, FetchResult, Knob, ReplicaPosition, TopicIdPartition};
 
 use super::compression::decompress;
 use super::throttle::{effective_rate, is_throttled_follower};
@@ -31,7 +31,8 @@ const FETCH_BYTES: u32 = 4 << 20;
 const FETCH_BYTES_MIN: u32 = 64 << 10;
 
 /// How long the leader may delay a fetch while it has nothing to return.
-const FETCH_WAIT: Duration = Duration::from_millis(500);
+const FETCH_WAIT: Knob<Duration> =
+    Knob::new("replication.fetch.wait.ms", Duration::from_millis(500));
 
 /// How much longer than [`FETCH_WAIT`] a response may take.
 const FETCH_GRACE: Duration = Duration::from_secs(5);
@@ -40,7 +41,7 @@ const FETCH_GRACE: Duration = Duration::from_secs(5);
 const FETCH_MAX: Duration = Duration::from_secs(100);
 
 /// Timeout for connecting to a leader.
-const DIAL_LIMIT: Duration = Duration::from_secs(1);
+const DIAL_LIMIT: Knob<Duration> = Knob::new("replication.dial.ms", Duration::from_secs(1));
 
 /// Backoff after a failure. A partition that the leader could not read backs off four times as
 /// long.
@@ -105,7 +106,7 @@ impl ReplicaFetchers {
                     return;
                 }
             }
-            match peers.dial(leader, DIAL_LIMIT).await {
+            match peers.dial(leader, DIAL_LIMIT.get()).await {
                 Ok(link) => {
                     self.fetch_over(leader, &link, &ready_set, &mut bytes_max)
                         .await
@@ -149,7 +150,7 @@ impl ReplicaFetchers {
                 forgotten,
                 ..self.fetch_limits(*bytes_max)
             };
-            let response = link.call_bulk(fetch, FETCH_WAIT + FETCH_GRACE, FETCH_MAX);
+            let response = link.call_bulk(fetch, FETCH_WAIT.get() + FETCH_GRACE, FETCH_MAX);
             let mut response = pin!(response);
             let update = loop {
                 match select_biased(response.as_mut(), ready_set.notified()).await {
@@ -186,7 +187,7 @@ impl ReplicaFetchers {
             self.ctx.runtime.mono(),
         );
         let allowance = self.throttle.allowance(rate, now);
-        let wait = FETCH_WAIT.min(allowance.retry_in);
+        let wait = FETCH_WAIT.get().min(allowance.retry_in);
         // Rare case: one batch per response.
         let is_little = self.ctx.runtime.buggify("fetcher.single-batch");
         ReplicaFetch {

@@ -6,10 +6,10 @@ use bytes::Bytes;
 use highwater_log::{BlockCodec, compress_batches};
 use highwater_record::{CrcSeed, StoredBatch, crc};
 use highwater_runtime::{Gauge, LruCache};
-use highwater_types::{LeaderEpoch, Offset, Position, TopicIdPartition};
+use highwater_types::{Knob, LeaderEpoch, Offset, Position, TopicIdPartition};
 
 /// A block ends once it has this many plain bytes, so that its buffers stay in the CPU's cache.
-const BLOCK_BYTES: usize = 256 << 10;
+const BLOCK_BYTES: Knob<usize> = Knob::new("replication.compression.block.bytes", 256 << 10);
 
 /// An estimate of the memory of a cache entry besides its block.
 const ENTRY_BYTES: usize = 256;
@@ -91,7 +91,8 @@ impl SharedBlocks {
                 let plain = bytes[at..].get(..block.plain_len);
                 plain.is_some_and(|plain| crc::crc32c(plain) == block.plain_crc)
             });
-            let ends_new = existing.is_some() || at == bytes.len() || at - start >= BLOCK_BYTES;
+            let ends_new =
+                existing.is_some() || at == bytes.len() || at - start >= BLOCK_BYTES.get();
             if let Some(id) = new_id.take_if(|_| ends_new) {
                 let plain = bytes.slice(start..at);
                 let block = Arc::new(Block {

@@ -10,13 +10,13 @@ use std::sync::Arc;
 use highwater_partition::Partition;
 use highwater_record::{BatchKind, CrcSeed, StoredBatch, TransactionOutcome};
 use highwater_runtime::task::yield_now;
-use highwater_types::{Offset, Position, ProducerId};
+use highwater_types::{Knob, Offset, Position, ProducerId};
 use siphasher::sip128::SipHasher13;
 
 use super::read_uncommitted;
 use crate::Broker;
 
-const READ_BYTES: u32 = 1 << 20;
+const READ_BYTES: Knob<u32> = Knob::new("replay.scan.bytes", 1 << 20);
 
 /// The result of a scan. The default has scanned nothing, so it keeps every record.
 #[derive(Debug, Default)]
@@ -49,7 +49,7 @@ impl LiveOffsets {
         let seed = CrcSeed::new(leader.key().topic, leader.key().partition);
         let mut from = offsets.start;
         while from < offsets.high_watermark
-            && let Ok(records) = read_uncommitted(broker, leader, from, READ_BYTES).await
+            && let Ok(records) = read_uncommitted(broker, leader, from, READ_BYTES.get()).await
             && records.end() > from
         {
             scan.add_batches(records.batches(), seed);

@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use highwater_partition::{Isolation, Partition};
 use highwater_runtime::task::{LocalBoxFuture, yield_now};
-use highwater_types::{Offset, TopicIdPartition};
+use highwater_types::{Knob, Offset, TopicIdPartition};
 
 use super::read::{Records, read_any, verified};
 use crate::replicas::key_index::{FileName, ReadPlan};
 use crate::{Broker, KeyFilter, RecordBlock};
 
 /// The size of one read of a scan.
-const SCAN_BYTES: u32 = 128 << 10;
+const SCAN_BYTES: Knob<u32> = Knob::new("key.read.scan.bytes", 128 << 10);
 
 /// A call returns once it has this many bytes of records, or has read this many from the log.
-const RESULT_BYTES: usize = 96 << 10;
+const RESULT_BYTES: Knob<usize> = Knob::new("key.read.result.bytes", 96 << 10);
 const READ_BYTES: usize = 1 << 20;
 
 /// A call also returns once it has used this many bytes of the cache. Concurrent readers then pass
@@ -133,7 +133,7 @@ impl Reader<'_> {
     /// Copies the matching records of `range`. Returns the first offset that was not read.
     async fn scan(&mut self, mut range: Range<Offset>, filter: &dyn KeyFilter) -> Offset {
         while !range.is_empty() && !self.is_done() {
-            let Some(records) = self.read(range.start, SCAN_BYTES).await else {
+            let Some(records) = self.read(range.start, SCAN_BYTES.get()).await else {
                 break;
             };
             for (frame, bytes) in records.frames_with_bytes() {
@@ -167,6 +167,6 @@ impl Reader<'_> {
     }
 
     fn is_done(&self) -> bool {
-        self.frames.len() >= RESULT_BYTES || self.read_len >= READ_BYTES
+        self.frames.len() >= RESULT_BYTES.get() || self.read_len >= READ_BYTES
     }
 }

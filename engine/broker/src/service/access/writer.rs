@@ -20,7 +20,9 @@ use highwater_protocol_peer::{Append, AppendOutcome, PeerRejection, Response};
 use highwater_record::{BatchBuilder, Flags, Producer, StagedBatch};
 use highwater_runtime::task::timeout;
 use highwater_runtime::{Gauge, warn};
-use highwater_types::{BrokerId, LeaderEpoch, ProducerEpoch, ProducerId, TopicIdPartition, plant};
+use highwater_types::{
+    BrokerId, Knob, LeaderEpoch, ProducerEpoch, ProducerId, TopicIdPartition, plant,
+};
 
 use super::append::append_and_commit;
 use super::router::LEADER_CHECK_INTERVAL;
@@ -33,7 +35,7 @@ pub use receipt::{Completer, DeliveryFailed, Receipt};
 const IN_FLIGHT_MAX: usize = 5;
 
 /// A batch takes no more records once it has this many bytes.
-const BATCH_BYTES: usize = 256 << 10;
+const BATCH_BYTES: Knob<usize> = Knob::new("writer.batch.bytes", 256 << 10);
 
 /// How long a batch is retried. Kafka's producer: `delivery.timeout.ms`.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -137,7 +139,7 @@ impl PartitionWriter {
         if queue
             .unsent
             .back()
-            .is_none_or(|batch| batch.len() >= BATCH_BYTES)
+            .is_none_or(|batch| batch.len() >= BATCH_BYTES.get())
         {
             let batch = BatchBuilder::new(self.flags, 0, Some(UNASSIGNED), 1 << 10);
             queue.gauge.set(queue.bytes);

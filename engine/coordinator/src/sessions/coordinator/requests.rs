@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use highwater_types::{
-    AcquireSession, ConnectionEnd, ConnectionId, LimitExceeded, OnlineClient, SaveSession,
+    AcquireSession, ConnectionEnd, ConnectionId, Knob, LimitExceeded, OnlineClient, SaveSession,
     SessionKey, SessionRequest, SessionResponse,
 };
 
@@ -20,7 +20,7 @@ use crate::sessions::wills::{Waiter, Will};
 /// The length of [`SessionCoordinator::ended`].
 const ENDED_MAX: usize = 256;
 /// A page of online clients ends after the sessions with this [`weight`], connected or not.
-const PAGE_BYTES: usize = 128 << 10;
+const PAGE_BYTES: Knob<usize> = Knob::new("mqtt.coordinator.page.bytes", 128 << 10);
 
 impl SessionCoordinator {
     /// Responds while appends fail. Clients that store nothing can still connect, to a full disk
@@ -154,7 +154,7 @@ impl SessionCoordinator {
         let mut sessions = sessions.take_while(|(key, _)| key.as_str().starts_with(prefix));
         let mut clients = Vec::new();
         let mut len = 0;
-        while len < PAGE_BYTES
+        while len < PAGE_BYTES.get()
             && let Some((key, session)) = sessions.next()
         {
             len += weight(key);

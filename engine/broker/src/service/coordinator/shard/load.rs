@@ -9,18 +9,12 @@ use highwater_log::ReadError;
 use highwater_partition::{Isolation, OffsetError, ReadBudget, Readable, Status};
 use highwater_record::{BatchKind, Corrupt, CrcSeed, StoredBatch, TransactionOutcome};
 use highwater_runtime::LogLimiter;
-use highwater_types::{Offset, Position};
+use highwater_types::{Knob, Offset, Position};
 
 use super::{LoaderOf, Phase, Service, Shard};
 use crate::access::LiveOffsets;
 
-const BUDGET: ReadBudget = ReadBudget {
-    max_bytes: 1 << 20,
-    at_least_one: true,
-    tail: false,
-    any_replica: false,
-    stall: false,
-};
+const READ_BYTES: Knob<usize> = Knob::new("coordinator.load.bytes", 1 << 20);
 
 /// Retry interval while the partition is recovering.
 const RETRY_BACKOFF: Duration = Duration::from_millis(250);
@@ -135,7 +129,14 @@ impl<S: Service> Shard<S> {
         };
         let mut from = partition.offsets().start;
         while self.is_loading() && partition.status() == Status::Online {
-            let read = partition.read_with_prefetch(from, BUDGET, Isolation::ReadUncommitted, None);
+            let budget = ReadBudget {
+                max_bytes: READ_BYTES.get(),
+                at_least_one: true,
+                tail: false,
+                any_replica: false,
+                stall: false,
+            };
+            let read = partition.read_with_prefetch(from, budget, Isolation::ReadUncommitted, None);
             let backoff = match read.await {
                 Ok(Readable::Stored { bytes, seed, .. }) if !bytes.is_empty() => {
                     let applied = apply::<S::Machine>(&mut loader, &live, &bytes, seed);
