@@ -30,7 +30,7 @@ use highwater_protocol_kafka::message::{ApiKey, Request, RequestHeader, decode_r
 use highwater_runtime::task::{Either, select_biased, timeout, yield_now};
 use highwater_runtime::{Reader, Writer};
 use highwater_sasl::Mechanism;
-use highwater_types::plant;
+use highwater_types::{Knob, plant};
 
 use crate::KafkaFrontend;
 use crate::client::{Caller, ClientSoftware, listed_client_id};
@@ -45,7 +45,7 @@ use crate::sasl::{Exchange, has_key};
 use crate::throttles::{await_repayment, quota_wait_max};
 
 /// Maximum number of pending Produce responses. At this limit the connection stops reading.
-const PENDING_RESPONSES_MAX: usize = 64;
+const PENDING_RESPONSES_MAX: Knob<usize> = Knob::new("kafka.pending.responses", 64);
 
 /// The minimum idle time of a connection whose client waits for a response.
 const WAITING_IDLE_MIN: Duration = Duration::from_secs(60);
@@ -256,7 +256,7 @@ impl Connection {
         if !self.mute_time().is_zero() {
             Box::pin(self.stay_muted()).await?;
         }
-        let room = self.responses.len() < PENDING_RESPONSES_MAX;
+        let room = self.responses.len() < PENDING_RESPONSES_MAX.get();
         let waiting = match self.responses.front_mut() {
             Some((QueuedResponse::Waiting(pending), _)) => Some(pending),
             Some(_) => {

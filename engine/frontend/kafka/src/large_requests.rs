@@ -14,7 +14,7 @@ use highwater_broker::QuotaClient;
 use highwater_protocol_kafka::message::{ApiKey, RequestHeader};
 use highwater_runtime::task::{Either, LocalBoxFuture, Permit, Semaphore, oneshot, select_biased};
 use highwater_runtime::{Gauge, MemoryAccount};
-use highwater_types::MemoryKind;
+use highwater_types::{Knob, MemoryKind};
 
 use crate::KafkaFrontend;
 use crate::client::Caller;
@@ -23,7 +23,7 @@ use crate::dispatch::{Reply, dispatch};
 use crate::sasl::has_key;
 
 /// A request of this size can take many milliseconds.
-const BYTES_MIN: usize = 16 << 10;
+const BYTES_MIN: Knob<usize> = Knob::new("kafka.large.request.bytes", 16 << 10);
 
 /// These use the sessions and byte quotas of their connection.
 const CONNECTION_APIS: [ApiKey; 4] = [
@@ -61,7 +61,7 @@ impl LargeRequests {
 /// Whether the request `frame` is one for [`handle`].
 #[inline]
 pub(crate) fn is_large(frame: &[u8]) -> bool {
-    frame.len() >= BYTES_MIN && !CONNECTION_APIS.iter().any(|it| has_key(frame, *it))
+    frame.len() >= BYTES_MIN.get() && !CONNECTION_APIS.iter().any(|it| has_key(frame, *it))
 }
 
 /// Like [`dispatch`]. Dropping the future cancels the request.

@@ -23,7 +23,7 @@ use highwater_protocol_kafka::message::messages::produce_response::{
     BatchIndexAndErrorMessage, PartitionProduceResponse, TopicProduceResponse,
 };
 use highwater_protocol_kafka::message::messages::{ProduceRequest, ProduceResponse};
-use highwater_types::{TopicId, TopicIdPartition, plant};
+use highwater_types::{Knob, TopicId, TopicIdPartition, plant};
 
 use crate::KafkaFrontend;
 use crate::context::Context;
@@ -38,7 +38,7 @@ pub(crate) use repeated_partition::{has_repeated_partition, reject_all};
 /// The handler yields to other tasks on the core after appending this many bytes of records in a
 /// row. Decompressing and validating them takes about 2 ms, and a small request can hold many
 /// batches that decompress to tens of megabytes each.
-const YIELD_AFTER_BYTES: usize = 1 << 20;
+const YIELD_AFTER_BYTES: Knob<usize> = Knob::new("kafka.produce.yield.bytes", 1 << 20);
 
 /// A request waits for the packer for half of its timeout, but no longer than this.
 const PACKER_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -188,7 +188,7 @@ impl<'a> Produce<'a> {
             let entry = self.shared.topic(topic);
             let responses = &mut self.responses[self.at].partition_responses;
             for data in &mut topic.partition_data[responses.len()..] {
-                if work >= YIELD_AFTER_BYTES {
+                if work >= YIELD_AFTER_BYTES.get() {
                     return Step::Yield;
                 }
                 if !self.packer_wait.is_zero()
@@ -205,7 +205,7 @@ impl<'a> Produce<'a> {
             }
             self.at += 1;
         }
-        if work < YIELD_AFTER_BYTES {
+        if work < YIELD_AFTER_BYTES.get() {
             Step::Done
         } else {
             Step::Yield

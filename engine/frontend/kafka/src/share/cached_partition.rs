@@ -8,7 +8,7 @@ use highwater_metadata::settings::ShareGroupConfig;
 use highwater_partition::DelayedFetch;
 use highwater_runtime::task::oneshot;
 use highwater_runtime::{Lock, OnceSignal};
-use highwater_types::{LeaderEpoch, Offset, TopicIdPartition, plant};
+use highwater_types::{Knob, LeaderEpoch, Offset, TopicIdPartition, plant};
 
 use super::partition::SharePartition;
 use super::{
@@ -16,7 +16,8 @@ use super::{
 };
 
 /// A copy in use is verified this often, for a session that outlives a reset. Requests do not wait for it.
-const CONFIRMATION_AGE_MAX: Duration = Duration::from_secs(5);
+const CONFIRMATION_AGE_MAX: Knob<Duration> =
+    Knob::new("share.confirmation.ms", Duration::from_secs(5));
 
 /// One load of a share partition: loading, then loaded, then unloaded for good.
 pub(crate) struct CachedPartition {
@@ -198,7 +199,7 @@ impl CachedPartition {
     /// Has the copy verified unless that was done recently, so that a reset ends it without a request.
     pub(super) fn verify_if_old(&self, now: Duration) {
         let mut state = self.state.lock();
-        if now >= state.confirmed.1 + CONFIRMATION_AGE_MAX {
+        if now >= state.confirmed.1 + CONFIRMATION_AGE_MAX.get() {
             state.needs_confirmation = true;
             wake(&mut state.persister);
         }
@@ -324,7 +325,7 @@ impl QueuedFetch {
         // partition to its session.
         let (sent_at, confirmed_at) = state.confirmed;
         let is_confirmed = next.is_some() && sent_at > added_at;
-        let is_old = now >= confirmed_at + CONFIRMATION_AGE_MAX;
+        let is_old = now >= confirmed_at + CONFIRMATION_AGE_MAX.get();
         plant!("share-group-keeps-stale-copy" => let is_confirmed = next.is_some());
         plant!("share-group-keeps-stale-copy" => let is_old = false);
         if !is_confirmed || is_old {

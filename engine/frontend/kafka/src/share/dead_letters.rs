@@ -49,7 +49,7 @@ impl DeadLetterLimits {
     /// The writes may take `bytes_max`. A write has up to four copies of its batch.
     pub(super) fn new(bytes_max: usize) -> Self {
         Self {
-            writes: Semaphore::new(1 + bytes_max / (4 * BATCH_BYTES)),
+            writes: Semaphore::new(1 + bytes_max / (4 * BATCH_BYTES.get())),
             blocked_log: LogLimiter::default(),
             too_large_log: LogLimiter::default(),
         }

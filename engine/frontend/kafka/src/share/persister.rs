@@ -10,7 +10,7 @@ use highwater_partition::{DelayedFetch, Isolation, OffsetError, Partition};
 use highwater_runtime::task::{Either, select_biased, timeout};
 use highwater_runtime::{Charge, Runtime, warn};
 use highwater_types::{
-    Offset, Principal, ShareLoadId, ShareState, ShareStateRequest, ShareStateResponse, plant,
+    Knob, Offset, Principal, ShareLoadId, ShareState, ShareStateRequest, ShareStateResponse, plant,
 };
 
 use super::cached_partition::CachedPartition;
@@ -30,7 +30,7 @@ const RETRY_BACKOFF_MIN: Duration = Duration::from_millis(20);
 const RETRY_BACKOFF_MAX: Duration = Duration::from_millis(300);
 
 /// An unused share partition is unloaded after this time.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Knob<Duration> = Knob::new("share.partition.idle.ms", Duration::from_secs(60));
 pub(super) const LOG_INTERVAL: Duration = Duration::from_secs(10);
 const DELIVERY_LIMIT_LOG_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) const LOGGED_GROUP_BYTES_MAX: usize = 256;
@@ -196,7 +196,7 @@ impl Persister {
                 // A lock that is acquired during the pause times out after it.
                 let pause = it
                     .next_deadline()
-                    .map_or(IDLE_TIMEOUT, |deadline| deadline - now)
+                    .map_or(IDLE_TIMEOUT.get(), |deadline| deadline - now)
                     .min(it.lock_duration());
                 (
                     it.begin_write(),
@@ -215,7 +215,7 @@ impl Persister {
                 let sent_at = self.frontend.share.tick();
                 self.write_or_verify(load, write).await?;
                 cached.confirm((sent_at, runtime.mono()));
-            } else if cached.unload_if_idle_since(now.saturating_sub(IDLE_TIMEOUT)) {
+            } else if cached.unload_if_idle_since(now.saturating_sub(IDLE_TIMEOUT.get())) {
                 runtime.mark("share-group.idle");
                 return Ok(());
             } else {

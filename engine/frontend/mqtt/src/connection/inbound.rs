@@ -10,7 +10,7 @@ use highwater_broker::access::{DeliveryFailed, Receipt};
 use highwater_metadata::quotas::QuotaKey;
 use highwater_protocol_mqtt::{PacketType, Publish, ReasonCode};
 use highwater_runtime::MqttStep;
-use highwater_types::{Resource, plant};
+use highwater_types::{Knob, Resource, plant};
 
 use super::input::{Input, InputError, TakenPacket};
 use super::jobs::{Job, Jobs};
@@ -31,7 +31,7 @@ const PACKET_BYTES: Resource = Resource {
 };
 
 /// The connection yields to the other tasks of the core after this many bytes.
-const TURN_BYTES: usize = 32 << 10;
+const TURN_BYTES: Knob<usize> = Knob::new("mqtt.turn.bytes", 32 << 10);
 
 /// More than the socket buffers of both sides hold. A client that sends this much after a request to
 /// stop is still publishing.
@@ -189,7 +189,7 @@ impl Inbound {
                 }
                 Err(error) => return Poll::Ready(input_failed(connection, error)),
             };
-            if turn_bytes >= TURN_BYTES {
+            if turn_bytes >= TURN_BYTES.get() {
                 context.waker().wake_by_ref();
                 break;
             }

@@ -350,7 +350,7 @@ fn encode_next(
         .counters
         .kafka_records_sent
         .add_local(entry.is_from_kafka.into());
-    if message.publish.payload.len() < SHARED_PAYLOAD_BYTES_MIN {
+    if message.publish.payload.len() < SHARED_PAYLOAD_BYTES_MIN.get() {
         output.bytes.extend_from_slice(message.publish.payload);
     } else {
         output.payload = Some(set.share_payload(entry));

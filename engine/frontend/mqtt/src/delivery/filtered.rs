@@ -55,7 +55,7 @@ pub(crate) async fn read(
             return Ok(records);
         }
     }
-    source::read(router, partition, from, READ_BYTES, Duration::ZERO).await
+    source::read(router, partition, from, READ_BYTES.get(), Duration::ZERO).await
 }
 
 /// Like [`Router::tiered_until`], for a [`read`].

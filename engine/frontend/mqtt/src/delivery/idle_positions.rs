@@ -1,11 +1,13 @@
 //! Saves the positions of stored sessions that get no messages, so that they do not resume far back
 //! after a crash.
 
+use highwater_types::Knob;
+
 use super::DeliveryHub;
 
 /// One session is saved for this many offsets that the tailer passes. That adds about a thousandth
 /// to the writes of the log, however many sessions there are, and nothing while the log is idle.
-const OFFSETS_PER_SAVE: u64 = 1_024;
+const OFFSETS_PER_SAVE: Knob<u64> = Knob::new("mqtt.idle.save.offsets", 1_024);
 
 /// Visits the subscribers of a core in turn.
 #[derive(Default)]
@@ -22,8 +24,7 @@ impl IdlePositions {
             .positions()
             .iter()
             .fold(0, |sum: u64, (_, it)| sum.saturating_add(it.0));
-        let count = sum.saturating_sub(self.counted) / OFFSETS_PER_SAVE
-            + u64::from(hub.runtime().buggify("mqtt.save-idle"));
+        let count = sum.saturating_sub(self.counted) / OFFSETS_PER_SAVE.get();
         // A tailer that has just started has passed nothing.
         if count == 0 && sum >= self.counted || std::mem::replace(&mut self.counted, sum) == 0 {
             return;

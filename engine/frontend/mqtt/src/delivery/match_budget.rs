@@ -90,7 +90,8 @@ impl MatchBudget {
     pub(crate) fn end_read<T>(&mut self, trie: &SubscriptionTrie<T>, read_len: usize) -> bool {
         // One short read does not mean the end of the log: a large batch may not have fitted.
         let last_two_len = read_len + std::mem::replace(&mut self.previous_read_len, read_len);
-        let is_behind = self.is_exhausted() || read_len > 0 && last_two_len > READ_BYTES as usize;
+        let is_behind =
+            self.is_exhausted() || read_len > 0 && last_two_len > READ_BYTES.get() as usize;
         self.turn_len += read_len;
         let only_owner = trie.only_owner();
         // Without logins, there is no other user to protect.

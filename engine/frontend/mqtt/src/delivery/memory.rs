@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use highwater_runtime::{Charge, Gauge, Table};
-use highwater_types::{FairUsage, Growth, MemoryKind, Principal, Resource};
+use highwater_types::{FairUsage, Growth, Knob, MemoryKind, Principal, Resource};
 
 use super::Subscriber;
 use crate::context::MqttContext;
@@ -21,7 +21,8 @@ use crate::context::MqttContext;
 const LARGE_BYTES_MIN: usize = 1 << 20;
 
 /// A payload of this size is written from its message set, without a copy.
-pub(crate) const SHARED_PAYLOAD_BYTES_MIN: usize = 16 << 10;
+pub(crate) const SHARED_PAYLOAD_BYTES_MIN: Knob<usize> =
+    Knob::new("mqtt.shared.payload.bytes", 16 << 10);
 
 /// The bytes that the subscribers of one core hold.
 #[derive(Debug)]

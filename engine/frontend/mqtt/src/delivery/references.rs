@@ -3,11 +3,13 @@
 
 use std::collections::VecDeque;
 
+use highwater_types::Knob;
+
 use super::queue::QueuedSet;
 use crate::session::Reference;
 
 /// At most this many messages are read at once.
-const LOAD_MAX: usize = 256;
+const LOAD_MAX: Knob<usize> = Knob::new("mqtt.reference.load.count", 256);
 
 /// A session's references in the order of sending. Resends come first.
 #[derive(Debug, Default)]
@@ -20,7 +22,11 @@ pub(crate) struct References {
 impl References {
     /// The references to read next; none if messages are loaded.
     pub(crate) fn to_load(&self) -> Vec<Reference> {
-        let count = if self.loaded.is_none() { LOAD_MAX } else { 0 };
+        let count = if self.loaded.is_none() {
+            LOAD_MAX.get()
+        } else {
+            0
+        };
         self.pending.iter().take(count).copied().collect()
     }
 

@@ -14,7 +14,7 @@ use highwater_protocol_mqtt::ReasonCode;
 use highwater_record::FrameView;
 use highwater_runtime::task::yield_now;
 use highwater_runtime::warn;
-use highwater_types::{Offset, TopicIdPartition, plant};
+use highwater_types::{Knob, Offset, TopicIdPartition, plant};
 
 use super::dispatch::{Reader, dispatch};
 use super::match_budget::MatchBudget;
@@ -26,10 +26,10 @@ use crate::mapping::source::{self, RecordMapper};
 use crate::mapping::topics::RETRY_BACKOFF;
 
 /// The size of one read from the log.
-pub(crate) const READ_BYTES: u32 = 128 << 10;
+pub(crate) const READ_BYTES: Knob<u32> = Knob::new("mqtt.read.bytes", 128 << 10);
 
 /// A session with this many queued bytes starts to lag.
-const QUEUED_BYTES_MAX: usize = 1 << 20;
+const QUEUED_BYTES_MAX: Knob<usize> = Knob::new("mqtt.session.queue.bytes", 1 << 20);
 
 /// The partitions that a core follows, each in a task of its own.
 #[derive(Default)]
@@ -133,7 +133,7 @@ async fn tail(hub: Rc<DeliveryHub>, partition: TopicIdPartition, position: Rc<Ce
             runtime.sleep(RETRY_BACKOFF).await;
         }
         let wait = budget.read_wait();
-        let read = source::follow(&hub.router, partition, from, READ_BYTES, wait).await;
+        let read = source::follow(&hub.router, partition, from, READ_BYTES.get(), wait).await;
         if Rc::strong_count(&position) == 1 {
             return;
         }
@@ -141,11 +141,9 @@ async fn tail(hub: Rc<DeliveryHub>, partition: TopicIdPartition, position: Rc<Ce
             Ok(records) => {
                 let end = records.end().min(limit().max(from));
                 is_at_boundary = end < records.end();
-                let is_small = runtime.buggify("mqtt.small-queue");
-                let queued_bytes_max = if is_small { 1 } else { QUEUED_BYTES_MAX };
                 let reader = Reader::Tailer {
-                    queued_bytes_max,
-                    is_large_read: records.stored_len() >= SHARED_PAYLOAD_BYTES_MIN,
+                    queued_bytes_max: QUEUED_BYTES_MAX.get(),
+                    is_large_read: records.stored_len() >= SHARED_PAYLOAD_BYTES_MIN.get(),
                 };
                 let scope = excluded_owner(&hub, &budget)
                     .map_or(Scope::All, |it| exclude(&hub, it, (partition, from)));

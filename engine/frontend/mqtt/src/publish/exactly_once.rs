@@ -11,7 +11,7 @@ use highwater_protocol_peer::{AppendOutcome, PeerRejection};
 use highwater_record::{BatchBuilder, Flags, HeadersBuilder, Producer};
 use highwater_runtime::task::timeout;
 use highwater_runtime::{Charge, Lock};
-use highwater_types::{Growth, OwnerTag, Principal, RoutingEpoch, TopicIdPartition};
+use highwater_types::{Growth, Knob, OwnerTag, Principal, RoutingEpoch, TopicIdPartition};
 
 use super::{Blocked, Publisher, RecordEncoder};
 use crate::context::MqttContext;
@@ -23,7 +23,7 @@ use crate::session::idle_producers::IdleProducers;
 use crate::session::ledger::{Ledger, State};
 
 /// Once the next round has this many bytes, the connection stops reading.
-const ROUND_BYTES: usize = 256 << 10;
+const ROUND_BYTES: Knob<usize> = Knob::new("mqtt.qos2.round.bytes", 256 << 10);
 /// Small rounds count as part of their connections.
 const SMALL_ROUND_BYTES: usize = 16 << 10;
 
@@ -70,7 +70,7 @@ impl Round {
         ledger: &mut Ledger,
         publish: &Publish<'_>,
     ) -> Result<Receipt, Blocked> {
-        if self.len >= ROUND_BYTES {
+        if self.len >= ROUND_BYTES.get() {
             return Err(Blocked::Backpressure(self.completer.receipt()));
         }
         let ctx = owner.ctx();

@@ -17,7 +17,7 @@ use highwater_partition::{Ack, CleaningPause, Partition};
 use highwater_record::StagedBatch;
 use highwater_runtime::task::{Permit, Semaphore, oneshot, yield_now};
 use highwater_runtime::{Lock, Runtime, WriteClass, warn};
-use highwater_types::{LeaderEpoch, Offset, TopicId, TopicIdPartition, plant};
+use highwater_types::{Knob, LeaderEpoch, Offset, TopicId, TopicIdPartition, plant};
 
 use self::read_sizes::ReadSizes;
 use super::expiry::Expiry;
@@ -31,14 +31,14 @@ use crate::mapping::topics::{self, RETRY_BACKOFF};
 use crate::mapping::{Message, source};
 
 /// The size of one read from either log, unless [`ReadSizes`] raises it.
-const READ_BYTES: u32 = 512 << 10;
+const READ_BYTES: Knob<u32> = Knob::new("mqtt.retained.read.bytes", 512 << 10);
 
 /// How long one read waits for records.
 const READ_WAIT: Duration = Duration::from_secs(1);
 
 /// A checkpoint is written after this many bytes without a retained record. It bounds what the next
 /// leader reads again.
-const CHECKPOINT_BYTES: usize = 64 << 20;
+const CHECKPOINT_BYTES: Knob<usize> = Knob::new("mqtt.retained.checkpoint.bytes", 64 << 20);
 
 /// How often expired messages are deleted.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -269,7 +269,7 @@ impl RetainedCopier {
             .tiers()
             .tier(source)
             .is_some_and(|it| checkpoint < it.log.end && it.log.end <= end);
-        let is_due = has_boundary || passes_tier || *unchecked_bytes >= CHECKPOINT_BYTES;
+        let is_due = has_boundary || passes_tier || *unchecked_bytes >= CHECKPOINT_BYTES.get();
         if round.is_some() || is_truncated || is_due {
             let copied = Source {
                 partition: source,
@@ -397,8 +397,14 @@ impl RetainedCopier {
             if from >= end {
                 return Some(());
             }
-            let records =
-                read_local(&self.broker, &self.replica, from, READ_BYTES, READ_WAIT).await;
+            let records = read_local(
+                &self.broker,
+                &self.replica,
+                from,
+                READ_BYTES.get(),
+                READ_WAIT,
+            )
+            .await;
             let records = records.filter(|records| records.end() > from)?;
             self.apply(&records);
             drop(records);

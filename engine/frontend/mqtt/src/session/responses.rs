@@ -4,10 +4,11 @@ use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 use highwater_protocol_mqtt::{Ack, Packet, ReasonCode, Version};
+use highwater_types::Knob;
 
 /// At this many entries the connection stops reading. It is above the receive maximum, so that it
 /// delays no client that observes that.
-const ENTRIES_MAX: usize = 2_048;
+const ENTRIES_MAX: Knob<usize> = Knob::new("mqtt.queued.responses", 2_048);
 
 /// A packet that responds to one from the client.
 #[derive(Debug)]
@@ -42,8 +43,8 @@ impl Responses {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.entries.len() >= ENTRIES_MAX
-            || self.started - self.committed >= ENTRIES_MAX as u64
+        self.entries.len() >= ENTRIES_MAX.get()
+            || self.started - self.committed >= ENTRIES_MAX.get() as u64
             || self.encoded_len >= 64 << 10
             || self
                 .bytes_max

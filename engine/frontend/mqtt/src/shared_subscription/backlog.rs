@@ -10,12 +10,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 use highwater_record::partition_for_key;
-use highwater_types::{Offset, TopicIdPartition};
+use highwater_types::{Knob, Offset, TopicIdPartition};
 
 use crate::mapping::offsets::StartOffsets;
 
 /// A backlog of this many records takes no further read.
-const RECORDS_MAX: usize = 1_024;
+const RECORDS_MAX: Knob<usize> = Knob::new("mqtt.shared.backlog.records", 1_024);
 /// The same for the bytes of its topic names.
 const NAME_BYTES_MAX: usize = 64 << 10;
 /// A backlog may always take this much memory, or one record.
@@ -103,7 +103,7 @@ impl Backlog {
     }
 
     pub(super) fn has_room(&self) -> bool {
-        self.record_count < RECORDS_MAX
+        self.record_count < RECORDS_MAX.get()
             && self.names_len < NAME_BYTES_MAX
             && !self.reads.back().is_some_and(|(_, it)| it.is_shortened)
     }

@@ -233,7 +233,15 @@ impl Readers {
             if std::mem::replace(&mut must_yield, true) {
                 yield_now().await;
             }
-            match source::follow(router, partition, from, READ_BYTES, budget.read_wait()).await {
+            match source::follow(
+                router,
+                partition,
+                from,
+                READ_BYTES.get(),
+                budget.read_wait(),
+            )
+            .await
+            {
                 Ok(records) => {
                     from = self.dispatch(partition, &records, &mut budget);
                     must_yield = budget.end_read(&self.trie.borrow(), records.stored_len());

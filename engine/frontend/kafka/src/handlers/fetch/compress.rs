@@ -9,7 +9,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use highwater_broker::{MemoryHolder, ReadFault};
 use highwater_protocol_kafka::batch::{BatchError, BatchHeader};
 use highwater_protocol_kafka::message::messages::FetchResponse;
-use highwater_types::TopicIdPartition;
+use highwater_types::{Knob, TopicIdPartition};
 
 use super::codecs::Codecs;
 use super::{Fetch, FetchTarget, Records};
@@ -22,7 +22,7 @@ use crate::compressed_batches::CachingCompressor;
 pub(super) const READ_BYTES_MAX: usize = 4 << 20;
 
 /// A job takes no further partition once it has this many bytes, so that consumers take turns.
-const JOB_BYTES: usize = 512 << 10;
+const JOB_BYTES: Knob<usize> = Knob::new("kafka.fetch.compression.job.bytes", 512 << 10);
 
 /// A partition of a response whose batches are still uncompressed.
 pub(super) struct Uncompressed<'a> {
@@ -60,7 +60,7 @@ impl Fetch<'_> {
             .reserve(self.holder, len);
         let (mut inputs, mut outputs, mut job_len) = (Vec::new(), Vec::new(), 0);
         for one in &uncompressed {
-            if job_len >= JOB_BYTES {
+            if job_len >= JOB_BYTES.get() {
                 outputs
                     .extend(run_job(self.frontend, self.holder, std::mem::take(&mut inputs)).await);
                 job_len = 0;

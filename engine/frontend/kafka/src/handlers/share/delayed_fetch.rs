@@ -7,7 +7,7 @@ use highwater_broker::{Loading, Reservation};
 use highwater_metadata::acl::Operation;
 use highwater_partition::{DelayedFetch, Isolation, Partition};
 use highwater_runtime::task::{select_biased, timeout};
-use highwater_types::{Offset, TopicIdPartition, plant};
+use highwater_types::{Knob, Offset, TopicIdPartition, plant};
 
 use super::ShareRequest;
 use super::batches::Batches;
@@ -16,7 +16,7 @@ use crate::handlers::fetch::{PartitionReader, Records, any_loaded};
 use crate::share::{AcquireLimits, Acquired, QueuedFetch, SessionPartition, Turn};
 
 /// A response is encoded at once, so it ends after this many bytes, or after its first batch.
-const RESPONSE_BYTES_MAX: usize = 4 << 20;
+const RESPONSE_BYTES_MAX: Knob<usize> = Knob::new("share.response.bytes", 4 << 20);
 const READ_BYTES_MIN: usize = 32 << 10;
 /// About how much larger a record is in the log than in a v2 batch.
 const FRAME_OVERHEAD_BYTES: usize = 64;
@@ -120,7 +120,10 @@ impl DelayedShareFetch<'_> {
             let (signal, now) = (DelayedFetch::new(0), runtime.mono());
             let mut round = Round {
                 is_due: now >= self.deadline,
-                bytes_max: self.bytes_max.min(allowance).clamp(1, RESPONSE_BYTES_MAX),
+                bytes_max: self
+                    .bytes_max
+                    .min(allowance)
+                    .clamp(1, RESPONSE_BYTES_MAX.get()),
                 ..Round::default()
             };
             let has_advanced = self.read_and_acquire(targets, &mut round, &signal).await;

@@ -11,14 +11,14 @@ use highwater_metadata::settings::DeadLetterConfig;
 use highwater_partition::Partition;
 use highwater_protocol_kafka::batch::HEADER_BYTES;
 use highwater_record::{BatchBuilder, Flags, FrameView, HeadersBuilder, NewRecord};
-use highwater_types::{DeliveryFailure, Offset};
+use highwater_types::{DeliveryFailure, Knob, Offset};
 
 use super::path::{HEADER_PREFIX, PREVIOUS_TOPICS, previous_topics};
 use super::rights::Traffic;
 use super::{Destination, WriteError};
 
 /// Only a batch of one record is larger.
-pub(super) const BATCH_BYTES: usize = 1 << 20;
+pub(super) const BATCH_BYTES: Knob<usize> = Knob::new("share.dead.letter.batch.bytes", 1 << 20);
 
 /// Failed records are often far apart, so a read takes little more than one batch.
 const READ_BYTES: u32 = 32 << 10;
@@ -179,7 +179,9 @@ impl<'a> DeadLetterBatch<'a> {
             record.value = None;
         }
         // Stored frames are larger than the records of a v2 batch.
-        if self.count > 0 && self.records.len() + batch_len(&record) > bytes_max.min(BATCH_BYTES) {
+        if self.count > 0
+            && self.records.len() + batch_len(&record) > bytes_max.min(BATCH_BYTES.get())
+        {
             return Ok(false);
         }
         if self.destination.is_compacted && record.key.is_none() {

@@ -7,12 +7,12 @@ use std::time::Duration;
 use highwater_broker::access::{ReadFailure, Router};
 use highwater_broker::{Broker, RecordBlock, RecordCache};
 use highwater_record::FrameView;
-use highwater_types::{MemoryKind, Offset, Position, TopicIdPartition, plant};
+use highwater_types::{Knob, MemoryKind, Offset, Position, TopicIdPartition, plant};
 
 use super::NeedsTier;
 
 /// A call returns once it has this many bytes of records.
-const FRAMES_BYTES: usize = 128 << 10;
+const FRAMES_BYTES: Knob<usize> = Knob::new("mqtt.catch.up.bytes", 128 << 10);
 
 /// A call returns once it has read this many bytes from the log. The sessions then take turns, so
 /// they pass through a backlog together even if it is larger than the cache.
@@ -84,7 +84,8 @@ impl BlockCache {
             let mut block = in_last
                 .map(|(_, block)| block)
                 .or_else(|| self.0.get(partition, offset));
-            if frames.bytes.len() >= FRAMES_BYTES || block.is_none() && missed_bytes >= MISSED_BYTES
+            if frames.bytes.len() >= FRAMES_BYTES.get()
+                || block.is_none() && missed_bytes >= MISSED_BYTES
             {
                 break;
             }

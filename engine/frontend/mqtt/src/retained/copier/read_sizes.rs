@@ -21,14 +21,16 @@ impl ReadSizes {
     /// divide `memory_len` bytes.
     pub(super) fn next(&self, source: TopicIdPartition, memory_len: usize) -> u32 {
         if !self.0.contains(&source) {
-            return READ_BYTES;
+            return READ_BYTES.get();
         }
-        READ_BYTES.max(BUSY_BYTES_MAX.min(memory_len / self.0.len()) as u32)
+        READ_BYTES
+            .get()
+            .max(BUSY_BYTES_MAX.min(memory_len / self.0.len()) as u32)
     }
 
     /// Records that the copy of `source` has advanced by `len` bytes; 0 if it has failed or ended.
     pub(super) fn record(&mut self, source: TopicIdPartition, len: usize) {
-        if len >= READ_BYTES as usize / 2 {
+        if len >= READ_BYTES.get() as usize / 2 {
             self.0.insert(source);
         } else {
             self.0.remove(&source);
@@ -51,6 +53,6 @@ mod tests {
             assert_eq!(sizes.next(source(0), 32 << 20), kib << 10);
         }
         sizes.record(source(0), 100);
-        assert_eq!(sizes.next(source(0), 32 << 20), READ_BYTES);
+        assert_eq!(sizes.next(source(0), 32 << 20), READ_BYTES.get());
     }
 }

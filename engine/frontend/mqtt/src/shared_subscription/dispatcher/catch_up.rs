@@ -115,7 +115,14 @@ impl Dispatcher {
         let is_busy = self.update(|group| group.backlog.begin_read(partition)) == Some(true);
         let is_scanned = is_busy && tail.since(from) <= SCANNED_LAG_MAX;
         let records = if is_scanned && router.tiered_until(partition, from).await.is_none() {
-            source::read(router, partition, from, 2 * READ_BYTES, Duration::ZERO).await?
+            source::read(
+                router,
+                partition,
+                from,
+                2 * READ_BYTES.get(),
+                Duration::ZERO,
+            )
+            .await?
         } else {
             filtered::read(router, partition, offsets, &[topic_filter(&self.filter)]).await?
         };

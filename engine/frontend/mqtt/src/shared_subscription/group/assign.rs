@@ -7,18 +7,18 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-use highwater_types::{TopicId, plant};
+use highwater_types::{Knob, TopicId, plant};
 
 use super::{Assigned, Member, Offer, SharedSubscription};
 use crate::peer::SharedSubscriptionMember;
 
 /// Records that must wait for one member are set aside, so that the other members continue. At this
 /// many the whole group waits, because every snapshot has them.
-pub(super) const WAITING_MAX: usize = 1_024;
+pub(super) const WAITING_MAX: Knob<usize> = Knob::new("mqtt.shared.waiting.records", 1_024);
 
 /// A member gets at most this many assignments beyond the last durable snapshot. The next dispatcher
 /// skips as many serials, because the member's reports count them as complete.
-pub(super) const RESERVED_SERIALS: u64 = 1 << 16;
+pub(super) const RESERVED_SERIALS: Knob<u64> = Knob::new("mqtt.shared.reserved.serials", 1 << 16);
 
 enum Choice {
     Member(u64),
@@ -49,7 +49,7 @@ impl SharedSubscription {
                 |id, it: &Member| may_read((id, &it.properties), (name, partition.topic));
             match self.choose(&offer, &waiting_names, &mut may_read) {
                 Choice::Member(id) => self.assign_to(id, offer),
-                Choice::Wait if self.waiting.len() >= WAITING_MAX => return,
+                Choice::Wait if self.waiting.len() >= WAITING_MAX.get() => return,
                 Choice::Wait => {
                     let denied = self.members.iter().filter(|(id, it)| !may_read(**id, it));
                     offer.denied_to = denied.map(|(id, _)| *id).collect();
@@ -186,7 +186,7 @@ impl SharedSubscription {
     /// Makes later assignments wait for a new snapshot, if the reserved serials are used up.
     pub(super) fn reserve_serials(&mut self) {
         if self.serials_left == 0 {
-            (self.serials_left, self.version) = (RESERVED_SERIALS, self.version + 1);
+            (self.serials_left, self.version) = (RESERVED_SERIALS.get(), self.version + 1);
         }
     }
 

@@ -39,7 +39,7 @@ impl SharedSubscription {
             qos.put(out);
             window.put(out);
             expiry_s.map_or(-1, i64::from).put(out);
-            let reserved = RESERVED_SERIALS;
+            let reserved = RESERVED_SERIALS.get();
             plant!("share-reuses-serials" => let reserved = 0);
             member.next_serial.saturating_add(reserved).put(out);
             member.epoch.put(out);

@@ -191,7 +191,7 @@ fn a_record_waits_for_a_member_that_may_read_it_while_the_others_continue() {
     let mut offer = |at, reader| offer(&mut group, at, 1, &format!("{reader}"));
     assert!(offer(4, 1) && offer(5, 2) && offer(6, 0));
     let waiting = (7..5_000).take_while(|at| offer(*at, 1)).count();
-    assert_eq!(waiting, assign::WAITING_MAX - 1);
+    assert_eq!(waiting, assign::WAITING_MAX.get() - 1);
     assert_eq!(handed(&mut group, 2), [5]);
     group
         .report(START, &report(1, 1, 2, &[]))

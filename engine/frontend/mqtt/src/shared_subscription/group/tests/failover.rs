@@ -30,7 +30,7 @@ fn only_assignments_that_the_next_dispatcher_must_know_wait_for_a_snapshot() {
 fn the_next_dispatcher_reuses_no_serial_that_a_member_may_have() {
     let mut group = group_of(&[1], GroupConfig::default());
     let (saved_version, mut next) = (group.version, reloaded(&group));
-    let handed_out = (0..2 * assign::RESERVED_SERIALS).take_while(|at| {
+    let handed_out = (0..2 * assign::RESERVED_SERIALS.get()).take_while(|at| {
         complete(&mut group, 1, *at);
         offer(&mut group, *at, 1, "a");
         !group
@@ -67,7 +67,7 @@ fn a_denied_serial_of_the_previous_dispatcher_returns_the_later_assignments() {
     offer(&mut group, 7, 1, "a");
     let denied = MemberReport {
         denied: vec![0],
-        received_below: assign::RESERVED_SERIALS + 1,
+        received_below: assign::RESERVED_SERIALS.get() + 1,
         ..report(1, 1, 0, &[])
     };
     group.report(START, &denied).expect("it is a member");
