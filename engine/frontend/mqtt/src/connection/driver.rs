@@ -15,7 +15,6 @@ use super::input::Input;
 use super::jobs::{Job, Jobs};
 use super::outbound::Outbound;
 use super::pipeline::{self, PipelineCharge};
-use super::unreleased::UnreleasedCharge;
 use super::{Connection, FLUSH_TIMEOUT, presence, refill, replay, sys};
 use crate::session::{End, InFlight, Rejection, Stored};
 use crate::store::registry::Registration;
@@ -37,17 +36,15 @@ pub(crate) struct Driver {
     in_flight_count: u64,
     /// For a window beyond the default.
     window: Option<Box<Charge>>,
-    unreleased: UnreleasedCharge,
     pipeline: PipelineCharge,
 }
 
 impl Driver {
     pub(crate) fn new(connection: Rc<Connection>, registration: Registration) -> Box<Self> {
         Box::new(Self {
-            unreleased: UnreleasedCharge::new(&connection),
+            inbound: Inbound::new(&connection),
             connection,
             registration: Some(registration),
-            inbound: Inbound::default(),
             outbound: Outbound::default(),
             jobs: Jobs::default(),
             timer: None,
@@ -92,7 +89,9 @@ impl Driver {
             self.connection.charge_aliases()?;
         }
         let unreleased_count = self.connection.session().unreleased_count();
-        self.unreleased.update(&self.connection, unreleased_count)?;
+        self.inbound
+            .unreleased
+            .update(&self.connection, unreleased_count)?;
         self.inbound
             .start_round(context, &self.connection, &mut self.jobs)?;
         let is_done = self

@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use highwater_broker::access::{DeliveryFailed, Receipt};
 use highwater_metadata::quotas::QuotaKey;
-use highwater_protocol_mqtt::{PacketType, Publish, ReasonCode};
+use highwater_protocol_mqtt::{PacketType, Publish, QoS, ReasonCode};
 use highwater_runtime::MqttStep;
 use highwater_types::{Knob, Resource, plant};
 
 use super::input::{Input, InputError, TakenPacket};
 use super::jobs::{Job, Jobs};
 use super::throttle::ConnectionThrottle;
+use super::unreleased::UnreleasedCharge;
 use super::{Connection, login, remote_copy, subscribe};
 use crate::frontend::Hub;
 use crate::mapping::{OwnedPublish, check_properties};
@@ -38,7 +39,6 @@ const TURN_BYTES: Knob<usize> = Knob::new("mqtt.turn.bytes", 32 << 10);
 const LAST_INPUT_BYTES_MAX: u32 = 16 << 20;
 
 /// The inbound direction of a connection.
-#[derive(Default)]
 pub(super) struct Inbound {
     /// The appends that the session waits for, oldest first.
     receipts: VecDeque<Receipt>,
@@ -49,6 +49,7 @@ pub(super) struct Inbound {
     throttle: ConnectionThrottle,
     /// For `request_percentage`.
     time_throttle: ConnectionThrottle,
+    pub(super) unreleased: UnreleasedCharge,
 }
 
 /// Whether a packet was handled.
@@ -64,6 +65,17 @@ enum Step {
 }
 
 impl Inbound {
+    pub(super) fn new(connection: &Connection) -> Self {
+        Self {
+            receipts: VecDeque::new(),
+            failed_deliveries: 0,
+            next_round: None,
+            throttle: ConnectionThrottle::default(),
+            time_throttle: ConnectionThrottle::default(),
+            unreleased: UnreleasedCharge::new(connection),
+        }
+    }
+
     /// Reports the committed appends to the session.
     ///
     /// # Errors
@@ -311,6 +323,11 @@ impl Inbound {
                 Action::Skip => return Ok(Step::Done),
                 Action::Compare => return Ok(Step::Compare(Box::new(OwnedPublish::new(publish)))),
             }
+        }
+        if publish.qos == QoS::ExactlyOnce {
+            // Before the publish is taken, because a connection that is closed keeps what it has.
+            self.unreleased
+                .update(connection, session.unreleased_count() + 1)?;
         }
         let appended = match session.admit(publish, verdict)? {
             Route::Nowhere => return Ok(Step::Done),
