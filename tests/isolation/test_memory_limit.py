@@ -140,7 +140,36 @@ def test_many_sessions_pipeline_qos_2_publishes_and_release_none(launcher):
     raise_descriptor_limit()
     world = World(launcher, {"memory.limit": 128 << 20} | OPEN)
     clients = [world.mqtt(f"device-{number}", None, **STORED)[0] for number in range(1_500)]
-    send_to_all([it.socket for it in clients], b"".join(wire.publish(Message("q", b"", 2), number + 1) for number in range(1_000)))
+    send_to_all([it.socket for it in clients], b"".join(wire.publish(Message("q", b"", 2), number + 1) for number in range(10_000)))
+
+
+@pytest.mark.parametrize("packets", ["publishes", "pings", "a large packet and one byte"])
+def test_very_many_devices_send_ahead_and_read_nothing(launcher, packets):
+    raise_descriptor_limit()
+    world = World(launcher, {"memory.limit": 96 << 20} | OPEN)
+    publish = wire.publish(Message("q", b"", 1), 1)
+    burst = {"publishes": publish * 3_000, "pings": (publish + b"\xc0\x00" * 2_000) * 5,
+             "a large packet and one byte": wire.publish(Message("q", bytes(30_000), 1), 1) + b"\x30"}[packets]
+    streams = []
+    for number in range(6_000):
+        streams.append(connect(world.address("MQTT")))
+        streams[-1].sendall(wire.connect(f"device-{number}"))
+    send_to_all(streams, burst)
+    # Only unfinished packets can cost a connection.
+    assert "large" in packets or world.used("connection_bytes") > 6_000 * 3_000
+
+
+def test_very_many_consumers_wait_after_a_larger_request(launcher):
+    raise_descriptor_limit()
+    world = World(launcher, {"memory.limit": 96 << 20})
+    equal(world.create_topic("quiet"), 0, "CreateTopics")
+    topics = [{"Topic": "quiet", "Partitions": [{"Partition": 0, "PartitionMaxBytes": 1 << 20}]}]
+    fetch = protocol.data(protocol.request("Fetch", 4, 2, GREEDY, {"MaxWaitMs": 60_000, "MinBytes": 1, "Topics": topics}))
+    sessions = [world.kafka(ADMIN) for _ in range(3_000)]
+    for session in sessions:
+        session.call("DescribeGroups", 0, Groups=["g" * 30_000] * 2)
+        session.send_bytes(fetch)
+    world.other_succeeds()
 
 
 def test_messages_wait_in_thousands_of_shared_subscriptions(launcher):
@@ -178,6 +207,23 @@ def test_clients_ask_for_all_offsets_of_a_full_broker(launcher):
     request = protocol.request("OffsetFetch", 8, 1, GREEDY, {"Groups": [{"GroupId": it, "Topics": None} for it in groups]})
     send_to_all([it.socket for it in sessions], protocol.data(request))
     world.expect_named("response_size", ADMIN)
+
+
+def test_a_restart_does_not_load_deleted_state(launcher):
+    world = World(launcher, {"memory.limit": 128 << 20, "offsets.topic.num.partitions": 4}, faults=True)
+    equal(world.create_topic("wide", partitions=50), 0, "CreateTopics")
+    with world.kafka(ADMIN) as session:
+        for partition in range(4):
+            # The last letter is the only one that changes the hash modulo 4, because the others come in equal pairs.
+            names = ("".join(2 * digit for digit in str(number)) + "abcd"[partition] for number in range(1_000))
+            eventually(lambda: commit_large(session, f"00{'abcd'[partition]}") == 0, "the first commit")
+            groups = list(itertools.takewhile(lambda it: commit_large(session, it) == 0, names))
+            assert 100 < len(groups) < 1_000, len(groups)
+            session.call("DeleteGroups", 1, GroupsNames=groups[1:])
+    world.restart()
+    with world.kafka(ADMIN) as session:
+        for letter in "abcd":
+            eventually(lambda: commit_large(session, f"00{letter}") == 0, "a commit")
 
 
 def test_an_operator_lists_the_sessions_of_a_full_broker(launcher):
