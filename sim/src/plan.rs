@@ -46,7 +46,7 @@ pub(crate) use profile::Profile;
 pub use qos2_step::Qos2Step;
 pub use release::{Restart, UpgradePlan};
 pub use reseed::Reseed;
-pub use settings::{BROKER_SETTINGS, Draw, TOPIC_SETTINGS, settings_of};
+pub use settings::{BROKER_SETTINGS, Draw, KNOBS, TOPIC_SETTINGS, settings_of};
 pub(crate) use staged::lag_limit;
 pub use step::{
     Action, Direction, MessageFault, MessageKind, MessageRule, Origin, Peers, Step, Target,
@@ -186,7 +186,7 @@ pub struct Plan {
     pub tail_bytes: usize,
     /// The compression of segments and of replication.
     pub compression: CompressionPlan,
-    /// Broker settings, which override those that follow from the other fields.
+    /// Broker settings, which override those that follow from the other fields, and [`KNOBS`].
     #[serde(skip)]
     pub settings: BTreeMap<&'static str, String>,
     /// The broker whose settings file has defaults that would delete records at once; 0 for none.

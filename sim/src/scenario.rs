@@ -134,6 +134,13 @@ fn add_settings(plan: &mut Plan, fields: &Fields<'_>) -> Result<(), String> {
             plan.settings.insert(key.name, value);
         }
     }
+    for (name, _) in crate::plan::KNOBS {
+        if let Some(value) = fields.text(name)? {
+            let number = value.parse::<u32>();
+            number.map_err(|_| format!("{name} = {value}: expected a number"))?;
+            plan.settings.insert(name, value);
+        }
+    }
     fields.done()
 }
 

@@ -219,6 +219,7 @@ fn aborted(seed: u64, trace: &Trace, failure: Failure) -> Outcome {
 /// Builds the brokers and clients of `plan` without starting them.
 pub(crate) fn build(plan: Plan, trace: &Trace, marks: &Marks) -> Rc<Run> {
     let seed = plan.seed;
+    highwater_types::override_knobs(plan.knobs());
     let net = SimNet::new(seed, Arc::new(VirtualTime));
     net.set_faults(|faults| {
         faults.delay_us_min = 50;

@@ -222,7 +222,7 @@ pub fn settings(plan: &Plan, node: u8) -> BTreeMap<&'static str, String> {
         let key = "log.message.timestamp.after.max.ms";
         pairs.push((key, i64::MAX.to_string()));
     }
-    pairs.extend(plan.settings.clone());
+    pairs.extend(plan.broker_settings());
     pairs.extend(
         plan.wrong_settings_of(node)
             .iter()

@@ -62,6 +62,7 @@ impl Plan {
             plan.minority_fails = false;
         }
         plan.add_settings();
+        plan.add_knobs();
         plan.add_compression();
         add_workloads(&mut plan);
         if has_faults {

@@ -1,11 +1,15 @@
 //! How the swarm varies each broker, topic and group setting that has an effect.
 
+mod knobs;
 mod table;
+
+use std::collections::BTreeMap;
 
 use highwater_sim_runtime::{chance, stream};
 
-use super::{Plan, pick};
+use super::{Plan, one_of, pick};
 
+pub use knobs::KNOBS;
 pub use table::{BROKER_SETTINGS, TOPIC_SETTINGS};
 
 /// How the swarm chooses the value of a setting.
@@ -36,6 +40,35 @@ impl Plan {
     /// Whether the plan sets the broker setting `name` to `true`.
     pub(crate) fn enables(&self, name: &str) -> bool {
         self.settings.get(name).is_some_and(|it| it == "true")
+    }
+
+    /// The settings of the brokers, without the knobs.
+    pub(crate) fn broker_settings(&self) -> impl Iterator<Item = (&'static str, String)> {
+        let settings = self.settings.clone().into_iter();
+        settings.filter(|(name, _)| !name.starts_with(knobs::PREFIX))
+    }
+
+    /// The overrides of the engine's knobs, by their names in the engine.
+    pub(crate) fn knobs(&self) -> BTreeMap<&'static str, u64> {
+        let knobs = self.settings.iter().filter_map(|(name, value)| {
+            let name = name.strip_prefix(knobs::PREFIX)?;
+            Some((
+                name,
+                value.parse().expect("the value of a knob is a number"),
+            ))
+        });
+        knobs.collect()
+    }
+
+    /// Overrides no knob, a few, or many: one small value can hide what another would reach.
+    pub(super) fn add_knobs(&mut self) {
+        let rng = &mut stream(self.seed, "plan.knobs");
+        let permille = one_of(rng, &[0, 60, 300]);
+        for (name, values) in KNOBS {
+            if chance(rng, permille) {
+                self.settings.insert(name, one_of(rng, values).to_string());
+            }
+        }
     }
 
     /// Draws the broker settings that no other part of the plan determines.
