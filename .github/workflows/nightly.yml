@@ -41,12 +41,6 @@ jobs:
           name: fuzz-findings
           path: fuzz/artifacts
           if-no-files-found: ignore
-      - if: failure()
-        uses: actions/upload-artifact@v4
-        with:
-          name: search-findings
-          path: findings
-          if-no-files-found: ignore
 
   # Advisories also appear on days without a commit.
   advisories:

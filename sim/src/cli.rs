@@ -14,7 +14,6 @@ use crate::output::Format;
 use crate::plan::{CLUSTER_SEEDS, Plan};
 use crate::report::Origin;
 use crate::scenario::Scenario;
-use crate::search::{Search, SearchArgs, worker};
 use crate::simulation::Options;
 use crate::timeline::TimelineArgs;
 use crate::{doctor, hunt, replay, shrink, swarm};
@@ -65,30 +64,6 @@ enum Command {
         #[command(flatten)]
         format: OutputFormat,
     },
-    /// Look for violations by varying the runs that reach rare coverage marks.
-    ///
-    /// Writes one scenario file for each violated property, and continues until the budget is
-    /// spent. Then lists the engine's marks that no run has reached.
-    #[command(
-        verbatim_doc_comment,
-        after_help = "Examples:
-  ./simulate search --budget 600
-  ./simulate search --budget 600 scenarios/journal/*.toml
-  ./simulate search --budget 60 --mutant ack-before-replicas"
-    )]
-    Search {
-        #[command(flatten)]
-        args: SearchArgs,
-        #[command(flatten)]
-        jobs: Jobs,
-        #[command(flatten)]
-        bug: PlantedBug,
-        #[command(flatten)]
-        format: OutputFormat,
-    },
-    /// Run the scenario on standard input for `search`.
-    #[command(hide = true)]
-    SearchWorker(PlantedBug),
     /// Repeat one run and print its summary, or its events.
     ///
     /// The summary has the verdict, the cluster and the faults, and after a violation the
@@ -201,8 +176,7 @@ enum Command {
         after_help = "Examples:
   ./simulate mutants
   ./simulate mutants --list
-  ./simulate mutants --swarm 200 ack-before-replicas no-fsync
-  ./simulate mutants --compare 120 ack-before-replicas no-fsync"
+  ./simulate mutants --swarm 200 ack-before-replicas no-fsync"
     )]
     Mutants {
         /// The planted bugs [default: all].
@@ -214,12 +188,6 @@ enum Command {
         /// Try up to this many random seeds instead of the bug's scenario.
         #[arg(long, value_name = "N")]
         swarm: Option<u64>,
-        /// Measure the CPU time that random seeds and `search` need for each bug, up to this limit.
-        #[arg(long, value_name = "CPU_SECONDS", value_parser = parse_time, conflicts_with_all = ["list", "swarm", "quick"])]
-        compare: Option<Duration>,
-        /// The first seed of --compare, as in `search`.
-        #[arg(long, value_name = "N", default_value = "1", requires = "compare")]
-        first: u32,
         /// Skip the run without the bug.
         #[arg(long)]
         quick: bool,
@@ -353,13 +321,6 @@ fn execute(command: Command) -> Result<u8, String> {
             };
             Ok(swarm::swarm(batch, format.output))
         }
-        Command::Search {
-            args,
-            jobs,
-            bug,
-            format,
-        } => args.run(bug.mutant, jobs.count(), format.output),
-        Command::SearchWorker(bug) => worker::serve(bug.mutant).map(|()| 0),
         Command::Replay {
             run,
             filter,
@@ -412,8 +373,6 @@ fn execute(command: Command) -> Result<u8, String> {
             mut names,
             list,
             swarm,
-            compare,
-            first,
             quick,
             jobs,
             format,
@@ -427,15 +386,6 @@ fn execute(command: Command) -> Result<u8, String> {
                 names.extend(Mutant::all());
             }
             let jobs = jobs.count();
-            if let Some(budget) = compare {
-                let search = Search {
-                    budget,
-                    first,
-                    mutant: None,
-                    jobs,
-                };
-                return hunt::compare(&names, search, format.output).map(|()| 0);
-            }
             Ok(hunt::mutants(
                 &names,
                 hunt::Hunt { swarm, quick, jobs },

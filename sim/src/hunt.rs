@@ -2,7 +2,6 @@
 
 use std::ops::Range;
 use std::sync::Mutex;
-use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -10,7 +9,6 @@ use crate::mutant::{Detector, Mutant, ScenarioFile};
 use crate::output::{Format, Output};
 use crate::plan::{CLUSTER_SEEDS, Plan, counted};
 use crate::scenario::Scenario;
-use crate::search::{Search, Strategy};
 use crate::simulation;
 use crate::simulation::Options;
 use crate::swarm::for_each;
@@ -62,51 +60,6 @@ pub fn mutants(mutants: &[Mutant], hunt: Hunt, format: Format) -> u8 {
     let (planted, caught) = (counted(count, "planted bug"), rows.len() - missed);
     output.text(&format!("{planted}: {caught} caught, {missed} missed"));
     u8::from(missed > 0)
-}
-
-/// Prints the CPU time that the swarm and `search` need for each of `mutants`, without scenarios.
-///
-/// # Errors
-/// A process cannot be started.
-pub(crate) fn compare(
-    mutants: &[Mutant],
-    mut search: Search,
-    format: Format,
-) -> Result<(), String> {
-    let output = Output::with_progress(format, mutants.len() as u64, "planted bugs");
-    let print = |name: &str, [swarm, guided]: [String; 2]| {
-        output.text(&format!("{name:<48} {swarm:>12} {guided:>12}"));
-    };
-    let seconds = |time: Duration| format!("{:.1}", time.as_secs_f64());
-    print(
-        "PLANTED BUG",
-        ["SWARM CPU S", "SEARCH CPU S"].map(str::to_owned),
-    );
-    let mut totals = [Duration::ZERO; 2];
-    let mut rows = Vec::new();
-    for mutant in mutants {
-        search.mutant = Some(*mutant);
-        let times = [
-            search.time_to_find(Strategy::Swarm)?,
-            search.time_to_find(Strategy::Guided)?,
-        ];
-        print(
-            mutant.name(),
-            times.map(|it| it.map_or("missed".to_owned(), seconds)),
-        );
-        for (total, time) in totals.iter_mut().zip(times) {
-            *total += time.unwrap_or(search.budget);
-        }
-        let [swarm, guided] = times.map(|it| it.as_ref().map(Duration::as_secs_f64));
-        rows.push(json!({ "mutant": mutant.name(), "swarm_cpu_s": swarm, "search_cpu_s": guided }));
-        output.bar().inc(1);
-    }
-    output.finish(&rows.into());
-    print(
-        &format!("total, with {} for a miss", seconds(search.budget)),
-        totals.map(seconds),
-    );
-    Ok(())
 }
 
 /// Prints the name, detector and description of every planted bug.

@@ -31,7 +31,6 @@
 //! | 11 | `swarm` | Runs batches |
 //! | 12 | `shrink` | Reduces a failure |
 //! | 13 | `explain` | Finds when a failure became certain |
-//! | 13 | `search` | Varies the plans that reach rare marks |
 //! | 14 | `hunt` | Looks for the planted bugs |
 //! | 15 | `cli` | The command line |
 
@@ -63,7 +62,6 @@ mod replay;
 pub mod report;
 mod run;
 pub mod scenario;
-mod search;
 mod shrink;
 pub mod simulation;
 pub mod story;

@@ -128,35 +128,6 @@ fn a_shrunk_scenario_fails_the_same_way_and_only_with_the_bug() {
 }
 
 #[test]
-fn a_finding_of_the_search_replays_exactly_from_its_file() {
-    let directory = env!("CARGO_TARGET_TMPDIR");
-    let start = format!("{directory}/search.toml");
-    let scenario = r#"
-        title = "a producer"
-        safety = "2s"
-        cluster = { brokers = 1 }
-        client = [{ kind = "producer" }]
-        at = [{ t = "1s", do = "power-loss", down = "50ms" }]"#;
-    std::fs::write(&start, scenario).expect("the directory exists");
-    let bug = "--mutant=no-fsync";
-    let (code, found) = json(&[
-        "search",
-        &start,
-        bug,
-        "--budget=0",
-        "--jobs=1",
-        "--directory",
-        directory,
-        "-ojson",
-    ]);
-    assert_eq!(code, 1, "{found}");
-    let finding = &found["findings"][0];
-    let file = finding["file"].as_str().expect("it is a path");
-    let (code, replayed) = json(&["replay", file, bug, "-ojson"]);
-    assert_eq!((code, &replayed["trace_hash"]), (1, &finding["trace_hash"]));
-}
-
-#[test]
 fn explain_finds_the_decisive_fault_among_harmless_ones() {
     let file = format!("{}/explain.toml", env!("CARGO_TARGET_TMPDIR"));
     let scenario = r#"
