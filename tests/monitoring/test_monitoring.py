@@ -125,8 +125,9 @@ def check_outage(nodes, addresses, prometheus):
     def firing():
         return {alert["labels"]["alertname"] for alert in prometheus.firing()} - ENVIRONMENTAL
 
-    # The load has reached a limit, which health shows for a minute.
-    until("no alert fires before the outage", lambda: not firing(), firing, limit_s=120)
+    # The load has reached a limit, which health shows for a minute. Its alert may not fire yet.
+    until("/health is ok before the outage", lambda: all(health(it) == (200, set()) for it in addresses.values()), limit_s=120)
+    until("no alert fires before the outage", lambda: not firing(), firing)
     instance = prometheus.query("highwater_controller_active == 1")[0]["metric"]["instance"]
     (victim,) = (number for number, address in addresses.items() if address == instance)
     others = [address for address in addresses.values() if address != instance]
