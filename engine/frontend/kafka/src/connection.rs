@@ -265,6 +265,7 @@ impl Connection {
             None => None,
         };
         let idle = Duration::from_millis(self.frontend.broker.settings().connections_max_idle_ms);
+        self.input.is_pipelining = waiting.is_some();
         let Some(pending) = waiting else {
             let frame = next_frame(
                 &self.frontend.broker,

@@ -38,6 +38,8 @@ pub(crate) struct Input {
     /// the same size: a buffer of that size receives it in one read and holds nothing else, so
     /// large batches are not copied.
     pub(crate) last_frame_len: usize,
+    /// Whether earlier requests wait, each of which may pin a buffer.
+    pub(crate) is_pipelining: bool,
     /// The size of the allocation that `bytes` is a part of.
     buffer_len: usize,
     /// Tracks a partially received frame, once the connection has had to wait for the rest of it.
@@ -91,8 +93,10 @@ pub(crate) async fn next_frame(
             }
             needed = FRAME_LEN_BYTES + len;
             if input.bytes.len() >= needed {
+                let uncounted = broker.limit_monitor().memory().uncounted_bytes();
+                let may_pin = !input.is_pipelining && input.buffer_len <= uncounted;
                 memory.set_input(input.memory_len(needed));
-                let (frame, max) = (input.take_frame(needed), elements_max(broker));
+                let (frame, max) = (input.take_frame(needed, may_pin), elements_max(broker));
                 // An element has at least one byte.
                 if len > max
                     && let count = element_count(&frame)
@@ -166,12 +170,13 @@ impl Input {
         self.buffer_len > 4 * len
     }
 
-    /// Removes the first `len` bytes and returns them without the frame's length prefix.
-    fn take_frame(&mut self, len: usize) -> Bytes {
+    /// Removes the first `len` bytes and returns them without the frame's length prefix. With
+    /// `may_pin`, a small frame keeps the whole buffer, which saves a copy.
+    fn take_frame(&mut self, len: usize, may_pin: bool) -> Bytes {
         self.last_frame_len = len;
         self.arrival = None;
         let mut frame = self.bytes.split_to(len).freeze();
-        if self.is_small(len) {
+        if self.is_small(len) && !may_pin {
             frame = Bytes::copy_from_slice(&frame);
         }
         if self.bytes.is_empty() {
