@@ -19,6 +19,9 @@ use crate::Lock;
 pub use gauge::Gauge;
 pub use table::{Charge, Table};
 
+/// The kinds of state that other brokers must hold as well.
+const REPLICATED: [MemoryKind; 2] = [MemoryKind::Metadata, MemoryKind::Producers];
+
 /// A handle to the account. Only decisions about state take a lock.
 #[derive(Clone, Debug)]
 pub struct MemoryAccount(Arc<Account>);
@@ -31,7 +34,7 @@ struct Account {
     /// All kinds of state by principal. It is locked after the lock of a table.
     state: Lock<FairUsage>,
     state_limit: AtomicUsize,
-    /// The total of state at which the fullest other broker could take no more replicated state.
+    /// The replicated state at which the fullest other broker could take no more of it.
     replicated_limit: AtomicUsize,
     /// See [`StateLimits::loaded`].
     loaded: AtomicUsize,
@@ -148,7 +151,7 @@ impl MemoryAccount {
 
     /// Records the lowest [`Self::replicated_room`] of the other brokers; `None` if there are none.
     pub fn set_peer_room(&self, bytes: Option<usize>) {
-        let used = self.class_used(MemoryClass::State);
+        let used = self.replicated_used();
         let limit = bytes.map_or(usize::MAX, |bytes| used.saturating_add(bytes));
         self.0.replicated_limit.store(limit, Relaxed);
     }
@@ -225,12 +228,19 @@ impl MemoryAccount {
             let buffers = self.class_used(MemoryClass::Buffers);
             let lasting = buffers.saturating_sub(self.used(MemoryKind::LargeRequest));
             limit = self.budget().state_limit_beside(limit, lasting);
-            if matches!(kind, MemoryKind::Metadata | MemoryKind::Producers) {
-                limit = limit.min(self.0.replicated_limit.load(Relaxed));
+            if REPLICATED.contains(&kind) {
+                // Local state takes no room on other brokers.
+                let state = self.class_used(MemoryClass::State);
+                let local = state.saturating_sub(self.replicated_used());
+                limit = limit.min(self.0.replicated_limit.load(Relaxed).saturating_add(local));
             }
         }
         let loaded = self.0.loaded.load(Relaxed);
         StateLimits { limit, loaded }
+    }
+
+    fn replicated_used(&self) -> usize {
+        REPLICATED.iter().map(|kind| self.used(*kind)).sum()
     }
 
     /// Asserts that state by principal and state by kind have the same total. Both change only under

@@ -303,4 +303,14 @@ mod tests {
         let fits = |table: Table| table.try_charge(&Principal::anonymous(), 60).is_ok();
         assert_eq!(both.map(fits), [false, true]);
     }
+
+    #[test]
+    fn local_state_does_not_use_up_the_room_of_another_broker() {
+        let (account, [topics, sessions]) =
+            tables([MemoryKind::Metadata, MemoryKind::MqttSessions]);
+        account.set_peer_room(Some(50));
+        sessions.add(&Principal::anonymous(), 300);
+        let fits = |bytes| topics.try_charge(&Principal::anonymous(), bytes).is_ok();
+        assert_eq!([50, 51].map(fits), [true, false]);
+    }
 }
