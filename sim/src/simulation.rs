@@ -1,6 +1,7 @@
 //! Runs one seed: startup, faults, healing and checks.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
@@ -26,12 +27,13 @@ use crate::{exec, nemesis, watch, workloads};
 /// The virtual time after which a run fails. No healthy run comes close.
 const VIRTUAL_LIMIT: Duration = Duration::from_secs(600);
 
-/// The real time without any event after which a run fails. This catches busy loops, in which
-/// virtual time does not advance.
-const WALL_LIMIT: Duration = Duration::from_secs(30);
+/// The CPU time without any event after which a run fails. This catches busy loops, in which virtual
+/// time does not advance.
+const IDLE_CPU_LIMIT: Duration = Duration::from_secs(30);
 
-/// The real time after which a run fails. No healthy run comes close, even on a loaded machine.
-const WALL_LIMIT_MAX: Duration = Duration::from_secs(600);
+/// The CPU time after which any run fails, and the real time without any event. The latter catches a
+/// deadlock, and a busy loop where the operating system does not report the CPU time of a thread.
+const RUN_LIMIT: Duration = Duration::from_secs(600);
 
 /// Virtual time for clients to finish their pending work after the faults end.
 const DRAIN_LIMIT: Duration = Duration::from_secs(60);
@@ -142,7 +144,10 @@ pub fn run_traced(mut plan: Plan, mutant: Option<Mutant>, trace: &Trace) -> Outc
     let panicked: Arc<Mutex<Option<String>>> = Arc::default();
     let message = panicked.clone();
     let builder = std::thread::Builder::new().name(format!("seed {seed}"));
+    let (stat_sender, stat_path) = mpsc::channel();
     let thread = builder.spawn(move || {
+        let _ =
+            stat_sender.send(std::fs::canonicalize("/proc/thread-self/stat").unwrap_or_default());
         crate::panic::catch_into(message);
         #[cfg(debug_assertions)]
         if let Some(bug) = mutant.and_then(Mutant::site) {
@@ -152,7 +157,7 @@ pub fn run_traced(mut plan: Plan, mutant: Option<Mutant>, trace: &Trace) -> Outc
         let _ = done.send(outcome);
     });
     let thread = thread.expect("the OS can spawn another thread");
-    let outcome = match watch(&verdict, trace) {
+    let outcome = match watch(&verdict, trace, &stat_path.recv().unwrap_or_default()) {
         Ok(mut outcome) => {
             let _ = thread.join();
             outcome.hash = trace.hash();
@@ -167,8 +172,7 @@ pub fn run_traced(mut plan: Plan, mutant: Option<Mutant>, trace: &Trace) -> Outc
             aborted(seed, trace, Failure::safety("no panics", why))
         }
         Err(mpsc::RecvTimeoutError::Timeout) => {
-            let what =
-                format!("no event for {WALL_LIMIT:?} of real time; the run's thread is abandoned");
+            let what = "the run makes no progress; its thread is abandoned".to_owned();
             aborted(seed, trace, Failure::liveness(TERMINATION, what))
         }
     };
@@ -178,20 +182,37 @@ pub fn run_traced(mut plan: Plan, mutant: Option<Mutant>, trace: &Trace) -> Outc
     }
 }
 
-/// Waits for the outcome for as long as the trace grows.
+/// Waits for the outcome for as long as the trace grows. `stat_path` has the run's CPU time, so a busy
+/// machine fails no run.
 fn watch(
     verdict: &mpsc::Receiver<Outcome>,
     trace: &Trace,
+    stat_path: &Path,
 ) -> Result<Outcome, mpsc::RecvTimeoutError> {
-    let began = Instant::now();
+    let (mut count, mut cpu_then, mut then) = (0, Duration::ZERO, Instant::now());
     loop {
-        let before = trace.count();
-        match verdict.recv_timeout(WALL_LIMIT) {
-            Err(mpsc::RecvTimeoutError::Timeout)
-                if trace.count() > before && began.elapsed() < WALL_LIMIT_MAX => {}
-            ended => return ended,
+        let result = verdict.recv_timeout(Duration::from_secs(1));
+        if !matches!(result, Err(mpsc::RecvTimeoutError::Timeout)) {
+            return result;
+        }
+        let cpu = cpu_time_in(stat_path, 2);
+        if trace.count() > count {
+            (count, cpu_then, then) = (trace.count(), cpu, Instant::now());
+        }
+        if cpu > cpu_then + IDLE_CPU_LIMIT || cpu.max(then.elapsed()) > RUN_LIMIT {
+            return result;
         }
     }
+}
+
+/// The sum of the first `field_count` CPU times in a `stat` file of Linux: user and system time, and then
+/// those of the reaped children. It is zero without that file.
+pub(crate) fn cpu_time_in(stat_path: &Path, field_count: usize) -> Duration {
+    let stat = std::fs::read_to_string(stat_path).unwrap_or_default();
+    let after_name = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
+    let fields = after_name.split_whitespace().skip(11).take(field_count);
+    // A tick is 10 ms.
+    Duration::from_millis(10 * fields.filter_map(|it| it.parse::<u64>().ok()).sum::<u64>())
 }
 
 /// The outcome of a run that panicked or hung.

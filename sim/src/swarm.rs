@@ -311,14 +311,5 @@ fn verdict(scenario: &Scenario, outcomes: &[Outcome], is_complete: bool) -> (u8,
 
 /// CPU time of this process and its reaped children.
 pub(crate) fn cpu_time() -> Duration {
-    // Fields 14 to 17 of /proc/self/stat, in ticks of 10 ms.
-    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    let after_name = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
-    let ticks: u64 = after_name
-        .split_whitespace()
-        .skip(11)
-        .take(4)
-        .filter_map(|f| f.parse::<u64>().ok())
-        .sum();
-    Duration::from_millis(ticks * 10)
+    crate::simulation::cpu_time_in("/proc/self/stat".as_ref(), 4)
 }
