@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use highwater_broker::Broker;
-use highwater_types::MemoryClass;
+use highwater_types::{Knob, MemoryClass};
 
 use super::facts::{Brokers, id_list};
 use super::{Report, Status};
 use crate::peer::BrokerHealth;
 
 /// For how long health shows a limit after it last applied.
-const SHOWN_FOR: Duration = Duration::from_secs(60);
+const SHOWN_FOR: Knob<Duration> = Knob::new("health.limit.shown.ms", Duration::from_secs(60));
 
 type LimitsOf = fn(&BrokerHealth) -> &[String];
 
@@ -33,7 +33,7 @@ const REASONS: [(&str, LimitsOf, &str, &str); 2] = [
 
 /// [`BrokerHealth::reached_limits`]. They name no user, because anyone may read health.
 pub(super) fn reached(broker: &Broker) -> Vec<String> {
-    let recent = broker.limit_monitor().recent(SHOWN_FOR);
+    let recent = broker.limit_monitor().recent(SHOWN_FOR.get());
     let reached = recent.into_iter().map(|it| it.resource);
     // A consumer without a session is served all the same.
     let reached = reached.filter(|it| !it.name.starts_with("fetch_session"));

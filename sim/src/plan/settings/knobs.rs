@@ -8,8 +8,10 @@ pub const PREFIX: &str = "knob.";
 pub const KNOBS: &[(&str, &[u64])] = &[
     ("knob.cache.idle.ms", &[250, 1_000]),
     ("knob.coordinator.load.bytes", &[1, 1_000]),
+    ("knob.eviction.kept.divisor", &[1_000_000_000]),
     ("knob.group.count.interval.ms", &[500]),
     ("knob.group.timers.prune.bytes", &[1, 500]),
+    ("knob.health.limit.shown.ms", &[3_000]),
     ("knob.journal.buffer.append.bytes", &[150, 1_000]),
     ("knob.journal.buffer.file.bytes", &[300, 3_000]),
     ("knob.journal.read.bytes", &[4_096, 16_384]),

@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BinaryHeap};
 use std::time::Duration;
 
 use highwater_runtime::{Lock, MemoryAccount, Runtime};
-use highwater_types::{FairUsage, MemoryClass, Principal};
+use highwater_types::{FairUsage, Knob, MemoryClass, Principal};
 
 /// A pass visits the whole table, so it frees one of this many parts of the limit on state at once.
 const PARTS: usize = 32;
+/// A kind keeps the limit on state divided by this.
+const KEPT_DIVISOR: Knob<usize> = Knob::new("eviction.kept.divisor", PARTS);
 /// The pause after a pass, for each entry that it has visited without a result. It limits the time
 /// that a flood of rejected requests can take.
 const PAUSE_PER_ENTRY: Duration = Duration::from_micros(2);
@@ -59,7 +61,11 @@ impl Evictor {
         );
         let part = limit.div_ceil(PARTS);
         let lacking = (state.saturating_sub(limit) + part).saturating_sub(account.state_room());
-        let mut excess = lacking.min(usage.used().saturating_sub(part));
+        let mut excess = lacking.min(
+            usage
+                .used()
+                .saturating_sub(limit.div_ceil(KEPT_DIVISOR.get())),
+        );
         for entries in idle.values_mut() {
             entries.sort_by_key(|entry| entry.idle_ms);
         }
