@@ -7,6 +7,7 @@ pub(crate) mod deposed;
 pub(crate) mod direct;
 pub(crate) mod fetch_session;
 pub(crate) mod finals;
+pub(crate) mod limits;
 pub(crate) mod mqtt;
 pub(crate) mod offsets;
 pub(crate) mod private_api;
@@ -21,7 +22,8 @@ pub(crate) use codec::CODECS;
 pub(crate) use producer::{Acks, Producer};
 pub(crate) use wire::API_EVENTS;
 
-/// Whether `code` is a retriable error that a broker may return during faults or startup.
+/// Whether `code` is a retriable error that a broker may return during faults or startup, or
+/// [`limits::LIMITED`].
 pub(crate) fn is_retriable(code: i16) -> bool {
     use kafka_protocol::ResponseError as E;
     matches!(
@@ -42,6 +44,7 @@ pub(crate) fn is_retriable(code: i16) -> bool {
                 | E::UnknownLeaderEpoch
                 | E::OffsetNotAvailable
                 | E::UnknownTopicId
+                | limits::LIMITED
         )
     )
 }

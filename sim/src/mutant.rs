@@ -25,6 +25,7 @@ pub enum Mutant {
     OffsetOff,
     BitFlip,
     SegmentGone,
+    MemoryRejectsEarly,
     /// The `plant!` statements of this name in the engine. They need debug assertions.
     Engine(&'static str),
 }
@@ -89,6 +90,8 @@ const EMULATED_BUGS: &[(Mutant, Detector, &str)] = &[
         "A bit of a stored record flips."),
     (Mutant::SegmentGone, scenario!("power-loss/all-brokers"),
         "The last segment of a partition is missing after a restart."),
+    (Mutant::MemoryRejectsEarly, scenario!("limits/memory-nearly-full"),
+        "State is rejected at a quarter of `memory.limit`."),
 ];
 
 impl Mutant {
@@ -110,6 +113,7 @@ impl Mutant {
             Self::OffsetOff => "offset-off",
             Self::BitFlip => "bit-flip",
             Self::SegmentGone => "segment-gone",
+            Self::MemoryRejectsEarly => "memory-rejects-early",
             Self::Engine(name) => name,
         }
     }

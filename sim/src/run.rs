@@ -3,6 +3,7 @@
 pub(crate) mod backup;
 mod check;
 mod judged;
+pub(crate) mod limits;
 mod losses;
 pub(crate) mod qos2_traps;
 mod retention;
@@ -17,6 +18,7 @@ use highwater_sim_runtime::SimNet;
 use highwater_testbed::{ClientError, Connector};
 use highwater_types::{Offset, TopicIdPartition};
 
+use self::limits::Limits;
 use self::losses::LossTracker;
 use self::qos2_traps::Qos2Traps;
 use self::retention::Retention;
@@ -80,6 +82,8 @@ pub struct Run {
     pub busy: RefCell<std::collections::BTreeSet<String>>,
     /// When faults were active, and their counts.
     pub(crate) faults: FaultActivity,
+    /// Decides which rejections are justified.
+    pub(crate) limits: Limits,
     /// Decides when partitions may lose acknowledged records.
     pub(crate) losses: RefCell<LossTracker>,
     /// Decides which records may be deleted.
@@ -118,6 +122,7 @@ impl Run {
             marks,
             busy: RefCell::default(),
             faults: FaultActivity::default(),
+            limits: Limits::default(),
             losses: RefCell::default(),
             retention: RefCell::default(),
             remote: RefCell::default(),

@@ -8,6 +8,7 @@ mod exposer;
 mod groups;
 mod inspector;
 pub(crate) mod keyed;
+mod limits;
 mod log;
 mod maintenance;
 pub(crate) mod mqtt;
@@ -43,6 +44,7 @@ const ALL: &[Kind] = &[
     Kind::of::<upgrade::RollingUpgrade>(),
     Kind::of::<remote::RemoteStorage>(),
     Kind::of::<share::ShareGroupPlan>(),
+    Kind::of::<limits::LimitsPlan>(),
     Kind::of::<disaster::Disaster>(),
     // Last, because it removes the faults that the others have drawn.
     Kind::of::<maintenance::Maintenance>(),

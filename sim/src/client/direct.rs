@@ -6,7 +6,6 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use highwater_protocol_kafka::message::protocol::Request;
 use highwater_testbed::ClientError;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
@@ -17,6 +16,7 @@ use super::producer::{ProduceOptions, new_id, result_of};
 use super::records::{ProducerSequence, encode_batch};
 use super::route::{Coordinator, Router};
 use super::wire;
+use crate::client::wire::Request;
 use crate::cluster::OFFSETS_TOPIC;
 use crate::history::ReadRecord;
 use crate::run::Run;

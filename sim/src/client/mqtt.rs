@@ -12,6 +12,9 @@ use highwater_testbed::{ClientError, MqttConnection};
 use crate::exec;
 use crate::run::Run;
 
+/// The bytes of a PUBLISH beside its topic name, properties and payload.
+const HEADER_BYTES_MAX: usize = 13;
+
 /// A connection to a broker. After any error it must not be used again.
 pub(crate) struct MqttSocket {
     pub version: Version,
@@ -19,6 +22,10 @@ pub(crate) struct MqttSocket {
     pub timeout: Duration,
     /// Whether [`MqttSocket::receive`] sends a PINGREQ to a silent broker, and waits once more.
     pub pings_when_idle: bool,
+    /// The longest PUBLISH or CONNECT and the longest topic name that were sent, and the number of publishes.
+    pub packet_bytes_max: u64,
+    pub topic_bytes_max: u64,
+    pub publish_count: u64,
     connection: MqttConnection,
 }
 
@@ -59,12 +66,25 @@ impl MqttSocket {
             version,
             timeout,
             pings_when_idle: false,
+            packet_bytes_max: 0,
+            topic_bytes_max: 0,
+            publish_count: 0,
             connection: MqttConnection::connect(&run.connector, &address, version, limit).await?,
         })
     }
 
     /// Queues `packet`.
     pub fn send(&mut self, packet: Packet<'_>) {
+        let (topic, len) = match &packet {
+            Packet::Publish(it) => (it.topic, it.payload.len() + it.properties.as_bytes().len()),
+            Packet::Connect(Connect { will: Some(it), .. }) => (it.topic, it.payload.len()),
+            _ => ("", 0),
+        };
+        self.packet_bytes_max = self
+            .packet_bytes_max
+            .max((HEADER_BYTES_MAX + topic.len() + len) as u64);
+        self.topic_bytes_max = self.topic_bytes_max.max(topic.len() as u64);
+        self.publish_count += u64::from(matches!(packet, Packet::Publish(_)));
         self.connection.send(packet);
     }
 

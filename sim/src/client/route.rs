@@ -7,14 +7,15 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use highwater_protocol_kafka::message::protocol::{Request, StrBytes};
+use highwater_protocol_kafka::message::protocol::StrBytes;
 use highwater_sim_runtime::{SimRng, stream};
 use highwater_testbed::{ClientError, KafkaConnection};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{FindCoordinatorRequest, MetadataRequest, TopicName};
 use rand_chacha::rand_core::RngCore;
 
-use super::wire::api_event;
+use super::limits::{self, Item};
+use super::wire::{Request, api_event};
 use crate::cluster::process::PORT;
 use crate::exec;
 use crate::history::TopicPartition;
@@ -66,8 +67,8 @@ pub(crate) struct Router {
     /// The broker that receives all requests, whatever the metadata says.
     pinned: Option<u8>,
     response_timeout: Duration,
-    /// When each request in flight was sent, by broker and correlation id.
-    sent_at: BTreeMap<(u8, i32), Duration>,
+    /// When each request in flight was sent and what it asks for, by broker and correlation id.
+    sent_at: BTreeMap<(u8, i32), (Duration, Item)>,
     /// The broker and send time of the last request that got a response, and of the last call that
     /// got none.
     answered: (u8, Duration),
@@ -304,7 +305,8 @@ impl Router {
         let began = exec::now();
         let sent = client.send(version, request, limit).await;
         if let Ok(correlation) = sent {
-            self.sent_at.insert((broker, correlation), began);
+            self.sent_at
+                .insert((broker, correlation), (began, Item::of(&self.run, request)));
             self.run.marks.add(api_event::<R>());
         } else {
             self.disconnect(broker);
@@ -324,10 +326,16 @@ impl Router {
     ) -> Result<R::Response, ClientError> {
         let limit = self.response_timeout;
         let client = self.clients.get_mut(&broker).ok_or(ClientError::Closed)?;
-        let response = client.receive::<R>(version, correlation, limit).await;
-        let sent = self.sent_at.remove(&(broker, correlation));
-        match response {
-            Ok(_) => self.answered = (broker, sent.unwrap_or_default()),
+        let mut response = client.receive::<R>(version, correlation, limit).await;
+        let (sent, item) = self
+            .sent_at
+            .remove(&(broker, correlation))
+            .unwrap_or_default();
+        match &mut response {
+            Ok(response) => {
+                self.answered = (broker, sent);
+                limits::judge::<R>(&self.run, (broker, sent, item), response);
+            }
             Err(_) => self.disconnect(broker),
         }
         response

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use highwater_protocol_kafka::message::api;
 use highwater_protocol_kafka::message::api::APIS;
-use highwater_protocol_kafka::message::protocol::{Request, StrBytes};
+use highwater_protocol_kafka::message::protocol::{self, StrBytes};
 use highwater_testbed::ClientError;
 use highwater_types::TopicId;
 use kafka_protocol::messages::{
@@ -13,6 +13,11 @@ use kafka_protocol::messages::{
 
 use crate::history::topic_name;
 use crate::run::Run;
+
+/// A Kafka request whose type, and that of its response, can be tested at run time.
+pub(crate) trait Request: protocol::Request<Response: 'static> + 'static {}
+
+impl<R: protocol::Request<Response: 'static> + 'static> Request for R {}
 
 /// The first version of Fetch and of Produce that identifies topics by id (KIP-516).
 const TOPIC_IDS_SINCE: i16 = 13;

@@ -64,6 +64,11 @@ impl FaultActivity {
         result
     }
 
+    /// Records that `scope` is disturbed now.
+    pub(crate) fn note(&self, scope: Scope) {
+        self.0.borrow_mut().last_active.insert(scope, exec::now());
+    }
+
     /// The last time at which a scope that `matters` was disturbed, or `None` if none ever was. It
     /// is in the future while a lost or delayed message may still have an effect. Processes that
     /// are not up count as disturbances too, and so does a change of the controller after a fault.

@@ -58,6 +58,8 @@ struct Inner {
     marks: Marks,
     disk: Lock<SimDisk>,
     copy: Lock<Option<Image>>,
+    /// See [`Node::startup_limits`].
+    startup_limits: Lock<Vec<(&'static str, String)>>,
     /// The corrupt files because of which the broker may fail to start.
     fatal_files: Lock<Vec<String>>,
     /// The losses that the disk does not count itself.
@@ -137,6 +139,7 @@ impl Node {
         }));
         let inner = Inner {
             number,
+            startup_limits: Lock::new(plan.setup().startup_limits),
             plan,
             net: net.machine(number),
             objects: objects.clone(),
@@ -170,6 +173,16 @@ impl Node {
     /// The plan of the run.
     pub fn plan(&self) -> &Plan {
         &self.inner.plan
+    }
+
+    /// The limits in the settings file, beside the settings of the plan.
+    pub fn startup_limits(&self) -> Vec<(&'static str, String)> {
+        self.inner.startup_limits.lock().clone()
+    }
+
+    /// Removes those limits for the next process.
+    pub fn remove_startup_limits(&self) {
+        self.inner.startup_limits.lock().clear();
     }
 
     /// The latency model of the disk.

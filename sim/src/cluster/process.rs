@@ -13,6 +13,7 @@ use highwater_server::{Server, unless_rejected};
 use highwater_types::{BrokerId, ClusterLevel, Endpoint, Secret};
 
 use super::node::Node;
+use crate::mutant::Mutant;
 use crate::plan::{Plan, counted, release};
 
 /// The directory of the broker's index store.
@@ -46,7 +47,7 @@ pub async fn run(node: &Node, plan: &Plan, runtime: Runtime) -> String {
     let level_max = node
         .installation()
         .on_start(runtime.incarnation(), node.disk_number());
-    let config = config(plan, node.number(), level_max);
+    let config = config(node, level_max);
     let on_registered = || node.installation().on_registered();
     let settings = config.settings.clone();
     let (server, report) =
@@ -130,8 +131,9 @@ fn exit(node: &Node, what: &str, error: &StartError) -> String {
     format!("{what}: {error}")
 }
 
-/// The configuration of the broker `node`, whose release supports the levels up to `level_max`.
-pub fn config(plan: &Plan, node: u8, level_max: ClusterLevel) -> BrokerConfig {
+/// The configuration of the broker on `machine`, whose release supports the levels up to `level_max`.
+pub fn config(machine: &Node, level_max: ClusterLevel) -> BrokerConfig {
+    let (plan, node) = (machine.plan(), machine.number());
     let mut endpoints = vec![Endpoint::new("PLAINTEXT", &format!("10.0.0.{node}"), PORT)];
     if plan.setup().sasl_listeners.contains(&Protocol::Kafka) {
         endpoints.push(Endpoint::new(
@@ -141,6 +143,7 @@ pub fn config(plan: &Plan, node: u8, level_max: ClusterLevel) -> BrokerConfig {
         ));
     }
     let mut pairs = settings(plan, node);
+    pairs.extend(machine.startup_limits());
     if level_max != release::OLD {
         pairs.insert(release::LEVEL_MAX_KEY, level_max.to_string());
     }
@@ -212,6 +215,9 @@ pub fn settings(plan: &Plan, node: u8) -> BTreeMap<&'static str, String> {
             ),
             ("min.insync.replicas", setup.default_min_in_sync.to_string()),
         ]);
+    }
+    if plan.mutant == Some(Mutant::MemoryRejectsEarly) {
+        pairs.push(("testing.memory.state.bytes", (16 << 20).to_string()));
     }
     if plan.racks {
         pairs.push(("broker.rack", format!("rack{node}")));

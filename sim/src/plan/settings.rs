@@ -21,6 +21,8 @@ pub enum Draw {
     ForRepeater(&'static [&'static str]),
     /// This value, in the seeds with small limits. Reaching it may delay a client, but must not fail it.
     Small(&'static str),
+    /// One of these values in the seeds with limits. Reaching it rejects a client.
+    Limit(&'static [&'static str]),
     /// The value follows from the topics, clients and timeouts of the plan.
     Planned,
     /// The value is never varied, for this reason.
@@ -124,7 +126,7 @@ mod tests {
             let at = unlisted.iter().position(|key| key.name == name);
             let key =
                 unlisted.remove(at.unwrap_or_else(|| panic!("{name} is unknown or repeated")));
-            if let Draw::OneOf(values) | Draw::ForRepeater(values) = draw {
+            if let Draw::OneOf(values) | Draw::ForRepeater(values) | Draw::Limit(values) = draw {
                 for value in values {
                     key.check(value, SettingsLimits::TINY).expect("it is valid");
                 }
@@ -161,7 +163,7 @@ mod tests {
         }));
         let constant = settings_of(BROKER_SETTINGS).filter(|(name, draw)| {
             let values = BTreeSet::from_iter(all.iter().map(|settings| settings.get(name)));
-            values.len() == 1 && !matches!(draw, Draw::Not(_))
+            values.len() == 1 && !matches!(draw, Draw::Not(_) | Draw::Limit(_))
         });
         assert_eq!(Vec::from_iter(constant.map(|(name, _)| name)), [""; 0]);
     }

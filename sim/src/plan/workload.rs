@@ -91,6 +91,14 @@ pub(crate) struct Setup {
     pub batches_in_flight: usize,
     /// Whether clients fill a table of the brokers up to its limit.
     pub fills_state: bool,
+    /// The tight limits in the brokers' settings files, until the faults end.
+    pub startup_limits: Vec<(&'static str, String)>,
+    /// The limits that an operator lowers and raises.
+    pub dynamic_limits: Vec<&'static str>,
+    /// Whether the memory of the brokers is full at times.
+    pub fills_memory: bool,
+    /// Whether operators change the replicas of topics, or their `min.insync.replicas`.
+    pub changes_replication: bool,
     /// Whether brokers leave the cluster.
     pub decommissions: bool,
     /// Whether the run has only planned operations, which must cost the clients nothing.

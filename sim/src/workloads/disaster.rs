@@ -78,13 +78,19 @@ fn keep_restorable_clients(plan: &mut Plan) {
     let names = Vec::from_iter(plan.workloads.iter().map(|it| it.0));
     for name in names
         .into_iter()
-        .filter(|it| !["log", "remote"].contains(it))
+        .filter(|it| !["limits", "log", "remote"].contains(it))
     {
         *plan = plan.without_workload(name).expect("the plan has it");
     }
     // Vanishing clients may have shortened these.
-    plan.settings
-        .retain(|key, _| !["offsets.retention.minutes", "connections.max.idle.ms"].contains(key));
+    plan.settings.retain(|key, _| {
+        ![
+            "offsets.retention.minutes",
+            "connections.max.idle.ms",
+            "producer.eviction.min.idle.ms",
+        ]
+        .contains(key)
+    });
     let mut log: LogPlan = plan.workloads.take().expect("every run has it");
     log.optional.0.clear();
     plan.workloads.insert(log);

@@ -15,14 +15,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_metadata::state::MetadataState;
-use highwater_protocol_kafka::message::protocol::Request;
 use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
 use rand_chacha::rand_core::RngCore;
 
 use crate::client::is_retriable;
 use crate::client::route::Router;
-use crate::client::wire::newest_version;
+use crate::client::wire::{Request, newest_version};
 use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::{Failure, TopicPartition};

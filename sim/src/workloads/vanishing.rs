@@ -25,10 +25,11 @@ use crate::cluster::process::setting;
 use crate::exec;
 use crate::history::Failure;
 use crate::plan::Plan;
+use crate::run::limits::MEMORY;
 use crate::run::{Phase, Run, Workload};
 use crate::workloads::security::SecurePlan;
 
-pub(crate) use plan::VanishingPlan;
+pub(crate) use plan::{VanishingPlan, draw_eviction};
 
 /// How late an expiry may be, apart from the backoff of the log cleaner. It covers two retention
 /// checks or rolls, the loading of a coordinator, and a commit.
@@ -186,6 +187,9 @@ impl ExpiryCheck<'_> {
                 Ok(false) => {
                     observer.route.log(format!("expired after {age:.3?}"));
                     run.marks.add(self.kind.event());
+                    if age + TOLERANCE < lifetime && run.is_limited(self.began, &[(MEMORY, 0)]) {
+                        run.marks.add("workload.evicted");
+                    }
                     break;
                 }
                 Ok(true) if stable > age_max => {
@@ -221,6 +225,12 @@ impl ExpiryCheck<'_> {
                 if self.run.plan.get::<SecurePlan>().is_some_and(|it| it.kafka) =>
             {
                 (lifetime, Duration::ZERO)
+            }
+            Expiring::ProducerId | Expiring::TransactionalId
+                if self.run.is_limited(self.began, &[(MEMORY, 0)]) =>
+            {
+                let idle = Duration::from_millis(setting(&self.run.plan, plan::EVICTION_IDLE));
+                (lifetime.saturating_sub(idle), Duration::ZERO)
             }
             Expiring::Connection if is_disturbed() => return None,
             // A new coordinator continues the timeout by its wall clock.

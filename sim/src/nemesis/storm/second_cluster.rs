@@ -167,6 +167,6 @@ async fn prepare_and_start(
         }
     }
     let release = if node.plan().upgrades() { NEW } else { OLD };
-    let config = process::config(node.plan(), node.number(), release);
+    let config = process::config(node, release);
     Ok(Server::start(node.new_process(), config).await?.0)
 }

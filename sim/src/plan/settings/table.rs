@@ -1,6 +1,6 @@
 //! Every setting that has an effect, with the values that the swarm draws or why it draws none.
 
-use super::Draw::{self, ForRepeater, Not, OneOf, Planned, Small};
+use super::Draw::{self, ForRepeater, Limit, Not, OneOf, Planned, Small};
 use super::SettingsRow;
 
 const BOOL: Draw = OneOf(&["true", "false"]);
@@ -11,11 +11,14 @@ const GZIP_LEVEL: Draw = OneOf(&["1", "9"]);
 const ZSTD_LEVEL: Draw = OneOf(&["-5", "1"]);
 /// Off, two sizes that wrap or fill up within a run, and one that grows.
 pub(super) const JOURNAL_BYTES: &[&str] = &["0", "65536", "262144", "4194304"];
-const REJECTS: Draw = Not("it only rejects requests, and the clients treat that as a violation");
+const BATCH_BYTES: Draw = Limit(&["100", "300", "1500"]);
+const TIMESTAMP_MS: Draw = Limit(&["0", "300", "2000"]);
 
 /// The broker settings.
 pub const BROKER_SETTINGS: &[SettingsRow] = &[
-    ("auto.leader.rebalance.enable", BOOL), ("auto.rebalance.enable", Planned), ("auto.rebalance.throttled.rate", Not("the rebalancer draws the throttle of the running rebalance")),
+    ("auto.leader.rebalance.enable", BOOL),
+("auto.rebalance.enable", Planned),
+("auto.rebalance.throttled.rate", Not("the rebalancer draws the throttle of the running rebalance")),
     (
         "leader.imbalance.check.interval.seconds",
         OneOf(&["2", "7"]),
@@ -104,22 +107,38 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
          unclean.leader.election.enable",
         Not("it is only the default of a value that is drawn for each topic"),
     ),
-    (
-        "delete.topic.enable group.consumer.max.heartbeat.interval.ms
-         group.consumer.max.session.timeout.ms group.consumer.max.size
-         group.consumer.migration.policy group.consumer.min.heartbeat.interval.ms
-         group.consumer.min.session.timeout.ms producer.eviction.min.idle.ms
-         group.coordinator.rebalance.protocols group.max.session.timeout.ms group.max.size
-         group.min.session.timeout.ms inflated.batch.bytes.max log.message.timestamp.before.max.ms
-         max.connections max.connections.per.ip max.connections.per.ip.overrides message.max.bytes
-         mqtt.max.packet.bytes
-         mqtt.max.sessions mqtt.max.shared.member.bytes
-         mqtt.max.subscriptions mqtt.max.topic.bytes mqtt.receive.maximum offset.metadata.max.bytes
-         sasl.enabled.mechanisms sasl.server.max.receive.size socket.request.max.bytes
-         mqtt.max.retained.bytes
-         transaction.max.timeout.ms",
-        REJECTS,
-    ),
+    ("delete.topic.enable", Limit(&["false"])),
+    ("group.consumer.max.size group.max.size group.share.max.size", Limit(&["1", "2"])),
+    ("group.consumer.migration.policy", Limit(&["disabled", "upgrade", "downgrade"])),
+    ("group.coordinator.rebalance.protocols", Limit(&["classic"])),
+    ("group.max.session.timeout.ms transaction.max.timeout.ms", Limit(&["700", "2500"])),
+    ("group.min.session.timeout.ms", Limit(&["650"])),
+    ("group.share.max.share.sessions mqtt.max.sessions mqtt.max.subscriptions
+         mqtt.receive.maximum", Limit(&["1", "2", "3"])),
+    ("inflated.batch.bytes.max mqtt.max.packet.bytes socket.request.max.bytes", Limit(&["1024", "2000"])),
+    ("log.message.timestamp.before.max.ms", TIMESTAMP_MS),
+    ("max.connections max.connections.per.ip", Limit(&["4", "12"])),
+    ("max.connections.per.ip.overrides", Limit(&["10.0.0.100:6"])),
+    ("message.max.bytes", BATCH_BYTES),
+    ("mqtt.max.retained.bytes mqtt.max.shared.member.bytes", Limit(&["1024", "3000"])),
+    ("mqtt.max.topic.bytes", Limit(&["3", "5"])),
+    ("offset.metadata.max.bytes", Limit(&["0", "1"])),
+    ("sasl.server.max.receive.size", OneOf(&["1024"])),
+    ("producer.eviction.min.idle.ms sasl.enabled.mechanisms", Planned),
+    // The bounds of a group's own settings.
+    ("group.consumer.max.heartbeat.interval.ms group.share.max.heartbeat.interval.ms
+         group.share.max.assignment.interval.ms", OneOf(&["5000"])),
+    ("group.share.max.session.timeout.ms
+         group.share.max.record.lock.duration.ms", OneOf(&["45000"])),
+    ("group.consumer.min.heartbeat.interval.ms group.consumer.min.session.timeout.ms
+         group.share.min.heartbeat.interval.ms group.share.min.session.timeout.ms
+         group.share.min.assignment.interval.ms", OneOf(&["5"])),
+    ("group.consumer.max.session.timeout.ms", OneOf(&["60000", "90000"])),
+    ("group.share.max.delivery.count.limit", OneOf(&["25"])),
+    ("group.share.min.delivery.count.limit", OneOf(&["2"])),
+    ("group.share.max.partition.max.record.locks", OneOf(&["2000"])),
+    ("group.share.min.partition.max.record.locks", OneOf(&["100"])),
+    ("group.share.min.record.lock.duration.ms", OneOf(&["1000"])),
     (
         "advertised.listeners cluster.nodes cluster.secret.file data_dir insecure internal.listener
          listeners mqtt.listeners node.id",
@@ -190,16 +209,6 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
         "errors.deadletterqueue.auto.create.topics.enable errors.deadletterqueue.topic.name.prefix",
         Not("the dead-letter topic is created first, with the durability that its checker needs"),
     ),
-    (
-        "group.share.max.share.sessions group.share.max.size
-         group.share.max.assignment.interval.ms group.share.min.assignment.interval.ms
-         group.share.max.delivery.count.limit group.share.min.delivery.count.limit
-         group.share.max.heartbeat.interval.ms group.share.min.heartbeat.interval.ms
-         group.share.max.partition.max.record.locks group.share.min.partition.max.record.locks
-         group.share.max.record.lock.duration.ms group.share.min.record.lock.duration.ms
-         group.share.max.session.timeout.ms group.share.min.session.timeout.ms",
-        REJECTS,
-    ),
     ("initial.cluster.level", Planned),
     ("audit.topic.enable", Planned),
     ("audit.successful.logins.enable", Not("no checker reads the records of logins")),
@@ -256,13 +265,15 @@ pub const TOPIC_SETTINGS: &[SettingsRow] = &[
          errors.deadletterqueue.group.enable errors.deadletterqueue.topic.name",
         Planned,
     ),
+    ("max.message.bytes", BATCH_BYTES),
     (
-        "inflated.batch.bytes.max max.message.bytes message.timestamp.after.max.ms
-         message.timestamp.before.max.ms share.renew.acknowledge.enable",
-        REJECTS,
+        "message.timestamp.after.max.ms message.timestamp.before.max.ms",
+        TIMESTAMP_MS,
     ),
+    ("share.renew.acknowledge.enable", Planned),
     (
-        "consumer.heartbeat.interval.ms consumer.session.timeout.ms local.retention.bytes
+        "consumer.heartbeat.interval.ms consumer.session.timeout.ms inflated.batch.bytes.max
+         local.retention.bytes
          local.retention.ms share.assignment.interval.ms share.delivery.count.limit
          share.heartbeat.interval.ms share.partition.max.record.locks
          share.record.lock.duration.ms share.session.timeout.ms",

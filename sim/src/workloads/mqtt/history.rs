@@ -87,8 +87,21 @@ pub struct Message {
     pub is_acked: bool,
     /// Whether a later connection of the session sent the message again, which only QoS 2 does.
     pub is_resent: bool,
+    /// Whether a limit has rejected the last attempt to publish the message.
+    pub rejection: Rejection,
     /// The offset, and when the simulator first saw it below a high watermark.
     pub committed: Option<(i64, Duration)>,
+}
+
+/// What a publisher knows about a rejection of its message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rejection {
+    /// No limit has rejected it.
+    None,
+    /// The connection ended without a response while a limit was reached.
+    Possible,
+    /// A PUBACK or PUBREC has reported it.
+    Reported,
 }
 
 /// The properties that travel from a publisher to the subscribers.

@@ -87,6 +87,10 @@ pub(crate) fn broker_settings(plan: SecurePlan) -> Vec<(&'static str, String)> {
         settings.push(("mqtt.acl.mode", "mosquitto".to_owned()));
         settings.push(("mqtt.drop.denied.publishes", "true".to_owned()));
     }
+    settings.extend(
+        plan.plain_only
+            .then(|| ("sasl.enabled.mechanisms", "PLAIN".to_owned())),
+    );
     settings.extend(plan.retained_limit.then(retained_limit::setting));
     settings.extend(
         plan.greedy

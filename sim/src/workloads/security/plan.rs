@@ -41,6 +41,9 @@ pub struct SecurePlan {
     /// The brokers' `audit.topic.enable`.
     #[serde(rename = "audit", default)]
     pub audit_topic: bool,
+    /// Whether `sasl.enabled.mechanisms` has only PLAIN.
+    #[serde(default)]
+    pub plain_only: bool,
     /// What a greedy user exhausts.
     pub greedy: Option<Attack>,
 }
@@ -115,6 +118,7 @@ impl WorkloadPlan for SecurePlan {
             quota: chance(rng, 400),
             audit_topic: chance(rng, 400),
             greedy: chance(rng, 500).then(|| one_of(rng, attacks)),
+            plain_only: chance(rng, 100),
         })
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use kafka_protocol::ResponseError;
 
-use super::model::{Ack, Call, Conflict, LOCKS, Ownership, Rewind};
+use super::model::{Ack, AckType, Call, Conflict, LOCKS, Ownership, Rewind};
 use super::{fail, model_of, plan_of, succeeded};
 use crate::client::deposed;
 use crate::exec;
@@ -99,7 +99,16 @@ impl Response<'_> {
         let unowned = acks
             .iter()
             .rfind(|it| it.ownership == Ownership::Impossible);
-        if succeeded(run, partition.at(acks[0].offset), what, code, &LOCK_ERRORS) {
+        let has_succeeded = succeeded(run, partition.at(acks[0].offset), what, code, &LOCK_ERRORS);
+        if plan_of(run).rejects_renewals && acks.iter().any(|it| it.kind == AckType::Renew) {
+            if has_succeeded {
+                violation(
+                    "limits: a group can forbid renewals",
+                    acks[0].offset,
+                    "it has share.renew.acknowledge.enable=false",
+                );
+            }
+        } else if has_succeeded {
             for ack in acks {
                 model_of(run, partition).succeed(call, *ack);
             }

@@ -105,6 +105,8 @@ impl Operator {
                 .then_some(("errors.deadletterqueue.copy.record.enable", "true")),
             plan.has_dead_letter_topic
                 .then_some(("errors.deadletterqueue.topic.name", DEAD_LETTER_TOPIC)),
+            plan.rejects_renewals
+                .then_some(("share.renew.acknowledge.enable", "false")),
         ];
         let missing = |state: &MetadataState| {
             Vec::from_iter(

@@ -67,6 +67,9 @@ pub struct ShareGroupPlan {
     /// Whether failed records are copied to a dead-letter topic, which the operator disables at times.
     #[serde(rename = "dead_letters", default)]
     pub has_dead_letter_topic: bool,
+    /// The opposite of `share.renew.acknowledge.enable`.
+    #[serde(default)]
+    pub rejects_renewals: bool,
 }
 
 /// How a member behaves until the faults end. Afterwards it accepts all records.
@@ -155,6 +158,7 @@ impl WorkloadPlan for ShareGroupPlan {
             locks_max: one_of(rng, &[30, 200, 2_000]),
             reset_pause_max: chance(rng, 500).then(|| pick_ms(rng, 3_000, 8_000)),
             has_dead_letter_topic: false,
+            rejects_renewals: false,
         };
         if plan.brokers > 1 {
             for _ in 0..pick(rng, 0, 3) {
@@ -164,6 +168,12 @@ impl WorkloadPlan for ShareGroupPlan {
             }
         }
         group.has_dead_letter_topic = chance(rng, 500);
+        group.rejects_renewals = chance(rng, 100);
+        if chance(rng, 200) {
+            // Such a lock outlasts a failover.
+            let failover = 2 * plan.timeouts.session + pick_ms(rng, 1_000, 5_000);
+            group.lock_duration = Duration::from_millis(failover.as_millis().min(10_000) as u64);
+        }
         Some(group)
     }
 

@@ -190,6 +190,29 @@ impl WorkloadPlan for VanishingPlan {
     }
 }
 
+/// The setting for how long state must be idle before a broker may evict it.
+pub(super) const EVICTION_IDLE: &str = "producer.eviction.min.idle.ms";
+
+/// Lets the brokers evict idle producers within the run, in some plans whose other clients have none.
+/// Returns whether it did, and the caller then fills the memory.
+pub(crate) fn draw_eviction(plan: &mut Plan, rng: &mut SimRng) -> bool {
+    let vanishing = plan.get::<VanishingPlan>();
+    let Some(mut vanishing) = vanishing
+        .filter(|it| it.leaves.contains(&Expiring::ProducerId) && chance(rng, 400))
+        .cloned()
+    else {
+        return false;
+    };
+    // Each of these needs new entries, and must not be evicted while it is open.
+    vanishing.leaves.insert(Expiring::Transaction);
+    plan.workloads.insert(vanishing);
+    plan.settings
+        .insert(EVICTION_IDLE, pick(rng, 50, 400).to_string());
+    plan.settings
+        .insert("knob.eviction.kept.divisor", "1000000000".to_owned());
+    true
+}
+
 /// Removes the clients whose checks rely on state or connections that outlast any fault.
 fn remove_clients_with_lasting_state(plan: &mut Plan) {
     plan.workloads.take::<GroupsPlan>();

@@ -24,9 +24,10 @@ use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{
     HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, SyncGroupRequest,
 };
-use kafka_protocol::protocol::{Request, StrBytes};
+use kafka_protocol::protocol::StrBytes;
 
 use crate::client::route::{Coordinator, Router};
+use crate::client::wire::Request;
 use crate::client::{is_retriable, wire};
 use crate::cluster::OFFSETS_TOPIC;
 use crate::exec;

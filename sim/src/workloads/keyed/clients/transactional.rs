@@ -18,11 +18,13 @@ use kafka_protocol::messages::{
     GroupId, InitProducerIdRequest, ProducerId, TopicName, TransactionalId, TxnOffsetCommitRequest,
     TxnOffsetCommitResponse,
 };
-use kafka_protocol::protocol::{Request, StrBytes};
+use kafka_protocol::protocol::StrBytes;
 
 use super::{Interrupted, KeyedProducer, below};
 use crate::client::is_retriable;
+use crate::client::limits::LIMITED;
 use crate::client::route::Coordinator;
+use crate::client::wire::Request;
 use crate::exec;
 use crate::history::TopicPartition;
 use crate::workloads::keyed::history::{EpochGrant, ProducerEpoch, Transaction, TransactionState};
@@ -315,7 +317,7 @@ impl TransactionalProducer {
                     producer.client.route.on_coordinator_error(to.key(), code);
                     match ResponseError::try_from_code(code) {
                         None => return Ok(response),
-                        Some(ResponseError::ConcurrentTransactions) => {}
+                        Some(ResponseError::ConcurrentTransactions | LIMITED) => {}
                         _ if is_retriable(code) => self.is_ambiguous = true,
                         Some(error) => {
                             if !producer.client.is_fenced_by(error) {

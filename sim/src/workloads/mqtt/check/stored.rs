@@ -8,7 +8,7 @@ use highwater_protocol_mqtt::QoS;
 use crate::exemption::Exemption;
 use crate::history::{Failure, History, MAPPED_TOPIC, MQTT_TOPIC, TopicPartition};
 use crate::run::CheckInput;
-use crate::workloads::mqtt::history::{Message, MqttHistory, Origin};
+use crate::workloads::mqtt::history::{Message, MqttHistory, Origin, Rejection};
 
 const UNIQUE: &str = "no MQTT duplicates: a message is stored once";
 
@@ -44,6 +44,16 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
             let stream = (connection, ordered_topic(history, message));
             let property = match message.is_acked {
                 _ if message.partition != *partition => continue,
+                false
+                    if message.rejection == Rejection::Reported
+                        && !message.is_resent
+                        && stored.contains(&index) =>
+                {
+                    let property = "limits: a rejected message is not stored";
+                    return Err(Failure::safety(property, message.to_string())
+                        .about(message)
+                        .since(message.sent));
+                }
                 _ if stored.contains(&index) => {
                     // A resent message may have been stored by a later connection.
                     continued.extend((!message.is_resent).then_some(stream));
@@ -51,6 +61,7 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
                 }
                 true if may_be_missing(evidence, message, log.log_start) => continue,
                 true => "MQTT durability: an acknowledged message is never lost",
+                false if message.rejection != Rejection::None => continue,
                 false if history.is_exact(message) && continued.contains(&stream) => {
                     "MQTT ordering: the stored messages of a connection have no gaps"
                 }

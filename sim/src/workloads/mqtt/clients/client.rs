@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use highwater_protocol_mqtt::Version;
+use highwater_protocol_mqtt::{ReasonCode, Version};
 use highwater_sim_runtime::{SimRng, stream};
 use highwater_testbed::ClientError;
 use rand_chacha::rand_core::RngCore;
@@ -12,6 +12,7 @@ use rand_chacha::rand_core::RngCore;
 use super::connection::ClientConnection;
 use super::publisher::Publisher;
 use super::subscriber::Subscriber;
+use crate::client::limits::mqtt_demands;
 use crate::client::mqtt::MqttSocket;
 use crate::cluster::process::MQTT_PORT;
 use crate::exec;
@@ -190,6 +191,13 @@ impl Context<'_> {
         let history = history.mqtt_mut();
         let session = history.connections[self.connection].session;
         change(&mut history.sessions[session.expect("the connection was accepted")])
+    }
+
+    /// Whether a limit justifies that the broker has rejected something with `reason`.
+    pub fn accept_rejection(&self, reason: ReasonCode) -> bool {
+        let since = self.with_connection(|it| it.last_served());
+        self.run
+            .accept_rejection(since, &mqtt_demands(&self.socket, reason))
     }
 
     /// Draws a duration of at most `max`.

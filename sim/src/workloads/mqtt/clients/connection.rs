@@ -122,6 +122,7 @@ impl<'a> ClientConnection<'a> {
                 End::Client
             }
         };
+        self.state.publisher.on_end(&self.cx);
         self.cx.log(format!("ends: {end:?}"));
         let mark = match end {
             End::Disconnected => "workload.mqtt-disconnected",
@@ -312,8 +313,17 @@ impl<'a> ClientConnection<'a> {
                 history.may_be_moved(&history.connections[index])
             }
         };
+        let is_limited = match packet {
+            Packet::ConnAck(ack) => cx.accept_rejection(ack.reason),
+            Packet::Disconnect(why) => cx.accept_rejection(why.reason),
+            _ => false,
+        };
         let close = |reason| {
-            if is_drained(reason) || CLOSE_REASONS.contains(&reason) || is_after_loss(reason) {
+            if is_limited
+                || is_drained(reason)
+                || CLOSE_REASONS.contains(&reason)
+                || is_after_loss(reason)
+            {
                 Stop::Ended(End::Broker(Some(reason)))
             } else {
                 unexpected()

@@ -8,7 +8,7 @@ use rand_chacha::rand_core::RngCore;
 use crate::exec;
 use crate::history::{Header, SentRecord, TopicPartition};
 use crate::plan::one_of;
-use crate::workloads::mqtt::history::{Message, MessageProperties, MqttHistory, Origin};
+use crate::workloads::mqtt::history::{Message, MessageProperties, MqttHistory, Origin, Rejection};
 
 /// The MQTT topics of all messages.
 pub(crate) const TOPICS: [&str; 10] = [
@@ -57,6 +57,7 @@ impl Message {
             sent: exec::now(),
             is_acked: false,
             is_resent: false,
+            rejection: Rejection::None,
             committed: None,
         }
     }

@@ -13,11 +13,12 @@ use rand_chacha::rand_core::RngCore;
 use super::client::Context;
 use super::message::{TOPICS, any_qos};
 use super::protocol_violation;
+use crate::client::limits::mqtt_demands;
 use crate::exec;
 use crate::history::{Failure, TopicPartition};
 use crate::plan::one_of;
 use crate::run::Phase;
-use crate::workloads::mqtt::history::{Message, MessageProperties, Origin};
+use crate::workloads::mqtt::history::{Message, MessageProperties, Origin, Rejection};
 use crate::workloads::mqtt::plan::PublishPlan;
 
 /// A packet id that no PUBLISH has. Its PUBREL must not succeed.
@@ -101,6 +102,7 @@ impl Publisher {
                     origin: Origin::Publish(cx.connection),
                     sent: exec::now(),
                     is_acked: false,
+                    rejection: Rejection::None,
                     committed: None,
                     ..message.clone()
                 };
@@ -131,14 +133,17 @@ impl Publisher {
         self.sent.len()
     }
 
-    /// Whether the messages after the faults were sent, and all messages are acknowledged.
+    /// Whether the messages after the faults were sent, and all messages have their responses.
     pub fn is_drained(&self, cx: &Context<'_>) -> bool {
         let history = cx.run.history.borrow();
-        let is_acked = |message: &usize| history.mqtt().messages[*message].is_acked;
+        let is_answered = |index: &usize| {
+            let message = &history.mqtt().messages[*index];
+            message.is_acked || message.rejection == Rejection::Reported
+        };
         self.is_draining
             && self.unacked.is_empty()
             && self.released.is_empty()
-            && self.sent.iter().rev().all(is_acked)
+            && self.sent.iter().rev().all(is_answered)
     }
 
     /// Records that the first `count` messages are committed, whatever their QoS. A PINGRESP,
@@ -147,7 +152,21 @@ impl Publisher {
         let mut history = cx.run.history.borrow_mut();
         let history = history.mqtt_mut();
         for message in &self.sent[..count] {
-            history.messages[*message].is_acked = true;
+            let message = &mut history.messages[*message];
+            message.is_acked |= message.rejection != Rejection::Reported;
+        }
+    }
+
+    /// Records which messages a limit may have rejected in a response that did not arrive.
+    pub fn on_end(&self, cx: &Context<'_>) {
+        let reasons = [ReasonCode::QUOTA_EXCEEDED, ReasonCode::TOPIC_NAME_INVALID];
+        let demands = reasons.map(|it| mqtt_demands(&cx.socket, it)).concat();
+        let since = cx.with_connection(|it| it.last_served());
+        if cx.socket.version == Version::V5 && cx.run.is_limited(since, &demands) {
+            let mut history = cx.run.history.borrow_mut();
+            for (_, index) in &self.unacked {
+                history.mqtt_mut().messages[*index].rejection = Rejection::Possible;
+            }
         }
     }
 
@@ -259,7 +278,7 @@ impl Publisher {
         cx: &mut Context<'_>,
     ) -> Result<(), Failure> {
         let id = ack.packet_id;
-        if ack.reason.is_error() {
+        if ack.reason.is_error() && !cx.accept_rejection(ack.reason) {
             return Err(protocol_violation(format!("{kind} {id}, {}", ack.reason)));
         }
         let mut history = cx.run.history.borrow_mut();
@@ -274,7 +293,13 @@ impl Publisher {
                 format!("{kind} {id}, expected packet id {:?}", due.map(|due| due.0)),
             ));
         };
-        history.mqtt_mut().messages[index].is_acked = true;
+        let message = &mut history.mqtt_mut().messages[index];
+        if ack.reason.is_error() {
+            message.rejection = Rejection::Reported;
+            cx.log(format!("{kind} rejects {message}: {}", ack.reason));
+            return Ok(());
+        }
+        (message.is_acked, message.rejection) = (true, Rejection::None);
         cx.log(format!("{kind} for {}", history.mqtt().messages[index]));
         history.acked += 1;
         drop(history);

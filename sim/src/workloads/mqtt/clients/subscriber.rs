@@ -33,6 +33,8 @@ pub(super) const TOPIC_ALIAS_MAX: u16 = 4;
 /// Maximum time between two changes of a session's subscriptions.
 const CHANGE_INTERVAL_MAX: Duration = Duration::from_secs(5);
 
+const RETRY_BACKOFF: Duration = Duration::from_millis(300);
+
 /// The packet id of SUBSCRIBE and UNSUBSCRIBE, above those of the publisher.
 const PACKET_ID: u16 = 1_000;
 
@@ -50,6 +52,8 @@ pub(super) struct Subscriber {
     next_change: Duration,
     /// The indexes of the subscriptions in the pending SUBSCRIBE or UNSUBSCRIBE.
     pending: Vec<usize>,
+    /// When to repeat a SUBSCRIBE that a limit has rejected.
+    retry_at: Option<Duration>,
     /// The packet ids of the current connection's deliveries that the broker must count as in flight.
     in_flight: BTreeSet<u16>,
     /// The packet ids whose last acknowledgement is queued but not written.
@@ -60,6 +64,10 @@ pub(super) struct Subscriber {
 impl Subscriber {
     /// Changes the subscriptions if that is due. Returns whether it sent a request.
     pub fn poll(&mut self, plan: SubscribePlan, cx: &mut Context<'_>) -> bool {
+        if self.retry_at.take_if(|at| *at <= exec::now()).is_some() {
+            self.send_pending(cx);
+            return true;
+        }
         let count = cx.with_session(|session| session.subscriptions.len());
         let changes = !plan.to_all && cx.run.phase.get() == Phase::Faults;
         let is_due = count == 0 || changes && exec::now() >= self.next_change;
@@ -212,6 +220,16 @@ impl Subscriber {
     /// # Errors
     /// The packet does not grant the pending request.
     pub fn on_ack(&mut self, ack: SubAck<'_>, cx: &mut Context<'_>) -> Result<(), Failure> {
+        // Before MQTT 5, a SUBACK has one code for all failures.
+        let rejection = match cx.socket.version {
+            Version::V5 => ReasonCode::QUOTA_EXCEEDED,
+            _ => ReasonCode::UNSPECIFIED_ERROR,
+        };
+        if ack.reasons.contains(&rejection.0) && cx.accept_rejection(ReasonCode::QUOTA_EXCEEDED) {
+            cx.log("SUBACK rejects a filter at a limit".to_owned());
+            self.retry_at = Some(exec::now() + RETRY_BACKOFF);
+            return Ok(());
+        }
         let pending = std::mem::take(&mut self.pending);
         let mut expected = Vec::new();
         cx.with_session(|session| {

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use highwater_metadata::acl::Permission;
 use highwater_protocol_admin::GRACE_PERIOD_TAG;
-use highwater_protocol_kafka::message::protocol::Request;
 use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
@@ -26,7 +25,7 @@ use super::users::{ITERATIONS, PASSWORD_COUNT, PASSWORD_WITH_GRACE, User};
 use super::{any_broker, check_address};
 use crate::client::is_retriable;
 use crate::client::route::Router;
-use crate::client::wire::{newest_version, only, text};
+use crate::client::wire::{Request, newest_version, only, text};
 use crate::cluster::id_of;
 use crate::cluster::process::PORT;
 use crate::exec;

@@ -4,7 +4,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_protocol_kafka::message::protocol::Request;
 use highwater_sasl::Mechanism;
 use highwater_testbed::{ClientError, KafkaConnection};
 use kafka_protocol::messages::fetch_response::PartitionData;
@@ -17,7 +16,7 @@ use super::login::{BoundPassword, Login, Recording};
 use crate::client::producer::ProduceOptions;
 use crate::client::records::{ProducerSequence, decode, encode};
 use crate::client::route::connect;
-use crate::client::wire::{api_event, newest_version, only, text};
+use crate::client::wire::{Request, api_event, newest_version, only, text};
 use crate::cluster::process::{SASL_PORT, sasl_host};
 use crate::exec;
 use crate::history::{ReadRecord, SentRecord};

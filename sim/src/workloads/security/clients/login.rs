@@ -7,6 +7,7 @@ use rand_chacha::rand_core::RngCore;
 
 use super::users::{PASSWORD_COUNT, PASSWORD_WITH_GRACE, User};
 use crate::run::Phase;
+use crate::workloads::security::SecurePlan;
 use crate::workloads::security::check::Checker;
 use crate::workloads::security::model::{Entry, Window};
 
@@ -74,7 +75,12 @@ impl Login {
             Some(number) => number,
             None => rng.next_u64() % (PASSWORD_COUNT + 1),
         };
-        let (mechanism, scram, first) = if scram {
+        let has_scram = checker
+            .run
+            .plan
+            .get::<SecurePlan>()
+            .is_some_and(|it| !it.plain_only);
+        let (mechanism, scram, first) = if scram && has_scram {
             let mut nonce = [0; 24];
             rng.fill_bytes(&mut nonce);
             let (client, first) = ScramClient::start(user.hash(), user.name(), nonce);

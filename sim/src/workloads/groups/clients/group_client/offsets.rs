@@ -8,6 +8,7 @@ use kafka_protocol::ResponseError::{
 use kafka_protocol::messages::{ApiKey, OffsetCommitRequest, OffsetFetchRequest};
 
 use super::GroupClient;
+use crate::client::limits::LIMITED;
 use crate::client::offsets::{commit_request, fetched_offset, offset_fetch_request};
 use crate::client::{deposed, wire};
 use crate::exec;
@@ -68,6 +69,7 @@ impl GroupClient {
             Ok(()) => CommitOutcome::Acknowledged,
             Err(error) if self.is_rejection(error) => CommitOutcome::Rejected,
             Err(_) if is_unanswered => CommitOutcome::Unanswered,
+            Err(LIMITED) => CommitOutcome::Rejected,
             Err(_) => CommitOutcome::Failed,
         };
         self.end_commit(partition, id, outcome);

@@ -17,6 +17,7 @@ use crate::exec;
 use crate::history::{Failure, TopicPartition};
 use crate::plan::{one_of, pick, pick_ms, up_to};
 use crate::run::Phase;
+use crate::run::limits::MEMORY;
 use crate::workloads::mqtt;
 use crate::workloads::mqtt::check::bridge;
 use crate::workloads::mqtt::check::bridge::NO_LOOPS;
@@ -264,8 +265,16 @@ impl RemoteConnection {
         let index = *history.bridge.inbound[position]
             .last()
             .expect("it was sent");
-        history.messages[index].is_acked = true;
-        history.bridge.acked.push((index, exec::now()));
+        // A bridge acknowledges and drops a message that its own broker rejects.
+        let message = &mut history.messages[index];
+        let mut demands = vec![("mqtt.max.topic.bytes", message.topic.len() as u64)];
+        if message.retain {
+            demands.extend([("mqtt.max.retained.bytes", u64::MAX), (MEMORY, 0)]);
+        }
+        if !run.is_limited(message.sent, &demands) {
+            message.is_acked = true;
+            history.bridge.acked.push((index, exec::now()));
+        }
         self.log(format!("PUBACK for {}", history.messages[index]));
         run.marks.add("workload.bridge-inbound-acked");
         if self.is_draining && self.ending.is_none() && unacked.is_empty() {

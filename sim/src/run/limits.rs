@@ -1,0 +1,124 @@
+//! Which limits of the brokers were reached, and when. Any other rejection is a violation.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use highwater_types::MemoryClass;
+
+use super::Run;
+use crate::cluster::{Scope, SimBroker};
+use crate::exec;
+
+/// The name under which an item needs memory. Its amount does not count.
+pub(crate) const MEMORY: &str = "memory.limit";
+
+/// More than a request needs, and than state grows between two observations.
+const MEMORY_MARGIN: usize = 64 << 10;
+
+/// How long a broker acts on the free memory that another has reported.
+const MEMORY_REPORT_AGE: Duration = Duration::from_secs(5);
+
+/// A setting, and the value that it must have to admit an item. A switch that is off counts as 0.
+pub(crate) type Demand = (&'static str, u64);
+
+/// The limits of one run.
+#[derive(Default)]
+pub(crate) struct Limits {
+    /// When each value of a setting was last in force on any broker.
+    in_force: RefCell<BTreeMap<(&'static str, u64), Duration>>,
+    memory_reached_at: Cell<Option<Duration>>,
+    /// For each setting, the first rejection that no operator has handled, and the largest demand.
+    pub rejections: RefCell<BTreeMap<&'static str, (Duration, u64)>>,
+    /// How many requests to join each group were sent. No group has more members.
+    pub join_counts: RefCell<BTreeMap<String, u64>>,
+    /// Whether the brokers have been restarted without [`Setup::startup_limits`](crate::plan::Setup).
+    pub are_lifted: Cell<bool>,
+}
+
+impl Run {
+    /// Records the limits that are in force now.
+    pub(crate) fn observe_limits(&self) {
+        let (limits, setup, now) = (&self.limits, &self.setup, exec::now());
+        let mut in_force = limits.in_force.borrow_mut();
+        let mut record = |key, value: &str| in_force.insert((key, value.parse().unwrap_or(0)), now);
+        if !limits.are_lifted.get() {
+            for (key, value) in &setup.startup_limits {
+                record(*key, value);
+                // Some of them only close connections.
+                self.faults.note(Scope::Cluster);
+            }
+        }
+        for (_, broker) in self.cluster.brokers() {
+            let state = broker.metadata().state();
+            for key in &setup.dynamic_limits {
+                let of_topics = state.topics().filter_map(|it| it.configs.get(*key));
+                let default = state.cluster_configs().get(*key).map(|it| it.shown());
+                for value in of_topics.map(String::as_str).chain(default) {
+                    record(*key, value);
+                }
+            }
+            if setup.fills_memory && is_memory_reached(&broker, self.plan.brokers) {
+                limits.memory_reached_at.set(Some(now));
+                self.faults.note(Scope::Cluster);
+            }
+        }
+    }
+
+    /// Whether a limit may have rejected an item with these `demands` at some time from `since` on.
+    pub(crate) fn is_limited(&self, since: Duration, demands: &[Demand]) -> bool {
+        self.reached_limit(since, demands).is_some()
+    }
+
+    /// Like [`Run::is_limited`], for an item that was rejected. The operator learns of it, and timing
+    /// checks treat it as a fault.
+    pub(crate) fn accept_rejection(&self, since: Duration, demands: &[Demand]) -> bool {
+        let Some((key, demand)) = self.reached_limit(since, demands) else {
+            return false;
+        };
+        let mut rejections = self.limits.rejections.borrow_mut();
+        let (_, largest) = rejections.entry(key).or_insert((exec::now(), demand));
+        *largest = demand.max(*largest);
+        self.faults.note(Scope::Cluster);
+        self.marks.add(match key {
+            MEMORY => "workload.rejected-for-memory",
+            _ => "workload.rejected-at-limit",
+        });
+        true
+    }
+
+    fn reached_limit(&self, since: Duration, demands: &[Demand]) -> Option<Demand> {
+        self.observe_limits();
+        let in_force = self.limits.in_force.borrow();
+        demands.iter().copied().find(|(key, demand)| {
+            if *key == MEMORY {
+                let reached_at = self.limits.memory_reached_at.get();
+                return reached_at.is_some_and(|at| since <= at + MEMORY_REPORT_AGE);
+            }
+            let is_minimum = key.contains(".min.");
+            let mut values = in_force.range((*key, 0)..=(*key, u64::MAX));
+            values.any(|((_, value), at)| {
+                *at >= since
+                    && if is_minimum {
+                        demand < value
+                    } else {
+                        demand > value
+                    }
+            })
+        })
+    }
+}
+
+/// Whether `broker` may reject something for lack of memory.
+fn is_memory_reached(broker: &SimBroker, broker_count: u8) -> bool {
+    let account = broker.limit_monitor().memory();
+    let used = account.class_used(MemoryClass::State) + account.class_used(MemoryClass::Buffers);
+    used + MEMORY_MARGIN >= state_bytes_min(broker, broker_count)
+}
+
+/// What state and buffers take before `broker` rejects anything: half of `memory.limit`, or three eighths
+/// in a cluster (`docs/operators/limits.md`).
+pub(crate) fn state_bytes_min(broker: &SimBroker, broker_count: u8) -> usize {
+    let eighths = if broker_count > 1 { 3 } else { 4 };
+    broker.limit_monitor().memory().budget().limit / 8 * eighths
+}
