@@ -205,6 +205,12 @@ async fn inject(run: &Run, node: &Node, fault: &Fault) -> Option<&'static str> {
             has_effect = others.any(|other| node.net().is_connected(node.number(), other));
             node.net().reset_connections();
         }
+        Fault::SlowLookups { takes, lasts } => {
+            node.net().set_lookup_time(*takes);
+            node.net().reset_connections();
+            wait(run, node, *lasts, Duration::MAX).await;
+            node.net().set_lookup_time(Duration::ZERO);
+        }
         Fault::AtMark(_) => unreachable!("a fault at a mark is armed instead"),
         Fault::Wipe { .. }
         | Fault::CorruptFile { .. }

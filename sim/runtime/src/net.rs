@@ -72,6 +72,8 @@ struct FabricState {
     next_bind: u64,
     /// See [`SimNet::unanswered_connects`].
     unanswered_connects: BTreeMap<(u8, u8), u64>,
+    /// See [`SimNet::set_lookup_time`].
+    lookup_times: BTreeMap<u8, Duration>,
 }
 
 /// An open connection: the connecting machine, the accepting machine, and a pipe for each
@@ -221,6 +223,7 @@ impl SimNet {
             next_port: 40_000,
             next_bind: 0,
             unanswered_connects: BTreeMap::new(),
+            lookup_times: BTreeMap::new(),
         };
         Self {
             fabric: Fabric {
@@ -400,7 +403,8 @@ impl SimNet {
 
     async fn open(&self, addr: &str, limit: Duration) -> Result<(Reader, Writer), NetError> {
         let key = self.resolve(addr)?;
-        let delay = self.fabric.delay(self.machine, key.0);
+        let lookup = self.fabric.lock().lookup_times.get(&self.machine).copied();
+        let delay = lookup.unwrap_or_default() + self.fabric.delay(self.machine, key.0);
         if delay >= limit {
             self.fabric.sleep(limit).await;
             return Err(NetError::TimedOut);

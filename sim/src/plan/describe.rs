@@ -172,6 +172,13 @@ impl fmt::Display for Fault {
             Self::Pause { lasts } => lasting("process paused", lasts),
             Self::Suspend { lasts } => lasting("machine suspended", lasts),
             Self::ClockStep { by_ms } => format!("wall clock set to {:+} s", *by_ms as f64 / 1e3),
+            Self::SlowLookups { takes, lasts } => lasting(
+                &format!(
+                    "connections reset, and lookups take {} ms",
+                    takes.as_millis()
+                ),
+                lasts,
+            ),
             Self::SmallVolume { bytes } => format!("volume of {bytes} bytes"),
             Self::Unmount { lasts } => lasting("restarted without its volume", lasts),
             Self::Wipe { down } => down_for("disk replaced with an empty one", down),

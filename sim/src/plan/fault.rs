@@ -108,6 +108,15 @@ pub enum Fault {
         #[serde(with = "Via::<TearKeys>")]
         tear: Tear,
     },
+    /// The connections of the broker are reset, and its name server is slow.
+    SlowLookups {
+        /// The time of each lookup.
+        #[serde(default = "ms::<1_500>")]
+        takes: Duration,
+        /// The duration of the fault.
+        #[serde(rename = "for", default = "ms::<2_000>")]
+        lasts: Duration,
+    },
     /// All connections of the broker are reset.
     Reset,
     /// The next `count` fsyncs fail with ENOSPC, because an append does not reserve its space.
@@ -304,6 +313,7 @@ impl Fault {
             Self::Slow { .. } => "slow-sync",
             Self::Full { .. } => "full-disk",
             Self::FullPower { .. } => "full-disk-power-loss",
+            Self::SlowLookups { .. } => "slow-lookups",
             Self::Reset => "reset",
             Self::NoSpaceOnSync { .. } => "disk-full-sync",
             Self::FailDirSyncs { .. } => "failed-dir-sync",

@@ -38,7 +38,12 @@ const fn rare(
     }
 }
 
-const RARE: [Rare; 9] = [
+const RARE: [Rare; 10] = [
+    // The brokers give up a connection attempt after 0.3 to 3 s.
+    rare("rare.lookup", 60, false, |_, rng| Fault::SlowLookups {
+        takes: pick_ms(rng, 200, 5_000),
+        lasts: pick_ms(rng, 1_000, 8_000),
+    }),
     rare("rare.suspend", 80, true, suspend),
     rare("rare.wall-clock", 60, false, step_clock),
     rare("rare.full-sync", 60, true, |_, rng| Fault::NoSpaceOnSync {

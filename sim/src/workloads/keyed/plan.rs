@@ -240,7 +240,7 @@ impl WriterPlan {
     }
 
     fn draw(number: u64, has_transactions: bool, rng: &mut SimRng) -> Self {
-        let transactions = TransactionPlan {
+        let mut transactions = TransactionPlan {
             id: if chance(rng, 300) { 0 } else { number as usize },
             version: [
                 None,
@@ -253,6 +253,11 @@ impl WriterPlan {
             crash_permille: [0, 30, 100][pick(rng, 0, 2) as usize],
             commits_offsets: chance(rng, 500),
         };
+        if chance(rng, 150) {
+            // Such a transaction outlasts a failover, an outage or `cluster recover`.
+            transactions.open_max = pick_ms(rng, 2_000, 8_000);
+            transactions.timeout = transactions.open_max + pick_ms(rng, 2_000, 8_000);
+        }
         let is_transactional = has_transactions && (number == 0 || chance(rng, 650));
         Self {
             transactions: is_transactional.then_some(transactions),
