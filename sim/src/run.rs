@@ -8,6 +8,7 @@ mod losses;
 pub(crate) mod qos2_traps;
 mod retention;
 pub(crate) mod store;
+mod topics;
 mod workload;
 
 use std::cell::{Cell, RefCell};

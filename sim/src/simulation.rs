@@ -347,7 +347,8 @@ async fn phases(run: &Rc<Run>) -> Result<Judged, Failure> {
         None => {
             let judged = heal_and_check(run).await?;
             watch::stored::check(run)?;
-            // Last, because it may wait, which must not change what the other checks see.
+            // Last, because they may wait, which must not change what the other checks see.
+            watch::asked::await_state(run).await?;
             converge::await_health(run).await?;
             Ok(judged)
         }

@@ -3,6 +3,7 @@
 //! Each invariant has its own file, draws no random numbers and does not modify the brokers. A
 //! violation ends the run shortly afterwards.
 
+pub(crate) mod asked;
 mod canon;
 mod commits;
 pub(crate) mod converge;

@@ -14,9 +14,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::route::Router;
 use super::wire;
 use crate::exec;
-use crate::history::{Failure, topic_name};
-use crate::mutant::Mutant;
-use crate::plan::Durability;
+use crate::history::Failure;
 use crate::run::Run;
 
 pub(crate) const TOPIC_ALREADY_EXISTS: i16 = 36;
@@ -28,62 +26,7 @@ pub(crate) const TOPIC_ALREADY_EXISTS: i16 = 36;
 pub(crate) async fn create_planned_topics(run: &Rc<Run>) -> Result<(), Failure> {
     let began = exec::now();
     let mut route = Router::new(run, "admin");
-    let mut topics = Vec::new();
-    for (number, plan) in run.plan.all_topics() {
-        let durability = match plan.durability {
-            Durability::Fsync if run.plan.mutant == Some(Mutant::AckBeforeSync) => "replicated",
-            Durability::Fsync => "fsync",
-            Durability::Replicated => "replicated",
-        };
-        let retention = |limit: Option<u64>| limit.map_or(-1, |limit| limit as i64).to_string();
-        let mut configs = vec![
-            ("segment.bytes", plan.segment_bytes.to_string()),
-            ("durability", durability.to_owned()),
-            ("retention.ms", retention(plan.retention_ms)),
-            ("retention.bytes", retention(plan.retention_bytes)),
-            ("min.insync.replicas", plan.min_in_sync.to_string()),
-            ("unclean.leader.election.enable", plan.unclean.to_string()),
-        ];
-        if run.plan.uses_default_retention(plan) && plan.compaction.is_none() {
-            configs.retain(|(key, _)| *key != "retention.ms");
-        }
-        let is_outvoted = run.plan.has_small_volume()
-            && run.plan.stays_replicated(plan)
-            && plan.retention_bytes.is_none();
-        if number == crate::history::MQTT_TOPIC
-            && (run.plan.retention_budget().is_some() || is_outvoted)
-        {
-            configs.retain(|(key, _)| *key != "retention.bytes");
-        }
-        if let Some(compaction) = plan.compaction {
-            let policy = if plan.may_advance_log_start() {
-                "compact,delete"
-            } else {
-                "compact"
-            };
-            let ms = |time: Duration| time.as_millis().to_string();
-            let ratio = compaction.dirty_percent as f64 / 100.0;
-            configs.extend([
-                ("cleanup.policy", policy.to_owned()),
-                ("delete.retention.ms", ms(compaction.delete_retention)),
-                ("min.compaction.lag.ms", ms(compaction.lag_min)),
-                ("min.cleanable.dirty.ratio", ratio.to_string()),
-            ]);
-        } else {
-            configs.extend(run.plan.tiering_setting());
-        }
-        topics.push((number, (plan.partitions, plan.replicas.into()), configs));
-    }
-    let topics = topics
-        .into_iter()
-        .map(|(number, shape, configs)| (topic_name(number), shape, configs));
-    let own = run
-        .setup
-        .topics
-        .iter()
-        .cloned()
-        .map(|it| (it.name, (it.partitions, run.replication()), it.settings));
-    for (name, shape, configs) in topics.chain(own) {
+    for (name, shape, configs) in run.planned_topics() {
         loop {
             let reported = create(&mut route, &name, shape, &configs).await;
             match reported {

@@ -282,6 +282,8 @@ pub(super) const ENGINE_BUGS: &[(&str, Detector, &str)] = &[
         "A heartbeat's response is sent before the member's record is durable."),
     ("restart-keeps-watermark", scenario!("retention/follower-log-fully-expired"),
         "KAFKA-9491: the high watermark stays behind after a full truncation."),
+    ("restore-keeps-one-replica", scenario!("remote/clients-continue-after-restore"),
+        "A restored topic does not get its other replicas back."),
     ("restore-keeps-producer-ids", scenario!("remote/backup-of-sessions"),
         "A restored MQTT session keeps its producer id, so new messages are taken for duplicates."),
     ("retained-expires-early", scenario!("mqtt/retained-across-failovers"),

@@ -29,10 +29,9 @@ const LIMIT_SHOWN_FOR: Duration = Duration::from_secs(60);
 
 /// The reasons that need not end with the faults: some corruption cannot be repaired, and the
 /// others follow from the workload.
-const LASTING_REASONS: [&str; 5] = [
+const LASTING_REASONS: [&str; 4] = [
     "bridge_down",
     "corrupt_replicas",
-    "low_replication_factor",
     "mqtt_backlog_at_risk",
     "mqtt_topic_missing",
 ];
@@ -82,6 +81,13 @@ pub async fn await_health(run: &Run) -> Result<(), Failure> {
                     "backup_overdue" | "clocks_differ" => run.plan.steps_clocks(),
                     "retention_settings_differ" => run.plan.wrong_settings > 0,
                     "limit_reached" => may_show_limits,
+                    "low_replication_factor" => {
+                        run.setup.changes_replication
+                            || run
+                                .plan
+                                .all_topics()
+                                .any(|(_, it)| i16::from(it.replicas) < run.replication())
+                    }
                     "mqtt_unmappable_records" => run.setup.has_unmappable_records,
                     "state_above_limit" => run.setup.fills_state,
                     code => LASTING_REASONS.contains(&code),

@@ -73,6 +73,7 @@ impl WorkloadPlan for OperatorsPlan {
 
     fn configure(&self, _: &Plan, setup: &mut Setup) {
         setup.decommissions = self.0.has(DECOMMISSIONER);
+        setup.changes_replication = self.0.has(REASSIGN) || self.0.has(ALTER_MIN_ISR);
     }
 }
 

@@ -212,6 +212,7 @@ fn new_metadata(
         state.apply(record).expect("no record needs an omitted one");
     }
     state.initialize_replication_targets(|key| old.intended_replication(key));
+    highwater_types::plant!("restore-keeps-one-replica" => state.initialize_replication_targets(|_| 1));
     state
 }
 
