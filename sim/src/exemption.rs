@@ -18,6 +18,8 @@ pub enum Exemption {
     UncleanElection,
     /// A record is missing or has moved, because it is newer than the backup that was restored.
     AfterBackup,
+    /// A record is missing or has moved, because no survivor of `cluster recover` was in the ISR.
+    StaleSurvivors,
     /// The metadata records a possible loss because a broker could not verify its log.
     UnverifiableLog,
     /// An ISR member lacks records after a failed fsync, and has not left the ISR yet.
@@ -143,6 +145,7 @@ impl Exemption {
             Self::AcksOneLost => "acks-1-lost",
             Self::PageCacheLost => "page-cache-lost",
             Self::AfterBackup => "after-backup",
+            Self::StaleSurvivors => "stale-survivors",
             Self::UncleanElection => "unclean-election",
             Self::UnverifiableLog => "unverifiable-log",
             Self::FailedFsyncInIsr => "failed-fsync-in-isr",

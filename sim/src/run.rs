@@ -87,6 +87,11 @@ pub struct Run {
     pub(crate) limits: Limits,
     /// Decides when partitions may lose acknowledged records.
     pub(crate) losses: RefCell<LossTracker>,
+    /// The offsets from which partitions outside the plan may have lost records, until the checkers of
+    /// the brokers' state take note.
+    pub(crate) unplanned_cuts: RefCell<Vec<(TopicIdPartition, u64)>>,
+    /// How often a restore or a recovery may have lost the state of coordinators.
+    pub(crate) coordinator_losses: Cell<u32>,
     /// Decides which records may be deleted.
     pub(crate) retention: RefCell<Retention>,
     /// The tiers and backups in the object store.
@@ -125,6 +130,8 @@ impl Run {
             faults: FaultActivity::default(),
             limits: Limits::default(),
             losses: RefCell::default(),
+            unplanned_cuts: RefCell::default(),
+            coordinator_losses: Cell::new(0),
             retention: RefCell::default(),
             remote: RefCell::default(),
             workloads,

@@ -153,6 +153,7 @@ impl Checkers {
     /// Discards what is known about the offsets that may have been lost since the last round. They are
     /// checked again when their partition has recovered.
     fn forget_lost(&mut self, run: &Run, truth: &MetadataState) {
+        let mut lost = run.unplanned_cuts.take();
         for partition in run.plan.partitions() {
             let cuts = run.history.borrow().losses.of(partition);
             let before = self
@@ -164,14 +165,17 @@ impl Checkers {
                 && let Some(topic) = truth.topic(&partition.topic_name())
             {
                 let key = TopicIdPartition::new(topic.id, partition.partition as u32);
-                run.exemptions.excuses(
-                    Exemption::ReplicasNotCompared,
-                    offset < self.commits.end(key),
-                );
-                self.commits.truncate_to(key, offset);
-                self.epochs.forget(key);
-                self.leaders.allow_decrease(key);
+                lost.push((key, offset));
             }
+        }
+        for (key, offset) in lost {
+            run.exemptions.excuses(
+                Exemption::ReplicasNotCompared,
+                offset < self.commits.end(key),
+            );
+            self.commits.truncate_to(key, offset);
+            self.epochs.forget(key);
+            self.leaders.allow_decrease(key);
         }
     }
 }

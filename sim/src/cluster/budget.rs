@@ -107,7 +107,7 @@ impl SimCluster {
     }
 
     /// Whether `node` has lost data that is not repaired yet.
-    pub(super) fn has_bad_disk(&self, node: u8) -> bool {
+    pub(crate) fn has_bad_disk(&self, node: u8) -> bool {
         let budget = self.budget.borrow();
         (budget.bad.iter()).any(|((_, other), copy)| *other == node && copy.has_lost_data)
     }

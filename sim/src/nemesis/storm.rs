@@ -188,7 +188,11 @@ impl ClusterNemesis {
                 stagger,
                 tear,
             } => self.outage(step, *down, *stagger, *tear).await,
-            Action::Recover { group, crashes } => self.recover(step, group, *crashes).await,
+            Action::Recover {
+                group,
+                crashes,
+                stale,
+            } => self.recover(step, group, *crashes, *stale).await,
             Action::Restore { .. } => self.restore(step, machine()).await,
             Action::SecondCluster { from, lasts } => self.second_cluster(step, *from, *lasts).await,
             Action::ColdStart { disk, ahead, .. } => {

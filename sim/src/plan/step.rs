@@ -216,6 +216,10 @@ pub enum Action {
         /// How often a crash may interrupt the command on each of them.
         #[serde(default)]
         crashes: u32,
+        /// Whether the checkers allow the loss of what `group` lacks. Otherwise only unclean topics may lose
+        /// records.
+        #[serde(default)]
+        stale: bool,
     },
     /// All disks are lost. An operator restores the newest backup on one machine, and starts the others empty.
     Restore {

@@ -72,6 +72,7 @@ impl Run {
             .remove(&id)
             .expect("it is listed");
         self.cluster.on_restore();
+        self.coordinator_losses.update(|it| it + 1);
         for partition in self.plan.partitions() {
             let end = backup.copy_of(partition).map_or(0, |it| it.offsets().end);
             // The backup must have everything that was committed before it began.
@@ -81,29 +82,30 @@ impl Run {
             let kept = end.max(promised.map_or(0, |it| it.wire()));
             let has_cuts = self.history.borrow().losses.count(partition) > 0;
             let fsynced_end = if has_cuts { end } else { kept };
-            let seen = self
-                .cluster
-                .nodes()
-                .iter()
-                .map(|it| (it.number(), it.data_losses()))
-                .collect();
-            self.losses.borrow_mut().0.insert(
-                partition,
-                Tracked {
-                    fsynced_end,
-                    seen,
-                    ..Tracked::default()
-                },
-            );
             for workload in &self.workloads {
                 workload.on_recovery(self, partition, end, backup.before.at);
             }
-            let mut history = self.history.borrow_mut();
-            history
-                .losses
-                .open(partition, Exemption::AfterBackup, fsynced_end, exec::now());
-            history.declared_unclean.insert(partition, 0);
+            self.cut(partition, Exemption::AfterBackup, fsynced_end);
+            self.history
+                .borrow_mut()
+                .declared_unclean
+                .insert(partition, 0);
         }
+    }
+
+    /// Allows the loss of the records of `partition` from `offset` on, before a new cluster starts.
+    pub fn cut(&self, partition: TopicPartition, cause: Exemption, offset: i64) {
+        let nodes = self.cluster.nodes().iter();
+        let tracked = Tracked {
+            fsynced_end: offset,
+            seen: nodes.map(|it| (it.number(), it.data_losses())).collect(),
+            ..Tracked::default()
+        };
+        self.losses.borrow_mut().0.insert(partition, tracked);
+        self.history
+            .borrow()
+            .losses
+            .open(partition, cause, offset, exec::now());
     }
 
     /// Whether a cut covers `offset` of `partition`, as written or read by a request `sent` at that time.

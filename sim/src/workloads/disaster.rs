@@ -8,7 +8,7 @@ use std::time::Duration;
 use highwater_sim_runtime::{SimRng, chance};
 
 use crate::keys::{Fields, Table};
-use crate::plan::{Action, Plan, Profile, Target, WorkloadPlan, pick, pick_ms};
+use crate::plan::{Action, Direction, Peers, Plan, Profile, Target, WorkloadPlan, pick, pick_ms};
 use crate::run::{Run, Workload};
 use crate::workloads::groups::GroupsPlan;
 use crate::workloads::log::LogPlan;
@@ -29,6 +29,7 @@ impl WorkloadPlan for Disaster {
             return None;
         }
         let has_backups = plan.remote.is_some_and(|it| it.backup_pause_max.is_some());
+        let at = pick_ms(rng, 3_000, plan.safety.as_millis() as u64);
         let action = if has_backups && chance(rng, 600) {
             keep_restorable_clients(plan);
             Action::Restore {
@@ -38,11 +39,28 @@ impl WorkloadPlan for Disaster {
             Action::Recover {
                 group: Vec::new(),
                 crashes: pick(rng, 0, 2) as u32,
+                stale: false,
+            }
+        } else if chance(rng, 150) {
+            keep_restorable_clients(plan);
+            let target = Target::Node(pick(rng, 1, plan.brokers.into()) as u8);
+            let lasts = pick_ms(rng, 200, 3_000);
+            let isolation = Action::Isolate {
+                target,
+                from: Peers::Others,
+                direction: Direction::Both,
+                lasts,
+            };
+            plan.add_step(at.saturating_sub(lasts), isolation);
+            Action::Recover {
+                group: vec![target],
+                crashes: pick(rng, 0, 2) as u32,
+                stale: true,
             }
         } else {
             return None;
         };
-        plan.add_step(pick_ms(rng, 3_000, plan.safety.as_millis() as u64), action);
+        plan.add_step(at, action);
         plan.safety += Duration::from_secs(8);
         Some(Self)
     }

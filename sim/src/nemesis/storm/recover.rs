@@ -1,22 +1,24 @@
 //! The loss of the quorum: an operator recovers the cluster from survivors on separate machines.
 //!
-//! This fault allows no loss of records by itself. With an in-sync survivor, all checkers apply.
+//! A partition loses nothing if a survivor is in its ISR. With `stale`, the others may lose the records
+//! that no survivor knows to be committed (`docs/operators/disaster-recovery.md`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_broker::RECOVERY_PENDING_FILE;
-use highwater_metadata::{MetadataState, read_state_prefix};
+use highwater_metadata::{MetadataState, PartitionState, read_state_prefix};
 use highwater_recovery::{Inventory, Plan, RecoveryError, Survivor, plan_recovery, recover};
 use highwater_runtime::{Lock, Runtime};
 use highwater_sim_runtime::Tear;
 use highwater_types::{Offset, TopicIdPartition};
 
 use super::ClusterNemesis;
-use crate::cluster::{Node, Status};
+use crate::cluster::{Node, OFFSETS_TOPIC, Status, id_of};
 use crate::exec;
 use crate::exec::Machine;
+use crate::exemption::Exemption;
 use crate::history::Failure;
 use crate::nemesis::{lose_power, restart};
 use crate::plan::release::TOOL_LEVELS;
@@ -34,7 +36,7 @@ const LIMIT: Duration = Duration::from_secs(15);
 const CRASH_OPERATIONS_MAX: u64 = 30;
 
 impl ClusterNemesis {
-    pub(super) async fn recover(&self, step: &Step, group: &[Target], crashes: u32) {
+    pub(super) async fn recover(&self, step: &Step, group: &[Target], crashes: u32, stale: bool) {
         let world = &self.run.cluster;
         let recover = async {
             if group.is_empty() {
@@ -51,12 +53,12 @@ impl ClusterNemesis {
                 .nodes()
                 .iter()
                 .partition(|it| group.contains(&it.number()));
-            if survivors.is_empty() {
+            if survivors.is_empty() || stale && !survivors.iter().all(|it| self.can_survive(it)) {
                 return;
             }
             self.inject(step, &format!("brokers {group:?}"));
             let recovered = async {
-                self.recover_directories(&survivors, crashes).await?;
+                self.recover_directories(&survivors, crashes, stale).await?;
                 self.restart_all(&survivors, &lost).await
             };
             if let Err(failure) = recovered.await {
@@ -64,11 +66,19 @@ impl ClusterNemesis {
             }
         };
         self.is_reserved.set(true);
-        if group.is_empty() {
+        if group.is_empty() || stale {
             self.await_other_faults().await;
         }
         self.with_all(recover).await;
         self.is_reserved.set(false);
+    }
+
+    /// Whether `node` has an intact disk, and knows the topics that the clients use.
+    fn can_survive(&self, node: &Node) -> bool {
+        let topics = self.run.planned_topics();
+        let state = node.broker().map(|it| it.metadata().state());
+        state.is_some_and(|state| topics.iter().all(|it| state.topic(&it.0).is_some()))
+            && !self.run.cluster.has_bad_disk(node.number())
     }
 
     /// Waits until no other fault is active. The operator would otherwise have to repeat the command.
@@ -77,12 +87,26 @@ impl ClusterNemesis {
         crate::nemesis::end_pending_faults(&self.run);
     }
 
-    async fn recover_directories(&self, survivors: &[&Node], crashes: u32) -> Result<(), Failure> {
+    async fn recover_directories(
+        &self,
+        survivors: &[&Node],
+        crashes: u32,
+        stale: bool,
+    ) -> Result<(), Failure> {
         let (run, world) = (&self.run, &self.run.cluster);
         let (old, committed) = (
             world.latest_metadata().unwrap_or_default(),
             committed_on(survivors),
         );
+        let is_in_sync = |state: &PartitionState| {
+            let mut ids = survivors.iter().map(|it| id_of(it.number()));
+            ids.any(|id| state.in_sync.contains(&id) && state.is_verified(id))
+        };
+        let may_lose = |key| stale && !old.partition_by_id(key).is_some_and(is_in_sync);
+        let offsets = old.topic(OFFSETS_TOPIC).map(|it| &it.partitions[..]);
+        let has_all_offsets = !stale || offsets.unwrap_or_default().iter().all(is_in_sync);
+        run.coordinator_losses
+            .update(|it| it + u32::from(!has_all_offsets));
         for node in world.nodes() {
             lose_power(run, node, Tear::default());
         }
@@ -107,11 +131,17 @@ impl ClusterNemesis {
             check_plan(&plan, &old, &committed)?;
             for (key, election) in &plan.elections {
                 let topic = plan.metadata.topic_by_id(key.topic);
-                if let Some(partition) =
-                    topic.and_then(|it| run.plan.partition(&it.name, key.partition))
-                {
+                let planned = topic.and_then(|it| run.plan.partition(&it.name, key.partition));
+                let kept = committed.get(key).copied().unwrap_or(Offset::ZERO);
+                match planned {
+                    _ if !may_lose(*key) => {}
+                    Some(partition) => run.cut(partition, Exemption::StaleSurvivors, kept.wire()),
+                    None => run.unplanned_cuts.borrow_mut().push((*key, kept.0)),
+                }
+                if let Some(partition) = planned {
+                    let complete_until = exec::now() * u32::from(has_all_offsets);
                     for workload in &run.workloads {
-                        workload.on_recovery(run, partition, election.end().wire(), exec::now());
+                        workload.on_recovery(run, partition, election.end().wire(), complete_until);
                     }
                 }
             }

@@ -195,7 +195,7 @@ impl Process<'_> {
         if let Some(other) = group
             .generations
             .borrow_mut()
-            .insert((run.cluster.restores(), generation), id.to_owned())
+            .insert((run.coordinator_losses.get(), generation), id.to_owned())
             && other != id
         {
             let property = "group assignment: each generation has exactly one assignment";
