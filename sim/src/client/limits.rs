@@ -30,7 +30,7 @@ const JUSTIFIED: &str = "limits: a broker rejects an item only at a limit that i
 const BATCH_HEADER_BYTES: usize = 61;
 
 /// The sizes of a request that limits apply to. With several items, they are the extremes.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Item {
     batch_bytes: u64,
     inflated_bytes: u64,
@@ -38,8 +38,8 @@ pub(super) struct Item {
     timestamps: Option<(i64, i64)>,
     metadata_bytes: u64,
     timeout_ms: u64,
-    /// An upper bound of the group's members, if this request joins it.
-    member_count: u64,
+    /// The group that this request joins.
+    joined: Option<String>,
 }
 
 impl Item {
@@ -48,12 +48,6 @@ impl Item {
         if run.setup.dynamic_limits.is_empty() && run.setup.startup_limits.is_empty() {
             return item;
         }
-        let join = |group: &str| {
-            let mut counts = run.limits.join_counts.borrow_mut();
-            let count = counts.entry(group.to_owned()).or_default();
-            *count += 1;
-            *count
-        };
         let len = |text: Option<&str>| text.map_or(0, str::len) as u64;
         if let Some(it) = request.downcast_ref::<kafka::ProduceRequest>() {
             let parts = it.topic_data.iter().flat_map(|it| &it.partition_data);
@@ -73,20 +67,19 @@ impl Item {
         } else if let Some(it) = request.downcast_ref::<kafka::InitProducerIdRequest>() {
             item.timeout_ms = it.transaction_timeout_ms as u64;
         } else if let Some(it) = request.downcast_ref::<kafka::JoinGroupRequest>() {
-            (item.timeout_ms, item.member_count) =
-                (it.session_timeout_ms as u64, join(&it.group_id));
+            item.timeout_ms = it.session_timeout_ms as u64;
+            item.joined = Some(it.group_id.to_string());
         } else if let Some(it) = request.downcast_ref::<kafka::ConsumerGroupHeartbeatRequest>() {
-            item.member_count = if it.member_epoch == 0 {
-                join(&it.group_id)
-            } else {
-                0
-            };
+            item.joined = (it.member_epoch == 0).then(|| it.group_id.to_string());
         } else if let Some(it) = request.downcast_ref::<kafka::ShareGroupHeartbeatRequest>() {
-            item.member_count = if it.member_epoch == 0 {
-                join(&it.group_id)
-            } else {
-                0
-            };
+            item.joined = (it.member_epoch == 0).then(|| it.group_id.to_string());
+        }
+        if let Some(group) = item.joined.clone() {
+            *run.limits
+                .join_counts
+                .borrow_mut()
+                .entry(group)
+                .or_default() += 1;
         }
         item
     }
@@ -106,10 +99,15 @@ impl Item {
     }
 
     /// The limits for which `error` stands, if the request was `sent` at that time.
-    fn demands(self, run: &Run, sent: Duration, error: ResponseError) -> Vec<Demand> {
+    fn demands(&self, run: &Run, sent: Duration, error: ResponseError) -> Vec<Demand> {
         use ResponseError as E;
         let each =
             |keys: &[&'static str], demand| Vec::from_iter(keys.iter().map(|key| (*key, demand)));
+        // A request that was sent later may have joined first.
+        let member_count = self
+            .joined
+            .as_ref()
+            .map_or(0, |group| run.limits.join_counts.borrow()[group]);
         match error {
             E::MessageTooLarge => vec![
                 ("message.max.bytes", self.batch_bytes),
@@ -144,7 +142,7 @@ impl Item {
                     "group.share.max.size",
                     MEMORY,
                 ],
-                self.member_count,
+                member_count,
             ),
             E::ShareSessionLimitReached => {
                 each(&["group.share.max.share.sessions", MEMORY], u64::MAX)
@@ -155,7 +153,7 @@ impl Item {
             // The group is not converted to the member's protocol.
             E::InconsistentGroupProtocol | E::GroupIdNotFound => each(
                 &["group.consumer.migration.policy", "group.consumer.max.size"],
-                self.member_count,
+                member_count,
             ),
             _ => Vec::new(),
         }

@@ -13,6 +13,12 @@ use crate::exec;
 /// The name under which an item needs memory. Its amount does not count.
 pub(crate) const MEMORY: &str = "memory.limit";
 
+/// The name under which a broker may evict idle entries. It starts to before memory is full.
+pub(crate) const EVICTION: Demand = ("eviction", 1);
+
+/// How long a broker may still apply a setting after it was last observed.
+const SETTING_DELAY: Duration = Duration::from_millis(50);
+
 /// More than a request needs, and than state grows between two observations.
 const MEMORY_MARGIN: usize = 64 << 10;
 
@@ -58,7 +64,17 @@ impl Run {
                     record(*key, value);
                 }
             }
-            if setup.fills_memory && is_memory_reached(&broker, self.plan.brokers) {
+            if !setup.fills_memory {
+                continue;
+            }
+            let account = broker.limit_monitor().memory();
+            let used =
+                account.class_used(MemoryClass::State) + account.class_used(MemoryClass::Buffers);
+            let limit = state_bytes_min(&broker, self.plan.brokers);
+            if used + MEMORY_MARGIN + limit / 32 >= limit {
+                record(EVICTION.0, "0");
+            }
+            if used + MEMORY_MARGIN >= limit {
                 limits.memory_reached_at.set(Some(now));
                 self.faults.note(Scope::Cluster);
             }
@@ -98,7 +114,7 @@ impl Run {
             let is_minimum = key.contains(".min.");
             let mut values = in_force.range((*key, 0)..=(*key, u64::MAX));
             values.any(|((_, value), at)| {
-                *at >= since
+                *at + SETTING_DELAY >= since
                     && if is_minimum {
                         demand < value
                     } else {
@@ -107,13 +123,6 @@ impl Run {
             })
         })
     }
-}
-
-/// Whether `broker` may reject something for lack of memory.
-fn is_memory_reached(broker: &SimBroker, broker_count: u8) -> bool {
-    let account = broker.limit_monitor().memory();
-    let used = account.class_used(MemoryClass::State) + account.class_used(MemoryClass::Buffers);
-    used + MEMORY_MARGIN >= state_bytes_min(broker, broker_count)
 }
 
 /// What state and buffers take before `broker` rejects anything: half of `memory.limit`, or three eighths

@@ -25,7 +25,7 @@ use crate::cluster::process::setting;
 use crate::exec;
 use crate::history::Failure;
 use crate::plan::Plan;
-use crate::run::limits::MEMORY;
+use crate::run::limits::EVICTION;
 use crate::run::{Phase, Run, Workload};
 use crate::workloads::security::SecurePlan;
 
@@ -187,7 +187,7 @@ impl ExpiryCheck<'_> {
                 Ok(false) => {
                     observer.route.log(format!("expired after {age:.3?}"));
                     run.marks.add(self.kind.event());
-                    if age + TOLERANCE < lifetime && run.is_limited(self.began, &[(MEMORY, 0)]) {
+                    if age + TOLERANCE < lifetime && run.is_limited(self.began, &[EVICTION]) {
                         run.marks.add("workload.evicted");
                     }
                     break;
@@ -227,7 +227,7 @@ impl ExpiryCheck<'_> {
                 (lifetime, Duration::ZERO)
             }
             Expiring::ProducerId | Expiring::TransactionalId
-                if self.run.is_limited(self.began, &[(MEMORY, 0)]) =>
+                if self.run.is_limited(self.began, &[EVICTION]) =>
             {
                 let idle = Duration::from_millis(setting(&self.run.plan, plan::EVICTION_IDLE));
                 (lifetime.saturating_sub(idle), Duration::ZERO)
