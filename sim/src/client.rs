@@ -15,6 +15,7 @@ pub(crate) mod probe;
 pub(crate) mod producer;
 pub(crate) mod records;
 pub(crate) mod request;
+pub(crate) mod retry;
 pub(crate) mod route;
 pub(crate) mod wire;
 

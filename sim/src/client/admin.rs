@@ -11,9 +11,9 @@ use kafka_protocol::messages::incremental_alter_configs_request::{
 use kafka_protocol::messages::{CreateTopicsRequest, IncrementalAlterConfigsRequest};
 use kafka_protocol::protocol::StrBytes;
 
+use super::retry::retry_requests;
 use super::route::Router;
 use super::wire;
-use crate::exec;
 use crate::history::Failure;
 use crate::run::Run;
 
@@ -24,25 +24,17 @@ pub(crate) const TOPIC_ALREADY_EXISTS: i16 = 36;
 /// # Errors
 /// A liveness failure if they are not created within 30 seconds.
 pub(crate) async fn create_planned_topics(run: &Rc<Run>) -> Result<(), Failure> {
-    let began = exec::now();
     let mut route = Router::new(run, "admin");
     for (name, shape, configs) in run.planned_topics() {
-        loop {
-            let reported = create(&mut route, &name, shape, &configs).await;
-            match reported {
-                Ok(0 | TOPIC_ALREADY_EXISTS) => break,
-                Ok(code) => run.log("admin", format!("cannot create {name}: {code}")),
-                Err(ref error) => run.log_error("admin", error),
+        let attempt = async || match create(&mut route, &name, shape, &configs).await? {
+            0 | TOPIC_ALREADY_EXISTS => Ok(()),
+            code => {
+                route.log(format!("cannot create {name}: {code}"));
+                Err(ClientError::NoLeader)
             }
-            if exec::now() - began > Duration::from_secs(30) {
-                let what = format!("{name}, last response {reported:?}");
-                return Err(Failure::liveness(
-                    "availability: CreateTopics succeeds in the absence of faults",
-                    what,
-                ));
-            }
-            exec::sleep(Duration::from_millis(100)).await;
-        }
+        };
+        let property = "availability: CreateTopics succeeds in the absence of faults";
+        retry_requests(run, Duration::from_secs(30), property, "admin", attempt).await?;
     }
     Ok(())
 }

@@ -7,13 +7,13 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use highwater_testbed::ClientError;
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::TransactionalId;
 use kafka_protocol::messages::fetch_response::PartitionData;
-use kafka_protocol::messages::{FetchRequest, TransactionalId};
 use kafka_protocol::records::Compression;
 
 use super::producer::{ProduceOptions, new_id, result_of};
-use super::records::{ProducerSequence, encode_batch};
+use super::records::{ProducerSequence, decode, encode_batch};
+use super::request::fetch_topic;
 use super::route::{Coordinator, Router};
 use super::wire;
 use crate::client::wire::Request;
@@ -110,8 +110,10 @@ impl DirectClient {
         partition: (&str, i32),
         offset: i64,
     ) -> Result<PartitionData, ClientError> {
-        let mut request = fetch_request(partition, offset);
-        request.topics[0].partitions[0].current_leader_epoch = self.leader(partition)?.1 as i32;
+        let mut request = fetch_topic(partition.0, offset, 1 << 16, 0);
+        let part = &mut request.topics[0].partitions[0];
+        part.partition = partition.1;
+        part.current_leader_epoch = self.leader(partition)?.1 as i32;
         let response = self.call_leader(partition, 11, &request).await?;
         self.succeeded(response.error_code)?;
         wire::only(
@@ -119,6 +121,29 @@ impl DirectClient {
             response.responses.iter().flat_map(|it| &it.partitions),
         )
         .cloned()
+    }
+
+    /// Reads from `offset` to the high watermark, and advances `offset`.
+    pub async fn read(
+        &mut self,
+        partition: (&str, i32),
+        offset: &mut i64,
+    ) -> Result<Vec<ReadRecord>, ClientError> {
+        let (mut records, mut next) = (Vec::new(), *offset);
+        loop {
+            let part = self.fetch(partition, next).await?;
+            self.succeeded(part.error_code)?;
+            let fetched =
+                decode(part.records.unwrap_or_default()).map_err(ClientError::Malformed)?;
+            if next < part.high_watermark {
+                next = fetched.last().ok_or(ClientError::TimedOut)?.offset + 1;
+            }
+            records.extend(fetched);
+            if next >= part.high_watermark {
+                *offset = next;
+                return Ok(records);
+            }
+        }
     }
 
     /// Turns an error `code` into an error after which the caller retries.
@@ -129,18 +154,6 @@ impl DirectClient {
         self.route.log(format!("request rejected, error {code}"));
         Err(ClientError::NoLeader)
     }
-}
-
-/// A Fetch request without a session.
-pub(crate) fn fetch_request((topic, index): (&str, i32), offset: i64) -> FetchRequest {
-    let part = FetchPartition::default()
-        .with_partition(index)
-        .with_fetch_offset(offset)
-        .with_partition_max_bytes(1 << 16);
-    let topic = FetchTopic::default()
-        .with_topic(wire::topic(topic))
-        .with_partitions(vec![part]);
-    FetchRequest::default().with_topics(vec![topic])
 }
 
 pub(crate) fn record(key: &str, value: Option<&str>, timestamp: i64) -> ReadRecord {

@@ -9,8 +9,8 @@ use kafka_protocol::messages::{MetadataRequest, TopicName};
 use super::offsets::log_start;
 use super::records::decode;
 use super::request::{FetchPosition, fetch_request, fetched_partition};
+use super::retry::retry_requests;
 use super::route::Router;
-use crate::exec;
 use crate::history::{Failure, TopicPartition};
 use crate::run::{FinalLog, FinalState, Run};
 
@@ -37,25 +37,15 @@ pub(crate) async fn retry(
     run: &Rc<Run>,
     mut read: impl AsyncFnMut(&mut Router) -> Result<(), ClientError>,
 ) -> Result<(), Failure> {
-    let began = exec::now();
     let mut route = Router::new(run, "reader");
-    loop {
-        let result = if run.cluster.is_metadata_propagated() {
-            read(&mut route).await
-        } else {
-            Err(ClientError::TimedOut)
-        };
-        let Err(error) = result else { return Ok(()) };
-        run.log_error("reader", &error);
-        if exec::now() - began > LIMIT {
-            let what = format!("after {LIMIT:?} without faults: {error}");
-            return Err(Failure::liveness(
-                "availability: all data is readable after the faults end",
-                what,
-            ));
+    let property = "availability: all data is readable after the faults end";
+    retry_requests(run, LIMIT, property, "reader", async || {
+        if !run.cluster.is_metadata_propagated() {
+            return Err(ClientError::TimedOut);
         }
-        exec::sleep(Duration::from_millis(200)).await;
-    }
+        read(&mut route).await
+    })
+    .await
 }
 
 async fn attempt(

@@ -9,6 +9,7 @@ use highwater_protocol_mqtt::{
 };
 use highwater_testbed::{ClientError, MqttConnection};
 
+use crate::cluster::process::MQTT_PORT;
 use crate::exec;
 use crate::run::Run;
 
@@ -21,7 +22,7 @@ pub(crate) struct MqttSocket {
     /// The limit for a write, and for [`MqttSocket::receive`].
     pub timeout: Duration,
     /// Whether [`MqttSocket::receive`] sends a PINGREQ to a silent broker, and waits once more.
-    pub pings_when_idle: bool,
+    pings_when_idle: bool,
     /// The longest PUBLISH or CONNECT and the longest topic name that were sent, and the number of publishes.
     pub packet_bytes_max: u64,
     pub topic_bytes_max: u64,
@@ -71,6 +72,23 @@ impl MqttSocket {
             publish_count: 0,
             connection: MqttConnection::connect(&run.connector, &address, version, limit).await?,
         })
+    }
+
+    /// Opens an MQTT 3.1.1 connection with a clean session, and queues a SUBSCRIBE at QoS 0.
+    pub async fn open_subscriber(
+        run: &Run,
+        node: u8,
+        client_id: &str,
+        filter: &str,
+    ) -> Result<Self, ClientError> {
+        let mut socket = Self::open(run, node, MQTT_PORT, Version::V311).await?;
+        socket.pings_when_idle = true;
+        socket.connect(ConnectRequest {
+            client_id,
+            ..ConnectRequest::default()
+        });
+        socket.subscribe(1, filter, QoS::AtMostOnce);
+        Ok(socket)
     }
 
     /// Queues `packet`.

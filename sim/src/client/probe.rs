@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use super::retry::retry;
 use super::{Acks, Producer};
 use crate::exec;
 use crate::history::Failure;
@@ -24,21 +25,19 @@ pub(crate) async fn run(run: &Rc<Run>) -> Result<(), Failure> {
     let mut producer = Producer::new(run, "probe", PRODUCER);
     let mut number = 0;
     for partition in run.plain_partitions() {
-        loop {
+        let write = async || {
             let value = format!("probe {number} of {partition}");
             let reported = producer.write(partition, None, Acks::All, value).await;
             number += 1;
             if reported == Ok(0) {
-                break;
+                return Ok(());
             }
             run.log("probe", format!("{partition}: {reported:?}"));
-            if exec::now() >= until {
-                let what = format!("{partition}: {reported:?} after {LIMIT:?}");
-                let property = "availability: every partition accepts writes after the faults end";
-                return Err(Failure::liveness(property, what).about(partition));
-            }
-            exec::sleep(Duration::from_millis(50)).await;
-        }
+            let what = format!("{partition}: {reported:?} after {LIMIT:?}");
+            let property = "availability: every partition accepts writes after the faults end";
+            Err(Failure::liveness(property, what).about(partition))
+        };
+        retry(run, until.saturating_sub(exec::now()), write).await?;
     }
     Ok(())
 }

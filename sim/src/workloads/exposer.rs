@@ -6,14 +6,14 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use highwater_protocol_mqtt::{Packet, QoS, Version};
+use highwater_protocol_mqtt::Packet;
 use highwater_sim_runtime::SimRng;
 use highwater_testbed::ClientError;
 
 use crate::client::configurer::Configurer;
 use crate::client::direct::{DirectClient, record};
-use crate::client::mqtt::{ConnectRequest, MqttSocket};
-use crate::cluster::process::MQTT_PORT;
+use crate::client::mqtt::MqttSocket;
+use crate::client::retry::retry_requests;
 use crate::exec;
 use crate::history::{EPOCH_MS, Failure};
 use crate::keys::{Fields, Table};
@@ -32,23 +32,31 @@ const ROUNDS_MAX: i32 = 60;
 /// Record keys, and what each adds to the topic name.
 const KEYS: [(&str, &str); 2] = [("a/b", "/a/b"), ("a/#", "")];
 
+const PROPERTY: &str = "exposed topics: a record keeps the rules that applied when it was written";
+
 async fn run(run: Rc<Run>) {
+    if let Err(failure) = write_and_replay(Rc::clone(&run)).await {
+        run.fail(failure);
+    }
+}
+
+async fn write_and_replay(run: Rc<Run>) -> Result<(), Failure> {
     let mut admin = Configurer::new(Rc::clone(&run), NAME);
     let mut client = DirectClient::new(&run, NAME);
-    let mut producer = retry(&run, async || client.init_idempotence().await).await;
+    let mut producer = retry(&run, async || client.init_idempotence().await).await?;
     let mut expected = Vec::new();
     for round in (0..ROUNDS_MAX).take_while(|_| run.phase.get() == Phase::Faults) {
         let prefix = (round % 3 != 0).then(|| format!("$exposed/{round}"));
         let rules = Vec::from_iter(prefix.iter().map(|it| format!("{it} <- {TOPIC}"))).concat();
         while is_active(&run, &rules) != Some(true) {
-            retry(&run, async || admin.set_rules(rules.clone()).await).await;
+            retry(&run, async || admin.set_rules(rules.clone()).await).await?;
             exec::sleep(PAUSE).await;
         }
         let batch = KEYS.map(|(key, _)| record(key, Some(&round.to_string()), EPOCH_MS));
         retry(&run, async || {
             client.produce((TOPIC, 0), &batch, producer, None).await
         })
-        .await;
+        .await?;
         producer.sequence += batch.len() as i32;
         if let Some(prefix) = prefix {
             expected.extend(KEYS.map(|(_, levels)| format!("{prefix}/{TOPIC}{levels} {round}")));
@@ -57,23 +65,19 @@ async fn run(run: Rc<Run>) {
     while run.phase.get() == Phase::Faults {
         exec::sleep(PAUSE).await;
     }
-    let received = retry(&run, async || replay(&run).await).await;
+    let received = retry(&run, async || replay(&run).await).await?;
     if received != expected {
-        run.fail(Failure::safety(
-            "exposed topics: a record keeps the rules that applied when it was written",
-            format!("a replay delivered {received:?}, expected {expected:?}"),
-        ));
+        let what = format!("a replay delivered {received:?}, expected {expected:?}");
+        return Err(Failure::safety(PROPERTY, what));
     }
+    Ok(())
 }
 
-async fn retry<T>(run: &Run, mut attempt: impl AsyncFnMut() -> Result<T, ClientError>) -> T {
-    loop {
-        match attempt().await {
-            Ok(value) => return value,
-            Err(error) => run.log_error(NAME, &error),
-        }
-        exec::sleep(PAUSE).await;
-    }
+async fn retry<T>(
+    run: &Run,
+    attempt: impl AsyncFnMut() -> Result<T, ClientError>,
+) -> Result<T, Failure> {
+    retry_requests(run, Duration::MAX, PROPERTY, NAME, attempt).await
 }
 
 /// Whether `rules` apply to the next record; `None` while no broker is up.
@@ -85,9 +89,7 @@ fn is_active(run: &Run, rules: &str) -> Option<bool> {
 
 /// The topic name and the payload of each message, until the broker has been silent for 5 s.
 async fn replay(run: &Run) -> Result<Vec<String>, ClientError> {
-    let mut socket = MqttSocket::open(run, 1, MQTT_PORT, Version::V311).await?;
-    socket.connect(ConnectRequest::default());
-    socket.subscribe(1, "$replay/earliest/$exposed/#", QoS::AtMostOnce);
+    let mut socket = MqttSocket::open_subscriber(run, 1, "", "$replay/earliest/$exposed/#").await?;
     let mut received = Vec::new();
     while let Some(frame) = socket
         .receive_until(exec::now() + Duration::from_secs(5))

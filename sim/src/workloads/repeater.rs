@@ -18,7 +18,7 @@ use kafka_protocol::messages::ApiKey;
 use rand_chacha::rand_core::RngCore;
 
 use crate::client::direct::{DirectClient, partition_count, record};
-use crate::client::records::{ProducerSequence, decode};
+use crate::client::records::ProducerSequence;
 use crate::exec;
 use crate::history::{EPOCH_MS, Failure};
 use crate::keys::{Fields, Table};
@@ -130,17 +130,14 @@ async fn count_stored(client: &mut DirectClient) -> Result<BTreeMap<String, usiz
                 .produce((topic, index), &last, ProducerSequence::NONE, None)
                 .await?;
             let mut next = 0;
-            while next < end {
-                let part = client.fetch((topic, index), next).await?;
-                client.succeeded(part.error_code)?;
-                let records =
-                    decode(part.records.unwrap_or_default()).map_err(ClientError::Malformed)?;
-                next = records.last().ok_or(ClientError::TimedOut)?.offset + 1;
-                for value in records.iter().filter_map(|record| record.value.as_ref()) {
-                    *stored
-                        .entry(String::from_utf8_lossy(value).into_owned())
-                        .or_default() += 1;
-                }
+            let records = client.read((topic, index), &mut next).await?;
+            if next < end {
+                return Err(ClientError::TimedOut);
+            }
+            for value in records.iter().filter_map(|record| record.value.as_ref()) {
+                *stored
+                    .entry(String::from_utf8_lossy(value).into_owned())
+                    .or_default() += 1;
             }
         }
     }

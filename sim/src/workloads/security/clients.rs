@@ -26,7 +26,6 @@ use highwater_testbed::ClientError;
 use rand_chacha::rand_core::RngCore;
 
 use self::admin::Admin;
-use self::connection::{VERSION_WITH_NAMES, take_records};
 use self::greedy::GreedyUser;
 use self::kafka_tenant::KafkaTenant;
 use self::metered::MeteredClient;
@@ -37,7 +36,8 @@ use super::check::Checker;
 use super::model::{QUOTA_KEYS, View};
 use super::plan::Attack;
 use crate::client::admin::create;
-use crate::client::request::{fetch_topic, fetched_partition};
+use crate::client::direct::DirectClient;
+use crate::client::retry::retry_requests;
 use crate::client::route::Router;
 use crate::exec;
 use crate::history::Failure;
@@ -233,26 +233,12 @@ async fn retry(
     what: &str,
     mut attempt: impl AsyncFnMut() -> Result<bool, ClientError>,
 ) -> Result<(), Failure> {
-    loop {
-        let result = attempt().await;
-        if let Err(error) = &result {
-            run.log_error("run", error);
-        }
-        if let Some(violation) = run.first_violation() {
-            return Err(violation);
-        }
-        if result == Ok(true) {
-            return Ok(());
-        }
-        if exec::now() >= until {
-            let property = "security progress: allowed operations succeed in the absence of faults";
-            return Err(Failure::liveness(
-                property,
-                format!("{what} fails for {LIMIT:?}"),
-            ));
-        }
-        exec::sleep(BACKOFF).await;
-    }
+    let property = "security progress: allowed operations succeed in the absence of faults";
+    let limit = until.saturating_sub(exec::now());
+    retry_requests(run, limit, property, what, async || {
+        attempt().await?.then_some(()).ok_or(ClientError::TimedOut)
+    })
+    .await
 }
 
 /// Checks each broker's users, ACLs and quotas whenever it has applied metadata or restarted.
@@ -273,16 +259,9 @@ async fn watch_metadata(checker: Rc<Checker>) {
 async fn audit(checker: Rc<Checker>, topic: &'static str) {
     const NAME: &str = "auditor";
     let run = &checker.run;
-    let (mut route, mut offset) = (Router::new(run, NAME), 0);
+    let (mut client, mut offset) = (DirectClient::new(run, NAME), 0);
     while run.phase.get() != Phase::Done {
-        let leader = leader_of(run, topic).unwrap_or(1);
-        let request = fetch_topic(topic, offset, 1 << 16, 0);
-        let response = route.call(leader, VERSION_WITH_NAMES, &request).await;
-        let records = response.and_then(|response| match fetched_partition(&response) {
-            Some(partition) => take_records(partition, &mut offset),
-            None => Ok(Vec::new()),
-        });
-        match records {
+        match client.read((topic, 0), &mut offset).await {
             Ok(records) => records.into_iter().for_each(|record| {
                 if let Some(index) = checker.check_stored(NAME, &record.value.unwrap_or_default()) {
                     checker.check_publisher(index, &record.headers);

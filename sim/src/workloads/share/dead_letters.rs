@@ -3,12 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use highwater_testbed::ClientError;
-
 use super::plan::{DEAD_LETTER_PARTITIONS, DEAD_LETTER_TOPIC, SHARE_GROUP};
 use crate::client::admin::alter;
 use crate::client::direct::DirectClient;
-use crate::client::records::decode;
 use crate::history::{Failure, ReadRecord, TopicPartition};
 use crate::run::Run;
 
@@ -45,7 +42,8 @@ pub(super) async fn read(
     client: &mut DirectClient,
     source: TopicPartition,
 ) -> Result<BTreeSet<i64>, Failure> {
-    let letters = fetch_all(client, source.partition % DEAD_LETTER_PARTITIONS).await;
+    let partition = (DEAD_LETTER_TOPIC, source.partition % DEAD_LETTER_PARTITIONS);
+    let letters = client.read(partition, &mut 0).await;
     let letters = letters
         .map_err(|error| Failure::liveness(READABLE, format!("{DEAD_LETTER_TOPIC}: {error}")))?;
     let mut offsets = BTreeSet::new();
@@ -59,19 +57,6 @@ pub(super) async fn read(
         }
     }
     Ok(offsets)
-}
-
-async fn fetch_all(client: &mut DirectClient, index: i32) -> Result<Vec<ReadRecord>, ClientError> {
-    let mut letters = Vec::<ReadRecord>::new();
-    loop {
-        let next = letters.last().map_or(0, |it| it.offset + 1);
-        let part = client.fetch((DEAD_LETTER_TOPIC, index), next).await?;
-        client.succeeded(part.error_code)?;
-        if next >= part.high_watermark {
-            return Ok(letters);
-        }
-        letters.extend(decode(part.records.unwrap_or_default()).map_err(ClientError::Malformed)?);
-    }
 }
 
 fn header<T: std::str::FromStr>(letter: &ReadRecord, name: &str) -> Option<T> {

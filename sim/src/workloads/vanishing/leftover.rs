@@ -15,8 +15,9 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 
 use super::plan::Expiring;
-use crate::client::direct::{DirectClient, fetch_request};
+use crate::client::direct::DirectClient;
 use crate::client::records::{ProducerSequence, decode};
+use crate::client::request::fetch_topic;
 use crate::client::wire::only;
 use crate::cluster::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use crate::history::ReadRecord;
@@ -129,7 +130,7 @@ pub(super) async fn open_fetch_session(
     client: &mut DirectClient,
     node: u8,
 ) -> Result<i32, ClientError> {
-    let request = fetch_request((Expiring::FetchSession.topic(), 0), 0).with_session_epoch(0);
+    let request = fetch_topic(Expiring::FetchSession.topic(), 0, 1 << 16, 0).with_session_epoch(0);
     Ok(client.route.call(node, 11, &request).await?.session_id)
 }
 

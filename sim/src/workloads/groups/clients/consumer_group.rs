@@ -24,6 +24,7 @@ use kafka_protocol::messages::consumer_group_describe_response::DescribedGroup;
 
 use self::member::Member;
 use self::subscription::{PLAIN_TOPICS, SUBSCRIPTIONS, Subscription};
+use crate::client::retry::retry;
 use crate::client::route::Router;
 use crate::client::wire;
 use crate::client::wire::{newest_version, only};
@@ -116,17 +117,14 @@ async fn finish(group: Rc<Group>) {
         exec::sleep(Duration::from_millis(200)).await;
     }
     let mut route = Router::new(run, group.name);
-    let deadline = exec::now() + CONVERGENCE_LIMIT;
-    while let Err(difference) = group.check_converged(&mut route).await {
-        if exec::now() > deadline {
-            let property = "group convergence: after the faults, every partition has an owner";
-            run.fail(
-                Failure::liveness(property, difference).about(Actor::Group(group.name.to_owned())),
-            );
-            break;
-        }
-        exec::sleep(Duration::from_millis(100)).await;
-    }
+    let converged = retry(run, CONVERGENCE_LIMIT, async || {
+        let property = "group convergence: after the faults, every partition has an owner";
+        let result = group.check_converged(&mut route).await;
+        result.map_err(|difference| {
+            Failure::liveness(property, difference).about(Actor::Group(group.name.to_owned()))
+        })
+    });
+    converged.await.unwrap_or_else(|failure| run.fail(failure));
     group.is_done.set(true);
 }
 

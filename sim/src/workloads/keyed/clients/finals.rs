@@ -10,9 +10,10 @@ use highwater_timeline::Subject;
 use highwater_types::TopicIdPartition;
 use kafka_protocol::ResponseError;
 
-use super::{RETRY_BACKOFF, fetch, plan_of};
+use super::{fetch, plan_of};
 use crate::client::deposed;
 use crate::client::offsets::stable_offset;
+use crate::client::retry::retry_requests;
 use crate::client::route::Router;
 use crate::cluster::KeyIndex;
 use crate::exec;
@@ -56,15 +57,10 @@ pub(crate) async fn finish(run: &Rc<Run>) -> Result<KeyedFinals, Failure> {
     await_settled(run).await?;
     let behind = || subscribers::check_caught_up(run).err();
     exec::wait(LIMIT, behind).await.map_or(Ok(()), Err)?;
-    let (mut route, until) = (Router::new(run, "last-reader"), exec::now() + LIMIT);
-    while let Err(error) = read(run, &mut route, &mut finals).await {
-        run.log_error("last-reader", &error);
-        if exec::now() > until {
-            let property = "availability: every replica serves read_committed after the faults end";
-            return Err(Failure::liveness(property, error.to_string()));
-        }
-        exec::sleep(RETRY_BACKOFF).await;
-    }
+    let mut route = Router::new(run, "last-reader");
+    let property = "availability: every replica serves read_committed after the faults end";
+    let attempt = async || read(run, &mut route, &mut finals).await;
+    retry_requests(run, LIMIT, property, "last-reader", attempt).await?;
     Ok(finals)
 }
 

@@ -3,14 +3,13 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use highwater_protocol_mqtt::{Packet, Publish, QoS, Version};
+use highwater_protocol_mqtt::{Packet, Publish};
 use highwater_sim_runtime::stream;
 use highwater_testbed::ClientError;
 use highwater_timeline::Subject;
 
 use super::below;
-use crate::client::mqtt::{ConnectRequest, MqttSocket};
-use crate::cluster::process::MQTT_PORT;
+use crate::client::mqtt::MqttSocket;
 use crate::exec;
 use crate::history::{Failure, MQTT_TOPIC};
 use crate::plan::up_to;
@@ -44,14 +43,8 @@ async fn subscribe(
     node: u64,
     subscription: &mut Option<usize>,
 ) -> Result<(), ClientError> {
-    let mut socket = MqttSocket::open(run, node as u8, MQTT_PORT, Version::V311).await?;
+    let mut socket = MqttSocket::open_subscriber(run, node as u8, name, "#").await?;
     socket.timeout = PING_INTERVAL;
-    socket.pings_when_idle = true;
-    socket.connect(ConnectRequest {
-        client_id: name,
-        ..ConnectRequest::default()
-    });
-    socket.subscribe(1, "#", QoS::AtMostOnce);
     while run.phase.get() != Phase::Done {
         match socket.receive().await?.decode()? {
             Packet::SubAck(ack) if ack.reasons != [0] => return Err(ClientError::Closed),

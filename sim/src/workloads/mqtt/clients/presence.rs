@@ -4,15 +4,15 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use highwater_protocol_mqtt::{Packet, QoS, ReasonCode, Version};
+use highwater_protocol_mqtt::{Packet, ReasonCode};
 use highwater_sim_runtime::stream;
 use highwater_testbed::ClientError;
 
 use super::FINISH_LIMIT;
 use crate::client::admin::BROKER;
 use crate::client::configurer::Configurer;
-use crate::client::mqtt::{ConnectRequest, MqttSocket};
-use crate::cluster::process::MQTT_PORT;
+use crate::client::mqtt::MqttSocket;
+use crate::client::retry::retry;
 use crate::exec;
 use crate::history::Failure;
 use crate::plan::{pick, up_to};
@@ -40,16 +40,20 @@ pub(super) async fn finish(run: &Rc<Run>) -> Result<(), Failure> {
     let is_toggled = run.history.borrow().mqtt().presence.is_toggled;
     if is_toggled {
         spawn_subscriber(run, "watcher-last");
-        let check = || presence_records::check(run.history.borrow().mqtt());
-        let deadline = exec::now() + FINISH_LIMIT;
-        while let Err(failure) = check() {
-            if exec::now() >= deadline {
-                return Err(failure);
+        retry(run, FINISH_LIMIT, async || {
+            let result = presence_records::check(run.history.borrow().mqtt());
+            if result.is_err() {
+                // Repeated, because a request that has timed out can still turn it off.
+                set(run, true).await;
+                exec::sleep(PAUSE).await;
             }
-            // Repeated, because a request that has timed out can still turn it off.
-            set(run, true).await;
-            exec::sleep(PAUSE).await;
-        }
+            // A view can be wrong until presence is on.
+            result.map_err(|failure| Failure {
+                liveness: true,
+                ..failure
+            })
+        })
+        .await?;
     }
     run.history.borrow_mut().mqtt_mut().presence.views.clear();
     Ok(())
@@ -99,13 +103,7 @@ fn update(run: &Run, name: &str, change: impl FnOnce(&mut OnlineClients)) -> boo
 
 /// Follows the messages of one connection.
 async fn subscribe(run: &Run, name: &str, node: u8) -> Result<(), ClientError> {
-    let mut socket = MqttSocket::open(run, node, MQTT_PORT, Version::V311).await?;
-    socket.pings_when_idle = true;
-    socket.connect(ConnectRequest {
-        client_id: name,
-        ..ConnectRequest::default()
-    });
-    socket.subscribe(1, "$presence/#", QoS::AtMostOnce);
+    let mut socket = MqttSocket::open_subscriber(run, node, name, "$presence/#").await?;
     loop {
         let frame = socket.receive().await?;
         let continues = match frame.decode()? {

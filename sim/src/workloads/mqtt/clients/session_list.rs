@@ -9,13 +9,13 @@ use highwater_types::SessionKey;
 
 use super::FINISH_LIMIT;
 use crate::client::private_api;
+use crate::client::retry::retry;
 use crate::exec;
 use crate::history::Failure;
 use crate::run::Run;
 use crate::workloads::mqtt::MqttPlan;
 use crate::workloads::mqtt::check::session::lifetime;
 
-const LIST_INTERVAL: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Waits until the sessions with a short expiry and no client are gone, while all others remain.
@@ -32,10 +32,9 @@ pub(super) async fn await_expiry(run: &Run) -> Result<(), Failure> {
     if clients.is_empty() {
         return Ok(());
     }
-    let deadline = exec::now() + FINISH_LIMIT;
-    loop {
+    retry(run, FINISH_LIMIT, async || {
         let sent = exec::now();
-        let result = match select_biased(list(run), exec::sleep(REQUEST_TIMEOUT)).await {
+        match select_biased(list(run), exec::sleep(REQUEST_TIMEOUT)).await {
             Either::First(Some(sessions)) => clients.iter().try_for_each(|client| {
                 let history = run.history.borrow();
                 let history = history.mqtt();
@@ -47,14 +46,9 @@ pub(super) async fn await_expiry(run: &Run) -> Result<(), Failure> {
                 "MQTT progress: the sessions can be listed after the faults end",
                 format!("after {FINISH_LIMIT:?}"),
             )),
-        };
-        match result {
-            Err(failure) if failure.liveness && exec::now() < deadline => {
-                exec::sleep(LIST_INTERVAL).await
-            }
-            result => return result,
         }
-    }
+    })
+    .await
 }
 
 async fn list(run: &Run) -> Option<Vec<SessionDescription>> {

@@ -9,11 +9,9 @@ use highwater_timeline::text::joined;
 
 use super::acls::ACLS;
 use super::admin::Admin;
-use super::connection::{VERSION_WITH_NAMES, take_records};
 use super::users::User;
-use super::{LIMIT, leader_of, retry};
-use crate::client::request::{fetch_topic, fetched_partition};
-use crate::client::route::Router;
+use super::{LIMIT, retry};
+use crate::client::direct::DirectClient;
 use crate::exec;
 use crate::history::Failure;
 use crate::workloads::security::check::Checker;
@@ -122,15 +120,9 @@ pub(super) async fn check_topic(checker: &Checker, admin: &mut Admin) -> Result<
             ]);
         }
     }
-    let (mut route, mut offset) = (Router::new(run, "audit-log"), 0);
+    let (mut client, mut offset) = (DirectClient::new(run, "audit-log"), 0);
     let read = async || {
-        let leader = leader_of(run, AUDIT_TOPIC).unwrap_or(1);
-        let request = fetch_topic(AUDIT_TOPIC, offset, 1 << 16, 0);
-        let response = route.call(leader, VERSION_WITH_NAMES, &request).await?;
-        let Some(partition) = fetched_partition(&response) else {
-            return Ok(false);
-        };
-        for record in take_records(partition, &mut offset)? {
+        for record in client.read((AUDIT_TOPIC, 0), &mut offset).await? {
             let json = String::from_utf8_lossy(record.value.as_deref().unwrap_or_default());
             missing.retain(|parts| !parts.iter().all(|it| json.contains(it)));
         }
