@@ -81,7 +81,7 @@ impl Member {
         // A downgrade changes the generation of a classic member without a rebalance.
         let knows_epoch = !self.client.is_classic || group.plan.is_basic_classic();
         if group.generations.borrow().keys().next_back()
-            > Some(&(group.run.cluster.restores(), holding.epoch))
+            > Some(&(group.run.coordinator_losses.get(), holding.epoch))
         {
             Sender::Fenced
         } else if successor.is_some() {
