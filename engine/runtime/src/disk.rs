@@ -209,7 +209,8 @@ pub trait FileBackend: Send + Sync + 'static {
     /// takes about a microsecond and never blocks. It also starts readahead after the range, which
     /// the future does not wait for.
     ///
-    /// The range must be below [`FileBackend::len`]. Pages may be evicted again at any time.
+    /// A range beyond [`FileBackend::len`] is cut there, because a caller that holds no lock can
+    /// race with a truncation. Pages may be evicted again at any time.
     ///
     /// # Errors
     /// See [`DiskErrorKind`]. The device cannot read the range, and accessing a view of it may kill

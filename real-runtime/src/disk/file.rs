@@ -118,9 +118,8 @@ impl FileInner {
         Ok(())
     }
 
-    /// Returns a map that covers `[position, position + len)`. The range must be within the file.
-    fn map(&self, position: u64, len: usize) -> Result<Map, DiskError> {
-        let committed = self.len.load(Ordering::Acquire);
+    /// Returns a map that covers `[position, position + len)`, within the file's `committed` bytes.
+    fn map(&self, position: u64, len: usize, committed: u64) -> Result<Map, DiskError> {
         let end = position
             .checked_add(len as u64)
             .expect("a range below the file's end");
@@ -257,7 +256,7 @@ impl FileBackend for RealFile {
         if len == 0 {
             return Ok(Bytes::new());
         }
-        let map = self.inner.map(position, len)?;
+        let map = self.inner.map(position, len, self.len())?;
         // Touching a mapped page that the device cannot read raises SIGBUS. `populate` returns an
         // error instead.
         if !map.is_resident(position, len) {
@@ -268,11 +267,13 @@ impl FileBackend for RealFile {
     }
 
     fn prefetch(&self, position: u64, len: usize) -> Option<DiskFuture> {
+        let committed = self.len();
+        let len = committed.saturating_sub(position).min(len as u64) as usize;
         if len == 0 {
             return None;
         }
         // If the file cannot be mapped, the later `view` also fails and reports the error.
-        let map = self.inner.map(position, len).ok()?;
+        let map = self.inner.map(position, len, committed).ok()?;
         let end = position + len as u64;
         let ahead_len = (2 * len as u64).clamp(AHEAD_BYTES_MIN, AHEAD_BYTES_MAX);
         // The file may have outgrown the map.

@@ -500,12 +500,8 @@ impl FileBackend for SimFile {
         // A dead process need not wait: its next read fails.
         let mut guard = self.enter("prefetch").ok()?;
         let state = &mut *guard;
-        let (end, file_len) = (position + len as u64, inode(state, open.ino).len());
-        if end > file_len {
-            let why = format!("a prefetch of [{position}, {end}) in a file of {file_len} bytes");
-            state.violations.push(format!("{:?}: {why}", open.path));
-            return None;
-        }
+        let end = inode(state, open.ino).len().min(position + len as u64);
+        let len = end.saturating_sub(position) as usize;
         let rate = state.faults.cold_permille;
         if len == 0 || !chance(&mut state.cold_rng, rate) {
             return None;

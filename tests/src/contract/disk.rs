@@ -310,8 +310,9 @@ fn step_on_file<W: World>(
             open[index].views.push((position, view));
         }
         7 if open[index].sealed || draws.below(2) == 0 => {
-            let position = draws.below(content.len() + 1);
-            let len = draws.below(content.len() - position + 1);
+            // The range may reach beyond the end.
+            let position = draws.below(content.len() + 9);
+            let len = draws.below(content.len() + 9);
             if let Some(fetched) = handle.prefetch(position as u64, len) {
                 world.run(fetched).expect("a healthy disk reads");
             }

@@ -10,8 +10,6 @@ use super::format::{BlockEntry, encode_preamble, read};
 use super::{BlockCodec, SegmentFile, Table, compress_batches};
 use crate::cleaner::{SegmentReader, UNSYNCED_BYTES_MAX};
 use crate::log::TempFile;
-use crate::scan::BatchScanner;
-use crate::segment::FIRST_BATCH_AT;
 use crate::{CleanError, ReadError, SegmentId};
 
 /// The suffix of the packed file until it is swapped in.
@@ -191,14 +189,23 @@ impl SegmentPacker {
         Some(self.id.len.saturating_mul(self.table.stored_end()) / self.table.plain_end())
     }
 
+    /// Copies the first batches, because a view is not safe while the file is truncated.
     fn arrived_compressed(&self) -> bool {
-        let mut scanner = BatchScanner::new(&self.input, FIRST_BATCH_AT, self.id.len, self.seed);
-        let heads = std::iter::from_fn(|| scanner.next().ok().flatten());
-        let records = heads.filter(|(_, head)| head.facts.kind == BatchKind::Records);
-        let mut sizes = BatchSizes::default();
-        records
-            .take(PROBED_BATCHES)
-            .for_each(|(_, head)| sizes.add(&head.facts));
+        let mut reader =
+            SegmentReader::new(self.input.clone(), self.path.clone(), self.id, self.seed);
+        let (mut sizes, mut count) = (BatchSizes::default(), 0);
+        while count < PROBED_BATCHES && !reader.is_done() {
+            let read = reader.read(|batch| {
+                if batch.head.facts.kind == BatchKind::Records && count < PROBED_BATCHES {
+                    sizes.add(&batch.head.facts);
+                    count += 1;
+                }
+                Ok(())
+            });
+            if read.is_err() {
+                break;
+            }
+        }
         sizes.arrived_compressed()
     }
 

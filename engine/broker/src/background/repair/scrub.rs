@@ -92,14 +92,14 @@ pub(crate) fn checksum_mismatch(
 }
 
 /// Reads a sealed segment from disk and verifies all its frames, sleeping for `pace` after each
-/// MiB. Returns `None` if the segment no longer exists.
+/// MiB. Returns `None` if the segment was deleted or truncated meanwhile.
 pub(super) async fn verify_segment(
     ctx: &BrokerContext,
     partition: &Partition,
     no: SegmentNo,
     pace: Duration,
 ) -> Option<Result<SegmentDigest, Corruption>> {
-    let (from, _) = partition.sealed_range(no)?;
+    let (from, end) = partition.sealed_range(no)?;
     let mut reading = match partition.with_log(|log| log.begin_scrub(&ctx.runtime, no)) {
         Ok(reading) => reading?,
         Err(error) => {
@@ -110,18 +110,15 @@ pub(super) async fn verify_segment(
             }));
         }
     };
-    loop {
-        match reading.step().await {
-            Ok(None) => {
-                ctx.runtime.sleep(pace).await;
-                // Stop if the segment was deleted: an open file keeps its disk space.
-                partition.sealed_range(no)?;
-            }
-            Ok(Some(content)) => return Some(Ok(content)),
-            // A segment that was deleted in the meantime needs no repair.
-            Err(corruption) => return partition.sealed_range(no).map(|_| Err(corruption)),
+    let is_unchanged = || partition.sealed_range(no) == Some((from, end));
+    // An open file keeps the disk space of a deleted segment, and a truncated one is not corrupt.
+    while is_unchanged() {
+        if let Some(result) = reading.step().await.transpose() {
+            return is_unchanged().then_some(result);
         }
+        ctx.runtime.sleep(pace).await;
     }
+    None
 }
 
 /// The metadata entry for segment `no`. Returns `None` also if the local segment has a
