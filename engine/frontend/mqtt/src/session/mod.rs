@@ -10,6 +10,7 @@
 
 mod aliases;
 mod end;
+mod filter_map;
 pub(crate) mod idle_producers;
 mod in_flight;
 pub(crate) mod ledger;

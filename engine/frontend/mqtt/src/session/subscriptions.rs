@@ -1,12 +1,12 @@
 //! The subscriptions of a session, and their limits. Source: MQTT 5, 3.8.4.
 
 use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use highwater_protocol_mqtt::SubscriptionOptions;
 
+use super::filter_map::FilterMap;
 use crate::filter::{filter_cost, is_replay};
 use crate::mapping::offsets::StartOffsets;
 
@@ -100,7 +100,7 @@ pub(crate) struct SubscriptionLimits {
 /// The subscriptions by their whole filter.
 #[derive(Debug, Default)]
 pub(crate) struct Subscriptions {
-    by_filter: BTreeMap<Box<str>, Rc<Subscription>>,
+    by_filter: FilterMap<Rc<Subscription>>,
     cost: usize,
     text_len: usize,
     offset_count: usize,
@@ -136,10 +136,7 @@ impl Subscriptions {
         &'a self,
         first: &str,
     ) -> impl Iterator<Item = (&'a str, &'a Rc<Subscription>)> + Clone + use<'a> {
-        let later = self
-            .by_filter
-            .range::<str, _>((Bound::Included(first), Bound::Unbounded));
-        later.map(|(filter, it)| (&**filter, it))
+        self.by_filter.starting_at(first)
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -209,7 +206,7 @@ impl Subscriptions {
         self.member_count += usize::from(new.member.is_some());
         self.replay_count += u8::from(new.slot > 0);
         let new = Rc::new(new);
-        self.by_filter.insert(filter.into(), Rc::clone(&new));
+        self.by_filter.insert(filter, Rc::clone(&new));
         new
     }
 
