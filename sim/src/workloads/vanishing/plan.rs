@@ -140,6 +140,12 @@ impl WorkloadPlan for VanishingPlan {
                 .filter(|kind| !BROKER_WIDE.contains(kind));
             leaves.extend(kinds.filter(|_| chance(rng, 300)));
         }
+        if Expiring::COMPACTED.iter().any(|kind| leaves.contains(kind)) {
+            // With tiny steps, a pass of the log cleaner takes longer than these lifetimes.
+            let steps = ["knob.key.index.", "knob.log.cleaner.", "knob.log.rewrite."];
+            plan.settings
+                .retain(|key, _| !steps.iter().any(|prefix| key.starts_with(prefix)));
+        }
         if leaves.contains(&Expiring::FetchSession) {
             let slots = pick(rng, 3, 6).to_string();
             plan.settings
