@@ -2,6 +2,7 @@
 
 mod compaction;
 mod disks;
+mod fetches;
 mod flush;
 mod journal;
 

@@ -263,3 +263,17 @@ fn a_snapshot_round_trips_and_detects_all_corruption() {
         assert_eq!(decode(&flipped), None, "bit {bit}");
     }
 }
+
+#[test]
+fn a_transaction_that_is_open_in_both_merged_states_keeps_its_earlier_start() {
+    for (own, other) in [(3, 8), (8, 3)] {
+        let [mut merged, theirs] = [own, other].map(|first| {
+            let mut transactions = Transactions::default();
+            transactions.begin(ProducerId(1), Offset(first));
+            transactions
+        });
+        merged.merge_open(&theirs);
+        assert_eq!(Vec::from_iter(merged.open()), [(ProducerId(1), Offset(3))]);
+        assert_eq!(merged.first_open(), Some(Offset(3)));
+    }
+}

@@ -37,7 +37,7 @@ fn create(state: &mut MetadataState, new: &NewTopic) -> Result<(), CreateTopicEr
     Ok(())
 }
 
-fn with_topic(name: &str) -> MetadataState {
+pub(super) fn with_topic(name: &str) -> MetadataState {
     let mut state = MetadataState::default();
     create(&mut state, &NewTopic::named(name)).expect("a good topic");
     state

@@ -177,6 +177,33 @@ fn corrupt_or_incomplete_bytes_append_nothing() {
     assert_eq!(whole.expect("they are").batches, 3);
 }
 
+#[test]
+fn fetched_bytes_with_a_gap_or_a_segment_header_append_nothing() {
+    let rt = TestRuntime::new(1);
+    let mut leader = create(&rt);
+    for value in ["a", "b", "c"] {
+        append(&mut leader, &[value]);
+    }
+    let slice = leader.replica_read(Offset(0), 10_000).expect("whole");
+    let len = batch_len(&slice.bytes);
+    let with_gap = [&slice.bytes[..len], &slice.bytes[2 * len..]].concat();
+    let (_, with_header) = files(&rt, &leader).remove(0);
+    let mut follower = create(&TestRuntime::new(2));
+    let mut append =
+        |bytes| follower.append_replicated(bytes, slice.segment, LeaderEpoch(0), NOW_MS);
+    let (expected, found) = (Offset(1), Offset(2));
+    assert_eq!(
+        append(&with_gap),
+        Err(ReplicaError::UnexpectedOffset { expected, found })
+    );
+    let rejected = append(&with_header[..highwater_record::SegmentHeader::LEN]);
+    assert!(
+        matches!(rejected, Err(ReplicaError::Corrupt(_))),
+        "{rejected:?}"
+    );
+    assert_eq!(follower.end(), Offset(0));
+}
+
 fn batch_len(bytes: &[u8]) -> usize {
     let batch = StoredBatch::parse(bytes, Position(0), crc_seed()).expect("good");
     batch.expect("whole").head.len()

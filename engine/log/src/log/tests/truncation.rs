@@ -120,6 +120,38 @@ fn power_loss_after_a_truncation_leaves_the_old_records_or_the_new_ones() {
 }
 
 #[test]
+fn a_truncation_is_undone_if_its_first_segment_is_lost_and_the_next_starts_inside_an_old_batch() {
+    let rt = TestRuntime::new(1);
+    let mut log = create_synced(&rt);
+    for _ in 0..3 {
+        append(&mut log, &["old"; 3]);
+    }
+    sync(&rt, &mut log);
+    let (checkpoint, old) = (log.checkpoint(), values(&log));
+    let old_file = rt
+        .disk()
+        .read("orders-0/0.msg")
+        .expect("it exists")
+        .to_vec();
+    log.truncate_to(Offset(3), NOW_MS).expect("it is online");
+    append_branch(&mut log, "new", 0, 7);
+    sync(&rt, &mut log);
+    log.roll(NOW_MS).expect("space");
+    append_branch(&mut log, "new", 0, 8);
+    sync(&rt, &mut log);
+    drop(log);
+    // Of all changes since the checkpoint, only the last segment has reached the disk.
+    let rt = rt.kill();
+    for lost in ["orders-0/0.msg", "orders-0/1.msg"] {
+        rt.disk().remove(lost).expect("it exists");
+    }
+    let file = rt.disk().create("orders-0/0.msg").expect("space");
+    file.append(&[&old_file]).expect("space");
+    let (log, _) = open(&rt, Some(checkpoint), false);
+    assert_eq!(values(&log), old);
+}
+
+#[test]
 fn a_checkpoint_from_before_the_truncation_loses_no_record() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);

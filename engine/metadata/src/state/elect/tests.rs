@@ -354,3 +354,33 @@ fn no_order_of_events_elects_a_replica_that_lacks_a_commit() {
     }
     assert!(elections > 10_000, "{elections} elections");
 }
+
+#[test]
+fn an_operator_can_elect_an_added_replica_if_no_other_is_alive() {
+    let mut state = crate::state::tests::with_topic("t");
+    let id = state.topic("t").expect("it exists").id;
+    let leaderless = PartitionState {
+        leader: None,
+        in_sync: vec![ONE],
+        adding: vec![THREE],
+        ..partition()
+    };
+    state.apply(&leaderless.changed(id, 0)).expect("it fits");
+    let context = ElectionContext {
+        broker_status: &|broker| match broker {
+            THREE => BrokerStatus::Live,
+            _ => BrokerStatus::Gone,
+        },
+        topic: &|_| (1, false),
+        acks_before_fsync: &|_| false,
+    };
+    let record = state.elect(id, 0, Election::Unclean, &context);
+    state
+        .apply(&record.expect("broker 3 is alive"))
+        .expect("it fits");
+    let elected = &state.topic("t").expect("it exists").partitions[0];
+    assert_eq!(
+        (elected.leader, elected.unclean),
+        (Some(THREE), elected.leader_epoch)
+    );
+}
