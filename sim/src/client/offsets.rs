@@ -22,6 +22,9 @@ use crate::history::TopicPartition;
 /// The special ListOffsets timestamp that selects the log start offset.
 pub(super) const EARLIEST: i64 = -2;
 
+/// The one that selects the record with the largest timestamp, from version 7 on (KIP-734).
+pub(crate) const MAX_TIMESTAMP: i64 = -3;
+
 /// Sends ListOffsets for `timestamp`. Returns the responding broker, the error code and the offset.
 ///
 /// # Errors
@@ -41,7 +44,8 @@ pub(crate) async fn list_offset(
     let request = ListOffsetsRequest::default()
         .with_replica_id(BrokerId(-1))
         .with_topics(vec![topic]);
-    let version = route.version::<ListOffsetsRequest>(5);
+    let version =
+        route.version::<ListOffsetsRequest>(if timestamp == MAX_TIMESTAMP { 7 } else { 5 });
     let (broker, response) = route.call_leader(partition, version, &request).await?;
     let part = response
         .topics

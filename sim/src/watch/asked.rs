@@ -50,7 +50,9 @@ fn difference(run: &Run) -> Option<String> {
             ));
         }
         let changed = settings.iter().find(|(key, value)| {
-            let may_change = *key == "min.insync.replicas" && run.setup.changes_replication;
+            // An operator's request that has timed out can still take effect.
+            let may_change = ["durability", "min.insync.replicas"].contains(key)
+                && run.setup.changes_replication;
             KEPT_SETTINGS.contains(key) && !may_change && topic.configs.get(*key) != Some(value)
         });
         if let Some((key, value)) = changed {

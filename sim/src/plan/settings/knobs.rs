@@ -90,6 +90,7 @@ pub const KNOBS: &[(&str, &[u64])] = &[
     ("knob.replication.dial.ms", &[300, 3_000]),
     ("knob.replication.fetch.wait.ms", &[50, 200]),
     ("knob.restore.unsynced.bytes", &[1, 2_000]),
+    ("knob.retention.forced.cleaning.bytes", &[1, 3_000]),
     ("knob.share.confirmation.ms", &[100, 1_000]),
     ("knob.share.dead.letter.batch.bytes", &[1, 1_500]),
     ("knob.share.partition.idle.ms", &[200, 2_000]),

@@ -15,7 +15,7 @@ use highwater_metadata::TopicSettings;
 use highwater_partition::{Partition, Pressure};
 use highwater_protocol_peer::ReplicaBudget;
 use highwater_runtime::warn;
-use highwater_types::{BrokerId, LeaderEpoch, Offset, TopicIdPartition};
+use highwater_types::{BrokerId, Knob, LeaderEpoch, Offset, TopicIdPartition};
 
 use super::plan::budget::{BudgetInput, BudgetPlan, BudgetPlanner, Leader, Replica};
 use super::plan::usage::LogUsage;
@@ -31,7 +31,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// The upper bound while publishers wait.
 const THROTTLED_PAUSE: Duration = Duration::from_millis(20);
 /// While the disk is short of space, compacted partitions of this size are cleaned at this interval.
-const FORCED_CLEANING_BYTES_MIN: u64 = 1 << 20;
+const FORCED_CLEANING_BYTES_MIN: Knob<u64> = Knob::new("retention.forced.cleaning.bytes", 1 << 20);
 const FORCED_CLEANING_INTERVAL: Duration = Duration::from_secs(5);
 /// Segments and their temporary copies. All other files of a partition count as its indexes.
 const SEGMENT_SUFFIXES: [&str; 4] = [".msg", ".packed", ".cleaned", ".repair"];
@@ -303,7 +303,7 @@ impl BudgetEnforcer {
         self.force_cleaning_at = now + FORCED_CLEANING_INTERVAL;
         for partition in replicas.iter().filter(|it| {
             ctx.disk_space.is_short()
-                && measure(it, CountedPlain::All).1.bytes() >= FORCED_CLEANING_BYTES_MIN
+                && measure(it, CountedPlain::All).1.bytes() >= FORCED_CLEANING_BYTES_MIN.get()
         }) {
             partition.roll_at_size(0);
             partition.request_cleaning();

@@ -4,12 +4,12 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use highwater_sim_runtime::{SimRng, stream};
+use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
 use kafka_protocol::ResponseError;
 use rand_chacha::rand_core::RngCore;
 
-use crate::client::offsets::list_offset;
+use crate::client::offsets::{MAX_TIMESTAMP, list_offset};
 use crate::client::route::Router;
 use crate::client::{deposed, is_retriable};
 use crate::exec;
@@ -30,20 +30,31 @@ pub(crate) async fn run(run: Rc<Run>) {
     }
 }
 
-/// Looks up the timestamp of a random consumed record and checks the result.
+/// Looks up the timestamp of a random consumed record, or the largest one, and checks the result.
 async fn round(run: &Run, route: &mut Router, rng: &mut SimRng) -> Result<(), ClientError> {
     let partitions = run.plain_partitions();
     let partition = partitions[(rng.next_u64() % partitions.len() as u64) as usize];
+    let is_max = chance(rng, 250);
     let known = {
         let history = run.history.borrow();
         let read = history.read.get(&partition);
         let mut nth = |len: usize| (rng.next_u64() % len as u64) as usize;
-        read.filter(|read| !read.is_empty())
-            .and_then(|read| read.values().nth(nth(read.len())).cloned())
+        read.filter(|read| !read.is_empty()).and_then(|read| {
+            if is_max {
+                read.values().max_by_key(|record| record.timestamp).cloned()
+            } else {
+                read.values().nth(nth(read.len())).cloned()
+            }
+        })
     };
     let Some(known) = known else { return Ok(()) };
     let known_at = run.history.borrow().read_at[&(partition, known.offset)];
-    let (broker, code, offset) = list_offset(route, partition, known.timestamp).await?;
+    let asked = if is_max {
+        MAX_TIMESTAMP
+    } else {
+        known.timestamp
+    };
+    let (broker, code, offset) = list_offset(route, partition, asked).await?;
     if code != 0 {
         // That is outside the fault model (docs/users/guarantees.md), and ends with a restart.
         let cluster = &run.cluster;
@@ -55,7 +66,7 @@ async fn round(run: &Run, route: &mut Router, rng: &mut SimRng) -> Result<(), Cl
                 .excuses(Exemption::RestartAfterReadErrors, applies)
         };
         if !is_retriable(code) && !is_excused() {
-            let what = format!("{partition} at {}: error {code}", known.timestamp);
+            let what = format!("{partition} at {asked}: error {code}");
             run.fail(
                 Failure::safety(
                     "error codes: ListOffsets returns only expected errors",
@@ -73,7 +84,7 @@ async fn round(run: &Run, route: &mut Router, rng: &mut SimRng) -> Result<(), Cl
     let history = run.history.borrow();
     let read = &history.read[&partition];
     let time = known.timestamp;
-    let what = format!("{partition}, time {time}: offset {offset}");
+    let what = format!("{partition}, time {asked}: offset {offset}");
     let (_, sent) = route.last_answered();
     let is_cut = |offset| {
         run.excuses_cut(
@@ -82,12 +93,22 @@ async fn round(run: &Run, route: &mut Router, rng: &mut SimRng) -> Result<(), Cl
             sent.min(history.read_at[&(partition, offset)]),
         )
     };
+    let is_kept = || known.offset >= start && !run.excuses_cut(partition, known.offset, known_at);
     let wrong = if offset < 0 {
         // No record has this or a later timestamp, so the known record must have been deleted.
-        (known.offset >= start && !run.excuses_cut(partition, known.offset, known_at))
-            .then(|| format!("{what}, but offset {} has that timestamp", known.offset))
+        is_kept().then(|| {
+            format!(
+                "{what}, but offset {} has the timestamp {time}",
+                known.offset
+            )
+        })
+    } else if is_max && !is_kept() {
+        None
     } else if read.get(&offset).is_some_and(|at| at.timestamp < time) && !is_cut(offset) {
         Some(format!("{what} has an earlier timestamp"))
+    } else if is_max {
+        run.marks.add("workload.max-timestamp-found");
+        None
     } else {
         let mut there = read.range(start.min(offset)..offset);
         let earlier = there.find(|(_, at)| at.timestamp >= time && !is_cut(at.offset));
