@@ -5,6 +5,7 @@ mod disks;
 mod fetches;
 mod flush;
 mod journal;
+mod losses;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
