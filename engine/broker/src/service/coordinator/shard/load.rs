@@ -12,7 +12,7 @@ use highwater_runtime::LogLimiter;
 use highwater_types::{Knob, Offset, Position};
 
 use super::{LoaderOf, Phase, Service, Shard};
-use crate::access::LiveOffsets;
+use crate::service::access::LiveOffsets;
 
 const READ_BYTES: Knob<usize> = Knob::new("coordinator.load.bytes", 1 << 20);
 
