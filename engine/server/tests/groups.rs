@@ -5,6 +5,7 @@ mod lag;
 mod metrics;
 mod share_admin;
 pub mod transactions;
+mod unknown_record;
 
 use std::time::Duration;
 
