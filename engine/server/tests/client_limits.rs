@@ -175,7 +175,7 @@ fn delayed_fetches_beyond_twice_the_request_memory_lose_their_connections() {
             .await
             .auto_create("t")
             .await;
-        // Counts as 56 KB.
+        // Counts as 56 KB, and the read buffer that it pins as 16 KB more.
         let topic = FetchTopic::default()
             .with_topic(support::name("t"))
             .with_partitions(vec![FetchPartition::default(); 200]);
@@ -190,7 +190,7 @@ fn delayed_fetches_beyond_twice_the_request_memory_lose_their_connections() {
             clients.push(client);
         }
         world.sleep(Duration::from_secs(1)).await;
-        assert_eq!(broker.connection_count(), 3);
+        assert_eq!(broker.connection_count(), 2);
         drop(clients);
         world.sleep(Duration::from_secs(1)).await;
         assert_eq!(broker.request_memory().pending.used(), 0);
