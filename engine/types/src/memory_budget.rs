@@ -49,6 +49,8 @@ pub struct StateLimits {
     pub limit: usize,
     /// The lowest total since stored state was last loaded.
     pub loaded: usize,
+    /// See [`MemoryBudget::failover_state`].
+    pub failover: usize,
 }
 
 impl MemoryBudget {
@@ -72,6 +74,12 @@ impl MemoryBudget {
             (_, false) => half - half / 4,
             (_, true) => half + half / 4,
         }
+    }
+
+    /// What state may take on a broker that has taken over all of another's.
+    #[must_use]
+    pub fn failover_state(&self) -> usize {
+        2 * self.state_limit(2, false)
     }
 
     /// `state_limit`, less what buffers hold above their floor, but at least half of it.
@@ -178,7 +186,11 @@ impl StateLimits {
         amount: usize,
         growth: Growth,
     ) -> Result<(), LimitExceeded> {
-        let Self { limit, loaded } = self;
+        let Self {
+            limit,
+            loaded,
+            failover,
+        } = self;
         let (reserve, headroom) = (limit / 16, limit / 8);
         // Each load can add another reserve, so that ends at three times the limit.
         let base = loaded.clamp(limit, limit.saturating_mul(3));
@@ -193,8 +205,8 @@ impl StateLimits {
             return Ok(());
         }
         let wanted = usage.held(principal).saturating_add(amount);
-        // The room for a failover ends there.
-        let start = base.min(limit + limit / 2) + reserve;
+        // The room for a failover ends there. Its state stays when the failed broker returns, and `limit` falls.
+        let start = base.min(failover.max(limit + limit / 2)) + reserve;
         match usage.largest() {
             Some((_, largest)) if largest > wanted => usage
                 .admit_with_headroom(principal, amount, largest.max(start), headroom)

@@ -146,7 +146,10 @@ impl MemoryAccount {
     #[must_use]
     pub fn replicated_room(&self) -> usize {
         let limit = self.state_limit();
-        (limit + limit / 4).saturating_sub(self.class_used(MemoryClass::State))
+        // The state of a failover stays when the limit falls again.
+        let loaded = (self.0.loaded.load(Relaxed)).min(self.budget().failover_state());
+        let end = (limit + limit / 4).max(loaded + limit / 8);
+        end.saturating_sub(self.class_used(MemoryClass::State))
     }
 
     /// Records the lowest [`Self::replicated_room`] of the other brokers; `None` if there are none.
@@ -235,8 +238,11 @@ impl MemoryAccount {
                 limit = limit.min(self.0.replicated_limit.load(Relaxed).saturating_add(local));
             }
         }
-        let loaded = self.0.loaded.load(Relaxed);
-        StateLimits { limit, loaded }
+        StateLimits {
+            limit,
+            loaded: self.0.loaded.load(Relaxed),
+            failover: self.budget().failover_state(),
+        }
     }
 
     fn replicated_used(&self) -> usize {

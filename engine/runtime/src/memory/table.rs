@@ -305,6 +305,15 @@ mod tests {
     }
 
     #[test]
+    fn the_state_of_a_failover_leaves_room_for_replicated_state_when_the_limit_falls() {
+        let (account, [groups]) = tables([MemoryKind::GroupOffsets]);
+        account.set_state_limit(account.budget().state_limit(2, true));
+        groups.add(&Principal::anonymous(), 1_000);
+        account.set_state_limit(account.budget().state_limit(2, false));
+        assert_eq!(account.replicated_room(), 75);
+    }
+
+    #[test]
     fn local_state_does_not_use_up_the_room_of_another_broker() {
         let (account, [topics, sessions]) =
             tables([MemoryKind::Metadata, MemoryKind::MqttSessions]);

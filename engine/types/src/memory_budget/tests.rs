@@ -7,6 +7,7 @@ const BUDGET: MemoryBudget = MemoryBudget::new(LIMIT);
 const HALF: StateLimits = StateLimits {
     limit: LIMIT / 2,
     loaded: 0,
+    failover: LIMIT / 4 * 3,
 };
 
 fn empty() -> FairUsage {
@@ -59,6 +60,22 @@ fn state_that_was_loaded_above_the_limit_can_still_be_used() {
     let limits = StateLimits { loaded, ..HALF };
     assert_eq!(fill(usage, limits, "ann", Growth::New), 0);
     assert_eq!(fill(usage, limits, "ann", Growth::Existing), 4_000);
+}
+
+#[test]
+fn others_have_room_beside_the_state_of_a_failover_after_the_broker_has_returned() {
+    for loaded in [BUDGET.state_limit(2, true), BUDGET.failover_state()] {
+        let usage = &mut empty();
+        usage.add(&Principal::user("eve"), loaded - 9_000);
+        usage.add(&Principal::user("ann"), 9_000);
+        let limits = StateLimits {
+            limit: BUDGET.state_limit(2, false),
+            loaded,
+            ..HALF
+        };
+        fill(usage, limits, "eve", Growth::Existing);
+        assert_eq!(fill(usage, limits, "ann", Growth::New), 3_000);
+    }
 }
 
 #[test]
