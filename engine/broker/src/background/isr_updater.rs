@@ -115,6 +115,10 @@ impl IsrUpdater {
                 .await;
                 self.loss_reporter.report_incomplete_replicas().await;
             }
+            if proposals.len() == CHANGES_MAX.get() {
+                // More may be due, and producers wait for each follower that stays in an ISR.
+                swept = swept.saturating_sub(INTERVAL);
+            }
             if !proposals.is_empty() {
                 self.submit_isr_changes(proposals).await;
             }
