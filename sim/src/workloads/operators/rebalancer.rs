@@ -192,17 +192,23 @@ async fn observe(run: Rc<Run>) {
             {
                 run.marks.add(DECOMMISSIONED);
                 replaced.push(id);
-                let restart = async {
-                    if run.setup.is_maintenance && world.claim(number) {
-                        nemesis::stop(node).await;
-                        world.release(number);
-                    }
-                    node.kill();
-                    node.replace_disk();
-                    nemesis::restart(&run, node);
-                };
-                run.faults.during(Scope::Machine(number), restart).await;
+                // A shutdown can take seconds, in which another broker may rejoin and leave again.
+                exec::spawn(replace(Rc::clone(&run), number));
             }
         }
     }
+}
+
+async fn replace(run: Rc<Run>, number: u8) {
+    let (world, node) = (&run.cluster, run.cluster.node(number));
+    let restart = async {
+        if run.setup.is_maintenance && world.claim(number) {
+            nemesis::stop(node).await;
+            world.release(number);
+        }
+        node.kill();
+        node.replace_disk();
+        nemesis::restart(&run, node);
+    };
+    run.faults.during(Scope::Machine(number), restart).await;
 }
