@@ -160,7 +160,9 @@ async fn look_up(
     }
     let found = find(tiers, context, partition, requested, isolation, any_replica).await;
     // Another broker may be the leader by now and have newer records, which the client would skip.
-    if is_not_found(&found) && frontend.broker.lease_expired() {
+    // The largest timestamp also says that no later record exists.
+    let denies_later = is_not_found(&found) || requested.timestamp == MAX_TIMESTAMP;
+    if denies_later && found.error_code == 0 && frontend.broker.lease_expired() {
         return error_response(
             requested.partition_index,
             ResponseError::NotLeaderOrFollower,
