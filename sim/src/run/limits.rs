@@ -1,7 +1,7 @@
 //! Which limits of the brokers were reached, and when. Any other rejection is a violation.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use highwater_types::MemoryClass;
@@ -33,6 +33,8 @@ pub(crate) type Demand = (&'static str, u64);
 pub(crate) struct Limits {
     /// When each value of a setting was last in force on any broker.
     in_force: RefCell<BTreeMap<(&'static str, u64), Duration>>,
+    /// The dynamic values that each broker may apply. It keeps the old ones until it has published a change.
+    applied: RefCell<BTreeMap<u8, BTreeSet<(&'static str, String)>>>,
     memory_reached_at: Cell<Option<Duration>>,
     /// For each setting, the first rejection that no operator has handled, and the largest demand.
     pub rejections: RefCell<BTreeMap<&'static str, (Duration, u64)>>,
@@ -55,14 +57,20 @@ impl Run {
                 self.faults.note(Scope::Cluster);
             }
         }
-        for (_, broker) in self.cluster.brokers() {
-            let state = broker.metadata().state();
+        for (node, broker) in self.cluster.brokers() {
+            let (state, mut applied) = (broker.metadata().state(), limits.applied.borrow_mut());
+            let applied = applied.entry(node.number()).or_default();
+            if broker.metadata().published().is_some() {
+                applied.clear();
+            }
             for key in &setup.dynamic_limits {
                 let of_topics = state.topics().filter_map(|it| it.configs.get(*key));
                 let default = state.cluster_configs().get(*key).map(|it| it.shown());
-                for value in of_topics.map(String::as_str).chain(default) {
-                    record(*key, value);
-                }
+                let values = of_topics.map(String::as_str).chain(default);
+                applied.extend(values.map(|it| (*key, it.to_owned())));
+            }
+            for (key, value) in &*applied {
+                record(key, value);
             }
             if !setup.fills_memory {
                 continue;
