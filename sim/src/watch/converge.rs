@@ -1,6 +1,7 @@
 //! Convergence checks after the faults end: all replicas must rejoin the ISR and then become
 //! identical. Replicas of a compacted log need only have the same newest value of each key.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use highwater_metadata::state::{MetadataState, Topic};
@@ -17,6 +18,10 @@ use crate::run::Run;
 
 /// Timeout for every partition to have a leader and a full ISR.
 const FULL_ISR_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How often that timeout starts again while replicas gain on their leaders. A log of hundreds of tiny
+/// segments is copied at a few segments a second, because each is fsynced, compacted and packed.
+const FULL_ISR_RESTARTS_MAX: u32 = 10;
 
 /// Timeout for the replicas to become identical once writes have stopped.
 const EQUAL_REPLICAS_TIMEOUT: Duration = Duration::from_secs(10);
@@ -41,13 +46,34 @@ const LASTING_REASONS: [&str; 4] = [
 /// # Errors
 /// A liveness failure that names the broker or partition that has not recovered.
 pub async fn await_full_isr(run: &Run) -> Result<(), Failure> {
-    let result = exec::wait(FULL_ISR_TIMEOUT, || missing(run)).await;
+    let (began, mut result) = (exec::now(), None);
+    for _ in 0..=FULL_ISR_RESTARTS_MAX {
+        let lag_before = total_lag(run);
+        result = exec::wait(FULL_ISR_TIMEOUT, || missing(run)).await;
+        if result.is_none() || total_lag(run) >= lag_before {
+            break;
+        }
+    }
+    let waited = exec::now() - began;
     result.map_or(Ok(()), |result| {
         let property =
             "ISR recovery: every partition has a leader and a full ISR after the faults end";
-        let what = format!("{result}, {FULL_ISR_TIMEOUT:?} after the last fault");
+        let what = format!("{result}, {waited:.0?} after the last fault");
         Err(Failure::liveness(property, what))
     })
+}
+
+/// The sum over all partitions of the offsets by which the shortest replica is behind the longest.
+fn total_lag(run: &Run) -> u64 {
+    let mut ends = BTreeMap::new();
+    for (_, broker) in run.cluster.brokers() {
+        for partition in broker.catalog().partitions() {
+            let end = partition.offsets().end.0;
+            let (min, max) = ends.entry(partition.key()).or_insert((end, end));
+            (*min, *max) = (end.min(*min), end.max(*max));
+        }
+    }
+    ends.values().map(|(min, max)| max - min).sum()
 }
 
 /// Waits until the replicas of each partition hold identical batches on disk.
