@@ -6,7 +6,7 @@ use super::*;
 
 #[test]
 fn a_coordinator_that_cannot_decode_a_record_serves_no_offsets() {
-    const COORDINATOR_NOT_AVAILABLE: i16 = 15;
+    const NOT_COORDINATOR: i16 = 16;
     let world = TestRuntime::with_sync_time(7, SYNC);
     world.block_on(async {
         let (broker, _, address) = start_with(&world, NO_DELAY).await;
@@ -34,6 +34,6 @@ fn a_coordinator_that_cannot_decode_a_record_serves_no_offsets() {
         let mut client = KafkaClient::connect(&world, &address).await;
         world.sleep(Duration::from_secs(5)).await;
         let (code, _) = committed(&mut client, 8, "t").await;
-        assert_eq!(code, COORDINATOR_NOT_AVAILABLE);
+        assert_eq!(code, NOT_COORDINATOR);
     });
 }
