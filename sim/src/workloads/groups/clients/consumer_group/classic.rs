@@ -12,6 +12,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::embedded;
 use super::member::{Ending, Member};
+use crate::client::limits::LIMITED;
 use crate::exec;
 use crate::workloads::groups::clients::group_client::join_request;
 use crate::workloads::groups::history::PartitionId;
@@ -103,6 +104,7 @@ impl Process<'_> {
         }
         let reported: BTreeSet<PartitionId> = self.member.owned.keys().copied().collect();
         let joined = self.join().await;
+        self.member.was_join_limited |= matches!(joined, Err(LIMITED));
         let joined = joined.map_err(|it| self.on_error("JoinGroup", it)).ok()?;
         let assignment = self.sync(&joined).await;
         let assignment = assignment

@@ -59,6 +59,9 @@ pub(super) struct Member {
     /// The partition that was revoked last, for a commit with an old epoch.
     pub revoked: Option<Holding>,
     pub lease_end: Duration,
+    /// A JoinGroup was rejected at a limit since the lease was renewed. As in Kafka, a full group then
+    /// removes the member.
+    pub was_join_limited: bool,
     /// When the process next leaves, crashes or stalls.
     interrupted_at: Duration,
 }
@@ -79,6 +82,7 @@ impl Member {
             owned: BTreeMap::new(),
             revoked: None,
             lease_end: Duration::ZERO,
+            was_join_limited: false,
             interrupted_at: Duration::MAX,
         }
     }
@@ -203,7 +207,7 @@ impl Member {
 
     /// Judges `error`, with which the coordinator has denied that this is a member.
     pub fn check_removal(&self, api: &str, error: ResponseError) {
-        if self.has_lease() && self.is_response_current() {
+        if self.has_lease() && !self.was_join_limited && self.is_response_current() {
             let code = error.code();
             let (epoch, end) = (self.client.epoch, self.lease_end);
             self.fail(
@@ -247,6 +251,7 @@ impl Member {
             let drift = clocks.map(|clock| clock.seen(timeout).saturating_sub(timeout));
             let margin = drift.max().unwrap_or_default() + Duration::from_millis(3);
             self.lease_end = self.client.sent + timeout.saturating_sub(margin);
+            self.was_join_limited = false;
         }
     }
 
