@@ -1,7 +1,7 @@
 //! Computes [`BatchFacts::wire_len`]: the size of a stored batch as one uncompressed Kafka v2
 //! batch.
 //!
-//! Source: Kafka documentation, "Message Format". The tests of `highwater-protocol-kafka` compare
+//! Source: Kafka documentation, "Message Format". The tests of `highwater-batch` compare
 //! the result with the output of its encoder.
 
 use highwater_types::Offset;
