@@ -62,7 +62,7 @@ pub(crate) fn segment(mut bytes: &mut [u8]) -> Option<()> {
     let has_table = table_len <= bytes.len();
     while let Some(entry) = bytes.split_off_mut(..44) {
         if (!has_table || bytes.len() >= table_len)
-            && let Some(block) = bytes.split_off_mut(..get(entry, 8)?)
+            && let Some(block) = bytes.split_off_mut(..get(entry, 8)? & !(1 << 31))
         {
             put(entry, 12, crc32c(block));
         }

@@ -207,6 +207,7 @@ pub const SOMETIMES: &[&str] = &[
     "disk.sync-failed",
     "fetch.compressed",
     "fetch.compressed-shared",
+    "fetch.encoded-blocks",
     "fetch.session",
     "fetch.tail",
     "group.rebalanced",

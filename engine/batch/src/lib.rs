@@ -4,7 +4,8 @@
 //! staged batch of protocol-neutral frames in one pass, without per-record allocations. For a Fetch
 //! response, [`encode`] converts stored batches back to v2 batches. If the producer's original
 //! batch is still in memory, has the same content and is in a form that every client can read,
-//! [`original`] patches and serves that instead. [`Compressor`] applies a topic's codec.
+//! [`original`] patches and serves that instead. [`Compressor`] applies a codec, and
+//! [`restore()`] converts a batch of a packed block back to its frames.
 //!
 //! ```text
 //! base_offset i64 | batch_len i32 | leader_epoch i32 | magic i8 (2) | crc u32
@@ -29,6 +30,7 @@ pub mod original;
 mod outgoing_record;
 mod read;
 mod record;
+mod restore;
 pub mod varint;
 mod write;
 
@@ -41,6 +43,7 @@ pub use fetched::{Aborted, Fetched};
 pub use header::{BatchHeader, HEADER_BYTES, attribute, producer_sequence, transactional_producer};
 pub use inflate::Scratch;
 pub use read::{WireBatch, WireHeader, WireRecord, read};
+pub use restore::restore;
 pub use write::write;
 
 #[cfg(test)]

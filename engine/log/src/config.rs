@@ -2,7 +2,7 @@
 
 use highwater_types::TopicId;
 
-use crate::{BlockCache, LogCheckpoint};
+use crate::{BatchCodec, BlockCache, LogCheckpoint};
 
 /// The settings of one log. All durations are milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,7 +34,9 @@ pub struct LogConfig {
 pub struct PackingConfig {
     /// `segment.compression`.
     pub compression: SegmentCompression,
-    /// A segment is packed this many milliseconds after its roll (`segment.compression.delay.ms`).
+    /// How blocks hold large batches.
+    pub batch_codec: BatchCodec,
+    /// The packed file replaces the plain one this many milliseconds after the roll (`segment.compression.delay.ms`).
     pub delay_ms: u64,
     /// Whether disk space is short, so that [`SegmentCompression::Producer`] packs all segments.
     pub is_space_short: bool,

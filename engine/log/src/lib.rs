@@ -57,8 +57,9 @@ pub use offline::{
     SegmentReader, Side, Tail, diff, dump, stored_crc_seed, stored_partition, verify,
 };
 pub use packed::{
-    BlockCache, BlockCodec, PackStep, PackedSegment, SegmentFile, SegmentPacker, compress_batches,
-    corrupt_blocks_len, decompress_batches, is_packed, unpack_intact_prefix,
+    BatchCodec, BatchSelector, BlockCache, BlockCodec, BlockEncoder, BlockRead, EncodedBatch,
+    EncodedLimits, PackStep, PackedSegment, SegmentFile, SegmentPacker, compress_batches,
+    corrupt_blocks_len, decompress_batches, is_encoded, is_packed, unpack_intact_prefix,
 };
 pub use producer_state::{
     AbortedTransaction, BatchEntry, ProducerEntry, ProducerRejection, RejectedBatch,

@@ -19,6 +19,7 @@ mod compaction;
 mod create;
 mod describe;
 mod dirty_files;
+mod encoded;
 mod follow;
 mod index_store;
 mod journaled;

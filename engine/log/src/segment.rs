@@ -9,7 +9,7 @@ use highwater_types::{Offset, SegmentBoundary, SegmentNo};
 use crate::cleaner::SegmentId;
 use crate::index::PositionIndex;
 use crate::log::SegmentAborts;
-use crate::packed::{BlockCache, SegmentFile};
+use crate::packed::{BlockCache, Following, SegmentFile};
 use crate::scan::ScanError;
 use crate::segment_size::SegmentSize;
 use crate::verified::VerifiedRanges;
@@ -47,6 +47,8 @@ pub(crate) struct Segment {
     pub(crate) is_backlog: bool,
     /// Packing was tried, and is not worthwhile or not possible.
     pub(crate) stays_plain: bool,
+    /// The partial packed file.
+    pub(crate) following: Following,
     /// Replaced together with the file, so that a packed copy of the old file is not swapped in.
     pub(crate) version: Arc<()>,
     cache: Lock<Cache>,
@@ -128,6 +130,7 @@ impl Segment {
             arrived_compressed: None,
             is_backlog: false,
             stays_plain: false,
+            following: Following::default(),
             version: Arc::default(),
             cache: Lock::new(cache),
         };
@@ -172,6 +175,7 @@ impl Segment {
         self.version = Arc::default();
         self.size = SegmentSize::default();
         self.stays_plain = false;
+        self.following = Following::default();
     }
 
     pub(crate) fn path(&self, dir: &str) -> String {

@@ -7,14 +7,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use highwater_codec::Input;
-use highwater_record::{BatchHead, BatchSizes, CrcSeed};
+use highwater_record::{BatchHead, BatchSizes};
 use highwater_runtime::{Kv, KvOp};
 use highwater_types::{Knob, Offset, Position};
 
 use crate::cleaner::{SegmentId, SegmentReader};
-use crate::packed::{CODEC, compress_batches};
 use crate::segment::FIRST_BATCH_AT;
-use crate::{ReadError, SegmentFile};
+use crate::{BlockEncoder, ReadError, SegmentFile};
 
 /// The sums of the active segment are stored at this interval, which bounds a scan after a restart.
 pub(crate) const STORE_INTERVAL_BYTES: Knob<u64> = Knob::new("log.size.store.bytes", 4 << 20);
@@ -100,7 +99,7 @@ pub struct SizeScan {
     pub(crate) version: Arc<()>,
     pub(crate) file: SegmentFile,
     pub(crate) reader: SegmentReader,
-    pub(crate) seed: CrcSeed,
+    pub(crate) encoder: BlockEncoder,
     /// The index store and the key of the entry.
     pub(crate) store: Option<(Kv, Bytes)>,
     /// The sums so far. The scan compresses the batches if it has a `packed_estimate`.
@@ -131,7 +130,7 @@ impl SizeScan {
             Ok(())
         })?;
         if let Some(len) = &mut found.packed_estimate
-            && let Ok(block) = compress_batches(&frames, Position(0), self.seed, CODEC)
+            && let Ok(block) = self.encoder.encode(&frames, Position(0))
         {
             *len += block.len() as u64;
         }

@@ -3,12 +3,20 @@
 
 use std::sync::Arc;
 
-use highwater_log::{CleanError, PackStep, ReadError, SegmentCompression, SegmentPacker};
+use highwater_batch::Codec;
+use highwater_log::{
+    BatchCodec, CleanError, EncodedBatch, EncodedLimits, PackStep, ReadError, SegmentCompression,
+    SegmentPacker,
+};
 use highwater_metadata::settings::{Compression, TopicSettings};
 use highwater_runtime::Pool;
-use highwater_types::plant;
+use highwater_types::{Offset, plant};
 
-use crate::Partition;
+use crate::partition::State;
+use crate::{Partition, Pressure};
+
+/// How many bytes of the tail cache are offered to one step of the packer, which reads 1 MiB of frames.
+const ORIGINALS_BYTES_MAX: usize = 2 << 20;
 
 /// Which segments of a topic with `settings` are packed.
 #[must_use]
@@ -20,6 +28,20 @@ pub fn segment_compression(settings: &TopicSettings) -> SegmentCompression {
         }
         // With a codec in `compression.type`, Kafka stores all records compressed.
         _ => SegmentCompression::Zstd,
+    }
+}
+
+/// How the blocks of a topic with `settings` hold large batches.
+#[must_use]
+pub fn batch_codec(settings: &TopicSettings) -> BatchCodec {
+    match settings.compression {
+        _ if matches!(settings.segment_compression, Compression::Zstd { .. }) => BatchCodec::None,
+        Compression::Uncompressed => BatchCodec::None,
+        Compression::Producer => BatchCodec::Producer,
+        Compression::Gzip { level } => BatchCodec::Topic(Codec::Gzip, Some(level)),
+        Compression::Snappy => BatchCodec::Topic(Codec::Snappy, None),
+        Compression::Lz4 => BatchCodec::Topic(Codec::Lz4, None),
+        Compression::Zstd { level } => BatchCodec::Topic(Codec::Zstd, Some(level)),
     }
 }
 
@@ -63,6 +85,57 @@ impl Partition {
         state.check_writable().is_ok() && state.log.has_segment_to_pack(committed, now_ms)
     }
 
+    /// Returns up to `max_bytes` of the committed batches at `from` that are compressed already, for
+    /// [`highwater_log::BlockEncoder::originals`]. Call it after a read of their frames, which has loaded
+    /// a packed segment's blocks.
+    #[must_use]
+    pub fn encoded_batches(&self, from: Offset, max_bytes: usize) -> Vec<EncodedBatch> {
+        let limits = EncodedLimits {
+            max_bytes,
+            at_least_one: true,
+            min_bytes: 0,
+        };
+        let state = self.lock();
+        let (offsets, seed) = (from..state.offsets.high_watermark, state.log.crc_seed());
+        let Some(blocks) = state.log.find_encoded(offsets, limits) else {
+            return state.tail.peek(from, max_bytes);
+        };
+        drop(state);
+        blocks.read(seed, limits).unwrap_or_default()
+    }
+
+    /// Whether [`Partition::follow_segment`] has work.
+    #[must_use]
+    pub fn has_segment_to_follow(&self) -> bool {
+        let state = self.lock();
+        may_follow(&state) && (state.log).has_segment_to_follow(state.offsets.high_watermark)
+    }
+
+    /// Adds the committed batches of a segment to its partial packed file, from which consumers then get them
+    /// compressed. It must not run together with another call, or with [`Partition::pack_segment`].
+    ///
+    /// # Errors
+    /// See [`CleanError`]. The segment is served from its frames until it is due for packing.
+    pub async fn follow_segment(&self) -> Result<(), CleanError> {
+        let packer = {
+            let mut state = self.lock();
+            if !may_follow(&state) {
+                return Ok(());
+            }
+            let committed = state.offsets.high_watermark;
+            state.log.begin_following(committed)?
+        };
+        if let Some(packer) = packer
+            && let Some(packer) = self.write_blocks(packer).await?
+        {
+            let mut state = self.lock();
+            state.check_writable()?;
+            state.log.pause_packing(packer);
+            self.runtime.mark("packed.followed");
+        }
+        Ok(())
+    }
+
     /// Packs a segment that is due. Returns the lengths of its plain and its packed file,
     /// or `None` if there is none or it stays plain. At most one call per partition may be running.
     ///
@@ -76,7 +149,7 @@ impl Partition {
 
     async fn try_pack_segment(self: &Arc<Self>) -> Result<Option<(u64, u64)>, CleanError> {
         let packer = {
-            let state = self.lock();
+            let mut state = self.lock();
             state.check_writable()?;
             let (committed, now_ms) = (state.offsets.high_watermark, self.packing_time(&state));
             state.log.begin_packing(committed, now_ms)?
@@ -104,15 +177,21 @@ impl Partition {
         Ok(Some(bytes))
     }
 
-    /// Runs `packer` to the end of its segment. Returns `None` if the segment stays plain.
+    /// Runs `packer` to the end of its pass. Returns `None` if the segment stays plain.
     async fn write_blocks(
         &self,
         mut packer: SegmentPacker,
     ) -> Result<Option<SegmentPacker>, CleanError> {
         loop {
+            let originals = (self.lock().tail).peek(packer.next_offset(), ORIGINALS_BYTES_MAX);
+            packer.set_originals(originals);
             let step;
             let job = move || (packer.step(), packer);
             (step, packer) = self.runtime.compute_on(Pool::Packing, job).await;
+            if step.is_err() {
+                // A truncation may have shortened the file during the read.
+                self.lock().log.check_packer(&packer)?;
+            }
             let step = step.inspect_err(|error| {
                 // An I/O error may be transient. Corruption stays until a repair.
                 if !matches!(error, ReadError::Disk(_)) {
@@ -136,9 +215,14 @@ impl Partition {
                 state.log.create_packed_file(&mut packer)?;
             }
             packer.write(&self.runtime).await?;
-            if step == PackStep::Done {
+            if step != PackStep::Continue {
                 return Ok(Some(packer));
             }
         }
     }
+}
+
+/// A partial file takes space and frees none, so it does not grow while space is short.
+fn may_follow(state: &State) -> bool {
+    state.pressure() == Pressure::Low && state.check_writable().is_ok()
 }

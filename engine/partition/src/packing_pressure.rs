@@ -175,7 +175,7 @@ impl State {
         !self.packing.has_failed && self.check_writable().is_ok()
     }
 
-    fn pressure(&self) -> Pressure {
+    pub(crate) fn pressure(&self) -> Pressure {
         self.packing
             .retention_pressure
             .max(self.config.packer.disk_pressure())

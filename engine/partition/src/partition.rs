@@ -244,6 +244,7 @@ impl Partition {
         state.delayed_fetches.wake();
         state.delayed_produces.fail_all(&AckError::Deleted);
         state.tail.clear();
+        state.log.discard_partial_files();
         state.subscribers.notify(self.key());
     }
 

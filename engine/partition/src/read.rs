@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use highwater_log::{AbortedTransaction, Prefetch, ReadError, UnverifiedSlice};
+use highwater_log::{
+    AbortedTransaction, EncodedBatch, EncodedLimits, Prefetch, ReadError, UnverifiedSlice,
+};
 use highwater_record::{CrcSeed, StoredBatch};
 use highwater_replication::LeaderState;
 use highwater_runtime::DiskError;
@@ -15,7 +17,6 @@ use highwater_types::{EpochEnd, LeaderEpoch, Offset, Position, plant};
 
 use crate::partition::State;
 use crate::role::Role;
-use crate::tail::TailBatch;
 use crate::{DelayedFetch, OffsetError, Offsets, Partition};
 
 /// A consumer's `isolation.level`.
@@ -44,17 +45,29 @@ pub type EpochFence = Option<LeaderEpoch>;
 /// The size limits and options of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadBudget {
-    /// The maximum number of bytes, measured in the stored format.
+    /// The maximum number of bytes, measured in the form in which they are returned.
     pub max_bytes: usize,
     /// Returns the first batch even if it exceeds `max_bytes` (KIP-74).
     pub at_least_one: bool,
-    /// Allows the read to be served from the tail cache, with the producer's original compression.
-    pub tail: bool,
+    /// Allows the read to return v2 batches in any codec. The value is [`EncodedLimits::min_bytes`].
+    pub encoded_min_bytes: Option<usize>,
     /// Allows a follower to serve the read, up to its own high watermark (KIP-392).
     pub any_replica: bool,
     /// Blocks this core if the bytes are not in the page cache. Set after waiting on
     /// [`Lookup::Cold`], in case they were evicted again.
     pub stall: bool,
+}
+
+impl ReadBudget {
+    /// The limits for v2 batches, if the read may return those.
+    #[must_use]
+    pub fn encoded(&self) -> Option<EncodedLimits> {
+        Some(EncodedLimits {
+            max_bytes: self.max_bytes,
+            at_least_one: self.at_least_one,
+            min_bytes: self.encoded_min_bytes?,
+        })
+    }
 }
 
 /// The batches returned by a read.
@@ -71,10 +84,10 @@ pub enum Readable {
         /// At [`Isolation::ReadCommitted`], the aborted transactions that overlap the batches.
         aborted: Vec<AbortedTransaction>,
     },
-    /// The producers' original batches, from the tail cache.
-    Tail {
+    /// v2 batches from the tail cache or from encoded blocks. May be empty.
+    Encoded {
         /// The batches in order.
-        batches: Vec<TailBatch>,
+        batches: Vec<EncodedBatch>,
         /// The watermarks that limited the read.
         offsets: Offsets,
         /// At [`Isolation::ReadCommitted`], the aborted transactions that overlap the batches.
@@ -172,6 +185,24 @@ impl Partition {
             .map(Fetching)
     }
 
+    /// Like [`Partition::prefetch`], for a read with `budget`.
+    pub fn prefetch_for(
+        &self,
+        from: Offset,
+        budget: ReadBudget,
+        fence: EpochFence,
+    ) -> Option<Fetching> {
+        let Some(limits) = budget.encoded() else {
+            return self.prefetch(from, budget.max_bytes, fence);
+        };
+        let state = self.lock();
+        if from >= state.readable(fence, true).ok()?.high_watermark {
+            return None;
+        }
+        let load = state.log.prefetch_encoded(&self.runtime, from, limits);
+        load.map(Fetching)
+    }
+
     /// Reads, and passes stored batches through `verify` outside the lock.
     fn read_and_then(
         &self,
@@ -184,9 +215,9 @@ impl Partition {
         let ReadBudget {
             max_bytes,
             at_least_one,
-            tail,
             any_replica,
             stall,
+            ..
         } = budget;
         let mut state = self.lock();
         let offsets = state.readable(fence, any_replica)?;
@@ -237,14 +268,39 @@ impl Partition {
                 Ok((Vec::new(), end))
             }
         };
-        if tail {
+        if let Some(limits) = budget.encoded() {
             let batches = state.tail.read(from, limit, max_bytes, at_least_one);
             if let Some(last) = batches.last()
                 && let Ok((aborted, end)) = aborts(&state, last.end_offset)
                 && end == last.end_offset
             {
                 self.runtime.mark("fetch.tail");
-                return Ok(Lookup::Done(Readable::Tail {
+                return Ok(Lookup::Done(Readable::Encoded {
+                    batches,
+                    offsets,
+                    aborted,
+                }));
+            }
+            if !stall && let Some(load) = state.log.prefetch_encoded(&self.runtime, from, limits) {
+                let fetching = Fetching(load);
+                return Ok(Lookup::Cold { fetching, offsets });
+            }
+            if let Some(blocks) = state.log.find_encoded(from..limit, limits)
+                && let Ok((mut aborted, end)) = aborts(&state, blocks.end_max())
+                && end == blocks.end_max()
+            {
+                drop(state);
+                let Some(batches) = blocks.read(seed, limits) else {
+                    let budget = ReadBudget {
+                        encoded_min_bytes: None,
+                        ..budget
+                    };
+                    return self.read_and_then(from, budget, isolation, fence, verify);
+                };
+                let end = batches.last().map_or(Offset::ZERO, |it| it.end_offset);
+                aborted.retain(|it| it.first_offset < end);
+                self.runtime.mark("fetch.encoded-blocks");
+                return Ok(Lookup::Done(Readable::Encoded {
                     batches,
                     offsets,
                     aborted,

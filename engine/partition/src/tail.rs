@@ -8,6 +8,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use highwater_log::EncodedBatch;
 use highwater_runtime::Gauge;
 use highwater_types::{Knob, LeaderEpoch, Offset};
 
@@ -19,23 +20,8 @@ const UNREAD_BYTES_MAX: Knob<usize> = Knob::new("partition.tail.unread.bytes", 2
 /// An estimate of the memory of an entry besides its batch.
 const ENTRY_BYTES: usize = 160;
 
-/// A record batch as the producer sent it.
-#[derive(Clone, Debug)]
-pub struct TailBatch {
-    /// The offset of its first record.
-    pub base_offset: Offset,
-    /// The offset after its last record.
-    pub end_offset: Offset,
-    /// The leader epoch to patch in.
-    pub epoch: LeaderEpoch,
-    /// The batch; base offset and leader epoch are still the producer's.
-    pub wire: Bytes,
-}
-
-impl TailBatch {
-    fn memory_bytes(&self) -> usize {
-        self.wire.len() + ENTRY_BYTES
-    }
+fn memory_bytes(batch: &EncodedBatch) -> usize {
+    batch.wire.len() + ENTRY_BYTES
 }
 
 /// The memory of all tail caches of a broker.
@@ -50,7 +36,7 @@ pub struct TailMemory {
 /// The newest batches of a partition, contiguous up to the log's end, within the shared budget.
 #[derive(Debug)]
 pub(crate) struct TailCache {
-    batches: VecDeque<TailBatch>,
+    batches: VecDeque<EncodedBatch>,
     memory: TailMemory,
     /// The lowest offset that was added or asked for since the last [`TailCache::release_idle`].
     used_from: Option<Offset>,
@@ -100,20 +86,20 @@ impl TailCache {
         {
             self.clear();
         }
-        let batch = TailBatch {
+        let batch = EncodedBatch {
             base_offset: base,
             end_offset: end,
             epoch,
             wire,
         };
         let size = self.memory.gauge.cache_size(self.memory.bytes_max);
-        while self.memory.gauge.get() + batch.memory_bytes() > size {
+        while self.memory.gauge.get() + memory_bytes(&batch) > size {
             if self.batches.is_empty() {
                 return;
             }
             self.drop_oldest();
         }
-        self.memory.gauge.add(batch.memory_bytes());
+        self.memory.gauge.add(memory_bytes(&batch));
         self.batches.push_back(batch);
     }
 
@@ -134,7 +120,7 @@ impl TailCache {
         limit: Offset,
         bytes_max: usize,
         at_least_one: bool,
-    ) -> Vec<TailBatch> {
+    ) -> Vec<EncodedBatch> {
         self.mark_used(from);
         self.has_readers = true;
         self.unread_bytes = 0;
@@ -160,6 +146,18 @@ impl TailCache {
         found
     }
 
+    /// Returns about `bytes_max` bytes of the batches that end after `from`, for the packer, which does not
+    /// count as a reader.
+    pub(crate) fn peek(&self, from: Offset, bytes_max: usize) -> Vec<EncodedBatch> {
+        let at = self.batches.partition_point(|it| it.end_offset <= from);
+        let mut len = 0;
+        let batches = self.batches.range(at..).take_while(|it| {
+            len += it.wire.len();
+            len - it.wire.len() < bytes_max
+        });
+        batches.cloned().collect()
+    }
+
     /// Evicts the batches that end at or before `start`.
     pub(crate) fn trim(&mut self, start: Offset) {
         while self
@@ -175,12 +173,12 @@ impl TailCache {
         let batches = std::mem::take(&mut self.batches);
         self.memory
             .gauge
-            .sub(batches.iter().map(TailBatch::memory_bytes).sum());
+            .sub(batches.iter().map(memory_bytes).sum());
     }
 
     fn drop_oldest(&mut self) {
         let oldest = self.batches.pop_front().expect("the cache is not empty");
-        self.memory.gauge.sub(oldest.memory_bytes());
+        self.memory.gauge.sub(memory_bytes(&oldest));
     }
 }
 

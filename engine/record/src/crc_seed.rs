@@ -19,7 +19,7 @@ use crate::crc;
 /// Compute it once per log, from the cluster metadata or `partition.meta`. A seed taken from the
 /// segment that is being checked would accept a whole segment of another partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CrcSeed(pub(crate) u32);
+pub struct CrcSeed(pub u32);
 
 impl CrcSeed {
     /// The seed of all segment headers. A header contains its topic id and partition, and must be

@@ -11,7 +11,7 @@ use highwater_log::{
     LogError, PackStep, PackingConfig, ReplicaError, delete_partition_index,
 };
 use highwater_metadata::{MetadataRecord, MetadataState, TopicSettings, bootstrap_raft_log};
-use highwater_partition::segment_compression;
+use highwater_partition::{batch_codec, segment_compression};
 use highwater_record::StagedBatch;
 use highwater_runtime::{DiskError, Kv, KvError, Runtime};
 use highwater_types::{
@@ -130,6 +130,7 @@ impl BulkLoader {
             segment_bytes: settings.segment_bytes,
             packing: PackingConfig {
                 compression: segment_compression(settings),
+                batch_codec: batch_codec(settings),
                 ..PackingConfig::default()
             },
             ..LogConfig::default()

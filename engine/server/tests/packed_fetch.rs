@@ -1,12 +1,15 @@
-//! How much a Fetch over many packed partitions unpacks (ADR 29).
+//! What a Fetch from packed segments unpacks, and what it copies (ADR 29).
 
 use std::time::Duration;
 
+use highwater_protocol_kafka::batch;
 use highwater_sim_runtime::TestRuntime;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{ApiKey, FetchRequest, FetchResponse};
 
-use crate::support::{KafkaClient, batch_of, name, packed, start_with, values};
+use crate::support::{
+    KafkaClient, batch_of, name, packed, start_with, start_with_tail_cache, values,
+};
 
 const PARTITION_COUNT: i32 = 24;
 const MIB: i32 = 1 << 20;
@@ -21,6 +24,7 @@ fn sent_and_unpacked(max_bytes: i32) -> (u64, u64) {
         let settings = [
             ("num.partitions", &*PARTITION_COUNT.to_string()),
             ("log.segment.bytes", &*MIB.to_string()),
+            ("log.segment.compression", "zstd"),
             ("log.segment.compression.delay.ms", "0"),
         ];
         let (_broker, _, address) = start_with(&world, &settings).await;
@@ -68,4 +72,35 @@ fn a_remainder_of_max_bytes_that_fits_no_batch_unpacks_one_more_partition() {
 fn a_response_ends_after_16_mib_of_unpacked_records() {
     let (sent, unpacked) = sent_and_unpacked(50 * MIB);
     assert_eq!((sent, unpacked), (17, 17));
+}
+
+#[test]
+fn a_lagging_consumer_gets_the_producers_bytes_before_and_after_the_roll() {
+    let world = TestRuntime::with_sync_time(2, Duration::from_millis(1));
+    world.block_on(async {
+        let settings = [("log.roll.ms", "100000")];
+        let (_broker, _, address) = start_with_tail_cache(&world, &settings, 1 << 20).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
+        let lines = Vec::from_iter((0..1_000).map(|it| format!("{:0>200}", it * it)));
+        let sent = packed(&batch_of(&Vec::from_iter(lines.iter().map(String::as_str))));
+        // Together they exceed the fetch's limit of 1 MiB only before compression.
+        for _ in 0..8 {
+            client.send_batches("t", &[&[0]], &sent, -1).await;
+            assert_eq!(client.produced().await.error_code, 0);
+        }
+        // The tail cache has released them after the first wait.
+        for (seconds, swapped_count, read_count) in [(90, 0, 1), (120, 1, 2)] {
+            world.sleep(Duration::from_secs(seconds)).await;
+            client.send_fetch("t", 0, 0).await;
+            let found = client.fetched().await;
+            assert_eq!(values(&found).len(), 8_000);
+            let records = found.records.expect("it has records");
+            let payload = &sent[batch::HEADER_BYTES..];
+            assert!(records.chunks(sent.len()).all(|it| it.ends_with(payload)));
+            assert_eq!(world.marked("packed.swapped"), swapped_count);
+            assert_eq!(world.marked("fetch.encoded-blocks"), read_count);
+        }
+        assert_eq!(world.marked("packed.read"), 0);
+    });
 }

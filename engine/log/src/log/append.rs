@@ -208,6 +208,7 @@ impl Log {
         active.max_timestamp = active.max_timestamp.max(head.facts.max_timestamp);
         self.producers.appended(head);
         self.snapshots.since_bytes += head.len() as u64;
+        let is_encoded = self.config.packing.batch_codec.of(&head.facts).is_some();
         let segment = self.last_mut();
         if let Some(index) = &mut segment.cache_mut().index {
             index.maybe_append(entry, every);
@@ -215,6 +216,9 @@ impl Log {
         segment.len = position + head.len() as u64;
         segment.end = head.end_offset();
         segment.size.on_append(head);
+        if is_encoded {
+            segment.following.wanted_len = segment.len;
+        }
         if segment.len / STORE_INTERVAL_BYTES.get() != position / STORE_INTERVAL_BYTES.get() {
             self.store_size(self.segments.len() - 1);
         }

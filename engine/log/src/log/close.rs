@@ -9,6 +9,7 @@ impl Log {
     /// Prepares a clean shutdown. The caller then runs sync jobs until [`Log::begin_sync`] returns
     /// `None`. From then on [`Log::checkpoint`] is clean until the next append.
     pub fn close(&mut self) {
+        self.discard_partial_files();
         if self.failed.is_none() {
             if !self.producers.never_wrote() {
                 self.take_snapshot();

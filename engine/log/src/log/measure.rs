@@ -10,6 +10,7 @@ use highwater_types::Offset;
 
 use super::Log;
 use crate::cleaner::{SegmentId, SegmentReader};
+use crate::packed::{BlockEncoder, CODEC};
 use crate::segment::Segment;
 use crate::segment_size::{SegmentSize, SizeScan, StoredSize};
 
@@ -37,7 +38,7 @@ impl Log {
             version: Arc::clone(&segment.version),
             reader: SegmentReader::new(file.clone(), segment.path(&self.dir), id, self.crc_seed),
             file,
-            seed: self.crc_seed,
+            encoder: BlockEncoder::new(self.crc_seed, self.config.packing.batch_codec, CODEC),
             store: self
                 .index_store
                 .reader()

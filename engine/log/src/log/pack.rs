@@ -15,7 +15,7 @@ use highwater_types::{Knob, Offset};
 use super::{Log, TempFile};
 use crate::cleaner::{CleanError, SegmentId};
 use crate::config::SegmentCompression;
-use crate::packed::{self, PackedSegment, SegmentFile, SegmentPacker};
+use crate::packed::{self, Goal, PackedSegment, SegmentFile, SegmentPacker};
 use crate::scan::BatchScanner;
 use crate::segment::{FIRST_BATCH_AT, Segment};
 
@@ -88,7 +88,7 @@ impl Log {
     /// # Errors
     /// [`CleanError::Read`].
     pub fn begin_packing(
-        &self,
+        &mut self,
         committed: Offset,
         now_ms: i64,
     ) -> Result<Option<SegmentPacker>, CleanError> {
@@ -96,15 +96,41 @@ impl Log {
             return Ok(None);
         };
         let config = &self.config.packing;
-        Ok(Some(SegmentPacker::new(
+        let must_probe = config.compression == SegmentCompression::Producer
+            && !config.is_space_short
+            && segment.arrived_compressed.is_none();
+        let at = self.followed(&segment.version)?;
+        self.new_packer(at, Goal::Complete { must_probe }).map(Some)
+    }
+
+    /// Starts a pass over the segment with the index `at`, which continues its partial file.
+    pub(super) fn new_packer(
+        &mut self,
+        at: usize,
+        goal: Goal,
+    ) -> Result<SegmentPacker, CleanError> {
+        let output = self.segments[at].following.take();
+        let segment = &self.segments[at];
+        let block_bytes = (self.config.segment_bytes / 2).min(BLOCK_BYTES.get()) as usize;
+        Ok(SegmentPacker::new(
             (segment.id(), Arc::clone(&segment.version)),
             (self.healthy_file(segment)?, segment.path(&self.dir)),
             self.crc_seed,
-            (self.config.segment_bytes / 2).min(BLOCK_BYTES.get()) as usize,
-            config.compression == SegmentCompression::Producer
-                && !config.is_space_short
-                && segment.arrived_compressed.is_none(),
-        )))
+            (block_bytes, self.config.packing.batch_codec),
+            goal,
+            output,
+        ))
+    }
+
+    /// Checks that the segment of `packer` has not been truncated, repaired, compacted or deleted.
+    ///
+    /// # Errors
+    /// [`CleanError::Changed`].
+    pub fn check_packer(&self, packer: &SegmentPacker) -> Result<(), CleanError> {
+        match packer.goal {
+            Goal::Complete { .. } => self.unchanged(packer.id, &packer.version).map(drop),
+            Goal::Follow { .. } => self.followed(&packer.version).map(drop),
+        }
     }
 
     /// Creates the temporary file of `packer`, unless it has one.
@@ -112,18 +138,20 @@ impl Log {
     /// # Errors
     /// [`CleanError::Changed`], [`CleanError::Write`].
     pub fn create_packed_file(&self, packer: &mut SegmentPacker) -> Result<(), CleanError> {
-        self.unchanged(packer.id, &packer.version)?;
-        if packer.output.is_none() {
+        self.check_packer(packer)?;
+        if !packer.output.is_created() {
             let created = TempFile::create(&self.disk, &self.dir, packer.id.no, packed::SUFFIX);
-            packer.output = Some(created.map_err(CleanError::Write)?);
+            (packer.output).set_created(created.map_err(CleanError::Write)?);
         }
         Ok(())
     }
 
     /// Excludes the segment of `packer` from packing until it is repaired, the settings change or
-    /// the log is reopened.
+    /// the log is reopened. A pass that only follows the segment decides nothing.
     pub fn keep_plain(&mut self, packer: &SegmentPacker) {
-        if let Ok(at) = self.unchanged(packer.id, &packer.version) {
+        if let Goal::Complete { .. } = packer.goal
+            && let Ok(at) = self.unchanged(packer.id, &packer.version)
+        {
             self.segments[at].stays_plain = true;
             self.segments[at].size.packed_estimate = packer
                 .estimated_len()

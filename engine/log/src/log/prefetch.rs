@@ -46,7 +46,7 @@ impl Log {
         // The read itself will report any error.
         let file = self.healthy_file(segment).ok()?;
         if let Some(packed) = file.as_packed() {
-            return packed.unpack_ahead(rt, from, max_bytes.min(PACKED_BYTES_MAX.get()));
+            return packed.unpack_ahead(rt, from, max_bytes.min(PACKED_BYTES_MAX.get()), false);
         }
         let wanted = delta(from, segment.start);
         if let Some(load) = self.load_index(rt, segment, &file, Some((wanted, max_bytes))) {
@@ -115,7 +115,7 @@ impl Log {
         let file = self.healthy_file(segment).ok()?;
         let load = match file.as_packed() {
             // No block contains this offset, so only the block table is loaded.
-            Some(packed) => packed.unpack_ahead(rt, Offset::MAX, 0),
+            Some(packed) => packed.unpack_ahead(rt, Offset::MAX, 0, false),
             None => self.load_index(rt, segment, &file, None),
         };
         if load.is_some() {

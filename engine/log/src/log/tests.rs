@@ -7,6 +7,7 @@ mod corruption;
 mod crash;
 mod diffs;
 mod dumps;
+mod encoded;
 mod faults;
 mod lookups;
 mod misdirected;

@@ -1,14 +1,17 @@
-//! Compresses a run of stored batches, for a block of a packed segment or for a follower fetch.
+//! Compresses a run of stored batches as a column block, for a packed segment or a follower fetch.
 //!
 //! ```text
 //! codec u8 | plain_len u32 | plain_crc u32 | columns_len u32 | compressed columns
 //! ```
 
 use bytes::BufMut;
+use highwater_batch::Scratch;
 use highwater_codec::Input;
 use highwater_record::crc::crc32c;
 use highwater_record::{Corrupt, CrcSeed, from_columns, to_columns};
 use highwater_types::Position;
+
+use super::encoded_block::{EncodedBlock, is_encoded};
 
 const LZ4: u8 = 3;
 const ZSTD: u8 = 4;
@@ -57,8 +60,8 @@ pub fn compress_batches(
     Ok(out)
 }
 
-/// Restores the batches that [`compress_batches`] was given. Returns `None` if `block` is corrupt,
-/// or if the batches are longer than `len_max` bytes.
+/// Restores the batches that [`compress_batches`] or [`super::BlockEncoder::encode`] was given. Returns
+/// `None` if `block` is corrupt, or if the batches are longer than `len_max` bytes.
 #[must_use]
 pub fn decompress_batches(block: &[u8], len_max: usize) -> Option<Vec<u8>> {
     let (batches, crc) = decompress_unchecked(block, len_max)?;
@@ -67,6 +70,15 @@ pub fn decompress_batches(block: &[u8], len_max: usize) -> Option<Vec<u8>> {
 
 /// Returns the batches, and the CRC that they must have.
 pub(super) fn decompress_unchecked(block: &[u8], len_max: usize) -> Option<(Vec<u8>, u32)> {
+    if is_encoded(block) {
+        EncodedBlock::parse(block, len_max)?.restore(&mut Scratch::new())
+    } else {
+        decompress_columns(block, len_max)
+    }
+}
+
+/// Like [`decompress_unchecked`], for a column block.
+pub(super) fn decompress_columns(block: &[u8], len_max: usize) -> Option<(Vec<u8>, u32)> {
     let mut input = Input::new(block);
     let id = input.u8().ok()?;
     let len = input.u32().ok()? as usize;

@@ -13,6 +13,7 @@ use std::ops::Range;
 
 use bytes::BufMut;
 use highwater_codec::Input;
+use highwater_record::crc;
 use highwater_runtime::{DiskError, File, FileBackend};
 use highwater_types::Offset;
 
@@ -21,7 +22,10 @@ use crate::index::{IndexEntry, PositionIndex, delta};
 use crate::segment::FIRST_BATCH_AT;
 
 const MAGIC: &[u8; 8] = b"HWPACKED";
-const VERSION: u8 = 1;
+/// A file has the first version unless it has an encoded block.
+const VERSIONS: [u8; 2] = [1, 2];
+/// The bit of an entry's `stored_len` that marks an encoded block.
+const ENCODED: u32 = 1 << 31;
 
 pub(super) const PREAMBLE_BYTES: usize = 17;
 pub(super) const ENTRY_BYTES: usize = 44;
@@ -52,9 +56,9 @@ pub fn unpack_intact_prefix(stored: &[u8]) -> Vec<u8> {
     plain
 }
 
-pub(super) fn encode_preamble(plain_len: u64) -> Vec<u8> {
+pub(super) fn encode_preamble(plain_len: u64, has_encoded: bool) -> Vec<u8> {
     let mut out = MAGIC.to_vec();
-    out.put_u8(VERSION);
+    out.put_u8(VERSIONS[usize::from(has_encoded)]);
     out.put_u32(u32::try_from(plain_len).expect("a segment is below 4 GiB"));
     out.put_u32(crc32c::crc32c(&out));
     out
@@ -63,7 +67,8 @@ pub(super) fn encode_preamble(plain_len: u64) -> Vec<u8> {
 /// The length of the plain file; `None` if the preamble is corrupt.
 pub(super) fn decode_preamble(bytes: &[u8]) -> Option<u64> {
     let plain_len = Input::new(bytes.get(MAGIC.len() + 1..)?).u32().ok()?.into();
-    let is_valid = bytes.starts_with(&encode_preamble(plain_len)) && plain_len >= FIRST_BATCH_AT;
+    let expected = encode_preamble(plain_len, bytes[MAGIC.len()] == VERSIONS[1]);
+    let is_valid = bytes.starts_with(&expected) && plain_len >= FIRST_BATCH_AT;
     is_valid.then_some(plain_len)
 }
 
@@ -72,7 +77,8 @@ pub(super) fn has_other_version(preamble: &[u8]) -> bool {
     preamble
         .split_at_checked(PREAMBLE_BYTES - 4)
         .is_some_and(|(covered, crc)| {
-            covered[MAGIC.len()] != VERSION && crc32c::crc32c(covered).to_be_bytes() == crc
+            !VERSIONS.contains(&covered[MAGIC.len()])
+                && crc32c::crc32c(covered).to_be_bytes() == crc
         })
 }
 
@@ -84,6 +90,8 @@ pub(super) struct BlockEntry {
     /// The length and CRC of the compressed block, without this entry.
     pub(super) stored_len: u32,
     pub(super) stored_crc: u32,
+    /// Whether it is an encoded block, which a fetch need not unpack.
+    pub(super) is_encoded: bool,
     pub(super) base: Offset,
     pub(super) end: Offset,
     pub(super) max_timestamp: i64,
@@ -94,7 +102,8 @@ impl BlockEntry {
         let mut out = Vec::with_capacity(ENTRY_BYTES);
         out.put_u32(self.plain_at);
         out.put_u32(self.plain_len);
-        out.put_u32(self.stored_len);
+        assert!(self.stored_len < ENCODED, "a block is below 2 GiB");
+        out.put_u32(self.stored_len | (u32::from(self.is_encoded) * ENCODED));
         out.put_u32(self.stored_crc);
         out.put_u64(self.base.0);
         out.put_u64(self.end.0);
@@ -105,10 +114,13 @@ impl BlockEntry {
 
     fn decode(bytes: &[u8]) -> Option<Self> {
         let mut input = Input::new(bytes);
+        let (plain_at, plain_len) = (input.u32().ok()?, input.u32().ok()?);
+        let stored_len = input.u32().ok()?;
         let entry = Self {
-            plain_at: input.u32().ok()?,
-            plain_len: input.u32().ok()?,
-            stored_len: input.u32().ok()?,
+            plain_at,
+            plain_len,
+            stored_len: stored_len & !ENCODED,
+            is_encoded: stored_len & ENCODED != 0,
             stored_crc: input.u32().ok()?,
             base: input.offset().ok()?,
             end: input.offset().ok()?,
@@ -128,11 +140,15 @@ impl BlockEntry {
         ENTRY_BYTES + self.stored_len as usize
     }
 
-    /// Returns the batches in `stored`; `None` unless it is exactly this entry and its block.
-    pub(super) fn unpack(&self, stored: &[u8]) -> Option<Vec<u8>> {
+    /// Returns the block in `stored`; `None` unless that is exactly this entry and its block.
+    pub(super) fn verified<'a>(&self, stored: &'a [u8]) -> Option<&'a [u8]> {
         let block = stored.strip_prefix(&self.encode()[..])?;
-        (crc32c::crc32c(block) == self.stored_crc).then_some(())?;
-        let batches = decompress_batches(block, self.plain_len as usize)?;
+        (crc::crc32c(block) == self.stored_crc).then_some(block)
+    }
+
+    /// Returns the batches of [`BlockEntry::verified`].
+    pub(super) fn unpack(&self, stored: &[u8]) -> Option<Vec<u8>> {
+        let batches = decompress_batches(self.verified(stored)?, self.plain_len as usize)?;
         (batches.len() == self.plain_len as usize).then_some(batches)
     }
 }

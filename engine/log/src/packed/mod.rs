@@ -4,20 +4,33 @@
 //! [`SegmentFile`] presents a packed file as the plain one. Positions, indexes, replication, repair
 //! and the checksums in the cluster metadata therefore all refer to plain bytes, and each replica
 //! packs its segments on its own.
+//!
+//! A block has one of two forms. A column block (`codec`) is the smaller. An encoded block (`encoded_block`)
+//! holds large batches as compressed v2 batches, which a [`BlockRead`] copies for Fetch.
 
+mod batch_selector;
 mod block_cache;
+mod block_encoder;
+mod block_read;
 mod codec;
+mod encoded_block;
 mod format;
 mod packed_file;
 mod packer;
+mod partial;
 mod segment_file;
 
+pub use batch_selector::{BatchSelector, EncodedBatch, EncodedLimits};
 pub use block_cache::BlockCache;
+pub use block_encoder::{BatchCodec, BlockEncoder};
+pub use block_read::BlockRead;
 pub use codec::{BlockCodec, compress_batches, decompress_batches};
+pub use encoded_block::is_encoded;
 pub(crate) use format::Table;
 pub use format::{is_packed, unpack_intact_prefix};
 pub(crate) use packed_file::PackedFile;
 pub use packed_file::corrupt_blocks_len;
-pub(crate) use packer::{CODEC, SUFFIX};
+pub(crate) use packer::{CODEC, Goal, SUFFIX};
 pub use packer::{PackStep, PackedSegment, SegmentPacker};
+pub(crate) use partial::Following;
 pub use segment_file::SegmentFile;

@@ -10,7 +10,7 @@ use highwater_runtime::{DiskError, File, Runtime};
 use highwater_types::{Offset, Position, plant};
 
 use super::format::{BlockEntry, PREAMBLE_BYTES, decode_preamble, read};
-use super::{BlockCache, Table};
+use super::{BlockCache, BlockRead, Table};
 use crate::Prefetch;
 use crate::segment::FIRST_BATCH_AT;
 
@@ -108,12 +108,14 @@ impl PackedFile {
     }
 
     /// Starts to unpack the blocks of a read of `max_bytes` at offset `from` into the cache, on the
-    /// compute pool. Returns `None` if they are cached.
+    /// compute pool. Returns `None` if they are cached. With `is_encoded`, encoded blocks are only loaded
+    /// into the page cache.
     pub(crate) fn unpack_ahead(
         self: &Arc<Self>,
         rt: &Runtime,
         from: Offset,
         max_bytes: usize,
+        is_encoded: bool,
     ) -> Option<Prefetch> {
         if let Some(table) = self.table.get()
             && self.uncached(table, from, max_bytes).is_empty()
@@ -121,7 +123,7 @@ impl PackedFile {
             return None;
         }
         // A task of its own, so that the partitions of one fetch are unpacked concurrently.
-        let unpacking = Arc::clone(self).unpack(rt.clone(), from, max_bytes);
+        let unpacking = Arc::clone(self).unpack(rt.clone(), from, max_bytes, is_encoded);
         let (done, result) = oneshot::channel();
         rt.spawn("unpack", async move {
             // The reader may be gone.
@@ -130,12 +132,18 @@ impl PackedFile {
         Some(Box::pin(async move { result.await.unwrap_or(Ok(())) }))
     }
 
+    /// Whether [`PackedFile::table`] returns without reading.
+    pub(crate) fn has_table(&self) -> bool {
+        self.table.get().is_some()
+    }
+
     /// Fails only if the table cannot be loaded. The read that follows reports any other error.
     async fn unpack(
         self: Arc<Self>,
         rt: Runtime,
         from: Offset,
         max_bytes: usize,
+        is_encoded: bool,
     ) -> Result<(), DiskError> {
         let table = match self.table.get() {
             Some(table) => Arc::clone(table),
@@ -149,6 +157,14 @@ impl PackedFile {
                 rt.compute(move || this.table()).await?
             }
         };
+        if is_encoded
+            && let Some(read) = BlockRead::find(&self.file, &table, from..Offset::MAX, max_bytes)
+        {
+            if let Some(cold) = read.prefetch() {
+                let _ = cold.await;
+            }
+            return Ok(());
+        }
         let blocks = self.uncached(&table, from, max_bytes);
         let (Some(first), Some(last)) = (blocks.first(), blocks.last()) else {
             return Ok(());

@@ -1,13 +1,17 @@
-//! Writes the packed file of one sealed segment, a block at a time, without the log's lock.
+//! Writes the packed file of one segment, a block at a time, without the log's lock.
 
+use std::ops::Range;
 use std::sync::Arc;
 
-use highwater_record::{BatchKind, BatchSizes, Corrupt, CorruptReason, CrcSeed, SegmentHeader};
+use highwater_record::{
+    BatchKind, BatchSizes, Corrupt, CorruptReason, CrcSeed, SegmentHeader, crc,
+};
 use highwater_runtime::{File, Runtime};
 use highwater_types::{Knob, Offset, Position};
 
 use super::format::{BlockEntry, encode_preamble, read};
-use super::{BlockCodec, SegmentFile, Table, compress_batches};
+use super::partial::PartialFile;
+use super::{BatchCodec, BlockCodec, BlockEncoder, EncodedBatch, SegmentFile, is_encoded};
 use crate::cleaner::{SegmentReader, UNSYNCED_BYTES_MAX};
 use crate::log::TempFile;
 use crate::{CleanError, ReadError, SegmentId};
@@ -15,7 +19,7 @@ use crate::{CleanError, ReadError, SegmentId};
 /// The suffix of the packed file until it is swapped in.
 pub(crate) const SUFFIX: &str = ".packed";
 
-/// The level that Kafka's producers use by default. Level 1 is larger than their batches.
+/// For columns: the level that Kafka's producers use by default. Level 1 is larger than their batches.
 pub(crate) const CODEC: BlockCodec = BlockCodec::Zstd { level: 3 };
 
 /// After this many plain bytes, the savings so far decide whether packing goes on.
@@ -24,6 +28,19 @@ const SAMPLE_BYTES: Knob<u64> = Knob::new("log.pack.sample.bytes", 4 << 20);
 /// How many batches are examined if it is not known how a segment's batches arrived.
 const PROBED_BATCHES: usize = 8;
 
+/// How many blocks of earlier passes one step verifies.
+const VERIFIED_BLOCKS: usize = 16;
+
+/// How far a pass goes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Goal {
+    /// To the end of a sealed segment, whose file it then replaces. With `must_probe`, only if the first
+    /// batches show that the producers compress.
+    Complete { must_probe: bool },
+    /// To the last batch below `committed`.
+    Follow { committed: Offset, is_sealed: bool },
+}
+
 /// What the caller of [`SegmentPacker::step`] does next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PackStep {
@@ -31,12 +48,15 @@ pub enum PackStep {
     Continue,
     /// Call [`SegmentPacker::write`], then [`SegmentPacker::finish`].
     Done,
+    /// Call [`SegmentPacker::write`], then [`crate::Log::pause_packing`]. Only a pass from
+    /// [`crate::Log::begin_following`] ends like this, and never with `Done`.
+    CaughtUp,
     /// The segment stays plain: its batches arrived uncompressed, packing saves less than a tenth,
     /// or truncated records follow it in the file. Call [`crate::Log::keep_plain`].
     Declined,
 }
 
-/// The packing of one segment. Dropping it removes its file.
+/// One pass over a segment. Dropping it removes its file.
 pub struct SegmentPacker {
     pub(crate) id: SegmentId,
     pub(crate) version: Arc<()>,
@@ -45,16 +65,16 @@ pub struct SegmentPacker {
     seed: CrcSeed,
     reader: SegmentReader,
     block_bytes: usize,
-    /// The first batches must show that the producers compress.
-    must_probe: bool,
+    pub(crate) goal: Goal,
+    encoder: BlockEncoder,
     /// The batches of the next block, and their offsets and largest timestamp.
     batches: Vec<u8>,
     extent: Option<(Offset, Offset, i64)>,
-    table: Table,
+    /// The indexes of the blocks of earlier passes that have not been read back yet.
+    unverified: Range<usize>,
     /// Output that is not written yet.
     pending: Vec<u8>,
-    pub(crate) output: Option<(TempFile, File)>,
-    synced_len: u64,
+    pub(crate) output: PartialFile,
 }
 
 /// A complete packed file that has not been renamed yet. Dropping it removes the file.
@@ -73,25 +93,45 @@ impl SegmentPacker {
         (id, version): (SegmentId, Arc<()>),
         (input, path): (SegmentFile, String),
         seed: CrcSeed,
-        block_bytes: usize,
-        must_probe: bool,
+        (block_bytes, batch_codec): (usize, BatchCodec),
+        goal: Goal,
+        output: PartialFile,
     ) -> Self {
+        let mut reader = SegmentReader::new(input.clone(), path.clone(), id, seed);
+        if let Some((position, offset)) = output.end() {
+            reader.skip_to(position, offset);
+        }
+        let unverified_count = match goal {
+            Goal::Complete { .. } => output.blocks.table.lock().blocks.len(),
+            Goal::Follow { .. } => 0,
+        };
         Self {
-            reader: SegmentReader::new(input.clone(), path.clone(), id, seed),
+            reader,
             id,
             version,
             input,
             path,
             seed,
             block_bytes,
-            must_probe,
+            goal,
+            encoder: BlockEncoder::new(seed, batch_codec, CODEC),
             batches: Vec::new(),
             extent: None,
-            table: Table::default(),
+            unverified: 0..unverified_count,
             pending: Vec::new(),
-            output: None,
-            synced_len: 0,
+            output,
         }
+    }
+
+    /// The offset of the first batch that is in no block yet.
+    #[must_use]
+    pub fn next_offset(&self) -> Offset {
+        self.output.end().map_or(self.id.start, |(_, end)| end)
+    }
+
+    /// Sets [`BlockEncoder::originals`] for the next step.
+    pub fn set_originals(&mut self, originals: Vec<EncodedBatch>) {
+        self.encoder.originals = originals;
     }
 
     /// Reads, verifies and compresses about 1 MiB. Takes about 10 ms and may wait for the disk, so
@@ -100,35 +140,23 @@ impl SegmentPacker {
     /// # Errors
     /// The segment is corrupt or unreadable. Have it repaired.
     pub fn step(&mut self) -> Result<PackStep, ReadError> {
-        if self.output.is_none() && self.pending.is_empty() {
-            if self.must_probe && !self.arrived_compressed() {
+        if !self.unverified.is_empty() && self.verify_earlier_blocks() {
+            return Ok(PackStep::Continue);
+        }
+        if !self.output.is_created() && self.pending.is_empty() {
+            let must_probe = matches!(self.goal, Goal::Complete { must_probe: true });
+            if must_probe && !self.arrived_compressed() {
                 return Ok(PackStep::Declined);
             }
-            self.pending = [encode_preamble(self.id.len), self.read_header()?].concat();
+            // `finish` corrects the preamble.
+            self.pending = [encode_preamble(self.id.len, false), self.read_header()?].concat();
         }
-        let mut blocks = Vec::new();
-        let (batches, extent) = (&mut self.batches, &mut self.extent);
-        self.reader.read(|batch| {
-            let (head, len) = (&batch.head, batch.bytes.len());
-            // Startup reads the last batch of a log. In a block of its own, that is cheap.
-            if batches.len() + len > self.block_bytes || head.end_offset() == self.id.end {
-                blocks.extend(extent.take().map(|it| (it, std::mem::take(batches))));
-            }
-            let (base, _, max) = extent.unwrap_or((head.base_offset(), Offset::ZERO, i64::MIN));
-            *extent = Some((base, head.end_offset(), max.max(head.facts.max_timestamp)));
-            batches.extend_from_slice(batch.bytes);
-            Ok(())
-        })?;
-        let is_done = self.reader.is_done();
+        let is_at_goal = self.add_next_blocks()?;
+        let is_done = is_at_goal && matches!(self.goal, Goal::Complete { .. });
+        let table = self.output.blocks.table.lock();
+        let (plain, mut stored) = (table.plain_end(), table.stored_end());
         if is_done {
-            blocks.extend(extent.take().map(|it| (it, std::mem::take(batches))));
-        }
-        for (extent, batches) in blocks {
-            self.add_block(extent, &batches)?;
-        }
-        let (plain, mut stored) = (self.table.plain_end(), self.table.stored_end());
-        if is_done {
-            let table = self.table.encode();
+            let table = table.encode();
             stored += table.len() as u64;
             self.pending.extend_from_slice(&table);
         }
@@ -137,8 +165,70 @@ impl SegmentPacker {
             _ if is_futile => PackStep::Declined,
             true if plain != self.id.len => PackStep::Declined,
             true => PackStep::Done,
+            false if is_at_goal => PackStep::CaughtUp,
             false => PackStep::Continue,
         })
+    }
+
+    /// Reads a chunk, and compresses the blocks that it completes. Returns whether the goal is reached.
+    fn add_next_blocks(&mut self) -> Result<bool, ReadError> {
+        let (limit, is_sealed) = match self.goal {
+            Goal::Complete { .. } => (self.id.end, true),
+            Goal::Follow {
+                committed,
+                is_sealed,
+            } => (committed, is_sealed),
+        };
+        let (mut blocks, mut is_at_limit) = (Vec::new(), false);
+        let (batches, extent) = (&mut self.batches, &mut self.extent);
+        self.reader.read(|batch| {
+            let (head, len) = (&batch.head, batch.bytes.len());
+            is_at_limit |= head.end_offset() > limit;
+            if is_at_limit {
+                return Ok(());
+            }
+            // Startup reads the last batch of a log. In a block of its own, that is cheap.
+            let is_last = is_sealed && head.end_offset() == self.id.end;
+            if batches.len() + len > self.block_bytes || is_last {
+                blocks.extend(extent.take().map(|it| (it, std::mem::take(batches))));
+            }
+            let (base, _, max) = extent.unwrap_or((head.base_offset(), Offset::ZERO, i64::MIN));
+            *extent = Some((base, head.end_offset(), max.max(head.facts.max_timestamp)));
+            batches.extend_from_slice(batch.bytes);
+            Ok(())
+        })?;
+        let is_at_goal = is_at_limit || self.reader.is_done();
+        if is_at_goal {
+            blocks.extend(extent.take().map(|it| (it, std::mem::take(batches))));
+        }
+        for (extent, batches) in blocks {
+            self.add_block(extent, &batches)?;
+        }
+        Ok(is_at_goal)
+    }
+
+    /// Reads some blocks of earlier passes back, which may be days old. If one is corrupt or unreadable,
+    /// starts a new file and returns false.
+    fn verify_earlier_blocks(&mut self) -> bool {
+        let is_intact = self.unverified.by_ref().take(VERIFIED_BLOCKS).all(|index| {
+            let (at, entry) = self.output.blocks.table.lock().blocks[index];
+            let file = self.output.blocks.file.get().expect("it has blocks");
+            read(&**file, at, entry.len()).is_ok_and(|it| entry.verified(&it).is_some())
+        });
+        if !is_intact {
+            (self.output, self.unverified) = (PartialFile::default(), 0..0);
+            self.reader = self.new_reader();
+        }
+        is_intact
+    }
+
+    fn new_reader(&self) -> SegmentReader {
+        SegmentReader::new(self.input.clone(), self.path.clone(), self.id, self.seed)
+    }
+
+    fn file(&self) -> File {
+        let file = self.output.blocks.file.get();
+        file.expect("the file was created").clone()
     }
 
     /// Appends the blocks of the last step to the file that [`crate::Log::create_packed_file`]
@@ -147,12 +237,12 @@ impl SegmentPacker {
     /// # Errors
     /// [`CleanError::Write`].
     pub async fn write(&mut self, rt: &Runtime) -> Result<(), CleanError> {
-        let (_, file) = self.output.as_ref().expect("the file was created");
+        let file = self.file();
         let (output, pending) = (file.clone(), std::mem::take(&mut self.pending));
         let appended = rt.compute(move || output.append(&[&pending])).await;
         appended.map_err(CleanError::Write)?;
-        if file.len() - self.synced_len >= UNSYNCED_BYTES_MAX.get() {
-            self.synced_len = file.len();
+        if file.len() - self.output.synced_len >= UNSYNCED_BYTES_MAX.get() {
+            self.output.synced_len = file.len();
             file.sync().await.map_err(CleanError::Write)?;
         }
         Ok(())
@@ -163,15 +253,22 @@ impl SegmentPacker {
     /// # Errors
     /// [`CleanError::Write`].
     pub async fn finish(self) -> Result<PackedSegment, CleanError> {
-        let is_complete = self.pending.is_empty() && self.table.plain_end() == self.id.len;
+        let (plain_len, has_encoded) = {
+            let table = self.output.blocks.table.lock();
+            let has_encoded = table.blocks.iter().any(|(_, it)| it.is_encoded);
+            (table.plain_end(), has_encoded)
+        };
+        let is_complete = self.pending.is_empty() && plain_len == self.id.len;
         assert!(is_complete, "{} is not packed completely", self.path);
-        let (temporary, file) = self.output.expect("the file was created");
+        let file = self.file();
+        let written = file.write_at(0, &encode_preamble(plain_len, has_encoded));
+        written.map_err(CleanError::Write)?;
         file.seal().map_err(CleanError::Write)?;
         file.sync().await.map_err(CleanError::Write)?;
         Ok(PackedSegment {
             id: self.id,
             version: self.version,
-            temporary,
+            temporary: self.output.temporary.expect("the file was created"),
             bytes: (self.id.len, file.len()),
         })
     }
@@ -179,20 +276,20 @@ impl SegmentPacker {
     /// The bytes that are still to be written, extrapolated from the blocks so far.
     #[must_use]
     pub fn remaining_len(&self) -> u64 {
-        let written = self.output.as_ref().map_or(0, |(_, file)| file.len());
+        let written = self.output.blocks.file.get().map_or(0, |file| file.len());
         self.estimated_len().unwrap_or(0).saturating_sub(written)
     }
 
     /// The length of the packed file, extrapolated from the blocks so far; `None` without any.
     pub(crate) fn estimated_len(&self) -> Option<u64> {
-        self.table.end_offset()?;
-        Some(self.id.len.saturating_mul(self.table.stored_end()) / self.table.plain_end())
+        let table = self.output.blocks.table.lock();
+        table.end_offset()?;
+        Some(self.id.len.saturating_mul(table.stored_end()) / table.plain_end())
     }
 
     /// Copies the first batches, because a view is not safe while the file is truncated.
     fn arrived_compressed(&self) -> bool {
-        let mut reader =
-            SegmentReader::new(self.input.clone(), self.path.clone(), self.id, self.seed);
+        let mut reader = self.new_reader();
         let (mut sizes, mut count) = (BatchSizes::default(), 0);
         while count < PROBED_BATCHES && !reader.is_done() {
             let read = reader.read(|batch| {
@@ -227,24 +324,26 @@ impl SegmentPacker {
         (base, end, max_timestamp): (Offset, Offset, i64),
         batches: &[u8],
     ) -> Result<(), ReadError> {
-        let at = self.table.plain_end();
-        let block = compress_batches(batches, Position(at), self.seed, CODEC);
+        let at = self.output.blocks.table.lock().plain_end();
+        let block = self.encoder.encode(batches, Position(at));
         let block = block.map_err(|corrupt| self.corrupt(corrupt))?;
         let narrow = |number: u64| u32::try_from(number).expect("a segment is below 4 GiB");
         let entry = BlockEntry {
             plain_at: narrow(at),
             plain_len: narrow(batches.len() as u64),
             stored_len: narrow(block.len() as u64),
-            stored_crc: crc32c::crc32c(&block),
+            stored_crc: crc::crc32c(&block),
+            is_encoded: is_encoded(&block),
             base,
             end,
             max_timestamp,
         };
         let stored = [entry.encode(), block].concat();
-        // The plain file is about to be removed.
-        let is_same = entry.unpack(&stored).is_some_and(|it| it == batches);
+        // The plain file will be removed. The encoder has compared an encoded block.
+        let is_same = entry.is_encoded || entry.unpack(&stored).is_some_and(|it| it == batches);
         assert!(is_same, "{} at {at} unpacks to other bytes", self.path);
-        assert!(self.table.push(entry), "the reader checks the offsets");
+        let is_next = self.output.blocks.table.lock().push(entry);
+        assert!(is_next, "the reader checks the offsets");
         self.pending.extend_from_slice(&stored);
         Ok(())
     }

@@ -61,7 +61,7 @@ pub static TOPIC_KEYS: &[Key] = &[
         "compression.type",
         COMPRESSION,
         Some("producer"),
-        "The codec in which consumers receive batches; for the disk, see `segment.compression`. `producer` keeps each batch's codec. The broker compresses when a batch is fetched, except recent batches that the producer sent in that codec; `uncompressed` saves that CPU time. Clients below Fetch version 10 get uncompressed batches instead of zstd.",
+        "The codec in which consumers receive batches; for the disk, see `segment.compression`. `producer` keeps each batch's codec. The broker compresses a batch of 4 KiB or more once, when it packs it, and a smaller one when it is fetched; `uncompressed` saves that CPU time. Clients below Fetch version 10 get uncompressed batches instead of zstd.",
     )
     .synonyms(&[same("compression.type")]),
     key(
@@ -207,14 +207,14 @@ pub static TOPIC_KEYS: &[Key] = &[
         "segment.compression",
         SEGMENT_COMPRESSION,
         Some("producer"),
-        "Which sealed segments are packed, that is, compressed on disk with zstd. `producer`: those in which over a quarter of the bytes arrived in compressed batches, or all if `compression.type` names a codec. `zstd`: all. `none`: no further ones. The active segment is never compressed. Specific to Highwater.",
+        "Which sealed segments are packed, that is, compressed on disk. `producer`: those in which over a quarter of the bytes arrived in compressed batches, or all if `compression.type` names a codec. `zstd`: all, with zstd, in the form that is smallest and slowest to fetch. `none`: no further ones. The active segment is never compressed. Specific to Highwater.",
     )
     .synonyms(&[same("log.segment.compression")]),
     key(
         "segment.compression.delay.ms",
         long(0),
         Some("60000"),
-        "How long a sealed segment stays uncompressed, so that consumers that lag a little need no decompression. Specific to Highwater.",
+        "How long a sealed segment keeps its uncompressed file, so that followers and MQTT subscribers that lag a little need no decompression. Specific to Highwater.",
     )
     .synonyms(&[same("log.segment.compression.delay.ms")]),
     key(

@@ -203,7 +203,7 @@ fn a_read_of_one_byte_from_any_offset_reaches_the_next_record() {
     let budget = ReadBudget {
         max_bytes: 1,
         at_least_one: true,
-        tail: true,
+        encoded_min_bytes: Some(0),
         any_replica: false,
         stall: false,
     };

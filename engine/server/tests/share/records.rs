@@ -119,7 +119,7 @@ fn a_huge_compressed_batch_is_delivered_once_and_compressed_also_from_a_packed_s
         assert!(first.values.len() < 7_000);
         world.pass(120).await;
         assert_eq!(a.drain().await, Vec::from_iter(0..14_000));
-        assert!(world.runtime.marked("packed.read") > 0);
+        assert!(world.runtime.marked("fetch.encoded-blocks") > 0);
     });
 }
 

@@ -1,4 +1,5 @@
-//! The packer: replaces sealed segments with packed files when they are due (ADR 29).
+//! The packer: writes packed files as records are committed, and replaces sealed segments with them when
+//! they are due (ADR 29).
 
 use std::sync::Arc;
 
@@ -59,14 +60,19 @@ impl PartitionJob for Packer {
     }
 
     fn priority(&self, _: &TopicEntry, partition: &Partition) -> Option<u32> {
-        partition.has_segment_to_pack().then_some(0)
+        (partition.has_segment_to_pack() || partition.has_segment_to_follow()).then_some(0)
     }
 
-    /// Packs one segment.
+    /// Packs one segment that is due, or else follows one.
     async fn run(&self, partition: &Arc<Partition>, _: bool) -> Outcome {
         let (runtime, name) = (&self.ctx.runtime, partition.name());
         let counters = &self.ctx.counters.packer;
-        match partition.pack_segment().await {
+        let packed = if partition.has_segment_to_pack() {
+            partition.pack_segment().await
+        } else {
+            partition.follow_segment().await.map(|()| None)
+        };
+        match packed {
             Ok(None) if partition.has_segment_to_pack() => Outcome::Progress,
             Ok(None) | Err(CleanError::Changed) => Outcome::Skipped,
             Ok(Some((plain, packed))) => {

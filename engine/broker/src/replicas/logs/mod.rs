@@ -14,7 +14,7 @@ use highwater_log::{
 };
 use highwater_metadata::settings::{Durability, TopicSettings};
 use highwater_partition::{
-    GroupCommit, PartitionConfig, ReadySet, TailMemory, segment_compression,
+    GroupCommit, PartitionConfig, ReadySet, TailMemory, batch_codec, segment_compression,
 };
 use highwater_runtime::Gauge;
 use highwater_runtime::task::{Semaphore, oneshot};
@@ -122,6 +122,7 @@ impl LogManager {
                 compaction,
                 packing: PackingConfig {
                     compression: segment_compression(settings),
+                    batch_codec: batch_codec(settings),
                     delay_ms: settings.segment_compression_delay_ms,
                     is_space_short: ctx.disk_space.packs_all(),
                     blocks: self.blocks.clone(),

@@ -18,6 +18,7 @@ fn packing(compression: SegmentCompression) -> LogConfig {
         packing: PackingConfig {
             is_space_short: false,
             compression,
+            batch_codec: crate::BatchCodec::None,
             delay_ms: 0,
             blocks: BlockCache::new(1 << 20),
         },
@@ -69,7 +70,7 @@ fn write_next(rt: &TestRuntime, log: &mut TestLog) -> Option<PackedSegment> {
 }
 
 /// Packs all segments that are due. Returns which segments are packed.
-fn pack_all(rt: &TestRuntime, log: &mut TestLog) -> Vec<bool> {
+pub(super) fn pack_all(rt: &TestRuntime, log: &mut TestLog) -> Vec<bool> {
     while log.has_segment_to_pack(log.end(), NOW_MS) {
         if let Some(new) = write_next(rt, log) {
             log.swap_packed(new).expect("nothing changed");

@@ -90,7 +90,7 @@ fn a_longer_segment_header_is_not_mistaken_for_a_torn_one() {
 #[test]
 fn a_newer_packed_file_is_rejected() {
     assert_rejected(SEALED, 0, |_| {
-        coding::finish(b"HWPACKED\x02\0\0\0\0"[..].into()).to_vec()
+        coding::finish(b"HWPACKED\x03\0\0\0\0"[..].into()).to_vec()
     });
 }
 

@@ -64,7 +64,7 @@ impl PartitionReader {
 /// Drops the batches after the one that reaches `left` records, counted from the offset `from`.
 pub(super) fn truncate(readable: &mut Readable, from: Offset, mut left: u64) {
     match readable {
-        Readable::Tail { batches, .. } => {
+        Readable::Encoded { batches, .. } => {
             let end = Offset(from.0.saturating_add(left));
             batches.truncate(batches.partition_point(|it| it.base_offset < end));
         }

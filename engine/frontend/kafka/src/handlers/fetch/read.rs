@@ -8,10 +8,9 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use highwater_broker::{Reservation, Tiers};
-use highwater_log::ReadError;
+use highwater_log::{EncodedBatch, ReadError};
 use highwater_partition::{
     DelayedFetch, Fetching, Lookup, OffsetError, Offsets, Partition, ReadBudget, Readable,
-    TailBatch,
 };
 use highwater_protocol_kafka::batch::{self, HEADER_BYTES};
 use highwater_record::Corrupt;
@@ -25,6 +24,9 @@ use super::{Fetch, FetchTarget, ReadResult, Records};
 use crate::error_code::ResponseError;
 use crate::fetch_session::FetchParams;
 use crate::response_stream::WINDOW_BYTES;
+
+/// The first Fetch version whose clients can read zstd (KIP-110).
+const ALL_CODECS_SINCE: i16 = 10;
 
 /// The first Fetch version that followers also serve (KIP-392).
 const ANY_REPLICA_SINCE: i16 = 11;
@@ -226,13 +228,24 @@ impl Fetch<'_> {
             let fence = LeaderEpoch::from_wire(params.current_epoch);
             if let Ok(partition) = &planned.partition
                 && let Some(from) = Offset::from_wire(params.fetch_offset)
-                && let Some(load) = partition.prefetch(from, max_bytes, fence)
+                && let Some(load) = partition.prefetch_for(from, self.budget(max_bytes), fence)
             {
                 loads.insert(at, load);
                 left -= max_bytes;
             }
         }
         self.plan.len()
+    }
+
+    fn budget(&self, max_bytes: usize) -> ReadBudget {
+        ReadBudget {
+            max_bytes,
+            at_least_one: false,
+            // Encoded batches may have any codec, so only clients that support all codecs get them.
+            encoded_min_bytes: (self.version >= ALL_CODECS_SINCE).then_some(self.bytes_min),
+            any_replica: self.version >= ANY_REPLICA_SINCE,
+            stall: false,
+        }
     }
 
     fn read_one(
@@ -278,15 +291,10 @@ impl Fetch<'_> {
             };
         }
         let max_bytes = usize::try_from(requested.max_bytes).unwrap_or(0).min(left);
-        // Batches in the tail cache may use any codec, so they are served only to clients that
-        // support all codecs.
-        let tail = self.version >= 10;
         let budget = ReadBudget {
-            max_bytes,
             at_least_one,
-            tail,
-            any_replica: self.version >= ANY_REPLICA_SINCE,
             stall,
+            ..self.budget(max_bytes)
         };
         let failed = |error| match self.broker.tiers().redirect(
             partition,
@@ -339,7 +347,7 @@ impl Fetch<'_> {
         }
         let mut records = Records::default();
         let (len, end, offsets, aborted) = match readable {
-            Readable::Tail {
+            Readable::Encoded {
                 batches,
                 offsets,
                 aborted,
@@ -446,9 +454,9 @@ fn diverging(
     Ok(parts.then_some((end.epoch, end.end_offset)))
 }
 
-/// Returns each batch from the tail cache in two parts: a copy of its header, patched with the base
-/// offset and leader epoch from the log, and the producer's unchanged records.
-fn original_parts(batches: &[TailBatch]) -> Vec<Bytes> {
+/// Returns each batch in two parts: a copy of its header, patched with the base
+/// offset and leader epoch from the log, and its unchanged records.
+fn original_parts(batches: &[EncodedBatch]) -> Vec<Bytes> {
     let mut headers = BytesMut::with_capacity(batches.len() * HEADER_BYTES);
     let mut parts = Vec::with_capacity(2 * batches.len());
     for kept in batches {

@@ -1,0 +1,44 @@
+//! Converts a v2 batch of a packed block back to the frames from which it was encoded.
+
+use bytes::BytesMut;
+use highwater_record::{BatchOutline, CrcSeed, NewRecord};
+use highwater_types::{LeaderEpoch, Offset};
+
+use super::record::RawRecord;
+use super::{BatchHeader, HEADER_BYTES, Scratch, varint};
+
+/// Appends the frames of the v2 batch `wire` to `out`. Returns `None` if it is malformed, or if `out` would
+/// get longer than `len_max` bytes. Any input is safe.
+///
+/// Unlike [`super::decode`], it applies no rule of a topic and checks no CRC. It is part of a stored
+/// format (`docs/format/packed.md`), so its result must never change.
+pub fn restore(
+    wire: &[u8],
+    (mut outline, seed): (BatchOutline<'_>, CrcSeed),
+    len_max: usize,
+    scratch: &mut Scratch,
+    out: &mut BytesMut,
+) -> Option<()> {
+    let header = BatchHeader::parse(wire).ok()?;
+    let epoch = LeaderEpoch::from_wire(header.leader_epoch)?;
+    let payload = &wire[HEADER_BYTES..header.wire_len()];
+    // A record is shorter than its frame.
+    let inflated = scratch.inflate_all(header.codec().ok()?, payload, len_max);
+    inflated.ok()?;
+    let mut rest = scratch.inflated();
+    while !rest.is_empty() {
+        let raw = RawRecord::take_fast(&mut rest).or_else(|| {
+            let len = usize::try_from(varint::take_i32(&mut rest).ok()?).ok()?;
+            RawRecord::parse(rest.split_off(..len)?).ok()
+        })?;
+        let offset = Offset::from_wire(header.base_offset.checked_add(raw.offset_delta.into())?)?;
+        let record = NewRecord {
+            timestamp: header.base_timestamp.wrapping_add(raw.timestamp_delta),
+            key: raw.key,
+            value: raw.value,
+            headers: raw.headers,
+        };
+        outline.put_frame((seed, offset, epoch), &record, len_max, out)?;
+    }
+    Some(())
+}

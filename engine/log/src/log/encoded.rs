@@ -1,0 +1,137 @@
+//! Reads for Fetch that copy v2 batches from encoded blocks, and the passes of the packer that write those
+//! blocks as records are committed (ADR 29).
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use highwater_runtime::Runtime;
+use highwater_types::{Knob, Offset};
+
+use super::read::PACKED_BYTES_MAX;
+use super::{Log, Prefetch};
+use crate::packed::{BlockRead, Goal};
+use crate::{CleanError, EncodedLimits, SegmentPacker};
+
+/// The packer follows the active segment once this many plain bytes are new. Each pass ends a block.
+const FOLLOW_BYTES_MIN: Knob<u64> = Knob::new("log.pack.follow.bytes", 64 << 10);
+
+impl Log {
+    /// Finds the encoded blocks for a read of `offsets`, which are committed and start at or after the log
+    /// start offset. Returns `None` if the first offset is in no such block; use [`Log::find`] then.
+    #[must_use]
+    pub fn find_encoded(&self, offsets: Range<Offset>, limits: EncodedLimits) -> Option<BlockRead> {
+        if self.failed.is_some() || !(self.start..self.end()).contains(&offsets.start) {
+            return None;
+        }
+        let segment = &self.segments[self.segment_at(offsets.start)];
+        // The file may still have records that were truncated.
+        let offsets = offsets.start..offsets.end.min(segment.end);
+        let max_bytes = (limits.max_bytes).min(PACKED_BYTES_MAX.get().max(limits.min_bytes));
+        if segment.packed.is_none() {
+            return segment.following.find(offsets, max_bytes);
+        }
+        let file = self.healthy_file(segment).ok()?;
+        let packed = file.as_packed()?;
+        BlockRead::find(&packed.file, &*packed.table().ok()?, offsets, max_bytes)
+    }
+
+    /// Like [`Log::prefetch`], for a read that begins with [`Log::find_encoded`].
+    pub fn prefetch_encoded(
+        &self,
+        rt: &Runtime,
+        from: Offset,
+        limits: EncodedLimits,
+    ) -> Option<Prefetch> {
+        if !(self.start..self.end()).contains(&from) {
+            return None;
+        }
+        let segment = &self.segments[self.segment_at(from)];
+        if segment.packed.is_some()
+            && let Some(packed) = self.healthy_file(segment).ok()?.as_packed()
+            && !packed.has_table()
+        {
+            let max_bytes = limits.max_bytes.min(PACKED_BYTES_MAX.get());
+            return packed.unpack_ahead(rt, from, max_bytes, true);
+        }
+        let Some(read) = self.find_encoded(from..Offset::MAX, limits) else {
+            return self.prefetch(rt, from, limits.max_bytes);
+        };
+        let cold = read.prefetch()?;
+        Some(Box::pin(async move {
+            // The read falls back to the frames, and reports any error of those.
+            let _ = cold.await;
+            Ok(())
+        }))
+    }
+
+    /// Whether [`Log::begin_following`] has work.
+    #[must_use]
+    pub fn has_segment_to_follow(&self, committed: Offset) -> bool {
+        self.segment_to_follow(committed).is_some()
+    }
+
+    /// Starts a pass that adds the batches below `committed` to the partial file of the oldest segment that
+    /// lacks some. Unless it ends with [`Log::pause_packing`], that segment is not followed any more. At most
+    /// one pass per log may be in progress, including those of [`Log::begin_packing`].
+    ///
+    /// # Errors
+    /// [`CleanError::Read`].
+    pub fn begin_following(
+        &mut self,
+        committed: Offset,
+    ) -> Result<Option<SegmentPacker>, CleanError> {
+        let Some(at) = self.segment_to_follow(committed) else {
+            return Ok(None);
+        };
+        let is_sealed = at + 1 < self.segments.len();
+        let goal = Goal::Follow {
+            committed,
+            is_sealed,
+        };
+        self.new_packer(at, goal).map(Some)
+    }
+
+    /// Keeps the file of a pass that has caught up for the next one, unless its segment has changed.
+    pub fn pause_packing(&mut self, packer: SegmentPacker) {
+        if let Ok(at) = self.followed(&packer.version) {
+            self.segments[at].following.put_back(packer.output);
+        }
+    }
+
+    /// Removes the partial files. Call it before the directory can get another owner.
+    pub fn discard_partial_files(&mut self) {
+        (self.segments.iter_mut()).for_each(|it| it.following.discard());
+    }
+
+    /// Removes the partial files that will not replace their plain ones.
+    pub(super) fn discard_unwanted_partial_files(&mut self) {
+        for at in 0..self.segments.len() {
+            if !self.awaits_packing(&self.segments[at]) {
+                self.segments[at].following.discard();
+            }
+        }
+    }
+
+    /// The index of the segment whose content is still that of `version`, apart from appends.
+    pub(super) fn followed(&self, version: &Arc<()>) -> Result<usize, CleanError> {
+        let mut segments = self.segments.iter();
+        let at = segments.rposition(|it| Arc::ptr_eq(&it.version, version));
+        at.filter(|_| self.failed.is_none())
+            .ok_or(CleanError::Changed)
+    }
+
+    fn segment_to_follow(&self, committed: Offset) -> Option<usize> {
+        let active = self.last().no;
+        let at = self.segments.iter().position(|it| {
+            let len_min = if it.no == active {
+                FOLLOW_BYTES_MIN.get()
+            } else {
+                1
+            };
+            it.following.is_behind(len_min, it.start, committed)
+                && it.end > self.start
+                && self.is_packed_by_settings(it)
+        });
+        at.filter(|_| self.failed.is_none())
+    }
+}

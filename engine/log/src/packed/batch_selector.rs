@@ -1,0 +1,168 @@
+//! Takes the v2 batches of one read out of consecutive encoded blocks.
+
+use std::ops::Range;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use highwater_batch::{BatchHeader, encode};
+use highwater_record::{BatchKind, BatchOutline, CrcSeed, StoredBatch};
+use highwater_types::{LeaderEpoch, Offset, Position};
+
+use super::encoded_block::EncodedBlock;
+
+/// A read takes no further block once it has unpacked this many bytes of columns, about a millisecond.
+const COLUMN_BYTES_MAX: usize = 512 << 10;
+
+/// A v2 batch with the same content as the stored frames, usually compressed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EncodedBatch {
+    /// The offset of its first record.
+    pub base_offset: Offset,
+    /// The offset after its last record.
+    pub end_offset: Offset,
+    /// The leader epoch.
+    pub epoch: LeaderEpoch,
+    /// The batch. Its base offset and leader epoch may still be the producer's: patch them before sending it.
+    pub wire: Bytes,
+}
+
+/// The size limits of a read, in bytes of v2 batches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EncodedLimits {
+    /// The maximum.
+    pub max_bytes: usize,
+    /// Returns the first batch even if it exceeds `max_bytes` (KIP-74).
+    pub at_least_one: bool,
+    /// A read that would leave out records and be shorter than this returns nothing, because the fetch
+    /// would wait for records that exist.
+    pub min_bytes: usize,
+}
+
+/// One read. Call [`BatchSelector::add_block`] with each block, and then [`BatchSelector::finish`].
+pub struct BatchSelector {
+    seed: CrcSeed,
+    /// The offsets that are still wanted.
+    offsets: Range<Offset>,
+    limits: EncodedLimits,
+    /// The batches are copied, so that a small read does not keep whole blocks in memory.
+    buffer: BytesMut,
+    headers: Vec<BatchHeader>,
+    column_bytes: usize,
+    is_full: bool,
+}
+
+impl BatchSelector {
+    /// Selects the batches from the one that contains `offsets.start`, all below `offsets.end`, of blocks
+    /// that have `stored_len` bytes in all.
+    #[must_use]
+    pub fn new(
+        seed: CrcSeed,
+        offsets: Range<Offset>,
+        limits: EncodedLimits,
+        stored_len: usize,
+    ) -> Self {
+        Self {
+            seed,
+            offsets,
+            limits,
+            buffer: BytesMut::with_capacity(stored_len.min(limits.max_bytes)),
+            headers: Vec::new(),
+            column_bytes: 0,
+            is_full: false,
+        }
+    }
+
+    /// Takes batches from `block`, whose CRC the caller has verified, and whose frames have `plain_len`
+    /// bytes. Returns whether the read continues with the next block.
+    pub fn add_block(&mut self, block: &[u8], plain_len: usize) -> bool {
+        self.try_add_block(block, plain_len).is_some() && self.column_bytes < COLUMN_BYTES_MAX
+    }
+
+    /// The batches; none if the first does not fit. `None` if the caller must read the frames instead, which
+    /// also reports any corruption.
+    #[must_use]
+    pub fn finish(self) -> Option<Vec<EncodedBatch>> {
+        let is_short = self.buffer.len() < self.limits.min_bytes && !self.offsets.is_empty();
+        if !self.is_full && (self.headers.is_empty() || is_short) {
+            return None;
+        }
+        let mut bytes = self.buffer.freeze();
+        let batches = self.headers.iter().map(|header| {
+            let offsets = offsets_of(header)?;
+            Some(EncodedBatch {
+                base_offset: offsets.start,
+                end_offset: offsets.end,
+                epoch: LeaderEpoch::from_wire(header.leader_epoch)?,
+                wire: bytes.split_to(header.wire_len()),
+            })
+        });
+        batches.collect()
+    }
+
+    fn try_add_block(&mut self, block: &[u8], plain_len: usize) -> Option<()> {
+        let block = EncodedBlock::parse(block, plain_len).filter(|it| it.seed == self.seed)?;
+        self.column_bytes += block.others.len();
+        let mut others = &block.others[..];
+        for item in block.items() {
+            let item = item?;
+            self.add_frames(others.split_off(..item.preceding_len)?)?;
+            self.add_batch(&item.header, item.wire)?;
+        }
+        self.add_frames(others)
+    }
+
+    /// Encodes the batches that are stored in columns: markers, and small or uncompressed batches.
+    fn add_frames(&mut self, mut frames: &[u8]) -> Option<()> {
+        let mut pieces = BytesMut::new();
+        while !frames.is_empty() {
+            let batch = StoredBatch::parse(frames, Position(0), self.seed).ok()??;
+            frames = &frames[batch.bytes.len()..];
+            let (base, end) = (batch.head.base_offset(), batch.head.end_offset());
+            if end <= self.offsets.start {
+                continue;
+            }
+            // Some clients cannot decode an empty batch among others.
+            if batch.head.facts.kind == BatchKind::Placeholder {
+                (base <= self.offsets.start).then_some(())?;
+                self.offsets.start = end;
+                continue;
+            }
+            // The front end counts the records of MQTT clients as it encodes them.
+            BatchOutline::of(&batch)?;
+            encode(&batch, Offset::ZERO, usize::MAX, &mut pieces).ok()?;
+            while let Ok(header) = BatchHeader::parse(&pieces) {
+                self.add_batch(&header, &pieces.split_to(header.wire_len()))?;
+            }
+        }
+        Some(())
+    }
+
+    fn add_batch(&mut self, header: &BatchHeader, wire: &[u8]) -> Option<()> {
+        let (offsets, next) = (offsets_of(header)?, self.offsets.start);
+        if offsets.end <= next {
+            return Some(());
+        }
+        // Compaction may have removed all records from `next` on. Some clients never advance past that.
+        let is_complete = i64::from(header.record_count) > i64::from(header.last_offset_delta);
+        let is_next =
+            offsets.start == next || offsets.start < next && is_complete && self.headers.is_empty();
+        if !is_next || offsets.end > self.offsets.end {
+            return None;
+        }
+        let may_exceed = self.limits.at_least_one && self.headers.is_empty();
+        self.is_full = self.buffer.len() + wire.len() > self.limits.max_bytes && !may_exceed;
+        if self.is_full {
+            return None;
+        }
+        self.buffer.put_slice(wire);
+        self.headers.push(*header);
+        self.offsets.start = offsets.end;
+        Some(())
+    }
+}
+
+fn offsets_of(header: &BatchHeader) -> Option<Range<Offset>> {
+    let last = header
+        .base_offset
+        .checked_add(u32::try_from(header.last_offset_delta).ok()?.into())?;
+    Some(Offset::from_wire(header.base_offset)?..Offset::from_wire(last.checked_add(1)?)?)
+}

@@ -1,0 +1,171 @@
+//! Chooses the form of each batch of a block, and compresses the block.
+
+use std::collections::BTreeMap;
+
+use bytes::{BufMut, BytesMut};
+use highwater_batch::{BatchHeader, Codec, Compressor, Scratch, encode, original};
+use highwater_record::{
+    BatchFacts, BatchKind, BatchOutline, Corrupt, CorruptReason, CrcSeed, StoredBatch,
+};
+use highwater_types::{Knob, Offset, Position};
+
+use super::encoded_block::{EncodedBlock, Item};
+use super::{BlockCodec, EncodedBatch, compress_batches};
+
+/// A shorter v2 batch goes into the columns. Compressed by itself it would take two to five times the space.
+const ENCODED_BYTES_MIN: Knob<u32> = Knob::new("log.pack.batch.bytes", 4 << 10);
+
+/// The fastest levels whose output stays within 1.1 times that of a producer's default level.
+const FAST_GZIP_LEVEL: i32 = 2;
+const FAST_ZSTD_LEVEL: i32 = 1;
+
+/// A codec and its level, as [`Compressor::new`] takes them.
+type CodecAndLevel = (Codec, Option<i32>);
+
+/// The codec in which a block holds large batches for consumers (`compression.type`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum BatchCodec {
+    /// All batches go into the columns.
+    #[default]
+    None,
+    /// That in which a batch arrived. Those that arrived uncompressed go into the columns.
+    Producer,
+    /// This codec, at this level or its default.
+    Topic(Codec, Option<i32>),
+}
+
+impl BatchCodec {
+    /// How the batch with `facts` is compressed by itself; `None` if it goes into the columns.
+    #[inline]
+    pub(crate) fn of(self, facts: &BatchFacts) -> Option<CodecAndLevel> {
+        let chosen = match self {
+            Self::None => return None,
+            Self::Topic(codec, level) => (codec, level),
+            Self::Producer => match Codec::from_wire(facts.attributes & BatchFacts::CODEC)? {
+                Codec::None => return None,
+                Codec::Gzip => (Codec::Gzip, Some(FAST_GZIP_LEVEL)),
+                Codec::Zstd => (Codec::Zstd, Some(FAST_ZSTD_LEVEL)),
+                codec @ (Codec::Snappy | Codec::Lz4) => (codec, None),
+            },
+        };
+        let is_large = facts.wire_len >= ENCODED_BYTES_MIN.get();
+        (facts.kind == BatchKind::Records && is_large).then_some(chosen)
+    }
+}
+
+/// Compresses the blocks of one partition.
+pub struct BlockEncoder {
+    seed: CrcSeed,
+    batch_codec: BatchCodec,
+    column_codec: BlockCodec,
+    compressors: BTreeMap<CodecAndLevel, Compressor>,
+    scratch: Scratch,
+    /// Committed batches that are compressed already, in the order of their offsets. They are used instead
+    /// of compressing again.
+    pub originals: Vec<EncodedBatch>,
+}
+
+impl BlockEncoder {
+    /// Creates an encoder for the partition of `seed`.
+    #[must_use]
+    pub fn new(seed: CrcSeed, batch_codec: BatchCodec, column_codec: BlockCodec) -> Self {
+        Self {
+            seed,
+            batch_codec,
+            column_codec,
+            compressors: BTreeMap::new(),
+            scratch: Scratch::new(),
+            originals: Vec::new(),
+        }
+    }
+
+    /// Verifies and compresses complete stored batches, for [`super::decompress_batches`]. `at` is their
+    /// position, for errors. Takes milliseconds per MiB.
+    ///
+    /// An encoded block is returned only after it has been unpacked and compared.
+    ///
+    /// # Errors
+    /// [`Corrupt`] if a batch is corrupt or incomplete.
+    pub fn encode(&mut self, batches: &[u8], at: Position) -> Result<Vec<u8>, Corrupt> {
+        // The restored frames have new CRCs, so the comparison also verifies the stored ones.
+        if let Some(block) = self.try_encoded(batches)
+            && let Some(parsed) = EncodedBlock::parse(&block, batches.len())
+            && let restored = parsed.restore(&mut self.scratch)
+            && restored.is_some_and(|it| it.0 == batches)
+        {
+            return Ok(block);
+        }
+        compress_batches(batches, at, self.seed, self.column_codec)
+    }
+
+    /// Returns `None` if no batch qualifies, or one is found to be corrupt.
+    fn try_encoded(&mut self, batches: &[u8]) -> Option<Vec<u8>> {
+        let (mut rest, mut others, mut preceding_len) = (batches, Vec::new(), 0);
+        let mut items = BytesMut::new();
+        while self.batch_codec != BatchCodec::None && !rest.is_empty() {
+            let batch = StoredBatch::parse(rest, Position(0), self.seed).ok()??;
+            rest = &rest[batch.bytes.len()..];
+            if let Some(codec) = self.batch_codec.of(&batch.head.facts)
+                && let Some(outline) = BatchOutline::of(&batch)
+                && u8::try_from(outline.facts.len()).is_ok()
+            {
+                let prefix = (std::mem::take(&mut preceding_len), outline);
+                self.put_items(&batch, prefix, codec, &mut items).ok()?;
+            } else {
+                others.push(batch.bytes);
+                preceding_len += batch.bytes.len();
+            }
+        }
+        let columns = match (&items[..], &others[..]) {
+            ([], _) => return None,
+            (_, []) => Vec::new(),
+            _ => compress_batches(&others.concat(), Position(0), self.seed, self.column_codec)
+                .ok()?,
+        };
+        Some(EncodedBlock::encode(batches, self.seed, &columns, &items))
+    }
+
+    fn put_items(
+        &mut self,
+        batch: &StoredBatch<'_>,
+        (mut preceding_len, mut outline): (usize, BatchOutline<'_>),
+        (codec, level): CodecAndLevel,
+        items: &mut BytesMut,
+    ) -> Result<(), Corrupt> {
+        if let Some(known) = self.original_of(batch, codec) {
+            Item::put_prefix(preceding_len, outline, items);
+            let start = items.len();
+            items.put_slice(&known.wire);
+            original::patch(&mut items[start..], known.base_offset, known.epoch);
+            return Ok(());
+        }
+        let mut pieces = BytesMut::new();
+        encode(batch, Offset::ZERO, usize::MAX, &mut pieces)?;
+        let compressor = self.compressors.entry((codec, level));
+        let compressor = compressor.or_insert_with(|| Compressor::new(codec, level));
+        while let Ok(header) = BatchHeader::parse(&pieces) {
+            Item::put_prefix(std::mem::take(&mut preceding_len), outline, items);
+            outline.facts = &[];
+            let compressed =
+                compressor.compress_batches(&pieces.split_to(header.wire_len()), items);
+            let (at, reason) = (batch.at, CorruptReason::Lengths);
+            compressed.map_err(|_| Corrupt { at, reason })?;
+        }
+        Ok(())
+    }
+
+    fn original_of(&self, batch: &StoredBatch<'_>, codec: Codec) -> Option<&EncodedBatch> {
+        let (head, originals) = (&batch.head, &self.originals);
+        let at = originals.binary_search_by_key(&head.base_offset(), |it| it.base_offset);
+        let known = &originals[at.ok()?];
+        let header = BatchHeader::parse(&known.wire).ok()?;
+        // Compaction changes fields of the header that the comparison of the frames does not cover.
+        let is_unchanged = head.facts.delete_horizon.is_none()
+            && header.attributes & !BatchFacts::CODEC == head.facts.attributes & !BatchFacts::CODEC
+            && header.producer_id.max(-1) == head.facts.producer.map_or(-1, |it| it.id.0)
+            && header.record_count.cast_unsigned() == head.facts.record_count;
+        let is_same =
+            (known.end_offset, known.epoch) == (head.end_offset(), head.facts.leader_epoch);
+        (is_same && is_unchanged && header.codec() == Ok(codec)).then_some(known)
+    }
+}

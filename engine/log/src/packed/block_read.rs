@@ -1,0 +1,84 @@
+//! A read of encoded blocks from a packed file, complete or partial. It does not need the log's lock.
+
+use std::ops::Range;
+
+use highwater_record::CrcSeed;
+use highwater_runtime::{DiskFuture, File};
+use highwater_types::Offset;
+
+use super::format::BlockEntry;
+use super::{BatchSelector, EncodedBatch, EncodedLimits, Table};
+
+/// Consecutive encoded blocks, at least one.
+pub struct BlockRead {
+    file: File,
+    /// Each entry with its position in the file.
+    blocks: Vec<(u64, BlockEntry)>,
+    offsets: Range<Offset>,
+}
+
+impl BlockRead {
+    /// Finds the blocks for a read of about `max_bytes` of `offsets`. Returns `None` unless the first offset
+    /// is in an encoded block that has been written to `file`.
+    pub(crate) fn find(
+        file: &File,
+        table: &Table,
+        offsets: Range<Offset>,
+        max_bytes: usize,
+    ) -> Option<Self> {
+        let first = (table.blocks).partition_point(|(_, it)| it.end <= offsets.start);
+        // The read may start at the end of the first block, so that one does not count.
+        let counted_from = table
+            .blocks
+            .get(first)
+            .map(|(at, it)| at + it.len() as u64)?;
+        let (position_max, file_len) = (counted_from.saturating_add(max_bytes as u64), file.len());
+        let blocks = table.blocks[first..].iter().take_while(|(at, it)| {
+            it.is_encoded
+                && it.base < offsets.end
+                && *at < position_max
+                && at + it.len() as u64 <= file_len
+        });
+        let blocks: Vec<_> = blocks.copied().collect();
+        (!blocks.is_empty()).then(|| Self {
+            file: file.clone(),
+            blocks,
+            offsets,
+        })
+    }
+
+    /// The read returns no batch that ends after this offset.
+    #[must_use]
+    pub fn end_max(&self) -> Offset {
+        let (_, last) = self.blocks.last().expect("there is a block");
+        last.end.min(self.offsets.end)
+    }
+
+    /// Loads the blocks into the page cache. Returns `None` if they are there.
+    pub(crate) fn prefetch(&self) -> Option<DiskFuture> {
+        self.file.prefetch(self.blocks[0].0, self.stored_len())
+    }
+
+    /// Verifies the blocks, and copies their batches up to the first corrupt or unreadable block. See
+    /// [`BatchSelector::finish`].
+    #[must_use]
+    pub fn read(&self, seed: CrcSeed, limits: EncodedLimits) -> Option<Vec<EncodedBatch>> {
+        let mut selector =
+            BatchSelector::new(seed, self.offsets.clone(), limits, self.stored_len());
+        // A view would be verified and copied at different times, and the page cache may change between them.
+        let mut buffer = Vec::new();
+        for (at, entry) in &self.blocks {
+            buffer.resize(entry.len(), 0);
+            let is_read = self.file.read_at(*at, &mut buffer) == Ok(entry.len());
+            let block = entry.verified(&buffer).filter(|_| is_read);
+            if !block.is_some_and(|it| selector.add_block(it, entry.plain_len as usize)) {
+                break;
+            }
+        }
+        selector.finish()
+    }
+
+    fn stored_len(&self) -> usize {
+        self.blocks.iter().map(|(_, it)| it.len()).sum()
+    }
+}

@@ -1,0 +1,99 @@
+//! The packed file of a segment while it grows beside the plain one, as `{no}.packed`.
+//!
+//! It holds only committed batches, and serves fetches. Nothing else depends on it before its rename, so it
+//! is removed after any error, and at startup.
+
+use std::ops::Range;
+use std::sync::{Arc, OnceLock, Weak};
+
+use highwater_runtime::{File, Lock};
+use highwater_types::Offset;
+
+use super::{BlockRead, Table};
+use crate::log::TempFile;
+use crate::segment::FIRST_BATCH_AT;
+
+/// A partial file. Dropping it removes the file.
+#[derive(Default)]
+pub(crate) struct PartialFile {
+    pub(super) blocks: Arc<Blocks>,
+    /// `None` until the file is created.
+    pub(super) temporary: Option<TempFile>,
+    pub(super) synced_len: u64,
+}
+
+/// What the packer shares with readers.
+#[derive(Default)]
+pub(super) struct Blocks {
+    pub(super) file: OnceLock<File>,
+    /// The last entries may describe blocks that are not written yet.
+    pub(super) table: Lock<Table>,
+}
+
+/// How far the packer follows the appends to one segment.
+#[derive(Default)]
+pub(crate) struct Following {
+    /// The position after the last batch that this process has appended, and that a block would hold encoded.
+    pub(crate) wanted_len: u64,
+    /// A pass is running, or the last one has failed or found packing futile.
+    is_taken: bool,
+    /// The file between two passes. During a pass the packer owns it.
+    idle: Option<PartialFile>,
+    blocks: Weak<Blocks>,
+}
+
+impl Following {
+    /// Whether at least `len_min` plain bytes up to the last wanted batch are not in the file yet, and the
+    /// first of them, in a segment that starts at `start`, is below `committed`.
+    pub(crate) fn is_behind(&self, len_min: u64, start: Offset, committed: Offset) -> bool {
+        if self.is_taken || self.wanted_len == 0 {
+            return false;
+        }
+        let end = self.idle.as_ref().and_then(PartialFile::end);
+        let (len, end) = end.unwrap_or((FIRST_BATCH_AT, start));
+        self.wanted_len >= len + len_min && end < committed
+    }
+
+    /// Returns the file for a pass.
+    pub(crate) fn take(&mut self) -> PartialFile {
+        let file = self.idle.take().unwrap_or_default();
+        (self.is_taken, self.blocks) = (true, Arc::downgrade(&file.blocks));
+        file
+    }
+
+    /// Keeps the file of a pass whose blocks are all written.
+    pub(crate) fn put_back(&mut self, file: PartialFile) {
+        (self.is_taken, self.idle) = (false, Some(file));
+    }
+
+    /// Removes the file, unless a pass is running.
+    pub(crate) fn discard(&mut self) {
+        self.idle = None;
+    }
+
+    /// See [`BlockRead::find`].
+    pub(crate) fn find(&self, offsets: Range<Offset>, max_bytes: usize) -> Option<BlockRead> {
+        let blocks = self.blocks.upgrade()?;
+        let table = blocks.table.lock();
+        BlockRead::find(blocks.file.get()?, &table, offsets, max_bytes)
+    }
+}
+
+impl PartialFile {
+    /// The plain position and the offset after the last block; `None` without any.
+    pub(super) fn end(&self) -> Option<(u64, Offset)> {
+        let table = self.blocks.table.lock();
+        Some((table.plain_end(), table.end_offset()?))
+    }
+
+    /// Whether the file exists.
+    pub(crate) fn is_created(&self) -> bool {
+        self.temporary.is_some()
+    }
+
+    /// Adopts the file that was just created.
+    pub(crate) fn set_created(&mut self, (temporary, file): (TempFile, File)) {
+        assert!(self.blocks.file.set(file).is_ok(), "it is created once");
+        self.temporary = Some(temporary);
+    }
+}
