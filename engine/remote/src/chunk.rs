@@ -3,13 +3,13 @@
 //! ```text
 //! block... | key index, optional | producer snapshot, optional | table, in an envelope
 //! ```
-//! A block is the result of [`compress_batches`], as in a packed segment.
+//! A block is the result of [`BlockEncoder::encode`], as in a packed segment.
 
 use std::ops::Range;
 
 use bytes::Bytes;
 use highwater_codec::encoded;
-use highwater_log::{AbortedTransaction, BlockCodec, compress_batches, decompress_batches};
+use highwater_log::{AbortedTransaction, BatchCodec, BlockCodec, BlockEncoder, decompress_batches};
 use highwater_record::{BatchSizes, Corrupt, CorruptReason, CrcSeed, Packing, StoredBatch, crc};
 use highwater_runtime::ObjectError;
 use highwater_types::{Extent, LeaderEpoch, Offset, Position, ProducerId, TopicIdPartition};
@@ -111,7 +111,13 @@ impl Block {
     /// The batches in the verified section `stored`; `None` if it is corrupt.
     #[must_use]
     pub fn unpack(&self, stored: &[u8]) -> Option<Vec<u8>> {
-        decompress_batches(stored, self.plain_len.min(BLOCK_BYTES_MAX) as usize)
+        decompress_batches(stored, self.plain_len_max())
+    }
+
+    /// The most bytes that unpacking the block may allocate.
+    #[must_use]
+    pub fn plain_len_max(&self) -> usize {
+        self.plain_len.min(BLOCK_BYTES_MAX) as usize
     }
 }
 
@@ -236,6 +242,8 @@ pub struct ChunkBuilder {
     size: u64,
     /// How uncompressed batches count for `retention.bytes`.
     pub packing: Packing,
+    /// Compresses the blocks.
+    pub encoder: BlockEncoder,
 }
 
 /// A chunk that is ready for its upload.
@@ -249,7 +257,7 @@ pub struct NewChunk {
 impl ChunkBuilder {
     /// Begins a chunk whose first batch contains `from`.
     #[must_use]
-    pub fn new(seed: CrcSeed, from: Offset) -> Self {
+    pub fn new(seed: CrcSeed, from: Offset, batch_codec: BatchCodec) -> Self {
         Self {
             seed,
             next: from,
@@ -260,6 +268,7 @@ impl ChunkBuilder {
             plain_len: 0,
             size: 0,
             packing: Packing::Plain,
+            encoder: BlockEncoder::new(seed, batch_codec, CODEC),
         }
     }
 
@@ -285,7 +294,7 @@ impl ChunkBuilder {
             "the block at {} has no batch",
             self.next
         );
-        let stored = compress_batches(batches, Position(0), self.seed, CODEC)?;
+        let stored = self.encoder.encode(batches, Position(0))?;
         let mut at = 0;
         let mut max_timestamp = -1;
         let mut sizes = BatchSizes::default();

@@ -42,7 +42,7 @@ async fn edit(store: &ClusterStore, log: RemoteLog) -> LogEditor<'_> {
 async fn log_of(store: &ClusterStore, chunk_count: u64) -> RemoteLog {
     let mut editor = edit(store, RemoteLog::default()).await;
     for at in 0..chunk_count {
-        let mut chunk = ChunkBuilder::new(seed(), Offset(at));
+        let mut chunk = ChunkBuilder::new(seed(), Offset(at), highwater_log::BatchCodec::None);
         chunk.push_block(&batch(at..at + 1)).unwrap();
         let mut chunk = chunk.finish(editor.new_chunk_id(), &[], 0);
         // A placeholder counts as nothing.
@@ -141,7 +141,7 @@ fn a_cut_or_a_flip_at_any_byte_or_a_swap_names_the_corrupt_object() {
 #[test]
 fn a_chunk_rejects_a_gap_an_overlap_and_a_corrupt_batch() {
     let accepts = |next: &[u8]| {
-        let mut chunk = ChunkBuilder::new(seed(), Offset(1));
+        let mut chunk = ChunkBuilder::new(seed(), Offset(1), highwater_log::BatchCodec::None);
         chunk.push_block(&batch(0..2)).unwrap();
         chunk.push_block(next).is_ok()
     };

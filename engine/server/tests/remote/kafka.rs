@@ -221,6 +221,28 @@ fn a_stalled_cold_partition_delays_neither_a_hot_one_nor_the_response() {
 }
 
 #[test]
+fn a_cold_read_copies_the_compressed_batches_of_the_tier() {
+    run(async |world| {
+        world.create("t", 1, COLD).await;
+        let lines = Vec::from_iter((0..1_000).map(|it| format!("{:0>200}", it * it)));
+        let sent = packed(&batch_of(&Vec::from_iter(lines.iter().map(String::as_str))));
+        let mut client = world.client("t").await;
+        for _ in 0..3 {
+            client.send_batches("t", &[&[0]], &sent, -1).await;
+            assert_eq!(client.produced().await.error_code, 0);
+        }
+        world.pass(10).await;
+        assert_eq!(world.offsets(1, -4).await, [Ok(3_000)]);
+        let found = fetch_at(world, 1_500).await;
+        assert_eq!(values(&found).last().map(|it| it.0), Some(2_999));
+        assert!(found.records.is_some_and(|it| it.len() < 3 * sent.len()));
+        let machines = world.cluster.brokers().iter().map(|it| it.machine());
+        let marked = |name| machines.clone().map(|it| it.marked(name)).sum::<u64>();
+        assert_eq!((marked("tier.read-encoded"), marked("tier.read")), (1, 0));
+    });
+}
+
+#[test]
 fn many_cold_partitions_are_read_concurrently() {
     run(async |world| {
         world.create("t", 64, COLD).await;

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::BytesMut;
-use highwater_log::ReadError;
+use highwater_log::{BatchCodec, ReadError};
 use highwater_partition::{OffsetError, Partition};
 use highwater_record::{BatchHead, CrcSeed, Packing, write_placeholder};
 use highwater_remote::ChunkBuilder;
@@ -33,7 +33,8 @@ impl ChunkSource<'_> {
     ) -> Result<Option<ChunkBuilder>, RemoteError> {
         let (runtime, key, start) = (self.runtime, self.partition.key(), offsets.start);
         let seed = CrcSeed::new(key.topic, key.partition);
-        let mut chunk = ChunkBuilder::new(seed, start);
+        let batch_codec = (self.partition).with_log(|log| log.config().packing.batch_codec);
+        let mut chunk = ChunkBuilder::new(seed, start, batch_codec);
         let segment = self
             .partition
             .with_log(|log| log.segments().find(|it| it.end > start));
@@ -47,6 +48,9 @@ impl ChunkSource<'_> {
             let batches = self.read_block(seed, from..offsets.end).await?;
             if batches.is_empty() {
                 break;
+            }
+            if batch_codec != BatchCodec::None {
+                chunk.encoder.originals = self.partition.encoded_batches(from, batches.len());
             }
             let pushed = runtime.compute(move || {
                 index

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_log::AbortedTransaction;
-use highwater_partition::{OffsetError, Offsets};
+use highwater_log::{AbortedTransaction, BatchSelector, EncodedLimits, is_encoded};
+use highwater_partition::{OffsetError, Offsets, Readable};
 use highwater_record::{CrcSeed, StoredBatch};
 use highwater_remote::{Block, ChunkTable, Manifest, ObjectId, Section};
 use highwater_runtime::Lock;
@@ -99,7 +99,7 @@ impl TierRead<'_> {
             .iter()
             .filter(|it| it.end <= end)
             .map(|it| it.section.len as usize);
-        self.read_ahead(from, end, passed.sum(), max_bytes);
+        self.read_ahead(from, end, passed.sum(), Some(max_bytes));
         self.tiers.ctx.runtime.mark("tier.read");
         let aborted = table.aborted(from..end);
         plant!("tier-aborts-from-local-log" => let aborted = self.tiers.ctx.catalog().with_key(self.key)
@@ -110,6 +110,72 @@ impl TierRead<'_> {
             _ => parts.concat().into(),
         };
         Ok((bytes, aborted))
+    }
+
+    /// Like [`TierRead::read`], but copies v2 batches from encoded blocks. Returns `None` if the caller must
+    /// use [`TierRead::read`] instead.
+    ///
+    /// # Errors
+    /// [`Miss`].
+    pub fn read_encoded(
+        &self,
+        from: Offset,
+        limits: EncodedLimits,
+    ) -> Result<Option<Readable>, Miss> {
+        let limits = EncodedLimits {
+            max_bytes: limits.max_bytes.min(READ_BYTES_MAX),
+            // A fetch that has tiered records does not wait.
+            min_bytes: 0,
+            ..limits
+        };
+        let (chunk, table) = self.chunk_at(from)?;
+        let cached = |part| match self.tiers.loads.get(ObjectId(self.key, chunk.object), part) {
+            Ok(Some(Value::Bytes(bytes))) => Some(bytes),
+            _ => None,
+        };
+        // The form of a block is unknown until it is downloaded, so this loads what either read needs.
+        let first = blocks_from(&table, from, limits.max_bytes, |it| it.plain_len);
+        let at = first[0].section.at;
+        let stored = match cached(Part::Stored(at)) {
+            Some(stored) => stored,
+            None if cached(Part::Plain(at)).is_some() => return Ok(None),
+            None => (self.download(chunk, first.iter().map(|it| it.section))?).swap_remove(0),
+        };
+        if !is_encoded(&stored) {
+            return Ok(None);
+        }
+        let len_max = limits.max_bytes + stored.len();
+        let blocks = blocks_from(&table, from, len_max, |it| it.section.len);
+        let rest = blocks[1..].iter();
+        let rest = rest.map_while(|it| cached(Part::Stored(it.section.at)));
+        let stored: Vec<_> = [stored].into_iter().chain(rest).collect();
+        let len = stored.iter().map(Bytes::len).sum();
+        let mut selector = BatchSelector::new(self.seed(), from..self.local_start, limits, len);
+        for (block, bytes) in blocks.iter().zip(&stored) {
+            if !selector.add_block(bytes, block.plain_len_max()) {
+                break;
+            }
+        }
+        let Some(batches) = selector.finish() else {
+            return Ok(None);
+        };
+        let mut aborted = Vec::new();
+        if let Some(end) = batches.last().map(|it| it.end_offset) {
+            let passed = blocks.iter().filter(|it| it.end <= end);
+            self.read_ahead(
+                from,
+                end,
+                passed.map(|it| it.section.len as usize).sum(),
+                None,
+            );
+            self.tiers.ctx.runtime.mark("tier.read-encoded");
+            aborted = table.aborted(from..end);
+        }
+        Ok(Some(Readable::Encoded {
+            batches,
+            offsets: self.offsets,
+            aborted,
+        }))
     }
 
     /// Repeats `attempt` until nothing is loading. Fails if a load does, or after a few seconds.
@@ -132,8 +198,15 @@ impl TierRead<'_> {
     }
 
     /// Reads ahead for a reader that continued at `from`. The distance grows with what it has read,
-    /// and all such readers share half of the cache, so that nothing is evicted before its use.
-    fn read_ahead(&self, from: Offset, end: Offset, passed_len: usize, max_bytes: usize) {
+    /// and all such readers share half of the cache, so that nothing is evicted before its use. Also
+    /// unpacks the blocks of a next read of `unpack_bytes`.
+    fn read_ahead(
+        &self,
+        from: Offset,
+        end: Offset,
+        passed_len: usize,
+        unpack_bytes: Option<usize>,
+    ) {
         let streams = &self.tiers.streams.0;
         let (known, count) = {
             let mut streams = streams.lock();
@@ -160,7 +233,8 @@ impl TierRead<'_> {
                 .map(|it| it.section.len as usize)
                 .sum::<usize>();
         }
-        if window > 0
+        if let Some(max_bytes) = unpack_bytes
+            && window > 0
             && count <= UNPACKING_STREAMS_MAX
             && let Ok((chunk, table)) = self.chunk_at(end)
             && let blocks = blocks_from(&table, end, max_bytes, |it| it.plain_len)

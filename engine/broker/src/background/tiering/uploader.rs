@@ -272,7 +272,10 @@ impl Uploader {
             self.ctx.runtime, topic = %name.topic, partition = name.partition,
             "partition {name}: the records from offset {from} to {end} were lost before their upload"
         );
-        let (mut batch, mut chunk) = (BytesMut::new(), ChunkBuilder::new(seed, from));
+        let (mut batch, mut chunk) = (
+            BytesMut::new(),
+            ChunkBuilder::new(seed, from, highwater_log::BatchCodec::None),
+        );
         write_placeholder(
             seed,
             from..end,

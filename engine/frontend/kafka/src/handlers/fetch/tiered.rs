@@ -39,31 +39,24 @@ impl Fetch<'_> {
             return empty;
         }
         let failed = || storage_error(Some(offsets));
-        match tier.read(from, budget.max_bytes) {
-            Ok((bytes, _)) if bytes.len() > budget.max_bytes && !budget.at_least_one => {
+        match read(tier, from, budget) {
+            Ok(Readable::Stored { bytes, .. })
+                if bytes.len() > budget.max_bytes && !budget.at_least_one =>
+            {
                 ReadResult {
                     tiered_len: bytes.len(),
                     ..empty
                 }
             }
-            Ok((bytes, mut aborted)) => {
+            Ok(mut readable) => {
+                let (Readable::Stored { aborted, .. } | Readable::Encoded { aborted, .. }) =
+                    &mut readable;
                 if self.isolation == Isolation::ReadUncommitted {
                     aborted.clear();
                 }
-                let (tiered_len, seed) = (bytes.len(), tier.seed());
-                match self.encode(
-                    planned,
-                    None,
-                    Readable::Stored {
-                        bytes,
-                        seed,
-                        offsets,
-                        aborted,
-                    },
-                    from,
-                ) {
+                match self.encode(planned, None, readable, from) {
                     Ok(result) => ReadResult {
-                        tiered_len,
+                        tiered_len: result.len,
                         ..result
                     },
                     Err(corrupt) => {
@@ -101,6 +94,21 @@ impl Fetch<'_> {
             }
         }
     }
+}
+
+fn read(tier: &TierRead<'_>, from: Offset, budget: ReadBudget) -> Result<Readable, Miss> {
+    if let Some(limits) = budget.encoded()
+        && let Some(readable) = tier.read_encoded(from, limits)?
+    {
+        return Ok(readable);
+    }
+    let (bytes, aborted) = tier.read(from, budget.max_bytes)?;
+    Ok(Readable::Stored {
+        bytes,
+        seed: tier.seed(),
+        offsets: tier.offsets,
+        aborted,
+    })
 }
 
 /// Keeps the error of a read while it is repeated, so that the client learns why it gets no records.
