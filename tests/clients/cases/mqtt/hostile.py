@@ -84,7 +84,8 @@ def push(clients, data):
                 del left[one]
 
 
-@claim
+# On a busy machine the segments would be packed during the test, and their readers fill the block cache of 64 MiB.
+@case("hostile", settings=("log.segment.compression.delay.ms=3600000",))
 def stalled_and_slow_readers_cost_no_memory_and_lose_nothing(world):
     sent = numbered("bulk", 8000, size=16_000)
     with unharmed(world, 64):
