@@ -9,7 +9,7 @@ use highwater_types::{Offset, SegmentBoundary, SegmentNo};
 use crate::cleaner::SegmentId;
 use crate::index::PositionIndex;
 use crate::log::SegmentAborts;
-use crate::packed::{BlockCache, Following, SegmentFile};
+use crate::packed::{BlockCache, PartialState, SegmentFile};
 use crate::scan::ScanError;
 use crate::segment_size::SegmentSize;
 use crate::verified::VerifiedRanges;
@@ -48,7 +48,7 @@ pub(crate) struct Segment {
     /// Packing was tried, and is not worthwhile or not possible.
     pub(crate) stays_plain: bool,
     /// The partial packed file.
-    pub(crate) following: Following,
+    pub(crate) partial: PartialState,
     /// Replaced together with the file, so that a packed copy of the old file is not swapped in.
     pub(crate) version: Arc<()>,
     cache: Lock<Cache>,
@@ -130,7 +130,7 @@ impl Segment {
             arrived_compressed: None,
             is_backlog: false,
             stays_plain: false,
-            following: Following::default(),
+            partial: PartialState::default(),
             version: Arc::default(),
             cache: Lock::new(cache),
         };
@@ -175,7 +175,7 @@ impl Segment {
         self.version = Arc::default();
         self.size = SegmentSize::default();
         self.stays_plain = false;
-        self.following = Following::default();
+        self.partial = PartialState::default();
     }
 
     pub(crate) fn path(&self, dir: &str) -> String {

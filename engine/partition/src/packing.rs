@@ -104,11 +104,11 @@ impl Partition {
         blocks.read(seed, limits).unwrap_or_default()
     }
 
-    /// Whether [`Partition::follow_segment`] has work.
+    /// Whether [`Partition::extend_partial_file`] has work.
     #[must_use]
-    pub fn has_segment_to_follow(&self) -> bool {
+    pub fn has_partial_file_to_extend(&self) -> bool {
         let state = self.lock();
-        may_follow(&state) && (state.log).has_segment_to_follow(state.offsets.high_watermark)
+        may_extend(&state) && (state.log).has_partial_file_to_extend(state.offsets.high_watermark)
     }
 
     /// Adds the committed batches of a segment to its partial packed file, from which consumers then get them
@@ -116,14 +116,14 @@ impl Partition {
     ///
     /// # Errors
     /// See [`CleanError`]. The segment is served from its frames until it is due for packing.
-    pub async fn follow_segment(&self) -> Result<(), CleanError> {
+    pub async fn extend_partial_file(&self) -> Result<(), CleanError> {
         let packer = {
             let mut state = self.lock();
-            if !may_follow(&state) {
+            if !may_extend(&state) {
                 return Ok(());
             }
             let committed = state.offsets.high_watermark;
-            state.log.begin_following(committed)?
+            state.log.begin_extending(committed)?
         };
         if let Some(packer) = packer
             && let Some(packer) = self.write_blocks(packer).await?
@@ -131,7 +131,7 @@ impl Partition {
             let mut state = self.lock();
             state.check_writable()?;
             state.log.pause_packing(packer);
-            self.runtime.mark("packed.followed");
+            self.runtime.mark("packed.extended");
         }
         Ok(())
     }
@@ -223,6 +223,6 @@ impl Partition {
 }
 
 /// A partial file takes space and frees none, so it does not grow while space is short.
-fn may_follow(state: &State) -> bool {
+fn may_extend(state: &State) -> bool {
     state.pressure() == Pressure::Low && state.check_writable().is_ok()
 }

@@ -217,7 +217,7 @@ impl Log {
         segment.end = head.end_offset();
         segment.size.on_append(head);
         if is_encoded {
-            segment.following.wanted_len = segment.len;
+            segment.partial.wanted_len = segment.len;
         }
         if segment.len / STORE_INTERVAL_BYTES.get() != position / STORE_INTERVAL_BYTES.get() {
             self.store_size(self.segments.len() - 1);

@@ -12,8 +12,8 @@ use super::{Log, Prefetch};
 use crate::packed::{BlockRead, Goal};
 use crate::{CleanError, EncodedLimits, SegmentPacker};
 
-/// The packer follows the active segment once this many plain bytes are new. Each pass ends a block.
-const FOLLOW_BYTES_MIN: Knob<u64> = Knob::new("log.pack.follow.bytes", 64 << 10);
+/// The packer extends the partial file of the active segment once this many plain bytes are new. Each pass ends a block.
+const EXTEND_BYTES_MIN: Knob<u64> = Knob::new("log.pack.extend.bytes", 64 << 10);
 
 impl Log {
     /// Finds the encoded blocks for a read of `offsets`, which are committed and start at or after the log
@@ -28,7 +28,7 @@ impl Log {
         let offsets = offsets.start..offsets.end.min(segment.end);
         let max_bytes = (limits.max_bytes).min(PACKED_BYTES_MAX.get().max(limits.min_bytes));
         if segment.packed.is_none() {
-            return segment.following.find(offsets, max_bytes);
+            return segment.partial.find(offsets, max_bytes);
         }
         let file = self.healthy_file(segment).ok()?;
         let packed = file.as_packed()?;
@@ -64,27 +64,27 @@ impl Log {
         }))
     }
 
-    /// Whether [`Log::begin_following`] has work.
+    /// Whether [`Log::begin_extending`] has work.
     #[must_use]
-    pub fn has_segment_to_follow(&self, committed: Offset) -> bool {
-        self.segment_to_follow(committed).is_some()
+    pub fn has_partial_file_to_extend(&self, committed: Offset) -> bool {
+        self.segment_to_extend(committed).is_some()
     }
 
     /// Starts a pass that adds the batches below `committed` to the partial file of the oldest segment that
-    /// lacks some. Unless it ends with [`Log::pause_packing`], that segment is not followed any more. At most
+    /// lacks some. Unless it ends with [`Log::pause_packing`], that file is not extended any more. At most
     /// one pass per log may be in progress, including those of [`Log::begin_packing`].
     ///
     /// # Errors
     /// [`CleanError::Read`].
-    pub fn begin_following(
+    pub fn begin_extending(
         &mut self,
         committed: Offset,
     ) -> Result<Option<SegmentPacker>, CleanError> {
-        let Some(at) = self.segment_to_follow(committed) else {
+        let Some(at) = self.segment_to_extend(committed) else {
             return Ok(None);
         };
         let is_sealed = at + 1 < self.segments.len();
-        let goal = Goal::Follow {
+        let goal = Goal::Extend {
             committed,
             is_sealed,
         };
@@ -93,42 +93,42 @@ impl Log {
 
     /// Keeps the file of a pass that has caught up for the next one, unless its segment has changed.
     pub fn pause_packing(&mut self, packer: SegmentPacker) {
-        if let Ok(at) = self.followed(&packer.version) {
-            self.segments[at].following.put_back(packer.output);
+        if let Ok(at) = self.index_of_version(&packer.version) {
+            self.segments[at].partial.put_back(packer.output);
         }
     }
 
     /// Removes the partial files. Call it before the directory can get another owner.
     pub fn discard_partial_files(&mut self) {
-        (self.segments.iter_mut()).for_each(|it| it.following.discard());
+        (self.segments.iter_mut()).for_each(|it| it.partial.discard());
     }
 
     /// Removes the partial files that will not replace their plain ones.
     pub(super) fn discard_unwanted_partial_files(&mut self) {
         for at in 0..self.segments.len() {
             if !self.awaits_packing(&self.segments[at]) {
-                self.segments[at].following.discard();
+                self.segments[at].partial.discard();
             }
         }
     }
 
     /// The index of the segment whose content is still that of `version`, apart from appends.
-    pub(super) fn followed(&self, version: &Arc<()>) -> Result<usize, CleanError> {
+    pub(super) fn index_of_version(&self, version: &Arc<()>) -> Result<usize, CleanError> {
         let mut segments = self.segments.iter();
         let at = segments.rposition(|it| Arc::ptr_eq(&it.version, version));
         at.filter(|_| self.failed.is_none())
             .ok_or(CleanError::Changed)
     }
 
-    fn segment_to_follow(&self, committed: Offset) -> Option<usize> {
+    fn segment_to_extend(&self, committed: Offset) -> Option<usize> {
         let active = self.last().no;
         let at = self.segments.iter().position(|it| {
             let len_min = if it.no == active {
-                FOLLOW_BYTES_MIN.get()
+                EXTEND_BYTES_MIN.get()
             } else {
                 1
             };
-            it.following.is_behind(len_min, it.start, committed)
+            it.partial.is_behind(len_min, it.start, committed)
                 && it.end > self.start
                 && self.is_packed_by_settings(it)
         });

@@ -99,7 +99,7 @@ impl Log {
         let must_probe = config.compression == SegmentCompression::Producer
             && !config.is_space_short
             && segment.arrived_compressed.is_none();
-        let at = self.followed(&segment.version)?;
+        let at = self.index_of_version(&segment.version)?;
         self.new_packer(at, Goal::Complete { must_probe }).map(Some)
     }
 
@@ -109,7 +109,7 @@ impl Log {
         at: usize,
         goal: Goal,
     ) -> Result<SegmentPacker, CleanError> {
-        let output = self.segments[at].following.take();
+        let output = self.segments[at].partial.take();
         let segment = &self.segments[at];
         let block_bytes = (self.config.segment_bytes / 2).min(BLOCK_BYTES.get()) as usize;
         Ok(SegmentPacker::new(
@@ -129,7 +129,7 @@ impl Log {
     pub fn check_packer(&self, packer: &SegmentPacker) -> Result<(), CleanError> {
         match packer.goal {
             Goal::Complete { .. } => self.unchanged(packer.id, &packer.version).map(drop),
-            Goal::Follow { .. } => self.followed(&packer.version).map(drop),
+            Goal::Extend { .. } => self.index_of_version(&packer.version).map(drop),
         }
     }
 
@@ -147,7 +147,7 @@ impl Log {
     }
 
     /// Excludes the segment of `packer` from packing until it is repaired, the settings change or
-    /// the log is reopened. A pass that only follows the segment decides nothing.
+    /// the log is reopened. A pass that only extends the partial file decides nothing.
     pub fn keep_plain(&mut self, packer: &SegmentPacker) {
         if let Goal::Complete { .. } = packer.goal
             && let Ok(at) = self.unchanged(packer.id, &packer.version)

@@ -32,5 +32,5 @@ pub(crate) use packed_file::PackedFile;
 pub use packed_file::corrupt_blocks_len;
 pub(crate) use packer::{CODEC, Goal, SUFFIX};
 pub use packer::{PackStep, PackedSegment, SegmentPacker};
-pub(crate) use partial::Following;
+pub(crate) use partial::PartialState;
 pub use segment_file::SegmentFile;

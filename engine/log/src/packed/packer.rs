@@ -38,7 +38,7 @@ pub(crate) enum Goal {
     /// batches show that the producers compress.
     Complete { must_probe: bool },
     /// To the last batch below `committed`.
-    Follow { committed: Offset, is_sealed: bool },
+    Extend { committed: Offset, is_sealed: bool },
 }
 
 /// What the caller of [`SegmentPacker::step`] does next.
@@ -49,7 +49,7 @@ pub enum PackStep {
     /// Call [`SegmentPacker::write`], then [`SegmentPacker::finish`].
     Done,
     /// Call [`SegmentPacker::write`], then [`crate::Log::pause_packing`]. Only a pass from
-    /// [`crate::Log::begin_following`] ends like this, and never with `Done`.
+    /// [`crate::Log::begin_extending`] ends like this, and never with `Done`.
     CaughtUp,
     /// The segment stays plain: its batches arrived uncompressed, packing saves less than a tenth,
     /// or truncated records follow it in the file. Call [`crate::Log::keep_plain`].
@@ -103,7 +103,7 @@ impl SegmentPacker {
         }
         let unverified_count = match goal {
             Goal::Complete { .. } => output.blocks.table.lock().blocks.len(),
-            Goal::Follow { .. } => 0,
+            Goal::Extend { .. } => 0,
         };
         Self {
             reader,
@@ -174,7 +174,7 @@ impl SegmentPacker {
     fn add_next_blocks(&mut self) -> Result<bool, ReadError> {
         let (limit, is_sealed) = match self.goal {
             Goal::Complete { .. } => (self.id.end, true),
-            Goal::Follow {
+            Goal::Extend {
                 committed,
                 is_sealed,
             } => (committed, is_sealed),

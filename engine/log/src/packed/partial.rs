@@ -30,9 +30,9 @@ pub(super) struct Blocks {
     pub(super) table: Lock<Table>,
 }
 
-/// How far the packer follows the appends to one segment.
+/// The partial file of one segment, and how far it has to be extended.
 #[derive(Default)]
-pub(crate) struct Following {
+pub(crate) struct PartialState {
     /// The position after the last batch that this process has appended, and that a block would hold encoded.
     pub(crate) wanted_len: u64,
     /// A pass is running, or the last one has failed or found packing futile.
@@ -42,7 +42,7 @@ pub(crate) struct Following {
     blocks: Weak<Blocks>,
 }
 
-impl Following {
+impl PartialState {
     /// Whether at least `len_min` plain bytes up to the last wanted batch are not in the file yet, and the
     /// first of them, in a segment that starts at `start`, is below `committed`.
     pub(crate) fn is_behind(&self, len_min: u64, start: Offset, committed: Offset) -> bool {

@@ -35,7 +35,7 @@ pub const KNOBS: &[(&str, &[u64])] = &[
     ("knob.log.offline.read.bytes", &[100, 1_000]),
     ("knob.log.pack.batch.bytes", &[1, 300]),
     ("knob.log.pack.block.bytes", &[1, 600]),
-    ("knob.log.pack.follow.bytes", &[1, 1_500]),
+    ("knob.log.pack.extend.bytes", &[1, 1_500]),
     ("knob.log.pack.roll.bytes", &[4_000, 16_000]),
     ("knob.log.pack.sample.bytes", &[1, 2_000]),
     ("knob.log.packed.read.bytes", &[1, 3_000]),

@@ -60,17 +60,17 @@ impl PartitionJob for Packer {
     }
 
     fn priority(&self, _: &TopicEntry, partition: &Partition) -> Option<u32> {
-        (partition.has_segment_to_pack() || partition.has_segment_to_follow()).then_some(0)
+        (partition.has_segment_to_pack() || partition.has_partial_file_to_extend()).then_some(0)
     }
 
-    /// Packs one segment that is due, or else follows one.
+    /// Packs one segment that is due, or else extends a partial file.
     async fn run(&self, partition: &Arc<Partition>, _: bool) -> Outcome {
         let (runtime, name) = (&self.ctx.runtime, partition.name());
         let counters = &self.ctx.counters.packer;
         let packed = if partition.has_segment_to_pack() {
             partition.pack_segment().await
         } else {
-            partition.follow_segment().await.map(|()| None)
+            partition.extend_partial_file().await.map(|()| None)
         };
         match packed {
             Ok(None) if partition.has_segment_to_pack() => Outcome::Progress,

@@ -73,7 +73,7 @@ fn append_marker(log: &mut TestLog) {
 
 /// Runs a pass up to `committed`. Returns whether one was due.
 fn follow(rt: &TestRuntime, log: &mut TestLog, committed: Offset) -> bool {
-    let Some(mut packer) = log.begin_following(committed).expect("it opens") else {
+    let Some(mut packer) = log.begin_extending(committed).expect("it opens") else {
         return false;
     };
     loop {
