@@ -69,7 +69,7 @@ pub(super) const ENGINE_BUGS: &[(&str, Detector, &str)] = &[
         "A step of the clock ages the records that a broker has stamped."),
     ("commit-wakes-no-fetch", SINGLE_NODE,
         "A commit does not complete the parked fetches."),
-    ("committed-never-truncated", CLUSTER,
+    ("committed-never-truncated", scenario!("elections/unclean-election-below-high-watermark"),
         "After an unclean election, a follower does not truncate below its high watermark."),
     ("controller-trusts-lease", CLUSTER,
         "A controller that resumes from a suspend responds from its stale state, because its \
@@ -175,7 +175,7 @@ pub(super) const ENGINE_BUGS: &[(&str, Detector, &str)] = &[
         "A re-authentication may name another user."),
     ("login-never-expires", scenario!("security/single-node-restarts"),
         "Requests are served after `connections.max.reauth.ms`."),
-    ("lossy-replica-stays-in-isr", CLUSTER,
+    ("lossy-replica-stays-in-isr", scenario!("power-loss/follower-then-leader-with-min-isr-1"),
         "Before KIP-966: with `min.insync.replicas=1`, a replica that lost its page cache stays \
          in the ISR."),
     ("lost-broker-ignored", scenario!("mqtt/session-coordinator-failover"),
