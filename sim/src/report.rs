@@ -205,8 +205,6 @@ pub const SOMETIMES: &[&str] = &[
     "disk.read-failed",
     "disk.rejected-full",
     "disk.sync-failed",
-    "fetch.compressed",
-    "fetch.compressed-shared",
     "fetch.encoded-blocks",
     "fetch.session",
     "fetch.tail",

@@ -1,13 +1,13 @@
-//! Compresses the records of v2 batches, for topics whose `compression.type` names a codec.
+//! Compresses the records of v2 batches.
 
 use std::io::Write;
 
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use highwater_record::crc;
 
 use super::header::{self, at, attribute};
 use super::inflate::XERIAL_MAGIC;
-use super::{BatchError, BatchHeader, Codec, HEADER_BYTES};
+use super::{BatchError, BatchHeader, Codec, HEADER_BYTES, Scratch};
 
 /// Block size of the Java library's (xerial) Snappy framing, in bytes.
 const XERIAL_BLOCK_BYTES: usize = 32 << 10;
@@ -69,6 +69,37 @@ impl Compressor {
             rest = after;
         }
         Ok(())
+    }
+
+    /// Returns the first v2 batch of `wire`, which may have any codec, in this one.
+    ///
+    /// The result has a new CRC, so it may be used only after [`super::decode`] has accepted `wire`.
+    ///
+    /// # Errors
+    /// [`BatchError`] if the batch is malformed, or its records exceed `records_len_max` bytes.
+    pub fn recompress(
+        &mut self,
+        wire: &[u8],
+        records_len_max: usize,
+        scratch: &mut Scratch,
+    ) -> Result<Bytes, BatchError> {
+        let header = BatchHeader::parse(wire)?;
+        let payload = &wire[HEADER_BYTES..header.wire_len()];
+        let records = match header.codec()? {
+            Codec::None if payload.len() > records_len_max => {
+                return Err(BatchError::InflatedTooLarge {
+                    max: records_len_max,
+                });
+            }
+            Codec::None => payload,
+            codec => {
+                scratch.inflate_all(codec, payload, records_len_max)?;
+                scratch.inflated()
+            }
+        };
+        let mut out = BytesMut::new();
+        self.put_batch(&header, records, &mut out);
+        Ok(out.freeze())
     }
 
     /// Appends a batch with the fields of `header` and the uncompressed `records` to `out`. Sets

@@ -58,10 +58,12 @@ pub use group_commit::GroupCommit;
 pub use lifecycle::Status;
 pub use metrics::{AppendCounts, LeaderSample, PartitionCounters, ReplicaSample};
 pub use offsets::Offsets;
-pub use packing::{batch_codec, segment_compression};
+pub use packing::{batch_codec, batch_codec_of, segment_compression};
 pub use packing_pressure::{PACKER_POLL_INTERVAL, PackerSignal, Pressure};
 pub use partition::{Partition, PartitionConfig};
-pub use read::{EpochFence, Fetching, Isolation, Lookup, Parked, ReadBudget, Readable};
+pub use read::{
+    EncodedOptions, EpochFence, Fetching, Isolation, Lookup, Parked, ReadBudget, Readable,
+};
 pub use ready_set::{Notified, ReadySet};
 pub use role::AlterIsrOutcome;
 pub use scrub::UnreportedSegments;

@@ -34,8 +34,16 @@ pub fn segment_compression(settings: &TopicSettings) -> SegmentCompression {
 /// How the blocks of a topic with `settings` hold large batches.
 #[must_use]
 pub fn batch_codec(settings: &TopicSettings) -> BatchCodec {
-    match settings.compression {
-        _ if matches!(settings.segment_compression, Compression::Zstd { .. }) => BatchCodec::None,
+    match settings.segment_compression {
+        Compression::Zstd { .. } => BatchCodec::None,
+        _ => batch_codec_of(settings.compression),
+    }
+}
+
+/// The codec that a topic's `compression.type` gives to the batches for consumers.
+#[must_use]
+pub fn batch_codec_of(compression: Compression) -> BatchCodec {
+    match compression {
         Compression::Uncompressed => BatchCodec::None,
         Compression::Producer => BatchCodec::Producer,
         Compression::Gzip { level } => BatchCodec::Topic(Codec::Gzip, Some(level)),
@@ -94,6 +102,7 @@ impl Partition {
             max_bytes,
             at_least_one: true,
             min_bytes: 0,
+            allows_zstd: true,
         };
         let state = self.lock();
         let (offsets, seed) = (from..state.offsets.high_watermark, state.log.crc_seed());

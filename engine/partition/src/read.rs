@@ -49,8 +49,8 @@ pub struct ReadBudget {
     pub max_bytes: usize,
     /// Returns the first batch even if it exceeds `max_bytes` (KIP-74).
     pub at_least_one: bool,
-    /// Allows the read to return v2 batches in any codec. The value is [`EncodedLimits::min_bytes`].
-    pub encoded_min_bytes: Option<usize>,
+    /// Allows the read to return v2 batches.
+    pub encoded: Option<EncodedOptions>,
     /// Allows a follower to serve the read, up to its own high watermark (KIP-392).
     pub any_replica: bool,
     /// Blocks this core if the bytes are not in the page cache. Set after waiting on
@@ -58,14 +58,25 @@ pub struct ReadBudget {
     pub stall: bool,
 }
 
+/// The fields of [`EncodedLimits`] that a [`ReadBudget`] does not have anyway.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EncodedOptions {
+    /// See [`EncodedLimits::min_bytes`].
+    pub min_bytes: usize,
+    /// See [`EncodedLimits::allows_zstd`].
+    pub allows_zstd: bool,
+}
+
 impl ReadBudget {
     /// The limits for v2 batches, if the read may return those.
     #[must_use]
-    pub fn encoded(&self) -> Option<EncodedLimits> {
+    pub fn encoded_limits(&self) -> Option<EncodedLimits> {
+        let options = self.encoded?;
         Some(EncodedLimits {
             max_bytes: self.max_bytes,
             at_least_one: self.at_least_one,
-            min_bytes: self.encoded_min_bytes?,
+            min_bytes: options.min_bytes,
+            allows_zstd: options.allows_zstd,
         })
     }
 }
@@ -192,7 +203,7 @@ impl Partition {
         budget: ReadBudget,
         fence: EpochFence,
     ) -> Option<Fetching> {
-        let Some(limits) = budget.encoded() else {
+        let Some(limits) = budget.encoded_limits() else {
             return self.prefetch(from, budget.max_bytes, fence);
         };
         let state = self.lock();
@@ -268,9 +279,10 @@ impl Partition {
                 Ok((Vec::new(), end))
             }
         };
-        if let Some(limits) = budget.encoded() {
+        if let Some(limits) = budget.encoded_limits() {
             let batches = state.tail.read(from, limit, max_bytes, at_least_one);
             if let Some(last) = batches.last()
+                && batches.iter().all(|batch| limits.allows(&batch.wire))
                 && let Ok((aborted, end)) = aborts(&state, last.end_offset)
                 && end == last.end_offset
             {
@@ -292,7 +304,7 @@ impl Partition {
                 drop(state);
                 let Some(batches) = blocks.read(seed, limits) else {
                     let budget = ReadBudget {
-                        encoded_min_bytes: None,
+                        encoded: None,
                         ..budget
                     };
                     return self.read_and_then(from, budget, isolation, fence, verify);

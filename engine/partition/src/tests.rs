@@ -396,7 +396,7 @@ fn delete_records_completes_once_it_is_durable_on_the_follower() {
         let budget = ReadBudget {
             max_bytes: 100,
             at_least_one: true,
-            encoded_min_bytes: None,
+            encoded: None,
             any_replica: false,
             stall: true,
         };

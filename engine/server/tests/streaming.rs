@@ -107,6 +107,8 @@ fn a_zstd_topic_is_served_as_compactly_as_a_producer_compresses() {
     world.block_on(async {
         let (_broker, _, address) = start_with(&world, &[("compression.type", "zstd")]).await;
         let (mut client, zstd_len) = fill(&world, &address).await;
+        // Waits for the packer.
+        world.sleep(Duration::from_secs(5)).await;
         client.send_fetch("t", 0, 0).await;
         let data = client.fetched().await;
         assert!(values(&data) == first_records(RECORD_COUNT));

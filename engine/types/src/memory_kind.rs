@@ -103,7 +103,7 @@ kinds! {
     Caches {
         TailCache "tail_cache_bytes" "Cache of the newest batches",
         BlockCache "block_cache_bytes" "Cache of unpacked blocks",
-        CompressedCache "compressed_cache_bytes" "Cache of compressed batches",
+        CompressedCache "compressed_cache_bytes" "Cache of blocks for followers",
         BufferCache "buffer_cache_bytes" "Free response buffers",
         ReadCache "read_cache_bytes" "Cache of other leaders' records",
         KeyIndexCache "key_index_cache_bytes" "Cache of key index searches",

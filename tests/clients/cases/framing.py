@@ -5,7 +5,7 @@ import gzip
 import lz4.frame
 import zstandard
 
-from harness.checks import equal
+from harness.checks import equal, eventually
 from harness.kafka.record_batch import batch, encode_records, parse, record, varint
 
 from . import confluent, kafkapy, wire
@@ -73,11 +73,11 @@ def batches_in_the_default_encodings_are_served_compressed(bootstrap):
 
 @claim
 def every_client_reads_batches_that_the_broker_compressed_again(bootstrap):
-    # With LogAppendTime, the producer's own bytes are never served.
+    # With LogAppendTime, the producer's own bytes are never served, and the packer compresses the batch.
     for codec, number in CODECS.items():
         topic = topic_of(bootstrap, "recompressed", message_timestamp_type="LogAppendTime")
         equal(wire.produce_error(bootstrap, topic, batch([record(VALUE)], codec=codec)), 0, f"error code for {codec}")
-        equal(served_codec(bootstrap, topic), number, f"served codec for {codec}")
+        eventually(lambda: served_codec(bootstrap, topic) == number, f"a batch with {codec}")
         java = tool(bootstrap, "consumer", "--topic", topic, "--partition", "0", "--offset", "0",
                     "--max-messages", "1", binary=True)
         equal(java.splitlines() == [VALUE], True, f"{codec} read by Java")

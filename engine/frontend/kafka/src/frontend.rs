@@ -18,7 +18,6 @@ use highwater_types::{LimitExceeded, MemoryKind, Principal, TopicId, TopicIdPart
 use crate::authorization::Access;
 use crate::buffers::Buffers;
 use crate::client::{Caller, Client, ClientSoftware};
-use crate::compressed_batches::CompressedBatches;
 use crate::connection;
 use crate::context::Context;
 use crate::fetch_session::SessionCache;
@@ -56,7 +55,6 @@ pub struct KafkaFrontend {
     /// A Fetch response ends once this many of its bytes had to be loaded from disk or unpacked. The
     /// blocks of a larger one would leave the block cache before they are sent.
     pub(crate) loaded_bytes_max: usize,
-    pub(crate) compressed: Arc<CompressedBatches>,
     /// Idempotent batches that were rejected with a retriable error.
     pub(crate) sequence_gaps: SequenceGaps,
     pub(crate) forwarding: Forwarding,
@@ -83,8 +81,6 @@ impl KafkaFrontend {
         let memory = broker.limit_monitor().memory().clone();
         let (session_bytes, session_gauge) = memory.cache(MemoryKind::FetchSessions);
         let sessions = SessionCache::new(slots, stale_after).within(session_bytes, session_gauge);
-        let (compressed_bytes, compressed_gauge) = memory.cache(MemoryKind::CompressedCache);
-        let compressed = CompressedBatches::new(compressed_bytes / 2, compressed_gauge);
         let (buffer_bytes, buffer_gauge) = memory.cache(MemoryKind::BufferCache);
         Arc::new(Self {
             groups: Coordinators::new(Arc::clone(&broker), Groups::new(&broker)),
@@ -95,7 +91,6 @@ impl KafkaFrontend {
             scratch: ScratchPool::default(),
             buffers: Buffers::new(buffer_bytes, buffer_gauge),
             loaded_bytes_max: memory.budget().size_max(MemoryKind::BlockCache) / 4,
-            compressed: Arc::new(compressed),
             sequence_gaps: SequenceGaps::new(
                 retry_entries_max(&broker),
                 memory.gauge(MemoryKind::Retries),
@@ -295,7 +290,6 @@ impl Frontend for KafkaFrontend {
 
     fn release_idle(&self) {
         self.buffers.release_idle();
-        self.compressed.release_idle();
         crate::groups::update_usage(self);
         crate::transactions::make_room(self, "");
         resume_dead_letters(self);

@@ -12,8 +12,6 @@ mod audit;
 mod authorization;
 mod buffers;
 mod client;
-mod compressed_batches;
-mod compression;
 mod connection;
 mod connection_memory;
 mod context;

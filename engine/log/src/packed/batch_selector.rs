@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use highwater_batch::{BatchHeader, encode};
+use highwater_batch::{BatchHeader, Codec, encode};
 use highwater_record::{BatchKind, BatchOutline, CrcSeed, StoredBatch};
 use highwater_types::{LeaderEpoch, Offset, Position};
 
@@ -25,7 +25,7 @@ pub struct EncodedBatch {
     pub wire: Bytes,
 }
 
-/// The size limits of a read, in bytes of v2 batches.
+/// The limits of a read. Sizes are in bytes of v2 batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EncodedLimits {
     /// The maximum.
@@ -35,6 +35,17 @@ pub struct EncodedLimits {
     /// A read that would leave out records and be shorter than this returns nothing, because the fetch
     /// would wait for records that exist.
     pub min_bytes: usize,
+    /// Whether the client can read zstd (KIP-110). If not, the read ends before such a batch.
+    pub allows_zstd: bool,
+}
+
+impl EncodedLimits {
+    /// Whether the client can read the v2 batch `wire`.
+    #[inline]
+    #[must_use]
+    pub fn allows(&self, wire: &[u8]) -> bool {
+        self.allows_zstd || BatchHeader::parse(wire).is_ok_and(|it| it.codec() != Ok(Codec::Zstd))
+    }
 }
 
 /// One read. Call [`BatchSelector::add_block`] with each block, and then [`BatchSelector::finish`].
@@ -145,7 +156,7 @@ impl BatchSelector {
         let is_complete = i64::from(header.record_count) > i64::from(header.last_offset_delta);
         let is_next =
             offsets.start == next || offsets.start < next && is_complete && self.headers.is_empty();
-        if !is_next || offsets.end > self.offsets.end {
+        if !is_next || offsets.end > self.offsets.end || !self.limits.allows(wire) {
             return None;
         }
         let may_exceed = self.limits.at_least_one && self.headers.is_empty();

@@ -61,7 +61,7 @@ pub static TOPIC_KEYS: &[Key] = &[
         "compression.type",
         COMPRESSION,
         Some("producer"),
-        "The codec in which consumers receive batches; for the disk, see `segment.compression`. `producer` keeps each batch's codec. The broker compresses a batch of 4 KiB or more once, when it packs it, and a smaller one when it is fetched; `uncompressed` saves that CPU time. Clients below Fetch version 10 get uncompressed batches instead of zstd.",
+        "The codec in which consumers receive batches; for the disk, see `segment.compression`. `producer` keeps each batch's codec. The broker compresses a batch at most once; a lagging consumer gets batches below 4 KiB uncompressed. Clients below Fetch version 10 get uncompressed batches instead of zstd.",
     )
     .synonyms(&[same("compression.type")]),
     key(

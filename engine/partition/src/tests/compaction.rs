@@ -203,7 +203,10 @@ fn a_read_of_one_byte_from_any_offset_reaches_the_next_record() {
     let budget = ReadBudget {
         max_bytes: 1,
         at_least_one: true,
-        encoded_min_bytes: Some(0),
+        encoded: Some(crate::EncodedOptions {
+            min_bytes: 0,
+            allows_zstd: true,
+        }),
         any_replica: false,
         stall: false,
     };

@@ -96,7 +96,7 @@ fn a_corrupt_marker_withholds_only_transactional_records_from_read_committed() {
         let budget = ReadBudget {
             max_bytes: 1,
             at_least_one: true,
-            encoded_min_bytes: None,
+            encoded: None,
             any_replica: false,
             stall: true,
         };

@@ -54,31 +54,29 @@ async fn produce(client: &mut KafkaClient, topic: &str, value: &str, codec: Code
 }
 
 #[test]
-fn each_topic_of_a_fetch_is_served_in_its_own_codec_whatever_the_producer_used() {
+fn at_the_tail_each_topic_is_served_in_its_own_codec_whatever_the_producer_used() {
     let topics = ["gzip", "uncompressed", "snappy", "lz4", "zstd"];
-    for tail_bytes in [0, TAIL_BYTES] {
-        let world = TestRuntime::new(1);
-        world.block_on(async {
-            let (_broker, _, address) = start_with_tail_cache(&world, &[], tail_bytes).await;
-            let mut client = KafkaClient::connect(&world, &address).await;
+    let world = TestRuntime::new(1);
+    world.block_on(async {
+        let (_broker, _, address) = start_with_tail_cache(&world, &[], TAIL_BYTES).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        for topic in topics {
+            create_compressed(&mut client, topic, topic).await;
+        }
+        for (from, sent) in (0..).zip(Codec::ALL) {
             for topic in topics {
-                create_compressed(&mut client, topic, topic).await;
+                produce(&mut client, topic, topic, sent).await;
             }
-            for (from, sent) in (0..).zip(Codec::ALL) {
-                for topic in topics {
-                    produce(&mut client, topic, topic, sent).await;
-                }
-                let fetched = fetch(&mut client, 12, &topics, from).await;
-                for (topic, (_, batches)) in topics.into_iter().zip(fetched) {
-                    let codec = Codec::from_name(topic).unwrap_or(Codec::None);
-                    assert_eq!(codecs(&batches), [codec], "{topic}, sent as {sent}");
-                    let record = &batches[0].records[0];
-                    assert_eq!(record.offset, from);
-                    assert_eq!(record.value.as_deref(), Some(topic.as_bytes()));
-                }
+            let fetched = fetch(&mut client, 12, &topics, from).await;
+            for (topic, (_, batches)) in topics.into_iter().zip(fetched) {
+                let codec = Codec::from_name(topic).unwrap_or(Codec::None);
+                assert_eq!(codecs(&batches), [codec], "{topic}, sent as {sent}");
+                let record = &batches[0].records[0];
+                assert_eq!(record.offset, from);
+                assert_eq!(record.value.as_deref(), Some(topic.as_bytes()));
             }
-        });
-    }
+        }
+    });
 }
 
 #[test]
@@ -115,23 +113,52 @@ fn a_client_below_fetch_version_10_gets_no_zstd() {
 }
 
 #[test]
-fn one_fetch_compresses_a_bounded_number_of_bytes() {
+fn produce_compresses_only_for_consumers_at_the_tail_and_the_packer_for_all_others() {
     let world = TestRuntime::new(1);
     world.block_on(async {
-        let (_broker, _, address) = start(&world).await;
+        let (_broker, _, address) = start_with_tail_cache(&world, &[], TAIL_BYTES).await;
         let mut client = KafkaClient::connect(&world, &address).await;
         create_compressed(&mut client, "t", "lz4").await;
-        for _ in 0..6 {
-            produce(&mut client, "t", &"x".repeat(1_000_000), Codec::Lz4).await;
+        let mut digits = (0_u64..).map(|it| it.wrapping_mul(0x9E37_79B9_7F4A_7C15).to_string());
+        for _ in 0..8 {
+            let value = String::from_iter(digits.by_ref().take(5_000)) + &"x".repeat(100_000);
+            produce(&mut client, "t", &value, Codec::None).await;
         }
-        assert_eq!(fetch(&mut client, 12, &["t"], 0).await[0].1.len(), 4);
-        assert_eq!(fetch(&mut client, 12, &["t"], 4).await[0].1.len(), 2);
+        assert_eq!(world.marked("produce.recompressed"), 3);
+        world.sleep(std::time::Duration::from_secs(5)).await;
+        for _ in 0..3 {
+            assert_eq!(
+                codecs(&fetch(&mut client, 12, &["t"], 0).await[0].1),
+                [Codec::Lz4; 8]
+            );
+        }
+        assert_eq!(world.marked("produce.recompressed"), 3);
     });
 }
 
-/// The log trusts bytes that this process has just written, so only the compressor can notice.
 #[test]
-fn a_corrupt_value_is_never_compressed() {
+fn a_batch_with_a_wrong_crc_is_rejected_although_it_was_compressed_again() {
+    let world = TestRuntime::new(1);
+    world.block_on(async {
+        let (_broker, _, address) = start_with_tail_cache(&world, &[], TAIL_BYTES).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        create_compressed(&mut client, "t", "gzip").await;
+        let mut records = batch::write(&batch_of(&["corrupt"]), Codec::None);
+        let at = records.len() - 2;
+        records[at] ^= 1;
+        client
+            .send_batches("t", &[&[0]], &records.freeze(), -1)
+            .await;
+        assert_eq!(client.produced().await.error_code, 2);
+        produce(&mut client, "t", "a", Codec::Gzip).await;
+        let batches = fetch(&mut client, 12, &["t"], 0).await.remove(0).1;
+        assert_eq!(batches[0].records[0].value.as_deref(), Some(&b"a"[..]));
+        assert_eq!(world.marked("produce.recompressed"), 1);
+    });
+}
+
+#[test]
+fn a_corrupt_value_is_never_served() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
@@ -154,25 +181,28 @@ fn a_corrupt_value_is_never_compressed() {
     });
 }
 
-/// The sizes cover a read that is encoded at once, one in windows, and batches in pieces.
+/// The larger batches are packed in pieces.
 #[test]
-fn by_default_each_batch_from_the_log_is_served_in_its_producers_codec() {
-    for (value_len, piece_count) in [(200, 1), (50_000, 1), (600_000, 2)] {
+fn by_default_each_large_batch_is_packed_and_served_in_its_producers_codec() {
+    for (value_len, piece_count) in [(50_000, 1), (600_000, 2)] {
         let world = TestRuntime::new(1);
         world.block_on(async {
             let (_broker, _, address) =
                 start_with_tail_cache(&world, &[("message.max.bytes", "2000000")], 0).await;
             let mut client = KafkaClient::connect(&world, &address).await;
             client.auto_create("t").await;
-            let (value, sent) = ("x".repeat(value_len), Codec::ALL.repeat(2));
+            let (value, mut sent) = ("x".repeat(value_len), Codec::ALL.repeat(2));
+            // A fetch that starts in a block without a compressed batch reads only frames.
+            sent.retain(|codec| *codec != Codec::None || piece_count == 1);
             for codec in &sent {
                 let records = batch::write(&batch_of(&[&value, &value]), *codec).freeze();
                 client.send_batches("t", &[&[0]], &records, -1).await;
                 assert_eq!(client.produced().await.error_code, 0);
             }
+            world.sleep(std::time::Duration::from_secs(5)).await;
             for version in [10, 9, 12] {
                 let (mut got, mut from) = (Vec::new(), 0);
-                while from < 20 {
+                while from < 2 * sent.len() as i64 {
                     let (_, batches) = fetch(&mut client, version, &["t"], from).await.remove(0);
                     assert!(!batches.is_empty(), "offset {from}");
                     for record in batches.iter().flat_map(|batch| &batch.records) {
@@ -182,40 +212,22 @@ fn by_default_each_batch_from_the_log_is_served_in_its_producers_codec() {
                     }
                     got.extend(codecs(&batches));
                 }
-                let expected = sent.iter().flat_map(|codec| match (codec, version) {
-                    (Codec::Zstd, 9) => vec![Codec::None; piece_count],
-                    _ => vec![*codec; piece_count],
-                });
-                assert_eq!(got, expected.collect::<Vec<_>>(), "{value_len}, v{version}");
+                if version < 10 {
+                    assert!(!got.contains(&Codec::Zstd), "{value_len}");
+                } else {
+                    let expected = sent.iter().flat_map(|codec| vec![*codec; piece_count]);
+                    assert_eq!(got, expected.collect::<Vec<_>>(), "{value_len}, v{version}");
+                }
             }
         });
     }
 }
 
 #[test]
-fn a_fetch_in_the_producers_codec_compresses_a_bounded_number_of_bytes() {
-    let world = TestRuntime::new(1);
-    world.block_on(async {
-        let (_broker, _, address) = start_with_tail_cache(&world, &[], 0).await;
-        let mut client = KafkaClient::connect(&world, &address).await;
-        let topics = ["a", "b", "c", "d", "e"];
-        for topic in topics {
-            client.auto_create(topic).await;
-            for _ in 0..6 {
-                produce(&mut client, topic, &"x".repeat(1_000_000), Codec::Lz4).await;
-            }
-        }
-        let fetched = fetch(&mut client, 12, &topics, 0).await;
-        let counts: Vec<_> = fetched.iter().map(|(_, batches)| batches.len()).collect();
-        assert_eq!(counts, [5, 5, 5, 5, 0]);
-    });
-}
-
-#[test]
 fn a_consumer_quota_counts_compressed_bytes() {
     let world = TestRuntime::new(1);
     world.block_on(async {
-        let (_broker, _, address) = start_with_tail_cache(&world, &[], 0).await;
+        let (_broker, _, address) = start_with_tail_cache(&world, &[], TAIL_BYTES).await;
         let mut client = KafkaClient::connect(&world, &address).await;
         client.auto_create("t").await;
         let (entity, key) = (("client-id", None), "consumer_byte_rate");

@@ -113,6 +113,7 @@ fn a_huge_compressed_batch_is_delivered_once_and_compressed_also_from_a_packed_s
             world.admin.send_batches("t", &[&[0]], &batch, -1).await;
             assert_eq!(world.admin.produced().await.error_code, 0);
         }
+        world.pass(5).await;
         let mut a = world.member("a").await;
         let first = a.take().await;
         assert_eq!(first.batches[0].header.codec(), Ok(Codec::Zstd));

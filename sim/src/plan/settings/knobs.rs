@@ -19,7 +19,6 @@ pub const KNOBS: &[(&str, &[u64])] = &[
     ("knob.journal.replay.write.bytes", &[1, 500]),
     ("knob.journal.run.age.ms", &[300, 3_000]),
     ("knob.journal.runs", &[2, 8]),
-    ("knob.kafka.fetch.compression.job.bytes", &[1]),
     ("knob.kafka.large.request.bytes", &[1, 100]),
     ("knob.kafka.pending.responses", &[1, 2]),
     ("knob.kafka.produce.yield.bytes", &[1, 500]),

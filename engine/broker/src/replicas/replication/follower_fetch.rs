@@ -90,8 +90,7 @@ impl FollowerSessions {
                 ctx.limit_monitor
                     .memory()
                     .budget()
-                    .size_max(MemoryKind::CompressedCache)
-                    / 2,
+                    .size_max(MemoryKind::CompressedCache),
                 ctx.limit_monitor
                     .memory()
                     .gauge(MemoryKind::CompressedCache),

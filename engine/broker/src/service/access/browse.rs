@@ -342,7 +342,7 @@ async fn timestamp_of(replica: &Partition, range: SeekResult, is_backward: bool)
     let budget = ReadBudget {
         max_bytes: 1,
         at_least_one: true,
-        encoded_min_bytes: None,
+        encoded: None,
         any_replica: false,
         stall: false,
     };

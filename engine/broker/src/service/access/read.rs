@@ -374,7 +374,7 @@ async fn read_replica(
     let budget = ReadBudget {
         max_bytes: bytes_max as usize,
         at_least_one: true,
-        encoded_min_bytes: None,
+        encoded: None,
         any_replica: true,
         stall: false,
     };

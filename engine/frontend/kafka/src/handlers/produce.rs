@@ -3,9 +3,11 @@
 mod await_acks;
 mod batch;
 mod publisher_headers;
+mod recompress;
 mod repeated_partition;
 mod transactional;
 
+use std::cell::Cell;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,6 +35,7 @@ use crate::throttles::{await_repayment, quota_wait_max};
 use crate::transactions::Unverified;
 use await_acks::{PendingAck, PendingResponses, UnconfirmedError, await_acks};
 use batch::Shared;
+use recompress::Recompression;
 pub(crate) use repeated_partition::{has_repeated_partition, reject_all};
 
 /// The handler yields to other tasks on the core after appending this many bytes of records in a
@@ -44,11 +47,11 @@ const YIELD_AFTER_BYTES: Knob<usize> = Knob::new("kafka.produce.yield.bytes", 1 
 const PACKER_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// How far [`Produce::append_some`] got.
-#[derive(PartialEq, Eq)]
 enum Step {
     Done,
     Yield,
     AwaitPacker,
+    Recompress(Box<Recompression>),
 }
 
 /// The progress of appending a request's batches.
@@ -80,7 +83,10 @@ pub(crate) fn handle<'a>(
 ) -> Progress<'a> {
     let mut produce = Produce::new(frontend, context, request);
     let pending = produce.shared.begin_verification(&produce.request);
-    if pending.is_none() && produce.excess_debt().is_zero() && produce.append_some() == Step::Done {
+    if pending.is_none()
+        && produce.excess_debt().is_zero()
+        && matches!(produce.append_some(), Step::Done)
+    {
         return Progress::Appended(produce.into_reply());
     }
     Progress::Appending(Box::pin(async move {
@@ -100,6 +106,11 @@ pub(crate) fn handle<'a>(
             match produce.append_some() {
                 Step::Done => return produce.into_reply(),
                 Step::Yield => runtime.yield_to_io().await,
+                Step::Recompress(job) => {
+                    let recompressed = produce.shared.recompress(*job).await;
+                    produce.shared.recompressed.set(recompressed);
+                    produce.is_next_recompressed = true;
+                }
                 Step::AwaitPacker => {
                     runtime.sleep(PACKER_POLL_INTERVAL).await;
                     produce.packer_wait = produce.packer_wait.saturating_sub(PACKER_POLL_INTERVAL);
@@ -121,6 +132,8 @@ struct Produce<'a> {
     pending: PendingResponses,
     /// How much longer the request may wait for the packer.
     packer_wait: Duration,
+    /// The [`Recompression`] of the next batch has run.
+    is_next_recompressed: bool,
 }
 
 impl<'a> Produce<'a> {
@@ -146,6 +159,7 @@ impl<'a> Produce<'a> {
             },
             producer: None,
             is_over_quota: false,
+            recompressed: Cell::new(None),
             unverified: Unverified::new(),
             bytes: request
                 .topic_data
@@ -167,6 +181,7 @@ impl<'a> Produce<'a> {
                 .min(Duration::from_millis(request.timeout_ms.max(0) as u64 / 2)),
             request,
             at: 0,
+            is_next_recompressed: false,
             pending: PendingResponses::default(),
         }
     }
@@ -196,12 +211,19 @@ impl<'a> Produce<'a> {
                 {
                     return Step::AwaitPacker;
                 }
+                if !std::mem::take(&mut self.is_next_recompressed)
+                    && let Ok(entry) = entry
+                    && let Some(job) = self.shared.recompression(entry, data)
+                {
+                    return Step::Recompress(Box::new(job));
+                }
                 let slot = (self.at, responses.len());
                 let undecided = &mut self.pending;
                 responses.push(
                     self.shared
                         .append_partition(slot, entry, data, undecided, &mut work),
                 );
+                self.shared.recompressed.set(None);
             }
             self.at += 1;
         }

@@ -14,6 +14,7 @@ use crate::{
 const FILE: &str = "orders-0/0.msg";
 const PARTIAL_FILE: &str = "orders-0/0.packed";
 const ALL: EncodedLimits = EncodedLimits {
+    allows_zstd: true,
     max_bytes: 1 << 30,
     at_least_one: true,
     min_bytes: 0,
@@ -72,7 +73,7 @@ fn append_marker(log: &mut TestLog) {
 }
 
 /// Runs a pass up to `committed`. Returns whether one was due.
-fn follow(rt: &TestRuntime, log: &mut TestLog, committed: Offset) -> bool {
+fn extend(rt: &TestRuntime, log: &mut TestLog, committed: Offset) -> bool {
     let Some(mut packer) = log.begin_extending(committed).expect("it opens") else {
         return false;
     };
@@ -88,9 +89,9 @@ fn follow(rt: &TestRuntime, log: &mut TestLog, committed: Offset) -> bool {
     }
 }
 
-fn follow_all(rt: &TestRuntime, log: &mut TestLog) {
+fn extend_to_end(rt: &TestRuntime, log: &mut TestLog) {
     let end = log.end();
-    assert!(follow(rt, log, end));
+    assert!(extend(rt, log, end));
 }
 
 fn roll_and_pack(rt: &TestRuntime, log: &mut TestLog) {
@@ -174,7 +175,7 @@ fn a_mixed_segment_serves_the_same_batches_while_it_grows_once_packed_and_after_
         assert_eq!(bases(fetch(log, last + 5, ALL)), Some(vec![last]));
     };
     assert_eq!(fetch(&log, 0, ALL), None);
-    follow_all(&rt, &mut log);
+    extend_to_end(&rt, &mut log);
     check(&log);
     roll_and_pack(&rt, &mut log);
     check(&log);
@@ -187,6 +188,47 @@ fn a_mixed_segment_serves_the_same_batches_while_it_grows_once_packed_and_after_
     check(&open(&rt.kill(), Some(log.checkpoint()), false).0);
 }
 
+/// Compressors may change their output, so only the reader is compared with the file.
+#[test]
+fn the_golden_encoded_block_restores_its_frames() {
+    let rt = TestRuntime::new(1);
+    let mut log = new_log(&rt, BatchCodec::Producer);
+    for codec in Codec::ALL {
+        append_in(&mut log, codec, 25);
+        append_marker(&mut log);
+    }
+    let frames = frames_and_wire(&log).0;
+    let generate = || {
+        let mut encoder = BlockEncoder::new(crc_seed(), BatchCodec::Producer, BlockCodec::Lz4);
+        let block = encoder.encode(&frames, Position(0)).expect("it is intact");
+        [("all-codecs".to_owned(), block)].into()
+    };
+    for level in highwater_golden::levels() {
+        let block = &highwater_golden::directory(level, "encoded-blocks", generate)["all-codecs"];
+        assert!(is_encoded(block));
+        assert_eq!(
+            decompress_batches(block, frames.len()).as_ref(),
+            Some(&frames)
+        );
+    }
+}
+
+#[test]
+fn a_read_without_zstd_ends_before_such_a_batch() {
+    let rt = TestRuntime::new(1);
+    let mut log = new_log(&rt, BatchCodec::Producer);
+    for codec in [Codec::Gzip, Codec::Zstd, Codec::Lz4] {
+        append_in(&mut log, codec, COUNT);
+    }
+    extend_to_end(&rt, &mut log);
+    let limits = EncodedLimits {
+        allows_zstd: false,
+        ..ALL
+    };
+    let found = [0, COUNT, 2 * COUNT].map(|from| bases(fetch(&log, from, limits)));
+    assert_eq!(found, [Some(vec![0]), None, Some(vec![2 * COUNT])]);
+}
+
 #[test]
 fn the_topics_codec_applies_to_all_large_batches() {
     let rt = TestRuntime::new(1);
@@ -194,7 +236,7 @@ fn the_topics_codec_applies_to_all_large_batches() {
     for codec in [Codec::None, Codec::Zstd, Codec::None, Codec::Lz4] {
         append_in(&mut log, codec, COUNT);
     }
-    follow_all(&rt, &mut log);
+    extend_to_end(&rt, &mut log);
     assert_eq!(
         codecs(&fetch(&log, 0, ALL).expect("encoded")),
         [Codec::Lz4; 4]
@@ -206,10 +248,10 @@ fn passes_add_only_committed_batches_and_wait_for_enough_of_them() {
     let rt = TestRuntime::new(1);
     let mut log = new_log(&rt, BatchCodec::Producer);
     append_in(&mut log, Codec::Zstd, COUNT);
-    assert!(!follow(&rt, &mut log, Offset(COUNT)));
+    assert!(!extend(&rt, &mut log, Offset(COUNT)));
     (0..7).for_each(|_| append_in(&mut log, Codec::Zstd, COUNT));
-    assert!(!follow(&rt, &mut log, Offset(0)));
-    assert!(follow(&rt, &mut log, Offset(2 * COUNT + 1)));
+    assert!(!extend(&rt, &mut log, Offset(0)));
+    assert!(extend(&rt, &mut log, Offset(2 * COUNT + 1)));
     assert_eq!(bases(fetch(&log, 0, ALL)), Some(vec![0, COUNT]));
     assert_eq!(fetch(&log, 2 * COUNT, ALL), None);
     let more = EncodedLimits {
@@ -221,7 +263,7 @@ fn passes_add_only_committed_batches_and_wait_for_enough_of_them() {
         None,
         "the fetch would wait for records that exist"
     );
-    follow_all(&rt, &mut log);
+    extend_to_end(&rt, &mut log);
     assert_eq!(fetch(&log, 0, more).map(|it| it.len()), Some(8));
 }
 
@@ -240,7 +282,7 @@ fn a_read_counts_compressed_bytes_and_ends_before_mqtt_records() {
     mqtt.push_mqtt(&record, &MqttFields::default());
     append_staged(&mut log, mqtt.finish());
     append_in(&mut log, Codec::Zstd, COUNT);
-    follow_all(&rt, &mut log);
+    extend_to_end(&rt, &mut log);
     let all = fetch(&log, 0, ALL).expect("they are encoded");
     assert_eq!(all.len(), 3);
     assert_eq!(fetch(&log, 3 * COUNT, ALL), None);
@@ -254,7 +296,7 @@ fn a_read_counts_compressed_bytes_and_ends_before_mqtt_records() {
         let limits = EncodedLimits {
             max_bytes,
             at_least_one,
-            min_bytes: 0,
+            ..ALL
         };
         assert_eq!(fetch(&log, 0, limits).as_deref(), Some(&all[..count]));
     }
@@ -266,7 +308,7 @@ fn truncated_records_are_not_served_from_a_partial_or_a_packed_file() {
         let rt = TestRuntime::new(1);
         let mut log = new_log(&rt, BatchCodec::Producer);
         (0..4).for_each(|_| append_in(&mut log, Codec::Zstd, COUNT));
-        follow_all(&rt, &mut log);
+        extend_to_end(&rt, &mut log);
         if is_packed {
             roll_and_pack(&rt, &mut log);
         }
@@ -287,7 +329,7 @@ fn a_corrupt_partial_file_is_not_served_and_does_not_replace_the_segment() {
         let mut log = new_log(&rt, BatchCodec::Producer);
         (0..4).for_each(|_| append_in(&mut log, Codec::Lz4, COUNT));
         let expected = frames_and_wire(&log);
-        follow_all(&rt, &mut log);
+        extend_to_end(&rt, &mut log);
         let byte = rt.disk().read(PARTIAL_FILE).expect("it exists")[at];
         let file = rt.disk().open(PARTIAL_FILE).expect("it exists");
         file.write_at(at as u64, &[byte ^ 1]).expect("space");
@@ -302,7 +344,7 @@ fn a_partial_file_is_removed_at_a_shutdown_and_after_a_crash() {
     let rt = TestRuntime::new(1);
     let mut log = new_log(&rt, BatchCodec::Producer);
     (0..4).for_each(|_| append_in(&mut log, Codec::Lz4, COUNT));
-    follow_all(&rt, &mut log);
+    extend_to_end(&rt, &mut log);
     let killed = rt.kill();
     assert!(killed.disk().read(PARTIAL_FILE).is_ok());
     let (mut reopened, _) = open(&killed, None, false);
@@ -310,7 +352,7 @@ fn a_partial_file_is_removed_at_a_shutdown_and_after_a_crash() {
     reopened.reconfigure(log.config().clone());
     sync(&killed, &mut reopened);
     append_in(&mut reopened, Codec::Lz4, COUNT);
-    follow_all(&killed, &mut reopened);
+    extend_to_end(&killed, &mut reopened);
     assert_eq!(fetch(&reopened, 0, ALL).map(|it| it.len()), Some(5));
     reopened.close();
     assert!(killed.disk().read(PARTIAL_FILE).is_err());

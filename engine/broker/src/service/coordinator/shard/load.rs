@@ -132,7 +132,7 @@ impl<S: Service> Shard<S> {
             let budget = ReadBudget {
                 max_bytes: READ_BYTES.get(),
                 at_least_one: true,
-                encoded_min_bytes: None,
+                encoded: None,
                 any_replica: false,
                 stall: false,
             };

@@ -1,8 +1,6 @@
 //! Fetch: reads, long polling and incremental fetch sessions (KIP-227).
 
 mod access;
-mod codecs;
-mod compress;
 mod partition_reader;
 mod read;
 mod read_result;
@@ -18,7 +16,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_broker::{Broker, Catalog, MemoryHolder, PartitionLookupError};
-use highwater_metadata::settings::Compression;
 use highwater_partition::{Isolation, Partition};
 use highwater_protocol_kafka::message::messages::{FetchRequest, FetchResponse, TopicName};
 use highwater_types::{BrokerId, LeaderEpoch, Offset, TopicId, plant};
@@ -32,7 +29,6 @@ use crate::fetch_session::{FetchContext, FetchParams, Key, SessionError};
 use crate::metrics::CoreCounters;
 use crate::throttles::throttle_time_ms;
 use access::ReadAccess;
-pub(crate) use compress::compress_all;
 pub(crate) use partition_reader::PartitionReader;
 pub(crate) use read_result::{ReadResult, Records};
 pub(crate) use tiered::any as any_loaded;
@@ -116,7 +112,7 @@ pub(crate) async fn handle(
         .memory
         .add(plan.len() * (ELEMENT_BYTES + ELEMENT_BYTES / 2));
     let answer_bytes_max = usize::try_from(broker.settings().fetch_bytes_max);
-    let mut answer_bytes_max = answer_bytes_max.unwrap_or(usize::MAX).min(allowance);
+    let answer_bytes_max = answer_bytes_max.unwrap_or(usize::MAX).min(allowance);
     let is_follower = access::is_follower(&request);
     // The partitions of a session are checked in every request, so a revocation applies at once.
     let is_checked = access::is_checked(context.access, &request);
@@ -128,10 +124,6 @@ pub(crate) async fn handle(
                 target.partition = Err(error);
             }
         }
-    }
-    let has_codec = |it: &FetchTarget| codecs::of_topic(it.compression, version).is_some();
-    if plan.iter().any(has_codec) {
-        answer_bytes_max = answer_bytes_max.min(compress::READ_BYTES_MAX);
     }
     let bytes_max = usize::try_from(request.max_bytes)
         .unwrap_or(0)
@@ -179,7 +171,7 @@ pub(crate) async fn handle(
         }
     }
     fetch.observe(context, &found);
-    match fetch.build_response(begin, found).await {
+    match fetch.build_response(begin, found) {
         Ok((mut response, records)) => {
             unknown.add_to(&mut response);
             let len = records.iter().map(Records::len).sum();
@@ -289,8 +281,6 @@ struct FetchTarget {
     key: Key,
     params: FetchParams,
     partition: Result<Arc<Partition>, ResponseError>,
-    /// The topic's `compression.type`.
-    compression: Compression,
 }
 
 /// Looks up the partitions to read. As in Kafka, those that do not exist come last.
@@ -314,12 +304,10 @@ impl FetchTarget {
                 .ok_or(PartitionLookupError::UnknownTopicId),
         };
         let partition = topic.and_then(|topic| topic.partition(key.partition));
-        let compression = topic.ok().map(|topic| topic.settings.compression);
         Self {
             key,
             params: asked,
             partition: partition.map_err(|error| error.wire()),
-            compression: compression.unwrap_or(Compression::Uncompressed),
         }
     }
 

@@ -10,14 +10,14 @@ use bytes::{Bytes, BytesMut};
 use highwater_broker::{Reservation, Tiers};
 use highwater_log::{EncodedBatch, ReadError};
 use highwater_partition::{
-    DelayedFetch, Fetching, Lookup, OffsetError, Offsets, Partition, ReadBudget, Readable,
+    DelayedFetch, EncodedOptions, Fetching, Lookup, OffsetError, Offsets, Partition, ReadBudget,
+    Readable,
 };
 use highwater_protocol_kafka::batch::{self, HEADER_BYTES};
 use highwater_record::Corrupt;
 use highwater_runtime::task::{select_biased, timeout};
 use highwater_types::{LeaderEpoch, Offset, plant};
 
-use super::codecs::Codecs;
 use super::stored::StoredRead;
 use super::tiered;
 use super::{Fetch, FetchTarget, ReadResult, Records};
@@ -26,7 +26,7 @@ use crate::fetch_session::FetchParams;
 use crate::response_stream::WINDOW_BYTES;
 
 /// The first Fetch version whose clients can read zstd (KIP-110).
-const ALL_CODECS_SINCE: i16 = 10;
+const ZSTD_SINCE: i16 = 10;
 
 /// The first Fetch version that followers also serve (KIP-392).
 const ANY_REPLICA_SINCE: i16 = 11;
@@ -34,9 +34,6 @@ const ANY_REPLICA_SINCE: i16 = 11;
 /// The maximum number of partitions that one fetch loads ahead. More would only delay the jobs of
 /// other requests.
 const LOADS_MAX: usize = 16;
-
-/// A response also ends once this many of its bytes have to be compressed, which bounds its delay.
-const COMPRESSED_BYTES_MAX: usize = 16 << 20;
 
 impl Fetch<'_> {
     /// Reads the partitions, waiting as a delayed fetch until `min_bytes` are available or `wait`
@@ -63,10 +60,8 @@ impl Fetch<'_> {
             // Simulates a response that is sent before `min_bytes` or the deadline is reached.
             let is_early = runtime.buggify("fetch.early-response");
             plant!("min-bytes-ignored" => let is_early = is_early || bytes > 0);
-            let to_compress = found.iter().map(|found| found.records.len_to_compress());
             let is_loading = bytes == 0 && found.iter().any(|it| it.loading.is_some());
             let is_due = bytes >= self.bytes_min && !is_loading
-                || to_compress.sum::<usize>() >= COMPRESSED_BYTES_MAX
                 || left.is_zero()
                 || is_early
                 || found.iter().any(|it| it.tiered_len > 0 && it.len > 0)
@@ -152,7 +147,7 @@ impl Fetch<'_> {
         let mut left = self.bytes_max.min(memory.room(principal));
         let mut results = Vec::with_capacity(self.plan.len());
         let (mut loads, mut prefetched_end) = (BTreeMap::new(), 0);
-        let (mut loadable, mut to_compress) = (self.frontend.loaded_bytes_max, 0);
+        let mut loadable = self.frontend.loaded_bytes_max;
         let (mut none_yet, mut work) = (true, 0);
         let mut tiered_len = 0;
         // Updated before each await, so that concurrent fetches do not claim the same room.
@@ -195,8 +190,7 @@ impl Fetch<'_> {
                 len => len,
             };
             loadable = loadable.saturating_sub(if stall { spent } else { 0 });
-            to_compress += found.records.len_to_compress();
-            left = if loadable == 0 || to_compress >= COMPRESSED_BYTES_MAX {
+            left = if loadable == 0 {
                 0
             } else {
                 left.saturating_sub(spent)
@@ -241,8 +235,10 @@ impl Fetch<'_> {
         ReadBudget {
             max_bytes,
             at_least_one: false,
-            // Encoded batches may have any codec, so only clients that support all codecs get them.
-            encoded_min_bytes: (self.version >= ALL_CODECS_SINCE).then_some(self.bytes_min),
+            encoded: Some(EncodedOptions {
+                min_bytes: self.bytes_min,
+                allows_zstd: self.version >= ZSTD_SINCE,
+            }),
             any_replica: self.version >= ANY_REPLICA_SINCE,
             stall: false,
         }
@@ -378,8 +374,7 @@ impl Fetch<'_> {
                         max_bytes,
                     };
                     let (runtime, buffers) = (self.broker.runtime(), &self.frontend.buffers);
-                    let codecs = Codecs::new(planned.compression, self.version);
-                    records = read.encode(codecs, runtime, buffers, self.counters)?;
+                    records = read.encode(runtime, buffers, self.counters)?;
                 }
                 // Only a read below `min_bytes` needs its end offset.
                 let short = if bytes.len() < self.bytes_min {

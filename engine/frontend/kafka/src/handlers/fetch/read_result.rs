@@ -6,7 +6,6 @@ use highwater_log::AbortedTransaction;
 use highwater_partition::{Fetching, OffsetError, Offsets};
 use highwater_types::{BrokerId, LeaderEpoch, Offset};
 
-use super::codecs::Codecs;
 use super::stored::Remainder;
 use crate::error_code::{ResponseError, WireCode};
 
@@ -90,8 +89,6 @@ pub(crate) struct Records {
     pub(crate) encoded: Vec<Bytes>,
     /// The batches after `encoded`.
     pub(super) remainder: Option<Remainder>,
-    /// How the batches still have to be compressed.
-    pub(super) codecs: Codecs,
 }
 
 impl Records {
@@ -101,14 +98,6 @@ impl Records {
 
     pub(super) fn remainder_len(&self) -> usize {
         self.remainder.as_ref().map_or(0, Remainder::len)
-    }
-
-    pub(super) fn len_to_compress(&self) -> usize {
-        if self.codecs.compresses() {
-            self.len()
-        } else {
-            0
-        }
     }
 
     pub(crate) fn len(&self) -> usize {

@@ -10,7 +10,6 @@ use highwater_protocol_kafka::message::messages::{BrokerId, FetchResponse, Produ
 use highwater_protocol_kafka::message::{StrBytes, fetch};
 use highwater_runtime::Observation;
 
-use super::compress::Uncompressed;
 use super::stream::FetchStream;
 use super::{Fetch, FetchTarget, ReadResult, Records};
 use crate::api::Response as _;
@@ -20,7 +19,7 @@ use crate::fetch_session::{FetchContext, Key, SentOffsets, SessionError};
 
 impl Fetch<'_> {
     /// Builds the response, and records in the fetch session which offsets were sent (KIP-227).
-    pub(super) async fn build_response(
+    pub(super) fn build_response(
         &self,
         begin: FetchContext,
         found: Vec<ReadResult>,
@@ -29,15 +28,8 @@ impl Fetch<'_> {
         let session_id = if self.version >= 7 { begin.id() } else { 0 };
         let mut response = FetchResponse::default().with_session_id(session_id);
         let mut records = Vec::new();
-        let mut uncompressed = Vec::new();
         for ((planned, found), reported) in self.plan.iter().zip(found).zip(reported) {
             if reported {
-                if found.records.codecs.compresses() {
-                    uncompressed.push(Uncompressed {
-                        at: records.len(),
-                        target: planned,
-                    });
-                }
                 push(
                     &mut response,
                     &planned.key,
@@ -45,9 +37,6 @@ impl Fetch<'_> {
                 );
                 records.push(found.records);
             }
-        }
-        if !uncompressed.is_empty() {
-            Box::pin(self.compress(uncompressed, &mut response, &mut records)).await;
         }
         crate::leader_hints::add_fetch_leader_hints(
             self.broker,

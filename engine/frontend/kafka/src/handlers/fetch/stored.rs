@@ -17,8 +17,7 @@ use highwater_record::{BatchKind, Corrupt, CrcSeed, Flags, StoredBatch};
 use highwater_runtime::Runtime;
 use highwater_types::{LeaderEpoch, Offset, Position};
 
-use super::codecs::Codecs;
-use super::{Records, compress};
+use super::Records;
 use crate::buffers::Buffers;
 use crate::metrics::{CoreCounters, record_count};
 use crate::response_stream::WINDOW_BYTES;
@@ -44,13 +43,12 @@ pub(super) struct StoredRead<'a> {
 
 impl StoredRead<'_> {
     /// Returns the first batches, encoded, and the remainder if there is one. Both end before the
-    /// first corrupt batch. `codecs` must be new.
+    /// first corrupt batch.
     ///
     /// # Errors
     /// [`Corrupt`] if the first batch is.
     pub(super) fn encode(
         &self,
-        mut codecs: Codecs,
         runtime: &Runtime,
         buffers: &Buffers,
         counters: &CoreCounters,
@@ -64,22 +62,16 @@ impl StoredRead<'_> {
         let mut at_once = skip_placeholders(self.bytes, self.seed);
         let mut remainder = None;
         if at_once.len() > at_once_max
-            && let Some((first_len, rest)) = self.plan(at_once, window_len, &mut codecs)
+            && let Some((first_len, rest)) = self.plan(at_once, window_len)
         {
             at_once = &at_once[..first_len];
             remainder = (rest.len > 0).then_some(rest);
-        }
-        if remainder.is_none() {
-            codecs.clear();
         }
         // If the first batch exceeds the response size limit, only part of it is sent.
         let len = at_once.len().min(self.max_bytes + PIECE_BYTES_MAX);
         let mut out = buffers.take(len + HEADER_BYTES);
         for batch in batches(at_once, self.seed) {
-            if let (Ok(batch), None) = (&batch, &remainder) {
-                codecs.push(&batch.head);
-            }
-            let left = self.limit(&codecs).saturating_sub(out.len());
+            let left = self.max_bytes.saturating_sub(out.len());
             if left == 0 && !out.is_empty() {
                 break;
             }
@@ -95,32 +87,16 @@ impl StoredRead<'_> {
         Ok(Records {
             encoded: vec![out.freeze()],
             remainder,
-            codecs,
         })
-    }
-
-    /// `max_bytes`, or less once a batch has to be compressed.
-    fn limit(&self, codecs: &Codecs) -> usize {
-        if codecs.compresses() {
-            self.max_bytes.min(compress::READ_BYTES_MAX)
-        } else {
-            self.max_bytes
-        }
     }
 
     /// Returns the stored length of the first batch, and the others in windows of `window_len`
     /// bytes or one batch. `None` if a batch is served in pieces, whose length is unknown.
-    fn plan(
-        &self,
-        stored: &[u8],
-        window_len: usize,
-        codecs: &mut Codecs,
-    ) -> Option<(usize, Remainder)> {
+    fn plan(&self, stored: &[u8], window_len: usize) -> Option<(usize, Remainder)> {
         let mut batches = batches(stored, self.seed).map_while(Result::ok);
         let first = batches
             .next()
             .filter(|it| it.bytes.len() <= PIECE_BYTES_MAX)?;
-        codecs.push(&first.head);
         let mut rest = Remainder {
             partition: Arc::clone(self.partition?),
             seed: self.seed,
@@ -130,10 +106,9 @@ impl StoredRead<'_> {
         };
         for batch in batches.take(BATCH_COUNT_MAX) {
             let (stored_len, facts) = (batch.bytes.len(), &batch.head.facts);
-            if first.head.facts.wire_len as usize + rest.len >= self.limit(codecs) {
+            if first.head.facts.wire_len as usize + rest.len >= self.max_bytes {
                 break;
             }
-            codecs.push(&batch.head);
             if stored_len > PIECE_BYTES_MAX {
                 return None;
             }

@@ -97,7 +97,7 @@ impl Fetch<'_> {
 }
 
 fn read(tier: &TierRead<'_>, from: Offset, budget: ReadBudget) -> Result<Readable, Miss> {
-    if let Some(limits) = budget.encoded()
+    if let Some(limits) = budget.encoded_limits()
         && let Some(readable) = tier.read_encoded(from, limits)?
     {
         return Ok(readable);

@@ -1,5 +1,6 @@
 //! Appends one batch of a Produce request.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,8 +13,8 @@ use highwater_partition::{Acks, Appended, Partition, ProduceError};
 use highwater_protocol_kafka::batch::{self, BatchError, Limits, Timestamps};
 use highwater_types::{LimitExceeded, ProducerIdAndEpoch, Resource, TopicIdPartition, plant};
 
+use super::recompress::topic_codec;
 use crate::KafkaFrontend;
-use crate::compression::codec_of;
 use crate::context::Context;
 use crate::error_code::{BatchRejection, ResponseError, WireCode};
 use crate::producer_ids::FOREIGN_ID;
@@ -46,6 +47,8 @@ pub(super) struct Shared<'a> {
     pub(super) bytes: usize,
     /// The request has timed out while it waited for its quota.
     pub(super) is_over_quota: bool,
+    /// The next batch in its topic's codec, if it arrived in another one.
+    pub(super) recompressed: Cell<Option<Bytes>>,
 }
 
 impl Shared<'_> {
@@ -194,7 +197,7 @@ impl Shared<'_> {
             let why = format!("a batch of {bytes} bytes exceeds segment.bytes ({segment_bytes})");
             return Err(BatchRejection::new(ResponseError::RecordListTooLarge, why));
         }
-        let codec = codec_of(topic.settings.compression);
+        let codec = topic_codec(topic.settings.compression);
         let is_servable = decoded.is_original && codec.is_none_or(|codec| codec == decoded.codec);
         let is_cached = is_servable
             && self.broker.has_tail_cache()
@@ -207,6 +210,8 @@ impl Shared<'_> {
                 wire
             }
         });
+        let original =
+            original.or_else(|| self.recompressed.take().filter(|_| decoded.is_original));
         let leader = (partition, &topic.settings);
         let sender = Some(self.context.access.identity.owner());
         let appended = append_to_leader(
@@ -306,7 +311,7 @@ fn limits(version: i16, settings: &TopicSettings, now_ms: i64) -> Limits {
         },
         zstd: version >= 7,
         // Kafka counts the size in the topic's codec, for which the packed size stands in.
-        stores_compressed_len: codec_of(settings.compression)
+        stores_compressed_len: topic_codec(settings.compression)
             .is_none_or(|it| it == batch::Codec::None),
     }
 }

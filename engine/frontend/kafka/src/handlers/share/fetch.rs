@@ -22,7 +22,6 @@ use crate::connection_memory::ELEMENT_BYTES;
 use crate::context::Context;
 use crate::dispatch::{Reply, log_bug};
 use crate::error_code::ResponseError;
-use crate::handlers::fetch::compress_all;
 use crate::leader_hints::{endpoints, share_leader_hint};
 use crate::share::{AcquireLimits, INITIAL_EPOCH, SessionChange};
 use crate::throttles::throttle_time_ms;
@@ -155,8 +154,6 @@ async fn acquire(
     if let Some(served) = targets.iter().find(|it| !it.acquired.is_empty()) {
         *member.last_served.lock() = Some(served.key);
     }
-    let records = targets.iter_mut().map(|it| (it.key, &mut it.records));
-    compress_all(frontend, &context.memory.holder, records.collect()).await;
     let len = targets.iter().map(|it| it.records.len()).sum();
     context.throttles.record_fetch(&frontend.quotas, len);
     targets
