@@ -2,7 +2,10 @@
 
 use bytes::BytesMut;
 use highwater_journal::Journal;
-use highwater_log::{Log, LogConfig, OpenOptions, ReadError, SegmentCompression, SegmentVerifier};
+use highwater_log::{
+    BatchSelector, EncodedLimits, Log, LogConfig, OpenOptions, ReadError, SegmentCompression,
+    SegmentVerifier,
+};
 use highwater_record::{CrcSeed, Headers, StoredBatch, from_columns, to_columns};
 use highwater_runtime::{Disk, Kv};
 use highwater_sim_runtime::TestRuntime;
@@ -14,6 +17,7 @@ use crate::{Decoder, checksums, files, parts};
 pub const DECODERS: &[Decoder] = &[
     Decoder::new("stored-batch", stored_batch),
     Decoder::new("columns", columns),
+    Decoder::new("encoded-block", encoded_block).with_mib(16),
     Decoder::new("partition", partition).with_mib(16),
     Decoder::new("small-file", small_file),
     Decoder::new(
@@ -121,6 +125,26 @@ fn columns(input: &[u8]) -> bool {
     input.split_first_chunk().is_some_and(|(len, columns)| {
         from_columns(columns, u16::from_be_bytes(*len).into()).is_some()
     })
+}
+
+/// An encoded block, which is unpacked, and from which Fetch copies consecutive batches.
+fn encoded_block(input: &[u8]) -> bool {
+    const PLAIN_BYTES_MAX: usize = 64 << 10;
+    let limits = EncodedLimits {
+        max_bytes: PLAIN_BYTES_MAX,
+        at_least_one: true,
+        min_bytes: 0,
+        allows_zstd: true,
+    };
+    let mut selector = BatchSelector::new(crc_seed(), Offset(0)..Offset::MAX, limits, input.len());
+    selector.add_block(input, PLAIN_BYTES_MAX);
+    let batches = selector.finish().unwrap_or_default();
+    assert!(
+        batches
+            .windows(2)
+            .all(|pair| pair[0].end_offset == pair[1].base_offset)
+    );
+    highwater_log::decompress_batches(input, PLAIN_BYTES_MAX).is_some() && !batches.is_empty()
 }
 
 /// The files of a partition, which are verified, recovered and read.

@@ -1,7 +1,8 @@
 //! Seeds from the files of a real log.
 
 use highwater_fuzz::log::{DIR, JOURNALED_FILE, NOW_MS, crc_seed, create};
-use highwater_log::{BlockCodec, Log, PackStep, compress_batches};
+use highwater_log::{BatchCodec, BlockCodec, BlockEncoder, Log, PackStep, compress_batches};
+use highwater_protocol_kafka::batch::Codec;
 use highwater_record::*;
 use highwater_testbed::TestRuntime;
 use highwater_types::{LeaderEpoch, Offset, Position, ProducerEpoch, ProducerId};
@@ -49,6 +50,7 @@ pub fn add(seeds: &mut Seeds) {
             [&len(&all), &len(&block), &block[..]].concat(),
         );
     }
+    encoded_blocks(seeds);
     seeds.add_parts("index-entry", &[[0; 48]; 2]);
     seeds.add("small-file", b"HWPL\x010123456789abcdef\0\0\0\0crc_");
     seeds.add("small-file", b"HWIN\x0101234567crc_");
@@ -145,4 +147,33 @@ fn pack(runtime: &TestRuntime, log: &mut Log) {
     assert_eq!(step, PackStep::Done);
     log.swap_packed(runtime.block_on(packer.finish()).expect("the disk works"))
         .expect("it is unchanged");
+}
+
+/// A batch that is large enough to be encoded, and a small one, in each codec.
+fn encoded_blocks(seeds: &mut Seeds) {
+    for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
+        let runtime = TestRuntime::new(1);
+        let (mut log, mut frames) = (create(&runtime, None), Vec::new());
+        log.become_leader(LeaderEpoch(0)).expect("the log is new");
+        for value_len in [2_500, 3] {
+            let mut builder = BatchBuilder::new(Flags::default(), codec.wire(), None, 0);
+            for key in [None, Some(&b"key"[..])] {
+                builder.push(&NewRecord {
+                    timestamp: NOW_MS,
+                    key,
+                    value: Some(&vec![b'x'; value_len]),
+                    headers: &[],
+                });
+            }
+            let mut batch = builder.finish();
+            log.append(&mut batch, LeaderEpoch(0), NOW_MS)
+                .expect("a valid batch");
+            frames.extend_from_slice(batch.bytes());
+        }
+        let mut encoder = BlockEncoder::new(crc_seed(), BatchCodec::Producer, BlockCodec::Lz4);
+        seeds.add(
+            "encoded-block",
+            encoder.encode(&frames, Position(0)).expect("valid"),
+        );
+    }
 }
