@@ -35,7 +35,7 @@ from harness.loop_device import LoopDevice
 
 # Sizes for --smoke.
 SMOKE = {"seconds": 0.3, "burst_mb": 1000, "read_mb": 100, "logs_mb": 40, "restart_mb": 70, "pairs": 1, "deletion_mib": 64,
-         "behind_mb": 50, "compaction_mb": 20, "journal_mib": 4, "device_seconds": 5, "fleet_scale": 0.01}
+         "behind_mb": 50, "compaction_mb": 20, "journal_mib": 4, "device_seconds": 5, "steady_seconds": 2, "fleet_scale": 0.01}
 # Names that stand for several rows.
 GROUPS = {"default": rows.DEFAULT, "more": rows.MORE, "mqtt": mqtt.ROWS, "fleet": fleet.ROWS}
 CLIENTS = pathlib.Path(os.environ.get("HIGHWATER_CLIENTS") or pathlib.Path.home() / ".cache/highwater-clients")
@@ -77,6 +77,7 @@ def arguments():
     parser.add_argument("--journal-mib", type=int, default=256,
                         help="size of a full journal; a burst with default settings writes a multiple of it")
     parser.add_argument("--device-seconds", type=int, default=300, help="time for which device writes are counted")
+    parser.add_argument("--steady-seconds", type=int, default=180, help="duration of the writes in compressed_steady")
     parser.add_argument("--fleet-scale", type=float,
                         help="factor for the sizes of the fleet rows (default: 1, or 0.1 with --quick)")
     parser.add_argument("--deletion-mib", type=int, default=3072, help="MiB that the deletion row deletes on each node")

@@ -27,7 +27,7 @@ SHOWN = {"mb_s", "broker_cpu_s_mreq", "p90_ms", "max_ms", "gb_day", "journal_mib
          "messages_s", "lost", "generator_cpu_s_mrec", "connected_kib", "subscribed_kib",
          "transactions_s", "retries", "broker_cpu_us", "broker_cpu_s", "extra_anon_mib", "restart_s",
          "sealed_mb", "directory_mb", "fetched_mb", "packed_count", "replicated_mb", "reader_mb_s",
-         "cpu_ms", "max_cpu_ms", "volumes", "refusals", "peak_mib", "failed", "copies", "again_written_mb"}
+         "device_gb_gb", "stored_mb_gb", "fetched_mb_gb", "cpu_ms", "max_cpu_ms", "volumes", "refusals", "peak_mib", "failed", "copies", "again_written_mb"}
 
 
 class Bench:

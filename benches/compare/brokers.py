@@ -79,6 +79,22 @@ def freed_bytes(directory, wait):
     return freed if freed >= 1 << 20 else 0
 
 
+def with_device_writes(directory, produce):
+    """Calls `produce`, and adds to its figures how many bytes the device of `directory` wrote for each byte of values."""
+    device = directory.stat().st_dev
+    counters = pathlib.Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
+    if not counters.exists():
+        return produce()
+
+    def written_bytes():
+        os.sync()
+        # The seventh field counts sectors of 512 bytes.
+        return int(counters.read_text().split()[6]) * 512
+
+    before, figures = written_bytes(), produce()
+    return {**figures, "device_gb_gb": (written_bytes() - before) / figures["total_bytes"]}
+
+
 class Load:
     """The load generator. Calling it runs it and returns the metrics from its JSON output."""
 

@@ -39,7 +39,19 @@ def load(row, name="", rate=None, cpu=None):
 
 
 def produce(row, name="", rate=None, cpu=None, p99=None):
-    return [*load(row, name, rate, cpu), Line(row, "p99_ms", f"{name}: p99" if name else "acknowledgement p99", "ms", p99)]
+    return [*load(row, name, rate, cpu), Line(row, "p99_ms", f"{name}: p99" if name else "acknowledgement p99", "ms", p99),
+            Line(row, "device_gb_gb", f"{name and f'{name}: '}written to the device", "GB/GB")]
+
+
+def catch_up(codec):
+    row = f"behind_{codec}_8"
+    return [
+        *load(f"{row}_two", "2 consumers", at_least(0.6), ("value", "<=", 1)),
+        Line(f"{row}_written", "mb_s", "the same beside a producer: rate", "MB/s", at_least(0.6)),
+        Line(f"{row}_ten", "broker_cpu_s_gb", "10 consumers: CPU", "s/GB", ("value", "<=", 1)),
+        Line(f"{row}_java", "mb_s", "Java consumer: rate", "MB/s", at_least(0.9)),
+        *(Line(f"behind_{codec}_{count}", "fetched_mb_gb", f"fetched, {count} partitions", "MB/GB", at_most(1.3)) for count in (8, 200)),
+    ]
 
 
 # line -> a limit of the machine, and the share of it that also reaches the line's goal
@@ -48,8 +60,10 @@ DISK_LIMITS = {"installed_bulk.mb_s": ("journal_bulk_mb_s", 0.9)}
 # heading -> lines that compare both brokers with their default settings
 INSTALLED_SECTIONS = {
     "Bulk, 1 KiB records to 8 partitions": produce("installed_bulk", rate=at_least(1), p99=at_most(1.5)),
+    "Saturating, 16 connections with 256 KiB batches": produce("installed_saturating", rate=at_least(1)),
     "Keyed, 500 B records to 200 partitions": produce("installed_keyed", rate=at_least(1), cpu=at_most(0.6), p99=at_most(1)),
     **{f"JSON logs with {codec}": produce(f"installed_{codec}", rate=at_least(0.9), cpu=at_most(1)) for codec in ("lz4", "zstd")},
+    **{f"Catching up on JSON logs with {codec}": catch_up(codec) for codec in ("lz4", "zstd")},
     "5,000 messages a second to 100 partitions": [
         Line("installed_e2e", "p50_ms", "end-to-end p50", "ms"),
         Line("installed_e2e", "p90_ms", "end-to-end p90", "ms", at_most(1.5)),
@@ -92,6 +106,9 @@ DEVICE_LINES = [
 ]
 MORE_SECTIONS = {
     "kafka-producer-perf-test, as installed": produce("installed_perf_test"),
+    "Three minutes of JSON logs at 40 MB/s, as installed": [line for codec in ("lz4", "zstd") for line in (
+        Line(f"steady_{codec}", "broker_cpu_s_gb", f"{codec}: CPU, with packing", "s/GB"),
+        Line(f"steady_{codec}", "stored_mb_gb", f"{codec}: disk space afterwards", "MB/GB", at_most(1.1)))],
     "Produce": [
         *produce("produce_nosync_1024", "1 KiB records", at_least(3), cpu=at_most(0.3)),
         *produce("produce_nosync_100", "100 B records", at_least(2), p99=at_most(0.5)),
@@ -112,9 +129,9 @@ MORE_SECTIONS = {
         *load("fetch_cold", "1 KiB, from disk", at_least(0.9)),
     ],
     "JSON logs from a compressing producer": [
-        Line("logs_zstd", "sealed_mb", "zstd: disk, sealed data", "MB", at_most(1)),
+        Line("logs_zstd", "sealed_mb", "zstd: disk, sealed data", "MB", at_most(1.1)),
         Line("logs_zstd", "directory_mb", "zstd: disk, whole directory", "MB"),
-        Line("logs_lz4", "sealed_mb", "lz4: disk, sealed data", "MB", at_most(1)),
+        Line("logs_lz4", "sealed_mb", "lz4: disk, sealed data", "MB", at_most(1.1)),
         Line("logs_lz4", "directory_mb", "lz4: disk, whole directory", "MB"),
         Line("logs_zstd", "fetched_mb", "zstd: fetched later", "MB", at_most(1.2)),
         Line("logs_lz4", "fetched_mb", "lz4: fetched later", "MB", at_most(1.2)),

@@ -8,7 +8,7 @@ import subprocess
 import sys
 import time
 
-from brokers import Failed, Highwater, allocated_bytes
+from brokers import Failed, Highwater, allocated_bytes, with_device_writes
 from clusters import FLAT, REPLICATED, HighwaterCluster, all_in_sync, started
 from journal_limits import SHAPES, through_journal
 from kafka import apache_kafka
@@ -23,6 +23,7 @@ PRODUCER = ("--acks", "all", "--idempotent")
 LOADS = {
     "bulk": (8, ("--batch-bytes", 16384)),
     "keyed": (200, ("--record-bytes", 500, "--batch-bytes", 2200, "--keyed", 50)),
+    "saturating": (8, ("--batch-bytes", 256 << 10, "--connections", 16)),
     "many": (32, ("--batch-bytes", 16384, "--connections", 64, "--in-flight", 1)),
     # The Java producer's batch.size of 16 KiB counts compressed bytes, with a margin of 5 %.
     "lz4": (8, ("--logs", "--codec", "lz4", "--batch-bytes", 63 << 10)),
@@ -77,7 +78,7 @@ def long_bursts(bench, row, load, sync=None):
             warm_up(bench, side, lambda seconds: burst(side, row, load, size, seconds))
     for side in bench.turns():
         with bench.topic([side], row, sync=sync, partitions=partitions):
-            bench.record(row, side, burst(side, row, load, size))
+            bench.record(row, side, with_device_writes(bench.directory, lambda: burst(side, row, load, size)))
         if side.side == "kafka" and load in SHAPES:
             through_journal(bench, load)
 
@@ -85,6 +86,11 @@ def long_bursts(bench, row, load, sync=None):
 def installed_bulk(bench):
     """Default settings: 8 partitions, 1 KiB records, one 16 KiB batch per request."""
     long_bursts(bench, "installed_bulk", "bulk")
+
+
+def installed_saturating(bench):
+    """Default settings: the bulk load from 16 connections, in batches of 256 KiB."""
+    long_bursts(bench, "installed_saturating", "saturating")
 
 
 def installed_keyed(bench):

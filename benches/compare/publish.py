@@ -12,21 +12,11 @@ import goals
 import journal_limits
 import machine
 import users_page
-from table import both, cells, fleet_table, judge, number, render, run_of, run_table, step_table, values
+from table import fleet_table, judge, number, render, values
 
 EXPLANATIONS = pathlib.Path(__file__).with_name("explanations.toml")
 LINES = goals.BROKER_LINES + goals.ON_OFF_LINES
 LIMIT_LINES = machine.LINES + journal_limits.LINES
-
-
-def goal_table(result, lines, *columns):
-    rows = []
-    for line in lines:
-        if line.goal:
-            goal, verdict = judge(result, line)
-            rows.append([line.description, line.unit, *cells(*both(result, line)), goal,
-                         f"**{verdict}**" if verdict == "missed" else verdict, run_of(result, line.row)])
-    return render(["", "unit", *columns, "ratio", "goal", "", "run"], rows)
 
 
 def limits(result):
@@ -45,7 +35,7 @@ def missed_goals(result, lines):
         known -= set(entry["lines"])
         if names := [missed.pop(name) for name in entry["lines"] if name in missed]:
             text = string.Template(" ".join(entry["text"].split())).safe_substitute(limits(result))
-            paragraphs += ["", f"**{'; '.join(names)}.** {text}"]
+            paragraphs += ["", f"**{entry.get('title') or '; '.join(names)}.** {text}"]
     for name, description in missed.items():
         print(f"{EXPLANATIONS.name} does not explain {name}", file=sys.stderr)
         paragraphs += ["", f"**{description}.** Not explained yet."]
@@ -55,31 +45,16 @@ def missed_goals(result, lines):
 def goals_page(result):
     measured = limits(result)
     verdicts = [judge(result, line)[1] for line in LINES if line.goal]
-    limit_rows = [[name, ", ".join(f"{measured.get(figure, '-')} {unit}" for figure, unit in figures),
-                   run_of(result, "machine", figures[0][0])] for name, *figures in LIMIT_LINES]
+    limit_rows = [[name, ", ".join(f"{measured.get(figure, '-')} {unit}" for figure, unit in figures)] for name, *figures in LIMIT_LINES]
     return [
         "# Performance goals",
         "",
-        "The project's goals for the [published benchmarks](../users/benchmarks.md), and the profiles and attempts for those that are missed.",
-        f"**{verdicts.count('reached')} of {len(verdicts)} goals are reached.** "
-        "The [method](benchmarking.md) describes the rows. The goals of the",
-        "[other benchmarks](../users/benchmarks/features.md) are in `benches/compare/table.py`, and are printed with their results.",
-        *goal_table(result, goals.DEFAULT_LINES, "Highwater", "Kafka"),
+        f"The [benchmarks](../users/benchmarks.md) reach {verdicts.count('reached')} of our {len(verdicts)} goals. "
+        "`python3 benches/compare --from-json` prints each goal with its result.",
         "",
-        "## Further benchmarks",
-        *goal_table(result, goals.MORE_LINES, "Highwater", "Kafka"),
-        "",
-        "Highwater with a feature on (the default) and off:",
-        *goal_table(result, goals.ON_OFF_LINES, "on", "off"),
-        "",
-        "## Limits of the machine",
-        "Measured without a broker. The paragraphs below quote these, which is only an estimate for a row of another run.",
-        *render(["operation", "limit", "run"], limit_rows),
+        "## Limits of the machine, without a broker",
+        *render(["operation", "limit"], limit_rows),
         *missed_goals(result, LINES),
-        "",
-        "## Runs",
-        *run_table(result),
-        *step_table(result),
     ]
 
 

@@ -4,10 +4,11 @@ import concurrent.futures
 import os
 import time
 
+import compressed
 import fleet
 import installed
 import mqtt
-from brokers import Failed, allocated_bytes
+from brokers import Failed, allocated_bytes, with_device_writes
 from clusters import catch_up, cluster, deletion, scale
 from journal_limits import eviction_limit, journal_limits
 from machine import machine
@@ -44,7 +45,8 @@ def bursts(bench, row, *arguments, sync=False, partitions=8, **options):
     bench.running()
     for side in bench.turns():
         with bench.topic([side], row, sync=sync, partitions=partitions):
-            bench.record(row, side, bench.produce(side, row, *arguments, "--acks", "all" if sync else 1, **options))
+            bench.record(row, side, with_device_writes(
+                bench.directory, lambda: bench.produce(side, row, *arguments, "--acks", "all" if sync else 1, **options)))
 
 
 def produce(bench):
@@ -60,8 +62,7 @@ def produce_partitions(bench):
     # Kafka takes long to create and delete these partitions, so all turns use the same topic.
     with bench.topic(bench.sides, "wide", partitions=1000) as topic:
         for side in bench.turns():
-            os.sync()
-            bench.record("produce_partitions_1000", side, bench.produce(side, topic))
+            bench.record("produce_partitions_1000", side, with_device_writes(bench.directory, lambda: bench.produce(side, topic)))
 
 
 def produce_sync(bench):
@@ -272,10 +273,11 @@ def restart(bench):
 
 # The rows of the main page and of the README. Those that share one warm Kafka are adjacent.
 DEFAULT = (machine, journal_limits, start, mqtt.mqtt_publish, fleet.fleet_storm, installed.installed_bulk,
-           installed.installed_keyed, installed.installed_compressed, installed.installed_e2e, installed.produce_sync_many,
+           installed.installed_saturating, installed.installed_keyed, installed.installed_compressed, compressed.compressed_catch_up,
+           installed.installed_e2e, installed.produce_sync_many,
            tail, fetch, fetch_shared, tls, deletion, eviction_limit)
 # The rows of docs/users/benchmarks/more.md.
 MORE = (replication, restart, installed.device_writes, installed.restart_journal, installed.installed_cluster,
-        installed.installed_perf_test, produce, requests, e2e, e2e_loaded, fetch_cold, logs, packing, sweeps, produce_partitions)
+        installed.installed_perf_test, compressed.compressed_steady, produce, requests, e2e, e2e_loaded, fetch_cold, logs, packing, sweeps, produce_partitions)
 ROWS = {row.__name__: row for row in (*DEFAULT, *MORE, produce_sync, e2e_sync, transactions, compaction, acls, metrics,
                                       cluster, catch_up, scale, *mqtt.ROWS, *fleet.ROWS)}

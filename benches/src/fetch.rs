@@ -34,6 +34,9 @@ pub struct FetchArguments {
     /// Restart from the beginning at the end of the topic, until the time is up
     #[arg(long)]
     again: bool,
+    /// Start the consumers at evenly spaced offsets
+    #[arg(long, requires = "again")]
+    stagger: bool,
     /// Read only this fraction of each partition, from its start
     #[arg(long, default_value_t = 1.0)]
     fraction: f64,
@@ -82,6 +85,7 @@ pub fn run(load: &FetchArguments) -> Result<Report, LoadError> {
         from: &from,
         until: Some(until),
         again: load.again,
+        stagger: load.stagger,
         count: load.consumers,
         divide: load.divide,
         limits: &load.limits,
@@ -100,6 +104,7 @@ pub fn tail(load: &TailArguments) -> Result<Report, LoadError> {
         from: &producers.ends,
         until: None,
         again: false,
+        stagger: false,
         count: load.consumers,
         divide: false,
         limits: &load.limits,
@@ -134,6 +139,7 @@ struct Consumers<'a> {
     /// Where consumers stop or restart. `None` follows the tail.
     until: Option<Offsets>,
     again: bool,
+    stagger: bool,
     count: usize,
     divide: bool,
     limits: &'a LimitArguments,
@@ -167,8 +173,22 @@ impl Consumers<'_> {
         self.topic.leaders.iter().filter_map(move |(leader, led)| {
             let is_own = |index: &&i32| !self.divide || **index as usize % self.count == number;
             let own = led.iter().filter(is_own);
-            Some((*leader, self.consumer(own.map(|it| (*it, self.from[it])))?))
+            Some((
+                *leader,
+                self.consumer(own.map(|it| (*it, self.first_offset(number, *it))))?,
+            ))
         })
+    }
+
+    /// Where consumer `number` starts to read `partition`.
+    fn first_offset(&self, number: usize, partition: i32) -> i64 {
+        let start = self.from[&partition];
+        match &self.until {
+            Some(until) if self.stagger => {
+                start + (until[&partition] - start) * number as i64 / self.count as i64
+            }
+            _ => start,
+        }
     }
 
     /// Returns a consumer of those `positions` that are still to be read, if there are any.
