@@ -10,6 +10,7 @@
 use std::sync::Arc;
 
 use highwater_record::BatchFacts;
+use highwater_runtime::DiskErrorKind;
 use highwater_types::{Knob, Offset};
 
 use super::{Log, TempFile};
@@ -163,11 +164,16 @@ impl Log {
     ///
     /// # Errors
     /// [`CleanError::Changed`]. After [`CleanError::Write`] the log is offline, because it is
-    /// unknown which file has the name.
+    /// unknown which file has the name, unless the packed file was missing.
     pub fn swap_packed(&mut self, mut new: PackedSegment) -> Result<(), CleanError> {
         let at = self.unchanged(new.id, &new.version)?;
         let path = self.segments[at].path(&self.dir);
-        let file = new.temporary.rename().and_then(|()| self.disk.open(&path));
+        let file = match new.temporary.rename() {
+            Err(error) if error.kind == DiskErrorKind::NotFound => {
+                return Err(CleanError::Write(error));
+            }
+            renamed => renamed.and_then(|()| self.disk.open(&path)),
+        };
         let file = file.map_err(|error| {
             self.fail(error.clone());
             CleanError::Write(error)

@@ -72,6 +72,8 @@ pub struct SegmentPacker {
     extent: Option<(Offset, Offset, i64)>,
     /// The indexes of the blocks of earlier passes that have not been read back yet.
     unverified: Range<usize>,
+    /// The segment header of the plain file, once the last step has read it.
+    header: Vec<u8>,
     /// Output that is not written yet.
     pending: Vec<u8>,
     pub(crate) output: PartialFile,
@@ -118,6 +120,7 @@ impl SegmentPacker {
             batches: Vec::new(),
             extent: None,
             unverified: 0..unverified_count,
+            header: Vec::new(),
             pending: Vec::new(),
             output,
         }
@@ -153,6 +156,9 @@ impl SegmentPacker {
         }
         let is_at_goal = self.add_next_blocks()?;
         let is_done = is_at_goal && matches!(self.goal, Goal::Complete { .. });
+        if is_done {
+            self.header = self.read_header()?;
+        }
         let table = self.output.blocks.table.lock();
         let (plain, mut stored) = (table.plain_end(), table.stored_end());
         if is_done {
@@ -261,7 +267,9 @@ impl SegmentPacker {
         let is_complete = self.pending.is_empty() && plain_len == self.id.len;
         assert!(is_complete, "{} is not packed completely", self.path);
         let file = self.file();
-        let written = file.write_at(0, &encode_preamble(plain_len, has_encoded));
+        // Each byte of an earlier pass is either verified or written again.
+        let start = [encode_preamble(plain_len, has_encoded), self.header].concat();
+        let written = file.write_at(0, &start);
         written.map_err(CleanError::Write)?;
         file.seal().map_err(CleanError::Write)?;
         file.sync().await.map_err(CleanError::Write)?;

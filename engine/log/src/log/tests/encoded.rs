@@ -94,17 +94,22 @@ fn extend_to_end(rt: &TestRuntime, log: &mut TestLog) {
     assert!(extend(rt, log, end));
 }
 
+/// Completes the packed file of a segment that is due.
+fn write_packed(rt: &TestRuntime, log: &mut TestLog) -> Option<crate::PackedSegment> {
+    let mut packer = log.begin_packing(log.end(), i64::MAX).expect("it opens")?;
+    let mut step = PackStep::Continue;
+    while step == PackStep::Continue {
+        step = packer.step().expect("it is intact");
+        log.create_packed_file(&mut packer).expect("space");
+        rt.block_on(packer.write(rt)).expect("space");
+    }
+    Some(rt.block_on(packer.finish()).expect("it syncs"))
+}
+
 fn roll_and_pack(rt: &TestRuntime, log: &mut TestLog) {
     assert_eq!(log.roll_if_idle(NOW_MS + 10_000), Ok(true));
     sync(rt, log);
-    while let Some(mut packer) = log.begin_packing(log.end(), i64::MAX).expect("it opens") {
-        let mut step = PackStep::Continue;
-        while step == PackStep::Continue {
-            step = packer.step().expect("it is intact");
-            log.create_packed_file(&mut packer).expect("space");
-            rt.block_on(packer.write(rt)).expect("space");
-        }
-        let new = rt.block_on(packer.finish()).expect("it syncs");
+    while let Some(new) = write_packed(rt, log) {
         log.swap_packed(new).expect("nothing changed");
     }
     assert_eq!(pack_all(rt, log), [true, false]);
@@ -324,7 +329,8 @@ fn truncated_records_are_not_served_from_a_partial_or_a_packed_file() {
 
 #[test]
 fn a_corrupt_partial_file_is_not_served_and_does_not_replace_the_segment() {
-    for at in [160, 200, 230, 1_000] {
+    // The preamble and the segment header end before byte 160.
+    for at in [8, 20, 100, 140, 160, 200, 230, 1_000] {
         let rt = TestRuntime::new(1);
         let mut log = new_log(&rt, BatchCodec::Producer);
         (0..4).for_each(|_| append_in(&mut log, Codec::Lz4, COUNT));
@@ -333,10 +339,28 @@ fn a_corrupt_partial_file_is_not_served_and_does_not_replace_the_segment() {
         let byte = rt.disk().read(PARTIAL_FILE).expect("it exists")[at];
         let file = rt.disk().open(PARTIAL_FILE).expect("it exists");
         file.write_at(at as u64, &[byte ^ 1]).expect("space");
-        assert_eq!(fetch(&log, 0, ALL), None, "byte {at}");
+        assert_eq!(fetch(&log, 0, ALL).is_none(), at >= 160, "byte {at}");
         roll_and_pack(&rt, &mut log);
         assert_eq!(frames_and_wire(&log), expected);
+        sync(&rt, &mut log);
+        let (reopened, _) = open(&rt.kill(), None, false);
+        assert_eq!(frames_and_wire(&reopened), expected, "byte {at}");
     }
+}
+
+#[test]
+fn a_missing_partial_file_leaves_the_log_online() {
+    let rt = TestRuntime::new(1);
+    let mut log = new_log(&rt, BatchCodec::Producer);
+    (0..4).for_each(|_| append_in(&mut log, Codec::Lz4, COUNT));
+    assert_eq!(log.roll_if_idle(NOW_MS + 10_000), Ok(true));
+    sync(&rt, &mut log);
+    let new = write_packed(&rt, &mut log).expect("it is due");
+    rt.disk().remove(PARTIAL_FILE).expect("it exists");
+    assert!(log.swap_packed(new).is_err());
+    assert_eq!(log.failure(), None);
+    let new = write_packed(&rt, &mut log).expect("it is still due");
+    assert_eq!(log.swap_packed(new), Ok(()));
 }
 
 #[test]
