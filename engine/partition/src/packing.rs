@@ -231,7 +231,8 @@ impl Partition {
     }
 }
 
-/// A partial file takes space and frees none, so it does not grow while space is short.
+/// A partial file takes space and frees none, so it does not grow while disk space is short. A retention limit
+/// does not stop it, because a partition normally stays at that limit.
 fn may_extend(state: &State) -> bool {
-    state.pressure() == Pressure::Low && state.check_writable().is_ok()
+    state.config.packer.disk_pressure() == Pressure::Low && state.check_writable().is_ok()
 }

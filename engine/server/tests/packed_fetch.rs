@@ -75,6 +75,31 @@ fn a_response_ends_after_16_mib_of_unpacked_records() {
 }
 
 #[test]
+fn a_partition_at_its_retention_bytes_serves_its_active_segment_compressed() {
+    let world = TestRuntime::with_sync_time(3, Duration::from_millis(1));
+    world.block_on(async {
+        let settings = [
+            ("log.retention.bytes", "1000"),
+            ("log.retention.check.interval.ms", "1000"),
+        ];
+        let (_broker, _, address) = start_with(&world, &settings).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
+        // Too little for a partial file, but enough to exceed the limit on disk.
+        let small = packed(&batch_of(&[&"x".repeat(2_000)]));
+        let large = packed(&batch_of(&[&"x".repeat(100_000)]));
+        for sent in [&small, &large] {
+            client.send_batches("t", &[&[0]], sent, -1).await;
+            assert_eq!(client.produced().await.error_code, 0);
+            world.sleep(Duration::from_secs(5)).await;
+        }
+        client.send_fetch("t", 1, 0).await;
+        assert_eq!(values(&client.fetched().await).len(), 1);
+        assert_eq!(world.marked("fetch.encoded-blocks"), 1);
+    });
+}
+
+#[test]
 fn a_lagging_consumer_gets_the_producers_bytes_before_and_after_the_roll() {
     let world = TestRuntime::with_sync_time(2, Duration::from_millis(1));
     world.block_on(async {
