@@ -10,11 +10,13 @@ use crate::role::Role;
 
 impl Partition {
     /// Frees the part of the tail cache that was unused since the last call. Also forgets which bytes
-    /// of the log were verified, so that reads from the file are verified again.
+    /// of the log were verified, so that reads from the file are verified again, and removes the partial
+    /// files that are no longer needed.
     pub fn release_tail(&self) {
         let mut state = self.lock();
         state.tail.release_idle();
         state.log.reset_verified();
+        state.log.discard_unwanted_partial_files();
     }
 
     /// Rolls the leader's active segment if it is due. On any replica, rolls it if it is corrupt,

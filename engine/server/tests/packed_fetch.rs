@@ -100,6 +100,25 @@ fn a_partition_at_its_retention_bytes_serves_its_active_segment_compressed() {
 }
 
 #[test]
+fn a_partial_file_is_removed_once_its_segment_will_stay_plain() {
+    let world = TestRuntime::with_sync_time(4, Duration::from_millis(1));
+    world.block_on(async {
+        let (_broker, _, address) = start_with(&world, &[]).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
+        let mut exists = Vec::new();
+        for (codec, len) in [(batch::Codec::Lz4, 100_000), (batch::Codec::None, 900_000)] {
+            let sent = batch::write(&batch_of(&[&"x".repeat(len)]), codec).freeze();
+            client.send_batches("t", &[&[0]], &sent, -1).await;
+            assert_eq!(client.produced().await.error_code, 0);
+            world.sleep(Duration::from_secs(15)).await;
+            exists.push(world.disk().read("t-0/0.packed").is_ok());
+        }
+        assert_eq!(exists, [true, false]);
+    });
+}
+
+#[test]
 fn a_lagging_consumer_gets_the_producers_bytes_before_and_after_the_roll() {
     let world = TestRuntime::with_sync_time(2, Duration::from_millis(1));
     world.block_on(async {

@@ -176,7 +176,6 @@ impl Log {
     /// Closes the files and drops the indexes of sealed segments that were unused since the last
     /// call. Returns their number. Called by the scheduler.
     pub fn release_idle(&mut self) -> usize {
-        self.discard_unwanted_partial_files();
         let Some((_, sealed)) = self.segments.split_last_mut() else {
             return 0;
         };

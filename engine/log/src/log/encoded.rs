@@ -104,7 +104,7 @@ impl Log {
     }
 
     /// Removes the partial files that will not replace their plain ones.
-    pub(super) fn discard_unwanted_partial_files(&mut self) {
+    pub fn discard_unwanted_partial_files(&mut self) {
         for at in 0..self.segments.len() {
             if !self.awaits_packing(&self.segments[at]) {
                 self.segments[at].partial.discard();
