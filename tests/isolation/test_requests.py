@@ -57,7 +57,8 @@ def test_a_byte_quota_bounds_the_stored_bytes_but_not_ordinary_compression(launc
     assert world.create_topic(GREEDY, partitions=8) == 0
     rate, mib = 100 << 10, min(31, BATCH_MIB)
     quota = {"Entity": [{"EntityType": "user", "EntityName": GREEDY}], "Ops": [{"Key": "producer_byte_rate", "Value": rate}]}
-    with world.kafka(ADMIN) as admin, world.others_succeed(memory_mib=3 * 64):
+    # The packer holds up to four copies of a batch.
+    with world.kafka(ADMIN) as admin, world.others_succeed(memory_mib=3 * 64 + 4 * mib):
         assert admin.call("AlterClientQuotas", 0, Entries=[quota])["Entries"][0]["ErrorCode"] == 0
         began = time.monotonic()
         # Ten times the burst, compressed by 20.
