@@ -299,13 +299,17 @@ fn newest_record(
     if run.plan.topic(partition).compaction.is_some() {
         return None;
     }
+    // A broker whose clock is ahead may have stamped an MQTT message, which still ages from its arrival
+    // (ADR 52). `youngest_stamped` judges that age.
+    let latest_ms = EPOCH_MS + (exec::now() + SMALL_CLOCK_ERRORS).as_millis() as i64;
+    let tells_age = |timestamp: i64| partition.topic != MQTT_TOPIC || timestamp <= latest_ms;
     let history = run.history.borrow();
     let read = history.read.get(&partition).into_iter();
     read.flat_map(|read| read.range(offsets.clone()))
         .filter(|(offset, _)| history.loss_of_read(partition, **offset).is_none())
         .map(|(offset, record)| (*offset, record.timestamp))
         .chain(run.durable_records(partition))
-        .filter(|(offset, _)| offsets.contains(offset))
+        .filter(|(offset, timestamp)| offsets.contains(offset) && tells_age(*timestamp))
         .map(|(offset, timestamp)| (timestamp, offset))
         .max()
 }
