@@ -87,7 +87,9 @@ impl Journal {
                 .iter()
                 .filter_map(|it| it.name.strip_suffix(".wal")?.parse().ok());
             let obsolete = Vec::from_iter(found.filter(|no| !listed.contains(no)));
-            let next_no = listed.iter().chain(&obsolete).max().map_or(0, |no| no + 1);
+            // No broker has written a file with a larger number, so its name is never needed.
+            let reachable = listed.iter().chain(&obsolete).filter(|no| **no < 1 << 63);
+            let next_no = reachable.max().map_or(0, |no| no + 1);
             let files = Files::found(&manifest.files, obsolete);
             let state = State::recovered(runs, files, manifest.is_corrupt || replay.is_corrupt);
             let journal = Self::new(runtime, state, Store::found(file, next_no));
