@@ -137,7 +137,7 @@ fn encoded_block(input: &[u8]) -> bool {
         allows_zstd: true,
     };
     let mut selector = BatchSelector::new(crc_seed(), Offset(0)..Offset::MAX, limits, input.len());
-    selector.add_block(input, PLAIN_BYTES_MAX);
+    selector.add_block(&input.to_vec().into(), PLAIN_BYTES_MAX);
     let batches = selector.finish().unwrap_or_default();
     assert!(
         batches

@@ -2,6 +2,8 @@
 
 use highwater_types::TopicId;
 
+use highwater_runtime::BufferPool;
+
 use crate::{BatchCodec, BlockCache, LogCheckpoint};
 
 /// The settings of one log. All durations are milliseconds.
@@ -42,6 +44,8 @@ pub struct PackingConfig {
     pub is_space_short: bool,
     /// The cache through which packed segments are read.
     pub blocks: BlockCache,
+    /// The buffers into which encoded blocks are read.
+    pub buffers: BufferPool,
 }
 
 /// Which sealed segments are packed.

@@ -331,6 +331,10 @@ impl Partition {
             }
             self.runtime.mark("fetch.skipped-removed");
         }
+        let next_encoded = budget
+            .encoded_limits()
+            .and_then(|limits| state.log.next_encoded_offset(from, limits));
+        let limit = next_encoded.map_or(limit, |offset| offset.min(limit));
         let found = state.log.find(from, limit, max_bytes, at_least_one);
         let found = found.and_then(|found| match aborts(&state, found.end()) {
             Ok((aborted, end)) if end < found.end() => {

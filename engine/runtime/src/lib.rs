@@ -40,7 +40,7 @@ pub use limits::{ProcessLimit, ResourceLimits};
 pub use lock::Lock;
 pub use log::{LogEvent, LogLimiter};
 pub use lru_cache::LruCache;
-pub use memory::{Charge, Gauge, MemoryAccount, Table};
+pub use memory::{Buffer, BufferPool, Charge, Gauge, MemoryAccount, Table};
 pub use net::{Listener, ListenerBackend, Net, NetBackend, NetError, NetFuture};
 pub use objects::{
     ObjectError, ObjectErrorKind, ObjectFuture, Objects, ObjectsBackend, ObjectsConfig,

@@ -136,7 +136,7 @@ impl MemoryBudget {
             MemoryKind::TailCache => (15, 64 * MIB),
             MemoryKind::BlockCache => (10, 64 * MIB),
             MemoryKind::CompressedCache => (3, 32 * MIB),
-            MemoryKind::BufferCache => (5, 16 * MIB),
+            MemoryKind::BufferCache => (5, 64 * MIB),
             MemoryKind::ReadCache => (5, 32 * MIB),
             MemoryKind::KeyIndexCache => (5, 48 * MIB),
             MemoryKind::FetchSessions => (5, usize::MAX),

@@ -272,6 +272,11 @@ impl Broker {
         self.ctx.data_dir.journal().sample()
     }
 
+    /// The buffers for the records of responses.
+    pub fn buffer_pool(&self) -> &highwater_runtime::BufferPool {
+        &self.logs.buffers
+    }
+
     /// Whether the tail cache is enabled.
     pub fn has_tail_cache(&self) -> bool {
         self.logs.has_tail_cache()

@@ -16,7 +16,6 @@ use highwater_runtime::{Listener, Lock, LogLimiter, Runtime, warn};
 use highwater_types::{LimitExceeded, MemoryKind, Principal, TopicId, TopicIdPartition};
 
 use crate::authorization::Access;
-use crate::buffers::Buffers;
 use crate::client::{Caller, Client, ClientSoftware};
 use crate::connection;
 use crate::context::Context;
@@ -51,7 +50,6 @@ pub struct KafkaFrontend {
     pub(crate) transactions: Coordinators<Transactions>,
     pub(crate) share: Arc<ShareManager>,
     pub(crate) scratch: ScratchPool,
-    pub(crate) buffers: Buffers,
     /// A Fetch response ends once this many of its bytes had to be loaded from disk or unpacked. The
     /// blocks of a larger one would leave the block cache before they are sent.
     pub(crate) loaded_bytes_max: usize,
@@ -81,7 +79,6 @@ impl KafkaFrontend {
         let memory = broker.limit_monitor().memory().clone();
         let (session_bytes, session_gauge) = memory.cache(MemoryKind::FetchSessions);
         let sessions = SessionCache::new(slots, stale_after).within(session_bytes, session_gauge);
-        let (buffer_bytes, buffer_gauge) = memory.cache(MemoryKind::BufferCache);
         Arc::new(Self {
             groups: Coordinators::new(Arc::clone(&broker), Groups::new(&broker)),
             transactions: Coordinators::new(Arc::clone(&broker), Transactions::new(&broker)),
@@ -89,7 +86,6 @@ impl KafkaFrontend {
             quotas,
             share: ShareManager::new(&broker),
             scratch: ScratchPool::default(),
-            buffers: Buffers::new(buffer_bytes, buffer_gauge),
             loaded_bytes_max: memory.budget().size_max(MemoryKind::BlockCache) / 4,
             sequence_gaps: SequenceGaps::new(
                 retry_entries_max(&broker),
@@ -289,7 +285,6 @@ impl Frontend for KafkaFrontend {
     }
 
     fn release_idle(&self) {
-        self.buffers.release_idle();
         crate::groups::update_usage(self);
         crate::transactions::make_room(self, "");
         resume_dead_letters(self);

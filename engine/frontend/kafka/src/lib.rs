@@ -10,7 +10,6 @@ mod admin;
 mod api;
 mod audit;
 mod authorization;
-mod buffers;
 mod client;
 mod connection;
 mod connection_memory;

@@ -4,12 +4,13 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use highwater_runtime::Runtime;
+use highwater_runtime::{File, Runtime};
 use highwater_types::{Knob, Offset};
 
 use super::read::PACKED_BYTES_MAX;
 use super::{Log, Prefetch};
-use crate::packed::{BlockRead, Goal};
+use crate::packed::{BlockRead, Goal, Table};
+use crate::segment::Segment;
 use crate::{CleanError, EncodedLimits, SegmentPacker};
 
 /// The packer extends the partial file of the active segment once this many plain bytes are new. Each pass ends a block.
@@ -27,12 +28,22 @@ impl Log {
         // The file may still have records that were truncated.
         let offsets = offsets.start..offsets.end.min(segment.end);
         let max_bytes = (limits.max_bytes).min(PACKED_BYTES_MAX.get().max(limits.min_bytes));
-        if segment.packed.is_none() {
-            return segment.partial.find(offsets, max_bytes);
+        let read = self.with_blocks(segment, |file, table| {
+            BlockRead::find(file, table, offsets, max_bytes)
+        });
+        Some(read?.with_buffers(&self.config.packing.buffers))
+    }
+
+    /// Where a read of frames at `from` should end, so that the next read gets compressed batches: the base
+    /// offset of the next encoded block, if that is within `limits`.
+    #[must_use]
+    pub fn next_encoded_offset(&self, from: Offset, limits: EncodedLimits) -> Option<Offset> {
+        if self.failed.is_some() || !(self.start..self.end()).contains(&from) {
+            return None;
         }
-        let file = self.healthy_file(segment).ok()?;
-        let packed = file.as_packed()?;
-        BlockRead::find(&packed.file, &*packed.table().ok()?, offsets, max_bytes)
+        let segment = &self.segments[self.segment_at(from)];
+        let distance = limits.min_bytes as u64..limits.max_bytes as u64;
+        self.with_blocks(segment, |_, table| table.next_encoded(from, distance))
     }
 
     /// Like [`Log::prefetch`], for a read that begins with [`Log::find_encoded`].
@@ -118,6 +129,20 @@ impl Log {
         let at = segments.rposition(|it| Arc::ptr_eq(&it.version, version));
         at.filter(|_| self.failed.is_none())
             .ok_or(CleanError::Changed)
+    }
+
+    /// Calls `read` with the packed file of `segment`, complete or partial, if there is one.
+    fn with_blocks<T>(
+        &self,
+        segment: &Segment,
+        read: impl FnOnce(&File, &Table) -> Option<T>,
+    ) -> Option<T> {
+        if segment.packed.is_none() {
+            return segment.partial.with_blocks(read);
+        }
+        let file = self.healthy_file(segment).ok()?;
+        let packed = file.as_packed()?;
+        read(&packed.file, &*packed.table().ok()?)
     }
 
     fn segment_to_extend(&self, committed: Offset) -> Option<usize> {

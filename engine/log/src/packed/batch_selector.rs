@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use highwater_batch::{BatchHeader, Codec, encode};
 use highwater_record::{BatchKind, BatchOutline, CrcSeed, StoredBatch};
 use highwater_types::{LeaderEpoch, Offset, Position};
@@ -54,9 +54,11 @@ pub struct BatchSelector {
     /// The offsets that are still wanted.
     offsets: Range<Offset>,
     limits: EncodedLimits,
-    /// The batches are copied, so that a small read does not keep whole blocks in memory.
-    buffer: BytesMut,
-    headers: Vec<BatchHeader>,
+    batches: Vec<EncodedBatch>,
+    /// The length of `batches`, and of those among them that are slices of the blocks.
+    len: usize,
+    sliced_len: usize,
+    stored_len: usize,
     column_bytes: usize,
     is_full: bool,
 }
@@ -75,8 +77,10 @@ impl BatchSelector {
             seed,
             offsets,
             limits,
-            buffer: BytesMut::with_capacity(stored_len.min(limits.max_bytes)),
-            headers: Vec::new(),
+            batches: Vec::new(),
+            len: 0,
+            sliced_len: 0,
+            stored_len,
             column_bytes: 0,
             is_full: false,
         }
@@ -84,39 +88,35 @@ impl BatchSelector {
 
     /// Takes batches from `block`, whose CRC the caller has verified, and whose frames have `plain_len`
     /// bytes. Returns whether the read continues with the next block.
-    pub fn add_block(&mut self, block: &[u8], plain_len: usize) -> bool {
+    pub fn add_block(&mut self, block: &Bytes, plain_len: usize) -> bool {
         self.try_add_block(block, plain_len).is_some() && self.column_bytes < COLUMN_BYTES_MAX
     }
 
     /// The batches; none if the first does not fit. `None` if the caller must read the frames instead, which
     /// also reports any corruption.
     #[must_use]
-    pub fn finish(self) -> Option<Vec<EncodedBatch>> {
-        let is_short = self.buffer.len() < self.limits.min_bytes && !self.offsets.is_empty();
-        if !self.is_full && (self.headers.is_empty() || is_short) {
+    pub fn finish(mut self) -> Option<Vec<EncodedBatch>> {
+        let is_short = self.len < self.limits.min_bytes && !self.offsets.is_empty();
+        if !self.is_full && (self.batches.is_empty() || is_short) {
             return None;
         }
-        let mut bytes = self.buffer.freeze();
-        let batches = self.headers.iter().map(|header| {
-            let offsets = offsets_of(header)?;
-            Some(EncodedBatch {
-                base_offset: offsets.start,
-                end_offset: offsets.end,
-                epoch: LeaderEpoch::from_wire(header.leader_epoch)?,
-                wire: bytes.split_to(header.wire_len()),
-            })
-        });
-        batches.collect()
+        // Only the length of an unread response is counted, so it must not keep much larger blocks in memory.
+        if self.sliced_len < self.stored_len / 2 {
+            for batch in &mut self.batches {
+                batch.wire = Bytes::copy_from_slice(&batch.wire);
+            }
+        }
+        Some(self.batches)
     }
 
-    fn try_add_block(&mut self, block: &[u8], plain_len: usize) -> Option<()> {
-        let block = EncodedBlock::parse(block, plain_len).filter(|it| it.seed == self.seed)?;
+    fn try_add_block(&mut self, bytes: &Bytes, plain_len: usize) -> Option<()> {
+        let block = EncodedBlock::parse(bytes, plain_len).filter(|it| it.seed == self.seed)?;
         self.column_bytes += block.others.len();
         let mut others = &block.others[..];
         for item in block.items() {
             let item = item?;
             self.add_frames(others.split_off(..item.preceding_len)?)?;
-            self.add_batch(&item.header, item.wire)?;
+            self.sliced_len += self.add_batch(&item.header, bytes.slice_ref(item.wire))?;
         }
         self.add_frames(others)
     }
@@ -141,33 +141,40 @@ impl BatchSelector {
             BatchOutline::of(&batch)?;
             encode(&batch, Offset::ZERO, usize::MAX, &mut pieces).ok()?;
             while let Ok(header) = BatchHeader::parse(&pieces) {
-                self.add_batch(&header, &pieces.split_to(header.wire_len()))?;
+                self.add_batch(&header, pieces.split_to(header.wire_len()).freeze())?;
             }
         }
         Some(())
     }
 
-    fn add_batch(&mut self, header: &BatchHeader, wire: &[u8]) -> Option<()> {
+    /// Returns the number of bytes added, or `None` if the read ends before this batch.
+    fn add_batch(&mut self, header: &BatchHeader, wire: Bytes) -> Option<usize> {
         let (offsets, next) = (offsets_of(header)?, self.offsets.start);
         if offsets.end <= next {
-            return Some(());
+            return Some(0);
         }
         // Compaction may have removed all records from `next` on. Some clients never advance past that.
         let is_complete = i64::from(header.record_count) > i64::from(header.last_offset_delta);
         let is_next =
-            offsets.start == next || offsets.start < next && is_complete && self.headers.is_empty();
-        if !is_next || offsets.end > self.offsets.end || !self.limits.allows(wire) {
+            offsets.start == next || offsets.start < next && is_complete && self.batches.is_empty();
+        if !is_next || offsets.end > self.offsets.end || !self.limits.allows(&wire) {
             return None;
         }
-        let may_exceed = self.limits.at_least_one && self.headers.is_empty();
-        self.is_full = self.buffer.len() + wire.len() > self.limits.max_bytes && !may_exceed;
+        let may_exceed = self.limits.at_least_one && self.batches.is_empty();
+        self.is_full = self.len + wire.len() > self.limits.max_bytes && !may_exceed;
         if self.is_full {
             return None;
         }
-        self.buffer.put_slice(wire);
-        self.headers.push(*header);
+        let len = wire.len();
+        self.batches.push(EncodedBatch {
+            base_offset: offsets.start,
+            end_offset: offsets.end,
+            epoch: LeaderEpoch::from_wire(header.leader_epoch)?,
+            wire,
+        });
+        self.len += len;
         self.offsets.start = offsets.end;
-        Some(())
+        Some(len)
     }
 }
 

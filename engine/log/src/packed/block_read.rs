@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use highwater_record::CrcSeed;
-use highwater_runtime::{DiskFuture, File};
+use highwater_runtime::{BufferPool, DiskFuture, File};
 use highwater_types::Offset;
 
 use super::format::BlockEntry;
@@ -15,6 +15,7 @@ pub struct BlockRead {
     /// Each entry with its position in the file.
     blocks: Vec<(u64, BlockEntry)>,
     offsets: Range<Offset>,
+    buffers: BufferPool,
 }
 
 impl BlockRead {
@@ -44,7 +45,14 @@ impl BlockRead {
             file: file.clone(),
             blocks,
             offsets,
+            buffers: BufferPool::default(),
         })
+    }
+
+    /// Makes the read take its buffer from `buffers`.
+    pub(crate) fn with_buffers(self, buffers: &BufferPool) -> Self {
+        let buffers = buffers.clone();
+        Self { buffers, ..self }
     }
 
     /// The read returns no batch that ends after this offset.
@@ -59,19 +67,27 @@ impl BlockRead {
         self.file.prefetch(self.blocks[0].0, self.stored_len())
     }
 
-    /// Verifies the blocks, and copies their batches up to the first corrupt or unreadable block. See
+    /// Verifies the blocks, and returns their batches up to the first corrupt or unreadable block. See
     /// [`BatchSelector::finish`].
     #[must_use]
     pub fn read(&self, seed: CrcSeed, limits: EncodedLimits) -> Option<Vec<EncodedBatch>> {
-        let mut selector =
-            BatchSelector::new(seed, self.offsets.clone(), limits, self.stored_len());
-        // A view would be verified and copied at different times, and the page cache may change between them.
-        let mut buffer = Vec::new();
+        // A view would be verified and sent at different times, and the page cache may change between them.
+        let mut buffer = self.buffers.take_for_overwrite(self.stored_len());
+        let mut verified = Vec::new();
+        let mut end = 0;
         for (at, entry) in &self.blocks {
-            buffer.resize(entry.len(), 0);
-            let is_read = self.file.read_at(*at, &mut buffer) == Ok(entry.len());
-            let block = entry.verified(&buffer).filter(|_| is_read);
-            if !block.is_some_and(|it| selector.add_block(it, entry.plain_len as usize)) {
+            let stored = &mut buffer[end..end + entry.len()];
+            let is_read = self.file.read_at(*at, stored) == Ok(entry.len());
+            let Some(block) = entry.verified(stored).filter(|_| is_read) else {
+                break;
+            };
+            end += entry.len();
+            verified.push((end - block.len()..end, entry.plain_len as usize));
+        }
+        let buffer = buffer.freeze();
+        let mut selector = BatchSelector::new(seed, self.offsets.clone(), limits, buffer.len());
+        for (range, plain_len) in verified {
+            if !selector.add_block(&buffer.slice(range), plain_len) {
                 break;
             }
         }

@@ -179,6 +179,19 @@ impl Table {
         Ok(table)
     }
 
+    /// The base offset of the first encoded block that starts `distance` plain bytes after the last byte
+    /// of the block with `from`.
+    pub(crate) fn next_encoded(&self, from: Offset, distance: Range<u64>) -> Option<Offset> {
+        let first = self.blocks.partition_point(|(_, it)| it.end <= from);
+        let mut entries = self.blocks[first..].iter().map(|(_, entry)| entry);
+        let last_at = entries.next()?.plain().end - 1;
+        let distance_of = |entry: &BlockEntry| entry.plain().start - last_at;
+        entries
+            .take_while(|entry| distance_of(entry) < distance.end)
+            .find(|entry| entry.is_encoded && distance_of(entry) >= distance.start)
+            .map(|entry| entry.base)
+    }
+
     fn read(file: &File) -> Result<Option<Self>, DiskError> {
         let count_at = file.len().saturating_sub(4);
         let count = Input::new(&read(&**file, count_at, 4)?[..])

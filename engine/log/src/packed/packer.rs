@@ -266,6 +266,7 @@ impl SegmentPacker {
         };
         let is_complete = self.pending.is_empty() && plain_len == self.id.len;
         assert!(is_complete, "{} is not packed completely", self.path);
+        assert_eq!(self.header.len(), SegmentHeader::LEN, "{}", self.path);
         let file = self.file();
         // Each byte of an earlier pass is either verified or written again.
         let start = [encode_preamble(plain_len, has_encoded), self.header].concat();

@@ -3,13 +3,12 @@
 //! It holds only committed batches, and serves fetches. Nothing else depends on it before its rename, so it
 //! is removed after any error, and at startup.
 
-use std::ops::Range;
 use std::sync::{Arc, OnceLock, Weak};
 
 use highwater_runtime::{File, Lock};
 use highwater_types::Offset;
 
-use super::{BlockRead, Table};
+use super::Table;
 use crate::log::TempFile;
 use crate::segment::FIRST_BATCH_AT;
 
@@ -71,11 +70,14 @@ impl PartialState {
         self.idle = None;
     }
 
-    /// See [`BlockRead::find`].
-    pub(crate) fn find(&self, offsets: Range<Offset>, max_bytes: usize) -> Option<BlockRead> {
+    /// Calls `read` with the file and its blocks, if it exists.
+    pub(crate) fn with_blocks<T>(
+        &self,
+        read: impl FnOnce(&File, &Table) -> Option<T>,
+    ) -> Option<T> {
         let blocks = self.blocks.upgrade()?;
         let table = blocks.table.lock();
-        BlockRead::find(blocks.file.get()?, &table, offsets, max_bytes)
+        read(blocks.file.get()?, &table)
     }
 }
 

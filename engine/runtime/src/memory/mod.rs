@@ -3,6 +3,7 @@
 //! Whatever holds memory for clients shows it in a [`Gauge`], or charges it to a principal in a
 //! [`Table`]. The decisions are those of [`MemoryBudget`].
 
+mod buffer_pool;
 mod gauge;
 mod table;
 
@@ -16,6 +17,7 @@ use highwater_types::{
 
 use crate::Lock;
 
+pub use buffer_pool::{Buffer, BufferPool};
 pub use gauge::Gauge;
 pub use table::{Charge, Table};
 

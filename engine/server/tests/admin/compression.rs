@@ -191,9 +191,7 @@ fn by_default_each_large_batch_is_packed_and_served_in_its_producers_codec() {
                 start_with_tail_cache(&world, &[("message.max.bytes", "2000000")], 0).await;
             let mut client = KafkaClient::connect(&world, &address).await;
             client.auto_create("t").await;
-            let (value, mut sent) = ("x".repeat(value_len), Codec::ALL.repeat(2));
-            // A fetch that starts in a block without a compressed batch reads only frames.
-            sent.retain(|codec| *codec != Codec::None || piece_count == 1);
+            let (value, sent) = ("x".repeat(value_len), Codec::ALL.repeat(2));
             for codec in &sent {
                 let records = batch::write(&batch_of(&[&value, &value]), *codec).freeze();
                 client.send_batches("t", &[&[0]], &records, -1).await;

@@ -16,9 +16,8 @@ use highwater_metadata::settings::{Durability, TopicSettings};
 use highwater_partition::{
     GroupCommit, PartitionConfig, ReadySet, TailMemory, batch_codec, segment_compression,
 };
-use highwater_runtime::Gauge;
 use highwater_runtime::task::{Semaphore, oneshot};
-use highwater_runtime::{Lock, warn};
+use highwater_runtime::{BufferPool, Gauge, Lock, warn};
 use highwater_types::{MemoryKind, TopicId, TopicPartition};
 
 use crate::base::catalog::Catalog;
@@ -32,6 +31,7 @@ pub(crate) struct LogManager {
     ctx: Arc<BrokerContext>,
     tails: TailMemory,
     blocks: BlockCache,
+    pub(crate) buffers: BufferPool,
     journal_gauge: Gauge,
     page_cache: Arc<PageCacheTrust>,
     group_commit: Arc<GroupCommit>,
@@ -49,6 +49,7 @@ impl LogManager {
     ) -> Arc<Self> {
         let memory = ctx.limit_monitor.memory();
         let (block_bytes, block_gauge) = memory.cache(MemoryKind::BlockCache);
+        let (buffer_bytes, buffer_gauge) = memory.cache(MemoryKind::BufferCache);
         ctx.data_dir
             .journal()
             .set_buffer_limit(memory.budget().size_max(MemoryKind::Journal));
@@ -59,6 +60,7 @@ impl LogManager {
                 gauge: memory.gauge(MemoryKind::TailCache),
             },
             blocks: BlockCache::with_gauge(block_bytes, block_gauge),
+            buffers: BufferPool::new(buffer_bytes, buffer_gauge),
             journal_gauge: memory.gauge(MemoryKind::Journal),
             page_cache: Arc::default(),
             group_commit: GroupCommit::new(&ctx.runtime, ctx.data_dir.journal()),
@@ -71,12 +73,13 @@ impl LogManager {
         self.tails.bytes_max > 0
     }
 
-    /// Releases the cached tails and blocks that were not used since the previous call.
+    /// Releases the cached tails, blocks and buffers that were not used since the previous call.
     pub(crate) fn release_idle(&self) {
         for partition in self.ctx.catalog().partitions() {
             partition.release_tail();
         }
         self.blocks.release_idle();
+        self.buffers.release_idle();
     }
 
     /// Publishes the size that changes with every append.
@@ -126,6 +129,7 @@ impl LogManager {
                     delay_ms: settings.segment_compression_delay_ms,
                     is_space_short: ctx.disk_space.packs_all(),
                     blocks: self.blocks.clone(),
+                    buffers: self.buffers.clone(),
                 },
             },
             fsync: settings.durability == Durability::Fsync,

@@ -21,6 +21,7 @@ fn packing(compression: SegmentCompression) -> LogConfig {
             batch_codec: crate::BatchCodec::None,
             delay_ms: 0,
             blocks: BlockCache::new(1 << 20),
+            buffers: Default::default(),
         },
         ..config()
     }

@@ -373,7 +373,7 @@ impl Fetch<'_> {
                         from,
                         max_bytes,
                     };
-                    let (runtime, buffers) = (self.broker.runtime(), &self.frontend.buffers);
+                    let (runtime, buffers) = (self.broker.runtime(), self.broker.buffer_pool());
                     records = read.encode(runtime, buffers, self.counters)?;
                 }
                 // Only a read below `min_bytes` needs its end offset.

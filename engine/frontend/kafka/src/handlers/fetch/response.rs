@@ -85,7 +85,7 @@ impl Fetch<'_> {
                 Reply::Now(sections.swap_remove(0), response.first_error())
             }
             Ok(sections) => {
-                let stream = FetchStream::new(&self.frontend.buffers, sections, remainders);
+                let stream = FetchStream::new(self.broker.buffer_pool(), sections, remainders);
                 Reply::Streamed(Box::new(stream), response.first_error())
             }
             Err(error) => {

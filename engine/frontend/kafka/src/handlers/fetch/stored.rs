@@ -14,11 +14,10 @@ use bytes::{Bytes, BytesMut};
 use highwater_partition::Partition;
 use highwater_protocol_kafka::batch::{self, HEADER_BYTES, PIECE_BYTES_MAX};
 use highwater_record::{BatchKind, Corrupt, CrcSeed, Flags, StoredBatch};
-use highwater_runtime::Runtime;
+use highwater_runtime::{BufferPool, Runtime};
 use highwater_types::{LeaderEpoch, Offset, Position};
 
 use super::Records;
-use crate::buffers::Buffers;
 use crate::metrics::{CoreCounters, record_count};
 use crate::response_stream::WINDOW_BYTES;
 
@@ -50,7 +49,7 @@ impl StoredRead<'_> {
     pub(super) fn encode(
         &self,
         runtime: &Runtime,
-        buffers: &Buffers,
+        buffers: &BufferPool,
         counters: &CoreCounters,
     ) -> Result<Records, Corrupt> {
         // Simulates a read that is large enough to be streamed.
@@ -181,7 +180,7 @@ impl Remainder {
     /// or replaced. That batch is the first of the client's next fetch, which reports any error.
     pub(super) async fn next_window(
         &mut self,
-        buffers: &Buffers,
+        buffers: &BufferPool,
         counters: &CoreCounters,
     ) -> Option<Bytes> {
         loop {
@@ -197,7 +196,7 @@ impl Remainder {
     async fn encode_window(
         &mut self,
         window: Window,
-        buffers: &Buffers,
+        buffers: &BufferPool,
         counters: &CoreCounters,
     ) -> Bytes {
         let loaded = match self.partition.prefetch(self.next, window.stored_len, None) {

@@ -5,16 +5,16 @@ use std::future::Future;
 use std::pin::Pin;
 
 use bytes::{BufMut, Bytes};
+use highwater_runtime::BufferPool;
 use highwater_types::Offset;
 
 use super::stored::Remainder;
-use crate::buffers::Buffers;
 use crate::metrics::CoreCounters;
 use crate::response_stream::{ResponseStream, WINDOW_BYTES};
 
 /// The encoded sections of a response frame, and the records that go between them.
 pub(super) struct FetchStream {
-    buffers: Buffers,
+    buffers: BufferPool,
     frame_len: usize,
     sections: VecDeque<Vec<Bytes>>,
     /// One after each section but the last.
@@ -26,7 +26,7 @@ pub(super) struct FetchStream {
 impl FetchStream {
     /// Alternates `sections` and `remainders`; there must be one more of the former.
     pub(super) fn new(
-        buffers: &Buffers,
+        buffers: &BufferPool,
         sections: Vec<Vec<Bytes>>,
         remainders: VecDeque<Remainder>,
     ) -> Self {

@@ -7,7 +7,8 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use highwater_runtime::{Gauge, Lock};
+
+use crate::{Gauge, Lock};
 
 /// Smaller buffers are not pooled: the allocator reuses their memory anyway.
 const POOLED_BYTES_MIN: usize = 64 << 10;
@@ -15,9 +16,10 @@ const POOLED_BYTES_MIN: usize = 64 << 10;
 /// Larger buffers are not pooled: responses rarely need them.
 const POOLED_BYTES_MAX: usize = 4 << 20;
 
-/// A broker's pool of response buffers. Clones share the pool.
-#[derive(Clone, Debug)]
-pub(crate) struct Buffers {
+/// A broker's pool of response buffers. Clones share the pool, and only they are equal. The default
+/// pool keeps no buffer.
+#[derive(Clone, Debug, Default)]
+pub struct BufferPool {
     free_list: Arc<Lock<FreeList>>,
 }
 
@@ -29,21 +31,22 @@ struct FreeList {
     /// Total capacity of `free`.
     bytes: Gauge,
     bytes_max: usize,
-    /// The minimum length of `free` since the last [`Buffers::release_idle`]: the number of buffers
+    /// The minimum length of `free` since the last [`BufferPool::release_idle`]: the number of buffers
     /// that stayed idle.
     unneeded: usize,
 }
 
 /// A response buffer. It returns to the pool when the last reference to its bytes is dropped.
 #[derive(Debug)]
-pub(crate) struct Buffer {
+pub struct Buffer {
     bytes: BytesMut,
-    pool: Buffers,
+    pool: BufferPool,
 }
 
-impl Buffers {
+impl BufferPool {
     /// A pool that keeps up to `bytes_max`, and shows them in `bytes`.
-    pub(crate) fn new(bytes_max: usize, bytes: Gauge) -> Self {
+    #[must_use]
+    pub fn new(bytes_max: usize, bytes: Gauge) -> Self {
         let free_list = Arc::new(Lock::new(FreeList {
             bytes,
             bytes_max,
@@ -53,24 +56,39 @@ impl Buffers {
     }
 
     /// Returns an empty buffer with a capacity of at least `bytes`.
-    pub(crate) fn take(&self, bytes: usize) -> Buffer {
-        let kept = match bytes {
-            POOLED_BYTES_MIN..=POOLED_BYTES_MAX => self.free_list.lock().take(bytes),
-            _ => None,
-        };
-        // Round up, so that the next response of a similar size can reuse the buffer.
-        let make = || match bytes {
-            POOLED_BYTES_MIN..=POOLED_BYTES_MAX => bytes.next_power_of_two(),
-            _ => bytes,
+    #[must_use]
+    pub fn take(&self, bytes: usize) -> Buffer {
+        let mut buffer = self.take_used(bytes);
+        buffer.clear();
+        buffer
+    }
+
+    /// Returns a buffer of length `bytes` to read into. It may contain another client's records, so
+    /// the caller must expose only the ranges that it has overwritten.
+    #[must_use]
+    pub fn take_for_overwrite(&self, bytes: usize) -> Buffer {
+        let mut buffer = self.take_used(bytes);
+        buffer.resize(bytes, 0);
+        buffer
+    }
+
+    fn take_used(&self, len: usize) -> Buffer {
+        let bytes = if (POOLED_BYTES_MIN..=POOLED_BYTES_MAX).contains(&len) {
+            let kept = self.free_list.lock().take(len);
+            // Round up, so that the next response of a similar size can reuse the buffer.
+            let capacity = len.next_multiple_of(len.next_power_of_two() / 4);
+            kept.unwrap_or_else(|| BytesMut::with_capacity(capacity))
+        } else {
+            BytesMut::with_capacity(len)
         };
         Buffer {
-            bytes: kept.unwrap_or_else(|| BytesMut::with_capacity(make())),
+            bytes,
             pool: self.clone(),
         }
     }
 
     /// Drops the buffers that were not needed since the last call.
-    pub(crate) fn release_idle(&self) {
+    pub fn release_idle(&self) {
         let mut kept = self.free_list.lock();
         let unneeded = kept.unneeded;
         let dropped: Vec<_> = kept.free.drain(..unneeded).collect();
@@ -80,10 +98,18 @@ impl Buffers {
     }
 }
 
+impl PartialEq for BufferPool {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.free_list, &other.free_list)
+    }
+}
+
+impl Eq for BufferPool {}
+
 impl FreeList {
     fn take(&mut self, bytes: usize) -> Option<BytesMut> {
         // Only the length of an unread response is counted, so it must not pin a much larger buffer.
-        let fits = |buffer: &BytesMut| (bytes..=4 * bytes).contains(&buffer.capacity());
+        let fits = |buffer: &BytesMut| (bytes..=2 * bytes).contains(&buffer.capacity());
         let buffer = self.free.remove(self.free.iter().rposition(fits)?);
         self.bytes.set(self.bytes.get() - buffer.capacity());
         self.unneeded = self.unneeded.min(self.free.len());
@@ -100,7 +126,8 @@ impl FreeList {
 
 impl Buffer {
     /// Converts the buffer to [`Bytes`] for the connection's writer.
-    pub(crate) fn freeze(self) -> Bytes {
+    #[must_use]
+    pub fn freeze(self) -> Bytes {
         Bytes::from_owner(self)
     }
 }
@@ -127,9 +154,8 @@ impl AsRef<[u8]> for Buffer {
 
 impl Drop for Buffer {
     fn drop(&mut self) {
-        let mut bytes = std::mem::take(&mut self.bytes);
+        let bytes = std::mem::take(&mut self.bytes);
         if (POOLED_BYTES_MIN..=POOLED_BYTES_MAX).contains(&bytes.capacity()) {
-            bytes.clear();
             self.pool.free_list.lock().put(bytes);
         }
     }
@@ -139,13 +165,13 @@ impl Drop for Buffer {
 mod tests {
     use super::*;
 
-    fn kept(buffers: &Buffers) -> usize {
+    fn kept(buffers: &BufferPool) -> usize {
         buffers.free_list.lock().free.len()
     }
 
     #[test]
     fn a_buffer_returns_to_the_pool_when_its_last_reference_is_dropped() {
-        let buffers = Buffers::new(16 << 20, Gauge::default());
+        let buffers = BufferPool::new(16 << 20, Gauge::default());
         let mut buffer = buffers.take(100_000);
         buffer.extend_from_slice(b"records");
         let place = buffer.as_ptr();
@@ -162,7 +188,7 @@ mod tests {
 
     #[test]
     fn a_buffer_that_is_too_small_stays_in_the_pool() {
-        let buffers = Buffers::new(16 << 20, Gauge::default());
+        let buffers = BufferPool::new(16 << 20, Gauge::default());
         drop(buffers.take(POOLED_BYTES_MIN));
         let large = buffers.take(1 << 20);
         assert!(large.capacity() >= 1 << 20);
@@ -173,7 +199,7 @@ mod tests {
 
     #[test]
     fn the_pool_is_bounded_and_releases_idle_buffers() {
-        let buffers = Buffers::new(16 << 20, Gauge::default());
+        let buffers = BufferPool::new(16 << 20, Gauge::default());
         let all: Vec<_> = (0..40).map(|_| buffers.take(1 << 20)).collect();
         drop(all);
         drop(buffers.take(POOLED_BYTES_MAX + 1));
