@@ -19,6 +19,9 @@ use crate::format::{FrameAddress, HEADER_BYTES, MANIFEST};
 use crate::reader::BlockReader;
 use crate::runs::RunId;
 
+/// File numbers, run ids and generations are below this, so that incrementing one cannot overflow.
+pub(crate) const COUNTER_END: u64 = 1 << 63;
+
 /// The space of one copy.
 const COPY_BYTES: usize = 64 << 10;
 /// The number of live runs that fit in a copy beside the files.
@@ -62,7 +65,7 @@ impl Manifest {
         self.files.len() <= crate::files::FILES_MAX
             && files
                 .chain([generation, self.next_run.0])
-                .all(|it| it < 1 << 63)
+                .all(|it| it < COUNTER_END)
     }
 
     pub(crate) fn encode(&self, generation: u64, copy: usize) -> Bytes {

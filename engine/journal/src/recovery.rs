@@ -6,7 +6,7 @@ use highwater_runtime::{Disk, DiskError, DiskErrorKind, Runtime};
 use crate::Journal;
 use crate::files::Files;
 use crate::format::{DIR, Entry, dir_of};
-use crate::manifest::{Manifest, ManifestFile};
+use crate::manifest::{COUNTER_END, Manifest, ManifestFile};
 use crate::reader::scan;
 use crate::replay::Replay;
 use crate::restore::{LastReplay, Unrestored};
@@ -88,7 +88,10 @@ impl Journal {
                 .filter_map(|it| it.name.strip_suffix(".wal")?.parse().ok());
             let obsolete = Vec::from_iter(found.filter(|no| !listed.contains(no)));
             // No broker has written a file with a larger number, so its name is never needed.
-            let reachable = listed.iter().chain(&obsolete).filter(|no| **no < 1 << 63);
+            let reachable = listed
+                .iter()
+                .chain(&obsolete)
+                .filter(|no| **no < COUNTER_END);
             let next_no = reachable.max().map_or(0, |no| no + 1);
             let files = Files::found(&manifest.files, obsolete);
             let state = State::recovered(runs, files, manifest.is_corrupt || replay.is_corrupt);
