@@ -9,7 +9,7 @@ pub mod disk;
 pub mod heap;
 #[cfg(feature = "rocksdb")]
 pub mod kv;
-mod lookup;
+pub mod lookup;
 pub mod net;
 mod objects;
 pub mod os;

@@ -19,7 +19,7 @@ use highwater_runtime::{
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::mpsc;
 
-use crate::lookup::lookup;
+use crate::lookup::{STARTUP_LIMIT, lookup};
 use crate::resources::limit_of;
 use crate::tls::TlsContext;
 pub use byte_stream::ByteStream;
@@ -76,7 +76,7 @@ impl RealNet {
     /// As [`NetBackend::listen`].
     pub async fn bind(&self, addr: &str) -> Result<RealListener, NetError> {
         let mut rejected = NetError::Failed(format!("{addr:?} resolves to no address"));
-        let named = lookup(addr).await.map_err(|error| net_error(&error))?;
+        let named = lookup(addr, STARTUP_LIMIT).await?.addresses;
         let (mut listeners, mut first): (Vec<TcpListener>, Option<SocketAddr>) = (Vec::new(), None);
         for mut addr in named.into_iter().collect::<BTreeSet<_>>() {
             let any_port = addr.port() == 0;
@@ -109,34 +109,30 @@ impl RealNet {
     }
 }
 
-/// Connects to `addr`, and passes the socket to `opened`, all within `limit`.
+/// Connects to `addr`, and passes the socket to `opened`. Each of these steps has `limit`.
 pub(crate) async fn open(
     addr: &str,
     limit: Duration,
     opened: impl AsyncFnOnce(TcpStream) -> Result<(Reader, Writer), NetError>,
 ) -> Result<(Reader, Writer), NetError> {
-    let began = std::time::Instant::now();
-    let named = tokio::time::timeout(limit, lookup(addr)).await;
-    let named = named.map_err(|_| NetError::TimedOut)?;
-    let named = named.map_err(|error| net_error(&error))?;
+    let named = lookup(addr, limit).await?;
     // An unresponsive address must not consume the time of the others.
-    let share = limit / u32::try_from(named.len().max(1)).unwrap_or(u32::MAX);
-    let mut failed = NetError::Failed(format!("{addr:?} resolves to no address"));
-    for resolved in named {
+    let share = limit / u32::try_from(named.addresses.len()).unwrap_or(u32::MAX);
+    let mut failed = NetError::TimedOut;
+    for resolved in &named.addresses {
         match tokio::time::timeout(share, TcpStream::connect(resolved)).await {
             Ok(Ok(stream)) => {
                 stream
                     .set_nodelay(true)
                     .map_err(|error| net_error(&error))?;
-                let left = limit.saturating_sub(began.elapsed());
-                let opened = tokio::time::timeout(left, opened(stream)).await;
+                let opened = tokio::time::timeout(limit, opened(stream)).await;
                 return opened.unwrap_or(Err(NetError::TimedOut));
             }
             Ok(Err(error)) => failed = net_error(&error),
             Err(_) => failed = NetError::TimedOut,
         }
     }
-    Err(failed)
+    Err(named.explain(failed))
 }
 
 fn bind(addr: SocketAddr) -> io::Result<TcpListener> {
@@ -406,8 +402,8 @@ mod tests {
             .await
             .expect("a free port");
         let port = listener.local_addr().port();
-        let named = lookup(&format!("localhost:{port}")).await;
-        for addr in named.expect("a known name") {
+        let named = lookup(&format!("localhost:{port}"), STARTUP_LIMIT).await;
+        for addr in named.expect("a known name").addresses {
             // `localhost` may resolve to an address that this machine does not have.
             let Ok(client) = TcpStream::connect(addr).await else {
                 continue;

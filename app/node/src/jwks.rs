@@ -163,7 +163,7 @@ fn get(url: &Uri, truststore: Option<&str>) -> Result<impl Read + use<>, String>
         tls::https_agent(config.https_only(true).build(), trusted)
     } else {
         // Plain HTTP goes only to the host that the operator has named.
-        config.max_redirects(0).proxy(None).build().new_agent()
+        tls::http_agent(config.max_redirects(0).proxy(None).build())
     };
     let response = agent.get(url).call();
     let response = response.map_err(|error| error.to_string())?;

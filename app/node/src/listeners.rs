@@ -1,12 +1,13 @@
 //! Binds a broker's client listeners, including the default ports of MQTT and HTTP.
 
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use highwater_metadata::StaticSettings;
 use highwater_metadata::settings::{
     Address, HostNames, Listener, ListenerSettings, NamedAddress, Protocol,
 };
+use highwater_real_runtime::lookup::{STARTUP_LIMIT, lookup_blocking};
 use highwater_real_runtime::net::RealListener;
 use highwater_runtime::ListenerBackend;
 use highwater_types::Endpoint;
@@ -212,7 +213,8 @@ fn reject_open_access(listener: &Listener) -> Result<(), NodeError> {
     let (name, addr) = (&listener.name, listener.address.addr());
     // A name that does not resolve now may resolve to anything when it is bound.
     let is_local = || {
-        let resolved = addr.to_socket_addrs();
+        let resolved =
+            lookup_blocking(&addr, STARTUP_LIMIT).map(|found| found.addresses.into_iter());
         resolved.is_ok_and(|mut all| all.all(|one| members::is_loopback(&one.ip().to_string())))
     };
     if listener.authenticates() || is_local() {

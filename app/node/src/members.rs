@@ -1,11 +1,12 @@
 //! Cluster membership from the settings: the nodes, their addresses and the shared secret.
 
 use std::fs;
-use std::net::{IpAddr, ToSocketAddrs};
+use std::net::IpAddr;
 
 use highwater_broker::ClusterConfig;
 use highwater_metadata::settings::{Address, ClusterNode, Layers};
 use highwater_metadata::{StaticSettings, read_state_prefix};
+use highwater_real_runtime::lookup::{STARTUP_LIMIT, lookup_blocking};
 use highwater_runtime::Disk;
 use highwater_types::{BrokerId, LevelRange, Secret, shown_secret_path};
 
@@ -59,9 +60,9 @@ impl Members {
                 let own = own_entry(settings, me, &nodes)?;
                 listener.unwrap_or_else(|| {
                     let own = &own.address;
-                    let named = (own.host.as_str(), own.port).to_socket_addrs();
-                    let named: Vec<IpAddr> =
-                        named.into_iter().flatten().map(|one| one.ip()).collect();
+                    let named = lookup_blocking(&own.addr(), STARTUP_LIMIT);
+                    let named = named.into_iter().flat_map(|found| found.addresses);
+                    let named: Vec<IpAddr> = named.map(|one| one.ip()).collect();
                     listener_for(own, &nodes, &named)
                 })
             }

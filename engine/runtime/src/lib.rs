@@ -10,6 +10,7 @@
 
 #![forbid(unsafe_code)]
 
+mod address_cache;
 mod disk;
 mod handle;
 mod kv;
@@ -30,6 +31,7 @@ mod socket;
 pub mod task;
 mod volume;
 
+pub use address_cache::{AddressCache, LookupPlan, Resolved};
 pub use disk::{
     BLOCK_BYTES, DirEntry, DirectFile, DirectFileBackend, Disk, DiskBackend, DiskError,
     DiskErrorKind, DiskFuture, File, FileBackend, block_buffer,

@@ -24,7 +24,8 @@ pub trait NetBackend: Send + Sync + 'static {
     /// [`NetError::InUse`] if another process has bound the port; otherwise see [`NetError`].
     fn listen<'a>(&'a self, addr: &'a str) -> NetFuture<'a, Listener>;
 
-    /// Connects to `addr` (`host:port`) with a timeout of `limit`.
+    /// Connects to `addr` (`host:port`). `limit` applies separately to the DNS lookup, to the TCP
+    /// handshake and to a TLS handshake. Names are resolved through an [`crate::AddressCache`].
     ///
     /// # Errors
     /// See [`NetError`].

@@ -108,6 +108,6 @@ fn agent(truststore: Option<Truststore>) -> Agent {
     match truststore {
         Some(truststore) => crate::tls::https_agent(config.build(), truststore),
         // The credentials of an instance or pod come over plain HTTP, and must not pass a proxy.
-        None => config.proxy(None).build().new_agent(),
+        None => crate::tls::http_agent(config.proxy(None).build()),
     }
 }

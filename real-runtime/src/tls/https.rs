@@ -7,12 +7,18 @@ use highwater_truststore::Truststore;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use ureq::config::Config;
-use ureq::unversioned::resolver::DefaultResolver;
+use ureq::http::Uri;
+use ureq::unversioned::resolver::{ResolvedSocketAddrs, Resolver};
 use ureq::unversioned::transport::{
     Buffers, ConnectProxyConnector, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout,
     TcpConnector, Transport, TransportAdapter,
 };
 use ureq::{Agent, Error};
+
+use crate::lookup::{STARTUP_LIMIT, lookup_blocking};
+
+/// The capacity of [`ResolvedSocketAddrs`].
+const ADDRESSES_MAX: usize = 16;
 
 /// An HTTP client that verifies servers against `truststore`.
 #[must_use]
@@ -21,7 +27,40 @@ pub fn https_agent(config: Config, truststore: Truststore) -> Agent {
     let connector = ConnectProxyConnector::default()
         .chain(TcpConnector::default())
         .chain(TlsConnector(Arc::new(tls.with_no_client_auth())));
-    Agent::with_parts(config, connector, DefaultResolver::default())
+    Agent::with_parts(config, connector, CachedResolver)
+}
+
+/// An HTTP client without TLS and without a proxy.
+#[must_use]
+pub fn http_agent(config: Config) -> Agent {
+    Agent::with_parts(config, TcpConnector::default(), CachedResolver)
+}
+
+/// Resolves names like the other connections of the process.
+#[derive(Debug)]
+struct CachedResolver;
+
+impl Resolver for CachedResolver {
+    fn resolve(
+        &self,
+        uri: &Uri,
+        _: &Config,
+        timeout: NextTimeout,
+    ) -> Result<ResolvedSocketAddrs, Error> {
+        let host = uri.host().ok_or(Error::HostNotFound)?;
+        let port = uri.port_u16().unwrap_or(match uri.scheme_str() {
+            Some("https") => 443,
+            _ => 80,
+        });
+        let limit = STARTUP_LIMIT.min(*timeout.after);
+        let found =
+            lookup_blocking(&format!("{host}:{port}"), limit).map_err(std::io::Error::other)?;
+        let mut addresses = self.empty();
+        for address in found.addresses.into_iter().take(ADDRESSES_MAX) {
+            addresses.push(address);
+        }
+        Ok(addresses)
+    }
 }
 
 #[derive(Debug)]

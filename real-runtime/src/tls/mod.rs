@@ -28,7 +28,7 @@ mod tests;
 
 pub use client::TlsClient;
 pub use context::{Reload, TlsContext};
-pub use https::https_agent;
+pub use https::{http_agent, https_agent};
 pub use pem::{TlsFileError, read_truststore};
 pub(crate) use stream::TlsStream;
 

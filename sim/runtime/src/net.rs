@@ -4,6 +4,7 @@
 
 mod frames;
 mod links;
+mod lookups;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::{Future, poll_fn};
@@ -23,6 +24,7 @@ use crate::rng::{SimRng, between, chance, stream};
 pub(crate) use frames::Tap;
 pub use frames::{Delivery, Framing, InFlightMessage, Interceptor};
 use links::Links;
+use lookups::Lookups;
 
 /// The virtual clock that drives the network.
 pub trait VirtualClock: Send + Sync + 'static {
@@ -72,8 +74,7 @@ struct FabricState {
     next_bind: u64,
     /// See [`SimNet::unanswered_connects`].
     unanswered_connects: BTreeMap<(u8, u8), u64>,
-    /// See [`SimNet::set_lookup_time`].
-    lookup_times: BTreeMap<u8, Duration>,
+    lookups: BTreeMap<u8, Lookups>,
 }
 
 /// An open connection: the connecting machine, the accepting machine, and a pipe for each
@@ -223,7 +224,7 @@ impl SimNet {
             next_port: 40_000,
             next_bind: 0,
             unanswered_connects: BTreeMap::new(),
-            lookup_times: BTreeMap::new(),
+            lookups: BTreeMap::new(),
         };
         Self {
             fabric: Fabric {
@@ -281,13 +282,13 @@ impl SimNet {
     /// receives what was sent last and then the end of the stream. Unread input breaks the
     /// connection.
     pub fn kill(&self) {
-        self.unbind_all();
+        self.end_process();
         self.end_connections(|one| one.close_end(self.machine));
     }
 
     /// Powers the machine off. Its peers receive nothing until [`SimNet::power_on`].
     pub fn power_off(&self) {
-        self.unbind_all();
+        self.end_process();
         let mut state = self.fabric.lock();
         state.powered_off.insert(self.machine, true);
         let own = state.connections.iter();
@@ -308,8 +309,11 @@ impl SimNet {
         }
     }
 
-    fn unbind_all(&self) {
+    fn end_process(&self) {
         let mut state = self.fabric.lock();
+        if let Some(lookups) = state.lookups.get_mut(&self.machine) {
+            lookups.on_process_exit();
+        }
         let keys: Vec<_> = state
             .ports
             .keys()
@@ -368,7 +372,11 @@ impl NetBackend for SimNet {
     }
 
     fn connect<'a>(&'a self, addr: &'a str, limit: Duration) -> NetFuture<'a, (Reader, Writer)> {
-        Box::pin(self.open(addr, limit))
+        Box::pin(async move {
+            let resolved = self.look_up(self.resolve(addr)?.0, limit).await?;
+            let opened = self.open(addr, limit).await;
+            opened.map_err(|error| resolved.explain(error))
+        })
     }
 }
 
@@ -403,8 +411,7 @@ impl SimNet {
 
     async fn open(&self, addr: &str, limit: Duration) -> Result<(Reader, Writer), NetError> {
         let key = self.resolve(addr)?;
-        let lookup = self.fabric.lock().lookup_times.get(&self.machine).copied();
-        let delay = lookup.unwrap_or_default() + self.fabric.delay(self.machine, key.0);
+        let delay = self.fabric.delay(self.machine, key.0);
         if delay >= limit {
             self.fabric.sleep(limit).await;
             return Err(NetError::TimedOut);

@@ -106,11 +106,6 @@ impl SimNet {
         open.any(|any| any.involves(one) && any.involves(other))
     }
 
-    /// Makes each new connection of this machine wait for a name server. That counts against its timeout.
-    pub fn set_lookup_time(&self, time: std::time::Duration) {
-        self.fabric.lock().lookup_times.insert(self.machine, time);
-    }
-
     /// The number of connection attempts from one machine to another that got no response.
     pub fn unanswered_connects(&self, from: u8, to: u8) -> u64 {
         let state = self.fabric.lock();

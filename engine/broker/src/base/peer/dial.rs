@@ -11,6 +11,9 @@ use super::handshake::{self, Failed, is_loopback_address};
 use super::input::Input;
 use super::{HandshakeError, Identity, PeerError};
 
+/// The limit for each step of opening a shared connection.
+pub(super) const DIAL_LIMIT: Knob<Duration> = Knob::new("peer.dial.ms", Duration::from_secs(3));
+
 /// An authenticated connection to another node.
 pub(super) struct Dialed {
     pub input: Input,
@@ -19,7 +22,7 @@ pub(super) struct Dialed {
     pub hello: Hello,
 }
 
-/// Connects to `address` within `limit`. If `expected` is given, any other node is rejected.
+/// Connects to `address`. `limit` applies to each step, including the handshake. If `expected` is given, any other node is rejected.
 ///
 /// # Errors
 /// [`PeerError::Unreachable`] and [`PeerError::Rejected`].
@@ -36,16 +39,18 @@ pub(super) async fn dial(
         }
         let (reader, mut output) = runtime.net().connect(address, limit).await?;
         let mut input = Input::new(reader);
-        let hello = handshake::connect(runtime, me, expected, &mut input, &mut output).await?;
+        let hello = handshake::connect(runtime, me, expected, &mut input, &mut output);
+        let hello = timeout(runtime, limit, hello).await;
+        let hello = hello.ok_or(NetError::TimedOut)??;
         Ok(Dialed {
             input,
             output,
             hello,
         })
     };
-    let dialed = timeout(runtime, limit, dialed).await;
+    let dialed = dialed.await;
     let address = address.to_owned();
-    match dialed.unwrap_or(Err(Failed::Net(NetError::TimedOut))) {
+    match dialed {
         Ok(dialed) => Ok(dialed),
         Err(Failed::Net(reason)) => {
             if reason == NetError::TimedOut {

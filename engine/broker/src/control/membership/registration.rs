@@ -14,7 +14,6 @@ use highwater_types::{DeletionInputs, Release};
 use crate::base::config::ClusterConfig;
 use crate::base::context::BrokerContext;
 use crate::base::limits::retention_budget::volume_bytes;
-use crate::base::peer::Probe;
 use crate::control::controller::Controller;
 use crate::control::controller_client::{
     CALL_LIMIT, ControllerCallError, ControllerClient, DISCOVER_TIMEOUT, RETRY_BACKOFF,
@@ -204,25 +203,18 @@ impl Membership {
         }
     }
 
-    /// Lists the nodes that do not respond, as a suffix for a log line.
+    /// Lists the nodes that do not respond and the reasons, as a suffix for a log line.
     async fn unreachable_nodes(&self) -> String {
         let Some(peers) = &self.ctx.peers else {
             return String::new();
         };
-        let mut silent = Vec::new();
+        let mut silent = String::new();
         for node in peers.known() {
-            if !matches!(
-                peers.probe(node, DISCOVER_TIMEOUT).await,
-                Probe::Alive { .. }
-            ) {
-                silent.push(node.to_string());
+            if let Err(error) = peers.dial(node, DISCOVER_TIMEOUT).await {
+                silent += &format!("; node {node} does not respond: {error}");
             }
         }
-        match silent.len() {
-            0 => String::new(),
-            1 => format!("; node {} does not respond", silent[0]),
-            _ => format!("; nodes {} do not respond", silent.join(", ")),
-        }
+        silent
     }
 
     /// Sends heartbeats until the broker stops: periodically, and immediately after metadata has
