@@ -11,7 +11,7 @@ pub mod bridges;
 mod changes;
 pub mod codec;
 mod grace_periods;
-mod held_proposals;
+mod leader_transfers;
 pub mod mapping;
 mod metadata;
 pub mod quotas;
@@ -25,8 +25,8 @@ pub use changes::{Changes, Commit};
 #[cfg(any(test, debug_assertions))]
 pub use codec::fuzz;
 pub use grace_periods::{CredentialStatus, GracePeriod};
-pub use held_proposals::LeaderTransfers;
 pub use highwater_quorum::OpenError as ReadStateError;
+pub use leader_transfers::{CATCH_UP_TIMEOUT, LeaderPreparer, LeaderTransfers};
 pub use metadata::{
     Applied, CommitError, ConfigsChange, Metadata, MetadataOptions, OpenError, Recovery,
     StaleLogin, bootstrap_raft_log,

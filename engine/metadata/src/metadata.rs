@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use highwater_quorum::Quorum;
@@ -12,11 +12,11 @@ use highwater_types::{BrokerId, plant};
 use thiserror::Error;
 
 use crate::changes::{ChangeQueue, Changes};
-use crate::held_proposals::LeaderTransfers;
+use crate::leader_transfers::{CATCH_UP_TIMEOUT, LeaderPreparer, LeaderTransfers};
 use crate::settings::{BrokerSettings, StaticSettings, TopicSettings};
 use crate::state::{Limits, MetadataRecord, MetadataState, Topic};
 use crate::state_machine::{
-    Availability, CommandOutput, Draft, MetadataStateMachine, ProposalOutcome,
+    Attempt, Availability, CommandOutput, Draft, MetadataStateMachine, ProposalOutcome,
 };
 
 mod cluster;
@@ -120,6 +120,29 @@ struct Shared {
     /// The unused part of this broker's producer id block: `[first, end)`.
     producer_ids: Lock<(i64, i64)>,
     memory: memory::MetadataMemory,
+    preparer: OnceLock<Weak<dyn LeaderPreparer>>,
+}
+
+/// How a command runs.
+#[derive(Clone, Copy)]
+struct RunOptions {
+    /// Without a limit, a proposal is awaited until its outcome is known.
+    limit: Option<Duration>,
+    /// Discards the records.
+    validate_only: bool,
+    /// The broker whose session the command changes. Its lease or a failover depends on the command, which
+    /// therefore waits for leaders only for a quarter of the session timeout.
+    session: Option<BrokerId>,
+}
+
+impl Default for RunOptions {
+    fn default() -> Self {
+        Self {
+            limit: Some(COMMIT_LIMIT),
+            validate_only: false,
+            session: None,
+        }
+    }
 }
 
 impl Metadata {
@@ -203,63 +226,42 @@ impl Metadata {
     }
 
     /// Runs `command` on the latest state, including pending proposals, and waits until its records
-    /// are committed. With `validate_only` the records are discarded. Cancelling the caller does
-    /// not cancel the commit.
+    /// are committed. With `validate_only` the records are discarded. Once they are proposed, cancelling
+    /// the caller does not cancel the commit. A command that deposes a healthy leader runs more than once.
     fn run<T, E>(
         &self,
-        command: impl FnOnce(&mut Draft<'_>) -> Result<T, E>,
+        command: impl FnMut(&mut Draft<'_>) -> Result<T, E>,
         validate_only: bool,
     ) -> impl Future<Output = Result<(T, Applied), CommitError<E>>> {
-        self.run_within(Some(COMMIT_LIMIT), command, validate_only)
+        let options = RunOptions {
+            validate_only,
+            ..RunOptions::default()
+        };
+        self.run_with(options, command)
     }
 
-    /// Like [`Metadata::run`]. Without a `limit`, a proposal is awaited until its outcome is known.
-    async fn run_within<T, E>(
+    /// Like [`Metadata::run`], for a command that changes the session of `broker`.
+    async fn run_for_session<E>(
         &self,
-        limit: Option<Duration>,
-        command: impl FnOnce(&mut Draft<'_>) -> Result<T, E>,
-        validate_only: bool,
-    ) -> Result<(T, Applied), CommitError<E>> {
-        let Shared {
-            runtime,
-            state_machine,
-            ..
-        } = &*self.shared;
-        let deadline = runtime.mono() + limit.unwrap_or(COMMIT_LIMIT);
-        let (term, is_proposed, ran) = loop {
-            let update = {
-                let mut inner = state_machine.lock();
-                match inner.availability() {
-                    Availability::Leader(term) => {
-                        let room = |bytes, growths: &[_]| {
-                            self.check_space(bytes).map_err(CommitError::Full)?;
-                            self.shared
-                                .memory
-                                .charge(growths)
-                                .map_err(CommitError::NoMemory)
-                        };
-                        let mut ran = inner.run(term, !validate_only, room, command)?;
-                        let is_proposed = ran.proposal.is_some();
-                        // Under the lock, so that proposals reach the quorum in ticket order.
-                        match ran.proposal.take().map(|it| inner.held.hold(it)) {
-                            Some(Some(it)) => self.quorum().propose(it.term, it.ticket, it.payload),
-                            Some(None) => inner.wake(),
-                            None => {}
-                        }
-                        break (term, is_proposed, ran);
-                    }
-                    Availability::NotLeader(Some(leader)) => {
-                        return Err(CommitError::NotController(Some(leader)));
-                    }
-                    Availability::NotLeader(None) => inner.wait(),
-                    Availability::DiskFailed(error) => return Err(CommitError::Offline(error)),
-                }
-            };
-            let left = deadline.saturating_sub(runtime.mono());
-            if timeout(runtime, left, update).await.is_none() {
-                return Err(CommitError::NotController(None));
-            }
+        broker: BrokerId,
+        command: impl FnMut(&mut Draft<'_>) -> Result<(), E>,
+    ) -> Result<(), CommitError<E>> {
+        let options = RunOptions {
+            session: Some(broker),
+            ..RunOptions::default()
         };
+        self.run_with(options, command).await.map(drop)
+    }
+
+    async fn run_with<T, E>(
+        &self,
+        options: RunOptions,
+        command: impl FnMut(&mut Draft<'_>) -> Result<T, E>,
+    ) -> Result<(T, Applied), CommitError<E>> {
+        let (runtime, limit) = (&self.shared.runtime, options.limit);
+        let deadline = runtime.mono() + limit.unwrap_or(COMMIT_LIMIT);
+        let (term, ran) = self.propose(options, command, deadline).await?;
+        let is_proposed = ran.proposal.is_some();
         let CommandOutput {
             result: response,
             records,
@@ -293,27 +295,83 @@ impl Metadata {
         }
     }
 
-    /// From now on, a change that deposes a healthy partition leader is proposed only after `prepare`
-    /// has returned for it. Later changes wait too. Never returns, and must not be cancelled.
-    pub async fn hold_transfers(&self, prepare: impl AsyncFn(LeaderTransfers)) {
-        let state_machine = &self.shared.state_machine;
-        state_machine.lock().held.is_enabled = true;
+    /// Runs `command` and proposes its records, once the leaders that they depose are prepared. Returns the term.
+    async fn propose<T, E>(
+        &self,
+        options: RunOptions,
+        mut command: impl FnMut(&mut Draft<'_>) -> Result<T, E>,
+        deadline: Duration,
+    ) -> Result<(u64, CommandOutput<T, E>), CommitError<E>> {
+        let (runtime, state_machine) = (&self.shared.runtime, &self.shared.state_machine);
+        let room = |bytes, growths: &[_]| {
+            self.check_space(bytes).map_err(CommitError::Full)?;
+            let charged = self.shared.memory.charge(growths);
+            charged.map_err(CommitError::NoMemory)
+        };
+        // `None` once nothing needs to be waited for any more.
+        let mut prepared = self.shared.preparer.get().map(|_| LeaderTransfers::new());
+        let (mut first_run, mut prepare_until) = (None, None);
         loop {
-            let next = {
+            let needed = {
                 let mut inner = state_machine.lock();
-                let transfers = inner.held.first().map(|it| it.transfers.clone());
-                transfers.ok_or_else(|| inner.wait())
-            };
-            match next {
-                Ok(transfers) => {
-                    prepare(transfers).await;
-                    for it in state_machine.lock().held.release() {
-                        self.quorum().propose(it.term, it.ticket, it.payload);
+                match inner.availability() {
+                    Availability::Leader(term) => {
+                        // The caller has decided on this basis, and must decide again if it has changed.
+                        let basis = (term, options.session.map(|id| inner.registration_of(id)));
+                        if *first_run.get_or_insert(basis) != basis {
+                            return Err(CommitError::NotController(None));
+                        }
+                        let keep = !options.validate_only;
+                        match inner.run(term, keep, prepared.as_ref(), room, &mut command)? {
+                            Attempt::Unprepared(transfers) => Either::First(transfers),
+                            Attempt::Done(ran) => {
+                                // Under the lock, so that proposals reach the quorum in ticket order.
+                                if let Some((ticket, payload)) = ran.proposal.clone() {
+                                    self.quorum().propose(term, ticket, payload);
+                                }
+                                return Ok((term, ran));
+                            }
+                        }
                     }
+                    Availability::NotLeader(Some(leader)) => {
+                        return Err(CommitError::NotController(Some(leader)));
+                    }
+                    Availability::NotLeader(None) => Either::Second(inner.wait()),
+                    Availability::DiskFailed(error) => return Err(CommitError::Offline(error)),
                 }
-                Err(event) => _ = event.await,
+            };
+            match needed {
+                Either::First(transfers) => {
+                    let until = || runtime.mono() + self.transfer_timeout(options);
+                    let until = *prepare_until.get_or_insert_with(until);
+                    prepared = self.prepare(&transfers, until).await.then_some(transfers);
+                }
+                Either::Second(event) => {
+                    let left = deadline.saturating_sub(runtime.mono());
+                    let event = timeout(runtime, left, event).await;
+                    let _ = event.ok_or(CommitError::NotController(None))?;
+                }
             }
         }
+    }
+
+    fn transfer_timeout(&self, options: RunOptions) -> Duration {
+        match options.session {
+            Some(_) => Duration::from_millis(self.broker_settings().session_timeout_ms / 4),
+            None => CATCH_UP_TIMEOUT,
+        }
+    }
+
+    async fn prepare(&self, transfers: &LeaderTransfers, until: Duration) -> bool {
+        match self.shared.preparer.get().and_then(Weak::upgrade) {
+            Some(preparer) => preparer.prepare(transfers, until).await,
+            None => false,
+        }
+    }
+
+    /// From now on, a command that deposes a healthy partition leader first waits for `preparer`.
+    pub fn set_leader_preparer(&self, preparer: Weak<dyn LeaderPreparer>) {
+        assert!(self.shared.preparer.set(preparer).is_ok(), "it is set once");
     }
 
     /// Whether a majority of voters still recognises this node as the controller. If so, its state

@@ -18,12 +18,12 @@ use highwater_quorum::{Committed, Machine, OpenError as ReadStateError, Role, re
 use highwater_runtime::task::oneshot;
 use highwater_runtime::{Disk, DiskError, Lock, Observation, OnceSignal, Runtime};
 use highwater_types::{
-    BrokerId, ClusterLevel, LevelRange, TopicIdPartition, UnsupportedLevel, plant,
+    BrokerId, ClusterLevel, LeaderEpoch, LevelRange, TopicIdPartition, UnsupportedLevel, plant,
 };
 
 use crate::changes::{ChangeQueue, Commit};
 use crate::codec;
-use crate::held_proposals::{HeldProposals, LeaderTransfers, Submission};
+use crate::leader_transfers::{self, LeaderTransfers};
 use crate::metadata::{Applied, CommitError};
 use crate::state::{
     MetadataGrowth, MetadataRecord, MetadataState, NO_INCARNATION, ResponsiveBrokers,
@@ -76,7 +76,6 @@ pub(crate) struct Inner {
     role: Option<Role>,
     /// Pending proposals, in order.
     queue: VecDeque<Proposal>,
-    pub held: HeldProposals,
     last_ticket: u64,
     applied: u64,
     /// The index of the last commit that took a partition leadership from each broker, among those
@@ -122,20 +121,17 @@ impl Draft<'_> {
         self.responsive
     }
 
+    /// Whether adding `record` would make the command wait for a leader.
+    pub(crate) fn needs_transfer(&self, record: &MetadataRecord) -> bool {
+        transfer_of(record, self.state).is_some_and(|(leader, _)| is_healthy(self.state, leader))
+    }
+
     /// Applies and adds a record that was derived from [`Draft::state`].
     ///
     /// # Panics
     /// If the record is inconsistent with the state.
     pub fn add(&mut self, record: MetadataRecord) {
-        if let Some(leader) = deposed_by(&record, self.state)
-            && let MetadataRecord::PartitionChanged {
-                id,
-                partition,
-                state,
-            } = &record
-            && state.leader.is_some()
-        {
-            let transfer = (TopicIdPartition::new(*id, *partition), state.leader_epoch);
+        if let Some((leader, transfer)) = transfer_of(&record, self.state) {
             self.transfers.entry(leader).or_default().push(transfer);
         }
         self.growths.extend(self.state.memory_growth(&record));
@@ -150,10 +146,17 @@ impl Draft<'_> {
 pub(crate) struct CommandOutput<T, E> {
     pub result: Result<T, E>,
     pub records: Applied,
-    /// `None` if there is nothing to propose.
-    pub proposal: Option<Submission>,
+    /// The ticket and the payload; `None` if there is nothing to propose.
+    pub proposal: Option<(u64, Bytes)>,
     /// The outcome of the latest proposal that the result depends on; `None` if all are committed.
     pub outcome: Option<oneshot::Receiver<ProposalOutcome>>,
+}
+
+/// The end of one run of a command.
+pub(crate) enum Attempt<T, E> {
+    Done(CommandOutput<T, E>),
+    /// Nothing changed: prepare these leaders, and run the command again.
+    Unprepared(LeaderTransfers),
 }
 
 impl MetadataStateMachine {
@@ -168,7 +171,6 @@ impl MetadataStateMachine {
             pending: None,
             role: None,
             queue: VecDeque::new(),
-            held: HeldProposals::default(),
             last_ticket: 0,
             applied: 0,
             deposed_at: BTreeMap::new(),
@@ -276,6 +278,16 @@ impl Inner {
         }
     }
 
+    /// The incarnation of `broker`, and whether it is fenced and leaving, after all pending proposals.
+    pub(crate) fn registration_of(&self, broker: BrokerId) -> Option<(u64, bool, bool)> {
+        let known = self
+            .pending
+            .as_ref()
+            .unwrap_or(&self.visible)
+            .broker(broker)?;
+        Some((known.incarnation, known.fenced, known.leaving))
+    }
+
     /// The cluster level after all pending proposals.
     pub(crate) fn proposed_level(&self) -> ClusterLevel {
         self.pending.as_ref().unwrap_or(&self.visible).level()
@@ -303,13 +315,7 @@ impl Inner {
 
     /// See [`crate::Metadata::is_deposed_after`].
     pub(crate) fn is_deposed_after(&self, broker: BrokerId, index: u64) -> bool {
-        let held = self.held.first().map(|it| (it.term, it.ticket));
-        let is_proposed = |it: &&Proposal| held.is_none_or(|held| (it.term, it.ticket) < held);
-        let mut pending = self
-            .queue
-            .iter()
-            .filter(is_proposed)
-            .flat_map(|one| one.records.iter());
+        let mut pending = self.queue.iter().flat_map(|one| one.records.iter());
         self.deposed_at.get(&broker).is_some_and(|at| *at > index)
             || pending.any(|record| deposed_by(record, &self.visible) == Some(broker))
     }
@@ -335,7 +341,8 @@ impl Inner {
 
     /// Runs `command` on the latest state. [`Inner::availability`] must have shown that this node
     /// leads in `term`. The state is left unchanged unless `keep` is set. `room` checks that the
-    /// given number of bytes can be written, and that the memory suffices.
+    /// given number of bytes can be written, and that the memory suffices. Unless `prepared` is
+    /// `None`, it lists the only healthy leaders that the command may depose.
     ///
     /// # Errors
     /// The error of `room`; nothing changed.
@@ -343,9 +350,10 @@ impl Inner {
         &mut self,
         term: u64,
         keep: bool,
+        prepared: Option<&LeaderTransfers>,
         room: impl FnOnce(usize, &[MetadataGrowth]) -> Result<(), CommitError<E>>,
         command: impl FnOnce(&mut Draft<'_>) -> Result<T, E>,
-    ) -> Result<CommandOutput<T, E>, CommitError<E>> {
+    ) -> Result<Attempt<T, E>, CommitError<E>> {
         let mut rehearsal;
         let pending = self.pending.as_mut().expect("this node is the leader");
         let state = if keep {
@@ -364,12 +372,9 @@ impl Inner {
         let response = command(&mut draft);
         // A proposal that raises the level precedes this one in the log, so it is committed first.
         let level = draft.state.level();
-        // A failover does not wait for the broker that has failed.
         let growths = draft.growths;
         let mut transfers = draft.transfers;
-        transfers.retain(|id, _| {
-            draft.state.is_unfenced(*id) && draft.state.disk_problem(*id).is_none()
-        });
+        transfers.retain(|id, _| is_healthy(draft.state, *id));
         let records: Applied = draft.records.into();
         if response.is_err() && keep && !records.is_empty() {
             self.rebuild();
@@ -378,12 +383,16 @@ impl Inner {
             // The result may depend on earlier proposals, which may still be lost, so the caller
             // must wait for them.
             let fate = self.queue.back_mut().map(Proposal::wait);
-            return Ok(CommandOutput {
+            return Ok(Attempt::Done(CommandOutput {
                 result: response,
                 records: Arc::from([]),
                 proposal: None,
                 outcome: fate,
-            });
+            }));
+        }
+        if prepared.is_some_and(|prepared| !leader_transfers::includes(prepared, &transfers)) {
+            self.rebuild();
+            return Ok(Attempt::Unprepared(transfers));
         }
         // The Raft log keeps the payload in memory, so it must have no spare capacity.
         let payload = Bytes::copy_from_slice(&codec::encode_all(level, &records));
@@ -400,17 +409,12 @@ impl Inner {
         };
         let fate = Some(proposal.wait());
         self.queue.push_back(proposal);
-        Ok(CommandOutput {
+        Ok(Attempt::Done(CommandOutput {
             result: response,
             records,
-            proposal: Some(Submission {
-                term,
-                ticket: self.last_ticket,
-                payload,
-                transfers,
-            }),
+            proposal: Some((self.last_ticket, payload)),
             outcome: fate,
-        })
+        }))
     }
 
     /// Rebuilds the pending state from the committed state and all pending proposals.
@@ -461,6 +465,31 @@ impl Proposal {
             let _ = waiting.send(outcome);
         }
     }
+}
+
+/// A failover does not wait for the broker that has failed.
+fn is_healthy(state: &MetadataState, leader: BrokerId) -> bool {
+    state.is_unfenced(leader) && state.disk_problem(leader).is_none()
+}
+
+/// If `record` gives a partition another leader: the current one, the partition and the next leader epoch.
+fn transfer_of(
+    record: &MetadataRecord,
+    before: &MetadataState,
+) -> Option<(BrokerId, (TopicIdPartition, LeaderEpoch))> {
+    let MetadataRecord::PartitionChanged {
+        id,
+        partition,
+        state,
+    } = record
+    else {
+        return None;
+    };
+    let leader = state.leader.and(deposed_by(record, before))?;
+    Some((
+        leader,
+        (TopicIdPartition::new(*id, *partition), state.leader_epoch),
+    ))
 }
 
 /// The broker that loses a partition leadership when `record` is applied to `before`.

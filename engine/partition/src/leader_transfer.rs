@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use highwater_runtime::warn;
 use highwater_types::{LeaderEpoch, Offset};
 
 use crate::role::Role;
@@ -41,21 +42,11 @@ impl LeaderTransfer {
 }
 
 impl Partition {
-    /// Whether this leader has to remove a follower from the ISR, which no transfer may delay.
-    pub fn has_lagging_follower(&self) -> bool {
-        let state = self.lock();
-        let Role::Leading(leader) = &state.role else {
-            return false;
-        };
-        leader.has_lagging_follower(
-            state.local_offsets(),
-            state.config.lag_max,
-            self.runtime.mono(),
-        )
-    }
-
     /// Rejects acks=1 batches until the leader epoch `next` begins, but at most for `limit`. Returns
     /// whether all earlier ones are acknowledged and on every ISR member; if not, call it again.
+    ///
+    /// The change may be this leader's own AlterIsr request. Until that completes, no lagging follower
+    /// can be removed and acks=all writes wait for it, so the transfer does not.
     pub fn prepare_transfer(&self, next: LeaderEpoch, limit: Duration) -> bool {
         let mut state = self.lock();
         if state.epoch >= next {
@@ -69,7 +60,22 @@ impl Partition {
         // The high watermark alone does not tell: it does not advance under min ISR.
         let has_all =
             |id| id == self.me.0 || leader.follower_offsets(id).is_some_and(|it| it.end >= end);
-        end <= state.offsets.high_watermark
-            || (state.delayed_produces.own_acks.is_empty() && leader.maximal_isr().all(has_all))
+        let now = self.runtime.mono();
+        let is_blocked = |id| leader.is_shrink_blocked(id, state.config.lag_max, now);
+        if end <= state.offsets.high_watermark {
+            return true;
+        }
+        let is_ready = state.delayed_produces.own_acks.is_empty()
+            && leader.maximal_isr().all(|id| has_all(id) || is_blocked(id));
+        if is_ready && let Some(id) = leader.maximal_isr().find(|id| !has_all(*id)) {
+            self.runtime.mark("transfer.follower-skipped");
+            warn!(
+                self.runtime,
+                "moving the leadership of {} without waiting for broker {id}, which lags: if that \
+                 becomes the leader, the latest acks=1 records are lost",
+                self.name()
+            );
+        }
+        is_ready
     }
 }

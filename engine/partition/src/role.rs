@@ -411,14 +411,17 @@ impl Partition {
         Some(change)
     }
 
-    /// Handles the outcome of the last AlterIsr request sent in leader epoch `epoch`.
-    pub fn on_alter_isr_outcome(&self, epoch: LeaderEpoch, response: AlterIsrOutcome) {
+    /// Handles the outcome of the AlterIsr request for `change`, unless newer metadata has ended it.
+    pub fn on_alter_isr_outcome(&self, change: &IsrChange, response: AlterIsrOutcome) {
         let mut state = self.lock();
         let now = self.runtime.mono();
-        if state.epoch != epoch {
+        if state.epoch != change.leader_epoch {
             return;
         }
-        if let Role::Leading(leader_state) = &mut state.role {
+        // A later change may be pending by now, and its members must keep counting.
+        if let Role::Leading(leader_state) = &mut state.role
+            && leader_state.isr_state().epoch == change.partition_epoch
+        {
             match response {
                 AlterIsrOutcome::AwaitMetadata => {}
                 AlterIsrOutcome::Rejected => leader_state.on_rejected(now),

@@ -391,21 +391,11 @@ impl LeaderState {
         }
     }
 
-    /// Whether a member of the maximal ISR is behind `own`, and has lagged for over `lag_max`.
+    /// Whether `broker` is due to leave the ISR, but a pending change that keeps it must complete first.
     #[must_use]
-    pub fn has_lagging_follower(
-        &self,
-        own: ReplicaOffsets,
-        lag_max: Duration,
-        now: Duration,
-    ) -> bool {
-        let is_behind = |id| {
-            self.followers
-                .get(&id)
-                .is_none_or(|it| it.offsets.counted(self.by_sync) < own.end)
-        };
-        self.maximal_isr()
-            .any(|id| id != self.me && is_behind(id) && self.should_shrink_isr(id, lag_max, now))
+    pub fn is_shrink_blocked(&self, broker: BrokerId, lag_max: Duration, now: Duration) -> bool {
+        let mut pending = self.pending_isr.iter().flatten();
+        pending.any(|(id, _)| *id == broker) && self.should_shrink_isr(broker, lag_max, now)
     }
 
     /// ISR expand: whether the log of `broker` qualifies it, as [`Self::propose_isr`] lists.

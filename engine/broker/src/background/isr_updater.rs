@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use highwater_partition::{AlterIsrOutcome, Partition, ReadySet, Status};
 use highwater_protocol_peer::{AlterIsr, AlterIsrErrorCode};
-use highwater_runtime::task::{Either, select_biased, timeout};
+use highwater_runtime::task::{oneshot, timeout};
 use highwater_runtime::{AlterIsrStep, Observation};
 use highwater_types::{BrokerId, IsrChange, Knob, TopicIdPartition, plant};
 
@@ -120,7 +120,15 @@ impl IsrUpdater {
                 swept = swept.saturating_sub(INTERVAL);
             }
             if !proposals.is_empty() {
-                self.submit_isr_changes(proposals).await;
+                let this = Arc::clone(&self);
+                let (sender, completed) = oneshot::channel::<()>();
+                ctx.runtime.spawn("alter-isr", async move {
+                    this.submit_isr_changes(proposals).await;
+                    drop(sender);
+                });
+                // Changes that arise meanwhile share the next request. But a request that deposes this
+                // broker waits for its followers, and the other partitions must not wait with it.
+                timeout(&ctx.runtime, INTERVAL, completed).await;
             }
         }
     }
@@ -277,22 +285,6 @@ impl IsrUpdater {
         Some(responses)
     }
 
-    /// Runs while a request is pending, which may wait for a leader transfer. No follower can be
-    /// removed meanwhile, so an empty request tells the controller when that is due.
-    async fn report_blocked_shrinks(&self) {
-        loop {
-            self.ctx.runtime.sleep(INTERVAL).await;
-            if self
-                .ctx
-                .catalog()
-                .partitions()
-                .any(|it| it.has_lagging_follower())
-            {
-                self.send_alter_isr(Vec::new()).await;
-            }
-        }
-    }
-
     async fn submit_isr_changes(&self, proposals: Vec<(Arc<Partition>, IsrChange)>) {
         let ctx = &self.ctx;
         let changes: Vec<IsrChange> = proposals.iter().map(|(_, change)| change.clone()).collect();
@@ -303,11 +295,10 @@ impl IsrUpdater {
             }
             changes
         });
-        let sent = select_biased(self.send_alter_isr(changes), self.report_blocked_shrinks());
-        let Either::First(Some(responses)) = sent.await else {
+        let Some(responses) = self.send_alter_isr(changes).await else {
             ctx.runtime.mark("isr.no-response");
             for (partition, change) in proposals {
-                partition.on_alter_isr_outcome(change.leader_epoch, AlterIsrOutcome::NoResponse);
+                partition.on_alter_isr_outcome(&change, AlterIsrOutcome::NoResponse);
             }
             return;
         };
@@ -330,7 +321,7 @@ impl IsrUpdater {
             if response == AlterIsrOutcome::Rejected {
                 ctx.runtime.mark("isr.rejected");
             }
-            partition.on_alter_isr_outcome(change.leader_epoch, response);
+            partition.on_alter_isr_outcome(&change, response);
         }
     }
 }

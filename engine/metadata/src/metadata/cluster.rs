@@ -142,7 +142,7 @@ impl Metadata {
             }
             Ok(())
         };
-        self.run(command, false).await?;
+        self.run_for_session(id, command).await?;
         Ok(self.applied())
     }
 
@@ -210,7 +210,7 @@ impl Metadata {
             self.reconcile(draft, None);
             Ok(())
         };
-        self.run(command, false).await.map(drop)
+        self.run_for_session(broker, command).await
     }
 
     /// Records that `broker` lost records of `partitions`, or cannot read them (`loss`). Where the
@@ -303,7 +303,7 @@ impl Metadata {
             self.reconcile(draft, None);
             Ok(())
         };
-        self.run(command, false).await.map(drop)
+        self.run_for_session(broker, command).await
     }
 
     /// Records the `problem` of a broker's disk or its end, and updates leaders accordingly.
@@ -342,16 +342,20 @@ impl Metadata {
         self.run(command, false).await.map(drop)
     }
 
-    /// Reconciles the leader and ISR of every partition with the brokers that are alive.
+    /// Reconciles the leader and ISR of every partition with the brokers that are alive, which now
+    /// include `broker`.
     ///
     /// # Errors
     /// [`CommitError`].
-    pub async fn reconcile_partitions(&self) -> Result<(), CommitError<Infallible>> {
+    pub async fn reconcile_partitions(
+        &self,
+        broker: BrokerId,
+    ) -> Result<(), CommitError<Infallible>> {
         let command = |draft: &mut Draft<'_>| {
             self.reconcile(draft, None);
             Ok(())
         };
-        self.run(command, false).await.map(drop)
+        self.run_for_session(broker, command).await
     }
 
     /// Unregisters a broker permanently. Returns `false` if it is not fenced or still has replicas.
@@ -373,7 +377,7 @@ impl Metadata {
     }
 
     /// Handles an AlterIsr request from the leader `sender`. Each change succeeds or fails
-    /// independently.
+    /// independently. Those that depose the sender are committed after the others, because they wait for it.
     ///
     /// # Errors
     /// [`CommitError`].
@@ -382,7 +386,7 @@ impl Metadata {
         sender: BrokerId,
         changes: &[IsrChange],
     ) -> Result<PerItem<AlterIsrError>, CommitError<Infallible>> {
-        self.run_each(changes, |state, change, rulers| {
+        let decide = |state: &MetadataState, change: &IsrChange, rulers: &ElectionContext<'_>| {
             let decided = state.alter_isr(sender, change, rulers);
             let step = AlterIsrStep::Decided(sender, decided.as_ref().err().map(|why| why as _));
             self.shared
@@ -393,8 +397,31 @@ impl Metadata {
                 self.shared.runtime.mark("isr.stale-request");
             }
             decided
-        })
-        .await
+        };
+        let command = |draft: &mut Draft<'_>| {
+            let results = changes.iter().map(|change| {
+                match self.with_draft_context(draft, |state, rulers| decide(state, change, rulers))
+                {
+                    Ok(Some(record)) if draft.needs_transfer(&record) => None,
+                    decided => Some(decided.map(|record| self.add_decisions(draft, record))),
+                }
+            });
+            Ok(Vec::from_iter(results))
+        };
+        let (results, _) = self.run(command, false).await?;
+        let deferred = changes
+            .iter()
+            .zip(&results)
+            .filter(|(_, result)| result.is_none());
+        let deferred = Vec::from_iter(deferred.map(|(change, _)| change.clone()));
+        let mut later = Vec::new().into_iter();
+        if !deferred.is_empty() {
+            later = self.run_each(&deferred, decide).await?.into_iter();
+        }
+        let results = results
+            .into_iter()
+            .filter_map(|result| result.or_else(|| later.next()));
+        Ok(results.collect())
     }
 
     /// Records the sealed segments reported by the leader `sender`. Each report succeeds or fails
@@ -474,15 +501,21 @@ impl Metadata {
             for one in commands {
                 let decided =
                     self.with_draft_context(draft, |state, rulers| decide(state, one, rulers));
-                responses.push(decided.map(|records| {
-                    records
-                        .into_iter()
-                        .for_each(|record| self.add_decision(draft, record));
-                }));
+                responses.push(decided.map(|records| self.add_decisions(draft, records)));
             }
             Ok(responses)
         };
         Ok(self.run(command, false).await?.0)
+    }
+
+    fn add_decisions(
+        &self,
+        draft: &mut Draft<'_>,
+        records: impl IntoIterator<Item = MetadataRecord>,
+    ) {
+        for record in records {
+            self.add_decision(draft, record);
+        }
     }
 
     /// Adds `record` to the draft, and records a coverage mark if it elects an ELR member
@@ -512,9 +545,7 @@ impl Metadata {
             return;
         }
         let records = self.with_draft_context(draft, |state, rulers| state.reconcile(rulers, over));
-        for record in records {
-            self.add_decision(draft, record);
-        }
+        self.add_decisions(draft, records);
     }
 
     pub(super) fn with_draft_context<T>(

@@ -158,6 +158,7 @@ impl Metadata {
             limits: options.limits,
             broker,
             changes,
+            preparer: std::sync::OnceLock::new(),
             producer_ids: Lock::new((0, 0)),
         };
         let recovery = Recovery {

@@ -61,7 +61,11 @@ impl Metadata {
             draft.add(record);
             Ok((first, end))
         };
-        Ok(self.run_within(limit, command, false).await?.0)
+        let options = super::RunOptions {
+            limit,
+            ..Default::default()
+        };
+        Ok(self.run_with(options, command).await?.0)
     }
 
     /// An upper bound on the producer ids that the cluster can have allocated, even if this

@@ -81,7 +81,7 @@ impl Metadata {
                     self.try_reassign(draft, *key, &one.to);
                 }
             }
-            store(draft, next);
+            store(draft, next.clone());
             Ok(true)
         };
         Ok(self.run(command, false).await?.0)

@@ -30,7 +30,7 @@ impl Metadata {
             if is_accepted {
                 draft.add(MetadataRecord::TierChanged {
                     partition,
-                    tier: Arc::new(tier),
+                    tier: Arc::new(tier.clone()),
                 });
             }
             Ok(is_accepted)
@@ -51,7 +51,7 @@ impl Metadata {
         let command = |draft: &mut Draft<'_>| {
             let is_current = draft.state().store_token() == expected;
             if is_current {
-                records.into_iter().for_each(|it| draft.add(it));
+                records.iter().for_each(|it| draft.add(it.clone()));
             }
             Ok(is_current)
         };
@@ -66,7 +66,11 @@ impl Metadata {
         &self,
         change: impl FnOnce(&mut BackupState) -> T,
     ) -> Result<T, CommitError<Infallible>> {
+        let mut change = Some(change);
         let command = |draft: &mut Draft<'_>| {
+            let change = change
+                .take()
+                .expect("it deposes no leader, and so runs once");
             let mut backups = Arc::clone(draft.state().backups());
             let result = change(Arc::make_mut(&mut backups));
             if backups != *draft.state().backups() {
@@ -86,7 +90,7 @@ impl Metadata {
         verification: Verification,
     ) -> Result<(), CommitError<Infallible>> {
         let command = |draft: &mut Draft<'_>| {
-            let verification = Arc::new(verification);
+            let verification = Arc::new(verification.clone());
             draft.add(MetadataRecord::BackupVerified { verification });
             Ok(())
         };

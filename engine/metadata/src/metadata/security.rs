@@ -97,7 +97,7 @@ impl Metadata {
             }
             let users = state.users().unwrap_or(&initial);
             let periods_of = |user| state.grace_periods.after_change(users, user, times);
-            let periods: Vec<_> = rotated.into_iter().flat_map(periods_of).collect();
+            let periods: Vec<_> = rotated.iter().copied().flat_map(periods_of).collect();
             let names = changes.iter().map(|it| &it.user);
             let existing = BTreeSet::from_iter(names.filter(|it| users.contains(it)));
             let apply = |change: &CredentialChange| {

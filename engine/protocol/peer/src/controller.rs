@@ -69,7 +69,6 @@ message! {
     } -> HeartbeatAck;
 
     /// Requests ISR changes, each of which is decided separately. Kafka: AlterPartition.
-    /// An empty request says that a pending one keeps the sender from removing a lagging follower.
     key 5, version 1: AlterIsr(pub Vec<IsrChange>) -> Vec<Result<(), AlterIsrErrorCode>>;
 
     /// Requests a block of unused producer ids. Kafka: AllocateProducerIds. The response is the

@@ -86,7 +86,6 @@ impl Controller {
         if let Err(error) = ensure_member(ctx, asked.node).await {
             return Err(membership_rejection(&error));
         }
-        let _urgent = self.transfers.expedite();
         match ctx.metadata.register(&registration).await {
             Ok(index) => {
                 let now = ctx.runtime.mono();
@@ -149,18 +148,16 @@ impl Controller {
         } else if known.fenced && !fenced {
             log_status("is unfenced");
         }
-        let urgent = self.transfers.expedite();
         let changed = if known.fenced != fenced || known.leaving != leaving {
             ctx.metadata
                 .change_broker(heartbeat.node, fenced, leaving)
                 .await
         } else if update {
             // Elections may have waited until this broker was known to be alive.
-            ctx.metadata.reconcile_partitions().await
+            ctx.metadata.reconcile_partitions(heartbeat.node).await
         } else {
             Ok(())
         };
-        drop(urgent);
         if let Err(error) = changed {
             // Elections may still be pending. Treat the next heartbeat as the first one, so that it
             // retries them.

@@ -7,31 +7,25 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_metadata::LeaderTransfers;
+use highwater_metadata::{CATCH_UP_TIMEOUT, LeaderPreparer, LeaderTransfers};
 use highwater_protocol_peer::{Handlers, PrepareTransfer};
-use highwater_runtime::task::{LocalBoxFuture, join_all, select_biased};
+use highwater_runtime::task::{LocalBoxFuture, join_all, timeout};
 use highwater_runtime::warn;
 use highwater_types::{BrokerId, plant};
 
 use crate::base::context::BrokerContext;
-
-/// How long the followers may take to catch up. A third of the time limit of a metadata change.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Both sides of [`PrepareTransfer`].
 pub(crate) struct TransferPreparer {
     ctx: Arc<BrokerContext>,
-    /// Has one more reference for each guard of [`TransferPreparer::expedite`].
-    urgent_changes: Arc<()>,
 }
 
 impl TransferPreparer {
     pub(crate) fn new(ctx: &Arc<BrokerContext>) -> Arc<Self> {
         Arc::new(Self {
             ctx: Arc::clone(ctx),
-            urgent_changes: Arc::default(),
         })
     }
 
@@ -49,33 +43,6 @@ impl TransferPreparer {
         });
     }
 
-    /// Prepares the leaders for each change that this node proposes as the controller.
-    pub(crate) async fn run(self: Arc<Self>) {
-        let ctx = &self.ctx;
-        let prepare = async |transfers| {
-            let began = ctx.runtime.mono();
-            let is_overdue = || {
-                let is_urgent = Arc::strong_count(&self.urgent_changes) > 1;
-                !ctx.metadata.is_controller()
-                    || (is_urgent && ctx.runtime.mono() >= began + ctx.session_timeout() / 4)
-            };
-            self.prepare(&transfers, &is_overdue).await;
-        };
-        ctx.metadata.hold_transfers(prepare).await;
-    }
-
-    /// While the guard exists, a transfer delays other metadata changes by at most a quarter of the
-    /// session timeout. For changes on which a failover or a broker's lease depends.
-    pub(crate) fn expedite(&self) -> Arc<()> {
-        Arc::clone(&self.urgent_changes)
-    }
-
-    /// Expedites the transfer in progress, if any, for a change that already waits behind it.
-    pub(crate) async fn expedite_pending(&self) {
-        let _urgent = self.expedite();
-        self.ctx.runtime.sleep(self.ctx.session_timeout() / 4).await;
-    }
-
     /// Prepares this broker's own partitions. The heartbeat that requests the shutdown cannot wait long.
     pub(crate) async fn prepare_shutdown(&self) {
         let metadata = &self.ctx.metadata;
@@ -86,13 +53,13 @@ impl TransferPreparer {
             .filter(|(_, it)| it.leader == Some(me) && it.in_sync.len() > 1)
             .map(|(key, it)| (key, it.leader_epoch.next()))
             .collect();
-        self.prepare(&LeaderTransfers::from([(me, led)]), &|| false)
+        let deadline = self.ctx.runtime.mono() + CATCH_UP_TIMEOUT;
+        self.wait_for_leaders(&LeaderTransfers::from([(me, led)]), deadline)
             .await;
     }
 
-    async fn prepare(&self, transfers: &LeaderTransfers, is_overdue: &dyn Fn() -> bool) {
+    async fn wait_for_leaders(&self, transfers: &LeaderTransfers, deadline: Duration) -> bool {
         let runtime = &self.ctx.runtime;
-        let deadline = runtime.mono() + CATCH_UP_TIMEOUT;
         // A leader that is ready is asked again too, so that it keeps rejecting.
         let calls = || {
             let calls = transfers
@@ -106,10 +73,9 @@ impl TransferPreparer {
                 runtime.sleep(POLL_INTERVAL).await;
             }
         };
-        let overdue = async {
-            while runtime.mono() < deadline && !is_overdue() {
-                runtime.sleep(POLL_INTERVAL).await;
-            }
+        let left = deadline.saturating_sub(runtime.mono());
+        let is_ready = !left.is_zero() && timeout(runtime, left, ready).await.is_some();
+        if !is_ready {
             runtime.mark("transfer.overdue");
             let leaders = Vec::from_iter(transfers.keys().map(|id| id.0));
             warn!(
@@ -117,8 +83,8 @@ impl TransferPreparer {
                 "moving leaderships from brokers {leaders:?} without waiting longer for their \
                  followers: the latest acks=1 records may be lost"
             );
-        };
-        select_biased(ready, overdue).await;
+        }
+        is_ready
     }
 
     /// A leader that is unreachable is not waited for.
@@ -129,5 +95,15 @@ impl TransferPreparer {
                 .await
                 .unwrap_or(true)
         })
+    }
+}
+
+impl LeaderPreparer for TransferPreparer {
+    fn prepare<'a>(
+        &'a self,
+        transfers: &'a LeaderTransfers,
+        deadline: Duration,
+    ) -> LocalBoxFuture<'a, bool> {
+        Box::pin(self.wait_for_leaders(transfers, deadline))
     }
 }

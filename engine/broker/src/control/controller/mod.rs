@@ -91,8 +91,8 @@ impl Controller {
     /// its disk.
     pub(crate) async fn run(self: Arc<Self>) {
         let ctx = &self.ctx;
-        ctx.runtime
-            .spawn("leader-transfers", Arc::clone(&self.transfers).run());
+        let preparer = Arc::downgrade(&self.transfers);
+        ctx.metadata.set_leader_preparer(preparer);
         let mut fail_produces_at = Duration::ZERO;
         let mut progress = ApplyProgress::default();
         let mut presence = ControllerPresence::default();
@@ -216,7 +216,6 @@ impl Controller {
     /// Fences `broker`, which moves its partition leaderships to other replicas. It can be unfenced
     /// once it has applied that change.
     async fn fence(&self, broker: BrokerId) {
-        let _urgent = self.transfers.expedite();
         self.sessions.lock().begin_fencing(broker);
         self.mark_unresponsive_brokers();
         // Fails while no majority is reachable. [`Controller::run`] retries if the session

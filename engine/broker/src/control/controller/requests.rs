@@ -11,7 +11,7 @@ use highwater_protocol_peer::{
     ReportSealed, ReportUnreadable, Response,
 };
 use highwater_runtime::warn;
-use highwater_types::{BrokerId, IsrChange, Principal, TopicIdPartition, UnsupportedLevel};
+use highwater_types::{BrokerId, Principal, TopicIdPartition, UnsupportedLevel};
 
 use crate::base::peer::Caller;
 use crate::control::controller::Controller;
@@ -41,15 +41,6 @@ impl Controller {
         });
         handlers.add(self, async |this, from, AlterIsr(changes)| {
             this.check_registered(&from)?;
-            if changes.is_empty() {
-                this.transfers.expedite_pending().await;
-                return Ok(Vec::new());
-            }
-            // Until a lagging follower is removed, acks=all writes wait for it.
-            let _urgent = changes
-                .iter()
-                .any(|it| this.shrinks_isr(it))
-                .then(|| this.transfers.expedite());
             altered(this.ctx.metadata.alter_isr(from.node, &changes).await)
         });
         handlers.add(self, async |this, from, ReportSealed(reports)| {
@@ -88,16 +79,6 @@ impl Controller {
             this.check_active()?;
             this.handle_create_topics(topics).await
         });
-    }
-
-    fn shrinks_isr(&self, change: &IsrChange) -> bool {
-        let state = self.ctx.metadata.state();
-        let stays = |id: &BrokerId| change.in_sync.iter().any(|it| it.0 == *id);
-        state
-            .partition_by_id(TopicIdPartition::new(change.topic, change.partition))
-            .is_some_and(|it| {
-                it.partition_epoch == change.partition_epoch && !it.in_sync.iter().all(stays)
-            })
     }
 
     /// Checks that this node is the controller.
