@@ -49,6 +49,7 @@ fn frame(input: &[u8]) -> bool {
     let decoded = Frame::decode(Bytes::copy_from_slice(frame));
     let again = match &decoded {
         Ok(Frame::Notice(notice)) => Frame::encode_notice(notice),
+        Ok(Frame::Route(route)) => Ok(Frame::encode_route(route)),
         Ok(Frame::Response {
             id,
             key,

@@ -46,8 +46,10 @@ pub(crate) struct BrokerContext {
     pub(crate) frontends: Frontends,
     /// Set at the beginning of startup, before any request is sent or received.
     pub(crate) handlers: OnceLock<Handlers>,
-    /// Connections to the other nodes; `None` for a single-node broker.
+    /// Direct connections to the other nodes; `None` for a single-node broker.
     pub(crate) peers: Option<Arc<Peers>>,
+    /// Connections for the clients' work, which survive the failure of a link; see [`Peers::routed`].
+    pub(crate) routed_peers: Option<Arc<Peers>>,
     /// This node's peer address; empty for a single-node broker.
     pub(crate) address: String,
     /// The advertised address of each Kafka listener.
@@ -119,6 +121,7 @@ impl BrokerContext {
             ownerless_retained: OwnerlessRetained::default(),
             peer_clocks: PeerClocks::new(&runtime, &metadata),
             disk_space: DiskSpace::new(&runtime),
+            routed_peers: peers.as_ref().map(|peers| peers.routed(&metadata)),
             limit_monitor,
             runtime,
             kv,

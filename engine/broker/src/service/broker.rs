@@ -153,9 +153,14 @@ impl Broker {
         self.ctx.is_single_node()
     }
 
-    /// The connections to the other brokers; `None` for a single-node broker.
+    /// The direct connections to the other brokers; `None` for a single-node broker.
     pub fn peers(&self) -> Option<&Arc<Peers>> {
         self.ctx.peers.as_ref()
+    }
+
+    /// Like [`Broker::peers`], but a connection passes through the controller if a link has failed.
+    pub fn routed_peers(&self) -> Option<&Arc<Peers>> {
+        self.ctx.routed_peers.as_ref()
     }
 
     /// The memory held by partially received requests, over all front ends.

@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 use highwater_codec::{BadReason, DecodeError, Field, Input, Output};
-use highwater_types::ReplicaPosition;
+use highwater_types::{BrokerId, ReplicaPosition};
 
 use crate::{AnyResponse, EncodedRequest, PeerRejection, Request};
 
@@ -27,6 +27,7 @@ const RESPONSE: u8 = 2;
 const REJECTION: u8 = 3;
 const QUORUM: u8 = 4;
 const PROGRESS: u8 = 5;
+const ROUTE: u8 = 6;
 
 /// One received frame. The bodies of requests and responses are decoded later, by the code that
 /// knows their types.
@@ -52,6 +53,19 @@ pub enum Frame {
     },
     /// A one-way message.
     Notice(Notice),
+    /// The first frame of a relayed connection, and its confirmation.
+    Route(Route),
+}
+
+/// The two ends of a connection that passes through a third node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Route {
+    /// The node that sends the requests.
+    pub from: BrokerId,
+    /// The incarnation id of `from`.
+    pub incarnation: u64,
+    /// The node that responds.
+    pub to: BrokerId,
 }
 
 /// A one-way message, which may be lost.
@@ -96,6 +110,12 @@ impl Frame {
     /// Encodes a ping.
     pub fn encode_ping() -> Vec<Bytes> {
         encode(PING, 0, &|_| {}).expect("a ping is small")
+    }
+
+    /// Encodes a route.
+    pub fn encode_route(route: &Route) -> Vec<Bytes> {
+        let put_fields = |out: &mut Output| (route.from, (route.incarnation, route.to)).put(out);
+        encode(ROUTE, 0, &put_fields).expect("a route is small")
     }
 
     /// Encodes a request.
@@ -164,10 +184,15 @@ impl Frame {
                 let (key, response) = (Field::take(input)?, Err(Field::take(input)?));
                 Self::Response { id, key, response }
             }
-            PING | QUORUM | PROGRESS if id != 0 => return Err(BadReason::Range(id)),
+            PING | QUORUM | PROGRESS | ROUTE if id != 0 => return Err(BadReason::Range(id)),
             PING => Self::Ping,
             QUORUM => Self::Notice(Notice::Quorum(Field::take(input)?)),
             PROGRESS => Self::Notice(Notice::Progress(Field::take(input)?)),
+            ROUTE => Self::Route(Route {
+                from: Field::take(input)?,
+                incarnation: Field::take(input)?,
+                to: Field::take(input)?,
+            }),
             _ => return Err(BadReason::Tag(kind)),
         })
     }

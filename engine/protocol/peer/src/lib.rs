@@ -32,7 +32,7 @@ pub use controller::{
     ReportClockStep, ReportDisk, ReportLogEnds, ReportLost, ReportSealed, ReportUnreadable,
 };
 pub use frame::{
-    EncodedFrame, Frame, FrameTooLarge, Notice, PEER_FRAME_BYTES_MAX, PEER_LEN_BYTES,
+    EncodedFrame, Frame, FrameTooLarge, Notice, PEER_FRAME_BYTES_MAX, PEER_LEN_BYTES, Route,
     peer_frame_len,
 };
 pub use handlers::{Caller, Handlers, Pending};

@@ -36,6 +36,11 @@ fn every_kind_of_frame_round_trips_with_the_specified_header() {
     let (version, body) = (1, Bytes::new());
     let stale = PeerRejection::StaleIncarnation;
     let (quorum, progress) = (Notice::Quorum("v".into()), Notice::Progress(Vec::new()));
+    let route = crate::Route {
+        from: highwater_types::BrokerId(3),
+        incarnation: 9,
+        to: highwater_types::BrokerId(2),
+    };
     let cases = [
         (Ok(Frame::encode_ping()), "000000000000000000", Frame::Ping),
         (
@@ -74,6 +79,11 @@ fn every_kind_of_frame_round_trips_with_the_specified_header() {
             "05000000000000000000000000",
             Frame::Notice(progress),
         ),
+        (
+            Ok(Frame::encode_route(&route)),
+            "06000000000000000000000003000000000000000900000002",
+            Frame::Route(route),
+        ),
     ];
     for (encoded, hex, frame) in cases {
         let bytes = without_prefix(encoded);
@@ -81,8 +91,8 @@ fn every_kind_of_frame_round_trips_with_the_specified_header() {
         assert!((0..9).all(|len| Frame::decode(bytes.slice(..len)).is_err()));
         assert_eq!(Frame::decode(bytes), Ok(frame));
     }
-    let unknown = Frame::decode(Bytes::from_static(&[6; 9]));
-    assert_eq!(unknown.map_err(|it| it.reason), Err(BadReason::Tag(6)));
+    let unknown = Frame::decode(Bytes::from_static(&[7; 9]));
+    assert_eq!(unknown.map_err(|it| it.reason), Err(BadReason::Tag(7)));
 }
 
 #[test]

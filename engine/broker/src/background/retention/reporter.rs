@@ -26,7 +26,9 @@ pub(super) struct BudgetReporter {
 impl BudgetReporter {
     /// Reports `followed` to the leaders for which something has changed.
     pub(super) fn send(&mut self, ctx: &Arc<BrokerContext>, followed: Vec<ReplicaBudget>) {
-        let Some(peers) = &ctx.peers else { return };
+        let Some(peers) = &ctx.routed_peers else {
+            return;
+        };
         let (state, now) = (ctx.metadata.state(), ctx.runtime.mono());
         let mut by_leader = BTreeMap::<BrokerId, Vec<ReplicaBudget>>::new();
         for replica in followed {

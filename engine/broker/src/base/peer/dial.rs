@@ -5,7 +5,7 @@ use std::time::Duration;
 use highwater_protocol_peer::Hello;
 use highwater_runtime::task::timeout;
 use highwater_runtime::{NetError, Runtime, Writer};
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, Knob};
 
 use super::handshake::{self, Failed, is_loopback_address};
 use super::input::Input;

@@ -94,6 +94,9 @@ pub enum CloseReason {
     /// The node's address changed.
     #[error("the node's address changed")]
     Moved,
+    /// The connection passed through a third node, which is no longer needed.
+    #[error("a direct connection is possible again")]
+    DirectAgain,
     /// No call or notice used the connection for a minute.
     #[error("the connection was idle")]
     Idle,

@@ -7,16 +7,18 @@ use std::time::Duration;
 use futures_channel::mpsc::UnboundedReceiver;
 use highwater_runtime::task::{Either, select_biased};
 use highwater_runtime::{Lock, Runtime};
-use highwater_types::{BrokerId, Knob};
+use highwater_types::BrokerId;
 
-use super::Identity;
-use super::dial::dial;
+use super::dial::{DIAL_LIMIT, dial};
 use super::link::run_caller;
+use super::peers::Routing;
+use super::relay::dial_through;
 use super::run::spawn_keepalive;
 use super::wire::Wire;
+use super::{CloseReason, Identity, PeerError};
 
-/// Timeout for connecting, including the handshake.
-const DIAL_LIMIT: Knob<Duration> = Knob::new("peer.dial.ms", Duration::from_secs(3));
+/// How often a node with a relayed connection tries a direct one.
+const DIRECT_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Reconnect backoff after the first failure; each further failure doubles it.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
@@ -31,6 +33,8 @@ pub(super) struct ConnectRequest {
     /// The connection's state; its send queue may already hold messages.
     pub wire: Arc<Wire>,
     pub backoff: Arc<Backoff>,
+    /// `None` if the connection must be direct.
+    pub routing: Option<Arc<Routing>>,
 }
 
 /// Reconnect backoff for one address. Times are those of [`Runtime::mono`].
@@ -78,13 +82,27 @@ async fn link(runtime: Runtime, me: Identity, wanted: ConnectRequest) {
         address,
         wire,
         backoff: pause,
+        routing,
     } = wanted;
+    let dial_directly = || dial(&runtime, &me, &address, Some(node), DIAL_LIMIT.get());
     let dialed = async {
         let left = pause.left(runtime.mono());
         if !left.is_zero() {
             runtime.sleep(left).await;
         }
-        dial(&runtime, &me, &address, Some(node), DIAL_LIMIT.get()).await
+        let error = match dial_directly().await {
+            Err(error @ PeerError::Unreachable { .. }) => error,
+            other => return other,
+        };
+        let Some((relay, address)) = routing.and_then(|routing| routing.relay_for(node)) else {
+            return Err(error);
+        };
+        let dialed = dial_through(&runtime, &me, (relay, &address), node).await;
+        if dialed.is_some() {
+            runtime.mark("peer.relayed");
+            wire.relay.get_or_init(|| relay);
+        }
+        dialed.ok_or(error)
     };
     let dialed = match select_biased(wire.closed(), dialed).await {
         Either::First(()) => return,
@@ -97,7 +115,19 @@ async fn link(runtime: Runtime, me: Identity, wanted: ConnectRequest) {
     };
     let created = runtime.mono();
     spawn_keepalive(&runtime, Arc::clone(&wire));
-    run_caller(&wire, dialed).await;
+    if wire.relay.get().is_some() {
+        let direct = async {
+            runtime.sleep(DIRECT_RETRY_INTERVAL).await;
+            while dial_directly().await.is_err() {
+                runtime.sleep(DIRECT_RETRY_INTERVAL).await;
+            }
+            runtime.mark("peer.direct-again");
+            wire.end(wire.broken(CloseReason::DirectAgain));
+        };
+        select_biased(run_caller(&wire, dialed), direct).await;
+    } else {
+        run_caller(&wire, dialed).await;
+    }
     let now = runtime.mono();
     // A node that accepts connections and closes them immediately gets the same backoff as one that
     // accepts none.

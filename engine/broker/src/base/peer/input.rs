@@ -82,6 +82,17 @@ impl Input {
         }
     }
 
+    /// Returns the buffered bytes, or else those of one read.
+    ///
+    /// # Errors
+    /// [`NetError::Closed`] at end of stream.
+    pub(super) async fn chunk(&mut self) -> Result<Bytes, NetError> {
+        if self.bytes.is_empty() {
+            self.read(1, 4 * READ_BYTES_MIN).await?;
+        }
+        Ok(std::mem::take(&mut self.bytes).freeze())
+    }
+
     fn take_frame(&mut self, len: usize) -> Bytes {
         self.last_frame_len = len;
         let frame = if len < OWN_BUFFER_BYTES_MIN {

@@ -12,6 +12,9 @@ pub(super) const TICK: Duration = Duration::from_secs(2);
 /// peer stops sending, 6 to 8 s if it stops reading.
 const DEAD_TICKS: u32 = 4;
 
+/// The longest time for which a connection that receives nothing stays open.
+pub(super) const SILENCE_MAX: Duration = TICK.saturating_mul(DEAD_TICKS + 1);
+
 /// Ticks without a call or notice after which a connection counts as idle: one minute.
 const UNUSED_TICKS: Knob<u32> = Knob::new("peer.unused.ticks", 30);
 

@@ -109,13 +109,18 @@ impl Drop for Link {
 }
 
 /// Runs the connector's side of a connection: it sends calls and notices, and receives replies.
-pub(super) async fn run_caller(wire: &Wire, dialed: Dialed) {
-    run(wire, dialed.input, dialed.output, |frame, _| match frame {
-        Frame::Response { id, response, .. } => {
-            wire.complete_call(id, response);
-            Ok(())
-        }
-        _ => Err(CloseReason::UnexpectedFrame),
-    })
+pub(super) async fn run_caller(wire: &Wire, mut dialed: Dialed) {
+    run(
+        wire,
+        &mut dialed.input,
+        &mut dialed.output,
+        |frame, _| match frame {
+            Frame::Response { id, response, .. } => {
+                wire.complete_call(id, response);
+                Ok(())
+            }
+            _ => Err(CloseReason::UnexpectedFrame),
+        },
+    )
     .await;
 }

@@ -21,6 +21,7 @@ mod keepalive;
 mod link;
 mod peers;
 mod recovered;
+mod relay;
 mod run;
 mod serve;
 #[cfg(test)]

@@ -8,11 +8,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_channel::mpsc::{UnboundedSender, unbounded};
+use highwater_metadata::Metadata;
 use highwater_metadata::state::RecoveryId;
 use highwater_protocol_peer::{Frame, Notice, Request, Response};
 use highwater_runtime::task::{Either, select_biased};
 use highwater_runtime::{Lock, LogLimiter, NetError, OnceSignal, Runtime, error};
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, plant};
 
 use super::dial::{Dialed, dial};
 use super::home::{Backoff, ConnectRequest, run_connector};
@@ -34,8 +35,28 @@ pub struct Peers {
     /// previous connection has closed.
     connect_requests: UnboundedSender<ConnectRequest>,
     too_large_log: LogLimiter,
+    /// `None` in the pool for the quorum and the controller, whose connections are always direct.
+    routing: Option<Arc<Routing>>,
     pub(crate) foreign: Lock<Option<ForeignNodes>>,
     pub(crate) superseded: OnceSignal<BrokerId>,
+}
+
+/// Where a pool for the clients' work gets its addresses, and its relay.
+pub(super) struct Routing {
+    direct: Arc<Peers>,
+    metadata: Metadata,
+}
+
+impl Routing {
+    /// The node through which `to` can be reached, with its address. The controller receives the heartbeats
+    /// of every unfenced broker over a direct connection, so it has a link to both ends.
+    pub(super) fn relay_for(&self, to: BrokerId) -> Option<(BrokerId, String)> {
+        let controller = self.metadata.controller()?;
+        let is_third = controller != to && controller != self.metadata.broker();
+        plant!("link-failure-not-relayed" => let is_third = false);
+        let address = self.direct.address(controller)?;
+        (is_third && self.metadata.state().is_unfenced(to)).then_some((controller, address))
+    }
 }
 
 struct Node {
@@ -75,6 +96,10 @@ impl Node {
 impl Peers {
     /// Creates a pool for `me` with no known addresses. Shared connections run on the calling core.
     pub(crate) fn new(runtime: Runtime, me: Identity) -> Arc<Self> {
+        Self::with_routing(runtime, me, None)
+    }
+
+    fn with_routing(runtime: Runtime, me: Identity, routing: Option<Arc<Routing>>) -> Arc<Self> {
         let (wanted, links) = unbounded();
         let home = run_connector(runtime.clone(), me.clone(), links);
         runtime.spawn("peer links", home);
@@ -85,15 +110,30 @@ impl Peers {
             nodes: Lock::default(),
             connect_requests: wanted,
             too_large_log: LogLimiter::default(),
+            routing,
             foreign: Lock::default(),
             superseded: OnceSignal::default(),
         })
     }
 
-    /// Creates another pool for this node, with no known addresses. Its connections run on the
-    /// calling core.
-    pub(crate) fn for_this_core(&self) -> Arc<Self> {
-        Self::new(self.runtime.clone(), self.me.clone())
+    /// Creates a pool for the clients' work, whose connections run on the calling core. It uses the addresses
+    /// of this pool, and connects through the controller to a broker that it cannot reach directly.
+    pub(crate) fn routed(self: &Arc<Self>, metadata: &Metadata) -> Arc<Self> {
+        let routing = Arc::new(Routing {
+            direct: Arc::clone(self),
+            metadata: metadata.clone(),
+        });
+        Self::with_routing(self.runtime.clone(), self.me.clone(), Some(routing))
+    }
+
+    /// The nodes whose shared connection passes through a third node.
+    pub fn relayed_nodes(&self) -> Vec<BrokerId> {
+        let is_relayed = |wire: &Arc<Wire>| wire.relay.get().is_some() && wire.ended().is_none();
+        let nodes = self.nodes.lock();
+        let relayed = nodes
+            .iter()
+            .filter(|(_, node)| node.wire.as_ref().is_some_and(is_relayed));
+        relayed.map(|(id, _)| *id).collect()
     }
 
     /// Sets this node's cluster id: see [`Identity::set_cluster_id`].
@@ -277,7 +317,11 @@ impl Peers {
         }
     }
 
-    async fn connect(&self, to: BrokerId, limit: Duration) -> Result<(String, Dialed), PeerError> {
+    pub(super) async fn connect(
+        &self,
+        to: BrokerId,
+        limit: Duration,
+    ) -> Result<(String, Dialed), PeerError> {
         let address = self.address(to).ok_or(PeerError::NoAddress(to))?;
         let dialed = dial(&self.runtime, &self.me, &address, Some(to), limit).await;
         if dialed.is_err()
@@ -301,6 +345,9 @@ impl Peers {
 
     /// The shared connection to `to`; opens a new one if the last has closed.
     fn wire(&self, to: BrokerId) -> Result<Arc<Wire>, PeerError> {
+        if let Some(address) = self.routing.as_ref().and_then(|it| it.direct.address(to)) {
+            self.set_address(to, &address);
+        }
         let mut nodes = self.nodes.lock();
         let node = nodes.get_mut(&to).ok_or(PeerError::NoAddress(to))?;
         let ended = match &node.wire {
@@ -325,6 +372,7 @@ impl Peers {
             address: node.address.clone(),
             wire: Arc::clone(&wire),
             backoff: Arc::clone(&node.backoff),
+            routing: self.routing.clone(),
         });
         Ok(wire)
     }

@@ -23,12 +23,12 @@ const STEP_BYTES: Knob<usize> = Knob::new("peer.write.step.bytes", 256 << 10);
 /// until the connection closes. `wire` is closed on return.
 pub(super) async fn run(
     wire: &Wire,
-    mut input: Input,
-    mut output: Writer,
+    input: &mut Input,
+    output: &mut Writer,
     take: impl FnMut(Frame, usize) -> Result<(), CloseReason>,
 ) {
     let gone = poll_fn(|cx| wire.poll_closed(cx));
-    let work = either(read(wire, &mut input, take), write(wire, &mut output));
+    let work = either(read(wire, input, take), write(wire, output));
     if let Either::Second(reason) = select_biased(gone, work).await {
         wire.end(wire.broken(reason));
     }
@@ -104,7 +104,7 @@ async fn write_steps(wire: &Wire, output: &mut Writer, parts: Vec<Bytes>) -> Res
 
 /// Waits for the first of two futures, alternating which is polled first. An executor with a
 /// per-poll I/O budget would otherwise starve the second one.
-async fn either<T>(a: impl Future<Output = T>, b: impl Future<Output = T>) -> T {
+pub(super) async fn either<T>(a: impl Future<Output = T>, b: impl Future<Output = T>) -> T {
     let (mut a, mut b) = (pin!(a), pin!(b));
     let mut a_first = false;
     poll_fn(move |cx| {

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Waker};
 use std::time::Duration;
 
@@ -21,11 +21,13 @@ use highwater_runtime::{
 };
 use highwater_types::{FairUsage, Principal, Resource};
 
+use super::dial::DIAL_LIMIT;
 use super::handshake::{self, Failed};
 use super::input::Input;
+use super::relay::relay;
 use super::run::{run, spawn_keepalive};
 use super::wire::{CALLS_MAX, Message, Wire};
-use super::{CloseReason, HandshakeError, Identity};
+use super::{CloseReason, HandshakeError, Identity, Peers};
 
 /// Timeout for the handshake of a new connection.
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(5);
@@ -71,11 +73,12 @@ pub(crate) trait Service: 'static {
 }
 
 /// Serves the nodes that connect to `listener`, each in a task on this core, until the listener
-/// closes. Established connections stay open after that.
+/// closes. Established connections stay open after that. `peers` has the addresses for relaying.
 pub(crate) async fn serve<S: Service>(
     runtime: Runtime,
     me: Identity,
     mut listener: Listener,
+    peers: Weak<Peers>,
     service: Arc<S>,
     monitor: LimitMonitor,
 ) {
@@ -84,6 +87,7 @@ pub(crate) async fn serve<S: Service>(
         handshakes_max: (files / FILES_PER_HANDSHAKE).clamp(HANDSHAKES_MIN, HANDSHAKES_MAX),
         runtime: runtime.clone(),
         me,
+        peers,
         service,
         rejection_log: LogLimiter::default(),
         handshakes: RefCell::default(),
@@ -116,6 +120,7 @@ pub(crate) async fn serve<S: Service>(
 struct Acceptor<S: Service> {
     runtime: Runtime,
     me: Identity,
+    peers: Weak<Peers>,
     service: Arc<S>,
     /// Limits the log events about rejected connections.
     rejection_log: LogLimiter,
@@ -195,8 +200,14 @@ impl<S: Service> Acceptor<S> {
         }
     }
 
-    async fn serve_connection(&self, hello: Hello, from: SocketAddr, input: Input, output: Writer) {
-        let caller = Caller {
+    async fn serve_connection(
+        &self,
+        hello: Hello,
+        from: SocketAddr,
+        mut input: Input,
+        mut output: Writer,
+    ) {
+        let mut caller = Caller {
             node: hello.node,
             incarnation: hello.incarnation,
             connection: self.runtime.draw("peer connection"),
@@ -204,7 +215,9 @@ impl<S: Service> Acceptor<S> {
         let wire = Arc::new(Wire::new(from.to_string(), false));
         spawn_keepalive(&self.runtime, Arc::clone(&wire));
         let load = Rc::new(Cell::new(Load::default()));
-        run(&wire, input, output, |frame, len| {
+        let (mut is_first, mut to_relay) = (true, None);
+        run(&wire, &mut input, &mut output, |frame, len| {
+            let is_first = std::mem::take(&mut is_first);
             // This node may have joined a cluster since the handshake.
             if hello.is_of_other_cluster(self.me.cluster.load(Ordering::Relaxed)) {
                 return Err(CloseReason::Dropped);
@@ -227,12 +240,34 @@ impl<S: Service> Acceptor<S> {
                     }
                 }
                 Frame::Notice(notice) => self.service.notice(&caller, notice),
-                Frame::Ping | Frame::Response { .. } => return Err(CloseReason::UnexpectedFrame),
+                Frame::Route(route) if is_first && route.to == self.me.node => {
+                    // The relay has authenticated that node.
+                    (caller.node, caller.incarnation) = (route.from, route.incarnation);
+                    let confirmation = Message::new(Ok(Frame::encode_route(&route)));
+                    wire.send(confirmation.expect("a route is small"), REPLIES_BYTES_MAX);
+                }
+                Frame::Route(route)
+                    if is_first
+                        && (route.from, route.incarnation) == (hello.node, hello.incarnation) =>
+                {
+                    to_relay = Some(route);
+                    return Err(CloseReason::Dropped);
+                }
+                Frame::Ping | Frame::Response { .. } | Frame::Route(_) => {
+                    return Err(CloseReason::UnexpectedFrame);
+                }
             }
             Ok(())
         })
         .await;
         self.service.disconnected(&caller);
+        if let Some((route, peers)) = to_relay.zip(self.peers.upgrade()) {
+            let onward = peers.connect(route.to, DIAL_LIMIT.get()).await;
+            drop(peers);
+            if let Ok((_, onward)) = onward {
+                relay(&self.runtime, &route, (input, output), onward).await;
+            }
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
-use std::sync::{Arc, MutexGuard};
+use std::sync::{Arc, MutexGuard, OnceLock};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use highwater_protocol_peer::{
 };
 use highwater_runtime::task::{oneshot, timeout};
 use highwater_runtime::{Lock, Runtime};
-use highwater_types::Knob;
+use highwater_types::{BrokerId, Knob};
 
 use super::keepalive::{Keepalive, TickOutcome};
 use super::{CloseReason, PeerError};
@@ -65,6 +65,8 @@ pub(super) struct Wire {
     address: String,
     /// Whether the connection closes after a minute of inactivity. The next caller opens a new one.
     closes_when_idle: bool,
+    /// The node through which the connection passes, if any.
+    pub(super) relay: OnceLock<BrokerId>,
     state: Lock<State>,
 }
 
@@ -108,6 +110,7 @@ impl Wire {
         Self {
             address,
             closes_when_idle: ends_unused,
+            relay: OnceLock::new(),
             state: Lock::default(),
         }
     }

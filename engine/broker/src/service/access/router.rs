@@ -15,8 +15,8 @@ use crate::{Broker, PeerError, Peers};
 /// How often a caller that waits for a leader checks whether there is a new one.
 pub(super) const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// One core's connections to the other brokers. They are separate from the shared connections,
-/// which carry heartbeats, and are opened on first use.
+/// One core's connections to the other brokers. They are separate from those that
+/// carry heartbeats, are opened on first use, and pass through the controller if a link has failed.
 pub struct Router {
     pub(super) broker: Arc<Broker>,
     /// `None` for a single-node broker.
@@ -28,7 +28,7 @@ impl Router {
     /// Creates the router of the calling core.
     pub fn new(broker: Arc<Broker>) -> Rc<Self> {
         Rc::new(Self {
-            peers: broker.peers().map(|peers| peers.for_this_core()),
+            peers: broker.peers().map(|peers| peers.routed(broker.metadata())),
             broker,
             failed_deliveries: Cell::new(0),
         })
@@ -37,7 +37,7 @@ impl Router {
     /// Creates a router on the shared connections, for a few small calls from any core.
     pub fn shared(broker: Arc<Broker>) -> Self {
         Self {
-            peers: broker.peers().cloned(),
+            peers: broker.routed_peers().cloned(),
             broker,
             failed_deliveries: Cell::new(0),
         }
@@ -65,11 +65,10 @@ impl Router {
         request: R,
         limit: Duration,
     ) -> impl Future<Output = Result<Response<R>, PeerError>> + use<R> {
-        let address = self.broker.peers().and_then(|shared| shared.address(to));
-        let response = self.peers.as_ref().zip(address).map(|(peers, address)| {
-            peers.set_address(to, &address);
-            peers.call(to, request, limit)
-        });
+        let response = self
+            .peers
+            .as_ref()
+            .map(|peers| peers.call(to, request, limit));
         async move { response.ok_or(PeerError::NoAddress(to))?.await }
     }
 

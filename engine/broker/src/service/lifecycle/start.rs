@@ -374,6 +374,7 @@ async fn start_peers(
         runtime.clone(),
         identity,
         listener,
+        Arc::downgrade(&peers),
         Arc::clone(dispatcher),
         limit_monitor.clone(),
     );

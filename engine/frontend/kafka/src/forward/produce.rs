@@ -284,7 +284,11 @@ impl KafkaFrontend {
 
     fn forward_part(&self, leader: BrokerId, context: &Context<'_>, part: &ProduceRequest) -> Part {
         let version = context.version();
-        let peers = self.broker.peers().cloned().expect("a cluster has peers");
+        let peers = self
+            .broker
+            .routed_peers()
+            .cloned()
+            .expect("a cluster has peers");
         let limit = match u64::try_from(part.timeout_ms) {
             Ok(0) | Err(_) => TIMEOUT_DEFAULT,
             Ok(ms) => Duration::from_millis(ms) + GRACE,

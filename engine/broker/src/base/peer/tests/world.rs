@@ -59,6 +59,7 @@ impl TestService {
                 runtime.handle(),
                 me,
                 listener,
+                std::sync::Weak::new(),
                 Arc::clone(&service),
                 highwater_runtime::LimitMonitor::new(&runtime.handle(), Default::default()),
             ),
