@@ -66,7 +66,7 @@ impl Partition {
     }
 
     /// Expires idle producers, and removes the segments below the log start offset and the files that
-    /// are due. Called at each retention check.
+    /// are due. Closes the sealed segments that were not used since the last call. Called at each retention check.
     pub fn clean_up(self: &Arc<Self>, now_ms: i64) {
         let mut state = self.lock();
         if !state.lifecycle.is_writable() {
@@ -90,8 +90,8 @@ impl Partition {
             state.log.apply_retention(Offset::ZERO, limit, now_ms);
         } else if is_due {
             state.log.delete_segments_below_start(limit, now_ms);
-            state.log.release_idle();
         }
+        state.log.release_idle();
         match state.log.failure().cloned() {
             Some(failure) => self.disk_failed(&mut state, failure),
             None if must_roll || is_due => self.start_sync(&mut state),

@@ -273,6 +273,14 @@ impl DescriptorCache {
         }
     }
 
+    /// Drops the large maps that were hardly read since the last call. Views keep theirs.
+    pub(super) fn release_idle_maps(&self) {
+        let open = Vec::from_iter(self.lock().open.values().cloned());
+        for descriptor in open.iter().filter_map(Weak::upgrade) {
+            descriptor.lock().map.take_if(|map| map.is_idle());
+        }
+    }
+
     /// Advances the clock hand; `None` if no file needs to be closed.
     fn next_candidate(&self) -> Option<Weak<Descriptor>> {
         let Clock { open, hand } = &mut *self.lock();

@@ -11,15 +11,16 @@ use std::io;
 use std::ops::{Deref, Range};
 use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use highwater_runtime::Lock;
-use memmap2::{MmapOptions, MmapRaw};
+use memmap2::{MmapOptions, MmapRaw, UncheckedAdvice};
 
 use super::descriptor::Descriptor;
 use super::files::Inode;
+use super::unmapper;
 use crate::os::{self, page_bytes};
 
 /// The minimum map size for a growing file. Untouched pages cost only address space.
@@ -30,6 +31,12 @@ const RESIDENT_PAGES: usize = 512;
 
 /// How long a range counts as cached after a check. One response reads each of its bytes in four calls.
 const RESIDENT_TIME: Duration = Duration::from_millis(10);
+
+/// A map through which less was read costs little to keep, and little to remove.
+const LARGE_BYTES_MIN: u64 = 1024 * 1024;
+
+/// Pages are removed in steps of this size, because other threads cannot map or unmap memory during one.
+const UNMAP_STEP_BYTES: usize = 16 * 1024 * 1024;
 
 /// A map of a prefix of a file. Clones share it.
 #[derive(Clone)]
@@ -63,6 +70,7 @@ impl Map {
     ///
     /// The caller has checked that the range is below the committed length.
     pub(super) fn view(&self, start: u64, len: usize) -> Bytes {
+        self.raw.count_read(len);
         Bytes::from_owner(View {
             raw: Arc::clone(&self.raw),
             start: self.checked(start, len),
@@ -119,7 +127,15 @@ impl Map {
         len: usize,
     ) -> io::Result<()> {
         let start = self.checked(start, len);
+        self.raw.count_read(len);
         os::populate(&self.raw, start..start + len, || file.get())
+    }
+
+    /// Whether much was read through this map, but little since the last call.
+    pub(super) fn is_idle(&self) -> bool {
+        let read_len = self.raw.read_len.load(Ordering::Relaxed);
+        let before = self.raw.checked_len.swap(read_len, Ordering::Relaxed);
+        read_len >= LARGE_BYTES_MIN && read_len - before < LARGE_BYTES_MIN
     }
 
     /// Makes page faults in this map read whole huge pages. Best effort.
@@ -159,12 +175,43 @@ pub(super) fn is_mapped(inode: Inode) -> bool {
         .is_some()
 }
 
-/// A map that is listed in [`MAPPED`].
-struct Mapping {
+/// A range of addresses that is listed in [`MAPPED`]. Dropping it unmaps it.
+pub(super) struct Region {
     raw: MmapRaw,
     inode: Inode,
+}
+
+impl Region {
+    /// Unmaps it without holding the lock of the address space for long.
+    pub(super) fn unmap_in_steps(self) {
+        for at in (0..self.raw.len()).step_by(UNMAP_STEP_BYTES) {
+            let len = UNMAP_STEP_BYTES.min(self.raw.len() - at);
+            // SAFETY: no view of the region is left, and a read-only map has no changes to lose.
+            let _ = unsafe {
+                self.raw
+                    .unchecked_advise_range(UncheckedAdvice::DontNeed, at, len)
+            };
+        }
+    }
+}
+
+impl Drop for Region {
+    fn drop(&mut self) {
+        MAPPED
+            .lock()
+            .remove(&(self.inode, self.raw.as_ptr().addr()));
+    }
+}
+
+/// What the clones and the views of a [`Map`] share.
+struct Mapping {
+    /// `None` only while it is dropped.
+    region: Option<Region>,
     /// The last range that was found in the page cache, and when.
     resident: Lock<Option<(Range<usize>, Instant)>>,
+    /// The bytes read so far, and at the last [`Map::is_idle`]. A read counts as at least a page.
+    read_len: AtomicU64,
+    checked_len: AtomicU64,
 }
 
 impl Mapping {
@@ -173,10 +220,18 @@ impl Mapping {
         let inode = (facts.dev(), facts.ino());
         MAPPED.lock().insert((inode, raw.as_ptr().addr()));
         Ok(Self {
-            raw,
-            inode,
+            region: Some(Region { raw, inode }),
             resident: Lock::default(),
+            read_len: AtomicU64::new(0),
+            checked_len: AtomicU64::new(0),
         })
+    }
+
+    fn count_read(&self, len: usize) {
+        let len = len.max(4096) as u64;
+        if self.read_len.fetch_add(len, Ordering::Relaxed) + len >= LARGE_BYTES_MIN {
+            unmapper::start();
+        }
     }
 }
 
@@ -184,13 +239,16 @@ impl Deref for Mapping {
     type Target = MmapRaw;
 
     fn deref(&self) -> &MmapRaw {
-        &self.raw
+        &self.region.as_ref().expect("it is not dropped").raw
     }
 }
 
 impl Drop for Mapping {
     fn drop(&mut self) {
-        MAPPED.lock().remove(&(self.inode, self.as_ptr().addr()));
+        let is_large = *self.read_len.get_mut() >= LARGE_BYTES_MIN;
+        if let Some(region) = self.region.take_if(|_| is_large) {
+            unmapper::unmap(region);
+        }
     }
 }
 

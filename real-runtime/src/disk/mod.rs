@@ -13,6 +13,7 @@ mod map;
 mod permissions;
 mod publish;
 mod trash;
+mod unmapper;
 mod writeback;
 
 use std::os::unix::fs::DirBuilderExt;

@@ -174,7 +174,7 @@ impl Log {
     }
 
     /// Closes the files and drops the indexes of sealed segments that were unused since the last
-    /// call. Returns their number. Called by the scheduler.
+    /// call. Returns their number. Called at each retention check.
     pub fn release_idle(&mut self) -> usize {
         let Some((_, sealed)) = self.segments.split_last_mut() else {
             return 0;

@@ -55,6 +55,37 @@ fn many_files_share_few_descriptors_and_maps() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn a_large_map_is_removed_once_it_is_idle_and_has_no_view() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let lock = DirectoryLock::take(dir.path()).expect("the directory is not locked");
+    let cache = DescriptorCache::new(OPEN_MAX);
+    let disk = RealDisk::over(dir.path(), Some(lock), Arc::clone(&cache));
+    let (small, large) = (create(&disk, "small"), create(&disk, "large"));
+    large
+        .append(&[&vec![b'x'; 2 << 20]])
+        .expect("the disk has space");
+    let map_count = |name: &str| {
+        let maps = std::fs::read_to_string("/proc/self/maps").expect("Linux");
+        maps.matches(&format!("{}/{name}", dir.path().display()))
+            .count()
+    };
+    let (expected, view) = (content(&large), large.view(0, 5).expect("it is readable"));
+    content(&small).expect("it is readable");
+    cache.release_idle_maps();
+    cache.release_idle_maps();
+    assert_eq!(&view[..], b"large");
+    drop(view);
+    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
+    while map_count("large") > 0 {
+        assert!(std::time::Instant::now() < deadline, "it stays mapped");
+        std::thread::yield_now();
+    }
+    assert_eq!(map_count("small"), 1);
+    assert_eq!(content(&large), expected);
+}
+
+#[test]
 fn a_closed_file_stays_readable_when_it_is_removed_renamed_or_replaced() {
     let (_dir, disk) = disk();
     let names = ["removed", "renamed", "replaced"];
