@@ -22,6 +22,7 @@ mod quotas;
 mod random_requests;
 mod remote;
 mod retention_bytes;
+mod scrub;
 mod security;
 mod serving;
 mod share;

@@ -17,6 +17,8 @@ pub struct BrokerCounters {
     pub cleaner: CleanerCounters,
     /// Those of the packer.
     pub packer: PackerCounters,
+    /// Those of the scrubber.
+    pub scrub: ScrubCounters,
     /// Those of the key index.
     pub key_index: KeyIndexCounters,
     /// The bytes of records that front ends have read from leaders, for lack of a local replica.
@@ -41,6 +43,15 @@ pub struct CleanerCounters {
     pub written_bytes: Counter,
     /// The duration of the completed passes, in microseconds.
     pub busy_us: Counter,
+}
+
+/// The progress of the scrubber.
+#[derive(Debug, Default)]
+pub struct ScrubCounters {
+    /// The unpacked size of the segments that the current round has yet to verify.
+    pub remaining_bytes: Counter,
+    /// When the last complete round ended, in seconds since the Unix epoch; 0 if none has.
+    pub ended_s: Counter,
 }
 
 /// The work of the packer.

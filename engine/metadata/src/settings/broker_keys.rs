@@ -239,7 +239,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "log.scrub.interval.seconds",
         long(0),
         Some("604800"),
-        "How often a broker in a cluster reads all its sealed segments, at up to 20 MiB/s, and verifies them against what their leader reported. A corrupt segment is fetched from another in-sync replica. With 0, a segment is checked only when a read finds corruption. Specific to Highwater.",
+        "How often a broker reads and verifies all its sealed segments, at up to 20 MiB/s. A restart continues where it was. A corrupt segment is fetched from another in-sync replica; a single broker reports it. With 0, a segment is checked only when a read finds corruption. Specific to Highwater.",
     ),
     key("log.segment.bytes", int(1 << 20), Some("1073741824"), "Default of the topic setting `segment.bytes`.").aliases(&["max_segment_size"]),
     key("log.segment.compression", SEGMENT_COMPRESSION, Some("producer"), "Default of the topic setting `segment.compression`."),

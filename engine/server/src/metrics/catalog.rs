@@ -216,6 +216,10 @@ metrics! {
         "How long opening and recovering the logs took at startup.";
     RecoveryTruncated: Gauge "log_recovery_truncated_bytes" []
         "Bytes of torn writes that were truncated at startup.";
+    ScrubRemaining: Gauge "log_scrub_remaining_bytes" []
+        "Bytes of sealed segments that the scrub in progress has yet to verify.";
+    ScrubEnded: Gauge "log_scrub_last_completed_seconds" []
+        "When the last complete scrub ended, since the Unix epoch; 0 if none has.";
     LeaderReadBytes: Counter "log_leader_read_bytes_total" []
         "Bytes of records that this broker read from leaders for MQTT, because it has no in-sync replica.";
     Truncated: Counter "log_truncated_records_total" []

@@ -76,6 +76,8 @@ pub(super) fn add_counters(scrape: &mut Scrape, counters: &BrokerCounters) {
         (M::DiskFailures, &partitions.disk_failures),
         (M::Truncated, &partitions.truncated_records),
         (M::RecoveryTruncated, &counters.recovery_truncated_bytes),
+        (M::ScrubRemaining, &counters.scrub.remaining_bytes),
+        (M::ScrubEnded, &counters.scrub.ended_s),
         (M::LeaderReadBytes, &counters.leader_read_bytes),
         (M::CompactionPasses, &cleaner.passes),
         (M::CompactionFailures, &cleaner.failures),

@@ -18,6 +18,7 @@ mod compacted;
 mod rebuild;
 pub(crate) mod report_sealed;
 pub(crate) mod scrub;
+mod scrub_position;
 pub(crate) mod serve;
 mod unrepaired;
 
@@ -154,7 +155,7 @@ impl Repairer {
     }
 
     /// The number of local replicas with a corrupt segment that could not be repaired. A
-    /// single-node broker neither verifies nor repairs, so it counts those where a read has failed.
+    /// single-node broker cannot repair, so it counts those where a read or a scrub has failed.
     pub(crate) fn corrupt_replica_count(&self) -> usize {
         let catalog = self.ctx.catalog();
         if self.ctx.is_single_node() {

@@ -1,17 +1,16 @@
 //! The scrubber: periodically reads every sealed segment and compares it with the checksum that its
 //! leader reported.
 
-use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_log::{Corruption, CorruptionKind, SegmentDigest};
 use highwater_partition::Partition;
+use highwater_runtime::{error, info};
 use highwater_types::{Position, SealedSegment, SegmentNo, TopicIdPartition};
 
-use crate::base::catalog::TopicEntry;
+use super::scrub_position::ScrubPosition;
 use crate::base::context::BrokerContext;
-use crate::replicas::jobs::{Outcome, PartitionJob};
 
 /// Delay between startup and the first round, unless the scrub interval is shorter.
 const FIRST_AFTER: Duration = Duration::from_secs(60);
@@ -19,58 +18,146 @@ const FIRST_AFTER: Duration = Duration::from_secs(60);
 /// Pause after each MiB, which leaves disk bandwidth to clients.
 const PACE: Duration = Duration::from_millis(50);
 
+/// A smaller round ends within a second, and is not logged.
+const LOGGED_BYTES_MIN: u64 = 20 << 20;
+
+/// How often a waiting scrubber checks whether the interval has changed.
+const TICK: Duration = Duration::from_secs(1);
+
 /// Reads all sealed segments once every `log.scrub.interval.seconds`. Corrupt ones are passed to the
-/// [`super::Repairer`].
+/// [`super::Repairer`]; a single-node broker reports them.
 pub(crate) struct Scrubber {
     ctx: Arc<BrokerContext>,
-    interval_max: Cell<Duration>,
+    position: ScrubPosition,
 }
 
 impl Scrubber {
-    pub(crate) fn new(ctx: &Arc<BrokerContext>) -> Self {
-        Self {
-            ctx: Arc::clone(ctx),
-            interval_max: Cell::new(FIRST_AFTER),
+    /// Scrubs until the broker stops.
+    pub(crate) async fn run(ctx: Arc<BrokerContext>) {
+        let position = ScrubPosition::load(ctx.kv.as_ref()).unwrap_or_default();
+        let started_at = ctx.runtime.mono();
+        // Known corruption is not stored, so it has to be found again.
+        let mut is_overdue = position.has_found_corruption;
+        let mut this = Self { ctx, position };
+        this.publish_end();
+        while !this.ctx.is_stopping() {
+            this.ctx.runtime.sleep(TICK).await;
+            let interval = Duration::from_secs(this.ctx.settings().scrub_interval_s);
+            if interval.is_zero()
+                || this.ctx.runtime.mono() < started_at + interval.min(FIRST_AFTER)
+            {
+                continue;
+            }
+            // A round that began in the future shows a step of the clock.
+            let age_ms = this.ctx.runtime.wall_ms().abs_diff(this.position.began_ms);
+            let is_due =
+                this.position.ended_ms.is_none() || Duration::from_millis(age_ms) >= interval;
+            if this.position.verified.is_some() {
+                this.ctx.runtime.mark("scrub.resumed");
+                this.finish_round().await;
+            } else if std::mem::take(&mut is_overdue) || is_due {
+                this.ctx.runtime.mark("scrub.round");
+                this.position.began_ms = this.ctx.runtime.wall_ms();
+                this.position.has_found_corruption = false;
+                this.finish_round().await;
+            }
         }
     }
-}
 
-impl PartitionJob for Scrubber {
-    const TASK_NAME: &str = "scrub";
-
-    fn interval(&self) -> Duration {
-        match self.ctx.settings().scrub_interval_s {
-            0 => Duration::MAX,
-            seconds => Duration::from_secs(seconds).min(self.interval_max.get()),
+    /// Verifies the segments after the position, unless the broker stops or scrubs are turned off.
+    async fn finish_round(&mut self) {
+        let ctx = Arc::clone(&self.ctx);
+        let (counters, segments) = (&ctx.counters.scrub, self.remaining_segments());
+        let (count, total_len) = (
+            segments.len(),
+            segments.iter().map(|(_, len)| len).sum::<u64>(),
+        );
+        counters.remaining_bytes.set(total_len);
+        if total_len >= LOGGED_BYTES_MIN {
+            info!(
+                ctx.runtime,
+                "scrub: verifying {count} sealed segments with {} MiB",
+                total_len >> 20
+            );
         }
-    }
-
-    fn begin_check(&self) {
-        self.interval_max.set(Duration::MAX);
-        self.ctx.runtime.mark("scrub.round");
-    }
-
-    fn priority(&self, _: &TopicEntry, _: &Partition) -> Option<u32> {
-        Some(0)
-    }
-
-    async fn run(&self, partition: &Arc<Partition>, _: bool) -> Outcome {
-        let ctx = &self.ctx;
-        for (no, ..) in partition.with_log(|log| Vec::from_iter(log.sealed_segments())) {
+        for (segment @ (key, no), len) in segments {
             if ctx.is_stopping() || ctx.settings().scrub_interval_s == 0 {
-                break;
+                return;
             }
-            let is_good = match verify_segment(ctx, partition, no, PACE).await {
-                Some(Ok(content)) => recorded_segment(ctx, partition, no)
-                    .is_none_or(|record| checksum_mismatch(&content, &record).is_none()),
-                Some(Err(_)) => false,
-                None => true,
-            };
-            if !is_good {
-                partition.suspect_segment(no);
+            let partition = ctx.catalog().with_key(key).cloned();
+            if let Some(partition) = partition {
+                self.position.has_found_corruption |= !self.check_segment(&partition, no).await;
             }
+            self.position.verified = Some(segment);
+            self.position.store(ctx.kv.as_ref());
+            counters.remaining_bytes.sub(len);
+            // The pause for the last part of the segment, without which small ones would have none.
+            ctx.runtime
+                .sleep(PACE * (len % (1 << 20)) as u32 / (1 << 20))
+                .await;
         }
-        Outcome::Skipped
+        (self.position.verified, self.position.ended_ms) = (None, Some(ctx.runtime.wall_ms()));
+        self.position.store(ctx.kv.as_ref());
+        self.publish_end();
+        if total_len >= LOGGED_BYTES_MIN {
+            let result = if self.position.has_found_corruption {
+                "found corruption"
+            } else {
+                "found no corruption"
+            };
+            info!(ctx.runtime, "scrub: the round is complete, and {result}");
+        }
+    }
+
+    /// The sealed segments after the position in order, each with its length in bytes.
+    fn remaining_segments(&self) -> Vec<((TopicIdPartition, SegmentNo), u64)> {
+        let mut segments = Vec::new();
+        for partition in self.ctx.catalog().partitions() {
+            partition.with_log(|log| {
+                let sealed = log.segments().filter(|segment| segment.sealed);
+                segments.extend(sealed.map(|it| ((partition.key(), it.no), it.bytes)));
+            });
+        }
+        segments.retain(|(segment, _)| Some(*segment) > self.position.verified);
+        segments.sort_unstable();
+        segments
+    }
+
+    /// Returns whether the segment is intact, or gone.
+    async fn check_segment(&self, partition: &Partition, no: SegmentNo) -> bool {
+        let ctx = &self.ctx;
+        let mut found = verify_segment(ctx, partition, no, PACE).await;
+        if ctx.is_single_node() && matches!(found, Some(Err(_))) {
+            // An I/O error may be transient, and no repair will verify the segment again.
+            found = verify_segment(ctx, partition, no, PACE).await;
+        }
+        let corruption = match found {
+            Some(Ok(content)) if !ctx.is_single_node() => recorded_segment(ctx, partition, no)
+                .and_then(|record| checksum_mismatch(&content, &record)),
+            Some(Err(corruption)) => Some(corruption),
+            Some(Ok(_)) | None => None,
+        };
+        let Some(corruption) = corruption else {
+            return true;
+        };
+        partition.suspect_segment(no);
+        if ctx.is_single_node() {
+            let name = partition.name();
+            error!(
+                ctx.runtime,
+                topic = %name.topic,
+                partition = name.partition,
+                "scrub: {name}/{no}.msg is {corruption}. The corrupt records are not served, and a \
+                 single broker has no other replica: restore the file from a copy, or delete the \
+                 records with `highwater topic delete-records`"
+            );
+        }
+        false
+    }
+
+    fn publish_end(&self) {
+        let ended_s = self.position.ended_ms.unwrap_or(0).max(0) / 1000;
+        self.ctx.counters.scrub.ended_s.set(ended_s.cast_unsigned());
     }
 }
 

@@ -142,6 +142,7 @@ impl Startup {
             JobRunner::spawn(ctx, LogCleaner::new(ctx));
             JobRunner::spawn(ctx, Packer::new(ctx));
             JobRunner::spawn(ctx, SizeScanner);
+            runtime.spawn("scrub", Scrubber::run(Arc::clone(ctx)));
             broker.key_index.start();
             broker.tiers.start();
             broker.backups.start();
@@ -160,7 +161,6 @@ fn spawn_cluster_tasks(broker: &Broker, unclean_recovery: UncleanRecovery) {
     runtime.spawn("alter-isr", Arc::clone(&broker.isr_updater).run());
     let sealed_reporter = SealedReporter::new(ctx, &broker.client, &broker.repairer);
     JobRunner::spawn(ctx, sealed_reporter);
-    JobRunner::spawn(ctx, Scrubber::new(ctx));
     runtime.spawn("repair", Arc::clone(&broker.repairer).run());
     runtime.spawn("voter", Arc::clone(&broker.membership).run_promotion());
     runtime.spawn("unclean-recovery", unclean_recovery.run());
