@@ -186,7 +186,7 @@ def client_quotas(ctx):
             else sorted(
                 (
                     [
-                        sorted(([e["EntityType"], e["EntityName"] or "<default>"] for e in x["Entity"])),
+                        [[e["EntityType"], e["EntityName"] or "<default>"] for e in x["Entity"]],
                         sorted(([v["Key"], v["Value"]] for v in x["Values"])),
                     ]
                     for x in response["Entries"]

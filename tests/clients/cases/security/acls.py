@@ -42,6 +42,8 @@ class Acls:
         acl = binding(permission, user, operation, resource)
         response = call(self.addresses[0], "DeleteAcls", Filters=[filter_of(acl)])
         equal(response["FilterResults"][0]["ErrorCode"], 0, "error code of DeleteAcls")
+        [result] = response["FilterResults"]
+        equal({it["ErrorMessage"] for it in [result, *result["MatchingAcls"]]}, {None}, "messages of DeleteAcls")
         self.await_acl(acl, False)
 
     def await_metadata(self):

@@ -142,6 +142,7 @@ pub(crate) async fn delete(
         Ok(_) => {
             let acls = deleted.next().expect("each filter has a result");
             DeleteAclsFilterResult::default()
+                .with_error_message(None)
                 .with_matching_acls(acls.iter().map(matching).collect())
         }
         Err(error) => filter_error(error),
@@ -164,6 +165,7 @@ fn filter_error(error: ApiError) -> DeleteAclsFilterResult {
 
 fn matching(acl: &Arc<Acl>) -> DeleteAclsMatchingAcl {
     DeleteAclsMatchingAcl::default()
+        .with_error_message(None)
         .with_resource_type(acl.resource_type as i8)
         .with_resource_name(text(&acl.name))
         .with_pattern_type(acl.pattern as i8)

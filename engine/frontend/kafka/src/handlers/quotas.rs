@@ -69,7 +69,10 @@ fn filter(request: &DescribeClientQuotasRequest) -> Result<QuotaFilter, ApiError
 }
 
 fn described(entity: &QuotaEntity, values: &QuotaValues) -> describe_response::EntryData {
-    let components = entity.components().map(|(entity_type, name)| {
+    // Kafka lists `client-id` before `user`.
+    let mut components = Vec::from_iter(entity.components());
+    components.sort_by_key(|(entity_type, _)| entity_type.name());
+    let components = components.into_iter().map(|(entity_type, name)| {
         let name = name.as_option().map(|name| name.to_owned().into());
         describe_response::EntityData::default()
             .with_entity_type(StrBytes::from_static_str(entity_type.name()))
