@@ -25,7 +25,13 @@ const REPLICA_COUNTS: [&str; 2] = [
 
 const HAS_OTHER_NODES: &str = "shows that this broker is one node of a larger cluster, and alone \
     it would form a cluster of its own. List all brokers with --cluster ID@HOST:PORT,... (setting \
-    cluster.nodes), with a free port for each; a list of only this broker starts it alone";
+    cluster.nodes, variable HIGHWATER_CLUSTER_NODES), with a free port for each; a list of only this broker starts it alone";
+
+const HAS_LATER_ID: &str = "is above 1, so this is probably one of several brokers with ZooKeeper, \
+    and alone it would form a cluster of its own. List all brokers on each of them, as in \
+    HIGHWATER_CLUSTER_NODES=1@kafka1:9094,2@kafka2:9094 (setting cluster.nodes), with a free port for \
+    each, and give all the same cluster.secret.file. If it is the only broker, list only itself, as \
+    ID@localhost:9094";
 
 /// Takes the properties that describe the cluster, and sets `cluster.nodes` if they name all nodes.
 pub(super) fn translate(translator: &mut Translator<'_>, controller: Option<&ControllerListener>) {
@@ -52,6 +58,8 @@ pub(super) fn translate(translator: &mut Translator<'_>, controller: Option<&Con
     } else {
         if let Some(evidence) = evidence_of_other_nodes(translator, controller) {
             translator.reject(&evidence, HAS_OTHER_NODES);
+        } else if let Some(id) = later_broker_id(translator) {
+            translator.reject(&id, HAS_LATER_ID);
         } else if let Some(property) = translator.take(ZOOKEEPER) {
             translator.warn(
                 &property,
@@ -133,6 +141,17 @@ fn evidence_of_other_nodes(
         }
     };
     translator.pending.iter().find(is_evidence).cloned()
+}
+
+/// The id of a broker with ZooKeeper, unless it is one that a first broker has. Nothing else in the settings
+/// of such a broker need show that there are others.
+fn later_broker_id(translator: &Translator<'_>) -> Option<Property> {
+    translator.get(ZOOKEEPER)?;
+    let id = translator.get("node.id").or(translator.get("broker.id"))?;
+    id.value
+        .parse()
+        .is_ok_and(|id: u32| id > 1)
+        .then(|| id.clone())
 }
 
 /// Whether `server` is this node's controller listener. Host names are not resolved.

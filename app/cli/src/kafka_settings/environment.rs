@@ -127,7 +127,9 @@ fn is_only_for_brokers(property: &Property) -> bool {
         "log.dir" => true,
         _ => SHARED_WITH_CLIENTS.iter().any(|it| key.starts_with(it)),
     };
-    let is_meant = is_setting(key) || keys::misspelled(key).is_some_and(keys::is_critical);
+    let is_meant = is_setting(key)
+        || key == super::wurstmeister::ADVERTISED_HOST
+        || keys::misspelled(key).is_some_and(keys::is_critical);
     let is_ambiguous = !is_meant || is_shared || NEVER_READ.contains(&key);
     !property.may_be_other_variable || !is_ambiguous
 }

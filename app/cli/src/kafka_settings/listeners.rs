@@ -69,11 +69,7 @@ pub(super) fn remove_controller_listeners(
 
 /// Handles a configuration of Kafka without `listeners`.
 pub(super) fn default_listeners(translator: &mut Translator<'_>) {
-    let is_set = translator.get("listeners").is_some()
-        || translator.override_of("listeners").is_some()
-        // An address without a name, as in the image's TOML file, has no security to preserve.
-        || translator.explicit("listeners").is_some_and(|it| it.contains("://"));
-    if is_set {
+    if is_set(translator) {
         return;
     }
     let advertised = translator.get("advertised.listeners").cloned();
@@ -93,6 +89,14 @@ pub(super) fn default_listeners(translator: &mut Translator<'_>) {
         ),
         None => {}
     }
+}
+
+/// Whether any source sets `listeners`.
+pub(super) fn is_set(translator: &Translator<'_>) -> bool {
+    translator.get("listeners").is_some()
+        || translator.override_of("listeners").is_some()
+        // An address without a name, as in the image's TOML file, has no security to preserve.
+        || translator.explicit("listeners").is_some_and(|it| it.contains("://"))
 }
 
 fn list(entries: &[NamedAddress]) -> String {

@@ -13,6 +13,7 @@ pub mod properties;
 mod security;
 #[cfg(test)]
 mod tests;
+mod wurstmeister;
 
 use std::mem;
 
@@ -89,6 +90,8 @@ pub fn translate(
         }
         translator.pending.push(property);
     }
+    wurstmeister::reject_commands(&mut translator, variables);
+    wurstmeister::translate_address(&mut translator);
     keys::resolve_synonyms(&mut translator);
     let controller = listeners::remove_controller_listeners(&mut translator);
     cluster::translate(&mut translator, controller.as_ref());

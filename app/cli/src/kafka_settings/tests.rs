@@ -23,7 +23,7 @@ fn outcome(case: &str) -> Result<(Vec<String>, String), String> {
     let (mut below, mut above) = (Vec::new(), Vec::new());
     for line in case.lines().map(str::trim) {
         let (name, value) = line.split_once('=').unwrap_or_default();
-        if name.starts_with("KAFKA_") {
+        if name.starts_with("KAFKA_") || name.ends_with("_COMMAND") {
             variables.insert(name.to_owned(), value.into());
         } else if let Some(key) = name.strip_prefix("-c ") {
             above.push(settings_file::from_flag(key, value));
@@ -114,6 +114,52 @@ fn one_broker_of_a_larger_cluster_starts_only_with_a_node_list() {
         "zookeeper.connect=localhost:2181",
         "warning: file:1: zookeeper.connect has no effect, and the broker starts as a single node",
     );
+}
+
+#[test]
+fn a_later_broker_of_a_zookeeper_cluster_starts_only_with_a_node_list() {
+    let case = |id| format!("KAFKA_ZOOKEEPER_CONNECT=zk:2181\nKAFKA_BROKER_ID={id}");
+    for id in [2, 3, 101] {
+        assert_rejected(&case(id), "HIGHWATER_CLUSTER_NODES=");
+        let alone = format!("{}\n-c cluster.nodes={id}@a:7001", case(id));
+        assert_sets(&alone, &format!("node.id={id}"));
+    }
+    for id in [-1, 0, 1] {
+        assert_reports(&case(id), "starts as a single node");
+    }
+    assert_sets("KAFKA_BROKER_ID=2", "node.id=2");
+}
+
+#[test]
+fn the_address_variables_of_wurstmeisters_image_work_or_are_rejected() {
+    let host = "KAFKA_ZOOKEEPER_CONNECT=zk:2181\nKAFKA_ADVERTISED_HOST_NAME=10.1.2.3";
+    assert_sets(host, "advertised.listeners=PLAINTEXT://10.1.2.3:9092");
+    let mapped = format!("{host}\nKAFKA_ADVERTISED_PORT=29092\nHOSTNAME_COMMAND=unused");
+    assert_sets(&mapped, "advertised.listeners=PLAINTEXT://10.1.2.3:29092");
+    assert_sets(&mapped, "listeners=PLAINTEXT://:9092");
+    assert_sets(
+        &format!("{host}\nKAFKA_PORT=9094"),
+        "listeners=PLAINTEXT://:9094",
+    );
+    let both = format!("{host}\nKAFKA_ADVERTISED_LISTENERS=PLAINTEXT://b:9092");
+    assert_sets(&both, "advertised.listeners=PLAINTEXT://b:9092");
+
+    let command = "KAFKA_ZOOKEEPER_CONNECT=zk:2181\nHOSTNAME_COMMAND=hostname -i";
+    assert_rejected(command, "Set KAFKA_ADVERTISED_LISTENERS instead");
+    let placeholder = "KAFKA_ADVERTISED_LISTENERS=OUT://_{HOSTNAME_COMMAND}:9094";
+    assert_rejected(
+        &format!("{command}\n{placeholder}"),
+        "Replace it with its value",
+    );
+    assert_rejected(
+        &format!("{host}\nBROKER_ID_COMMAND=x"),
+        "Set KAFKA_BROKER_ID",
+    );
+    assert_rejected(
+        "KAFKA_ADVERTISED_HOST_NAME=${DOCKER_IP}",
+        "neither a host name",
+    );
+    assert_eq!(settings("HOSTNAME_COMMAND=hostname"), [""; 0]);
 }
 
 #[test]
