@@ -3,6 +3,7 @@
 //! To add one, implement [`WorkloadPlan`] and [`Workload`] in a new module here, and list the type in [`ALL`].
 //! A workload may use others, but not in a cycle, and no lower layer knows any of them.
 
+mod availability;
 mod disaster;
 mod exposer;
 mod groups;
@@ -46,6 +47,7 @@ const ALL: &[Kind] = &[
     Kind::of::<share::ShareGroupPlan>(),
     Kind::of::<limits::LimitsPlan>(),
     Kind::of::<disaster::Disaster>(),
+    Kind::of::<availability::AvailabilityPlan>(),
     // Last, because it removes the faults that the others have drawn.
     Kind::of::<maintenance::Maintenance>(),
 ];
@@ -63,7 +65,12 @@ impl Kind {
         Self {
             draw: |plan| {
                 let name = WorkloadPlans::name_of::<T>();
-                if Profile::of(plan.seed) == Profile::Quiet && !quiet::WORKLOADS.contains(&name) {
+                let is_drawn = match Profile::of(plan.seed) {
+                    Profile::Quiet => quiet::WORKLOADS.contains(&name),
+                    Profile::Availability => ["log", "availability"].contains(&name),
+                    Profile::Busy | Profile::Maintenance => true,
+                };
+                if !is_drawn {
                     return;
                 }
                 // A stream of its own, so that a new workload leaves the seeds without it as they were.

@@ -231,6 +231,12 @@ impl Node {
         server.as_ref().map(|it| Arc::clone(it.broker()))
     }
 
+    /// Whether the broker is up and passes `/ready`.
+    pub fn is_ready(&self) -> bool {
+        let server = self.inner.server.lock().clone();
+        server.is_some_and(|it| it.readiness().is_ok())
+    }
+
     /// The health that the broker reports, while it is up.
     pub fn health(&self) -> Option<Report> {
         let server = self.inner.server.lock().clone();

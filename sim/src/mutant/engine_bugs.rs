@@ -168,6 +168,8 @@ pub(super) const ENGINE_BUGS: &[(&str, Detector, &str)] = &[
         "A controller that started from a snapshot renews the lease of a deposed leader."),
     ("lease-never-expires", CLUSTER,
         "A broker's leadership lease never expires."),
+    ("link-failure-not-relayed", scenario!("network/writes-without-one-link"),
+        "A broker stays ready, but does not serve MQTT clients, while its link to another one is down."),
     ("log-ends-not-compared", scenario!("power-loss/all-brokers-with-bit-rot"),
         "After all replicas crash, the first to start leads although its log is shorter \
          (KIP-966)."),
@@ -175,6 +177,8 @@ pub(super) const ENGINE_BUGS: &[(&str, Detector, &str)] = &[
         "A re-authentication may name another user."),
     ("login-never-expires", scenario!("security/single-node-restarts"),
         "Requests are served after `connections.max.reauth.ms`."),
+    ("lookup-result-discarded", scenario!("network/restart-with-slow-dns"),
+        "Each connection waits for a DNS lookup of its own, which takes longer than its timeout."),
     ("lossy-replica-stays-in-isr", scenario!("power-loss/follower-then-leader-with-min-isr-1"),
         "Before KIP-966: with `min.insync.replicas=1`, a replica that lost its page cache stays \
          in the ISR."),

@@ -53,7 +53,7 @@ impl Plan {
         if seed >= CLUSTER_SEEDS {
             plan.add_brokers();
         }
-        let has_faults = Profile::of(seed) != Profile::Maintenance;
+        let has_faults = Profile::of(seed).has_faults();
         if has_faults {
             plan.add_common_faults();
             plan.add_rare();
@@ -61,8 +61,11 @@ impl Plan {
         } else {
             plan.minority_fails = false;
         }
-        plan.add_settings();
-        plan.add_knobs();
+        // Low limits and throttles may legitimately stop writes.
+        if Profile::of(seed) != Profile::Availability {
+            plan.add_settings();
+            plan.add_knobs();
+        }
         plan.add_compression();
         add_workloads(&mut plan);
         if has_faults {
@@ -117,7 +120,7 @@ impl Plan {
     fn add_brokers(&mut self) {
         let rng = &mut stream(self.seed, "plan.cluster");
         self.brokers = one_of(rng, &[3, 3, 3, 3, 3, 3, 4, 4, 5, 2]);
-        if Profile::of(self.seed) == Profile::Maintenance {
+        if !Profile::of(self.seed).has_faults() {
             // A cluster of two is unavailable while its only voter restarts.
             self.brokers = self.brokers.max(3);
         }

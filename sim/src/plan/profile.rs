@@ -13,13 +13,21 @@ pub(crate) enum Profile {
     Quiet,
     /// Planned operations on a cluster, without any fault.
     Maintenance,
+    /// One fault that lasts, with which the cluster must keep serving.
+    Availability,
 }
 
 impl Profile {
+    /// Whether the plan draws faults, apart from those of a workload.
+    pub fn has_faults(self) -> bool {
+        matches!(self, Self::Busy | Self::Quiet)
+    }
+
     pub fn of(seed: u64) -> Self {
         match pick(&mut stream(seed, "plan.profile"), 0, 99) {
             0..3 => Self::Quiet,
             3..13 if seed >= CLUSTER_SEEDS => Self::Maintenance,
+            13..17 if seed >= CLUSTER_SEEDS => Self::Availability,
             _ => Self::Busy,
         }
     }
