@@ -80,10 +80,12 @@ encoded! {
         pub exceeded_limits: Vec<String>,
         /// The bytes of state that others may still replicate to it.
         pub replicated_room_bytes: u64,
-        /// The activities that currently fail on the object store. The errors may name topics and buckets.
-        pub failing_store_activities: Vec<String>,
+        /// The activities that currently fail on the object store, each with its error, which may name topics and buckets.
+        pub failing_store_activities: Vec<(String, String)>,
         /// Whether a topic is tiered, although this broker has no `remote.storage.url`.
         pub lacks_store: bool,
+        /// The brokers that it reaches only through the controller.
+        pub relayed_brokers: Vec<BrokerId>,
     }
 }
 
@@ -104,6 +106,8 @@ encoded! {
     pub struct FailingBridge {
         /// The bridge's name.
         pub name: String,
+        /// Why its last connection or attempt failed.
+        pub cause: String,
         /// The number of messages that it has not forwarded.
         pub backlog: u64,
         /// If false, `backlog` is a lower bound.
@@ -340,6 +344,8 @@ encoded! {
         pub name: String,
         /// Whether the remote broker has accepted the current connection.
         pub is_connected: bool,
+        /// Why the last connection or attempt failed, unless a connection has lasted since.
+        pub failure: Option<String>,
         /// The messages that the remote broker has not acknowledged.
         pub backlog: u64,
         /// If false, `backlog` is a lower bound.

@@ -83,6 +83,7 @@ fn history_and_bridges() -> Vec<Vec<Sample>> {
     let bridge = BridgeReport {
         name: "b".to_owned(),
         is_connected: true,
+        failure: Some("f".into()),
         backlog: 4,
         is_backlog_exact: false,
     };
@@ -273,6 +274,7 @@ fn health_checks() -> Vec<Vec<Sample>> {
         mqtt_topic_error: Some("e".into()),
         failing_bridges: vec![FailingBridge {
             name: "b".into(),
+            cause: "c".into(),
             backlog: 4,
             is_backlog_exact: true,
         }],
@@ -288,8 +290,9 @@ fn health_checks() -> Vec<Vec<Sample>> {
         reached_limits: vec!["r".into()],
         exceeded_limits: vec!["x".into()],
         replicated_room_bytes: 13,
-        failing_store_activities: vec!["a".into()],
+        failing_store_activities: vec![("a".into(), "e".into())],
         lacks_store: true,
+        relayed_brokers: vec![BrokerId(14)],
     };
     let mut report = health::Report::down("c", "m");
     report.tolerated_failures = Some(health::ToleratedFailures {
@@ -298,6 +301,7 @@ fn health_checks() -> Vec<Vec<Sample>> {
     });
     let reason = &mut report.reasons[0];
     (reason.brokers, reason.count) = (vec![3], Some(4));
+    reason.cause = Some("c".into());
     reason.details.push(health::Detail {
         topic: Some("t".into()),
         text: "t-0".into(),
@@ -403,6 +407,13 @@ fn command_line() -> Vec<Vec<Sample>> {
         exchange(ListSessions { after: id() }, [vec![description]]),
         exchange(
             DescribeSession {
+                client_id: id(),
+                user: None,
+            },
+            [None],
+        ),
+        exchange(
+            DescribeDisconnect {
                 client_id: id(),
                 user: None,
             },

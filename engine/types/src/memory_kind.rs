@@ -109,6 +109,7 @@ kinds! {
         KeyIndexCache "key_index_cache_bytes" "Cache of key index searches",
         TieredCache "tiered_cache_bytes" "Cache of the object store",
         MqttCache "mqtt_cache_bytes" "Cache for MQTT sessions that catch up",
+        MqttDisconnects "mqtt_disconnect_bytes" "Last disconnects of MQTT clients",
         FetchSessions "fetch_session_bytes" "Fetch sessions",
         Retries "producer_retry_bytes" "Order of producers' retries",
     }

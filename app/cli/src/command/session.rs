@@ -5,7 +5,7 @@ use std::io::Write;
 use clap::{Args, Subcommand};
 use highwater_client::admin::{loss, user_name};
 use highwater_client::kafka::Right;
-use highwater_protocol_admin::SessionDescription;
+use highwater_protocol_admin::{Disconnect, SessionDescription};
 use highwater_real_runtime::time::rfc3339;
 use highwater_types::SessionKey;
 use serde_json::{Value, json};
@@ -130,8 +130,16 @@ fn describe(args: &DescribeArgs) -> Result<(), Failure> {
     let mut client = args.list.bootstrap.connect()?;
     describe_each(&args.client_ids, args.list.output, |client_id| {
         let session = client.session(client_id, args.owner.as_deref())?;
-        let session = session.ok_or_else(|| missing(client_id, args.owner.as_deref()))?;
-        Ok((to_json(&session), to_text(&session)))
+        let user = session
+            .as_ref()
+            .map(|it| &*it.user)
+            .or(args.owner.as_deref());
+        let last = client.last_disconnect(client_id, user)?;
+        let session =
+            session.ok_or_else(|| missing(client_id, args.owner.as_deref(), last.as_ref()))?;
+        let mut json = to_json(&session);
+        json["last_disconnect"] = json!(last);
+        Ok((json, to_text(&session, last.as_ref())))
     })
 }
 
@@ -148,19 +156,39 @@ fn delete(args: &DeleteArgs) -> Result<(), Failure> {
         } else if client.delete_session(client_id, args.owner.as_deref())? {
             Ok(writeln!(terminal::stdout(), "deleted session {client_id}")?)
         } else {
-            Err(missing(client_id, args.owner.as_deref()))
+            Err(missing(client_id, args.owner.as_deref(), None))
         }
     })
 }
 
-fn missing(client_id: &str, owner: Option<&str>) -> Failure {
+fn missing(client_id: &str, owner: Option<&str>, last: Option<&Disconnect>) -> Failure {
+    let last = last.map(|it| {
+        format!(
+            "\nIts last disconnect: {}",
+            terminal::printable(&disconnect_text(it))
+        )
+    });
     let owner = owner
         .map(|it| format!(" of user {it:?}"))
         .unwrap_or_default();
     Failure::failed(format!(
         "client {client_id:?}{owner} has no stored session. `highwater session list` shows the \
-         sessions."
+         sessions.{}",
+        last.unwrap_or_default()
     ))
+}
+
+fn disconnect_text(last: &Disconnect) -> String {
+    let Disconnect {
+        broker,
+        address,
+        reason,
+        ..
+    } = last;
+    format!(
+        "{} from {address} on broker {broker}: {reason}",
+        rfc3339(last.time_ms)
+    )
 }
 
 fn state(session: &SessionDescription) -> &'static str {
@@ -218,7 +246,7 @@ fn to_json(session: &SessionDescription) -> Value {
     output::extended(session, more)
 }
 
-fn to_text(session: &SessionDescription) -> String {
+fn to_text(session: &SessionDescription, last: Option<&Disconnect>) -> String {
     let since = session
         .disconnected_ms
         .map(|at| format!(" since {}", rfc3339(at)));
@@ -230,6 +258,10 @@ fn to_text(session: &SessionDescription) -> String {
         ("user", session.user.clone()),
         ("broker", session.broker.to_string()),
         ("connections", session.epoch.to_string()),
+        (
+            "last disconnect",
+            last.map_or_else(|| "none known".to_owned(), disconnect_text),
+        ),
         ("expires", expiry_text(session)),
         (
             "will",

@@ -3,9 +3,9 @@
 use highwater_metadata::acl::Operation;
 use highwater_protocol_admin::health::{DescribeHealth, Report};
 use highwater_protocol_admin::{
-    AccessQuery, ClientCursor, ClientFilter, ClientPage, DeleteSession, DescribeMapping,
-    DescribeSession, DisconnectClients, ListClients, ListSessions, MappingStatus,
-    SessionDescription, SkipRetained,
+    AccessQuery, ClientCursor, ClientFilter, ClientPage, DeleteSession, DescribeDisconnect,
+    DescribeMapping, DescribeSession, Disconnect, DisconnectClients, ListClients, ListSessions,
+    MappingStatus, SessionDescription, SkipRetained,
 };
 use highwater_protocol_peer::{PeerRejection, Request};
 use highwater_types::{BrokerId, Offset};
@@ -56,6 +56,22 @@ impl Client {
         };
         let what = format!("describe session {client_id:?}");
         self.call_admin(None, &call, &what)
+    }
+
+    /// The last disconnect of `client_id` that a broker remembers.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub fn last_disconnect(
+        &mut self,
+        client_id: &str,
+        user: Option<&str>,
+    ) -> Result<Option<Disconnect>, ClientError> {
+        let call = DescribeDisconnect {
+            client_id: client_id.to_owned(),
+            user: user.map(str::to_owned),
+        };
+        self.call_admin(None, &call, &format!("describe client {client_id:?}"))
     }
 
     /// Deletes the stored session of `client_id`. Returns whether the last attempt found one.

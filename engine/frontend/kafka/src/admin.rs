@@ -49,9 +49,10 @@ async fn respond(
                 decision.ok_or_else(|| PeerRejection::impossible(why))?,
             ));
         }
-        admin::DescribeMapping::KEY | admin::ListSessions::KEY | admin::DescribeSession::KEY => {
-            require(Operation::Describe)?
-        }
+        admin::DescribeMapping::KEY
+        | admin::ListSessions::KEY
+        | admin::DescribeSession::KEY
+        | admin::DescribeDisconnect::KEY => require(Operation::Describe)?,
         admin::PlanRebalance::KEY | admin::DescribeRebalance::KEY => require(Operation::Describe)?,
         admin::StartRebalance::KEY | admin::CancelRebalance::KEY => require(Operation::Alter)?,
         admin::DescribeBackup::KEY | admin::ListBackups::KEY => require(Operation::Describe)?,

@@ -47,7 +47,7 @@ encoded! {
 }
 
 encoded! {
-    /// One problem. All fields but `details` are public, and must not name a topic or a setting
+    /// One problem. All fields but `details` and `cause` are public, and must not name a topic or a setting
     /// that differs.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
     pub struct Reason {
@@ -64,6 +64,9 @@ encoded! {
         pub count: Option<u64>,
         /// The first few of them.
         pub details: Vec<Detail>,
+        /// The last error from another system. It needs DESCRIBE on the cluster.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub cause: Option<String>,
     }
 }
 
@@ -142,6 +145,7 @@ impl Report {
             brokers: Vec::new(),
             count: None,
             details: Vec::new(),
+            cause: None,
         };
         self.reasons.insert(at, reason);
         &mut self.reasons[at]
@@ -151,6 +155,7 @@ impl Report {
     #[must_use]
     pub fn restricted(mut self, may_describe: &dyn Fn(Option<&str>) -> bool) -> Self {
         for reason in &mut self.reasons {
+            reason.cause.take_if(|_| !may_describe(None));
             reason
                 .details
                 .retain(|it| may_describe(it.topic.as_deref()));
@@ -170,6 +175,9 @@ impl Reason {
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)?;
+        if let Some(cause) = &self.cause {
+            write!(f, " Cause: {}.", cause.trim_end_matches('.'))?;
+        }
         let names: Vec<&str> = self.details.iter().map(|it| it.text.as_str()).collect();
         match self.count.unwrap_or(0).saturating_sub(names.len() as u64) {
             _ if names.is_empty() => Ok(()),

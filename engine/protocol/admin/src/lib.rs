@@ -28,8 +28,9 @@ pub use highwater_protocol_peer::{
     RebalancePlan, RebalanceStatus, StartRebalance, TakeOverStore, VerifyBackup,
 };
 pub use requests::{
-    AccessQuery, Authorization, CheckRecords, DeleteSession, DescribeMapping, DescribeSession,
-    ListSessions, MappingStatus, RecordCheck, SessionDescription, SkipRetained,
+    AccessQuery, Authorization, CheckRecords, DeleteSession, DescribeDisconnect, DescribeMapping,
+    DescribeSession, Disconnect, ListSessions, MappingStatus, RecordCheck, SessionDescription,
+    SkipRetained,
 };
 
 /// The API key, `HW`, as the first bytes of a request. It is far above Kafka's keys.

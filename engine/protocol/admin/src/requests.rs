@@ -24,6 +24,14 @@ message! {
         pub user: Option<String>,
     } -> Option<SessionDescription>;
 
+    /// Requests the last disconnect of this client id that a broker remembers, with or without a stored session.
+    key 407, version 1: DescribeDisconnect {
+        /// The client id.
+        pub client_id: String,
+        /// The user; any user if `None`.
+        pub user: Option<String>,
+    } -> Option<Disconnect>;
+
     /// Ends the stored session of this client id, as a clean start does. The response is whether it
     /// existed.
     key 403, version 1: DeleteSession {
@@ -106,6 +114,21 @@ encoded! {
         /// Whether the operation is allowed.
         pub is_allowed: bool,
         /// The deciding ACL or setting, as a clause for an operator.
+        pub reason: String,
+    }
+}
+
+encoded! {
+    /// The end of an MQTT connection.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+    pub struct Disconnect {
+        /// In ms since the Unix epoch.
+        pub time_ms: i64,
+        /// The broker of the connection.
+        pub broker: BrokerId,
+        /// The client's `HOST:PORT`.
+        pub address: String,
+        /// A phrase for an operator.
         pub reason: String,
     }
 }

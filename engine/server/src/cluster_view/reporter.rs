@@ -100,6 +100,7 @@ impl Reporter {
                 .map(|(name, it)| BridgeReport {
                     name,
                     is_connected: it.is_connected,
+                    failure: it.failure,
                     backlog: it.backlog,
                     is_backlog_exact: it.is_backlog_exact,
                 });

@@ -299,11 +299,13 @@ impl Monitor {
     fn local_health(&self) -> BrokerHealth {
         let settings = self.broker.settings();
         let bridges = self.mqtt.bridges().into_iter();
-        let failing = bridges.filter(|(_, it)| it.is_failing);
-        let failing = failing.map(|(name, it)| FailingBridge {
-            name,
-            backlog: it.backlog,
-            is_backlog_exact: it.is_backlog_exact,
+        let failing = bridges.filter_map(|(name, it)| {
+            Some(FailingBridge {
+                name,
+                cause: it.failure?,
+                backlog: it.backlog,
+                is_backlog_exact: it.is_backlog_exact,
+            })
         });
         let mut security_digests = self.security_digests.clone();
         if self.broker.metadata().state().users().is_some() {
@@ -331,8 +333,13 @@ impl Monitor {
             replicated_room_bytes: self.broker.limit_monitor().memory().replicated_room() as u64,
             failing_store_activities: store_problems
                 .iter()
-                .map(|(it, _)| it.name().to_owned())
+                .map(|(it, error)| (it.name().to_owned(), error.clone()))
                 .collect(),
+            relayed_brokers: self
+                .broker
+                .routed_peers()
+                .map(|peers| peers.relayed_nodes())
+                .unwrap_or_default(),
             lacks_store: settings.remote.store.is_none()
                 && self
                     .broker

@@ -33,11 +33,13 @@ impl BackupFacts {
         } = &*self.state;
         if let Some(failure) = failure.as_ref().filter(|it| it.error.is_some()) {
             let message = format!(
-                "Backup {0} has failed. The controller's log has the cause. The next complete backup \
-                 or `highwater backup delete {0}` clears this warning.",
+                "Backup {0} has failed. The next complete backup or `highwater backup delete {0}` clears this warning.",
                 failure.id
             );
-            report.add(Warning, "backup_failed", message);
+            report
+                .add(Warning, "backup_failed", message)
+                .cause
+                .clone_from(&failure.error);
         }
         if let Some(found) = &self.verification
             && !found.damage.is_empty()
@@ -80,18 +82,23 @@ pub(super) fn assess_store(id: BrokerId, health: &BrokerHealth, report: &mut Rep
     } else if health
         .failing_store_activities
         .iter()
-        .any(|it| it == Activity::Ownership.name())
+        .any(|(name, _)| name == Activity::Ownership.name())
     {
         warn(
             "object_store_conflict",
             format!("Broker {id} finds that {}.", RemoteError::OtherOwner),
         );
-    } else if !health.failing_store_activities.is_empty() {
+    } else if let Some((_, error)) = health.failing_store_activities.first() {
+        let names = health
+            .failing_store_activities
+            .iter()
+            .map(|(name, _)| &**name);
         let message = format!(
-            "Broker {id} has failures with the object store ({}), and keeps retrying. Its log has \
-             the cause.",
-            health.failing_store_activities.join(", ")
+            "Broker {id} has failures with the object store ({}), and keeps retrying.",
+            Vec::from_iter(names).join(", ")
         );
-        warn("object_store_failing", message);
+        let reason = report.add(Warning, "object_store_failing", message);
+        reason.set_brokers(&[id]);
+        reason.cause = Some(error.clone());
     }
 }

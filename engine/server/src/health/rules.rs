@@ -87,6 +87,7 @@ pub(super) fn assess(facts: &Facts) -> Report {
     if !facts.cluster.lacks_controller && !facts.own.is_lease_expired {
         report.tolerated_failures = Some(facts.cluster.tolerated_failures);
         assess_membership(&facts.cluster, &mut report);
+        assess_links(facts, &mut report);
         facts.cluster.slow_disks.assess(&mut report);
         assess_partitions(&facts.cluster, &mut report);
         assess_targets(&facts.cluster, &mut report);
@@ -154,6 +155,28 @@ fn assess_membership(cluster: &ClusterFacts, report: &mut Report) {
         let message =
             format!("The quorum cannot lose a voter: it has only {voters} among {nodes} nodes.");
         report.add(Degraded, "too_few_voters", message);
+    }
+}
+
+fn assess_links(facts: &Facts, report: &mut Report) {
+    let mut pairs = BTreeSet::new();
+    for (id, health) in &facts.brokers {
+        pairs.extend(
+            health
+                .relayed_brokers
+                .iter()
+                .map(|other| [*id.min(other), *id.max(other)]),
+        );
+    }
+    for pair @ [one, other] in pairs {
+        let message = format!(
+            "The link between brokers {one} and {other} has failed. Their clients' requests pass \
+             through the controller, but the two cannot replicate from each other. Check the network, \
+             firewalls and DNS between them."
+        );
+        report
+            .add(Degraded, "broken_link", message)
+            .set_brokers(&pair);
     }
 }
 
@@ -291,11 +314,12 @@ fn assess_broker(id: BrokerId, health: &BrokerHealth, report: &mut Report) {
             "at least "
         };
         let message = format!(
-            "The MQTT bridge {} is not connected, and has a backlog of {bound}{} messages. The log \
-             of broker {id} has the cause.",
+            "The MQTT bridge {} is not connected, and has a backlog of {bound}{} messages.",
             bridge.name, bridge.backlog
         );
-        degraded("bridge_down", message);
+        let reason = report.add(Degraded, "bridge_down", message);
+        reason.set_brokers(&[id]);
+        reason.cause = Some(bridge.cause.clone());
     }
 }
 

@@ -194,6 +194,12 @@ fn a_broken_link_between_two_unfenced_brokers_is_reported() {
             assert!(!Health::health(nodes[1].broker.server()).is_healthy());
         }
         assert_eq!(nodes[1].runtime.marked("health.assessed"), 1);
+        world.sleep(Duration::from_secs(10)).await;
+        for node in &nodes {
+            until_health(&world, node, &["broken_link"]).await;
+            assert_eq!(node.broker.server().health().reasons[0].brokers, [2, 3]);
+            assert!(node.broker.server().readiness().is_ok());
+        }
         world.sim_net().unblock(2, 3);
         until_all_ok(&world, &nodes).await;
         assert!(Health::health(nodes[1].broker.server()).is_ok());

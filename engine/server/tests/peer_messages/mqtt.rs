@@ -200,6 +200,12 @@ pub(super) fn others() -> Vec<Vec<Sample>> {
         is_lagging: true,
         subscriptions: vec![("f".into(), 1)],
     };
+    let disconnect = highwater_protocol_admin::Disconnect {
+        time_ms: 5,
+        broker: BrokerId(2),
+        address: "a".into(),
+        reason: "r".into(),
+    };
     let page = SessionPage {
         connected: vec![client],
         coordinated: Vec::new(),
@@ -233,6 +239,13 @@ pub(super) fn others() -> Vec<Vec<Sample>> {
                 epoch: RoutingEpoch(4),
             },
             [before],
+        ),
+        exchange(
+            LastDisconnect {
+                client_id: "c".into(),
+                user: Some("u".into()),
+            },
+            [Some(disconnect)],
         ),
         exchange(RetainedRoom(vec![(partition, before)]), [7]),
         exchange(

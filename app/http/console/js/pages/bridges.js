@@ -23,7 +23,10 @@ export function bridgesPage() {
     key: ({ definition }) => definition,
     columns: [
       { title: "Bridge", cell: ({ name }) => h("b", name) },
-      { title: "State", cell: stateChip },
+      {
+        title: "State",
+        cell: (row) => [stateChip(row), row.status?.failure && h("div.muted", row.status.failure)],
+      },
       { title: "Remote broker", cell: ({ address }) => h("code", address) },
       {
         title: "Options",

@@ -84,7 +84,13 @@ function health({ health: report, cluster_id, time_ms, last_backup_ms }) {
         h(
           "ul",
           reasons.map((reason) =>
-            h("li", apiMessage(reason.message), affected(reason), h("code.muted", reason.code)),
+            h(
+              "li",
+              apiMessage(reason.message),
+              reason.cause && ` Cause: ${reason.cause}.`,
+              affected(reason),
+              h("code.muted", reason.code),
+            ),
           ),
         ),
       tolerated &&

@@ -201,6 +201,7 @@ function loadedSession(session) {
             ["Address", session.address && h("code", session.address)],
             ["MQTT version", figure(version(session))],
             ["Disconnected", !session.is_connected && figure(timestamp(session.disconnected_ms))],
+            ["Last disconnect", session.last_disconnect && lastDisconnect(session.last_disconnect)],
             ["Expires", expiry(session)],
             ["Will message", session.has_will ? "Yes" : "No"],
           ]),
@@ -208,4 +209,8 @@ function loadedSession(session) {
       ),
     ),
   ];
+}
+
+function lastDisconnect({ time_ms, address, reason }) {
+  return [figure(timestamp(time_ms)), h("div.muted", `${address}: ${reason}`)];
 }

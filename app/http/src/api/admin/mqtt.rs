@@ -72,6 +72,7 @@ struct Bridge {
 struct BridgeStatus {
     broker: u32,
     is_connected: bool,
+    failure: Option<String>,
     backlog: u64,
     is_backlog_exact: bool,
 }
@@ -123,6 +124,7 @@ pub(super) async fn bridges(State(state): State<AppState>, user: User) -> Outcom
             let status = found.map(|(broker, it)| BridgeStatus {
                 broker: *broker,
                 is_connected: it.is_connected,
+                failure: it.failure.clone(),
                 backlog: it.backlog,
                 is_backlog_exact: it.is_backlog_exact,
             });

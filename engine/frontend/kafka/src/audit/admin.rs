@@ -19,6 +19,7 @@ const READ_ONLY: &[u16] = &[
     admin::AccessQuery::KEY,
     admin::CheckRecords::KEY,
     admin::DescribeBackup::KEY,
+    admin::DescribeDisconnect::KEY,
     admin::health::DescribeHealth::KEY,
     admin::DescribeMapping::KEY,
     admin::DescribeRebalance::KEY,

@@ -30,7 +30,7 @@ use highwater_runtime::task::yield_now;
 use highwater_types::{BrokerId, SessionInfo};
 
 use crate::frontend::MqttFrontend;
-use crate::peer::{SessionQuery, TreeQuery};
+use crate::peer::{LastDisconnect, SessionQuery, TreeQuery};
 
 pub use history::HistoryMessage;
 pub(crate) use level::{LevelBuilder, Place};
@@ -75,6 +75,12 @@ impl MqttFrontend {
     pub(crate) fn add_browse_handlers(self: &Arc<Self>, handlers: &mut Handlers) {
         handlers.add(self, async |this, _, query: SessionQuery| {
             Ok(this.local_sessions(query, this.work_deadline()).await)
+        });
+        handlers.add(self, async |this, _, query: LastDisconnect| {
+            Ok(this
+                .ctx
+                .disconnects
+                .last(&query.client_id, query.user.as_deref()))
         });
         handlers.add(self, async |this, _, query: TreeQuery| {
             Ok(this.local_tree(query, this.work_deadline()).await)

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_broker::access::{BrowseError, Router};
-use highwater_protocol_admin::SessionDescription;
+use highwater_protocol_admin::{Disconnect, SessionDescription};
 use highwater_protocol_mqtt::Version;
 use highwater_runtime::task::{LocalBoxFuture, timeout};
 use highwater_types::{BrokerId, SessionInfo, SessionKey};
@@ -16,7 +16,7 @@ use super::{RESPONSE_TIMEOUT, Scanned, hub_timeout, session_brokers};
 use crate::context::authorization::session_key;
 use crate::delivery::Subscriber;
 use crate::frontend::MqttFrontend;
-use crate::peer::{ConnectedClient, SessionPage, SessionQuery};
+use crate::peer::{ConnectedClient, LastDisconnect, SessionPage, SessionQuery};
 use crate::store::{self, FindError, backlog};
 
 /// The part of a page from one core or one partition ends after this many bytes.
@@ -67,6 +67,8 @@ pub struct SessionView {
     pub is_backlog_exact: bool,
     /// Ordered by filter.
     pub subscriptions: Vec<SubscriptionView>,
+    /// The end of the last connection that a broker remembers; `None` in a list.
+    pub last_disconnect: Option<Disconnect>,
 }
 
 /// One subscription of a [`SessionView`].
@@ -136,16 +138,44 @@ impl MqttFrontend {
                 return Err(BrowseError::Invalid(why.into()));
             }
             let mut list = merged.finish(router, 1).await;
-            list.sessions.pop().ok_or_else(|| {
-                if list.is_complete {
-                    BrowseError::NotFound("No session has this client id.".into())
-                } else {
-                    BrowseError::Unavailable(
-                        "A broker that may hold the MQTT session is unavailable. Try again.".into(),
-                    )
-                }
+            let user = list.sessions.last().map(|it| &*it.user).or(user);
+            let last_disconnect = self.last_disconnect(router, &client_id, user).await;
+            if let Some(session) = list.sessions.pop() {
+                return Ok(SessionView {
+                    last_disconnect,
+                    ..session
+                });
+            }
+            Err(if list.is_complete {
+                let last =
+                    last_disconnect.map(|it| format!(" Its last disconnect: {}.", it.reason));
+                let why = format!("No session has this client id.{}", last.unwrap_or_default());
+                BrowseError::NotFound(why.into())
+            } else {
+                BrowseError::Unavailable(
+                    "A broker that may hold the MQTT session is unavailable. Try again.".into(),
+                )
             })
         })
+    }
+
+    /// The newest disconnect of `client_id` among the brokers that respond.
+    pub(super) async fn last_disconnect(
+        &self,
+        router: &Router,
+        client_id: &str,
+        user: Option<&str>,
+    ) -> Option<Disconnect> {
+        let metadata = self.ctx.broker.metadata();
+        let (brokers, _) = session_brokers(&metadata.state(), metadata.broker());
+        let query = LastDisconnect {
+            client_id: client_id.to_owned(),
+            user: user.map(str::to_owned),
+        };
+        let calls = brokers.into_keys().map(|id| (id, query.clone())).collect();
+        let replies = router.call_each(calls, RESPONSE_TIMEOUT, false).await;
+        let found = replies.into_iter().filter_map(|reply| reply?.ok()?);
+        found.max_by_key(|disconnect| disconnect.time_ms)
     }
 
     async fn query_brokers(&self, router: &Router, query: SessionQuery) -> Merged {

@@ -54,6 +54,12 @@ impl MqttFrontend {
                 .describe_session(&this.admin_router(), &it.client_id, it.user.as_deref())
                 .await?)
         });
+        handlers.add(self, async |this, _, it: admin::DescribeDisconnect| {
+            let router = Router::shared(Arc::clone(&this.ctx.broker));
+            Ok(this
+                .last_disconnect(&router, &it.client_id, it.user.as_deref())
+                .await)
+        });
         handlers.add(self, async |this, _, it: admin::DeleteSession| {
             Ok(this
                 .delete_session(&this.admin_router(), &it.client_id, it.user.as_deref())

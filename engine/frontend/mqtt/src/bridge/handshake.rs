@@ -18,7 +18,7 @@ use crate::context::bridges::remote_client_id;
 use crate::context::dialer::Dialed;
 use crate::frontend::Hub;
 use crate::mapping::encode_properties;
-use crate::session::{ClientOptions, Rejection, Remote};
+use crate::session::{ClientOptions, Refusal, Rejection, Remote};
 
 /// How long connecting may take, and then the CONNACK.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -35,10 +35,8 @@ pub(super) enum BridgeFailure {
         "no valid CONNACK arrived; check the port, the scheme and the options version and try.private"
     )]
     NoConnAck,
-    #[error(
-        "the remote broker rejected the CONNECT: {0}; check the bridge's login, client.id and version"
-    )]
-    Refused(ReasonCode),
+    #[error("the remote broker rejected the CONNECT: {0}")]
+    Refused(Refusal),
     #[error("the remote broker supports at most QoS {0}; add qos={0}")]
     Qos(u8),
     #[error("its session is not available: {0}")]
@@ -110,12 +108,15 @@ pub(super) async fn connect(hub: &Hub, bridge: &BridgeDefinition) -> Result<Link
                 ..resuming("", version)
             };
             match log_in(hub, bridge, protocol).await {
-                Err(BridgeFailure::Refused(UNSUPPORTED)) => {}
+                Err(BridgeFailure::Refused(refusal)) if refusal.reason == UNSUPPORTED => {}
                 result => return result,
             }
         }
     }
-    Err(BridgeFailure::Refused(UNSUPPORTED))
+    Err(BridgeFailure::Refused(Refusal::new(
+        UNSUPPORTED,
+        Properties::EMPTY,
+    )))
 }
 
 /// Connects with the version and the bridge flag of `protocol`.
@@ -185,7 +186,10 @@ fn read_connack(
         return Err(BridgeFailure::NoConnAck);
     };
     if connack.reason.is_error() {
-        return Err(BridgeFailure::Refused(connack.reason));
+        return Err(BridgeFailure::Refused(Refusal::new(
+            connack.reason,
+            connack.properties,
+        )));
     }
     let has = |property| connack.properties.into_iter().any(|it| it == property);
     for qos in [QoS::AtMostOnce, QoS::AtLeastOnce] {

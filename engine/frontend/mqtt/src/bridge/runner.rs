@@ -283,7 +283,7 @@ impl BridgeRunner {
             }
             self.update(|it| {
                 it.is_connected = is_connected;
-                it.is_failing &= stable_at.is_some();
+                it.failure.take_if(|_| stable_at.is_none());
                 it.received_count += received;
                 it.sent_count += sent;
             });
@@ -340,7 +340,7 @@ impl BridgeRunner {
         let name = &self.definition.name;
         let address = self.address();
         runtime.mark("mqtt.bridge-failed");
-        self.update(|it| it.is_failing = true);
+        self.update(|it| it.failure = Some(format!("{address}: {failure}")));
         if self.log.allows(runtime.mono()) {
             warn!(
                 runtime,

@@ -43,6 +43,7 @@ use std::time::Duration;
 
 use highwater_broker::{ClientConnection, CloseReason, Login};
 use highwater_metadata::acl::Identity;
+use highwater_protocol_admin::Disconnect;
 use highwater_protocol_mqtt::ReasonCode;
 use highwater_runtime::task::timeout;
 use highwater_runtime::{MqttStep, Observation, Reader, Writer, debug};
@@ -285,15 +286,52 @@ impl Connection {
 
     fn log_end(&self, ended: Result<End, Rejection>) -> End {
         let (peer, client_id) = (self.peer(), &*self.subscriber.client_id);
-        let end = ended.unwrap_or_else(|Rejection { reason, why }| {
-            if let Some(why) = why {
-                self.hub.ctx.client_log.closed(peer, client_id, reason, why);
+        let ctx = &self.hub.ctx;
+        let (end, why) = match ended {
+            Ok(end) => (end, None),
+            Err(Rejection { reason, why }) => (End::Closed(reason), why),
+        };
+        let reason = why
+            .as_deref()
+            .map_or_else(|| self.explain(end), str::to_owned);
+        match end {
+            End::Closed(code) if why.is_some() => {
+                ctx.client_log.closed(peer, client_id, code, &reason)
             }
-            End::Closed(reason)
-        });
+            End::Closed(
+                code @ (ReasonCode::SESSION_TAKEN_OVER | ReasonCode::KEEP_ALIVE_TIMEOUT),
+            ) => {
+                ctx.client_log.ended(peer, client_id, code, &reason);
+            }
+            _ => {}
+        }
+        let disconnect = Disconnect {
+            time_ms: self.hub.runtime().wall_ms(),
+            broker: ctx.broker.metadata().broker(),
+            address: peer.to_string(),
+            reason,
+        };
+        let user = self.subscriber.identity.user();
+        ctx.disconnects
+            .record(&self.subscriber.client_id, user, disconnect);
         debug!(self.hub.runtime(), client_address = %peer, client_id = client_id, "MQTT client {peer} {end}");
         self.observe(|| MqttStep::Ended(&end));
         end
+    }
+
+    fn explain(&self, end: End) -> String {
+        match end {
+            End::Disconnected => "the client sent DISCONNECT".to_owned(),
+            End::Lost => "the connection ended without a normal DISCONNECT".to_owned(),
+            End::Closed(ReasonCode::SESSION_TAKEN_OVER) => {
+                "taken over by a new connection with the same client id".to_owned()
+            }
+            End::Closed(ReasonCode::KEEP_ALIVE_TIMEOUT) => format!(
+                "nothing arrived within 1.5 times its keep alive of {} s",
+                self.options().keep_alive_s
+            ),
+            End::Closed(reason) => format!("closed by the broker with {reason}"),
+        }
     }
 
     /// Stops the messages to this connection. Idempotent.

@@ -7,12 +7,12 @@ use highwater_metadata::bridges::BridgeDefinition;
 pub(crate) const BRIDGE_ID_PREFIX: &str = "$bridge/";
 
 /// One bridge, since it started on this broker.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BridgeStatus {
     /// Whether the remote broker has accepted the current connection.
     pub is_connected: bool,
-    /// Whether the last connection or attempt has failed, and no connection has lasted since.
-    pub is_failing: bool,
+    /// Why the last connection or attempt failed, unless a connection has lasted since.
+    pub failure: Option<String>,
     /// The messages that the remote broker has not acknowledged, as of a few seconds ago.
     pub backlog: u64,
     /// If false, `backlog` is a lower bound.

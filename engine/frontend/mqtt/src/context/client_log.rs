@@ -6,16 +6,21 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use highwater_protocol_mqtt::ReasonCode;
-use highwater_runtime::{Lock, LogLimiter, Runtime, warn};
+use highwater_runtime::{Lock, LogLimiter, Runtime, info, warn};
 
 /// Minimum interval between events of one cause: anyone who can reach the port may reconnect
 /// continuously.
 const PAUSE: Duration = Duration::from_secs(10);
 
+/// The number of rate limits among which the clients are divided for an ordinary end of a connection.
+const CLIENT_GROUPS: u8 = 16;
+
 /// What has a rate limit of its own, so that one client in a reconnect loop hides no other error.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Cause {
     Reason(u8),
+    /// A reason code, and a hash of the client id.
+    Ended(u8, u8),
     Bridge,
     MissingFeature(&'static str),
 }
@@ -50,6 +55,20 @@ impl ClientLog {
         );
     }
 
+    /// Logs an end of a connection that a working client can cause, such as a takeover.
+    pub(crate) fn ended(&self, peer: SocketAddr, client_id: &str, reason: ReasonCode, why: &str) {
+        let group = client_id.bytes().fold(0, u8::wrapping_add) % CLIENT_GROUPS;
+        if let Some(suppressed) = self.allow(Cause::Ended(reason.0, group)) {
+            info!(
+                self.runtime,
+                client_address = %peer,
+                client_id = shortened(client_id),
+                suppressed = suppressed,
+                "MQTT client {peer} closed: {why}"
+            );
+        }
+    }
+
     /// Logs that a request is rejected because the broker lacks a feature or has reached a limit.
     pub(crate) fn unsupported(&self, peer: SocketAddr, client_id: &str, why: &'static str) {
         self.log(
@@ -66,20 +85,27 @@ impl ClientLog {
     }
 
     fn log(&self, cause: Cause, peer: SocketAddr, client_id: &str, what: fmt::Arguments<'_>) {
-        let mut limiters = self.limiters.lock();
-        let allowed = limiters
-            .entry(cause)
-            .or_default()
-            .try_log(self.runtime.mono(), PAUSE);
-        drop(limiters);
-        if let Some(suppressed) = allowed {
+        if let Some(suppressed) = self.allow(cause) {
             warn!(
                 self.runtime,
                 client_address = %peer,
-                client_id = &client_id[..client_id.floor_char_boundary(128)],
+                client_id = shortened(client_id),
                 suppressed = suppressed,
                 "MQTT client {peer} {what}"
             );
         }
     }
+
+    /// The number of suppressed events, if another may be logged.
+    fn allow(&self, cause: Cause) -> Option<u64> {
+        let mut limiters = self.limiters.lock();
+        limiters
+            .entry(cause)
+            .or_default()
+            .try_log(self.runtime.mono(), PAUSE)
+    }
+}
+
+fn shortened(client_id: &str) -> &str {
+    &client_id[..client_id.floor_char_boundary(128)]
 }

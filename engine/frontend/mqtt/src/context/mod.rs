@@ -6,6 +6,7 @@ pub(crate) mod bridges;
 mod client_log;
 pub(crate) mod counters;
 pub(crate) mod dialer;
+mod disconnects;
 mod metadata_watch;
 pub(crate) mod stats;
 
@@ -23,6 +24,7 @@ use self::bridges::BridgeStatus;
 use self::client_log::ClientLog;
 use self::counters::SysCounters;
 use self::dialer::BridgeDialer;
+use self::disconnects::DisconnectHistory;
 use self::metadata_watch::MetadataWatch;
 use self::stats::MqttStats;
 
@@ -45,6 +47,7 @@ pub(crate) struct MqttContext {
     pub(crate) metadata_watch: MetadataWatch,
     pub(crate) availability: Availability,
     pub(crate) client_log: ClientLog,
+    pub(crate) disconnects: DisconnectHistory,
     pub(crate) deleted_log: LogLimiter,
     pub(crate) unmappable_log: LogLimiter,
 
@@ -66,6 +69,12 @@ impl MqttContext {
             dialer: Lock::new(Arc::new(broker.runtime().net().clone())),
             sys: SysCounters::new(broker.runtime().mono()),
             client_log: ClientLog::new(broker.runtime().clone()),
+            disconnects: DisconnectHistory::new(
+                broker
+                    .limit_monitor()
+                    .memory()
+                    .cache(MemoryKind::MqttDisconnects),
+            ),
             broker,
             security,
             quotas,

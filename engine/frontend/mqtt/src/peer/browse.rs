@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use bytes::Bytes;
+use highwater_protocol_admin::Disconnect;
 use highwater_protocol_peer::{encoded, message};
 use highwater_types::{SessionInfo, SessionKey};
 
@@ -22,6 +23,14 @@ message! {
         /// The partitions of `__mqtt_sessions` to list.
         pub partitions: Vec<u32>,
     } -> SessionPage;
+
+    /// Requests the last disconnect of a client id from the receiver.
+    key 214, version 1: LastDisconnect {
+        /// The client id.
+        pub client_id: String,
+        /// The user; any user if `None`.
+        pub user: Option<String>,
+    } -> Option<Disconnect>;
 
     /// Requests a broker's part of one level of the tree of MQTT topic names and filters.
     key 208, version 1: TreeQuery {

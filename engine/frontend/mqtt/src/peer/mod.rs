@@ -12,7 +12,8 @@ use highwater_types::{
 };
 
 pub use browse::{
-    ConnectedClient, SessionPage, SessionQuery, TreeChild, TreeLevel, TreeQuery, TreeSubscriber,
+    ConnectedClient, LastDisconnect, SessionPage, SessionQuery, TreeChild, TreeLevel, TreeQuery,
+    TreeSubscriber,
 };
 pub use filtered::{FilteredRead, FilteredRecords};
 pub use shared_subscription::{

@@ -18,6 +18,7 @@ mod liveness;
 mod options;
 mod receive;
 mod reference;
+mod refusal;
 mod remote;
 mod responses;
 pub(crate) mod resync;
@@ -42,6 +43,7 @@ pub(crate) use self::options::DEFAULT_WINDOW;
 use self::responses::{Response, Responses};
 use self::snapshots::Snapshots;
 use crate::mapping::offsets::StartOffsets;
+pub(crate) use refusal::Refusal;
 
 pub(crate) use aliases::TOPIC_ALIAS_MAXIMUM;
 pub(crate) use end::{End, Rejection};

@@ -331,7 +331,8 @@ impl Session {
     /// Source: MQTT 5, 3.14.2.2.2 and 3.14.4.
     fn disconnect(&mut self, disconnect: &Reason<'_>) -> Result<End, Rejection> {
         if self.remote.is_some() {
-            let why = format_args!("the remote broker sent DISCONNECT: {}", disconnect.reason);
+            let refusal = super::Refusal::new(disconnect.reason, disconnect.properties);
+            let why = format_args!("the remote broker sent DISCONNECT: {refusal}");
             return Err(Rejection::new(disconnect.reason, why));
         }
         for property in disconnect.properties {
