@@ -58,8 +58,7 @@ impl Partition {
         };
         let end = state.transfer.end.min(state.log.end());
         // The high watermark alone does not tell: it does not advance under min ISR.
-        let has_all =
-            |id| id == self.me.0 || leader.follower_offsets(id).is_some_and(|it| it.end >= end);
+        let has_all = |id| leader.has_appended(id, end);
         let now = self.runtime.mono();
         let is_blocked = |id| leader.is_shrink_blocked(id, state.config.lag_max, now);
         if end <= state.offsets.high_watermark {

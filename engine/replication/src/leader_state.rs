@@ -391,6 +391,16 @@ impl LeaderState {
         }
     }
 
+    /// Whether `broker`, which need not be in the ISR yet, has appended all records below `end`.
+    #[must_use]
+    pub fn has_appended(&self, broker: BrokerId, end: Offset) -> bool {
+        broker == self.me
+            || self
+                .followers
+                .get(&broker)
+                .is_some_and(|it| it.offsets.end >= end)
+    }
+
     /// Whether `broker` is due to leave the ISR, but a pending change that keeps it must complete first.
     #[must_use]
     pub fn is_shrink_blocked(&self, broker: BrokerId, lag_max: Duration, now: Duration) -> bool {

@@ -13,6 +13,7 @@ mod forwarded;
 mod grown;
 mod health;
 mod leader_reads;
+mod leader_transfer;
 mod majority;
 mod members;
 mod metrics;

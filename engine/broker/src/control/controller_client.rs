@@ -120,8 +120,14 @@ impl ControllerClient {
             let reply = match (known, &ctx.peers) {
                 (Some(controller), _) if controller == me => {
                     // A controller that has lost its majority may wait long for a commit.
-                    let response = ctx.call_local(request.clone());
-                    let response = timeout(&ctx.runtime, left, response).await;
+                    let mut pending = ctx.call_local(request.clone());
+                    let response = timeout(&ctx.runtime, left, &mut pending).await;
+                    if response.is_none() {
+                        // As for another node's request, the handler continues. It may be waiting for a
+                        // leader transfer, which a retry would begin again.
+                        ctx.runtime
+                            .spawn("controller-request", async move { drop(pending.await) });
+                    }
                     Some(response.ok_or(ControllerCallError::NoMajority)?)
                 }
                 (Some(controller), Some(peers)) => {

@@ -13,7 +13,7 @@ async fn until_health(world: &TestRuntime, node: &Node, codes: &[&str]) {
     assert_eq!(node.broker.server().health().codes(), codes);
 }
 
-async fn until_all_ok(world: &TestRuntime, nodes: &[Node]) {
+pub(super) async fn until_all_ok(world: &TestRuntime, nodes: &[Node]) {
     for node in nodes {
         until_health(world, node, &[]).await;
         assert!(node.broker.server().readiness().is_ok());

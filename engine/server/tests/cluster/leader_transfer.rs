@@ -1,0 +1,42 @@
+//! Planned changes of a leader that the leader's own AlterIsr request causes.
+
+use highwater_protocol_kafka::batch::{self, Codec};
+
+use super::grown::set;
+use super::*;
+
+/// The high watermark does not advance under min ISR, so only the follower's position shows that it has the record.
+#[test]
+fn a_drained_leader_under_min_isr_hands_over_at_once_to_a_follower_that_returns() {
+    let world = TestRuntime::new(3);
+    world.block_on(async {
+        let mut nodes = start_all(&world, 3).await;
+        super::health::until_all_ok(&world, &nodes).await;
+        make_on(&world, &[1, 3], Some("2"), "t").await;
+        let dead = nodes.pop().expect("there are three");
+        drop(dead.broker);
+        let runtime = dead.runtime.kill();
+        until(&world, "the ISR shrinks", || {
+            partition(&nodes[0], "t").in_sync.len() == 1
+        })
+        .await;
+        let mut client = client_of_leader(&world, &nodes, "t").await;
+        let records = batch::write(&batch_of(&["a"]), Codec::None).freeze();
+        client.send_batches("t", &[&[0]], &records, 1).await;
+        assert_eq!(client.produced().await.error_code, 0);
+        set(&mut client, "1", "broker.drained", "true").await;
+
+        let broker = begin(&runtime, 3, 3).await.expect("it starts");
+        nodes.push(Node { runtime, broker });
+        until(&world, "broker 3 leads", || {
+            partition(&nodes[0], "t").leader == Some(BrokerId(3))
+        })
+        .await;
+        assert!(
+            nodes
+                .iter()
+                .all(|node| node.runtime.marked("transfer.overdue") == 0)
+        );
+        assert_eq!(log_end(&nodes[2], "t"), 1);
+    });
+}
