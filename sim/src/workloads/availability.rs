@@ -32,11 +32,14 @@ const PARTITION_COUNT: i32 = 6;
 /// The time after which writes must have resumed. A dead connection takes up to 13 s to replace.
 const RESUME_TIME: Duration = Duration::from_secs(20);
 
+/// By how much it takes longer if the controller role has to move first.
+const CONTROLLER_TRANSFER_TIME: Duration = Duration::from_secs(5);
+
 /// A leader transfer waits for 5 s at most.
 const CHANGE_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The length of the run that the fault and its checks need.
-const SAFETY: Duration = Duration::from_secs(35);
+const SAFETY: Duration = Duration::from_secs(40);
 
 const WRITES: &str = "availability: writes resume on every ready broker while a fault lasts";
 const CHANGES: &str = "availability: a leader transfer does not delay other metadata changes";
@@ -121,6 +124,8 @@ impl Workload for AvailabilityPlan {
 
 async fn inject_and_check(run: &Rc<Run>, fault: LastingFault) -> Result<(), Failure> {
     let rng = &mut stream(run.plan.seed, NAME);
+    let unready = || run.cluster.nodes().iter().find(|node| !node.is_ready());
+    exec::wait(Duration::from_secs(2), unready).await;
     // In some runs the connections between the brokers exist before the fault.
     if chance(rng, 500) {
         check_writes(run, 0).await?;
@@ -138,7 +143,11 @@ async fn inject_and_check(run: &Rc<Run>, fault: LastingFault) -> Result<(), Fail
         match fault {
             LastingFault::Link => without_link(run, (one, other), check_later(run, 0)).await,
             LastingFault::ControllerLink => {
-                without_link(run, (one, controller), check_later(run, 1)).await
+                let transferred = async {
+                    exec::sleep(CONTROLLER_TRANSFER_TIME).await;
+                    check_later(run, 0).await
+                };
+                without_link(run, (one, controller), transferred).await
             }
             LastingFault::Lookups => {
                 let node = run.cluster.node(one_of(rng, &[one, controller]));

@@ -32,6 +32,7 @@ pub(super) async fn publish_and_receive(run: &Run, node: u8) -> Result<(), Strin
         ..ConnectRequest::default()
     });
     receive_until(
+        run,
         &mut socket,
         "got no CONNACK",
         |packet| matches!(packet, Packet::ConnAck(ack) if ack.reason == ReasonCode::SUCCESS),
@@ -39,6 +40,7 @@ pub(super) async fn publish_and_receive(run: &Run, node: u8) -> Result<(), Strin
     .await?;
     socket.subscribe(1, &format!("{PREFIX}/{client_id}/#"), QoS::AtLeastOnce);
     receive_until(
+        run,
         &mut socket,
         "got no SUBACK",
         |packet| matches!(packet, Packet::SubAck(ack) if ack.reasons == [1]),

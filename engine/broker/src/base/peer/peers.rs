@@ -18,6 +18,7 @@ use highwater_types::{BrokerId, plant};
 use super::dial::{Dialed, dial};
 use super::home::{Backoff, ConnectRequest, run_connector};
 use super::link::run_caller;
+use super::relay::dial_through;
 use super::wire::{Message, NOTICES_BYTES_MAX, PendingCall, Wire};
 use super::{CloseReason, ForeignNodes, Identity, Link, PeerError};
 
@@ -287,6 +288,16 @@ impl Peers {
     pub(crate) async fn dial(&self, to: BrokerId, limit: Duration) -> Result<Link, PeerError> {
         let (address, dialed) = self.connect(to, limit).await?;
         Ok(Link::new(&self.runtime, address, dialed))
+    }
+
+    /// Whether the node `relay` can connect to `to`.
+    pub(crate) async fn has_link(&self, relay: BrokerId, to: BrokerId) -> bool {
+        let Some(address) = self.address(relay) else {
+            return false;
+        };
+        dial_through(&self.runtime, &self.me, (relay, &address), to)
+            .await
+            .is_some()
     }
 
     /// Checks within `limit` whether `to` is alive.

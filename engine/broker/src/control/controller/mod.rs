@@ -7,6 +7,7 @@
 
 mod heartbeats;
 mod leader_transfer;
+mod placement;
 pub(crate) mod quorum_change;
 pub(crate) mod requests;
 mod sessions;
@@ -93,6 +94,8 @@ impl Controller {
         let ctx = &self.ctx;
         let preparer = Arc::downgrade(&self.transfers);
         ctx.metadata.set_leader_preparer(preparer);
+        ctx.runtime
+            .spawn("controller-placement", placement::run(Arc::clone(ctx)));
         let mut fail_produces_at = Duration::ZERO;
         let mut progress = ApplyProgress::default();
         let mut presence = ControllerPresence::default();
