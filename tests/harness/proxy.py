@@ -8,6 +8,7 @@ Commands are read from standard input, one per line, and acknowledged with `ok`:
     up NODE          the node is about to start: accept connections to it
     down NODE        the node has exited: refuse connections to it
     cut FROM TO      block traffic from FROM to TO; the other direction still works
+    mtu FROM TO      stall each connection from FROM to TO at its first read of over 1400 bytes
     heal             unblock all links and deliver the delayed bytes
 
 Bytes on a blocked link are delayed, not lost, as with TCP under packet loss: both ends see only silence.
@@ -28,6 +29,8 @@ class Proxy:
         self.links = {(a, b): asyncio.Event() for a in [0, *nodes] for b in [0, *nodes]}
         for link in self.links.values():
             link.set()
+        # By link: an event that large reads wait for.
+        self.large = {}
 
     async def up(self, node):
         told, _ = self.nodes[node]
@@ -43,8 +46,11 @@ class Proxy:
     def cut(self, one, other):
         self.links[one, other].clear()
 
+    def mtu(self, one, other):
+        self.large[self.links[one, other]] = asyncio.Event()
+
     def heal(self):
-        for link in self.links.values():
+        for link in [*self.links.values(), *self.large.values()]:
             link.set()
 
     async def connected(self, node, reader, writer):
@@ -71,6 +77,8 @@ class Proxy:
             data = data or await reader.read(1 << 16)
             while data:
                 await link.wait()
+                if len(data) > 1400 and link in self.large:
+                    await self.large[link].wait()
                 writer.write(data)
                 await writer.drain()
                 data = await reader.read(1 << 16)

@@ -4,9 +4,12 @@ import json
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from clients.cases.mqtt.world import World
 from harness.checks import eventually
 from harness.mqtt.client import numbered
+from harness.mqtt.wire import Message
 
 from .brokers import highwater
 
@@ -21,13 +24,17 @@ def publish_and_receive(world, prefix):
         client.expect(sent, ordered=False)
 
 
-def test_a_failed_link_between_two_brokers_is_bypassed_and_named(launcher):
+@pytest.mark.parametrize("fault", ["cut", "mtu"])
+def test_a_failed_link_between_two_brokers_is_bypassed_and_named(launcher, fault):
     world = highwater(launcher, SETTINGS, count=3, faults=True)
     publish_and_receive(world, "before")
     controller = world.cluster.await_whole()["controller"]
     pair = [node for node in (1, 2, 3) if node != controller]
-    world.cluster.link("cut {} {}".format(*pair))
-    world.cluster.link("cut {1} {0}".format(*pair))
+    world.cluster.link("{} {} {}".format(fault, *pair))
+    world.cluster.link("{0} {2} {1}".format(fault, *pair))
+    if fault == "mtu":
+        # Only a large message shows that fault.
+        world.connect(node=pair[0]).publish(*(Message(f"large/{name}", b"x" * 3_000, 0) for name in range(20)))
 
     def broken_links():
         return [it["brokers"] for it in json.loads(world.get("/health", controller))["reasons"] if it["code"] == "broken_link"]

@@ -29,6 +29,9 @@ const QUORUM: u8 = 4;
 const PROGRESS: u8 = 5;
 const ROUTE: u8 = 6;
 
+/// Makes a route longer than any packet, so that it does not pass a link that loses only large ones.
+const ROUTE_PADDING: &[u8] = &[0; 9_216];
+
 /// One received frame. The bodies of requests and responses are decoded later, by the code that
 /// knows their types.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -114,7 +117,11 @@ impl Frame {
 
     /// Encodes a route.
     pub fn encode_route(route: &Route) -> Vec<Bytes> {
-        let put_fields = |out: &mut Output| (route.from, (route.incarnation, route.to)).put(out);
+        let padding = Bytes::from_static(ROUTE_PADDING);
+        let put_fields = |out: &mut Output| {
+            (route.from, (route.incarnation, route.to)).put(out);
+            padding.put(out);
+        };
         encode(ROUTE, 0, &put_fields).expect("a route is small")
     }
 
@@ -188,11 +195,18 @@ impl Frame {
             PING => Self::Ping,
             QUORUM => Self::Notice(Notice::Quorum(Field::take(input)?)),
             PROGRESS => Self::Notice(Notice::Progress(Field::take(input)?)),
-            ROUTE => Self::Route(Route {
-                from: Field::take(input)?,
-                incarnation: Field::take(input)?,
-                to: Field::take(input)?,
-            }),
+            ROUTE => {
+                let (from, (incarnation, to)) = Field::take(input)?;
+                let padding: Bytes = Field::take(input)?;
+                if padding != ROUTE_PADDING {
+                    return Err(BadReason::Len(padding.len() as u32));
+                }
+                Self::Route(Route {
+                    from,
+                    incarnation,
+                    to,
+                })
+            }
             _ => return Err(BadReason::Tag(kind)),
         })
     }

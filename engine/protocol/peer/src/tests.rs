@@ -41,6 +41,10 @@ fn every_kind_of_frame_round_trips_with_the_specified_header() {
         incarnation: 9,
         to: highwater_types::BrokerId(2),
     };
+    let route_hex = format!(
+        "0600000000000000000000000300000000000000090000000200002400{}",
+        "00".repeat(9_216)
+    );
     let cases = [
         (Ok(Frame::encode_ping()), "000000000000000000", Frame::Ping),
         (
@@ -81,7 +85,7 @@ fn every_kind_of_frame_round_trips_with_the_specified_header() {
         ),
         (
             Ok(Frame::encode_route(&route)),
-            "06000000000000000000000003000000000000000900000002",
+            &route_hex,
             Frame::Route(route),
         ),
     ];

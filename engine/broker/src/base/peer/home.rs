@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use futures_channel::mpsc::UnboundedReceiver;
 use highwater_runtime::task::{Either, select_biased};
-use highwater_runtime::{Lock, Runtime};
+use highwater_runtime::{Lock, NetError, Runtime};
 use highwater_types::BrokerId;
 
 use super::dial::{DIAL_LIMIT, dial};
 use super::link::run_caller;
 use super::peers::Routing;
-use super::relay::dial_through;
+use super::relay::{confirm, dial_through};
 use super::run::spawn_keepalive;
 use super::wire::Wire;
 use super::{CloseReason, Identity, PeerError};
@@ -45,6 +45,8 @@ pub(super) struct Backoff(Lock<BackoffState>);
 struct BackoffState {
     len: Duration,
     until: Duration,
+    /// The last connection may have become silent, although its handshake had worked.
+    has_stalled: bool,
 }
 
 impl Backoff {
@@ -84,13 +86,25 @@ async fn link(runtime: Runtime, me: Identity, wanted: ConnectRequest) {
         backoff: pause,
         routing,
     } = wanted;
-    let dial_directly = || dial(&runtime, &me, &address, Some(node), DIAL_LIMIT.get());
+    let dial_directly = async |is_suspect: bool| {
+        let dialed = dial(&runtime, &me, &address, Some(node), DIAL_LIMIT.get()).await?;
+        if !is_suspect {
+            return Ok(dialed);
+        }
+        // A link with a wrong MTU passes the handshake and loses the requests.
+        let confirmed = confirm(&runtime, &me, dialed, node).await;
+        confirmed.ok_or_else(|| PeerError::Unreachable {
+            address: address.clone(),
+            reason: NetError::TimedOut,
+        })
+    };
     let dialed = async {
         let left = pause.left(runtime.mono());
         if !left.is_zero() {
             runtime.sleep(left).await;
         }
-        let error = match dial_directly().await {
+        let is_suspect = routing.is_some() && pause.0.lock().has_stalled;
+        let error = match dial_directly(is_suspect).await {
             Err(error @ PeerError::Unreachable { .. }) => error,
             other => return other,
         };
@@ -118,7 +132,7 @@ async fn link(runtime: Runtime, me: Identity, wanted: ConnectRequest) {
     if wire.relay.get().is_some() {
         let direct = async {
             runtime.sleep(DIRECT_RETRY_INTERVAL).await;
-            while dial_directly().await.is_err() {
+            while dial_directly(true).await.is_err() {
                 runtime.sleep(DIRECT_RETRY_INTERVAL).await;
             }
             runtime.mark("peer.direct-again");
@@ -136,4 +150,12 @@ async fn link(runtime: Runtime, me: Identity, wanted: ConnectRequest) {
     } else {
         pause.clear();
     }
+    // If only the other end has noticed the silence, it has closed the connection.
+    pause.0.lock().has_stalled = matches!(
+        wire.ended(),
+        Some(PeerError::Broken {
+            reason: CloseReason::ReadTimeout | CloseReason::WriteTimeout | CloseReason::Closed,
+            ..
+        })
+    );
 }

@@ -30,7 +30,16 @@ pub(super) async fn dial_through(
     to: BrokerId,
 ) -> Option<Dialed> {
     let dialed = dial(runtime, me, address, Some(relay), DIAL_LIMIT.get());
-    let mut dialed = dialed.await.ok()?;
+    confirm(runtime, me, dialed.await.ok()?, to).await
+}
+
+/// Returns `dialed` once a route has reached `to` over it, and has come back.
+pub(super) async fn confirm(
+    runtime: &Runtime,
+    me: &Identity,
+    mut dialed: Dialed,
+    to: BrokerId,
+) -> Option<Dialed> {
     let route = Route {
         from: me.node,
         incarnation: me.incarnation,
