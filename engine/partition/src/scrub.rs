@@ -160,7 +160,13 @@ impl Partition {
     pub fn has_suspects(&self) -> bool {
         let state = self.lock();
         let mut segments = state.log.segments();
-        state.suspects.has_queued() && segments.any(|it| state.suspects.is_queued(it.no))
+        state.suspects.has_queued()
+            && segments.any(|it| state.suspects.is_queued(it.no) && it.end > state.log.start())
+    }
+
+    /// Removes segment `no` from the suspects, where no repair task takes them.
+    pub fn clear_suspect(&self, no: SegmentNo) {
+        self.lock().suspects.unqueue(no);
     }
 
     /// Removes and returns the segments that may be corrupt. The caller must verify them.

@@ -36,6 +36,10 @@ impl SuspectSegments {
         self.queued.insert(no);
     }
 
+    pub(crate) fn unqueue(&mut self, no: SegmentNo) {
+        self.queued.remove(&no);
+    }
+
     pub(crate) fn is_queued(&self, no: SegmentNo) -> bool {
         self.queued.contains(&no)
     }

@@ -62,4 +62,13 @@ fn a_single_broker_reports_corruption_that_no_consumer_reads_also_after_a_restar
         });
         world = world.kill();
     }
+    assert!(
+        world.sim_disk().corrupt("t-0/2.msg", 5_000, 3),
+        "the bit flips back"
+    );
+    world.block_on(async {
+        let (broker, ..) = start_with(&world, SETTINGS).await;
+        world.sleep(2 * FIRST_AFTER).await;
+        assert!(broker.server().health().is_ok());
+    });
 }

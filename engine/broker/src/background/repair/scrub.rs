@@ -114,7 +114,9 @@ impl Scrubber {
         let mut segments = Vec::new();
         for partition in self.ctx.catalog().partitions() {
             partition.with_log(|log| {
-                let sealed = log.segments().filter(|segment| segment.sealed);
+                let sealed = log
+                    .segments()
+                    .filter(|it| it.sealed && it.end > log.start());
                 segments.extend(sealed.map(|it| ((partition.key(), it.no), it.bytes)));
             });
         }
@@ -135,7 +137,11 @@ impl Scrubber {
             Some(Ok(content)) if !ctx.is_single_node() => recorded_segment(ctx, partition, no)
                 .and_then(|record| checksum_mismatch(&content, &record)),
             Some(Err(corruption)) => Some(corruption),
-            Some(Ok(_)) | None => None,
+            Some(Ok(_)) => {
+                partition.clear_suspect(no);
+                None
+            }
+            None => None,
         };
         let Some(corruption) = corruption else {
             return true;
@@ -143,13 +149,17 @@ impl Scrubber {
         partition.suspect_segment(no);
         if ctx.is_single_node() {
             let name = partition.name();
+            let end = partition
+                .sealed_range(no)
+                .map_or(corruption.from, |(_, end)| end);
             error!(
                 ctx.runtime,
                 topic = %name.topic,
                 partition = name.partition,
                 "scrub: {name}/{no}.msg is {corruption}. The corrupt records are not served, and a \
-                 single broker has no other replica: restore the file from a copy, or delete the \
-                 records with `highwater topic delete-records`"
+                 single broker has no other replica: restore the file from a copy while the broker \
+                 is stopped, or delete this segment and all earlier ones with `highwater topic \
+                 delete-records {} -p {} --before {end}`", name.topic, name.partition
             );
         }
         false
