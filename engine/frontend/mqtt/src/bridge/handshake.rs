@@ -29,7 +29,10 @@ pub(super) const SESSION_EXPIRY_S: u32 = 7 * 86_400;
 /// Why a bridge is not connected. It tries again after a backoff.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum BridgeFailure {
-    #[error("cannot connect: {0}; check the address, and whether its port has TLS")]
+    #[error("cannot connect: {}{}", .0, match .0 {
+        NetError::Failed(_) => "",
+        _ => "; check the address, and whether its port has TLS",
+    })]
     Net(#[from] NetError),
     #[error(
         "no valid CONNACK arrived; check the port, the scheme and the options version and try.private"
@@ -45,7 +48,11 @@ pub(super) enum BridgeFailure {
     Subscription(ReasonCode),
     #[error("its local.user was deleted; create that user again, or choose another")]
     UserDeleted,
-    #[error("the connection was lost")]
+    #[error(
+        "the connection was lost without a reason; if that repeats, the remote broker may have another \
+         client with this client.id, or need max.packet.bytes, outgoing.retain=false, a lower qos or \
+         narrower filters"
+    )]
     Lost,
     #[error("the connection was closed: {0}")]
     Closed(#[from] Rejection),

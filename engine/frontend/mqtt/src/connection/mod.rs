@@ -249,7 +249,15 @@ impl Connection {
                 stats::add(&ctx.stats.expired_messages, 1);
             }
             Effect::Denied => stats::add(&ctx.stats.denied_messages, 1),
-            Effect::Oversized => stats::add(&ctx.stats.oversized_messages, 1),
+            Effect::Oversized => {
+                stats::add(&ctx.stats.oversized_messages, 1);
+                // Only a bridge has no port.
+                if self.subscriber.port == 0 {
+                    let (client_id, reason) =
+                        (&self.subscriber.client_id, ReasonCode::PACKET_TOO_LARGE);
+                    ctx.client_log.refused(self.peer(), client_id, reason);
+                }
+            }
             Effect::Refused(reason) => {
                 stats::add(&ctx.stats.refused_bridge_messages, 1);
                 ctx.client_log

@@ -13,14 +13,14 @@ use highwater_runtime::{Lock, LogLimiter, Runtime, info, warn};
 const PAUSE: Duration = Duration::from_secs(10);
 
 /// The number of rate limits among which the clients are divided for an ordinary end of a connection.
-const CLIENT_GROUPS: u8 = 16;
+const CLIENT_GROUPS: u32 = 61;
 
 /// What has a rate limit of its own, so that one client in a reconnect loop hides no other error.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Cause {
     Reason(u8),
     /// A reason code, and a hash of the client id.
-    Ended(u8, u8),
+    Ended(u8, u32),
     Bridge,
     MissingFeature(&'static str),
 }
@@ -57,7 +57,9 @@ impl ClientLog {
 
     /// Logs an end of a connection that a working client can cause, such as a takeover.
     pub(crate) fn ended(&self, peer: SocketAddr, client_id: &str, reason: ReasonCode, why: &str) {
-        let group = client_id.bytes().fold(0, u8::wrapping_add) % CLIENT_GROUPS;
+        let group = client_id.bytes().fold(0, |hash, byte| {
+            (hash * 31 + u32::from(byte)) % CLIENT_GROUPS
+        });
         if let Some(suppressed) = self.allow(Cause::Ended(reason.0, group)) {
             info!(
                 self.runtime,
