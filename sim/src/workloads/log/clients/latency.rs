@@ -94,7 +94,11 @@ impl LatencyProbe {
         let state = || (run.cluster).partition(&partition.topic_name(), partition.partition);
         let (before, previous_success) = (state(), self.last_success);
         let slow_disk = self.tolerated_slow_disk();
+        let packer_waits = run.marks.count("packed.awaited");
         let measured = self.measure().await;
+        // A small volume lasts until the faults end, and makes writers wait for the packer (ADR 48).
+        let lacked_space =
+            run.plan.has_small_volume() && run.marks.count("packed.awaited") > packer_waits;
         if let (Some(node), Some(measured)) = (slow_disk, &measured)
             && run.faults.injected_count() == 1
             && before == state()
@@ -129,7 +133,7 @@ impl LatencyProbe {
         else {
             return Ok(());
         };
-        if last_fault.is_some_and(|at| measured.sent < at + SETTLE_TIME) {
+        if lacked_space || last_fault.is_some_and(|at| measured.sent < at + SETTLE_TIME) {
             return Ok(());
         }
         run.marks.add("workload.latency-judged");
