@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use highwater_partition::{AlterIsrOutcome, Partition, ReadySet, Status};
 use highwater_protocol_peer::{AlterIsr, AlterIsrErrorCode};
-use highwater_runtime::task::{oneshot, timeout};
+use highwater_runtime::task::{Either, oneshot, select_biased, timeout};
 use highwater_runtime::{AlterIsrStep, Observation};
 use highwater_types::{BrokerId, IsrChange, Knob, TopicIdPartition, plant};
 
@@ -65,6 +65,7 @@ impl IsrUpdater {
         let ctx = &self.ctx;
         let mut swept = ctx.runtime.mono();
         let mut full_at = None;
+        let mut slow_request: Option<oneshot::Receiver<()>> = None;
         while !ctx.is_stopping() {
             let left = (swept + INTERVAL).saturating_sub(ctx.runtime.mono());
             timeout(&ctx.runtime, left, self.isr_changes.notified()).await;
@@ -121,14 +122,28 @@ impl IsrUpdater {
             }
             if !proposals.is_empty() {
                 let this = Arc::clone(&self);
-                let (sender, completed) = oneshot::channel::<()>();
+                let (sender, mut completed) = oneshot::channel::<()>();
                 ctx.runtime.spawn("alter-isr", async move {
                     this.submit_isr_changes(proposals).await;
                     drop(sender);
                 });
                 // Changes that arise meanwhile share the next request. But a request that deposes this
                 // broker waits for its followers, and the other partitions must not wait with it.
-                timeout(&ctx.runtime, INTERVAL, completed).await;
+                if timeout(&ctx.runtime, INTERVAL, &mut completed)
+                    .await
+                    .is_none()
+                {
+                    // If two requests are slow, the controller probably is, and more would not help.
+                    slow_request = match slow_request.take() {
+                        None => Some(completed),
+                        Some(mut earlier) => {
+                            match select_biased(&mut earlier, &mut completed).await {
+                                Either::First(_) => Some(completed),
+                                Either::Second(_) => Some(earlier),
+                            }
+                        }
+                    };
+                }
             }
         }
     }
