@@ -149,6 +149,7 @@ pub fn run_traced(mut plan: Plan, mutant: Option<Mutant>, trace: &Trace) -> Outc
         let _ =
             stat_sender.send(std::fs::canonicalize("/proc/thread-self/stat").unwrap_or_default());
         crate::panic::catch_into(message);
+        highwater_types::strict_checks::enable();
         #[cfg(debug_assertions)]
         if let Some(bug) = mutant.and_then(Mutant::site) {
             highwater_types::planted_bug::enable(bug);

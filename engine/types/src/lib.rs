@@ -30,6 +30,7 @@ mod sealed;
 mod secret;
 mod session_key;
 mod share_state;
+pub mod strict_checks;
 mod topic_id_partition;
 mod transaction;
 mod upgrade_status;
