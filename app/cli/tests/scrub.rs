@@ -5,7 +5,7 @@ use std::path::Path;
 
 use highwater_log::{
     DataDir, DataDirOptions, Log, LogConfig, OpenOptions, PackStep, SegmentCompression,
-    SegmentDigest,
+    SegmentDigest, SegmentRange,
 };
 use highwater_metadata::state::Registration;
 use highwater_metadata::{
@@ -107,7 +107,7 @@ fn fill_padded(dir: &Path, before: Option<&Path>, padding: &[u8]) {
             log.finish_sync(job.run().await.expect("the disk syncs"));
         }
         let mut sealed = Vec::new();
-        for (no, start, end) in log.sealed_segments() {
+        for SegmentRange { no, start, end } in log.sealed_segments() {
             let mut reading = log
                 .begin_scrub(&runtime, no)
                 .expect("it opens")

@@ -10,13 +10,14 @@ use highwater_types::{EpochEnd, LeaderEpoch, Offset};
 
 /// A list of `(epoch, start offset)`, strictly increasing in both.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct LeaderEpochCache {
+pub struct LeaderEpochCache {
     entries: Vec<(LeaderEpoch, Offset)>,
 }
 
 impl LeaderEpochCache {
     /// The newest epoch.
-    pub(crate) fn newest(&self) -> Option<LeaderEpoch> {
+    #[must_use]
+    pub fn newest(&self) -> Option<LeaderEpoch> {
         self.entries.last().map(|(epoch, _)| *epoch)
     }
 
@@ -175,8 +176,9 @@ impl LeaderEpochCache {
         Some(EpochEnd { epoch, end_offset })
     }
 
-    /// The leader epoch of the record at `offset`.
-    pub(crate) fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
+    /// The leader epoch of the record at `offset`, or the newest epoch for the log end offset.
+    #[must_use]
+    pub fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
         let after = self.entries.partition_point(|(_, start)| *start <= offset);
         after.checked_sub(1).map(|at| self.entries[at].0)
     }

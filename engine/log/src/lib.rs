@@ -43,13 +43,15 @@ pub use data_dir::{
     ClockReading, DataDir, DataDirError, DataDirOptions, PAGE_CACHE_TRUST_FILE, PageCacheTrust,
     read_checkpoints, stored_node_id,
 };
+pub use epochs::LeaderEpochCache;
 pub use error::{AppendError, LogError, ReadError, ReplicaError};
 pub use highwater_journal::{JournalSample, ReplayReport, needs_replay};
 pub use index::delete_partition_index;
 pub use log::{
     Appended, CleanLimits, Log, MaxTimestamps, Prefetch, ReadSlice, ReplaceError, Replacement,
-    ReplicaAppended, ReplicaSlice, RetentionOutcome, SegmentInfo, SegmentScrub, SyncDone, SyncJob,
-    SyncedReplacement, UnverifiedSlice,
+    ReplicaAppended, ReplicaSlice, ResolveLimits, RetentionOutcome, SegmentInfo, SegmentRange,
+    SegmentScrub, SwapReason, SyncDone, SyncJob, SyncedReplacement, TimestampAndOffset,
+    UnverifiedSlice,
 };
 pub use meta::{stored_epochs, stored_is_compacted, stored_start};
 pub use offline::{
@@ -62,7 +64,7 @@ pub use packed::{
     corrupt_blocks_len, decompress_batches, is_encoded, is_packed, unpack_intact_prefix,
 };
 pub use producer_state::{
-    AbortedTransaction, BatchEntry, ProducerEntry, ProducerRejection, RejectedBatch,
+    AbortedTransaction, BatchEntry, ProducerEntry, ProducerRejection, ProducerState, RejectedBatch,
 };
 pub use report::RecoveryReport;
 pub use segment_size::SizeScan;

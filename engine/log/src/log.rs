@@ -68,13 +68,16 @@ pub(crate) use transactions::SegmentAborts;
 
 pub use append::Appended;
 pub use clean::CleanLimits;
-pub use describe::SegmentInfo;
+pub use compaction::ResolveLimits;
+pub use describe::{SegmentInfo, SegmentRange};
+pub use offsets::TimestampAndOffset;
 pub use prefetch::{MaxTimestamps, Prefetch};
 pub use read::{ReadSlice, UnverifiedSlice};
 pub use replace::{ReplaceError, Replacement, SyncedReplacement};
 pub use replica::{ReplicaAppended, ReplicaSlice};
 pub use retain::RetentionOutcome;
 pub use scrub::SegmentScrub;
+pub use swap::SwapReason;
 pub use sync::{SyncDone, SyncJob};
 
 use active::Active;

@@ -155,7 +155,7 @@ pub(crate) const ALL_FORGOTTEN: ProducerId = ProducerId(i64::MAX);
 
 /// The producer state of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ProducerState {
+pub struct ProducerState {
     entries: BTreeMap<ProducerId, ProducerEntry>,
     /// The largest serial number of a producer that may have appended but has no entry, because it
     /// expired or its records are gone. Serial numbers increase and are never reused, so a producer
@@ -266,13 +266,15 @@ impl ProducerState {
     }
 
     /// Records that any producer with an id up to `newest` may have appended without having an
-    /// entry.
-    pub(crate) fn forget_up_to(&mut self, newest: ProducerId) {
+    /// entry, for example to a deleted topic of the same name. Such a producer may continue at any
+    /// sequence number, as any unknown producer may in Kafka (KAFKA-15591).
+    pub fn forget_up_to(&mut self, newest: ProducerId) {
         self.forgotten = self.forgotten.max(newest);
     }
 
-    /// Records that no producer with an id of `next` or higher has appended yet.
-    pub(crate) fn set_next_producer_id(&mut self, next: ProducerId) {
+    /// Records that no producer with an id of `next` or higher has appended yet. Such producers must
+    /// begin at sequence 0, even if the log has lost producer state. Call it after opening the log.
+    pub fn set_next_producer_id(&mut self, next: ProducerId) {
         self.forgotten = self.forgotten.min(ProducerId(next.0 - 1));
     }
 
@@ -280,7 +282,9 @@ impl ProducerState {
         self.entries.is_empty() && self.transactions.used_from.is_none()
     }
 
-    pub(crate) fn get(&self, id: ProducerId) -> Option<&ProducerEntry> {
+    /// The state of the producer `id`, if it has appended and has not expired.
+    #[must_use]
+    pub fn get(&self, id: ProducerId) -> Option<&ProducerEntry> {
         self.entries.get(&id)
     }
 
@@ -293,17 +297,46 @@ impl ProducerState {
         self.entries.len()
     }
 
-    pub(crate) fn newest(&self, end: ProducerId) -> Option<ProducerId> {
+    /// The largest [`ProducerId::serial`] below `end` that has an entry.
+    #[must_use]
+    pub fn newest(&self, end: ProducerId) -> Option<ProducerId> {
         let serials = self.entries.keys().map(|id| id.serial());
         serials.filter(|serial| *serial < end).max()
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (ProducerId, &ProducerEntry)> {
+    /// The state of each idempotent producer, ordered by id.
+    pub fn iter(&self) -> impl Iterator<Item = (ProducerId, &ProducerEntry)> {
         self.entries.iter().map(|(id, entry)| (*id, entry))
     }
 
-    pub(crate) fn ids(&self) -> impl Iterator<Item = ProducerId> {
+    /// The producers that take memory: those with state, and those with a tracked rejection.
+    pub fn ids(&self) -> impl Iterator<Item = ProducerId> {
         self.entries.keys().chain(self.rejected.keys()).copied()
+    }
+
+    /// The first producer id whose state may be missing; `None` if the state is complete.
+    #[must_use]
+    pub fn missing_from(&self) -> Option<ProducerId> {
+        self.missing_from
+    }
+
+    /// The first offset of the open transaction of the producer `id`.
+    #[must_use]
+    pub fn open_transaction(&self, id: ProducerId) -> Option<Offset> {
+        self.transactions.first_offset(id)
+    }
+
+    /// The first offset of the oldest transaction that is open or whose marker is not below
+    /// `high_watermark`. It bounds the last stable offset (KIP-98).
+    pub fn first_unstable(&mut self, high_watermark: Offset) -> Option<Offset> {
+        self.transactions.first_unstable(high_watermark)
+    }
+
+    /// A snapshot at `offset` that detects the retries of the `count_max` most recent producers,
+    /// and has no transactions. Unlike [`crate::Log::read_producers`], it reads nothing from disk.
+    #[must_use]
+    pub fn snapshot_of_recent(&self, offset: Offset, count_max: usize) -> bytes::Bytes {
+        encode(&self.retriable_before(offset, count_max), offset, 0)
     }
 
     /// Validates the epoch and sequence of `batch`, and detects duplicates.
@@ -390,8 +423,10 @@ impl ProducerState {
         Ok(())
     }
 
-    /// Records that the given batch was rejected, and that its producer will retry it.
-    pub(crate) fn record_rejection(&mut self, producer: &Producer) {
+    /// Records that the given batch was rejected, and that its producer will retry it, so that its
+    /// later batches are not appended first. Clients treat the acknowledgement of a later batch as
+    /// acknowledging the earlier ones too.
+    pub fn record_rejection(&mut self, producer: &Producer) {
         if self.entries.contains_key(&producer.id) || producer.base_sequence < 0 {
             return;
         }
@@ -476,7 +511,7 @@ impl ProducerState {
     }
 
     /// Counts the idle times up to the monotonic time `mono_ms`.
-    pub(crate) fn age(&mut self, mono_ms: u64) {
+    pub fn age(&mut self, mono_ms: u64) {
         for entry in self.entries.values_mut() {
             let since_ms = entry.counted_at_ms.replace(mono_ms).unwrap_or(mono_ms);
             entry.idle_ms = entry
@@ -485,7 +520,13 @@ impl ProducerState {
         }
     }
 
-    pub(crate) fn evictable(
+    /// The producers that were idle for at least `idle_ms_min`, with their idle times. Omits those
+    /// with an open transaction, and the broker's own, on which MQTT's QoS 2 depends.
+    pub fn evictable(&self, idle_ms_min: u64) -> impl Iterator<Item = (ProducerId, u64)> {
+        self.evictable_among(.., idle_ms_min)
+    }
+
+    fn evictable_among(
         &self,
         ids: impl RangeBounds<ProducerId>,
         idle_ms_min: u64,
@@ -498,8 +539,9 @@ impl ProducerState {
         })
     }
 
-    pub(crate) fn evict(&mut self, id: ProducerId, idle_ms_min: u64) -> bool {
-        let is_evictable = self.evictable(id..=id, idle_ms_min).next().is_some();
+    /// Expires `id` if it is still [evictable](Self::evictable), and returns whether it was.
+    pub fn evict(&mut self, id: ProducerId, idle_ms_min: u64) -> bool {
+        let is_evictable = self.evictable_among(id..=id, idle_ms_min).next().is_some();
         if is_evictable {
             self.entries.remove(&id);
             self.forget_up_to(id.serial());
@@ -516,6 +558,16 @@ impl ProducerState {
                 <= expiry_ms.max(REJECTED_EXPIRY_MS_MIN)
         });
         self.remove_idle(|entry| entry.idle_ms > expiry_ms)
+    }
+
+    /// Expires the producers that have no batch at or above `offset`, and no open transaction.
+    pub fn expire_before(&mut self, offset: Offset) {
+        self.remove_idle(|entry| {
+            entry
+                .batches()
+                .iter()
+                .all(|batch| batch.last_offset < offset)
+        });
     }
 
     /// Removes the producers that match `is_idle` and have no open transaction. Returns their number.

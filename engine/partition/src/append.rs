@@ -97,7 +97,7 @@ impl Partition {
         self.check_verified(&state, batch.facts())?;
         plant!("producer-epoch-ignored" => if batch.facts().transactional_producer().is_none()
             && let Some(producer) = batch.facts().producer
-            && let Some(entry) = state.log.producer(producer.id)
+            && let Some(entry) = state.log.producers().get(producer.id)
         {
             let epoch = entry.epoch.max(producer.epoch);
             batch.set_producer(highwater_record::Producer { epoch, ..producer });
@@ -184,7 +184,7 @@ impl Partition {
     /// Records that the batch with producer sequence `producer` was rejected, for any reason, and will
     /// be retried. Later batches from that producer are rejected until then.
     pub fn record_rejection(&self, producer: &Producer) {
-        self.lock().log.record_rejection(producer);
+        self.lock().log.producers_mut().record_rejection(producer);
     }
 
     /// Appends `batches` atomically: all or none. Returns the base offset of the first, and an

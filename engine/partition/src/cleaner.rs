@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use highwater_log::{
-    CleanError, CleanLimits, CleanerPass, GroupRewrite, RewrittenSegment, SegmentId, Tally,
+    CleanError, CleanLimits, CleanerPass, GroupRewrite, RewrittenSegment, SegmentId, SwapReason,
+    Tally,
 };
 use highwater_runtime::{DiskError, DiskErrorKind, WriteClass};
 use highwater_types::{Offset, plant};
@@ -70,7 +71,7 @@ impl Partition {
     fn clean_limits(&self, state: &State, keep_from: Offset) -> Option<CleanLimits> {
         state.log.config().compaction?;
         state.check_writable().ok()?;
-        if state.log.missing_producers().is_some() {
+        if state.log.producers().missing_from().is_some() {
             // A pass would remove the sequence numbers of the missing producers.
             return None;
         }
@@ -190,7 +191,7 @@ impl Partition {
         let (tally, writer) = (output.tally, output.writer.expect("it was set above"));
         let new = writer.finish().await?;
         let (len, purges) = (new.file_len(), tally.purged > Offset::ZERO);
-        self.swap(new, false, |state| {
+        self.swap(new, SwapReason::Cleaning, |state| {
             if purges && state.cleaning.is_paused() {
                 Err(CleanError::Changed)
             } else {
@@ -243,7 +244,7 @@ impl Partition {
     pub(crate) async fn swap(
         self: &Arc<Self>,
         new: RewrittenSegment,
-        is_repair: bool,
+        reason: SwapReason,
         mut prepare: impl FnMut(&mut State) -> Result<bool, CleanError>,
     ) -> Result<(), CleanError> {
         let mut new = Some(new);
@@ -253,7 +254,7 @@ impl Partition {
                 return Ok(false);
             };
             state.tail.trim(new.offsets().end);
-            let swapped = state.log.swap_segment(new, is_repair);
+            let swapped = state.log.swap_segment(new, reason);
             match state.log.failure().cloned() {
                 Some(failure) => self.disk_failed(state, failure),
                 None => self.start_sync(state),

@@ -12,7 +12,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_log::{CleanError, ReadError, RewrittenSegment, SegmentWriter};
+use highwater_log::{
+    CleanError, ReadError, ResolveLimits, RewrittenSegment, SegmentWriter, SwapReason,
+};
 use highwater_replication::{state_after_repair, state_for_fetch};
 use highwater_runtime::task::timeout;
 use highwater_types::{
@@ -165,10 +167,12 @@ impl Partition {
         max_bytes: usize,
     ) -> Result<(Bytes, CompactionState), ReadError> {
         let state = self.lock();
-        let limits = (state.offsets.last_stable, state.offsets.high_watermark);
-        state
-            .log
-            .resolved_read((from, resolve_below), limits, max_bytes)
+        let limits = ResolveLimits {
+            resolve_below,
+            stable: state.offsets.last_stable,
+            committed: state.offsets.high_watermark,
+        };
+        state.log.resolved_read(from, limits, max_bytes)
     }
 
     /// Creates the file that replaces the corrupt segment `no` of a compacted log.
@@ -193,7 +197,7 @@ impl Partition {
         sources: &[CompactionState],
     ) -> Result<bool, CleanError> {
         let (start, mut fits) = (new.offsets().start, true);
-        let swapped = self.swap(new, true, |state| {
+        let swapped = self.swap(new, SwapReason::Repair, |state| {
             let combine = |own, source: &CompactionState| state_after_repair(own, start, *source);
             let next = sources
                 .iter()

@@ -61,7 +61,7 @@ impl Partition {
             leader_epoch: state.epoch,
             end: reached.end,
             synced: reached.synced,
-            last_epoch: state.log.epoch_newest(),
+            last_epoch: state.log.epochs().newest(),
             segment_start: state.log.active_segment().start,
             next_segment: state.log.next_segment(),
             high_watermark: if asks_start {
@@ -77,7 +77,7 @@ impl Partition {
             },
             compaction: state.log.compaction(),
             replicas_clean: state.cleaning.replicas,
-            missing_producers: state.log.missing_producers(),
+            missing_producers: state.log.producers().missing_from(),
             requests_restart: state.cleaning.requests_restart,
         })
     }

@@ -23,7 +23,7 @@ const PAGE_PRODUCERS_MAX: Knob<usize> = Knob::new("partition.producer.page.count
 impl Partition {
     /// Whether this replica may lack the state of producers that have not expired.
     pub fn lacks_producers(&self) -> bool {
-        self.lock().log.missing_producers().is_some()
+        self.lock().log.producers().missing_from().is_some()
     }
 
     /// Returns the page that the follower at `position` requests, if the log can supply it there.
@@ -57,7 +57,8 @@ impl Partition {
 
     /// Continues with the producer state that is left, if this replica leads.
     pub(crate) fn accept_producer_loss(&self, state: &mut State) {
-        if !matches!(state.role, Role::Leading(_)) || state.log.missing_producers().is_none() {
+        if !matches!(state.role, Role::Leading(_)) || state.log.producers().missing_from().is_none()
+        {
             return;
         }
         state.log.accept_producer_loss();

@@ -443,7 +443,7 @@ impl Partition {
 
     /// The leader epoch of the batch at `offset`, for responses that include it.
     pub fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
-        self.lock().log.epoch_at(offset)
+        self.lock().log.epochs().epoch_at(offset)
     }
 
     /// Parks `waiter` on this partition until more bytes are readable. Wakes it immediately if the

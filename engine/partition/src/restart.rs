@@ -22,7 +22,8 @@ impl Partition {
     pub fn must_leave_isr(&self) -> bool {
         let state = self.lock();
         let has_resigned = matches!(state.role, Role::Resigned { .. });
-        state.cleaning.requests_restart || (has_resigned && state.log.missing_producers().is_some())
+        state.cleaning.requests_restart
+            || (has_resigned && state.log.producers().missing_from().is_some())
     }
 
     /// Applies [`highwater_types::FetchResult::Restart`], unless it was applied before.

@@ -104,13 +104,14 @@ impl Partition {
         let mut state = self.lock();
         state
             .log
-            .age_producers(self.runtime.mono().as_millis() as u64);
+            .producers_mut()
+            .age(self.runtime.mono().as_millis() as u64);
     }
 
     /// See [`highwater_log::Log::evict_producer`].
     pub fn evict_producer(&self, id: ProducerId, idle_ms_min: u64) -> bool {
         let mut state = self.lock();
-        state.lifecycle.is_writable() && state.log.evict_producer(id, idle_ms_min)
+        state.lifecycle.is_writable() && state.log.producers_mut().evict(id, idle_ms_min)
     }
 
     /// Rolls the leader's active segment if it has reached `segment_bytes`.

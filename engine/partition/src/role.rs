@@ -90,7 +90,7 @@ impl Partition {
         if state.began_uncleanly() {
             // Producers whose records were lost continue with their next sequence number, so accept
             // any sequence from an unknown producer (KAFKA-15591).
-            state.log.expect_old_producers(ProducerId(i64::MAX));
+            state.log.producers_mut().forget_up_to(ProducerId(i64::MAX));
         }
         if leads {
             self.count_leader_change(&state, wanted, same_epoch);
@@ -212,7 +212,8 @@ impl Partition {
                 false => now,
             };
             self.resign(state, ask_at);
-        } else if state.log.missing_producers().is_some() && wanted.isr_and_elr().count() > 1 {
+        } else if state.log.producers().missing_from().is_some() && wanted.isr_and_elr().count() > 1
+        {
             // The broker reports this replica's loss: see `must_leave_isr`. The resignation is sent
             // only if the other members have left in the meantime.
             self.resign(state, now + RESIGN_AGAIN_PAUSE);
@@ -285,7 +286,7 @@ impl Partition {
     /// Logs that this leader has lost records that were acknowledged before an fsync, and lets
     /// their producers continue with their next sequence number (KAFKA-15591).
     pub(crate) fn report_unsynced_loss(&self, state: &mut State, end: Offset) {
-        state.log.expect_old_producers(ProducerId(i64::MAX));
+        state.log.producers_mut().forget_up_to(ProducerId(i64::MAX));
         error!(
             self.runtime,
             topic = %self.name().topic,
@@ -544,7 +545,7 @@ impl Partition {
 impl State {
     /// Whether the newest unclean leader election came after the newest epoch in this log.
     pub(crate) fn began_uncleanly(&self) -> bool {
-        self.unclean > self.log.epoch_newest().unwrap_or_default()
+        self.unclean > self.log.epochs().newest().unwrap_or_default()
     }
 
     /// Rates the oldest sync or follower prefetch in progress against `lag_max`, if another ISR

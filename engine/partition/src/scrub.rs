@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use highwater_log::{ReadError, ReplaceError, Replacement, SyncedReplacement};
+use highwater_log::{ReadError, ReplaceError, Replacement, SegmentRange, SyncedReplacement};
 use highwater_runtime::DiskErrorKind;
 use highwater_types::{LeaderEpoch, Offset, SealedSegment, SegmentNo};
 
@@ -47,15 +47,16 @@ impl Partition {
             });
         }
         let (start, committed) = (state.log.start(), state.offsets.high_watermark);
-        let is_known = |(no, start, end): &(SegmentNo, Offset, Offset)| {
+        let is_known = |SegmentRange { no, start, end }: &SegmentRange| {
             let found = known.binary_search_by_key(start, |one| one.start);
             found.is_ok_and(|at| known[at].is(*no, *start, *end))
         };
         let segments: Vec<SegmentNo> = state
             .log
             .sealed_segments()
-            .filter(|one| one.1 < one.2 && one.2 > start && one.2 <= committed && !is_known(one))
-            .map(|(no, ..)| no)
+            .filter(|sealed| sealed.start.max(start) < sealed.end && sealed.end <= committed)
+            .filter(|sealed| !is_known(sealed))
+            .map(|sealed| sealed.no)
             .collect();
         let was_deleted = known.first().is_some_and(|first| first.end <= start);
         (was_deleted || !segments.is_empty()).then_some(UnreportedSegments {
@@ -73,8 +74,8 @@ impl Partition {
             return None;
         }
         let mut sealed = state.log.sealed_segments();
-        let found = sealed.find(|(found, ..)| *found == no);
-        found.map(|(_, start, end)| (start, end))
+        let found = sealed.find(|sealed| sealed.no == no);
+        found.map(|sealed| (sealed.start, sealed.end))
     }
 
     /// Queues the segment that contains offset `from` for verification. An active segment is sealed
@@ -89,9 +90,9 @@ impl Partition {
 
     pub(crate) fn suspect_offset(&self, state: &mut State, at: Offset) {
         let mut sealed = state.log.sealed_segments();
-        let found = sealed.find(|(_, start, end)| *start <= at && at < *end);
+        let found = sealed.find(|sealed| (sealed.start..sealed.end).contains(&at));
         drop(sealed);
-        if let Some((no, ..)) = found {
+        if let Some(SegmentRange { no, .. }) = found {
             self.suspect(state, no);
         }
     }
@@ -125,7 +126,10 @@ impl Partition {
         let Some(segment) = state.log.segment_of(&error).filter(|_| is_told) else {
             return error.into();
         };
-        let is_sealed = state.log.sealed_segments().any(|(no, ..)| no == segment);
+        let is_sealed = state
+            .log
+            .sealed_segments()
+            .any(|sealed| sealed.no == segment);
         if is_sealed {
             self.suspect(&mut state, segment);
         } else {

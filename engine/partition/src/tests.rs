@@ -440,7 +440,7 @@ fn a_leader_keeps_its_epoch_after_rolling_back_its_first_records() {
     let rejected = partition.append_all(&mut batches, NOW_MS);
     rejected.expect_err("the second one does not fit");
     assert_eq!(rt.marked("partition.append-rolled-back"), 1);
-    let newest = partition.with_log(|log| log.epoch_newest());
+    let newest = partition.with_log(|log| log.epochs().newest());
     assert_eq!(newest, Some(LeaderEpoch(2)));
 }
 
@@ -604,7 +604,7 @@ fn corrupt_records_can_be_dropped_once_all_followers_start_after_them() {
         append(&leader, sequence, "a").expect("space");
         rt.advance(SYNC * 9);
     }
-    let (_, start, end) = leader
+    let highwater_log::SegmentRange { start, end, .. } = leader
         .with_log(|log| log.sealed_segments().next())
         .expect("it has rolled");
     assert_eq!(

@@ -79,7 +79,7 @@ impl Partition {
         wanted: &PartitionState,
     ) -> bool {
         let (end, own_end) = (tier.log.end, state.log.end());
-        let own_epoch = state.log.epoch_at(Offset(end.0.saturating_sub(1)));
+        let own_epoch = state.log.epochs().epoch_at(Offset(end.0.saturating_sub(1)));
         let diverges = state.unclean > tier.extended_in
             && own_epoch
                 .zip(tier.log.last_epoch())
@@ -87,7 +87,7 @@ impl Partition {
         if own_end >= end && !diverges {
             return true;
         }
-        if own_end >= end && state.log.epoch_newest() > Some(tier.extended_in) {
+        if own_end >= end && state.log.epochs().newest() > Some(tier.extended_in) {
             // The records after the tier come from a leader that continued it, and may be committed.
             let start = state
                 .log
@@ -121,7 +121,7 @@ impl Partition {
 impl State {
     /// Whether only `tier` has the producer state, without which a retried batch would be stored again.
     pub(crate) fn needs_producers_of(&self, tier: &Tier, wanted: &PartitionState) -> bool {
-        self.log.missing_producers().is_some()
+        self.log.producers().missing_from().is_some()
             && self.log.end() == tier.log.end
             && !tier.log.is_empty()
             && wanted.isr_and_elr().count() == 1
@@ -131,7 +131,7 @@ impl State {
         wanted.leader == Some(me)
             && wanted.leader_epoch == self.epoch
             && matches!(self.role, Role::Following(None))
-            && self.log.missing_producers().is_some()
+            && self.log.producers().missing_from().is_some()
             && !self.lifecycle.is_deleted()
     }
 }

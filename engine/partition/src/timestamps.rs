@@ -1,6 +1,6 @@
 //! Offset lookups by timestamp, which serve ListOffsets.
 
-use highwater_log::{Log, ReadError};
+use highwater_log::{Log, ReadError, TimestampAndOffset};
 use highwater_types::{LeaderEpoch, Offset};
 
 use crate::{EpochFence, Isolation, OffsetError, Partition};
@@ -76,17 +76,23 @@ impl Partition {
         isolation: Isolation,
         fence: EpochFence,
         any_replica: bool,
-        find: impl FnOnce(&Log, Offset) -> Result<Option<(Offset, i64, LeaderEpoch)>, ReadError>,
+        find: impl FnOnce(&Log, Offset) -> Result<Option<TimestampAndOffset>, ReadError>,
     ) -> Result<Option<FoundTime>, OffsetError> {
         let state = self.lock();
         let limit = isolation.limit(&state.readable(fence, any_replica)?);
         let found = find(&state.log, limit);
         drop(state);
         let found = found.map_err(|error| self.on_read_error(error))?;
-        Ok(found.map(|(offset, timestamp, epoch)| FoundTime {
-            offset,
-            timestamp,
-            epoch,
-        }))
+        Ok(found.map(
+            |TimestampAndOffset {
+                 offset,
+                 timestamp,
+                 epoch,
+             }| FoundTime {
+                offset,
+                timestamp,
+                epoch,
+            },
+        ))
     }
 }

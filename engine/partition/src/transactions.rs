@@ -27,7 +27,7 @@ impl Verification {
     pub fn complete(self, sequence: TransactionSequence) {
         let mut state = self.partition.lock();
         // A deposed coordinator does not know that its successor has ended the transaction.
-        let entry = state.log.producer(self.producer.id);
+        let entry = state.log.producers().get(self.producer.id);
         let is_deposed = entry.is_some_and(|it| it.coordinator_epoch > sequence.coordinator_epoch);
         if is_deposed
             || !state
@@ -145,7 +145,10 @@ impl Partition {
     /// Recomputes the last stable offset after the high watermark or the log changed other than by
     /// an append (KIP-98).
     pub(crate) fn update_last_stable(&self, state: &mut State) {
-        let first = state.log.first_unstable(state.offsets.high_watermark);
+        let first = state
+            .log
+            .producers_mut()
+            .first_unstable(state.offsets.high_watermark);
         plant!("open-transaction-is-stable" => let first = None);
         state.offsets.set_first_unstable(first);
     }
@@ -153,9 +156,13 @@ impl Partition {
 
 impl State {
     fn needs_verification(&self, producer: ProducerIdAndEpoch) -> bool {
-        let current = self.log.producer(producer.id).map(|entry| entry.epoch);
-        let is_open =
-            current == Some(producer.epoch) && self.log.open_transaction(producer.id).is_some();
+        let current = self
+            .log
+            .producers()
+            .get(producer.id)
+            .map(|entry| entry.epoch);
+        let is_open = current == Some(producer.epoch)
+            && self.log.producers().open_transaction(producer.id).is_some();
         // The log rejects the batches of a fenced producer.
         let is_fenced = current > Some(producer.epoch);
         !is_open && !is_fenced && !self.verifications.is_verified(producer)

@@ -185,11 +185,11 @@ impl BulkLoader {
             log.append_replicated(batches, log.active_segment(), LeaderEpoch::MAX, now_ms)?;
         bulk.unsynced_roll_count += u32::from(appended.rolled);
         // Forgets the ended transactions: all markers are committed.
-        log.first_unstable(appended.end);
-        if log.producers().size_hint().0 > PRODUCERS_MAX {
+        log.producers_mut().first_unstable(appended.end);
+        if log.producers().iter().size_hint().0 > PRODUCERS_MAX {
             let from = bulk.producers_from.max(log.start());
             bulk.producers_from = Offset(from.0.midpoint(appended.end.0));
-            log.expire_producers_before(bulk.producers_from);
+            log.producers_mut().expire_before(bulk.producers_from);
         }
         bulk.active_len += len;
         bulk.unsynced_len += len;
@@ -228,7 +228,7 @@ impl BulkLoader {
         // The cleaner changes only sealed segments.
         self.append(bulk, bulk.log.end(), &[], true).await?;
         bulk.log.adopt_compaction(state);
-        bulk.log.expect_old_producers(ProducerId(i64::MAX));
+        bulk.log.producers_mut().forget_up_to(ProducerId(i64::MAX));
         self.sync(bulk).await
     }
 
@@ -254,18 +254,22 @@ impl BulkLoader {
             // Reads and followers expect placeholders only below `basis`. `clean` stays 0, because
             // records are still flagged as transactional (ADR 23).
             let basis = EpochEnd {
-                epoch: log.epoch_at(Offset(gaps_end.0 - 1)).unwrap_or_default(),
+                epoch: log
+                    .epochs()
+                    .epoch_at(Offset(gaps_end.0 - 1))
+                    .unwrap_or_default(),
                 end_offset: gaps_end,
             };
             log.adopt_compaction(CompactionState {
                 basis: Some(basis),
                 ..CompactionState::default()
             });
-            log.expect_old_producers(ProducerId(i64::MAX));
+            log.producers_mut().forget_up_to(ProducerId(i64::MAX));
         }
         log.follow_start(start)?;
         log.accept_producer_loss();
-        if let Some(epoch) = epoch.filter(|it| start == log.end() && Some(*it) > log.epoch_newest())
+        if let Some(epoch) =
+            epoch.filter(|it| start == log.end() && Some(*it) > log.epochs().newest())
         {
             log.become_leader(epoch)?;
         }

@@ -114,7 +114,8 @@ impl Corrections {
 pub(crate) fn open_transactions(log: &Log) -> impl Iterator<Item = (ProducerIdAndEpoch, i32)> {
     let open = log
         .producers()
-        .filter(|(id, _)| log.open_transaction(*id).is_some());
+        .iter()
+        .filter(|(id, _)| log.producers().open_transaction(*id).is_some());
     open.map(|(id, entry)| {
         let epoch = entry.epoch;
         (

@@ -83,8 +83,8 @@ impl<'a> Logs<'a> {
             key,
             end: log.end(),
             // Retention may have deleted the last record.
-            last_epoch: last.and_then(|last| log.epoch_at(last).or(log.epoch_newest())),
-            newest_epoch: log.epoch_newest(),
+            last_epoch: last.and_then(|last| log.epochs().epoch_at(last).or(log.epochs().newest())),
+            newest_epoch: log.epochs().newest(),
             is_damaged: log.segments().any(|it| it.broken),
             open_transactions: open_transactions(&log).map(|(it, _)| it).collect(),
             commits: pending_commits(&log, &name.topic, key).map_err(|error| error.of(name))?,

@@ -56,7 +56,9 @@ impl Epochs {
             // Look up the last offset: the first records may be deleted, and the epoch cache begins
             // at the log start offset.
             let last = Offset(batch.end - 1);
-            let listed = replica.partition.with_log(|log| log.epoch_at(last));
+            let listed = replica
+                .partition
+                .with_log(|log| log.epochs().epoch_at(last));
             let partition = (replica.node.number(), replica.key);
             let before = self.written.insert(partition, *batch);
             if let Some(why) = contradiction(before, *batch, listed) {

@@ -86,7 +86,7 @@ impl Leaders {
         // The loss may show only when the log is reopened, after the fault has ended.
         known.may_decrease = is_losing;
         known.high_watermark = high_watermark;
-        let newest = replica.partition.with_log(|log| log.epoch_newest());
+        let newest = replica.partition.with_log(|log| log.epochs().newest());
         if newest != Some(epoch) && replica.is_online {
             return Err(Failure::safety(
                 "epoch cache consistency: a leader's latest cached epoch is its leader epoch",

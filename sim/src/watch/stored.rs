@@ -143,7 +143,7 @@ impl LogCopy {
             .map(|it| (it.base_offset(), it.facts.producer))
             .collect();
         replica.partition.with_log(|log| {
-            for (id, entry) in log.producers() {
+            for (id, entry) in log.producers().iter() {
                 for batch in entry.batches().iter().filter(|it| it.base_offset.0 >= from) {
                     let found = stored.get(&batch.base_offset).copied().flatten();
                     let found = found.map(|it| (it.id, it.epoch, it.base_sequence));

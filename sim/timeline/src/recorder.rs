@@ -352,7 +352,7 @@ impl ReplicaRecording {
 fn epochs_of(log: &Log) -> Vec<(u32, u64)> {
     let mut epochs = Vec::new();
     let mut offset = log.start();
-    while let Some(epoch) = log.epoch_at(offset).filter(|_| offset < log.end()) {
+    while let Some(epoch) = log.epochs().epoch_at(offset).filter(|_| offset < log.end()) {
         epochs.push((epoch.0, if epochs.is_empty() { 0 } else { offset.0 }));
         match log.end_offset_for(epoch) {
             Some(end) if end.end_offset > offset => offset = end.end_offset,

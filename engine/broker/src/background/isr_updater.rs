@@ -156,7 +156,7 @@ impl IsrUpdater {
         let catalog = ctx.catalog();
         let end = ctx.metadata.producer_ids_end();
         let newest =
-            |partition: &Arc<Partition>| partition.with_log(|log| log.newest_producer(end));
+            |partition: &Arc<Partition>| partition.with_log(|log| log.producers().newest(end));
         if let Some(newest) = catalog.partitions().filter_map(newest).max() {
             // If this commit fails, the disk accepts no records either.
             let _ = ctx.metadata.skip_producer_ids(newest).await;

@@ -38,7 +38,7 @@ impl Access<'_> {
         id: ProducerId,
     ) -> Result<(), ResponseError> {
         self.producer_id(id)?;
-        if partition.with_log(|log| log.producer(id).is_some()) {
+        if partition.with_log(|log| log.producers().get(id).is_some()) {
             return Ok(());
         }
         access::admit_producer(broker, self.identity.owner(), id)

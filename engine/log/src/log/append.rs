@@ -1,7 +1,7 @@
 //! The leader's append path: validates the producer's sequence, rolls the segment if needed,
 //! assigns offsets, writes the batch and updates the log's state.
 
-use highwater_record::{BatchHead, Producer, StagedBatch};
+use highwater_record::{BatchHead, StagedBatch};
 use highwater_runtime::{DiskError, DiskErrorKind, FileBackend};
 use highwater_types::{LeaderEpoch, Offset};
 
@@ -105,13 +105,6 @@ impl Log {
             duplicate: false,
             rolled,
         })
-    }
-
-    /// Records that a producer's batch was rejected and will be retried, so that its later batches
-    /// are not appended first. Clients treat the acknowledgement of a later batch as acknowledging
-    /// the earlier ones too.
-    pub fn record_rejection(&mut self, producer: &Producer) {
-        self.producers.record_rejection(producer);
     }
 
     /// Records that leader epoch `epoch` starts at the log end offset (KIP-101). Durable after the

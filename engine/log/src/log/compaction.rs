@@ -51,6 +51,17 @@ impl Compaction {
     }
 }
 
+/// The offsets that bound a [`Log::resolved_read`].
+#[derive(Clone, Copy, Debug)]
+pub struct ResolveLimits {
+    /// The reader may not know the outcome of the transactions below this offset.
+    pub resolve_below: Offset,
+    /// The last stable offset.
+    pub stable: Offset,
+    /// The high watermark.
+    pub committed: Offset,
+}
+
 impl Log {
     /// What compaction has done to this log. `clean` counts only once it is durable.
     #[must_use]
@@ -139,7 +150,7 @@ impl Log {
 
     /// `end` with the leader epoch of the record before it.
     pub(super) fn epoch_end_at(&self, end: Offset) -> EpochEnd {
-        let epoch = self.epoch_at(Offset(end.0.saturating_sub(1)));
+        let epoch = self.epochs.epoch_at(Offset(end.0.saturating_sub(1)));
         EpochEnd {
             epoch: epoch.unwrap_or_default(),
             end_offset: end,
@@ -240,10 +251,15 @@ impl Log {
     /// See [`ReadError`].
     pub fn resolved_read(
         &self,
-        (from, resolve_below): (Offset, Offset),
-        (stable, committed): (Offset, Offset),
+        from: Offset,
+        limits: ResolveLimits,
         max_bytes: usize,
     ) -> Result<(Bytes, CompactionState), ReadError> {
+        let ResolveLimits {
+            resolve_below,
+            stable,
+            committed,
+        } = limits;
         let bytes = self.repair_read(from, max_bytes)?;
         let (mut state, mut rest) = (self.compaction(), &bytes[..]);
         let (mut out, mut rewriter) = (BytesMut::new(), BatchRewriter::default());

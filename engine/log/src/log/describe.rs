@@ -2,12 +2,13 @@
 
 use highwater_record::CrcSeed;
 use highwater_runtime::DiskError;
-use highwater_types::{Offset, ProducerId, SegmentNo, TopicId, TopicPartition};
+use highwater_types::{Offset, SegmentNo, TopicId, TopicPartition};
 
 use super::Log;
 use crate::config::LogConfig;
+use crate::epochs::LeaderEpochCache;
 use crate::error::ReadError;
-use crate::producer_state::ProducerEntry;
+use crate::producer_state::ProducerState;
 
 /// A description of one segment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -37,6 +38,17 @@ pub struct SegmentInfo {
     pub broken: bool,
 }
 
+/// A sealed segment's number and offsets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SegmentRange {
+    /// The segment number.
+    pub no: SegmentNo,
+    /// The segment's start offset.
+    pub start: Offset,
+    /// The offset after its last record.
+    pub end: Offset,
+}
+
 impl Log {
     /// The topic name and partition index.
     #[must_use]
@@ -54,31 +66,6 @@ impl Log {
     #[must_use]
     pub fn crc_seed(&self) -> CrcSeed {
         self.crc_seed
-    }
-
-    /// Lets producers with ids up to `newest` continue at any sequence number if this log has no
-    /// state for them. They may have written earlier, for example to a deleted topic of the same
-    /// name. Kafka also accepts any sequence from an unknown producer (KAFKA-15591).
-    pub fn expect_old_producers(&mut self, newest: ProducerId) {
-        self.producers.forget_up_to(newest);
-    }
-
-    /// Declares that producer ids from `next` on are unused in the cluster. Such producers must
-    /// begin at sequence 0, even if this log has lost producer state. Call it after opening the
-    /// log.
-    pub fn set_next_producer_id(&mut self, next: ProducerId) {
-        self.producers.set_next_producer_id(next);
-    }
-
-    /// The largest [`ProducerId::serial`] below `end` in the producer state.
-    #[must_use]
-    pub fn newest_producer(&self, end: ProducerId) -> Option<ProducerId> {
-        self.producers.newest(end)
-    }
-
-    /// The producers that take memory: those with state, and those with a tracked rejection.
-    pub fn producer_ids(&self) -> impl Iterator<Item = ProducerId> {
-        self.producers.ids()
     }
 
     /// The log's settings.
@@ -120,12 +107,14 @@ impl Log {
         })
     }
 
-    /// The number, start offset and end offset of every sealed segment, oldest first.
-    pub fn sealed_segments(&self) -> impl Iterator<Item = (SegmentNo, Offset, Offset)> {
+    /// The sealed segments, oldest first.
+    pub fn sealed_segments(&self) -> impl Iterator<Item = SegmentRange> {
         let sealed = &self.segments[..self.segments.len() - 1];
-        sealed
-            .iter()
-            .map(|segment| (segment.no, segment.start, segment.end))
+        sealed.iter().map(|segment| SegmentRange {
+            no: segment.no,
+            start: segment.start,
+            end: segment.end,
+        })
     }
 
     /// The segment in which a read hit the corruption or I/O error `error`.
@@ -144,9 +133,21 @@ impl Log {
         }
     }
 
-    /// The state of each idempotent producer, ordered by id.
-    pub fn producers(&self) -> impl Iterator<Item = (ProducerId, &ProducerEntry)> {
-        self.producers.iter()
+    /// The state of the idempotent and transactional producers at the log end offset.
+    #[must_use]
+    pub fn producers(&self) -> &ProducerState {
+        &self.producers
+    }
+
+    /// The producer state, for expiry and other changes that do not depend on the log's files.
+    pub fn producers_mut(&mut self) -> &mut ProducerState {
+        &mut self.producers
+    }
+
+    /// The leader epochs in the log.
+    #[must_use]
+    pub fn epochs(&self) -> &LeaderEpochCache {
+        &self.epochs
     }
 
     /// The error that took the log offline, if any.

@@ -10,6 +10,17 @@ use crate::error::ReadError;
 use crate::index::delta;
 use crate::segment::Segment;
 
+/// The record that a lookup by timestamp has found. Kafka: `TimestampAndOffset`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TimestampAndOffset {
+    /// The record's offset.
+    pub offset: Offset,
+    /// Its timestamp in ms.
+    pub timestamp: i64,
+    /// The leader epoch of the record's batch.
+    pub epoch: LeaderEpoch,
+}
+
 impl Log {
     /// The log start offset: the first offset that is served.
     #[must_use]
@@ -29,18 +40,6 @@ impl Log {
     #[must_use]
     pub fn synced(&self) -> Offset {
         self.sync.point().offset
-    }
-
-    /// The newest leader epoch in the log.
-    #[must_use]
-    pub fn epoch_newest(&self) -> Option<LeaderEpoch> {
-        self.epochs.newest()
-    }
-
-    /// The leader epoch of the record at `offset`, or the newest epoch for the log end offset.
-    #[must_use]
-    pub fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
-        self.epochs.epoch_at(offset)
     }
 
     /// Returns the end offset of the largest epoch `<= asked`. A follower truncates its log there.
@@ -64,7 +63,7 @@ impl Log {
         &self,
         timestamp: i64,
         limit: Offset,
-    ) -> Result<Option<(Offset, i64, LeaderEpoch)>, ReadError> {
+    ) -> Result<Option<TimestampAndOffset>, ReadError> {
         let found = self.first_since(timestamp, limit.min(self.end()));
         found.map_err(|error| self.map_unsynced_error(error))
     }
@@ -86,7 +85,7 @@ impl Log {
         &self,
         timestamp: i64,
         limit: Offset,
-    ) -> Result<Option<(Offset, i64, LeaderEpoch)>, ReadError> {
+    ) -> Result<Option<TimestampAndOffset>, ReadError> {
         for segment in &self.segments {
             if segment.start >= limit {
                 break;
@@ -110,7 +109,12 @@ impl Log {
                 }
                 let found = self.record_for_time(segment, hops.file(), at, &head, timestamp)?;
                 if let Some((offset, timestamp)) = found {
-                    let response = (offset, timestamp, head.facts.leader_epoch);
+                    let epoch = head.facts.leader_epoch;
+                    let response = TimestampAndOffset {
+                        offset,
+                        timestamp,
+                        epoch,
+                    };
                     return Ok((offset < limit).then_some(response));
                 }
             }
@@ -156,18 +160,12 @@ impl Log {
     ///
     /// # Errors
     /// See [`ReadError`].
-    pub fn max_timestamp(
-        &self,
-        limit: Offset,
-    ) -> Result<Option<(Offset, i64, LeaderEpoch)>, ReadError> {
+    pub fn max_timestamp(&self, limit: Offset) -> Result<Option<TimestampAndOffset>, ReadError> {
         let found = self.newest_record(limit.min(self.end()));
         found.map_err(|error| self.map_unsynced_error(error))
     }
 
-    fn newest_record(
-        &self,
-        limit: Offset,
-    ) -> Result<Option<(Offset, i64, LeaderEpoch)>, ReadError> {
+    fn newest_record(&self, limit: Offset) -> Result<Option<TimestampAndOffset>, ReadError> {
         let bound = self.newest(limit, |segment| self.max_timestamp_of(segment))?;
         if bound < 0 {
             return Ok(None);

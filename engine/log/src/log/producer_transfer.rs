@@ -7,12 +7,6 @@ use super::Log;
 use crate::producer_state::{self, Transactions};
 
 impl Log {
-    /// The first producer id whose state this log may lack; `None` if the state is complete.
-    #[must_use]
-    pub fn missing_producers(&self) -> Option<ProducerId> {
-        self.producers.missing_from
-    }
-
     /// Whether a power loss before the next sync job would lose producer state.
     #[must_use]
     pub fn has_unsynced_producers(&self) -> bool {
@@ -60,24 +54,13 @@ impl Log {
         })
     }
 
-    /// A snapshot at `offset` that detects the retries of the `count_max` most recent producers, and has
-    /// no transactions. Unlike [`Log::read_producers`], it reads nothing from disk.
-    #[must_use]
-    pub fn recent_producers(&self, offset: Offset, count_max: usize) -> bytes::Bytes {
-        producer_state::encode(
-            &self.producers.retriable_before(offset, count_max),
-            offset,
-            0,
-        )
-    }
-
     /// Merges a page of the leader's producer state. After the last page the state is complete, and
     /// the next sync job makes it durable. Returns false if the page must be requested again: it is
     /// stale or corrupt, or no snapshot could be written.
     #[must_use]
     pub fn install_producers(&mut self, page: &ProducerPage) -> bool {
         let end = self.end();
-        let is_wanted = self.failed.is_none() && self.missing_producers() == Some(page.from);
+        let is_wanted = self.failed.is_none() && self.producers.missing_from == Some(page.from);
         let snapshot = producer_state::decode(&page.snapshot);
         let Some(mut snapshot) = snapshot.filter(|it| is_wanted && it.offset == end) else {
             return false;
@@ -93,7 +76,7 @@ impl Log {
         }
         let first = self.segments[0].start;
         self.replace_snapshots(|offset| *offset < first || *offset >= end);
-        self.missing_producers().is_none()
+        self.producers.missing_from.is_none()
     }
 
     /// Replaces the snapshots that satisfy `is_stale` with one at the log end. If that cannot be

@@ -6,7 +6,7 @@
 //! any of the removed files; recovery ignores records below the log start.
 
 use highwater_runtime::{Disk, DiskErrorKind};
-use highwater_types::{Offset, ProducerId};
+use highwater_types::Offset;
 
 use super::Log;
 use super::pending_removals::PendingDelete;
@@ -31,28 +31,6 @@ impl Log {
     pub fn expire_producers(&mut self, mono_ms: u64) -> usize {
         self.producers
             .expire(mono_ms, self.config.producer_expiry_ms)
-    }
-
-    /// Counts idle time like [`Log::expire_producers`], but expires nothing.
-    pub fn age_producers(&mut self, mono_ms: u64) {
-        self.producers.age(mono_ms);
-    }
-
-    /// The producers that were idle for at least `idle_ms_min`, with their idle times. Omits those
-    /// with an open transaction, and the broker's own, on which MQTT's QoS 2 depends.
-    pub fn evictable_producers(&self, idle_ms_min: u64) -> impl Iterator<Item = (ProducerId, u64)> {
-        self.producers.evictable(.., idle_ms_min)
-    }
-
-    /// Expires `id` if it is still among [`Log::evictable_producers`], and returns whether it was.
-    pub fn evict_producer(&mut self, id: ProducerId, idle_ms_min: u64) -> bool {
-        self.producers.evict(id, idle_ms_min)
-    }
-
-    /// Expires the producers that have no batch at or above `offset`, and no open transaction.
-    pub fn expire_producers_before(&mut self, offset: Offset) {
-        self.producers
-            .remove_idle(|entry| entry.batches().iter().all(|it| it.last_offset < offset));
     }
 
     /// Deletes the segments that end at or below `before` or the log start offset, but no records at or

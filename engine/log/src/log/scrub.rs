@@ -5,7 +5,7 @@ use std::future::Future;
 use highwater_runtime::{DiskError, File, FileBackend, Runtime};
 use highwater_types::{Knob, Offset, Position, SegmentNo};
 
-use super::Log;
+use super::{Log, SegmentRange};
 use crate::content::{Corruption, CorruptionKind, SegmentDigest, SegmentVerifier};
 use crate::packed::{BlockCache, SegmentFile};
 use crate::segment::Segment;
@@ -78,7 +78,7 @@ impl Log {
     pub fn read_chunk(
         &self,
         rt: &Runtime,
-        (no, start, end): (SegmentNo, Offset, Offset),
+        SegmentRange { no, start, end }: SegmentRange,
         at: u64,
     ) -> Result<Option<impl Future<Output = Result<Vec<u8>, DiskError>> + use<>>, DiskError> {
         let same = |segment: &&Segment| (segment.start, segment.end) == (start, end);

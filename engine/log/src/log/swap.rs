@@ -21,6 +21,15 @@ use crate::packed::SegmentFile;
 use crate::segment::Segment;
 use crate::segment_size::SegmentSize;
 
+/// Why sealed segments are replaced with a rewritten file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SwapReason {
+    /// The log cleaner has compacted them.
+    Cleaning,
+    /// The segment is corrupt, and the new file has the batches of another replica.
+    Repair,
+}
+
 impl Log {
     /// Creates the file that replaces the corrupt sealed segment `no` of a compacted log.
     ///
@@ -39,7 +48,7 @@ impl Log {
     }
 
     /// Serves `new` in place of its inputs. Readers that have an old file open keep it. Durable
-    /// after the next sync job. `is_repair` is set if the batches are those of another replica.
+    /// after the next sync job.
     ///
     /// # Errors
     /// [`CleanError::Changed`]. After [`CleanError::Write`] the log is offline, because it is
@@ -50,7 +59,7 @@ impl Log {
     pub fn swap_segment(
         &mut self,
         mut new: RewrittenSegment,
-        is_repair: bool,
+        reason: SwapReason,
     ) -> Result<(), CleanError> {
         assert!(self.may_swap(&new), "the inputs of a swap are not durable");
         let (at, offsets, header) = (self.position_of(&new.inputs)?, new.offsets(), new.header);
@@ -91,7 +100,7 @@ impl Log {
             // A sync job in progress does not cover the rename, so it must not remove the inputs.
             self.sync.invalidate_job();
         }
-        if is_repair {
+        if reason == SwapReason::Repair {
             self.compaction.version = Arc::default();
             self.merge_epochs(&new.epochs, no, offsets.start, offsets.end);
         }

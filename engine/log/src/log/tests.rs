@@ -35,7 +35,10 @@ use highwater_types::{
     LeaderEpoch, Offset, Position, ProducerEpoch, ProducerId, SegmentNo, TopicId, TopicPartition,
 };
 
-use crate::{Appended, Log, LogCheckpoint, LogConfig, OpenOptions, RecoveryReport, SegmentDigest};
+use crate::{
+    Appended, Log, LogCheckpoint, LogConfig, OpenOptions, RecoveryReport, SegmentDigest,
+    TimestampAndOffset,
+};
 
 pub(super) type TestLog = Log;
 
@@ -44,6 +47,14 @@ pub(super) const NOW_MS: i64 = 1_000_000;
 
 pub(super) fn crc_seed() -> CrcSeed {
     CrcSeed::new(TOPIC, name().partition)
+}
+
+pub(super) fn found_at(offset: Offset, timestamp: i64, epoch: LeaderEpoch) -> TimestampAndOffset {
+    TimestampAndOffset {
+        offset,
+        timestamp,
+        epoch,
+    }
 }
 
 pub(super) fn name() -> TopicPartition {
@@ -131,7 +142,7 @@ pub(super) fn build(values: &[&str], timestamp: i64, producer: Option<Producer>)
 }
 
 pub(super) fn append(log: &mut TestLog, values: &[&str]) -> Appended {
-    let epoch = log.epoch_newest().unwrap_or_default();
+    let epoch = log.epochs().newest().unwrap_or_default();
     log.append(&mut batch(values), epoch, NOW_MS)
         .expect("the append succeeds")
 }

@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
-use highwater_types::{Offset, ProducerId, SegmentNo};
+use highwater_types::{Offset, SegmentNo};
 
 use super::Log;
 use crate::error::{LogError, ReadError};
-use crate::producer_state::{AbortIndex, AbortedTransaction, ProducerEntry, Transactions};
+use crate::producer_state::{AbortIndex, AbortedTransaction, Transactions};
 use crate::segment::Segment;
 
 /// The cached aborts of a sealed segment.
@@ -24,24 +24,6 @@ pub(crate) struct SegmentAborts {
 }
 
 impl Log {
-    /// The state of the producer `id`, if it has appended and has not expired.
-    #[must_use]
-    pub fn producer(&self, id: ProducerId) -> Option<&ProducerEntry> {
-        self.producers.get(id)
-    }
-
-    /// The first offset of the open transaction of the producer `id`.
-    #[must_use]
-    pub fn open_transaction(&self, id: ProducerId) -> Option<Offset> {
-        self.producers.transactions.first_offset(id)
-    }
-
-    /// The first offset of the oldest transaction that is open or whose marker is not below
-    /// `high_watermark`. It bounds the last stable offset (KIP-98).
-    pub fn first_unstable(&mut self, high_watermark: Offset) -> Option<Offset> {
-        self.producers.transactions.first_unstable(high_watermark)
-    }
-
     /// Whether the log has a transaction marker that was appended since it was opened and is not
     /// durable yet.
     #[must_use]

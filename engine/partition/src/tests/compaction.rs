@@ -388,7 +388,7 @@ fn a_restarted_follower_keeps_the_open_transactions_of_deleted_batches() {
     world.restart(1, TestRuntime::kill);
     let open = world
         .at(1)
-        .with_log(|log| log.open_transaction(ProducerId(100)));
+        .with_log(|log| log.producers().open_transaction(ProducerId(100)));
     assert_eq!(open, Some(Offset(0)));
     assert!(!world.at(1).lacks_producers());
 }

@@ -232,7 +232,7 @@ impl Copier {
 /// but replicas are compacted differently.
 fn can_continue(copy: &LogCopy, log: &Log, epoch: LeaderEpoch) -> bool {
     let end = copy.log.end;
-    let has_last_record = || log.epoch_at(Offset(end.0 - 1)) == copy.log.last_epoch();
+    let has_last_record = || log.epochs().epoch_at(Offset(end.0 - 1)) == copy.log.last_epoch();
     let is_compacted = copy
         .compaction
         .basis

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use highwater_log::Log;
+use highwater_log::{Log, SegmentRange};
 use highwater_partition::Partition;
 use highwater_protocol_peer::{
     Chunk, CompactedRecords, FetchCompactedRecords, FetchRecords, Handlers, PeerRejection,
@@ -50,7 +50,11 @@ async fn handle_segment_fetch(ctx: &BrokerContext, fetch: SegmentFetch) -> Respo
     if replica.with_log(is_compacted) {
         return Ok(Chunk::Compacted);
     }
-    let segment = (fetch.no, fetch.start, fetch.end);
+    let segment = SegmentRange {
+        no: fetch.no,
+        start: fetch.start,
+        end: fetch.end,
+    };
     let read = replica.with_log(|log| log.read_chunk(&ctx.runtime, segment, fetch.at));
     let read = read.map_err(PeerRejection::unavailable)?;
     let read = read.ok_or_else(|| PeerRejection::impossible("there is no such segment"))?;

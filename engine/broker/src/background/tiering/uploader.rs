@@ -254,9 +254,10 @@ impl Uploader {
             return Ok(None);
         };
         let aborted = partition.aborted_transactions(from..chunk.next_offset())?;
-        chunk.push_producers(
-            partition.with_log(|log| log.recent_producers(chunk.next_offset(), PRODUCERS_MAX)),
-        );
+        chunk.push_producers(partition.with_log(|log| {
+            log.producers()
+                .snapshot_of_recent(chunk.next_offset(), PRODUCERS_MAX)
+        }));
         Ok(Some(chunk.finish(id, &aborted, runtime.wall_ms())))
     }
 

@@ -111,7 +111,7 @@ impl ProducerUsage {
             for partition in partitions {
                 visited += 1 + count(partition, &mut counts);
                 partition.with_log(|log| {
-                    for (id, idle_ms) in log.evictable_producers(idle_ms_min) {
+                    for (id, idle_ms) in log.producers().evictable(idle_ms_min) {
                         idle.entry(id.owner_tag()).or_default().push(IdleEntry {
                             idle_ms,
                             amount: ENTRY_BYTES,
@@ -158,7 +158,7 @@ fn count(partition: &Partition, counts: &mut Counts) -> usize {
     partition.age_producers();
     let mut total = 0;
     partition.with_log(|log| {
-        for id in log.producer_ids() {
+        for id in log.producers().ids() {
             *counts.entry(id.owner_tag()).or_default() += 1;
             total += 1;
         }

@@ -229,7 +229,7 @@ impl MetadataPublisher {
                 let deleted = self.deleted.lock();
                 if deleted.contains(&entry.name) {
                     let next = ctx.metadata.state().next_producer_id();
-                    log.expect_old_producers(ProducerId(next.0 - 1));
+                    log.producers_mut().forget_up_to(ProducerId(next.0 - 1));
                 }
                 drop(deleted);
                 let (runtime, kv, me) = (&ctx.runtime, ctx.kv.as_ref(), ctx.metadata.broker());

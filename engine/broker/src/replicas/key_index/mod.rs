@@ -176,7 +176,7 @@ fn name_in(log: &Log, Range { start, end }: Range<Offset>) -> Option<FileName> {
         partition: TopicIdPartition::new(log.topic_id(), log.name().partition),
         start,
         end,
-        epoch: log.epoch_at(Offset(end.0 - 1))?,
+        epoch: log.epochs().epoch_at(Offset(end.0 - 1))?,
         restart_epoch: log.compaction().restart_epoch,
     })
 }

@@ -122,9 +122,10 @@ impl LogManager {
                     // Producers whose records were lost in an unclean election, or with the page
                     // cache, may not have written since. They continue their old sequence
                     // (KAFKA-15591).
-                    log.expect_old_producers(ProducerId(i64::MAX));
+                    log.producers_mut().forget_up_to(ProducerId(i64::MAX));
                 }
-                log.set_next_producer_id(ctx.metadata.state().next_producer_id());
+                log.producers_mut()
+                    .set_next_producer_id(ctx.metadata.state().next_producer_id());
                 let me = ctx.metadata.broker();
                 let (runtime, kv) = (&ctx.runtime, ctx.kv.as_ref());
                 let partition = Partition::new(me, runtime, kv, log, config);
@@ -210,7 +211,7 @@ impl LogManager {
                 let created = self.create_log(name, options.topic_id, options.config);
                 created.await.map(|(mut log, _)| {
                     let next = ctx.metadata.state().next_producer_id();
-                    log.expect_old_producers(ProducerId(next.0 - 1));
+                    log.producers_mut().forget_up_to(ProducerId(next.0 - 1));
                     (log, RecoveryReport::default())
                 })
             }

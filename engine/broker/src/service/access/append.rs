@@ -120,7 +120,7 @@ fn append_with_space(
     let mut uncharged = None;
     let mut is_admitted = |log: &Log| {
         uncharged = producer.filter(|(sender, it)| {
-            log.producer(it.id).is_none() && charge_producer(broker, sender, it.id).is_err()
+            log.producers().get(it.id).is_none() && charge_producer(broker, sender, it.id).is_err()
         });
         uncharged.is_none() && is_routed()
     };

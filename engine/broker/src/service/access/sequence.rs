@@ -112,7 +112,8 @@ pub(super) async fn committed_sequence(
 fn next_sequence_in(replica: &Partition, producer: ProducerIdAndEpoch) -> i32 {
     let last = replica.with_log(|log| {
         let entry = log
-            .producer(producer.id)
+            .producers()
+            .get(producer.id)
             .filter(|it| it.epoch == producer.epoch)?;
         Some(entry.batches().last()?.last_sequence)
     });

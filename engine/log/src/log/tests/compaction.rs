@@ -45,7 +45,7 @@ fn write(log: &mut TestLog, producer: Option<(i64, i32)>, records: &str) {
             headers: &[],
         });
     }
-    let epoch = log.epoch_newest().unwrap_or_default();
+    let epoch = log.epochs().newest().unwrap_or_default();
     log.append(&mut builder.finish(), epoch, NOW_MS)
         .expect("space");
 }
@@ -56,7 +56,7 @@ fn end_transaction(log: &mut TestLog, id: i64, outcome: TransactionOutcome) {
         coordinator_epoch: 0,
     };
     let mut batch = StagedBatch::transaction_marker(ProducerId(id), ProducerEpoch(0), marker, 10);
-    let epoch = log.epoch_newest().unwrap_or_default();
+    let epoch = log.epochs().newest().unwrap_or_default();
     log.append(&mut batch, epoch, NOW_MS).expect("space");
 }
 
@@ -91,7 +91,7 @@ fn clean(rt: &TestRuntime, log: &mut TestLog, now_ms: i64) {
         tally.add(&output.tally);
         log.prepare_swap(&pass, &tally).expect("unchanged");
         sync(rt, log);
-        log.swap_segment(new.expect("space"), false)
+        log.swap_segment(new.expect("space"), crate::SwapReason::Cleaning)
             .expect("unchanged");
     }
     log.finish_cleaning(&pass, &tally).expect("unchanged");
@@ -125,7 +125,7 @@ fn a_compacted_log_before_and_after_its_delete_horizon() {
     clean(&rt, &mut log, NOW_MS);
     let swapped = dumped();
     assert_eq!(verify(rt.disk(), "orders-0"), Ok(vec![]));
-    log.expire_producers_before(Offset::MAX);
+    log.producers_mut().expire_before(Offset::MAX);
     clean(&rt, &mut log, NOW_MS + 500);
     sync(&rt, &mut log);
     insta::assert_snapshot!(format!("{swapped}\n{}", dumped()));
@@ -137,7 +137,7 @@ fn lookups_by_time_find_only_surviving_records() {
     let rt = TestRuntime::new(1);
     let mut log = filled(&rt);
     clean(&rt, &mut log, NOW_MS);
-    let newest = Some((Offset(1), 99, LeaderEpoch(0)));
+    let newest = Some(found_at(Offset(1), 99, LeaderEpoch(0)));
     assert_eq!(log.max_timestamp(log.end()), Ok(newest));
     assert_eq!(log.offset_for_time(0, log.end()), Ok(newest));
     assert_eq!(log.offset_for_time(100, log.end()), Ok(None));

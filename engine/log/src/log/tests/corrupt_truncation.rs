@@ -176,5 +176,8 @@ fn timestamp_lookup_works_after_a_truncation_during_read_failures() {
     assert_eq!(log.truncate_to(Offset(2), late_ms), Ok(Offset(2)));
     rt.sim_disk().end_failures();
     let found = log.offset_for_time(late_ms, Offset(2));
-    assert_eq!(found, Ok(Some((Offset(1), late_ms, LeaderEpoch(1)))));
+    assert_eq!(
+        found,
+        Ok(Some(found_at(Offset(1), late_ms, LeaderEpoch(1))))
+    );
 }

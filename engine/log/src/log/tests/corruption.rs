@@ -272,6 +272,7 @@ fn a_corrupt_snapshot_falls_back_to_an_older_one_and_a_longer_replay() {
     let checkpoint = log.checkpoint();
     let producers: Vec<_> = log
         .producers()
+        .iter()
         .map(|(id, entry)| (id, entry.clone()))
         .collect();
     drop(log);
@@ -282,6 +283,7 @@ fn a_corrupt_snapshot_falls_back_to_an_older_one_and_a_longer_replay() {
     assert!(report.batches_replayed > 0);
     let after: Vec<_> = log
         .producers()
+        .iter()
         .map(|(id, entry)| (id, entry.clone()))
         .collect();
     assert_eq!(after, producers);
@@ -313,7 +315,7 @@ fn a_snapshot_of_a_truncated_and_rewritten_tail_is_ignored() {
     file.append(&[&snapshot]).expect("space");
     let (log, report) = open(&rt, Some(checkpoint), false);
     assert_eq!(report.snapshots_dropped, 1);
-    let ids: Vec<_> = log.producers().map(|(id, _)| id.0).collect();
+    let ids: Vec<_> = log.producers().iter().map(|(id, _)| id.0).collect();
     assert_eq!(ids, [6]);
 }
 
@@ -398,7 +400,11 @@ fn a_missing_or_wrong_index_does_not_change_results() {
         if what != "offsets off" {
             for time in (0..900).step_by(31) {
                 let found = log.offset_for_time(time, log.end()).expect("whole");
-                assert_eq!(found.map(|found| found.0.0), Some(time as u64), "{what}");
+                assert_eq!(
+                    found.map(|found| found.offset.0),
+                    Some(time as u64),
+                    "{what}"
+                );
             }
         }
     }

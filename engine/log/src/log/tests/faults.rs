@@ -17,7 +17,7 @@ fn an_append_fails_on_a_full_disk_and_succeeds_later() {
         matches!(rejected, Err(AppendError::Full(_))),
         "{rejected:?}"
     );
-    assert_eq!((log.end(), log.producers().count()), (Offset(1), 0));
+    assert_eq!((log.end(), log.producers().iter().count()), (Offset(1), 0));
     rt.sim_disk().set_free(u64::MAX);
     let taken = log
         .append(&mut batch, LeaderEpoch(0), NOW_MS)

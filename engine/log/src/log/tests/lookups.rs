@@ -12,7 +12,7 @@ fn by_time(log: &TestLog, timestamp: i64) -> Option<(u64, i64)> {
     let found = log
         .offset_for_time(timestamp, log.end())
         .expect("the log is intact");
-    found.map(|(offset, timestamp, _)| (offset.0, timestamp))
+    found.map(|found| (found.offset.0, found.timestamp))
 }
 
 /// A log over several segments whose timestamps go up and down, and the timestamps.
@@ -95,7 +95,7 @@ fn lookups_by_time_are_clamped_to_the_log_start() {
     log.delete_before(Offset(1)).expect("below the end");
     assert_eq!(by_time(&log, 0), Some((1, 20)));
     let max = log.max_timestamp(log.end()).expect("the log is intact");
-    assert_eq!(max, Some((Offset(1), 20, LeaderEpoch(0))));
+    assert_eq!(max, Some(found_at(Offset(1), 20, LeaderEpoch(0))));
 }
 
 #[test]
@@ -107,14 +107,18 @@ fn the_largest_timestamp_is_the_first_of_several_and_below_the_limit() {
         let found = log
             .max_timestamp(Offset(limit as u64))
             .expect("the log is intact");
-        assert_eq!(found.map(|found| found.0.0 as usize), at, "limit {limit}");
+        assert_eq!(
+            found.map(|found| found.offset.0 as usize),
+            at,
+            "limit {limit}"
+        );
     }
     let mut log = create(&TestRuntime::new(1));
     for stamp in [5, 9, 9, 3] {
         append_at(&mut log, "v", stamp);
     }
     let found = log.max_timestamp(log.end()).expect("the log is intact");
-    assert_eq!(found, Some((Offset(1), 9, LeaderEpoch(0))));
+    assert_eq!(found, Some(found_at(Offset(1), 9, LeaderEpoch(0))));
 }
 
 #[test]
@@ -151,5 +155,5 @@ fn epoch_end_offsets_are_correct_after_the_log_start_advances() {
     assert_eq!(ends(&log, 1), Some((1, 2)));
     assert_eq!(ends(&log, 2), Some((2, 3)));
     assert_eq!(ends(&log, 5), Some((5, 4)));
-    assert_eq!(log.epoch_at(Offset(3)), Some(LeaderEpoch(5)));
+    assert_eq!(log.epochs().epoch_at(Offset(3)), Some(LeaderEpoch(5)));
 }

@@ -215,7 +215,7 @@ impl Model {
             "{what}: {records:?} of {expected:?}"
         );
         for batch in self.batches.iter().filter(|batch| batch.base >= self.start) {
-            let epoch = log.epoch_at(Offset(batch.base));
+            let epoch = log.epochs().epoch_at(Offset(batch.base));
             assert_eq!(
                 epoch,
                 Some(LeaderEpoch(batch.epoch)),
@@ -230,6 +230,7 @@ impl Model {
     fn check_producers(&self, log: &TestLog, what: &str) {
         let got: BTreeMap<_, _> = log
             .producers()
+            .iter()
             .map(|(id, entry)| {
                 let batches = entry.batches().iter();
                 let batches = batches
@@ -276,13 +277,13 @@ impl Model {
             let found = log
                 .offset_for_time(wanted, log.end())
                 .expect("the log is intact");
-            let found = found.map(|(offset, stamp, _)| (offset.0, stamp));
+            let found = found.map(|found| (found.offset.0, found.timestamp));
             assert_eq!(found, first.copied(), "{what}: first at {wanted}");
         }
         let newest = stamps.iter().map(|(_, stamp)| *stamp).max();
         let first = stamps.iter().find(|(_, stamp)| Some(*stamp) == newest);
         let found = log.max_timestamp(log.end()).expect("the log is intact");
-        let found = found.map(|(offset, stamp, _)| (offset.0, stamp));
+        let found = found.map(|found| (found.offset.0, found.timestamp));
         assert_eq!(found, first.copied(), "{what}: the newest");
     }
 }

@@ -159,7 +159,7 @@ fn after_two_prefetches_a_lookup_by_timestamp_does_not_touch_the_file() {
         }
         rt.sim_disk().fail_reads(100);
         let found = log.offset_for_time(timestamp, log.end());
-        let found = found.expect("it is cached").map(|(offset, ..)| offset);
+        let found = found.expect("it is cached").map(|found| found.offset);
         assert_eq!(found, Some(Offset(timestamp as u64)));
     }
 }
@@ -317,7 +317,15 @@ fn a_repair_restores_a_plain_file_and_discards_a_packed_copy_of_the_old_one() {
     assert_eq!(log.swap_packed(stale), Err(CleanError::Changed));
 
     pack_all(&rt, &mut log);
-    let chunk = log.read_chunk(&rt, (second.no, second.start, second.end), 0);
+    let chunk = log.read_chunk(
+        &rt,
+        crate::SegmentRange {
+            no: second.no,
+            start: second.start,
+            end: second.end,
+        },
+        0,
+    );
     let chunk = rt.block_on(chunk.expect("it opens").expect("it exists"));
     assert_eq!(
         chunk.expect("it reads"),

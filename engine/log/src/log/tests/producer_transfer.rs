@@ -22,7 +22,7 @@ fn after_a_power_loss_at_any_step_the_state_is_complete_or_known_to_be_missing()
         log.reset_to(Offset(3), NOW_MS).expect("space");
         sync(&rt, &mut log);
         for _ in 0..steps {
-            match log.missing_producers() {
+            match log.producers().missing_from() {
                 Some(from) => {
                     let page = leader.read_producers(Offset(3), from, 1).expect("intact");
                     assert!(log.install_producers(&page));
@@ -33,8 +33,8 @@ fn after_a_power_loss_at_any_step_the_state_is_complete_or_known_to_be_missing()
         }
         assert_eq!(log.has_unsynced_producers(), steps == 3, "seed {seed}");
         let (log, _) = open(&rt.power_loss(TEAR), Some(log.checkpoint()), false);
-        let ids: Vec<_> = log.producers().map(|(id, _)| id.0).collect();
-        match log.missing_producers() {
+        let ids: Vec<_> = log.producers().iter().map(|(id, _)| id.0).collect();
+        match log.producers().missing_from() {
             Some(_) => assert!(steps < 4, "seed {seed}: the state was synced"),
             None => assert_eq!(ids, [1, 2, 3], "seed {seed}"),
         }
@@ -54,5 +54,5 @@ fn a_log_without_producers_lacks_none_after_a_deletion_and_a_crash() {
     }
     let (log, _) = open(&rt.kill(), Some(checkpoint), false);
     assert!(log.segments().all(|segment| segment.start > Offset::ZERO));
-    assert_eq!(log.missing_producers(), None);
+    assert_eq!(log.producers().missing_from(), None);
 }

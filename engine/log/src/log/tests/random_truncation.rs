@@ -62,7 +62,7 @@ impl Run {
     /// uncommitted records must not lose it: the replica would leave the ISR.
     pub fn complete_producers(&mut self) {
         if !self.truncates_committed() {
-            assert_eq!(self.log.missing_producers(), None, "{}", self.what());
+            assert_eq!(self.log.producers().missing_from(), None, "{}", self.what());
         }
         self.log.accept_producer_loss();
     }

@@ -16,7 +16,7 @@ fn follow(leader: &TestLog, follower: &mut TestLog, max_bytes: usize) {
         let slice = leader
             .replica_read(follower.end(), max_bytes)
             .expect("the leader's log is intact");
-        let epoch = leader.epoch_newest().unwrap_or_default();
+        let epoch = leader.epochs().newest().unwrap_or_default();
         let appended = follower
             .append_replicated(&slice.bytes, slice.segment, epoch, FOLLOWER_MS)
             .expect("it fits");
@@ -58,10 +58,15 @@ fn assert_equal(leader: (&TestRuntime, &TestLog), follower: (&TestRuntime, &Test
     let (leader, follower) = (leader.1, follower.1);
     assert_eq!(leader.start(), follower.start(), "{what}");
     for offset in (leader.start().0..leader.end().0).map(Offset) {
-        assert_eq!(leader.epoch_at(offset), follower.epoch_at(offset), "{what}");
+        assert_eq!(
+            leader.epochs().epoch_at(offset),
+            follower.epochs().epoch_at(offset),
+            "{what}"
+        );
     }
     let producers = |log: &TestLog| {
         log.producers()
+            .iter()
             .map(|(id, entry)| (id, entry.epoch, entry.batches().to_vec()))
             .collect::<Vec<_>>()
     };
@@ -80,7 +85,7 @@ fn lead(log: &mut TestLog, replicated: Offset, rng: &mut SimRng, sequences: &mut
     match below(20) {
         0 => drop(log.roll(NOW_MS + below(1000) as i64)),
         1 => {
-            let epoch = log.epoch_newest().unwrap_or_default().0 + 1;
+            let epoch = log.epochs().newest().unwrap_or_default().0 + 1;
             log.become_leader(LeaderEpoch(epoch)).expect("a newer one");
         }
         2 => {
@@ -104,7 +109,7 @@ fn lead(log: &mut TestLog, replicated: Offset, rng: &mut SimRng, sequences: &mut
                 sequences[id] += values.len() as i32;
             }
             let mut batch = build(&texts, below(2000) as i64, producer);
-            let epoch = log.epoch_newest().unwrap_or_default();
+            let epoch = log.epochs().newest().unwrap_or_default();
             log.append(&mut batch, epoch, NOW_MS).expect("space");
         }
     }

@@ -20,7 +20,7 @@ fn an_epoch_without_records_needs_no_sync_and_no_scan_at_the_next_startup() {
     assert!(!log.needs_sync());
     let (log, report) = open(&rt.kill(), Some(log.checkpoint()), true);
     assert!(report.clean && !report.epochs_rebuilt, "{report}");
-    assert_eq!(log.epoch_newest(), Some(LeaderEpoch(0)));
+    assert_eq!(log.epochs().newest(), Some(LeaderEpoch(0)));
 }
 
 #[test]
@@ -35,7 +35,7 @@ fn the_epoch_is_durable_with_its_first_record() {
     });
     let (log, report) = open(&rt, Some(log.checkpoint()), false);
     assert!(!report.epochs_rebuilt, "{report}");
-    assert_eq!(log.epoch_at(Offset(1)), Some(LeaderEpoch(3)));
+    assert_eq!(log.epochs().epoch_at(Offset(1)), Some(LeaderEpoch(3)));
 }
 
 #[test]
@@ -44,6 +44,6 @@ fn an_unsynced_record_restores_its_epoch() {
     let mut log = leading(&rt);
     append(&mut log, &["b"]);
     let (log, _) = open(&rt.kill(), Some(log.checkpoint()), false);
-    let epochs = [0, 1].map(|offset| log.epoch_at(Offset(offset)));
+    let epochs = [0, 1].map(|offset| log.epochs().epoch_at(Offset(offset)));
     assert_eq!(epochs, [Some(LeaderEpoch(0)), Some(LeaderEpoch(3))]);
 }

@@ -108,7 +108,8 @@ fn aborted_and_open_transactions_equal_the_model_after_random_operations() {
                 }
             }
             let (all, open) = model(&entries);
-            let unstable = log.first_unstable(log.end()).map(|it| it.0);
+            let end = log.end();
+            let unstable = log.producers_mut().first_unstable(end).map(|it| it.0);
             assert_eq!(unstable, open, "seed {seed}, step {step}");
             let end = below(open.unwrap_or(log.end().0) + 1);
             let from = below(end + 1);
@@ -129,8 +130,11 @@ fn an_ended_transaction_is_unstable_until_its_marker_is_committed() {
     append(&mut log, &["plain"]);
     write(&mut log, (7, None));
     write(&mut log, (7, Some(true)));
-    assert_eq!(log.first_unstable(Offset(2)), Some(Offset(1)));
-    assert_eq!(log.first_unstable(Offset(3)), None);
+    assert_eq!(
+        log.producers_mut().first_unstable(Offset(2)),
+        Some(Offset(1))
+    );
+    assert_eq!(log.producers_mut().first_unstable(Offset(3)), None);
 }
 
 #[test]
@@ -141,7 +145,7 @@ fn a_producer_with_an_open_transaction_does_not_expire() {
         .for_each(|it| write(&mut log, it));
     log.expire_producers(0);
     assert_eq!(log.expire_producers(u64::MAX), 1);
-    assert!(log.producer(ProducerId(7)).is_some());
+    assert!(log.producers().get(ProducerId(7)).is_some());
 }
 
 #[test]
@@ -197,11 +201,11 @@ fn open_transactions_young_producers_and_those_of_the_broker_are_not_evicted() {
     for id in ids {
         write(&mut log, (id, (id != 7).then_some(true)));
     }
-    log.age_producers(0);
-    log.age_producers(100);
+    log.producers_mut().age(0);
+    log.producers_mut().age(100);
     write(&mut log, (8, Some(true)));
     assert_eq!(
-        ids.map(|id| log.evict_producer(ProducerId(id), 100)),
+        ids.map(|id| log.producers_mut().evict(ProducerId(id), 100)),
         [false, false, false, true]
     );
 }

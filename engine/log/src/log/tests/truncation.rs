@@ -89,7 +89,7 @@ fn lose_power(seed: u64, tear: Tear, lost: Lost, old_end: u64, is_synced: bool) 
         1
     };
     assert_eq!(
-        log.epoch_at(Offset(end - 1)),
+        log.epochs().epoch_at(Offset(end - 1)),
         Some(LeaderEpoch(newest)),
         "{what}"
     );
@@ -211,7 +211,7 @@ fn truncation_restores_an_older_producer_epoch_whose_records_are_deleted() {
     write(&mut log, 4, 0);
     sync(&rt, &mut log);
     log.truncate_to(Offset(2), NOW_MS).expect("space");
-    let (_, known) = log.producers().next().expect("the one of epoch 3");
+    let (_, known) = log.producers().iter().next().expect("the one of epoch 3");
     assert_eq!((known.epoch, known.batches().len()), (ProducerEpoch(3), 1));
     assert!(write(&mut log, 3, 0).duplicate);
 }
@@ -242,7 +242,7 @@ fn a_log_truncated_below_its_start_accepts_appends_once_synced() {
     sync(&rt, &mut log);
     let checkpoint = log.checkpoint();
     assert_eq!(log.truncate_to(Offset(3), NOW_MS), Ok(Offset(3)));
-    assert_eq!((log.start(), log.epoch_newest()), (Offset(3), None));
+    assert_eq!((log.start(), log.epochs().newest()), (Offset(3), None));
     let early = log.append(&mut batch(&["x"]), LeaderEpoch(1), NOW_MS);
     assert!(early.is_err(), "{early:?}");
     sync(&rt, &mut log);

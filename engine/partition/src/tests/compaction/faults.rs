@@ -136,8 +136,8 @@ fn replicas_agree_on_every_key_under_random_schedules() {
                     world.catch_up(other);
                     let sealed: Vec<_> =
                         world.at(at).with_log(|log| log.sealed_segments().collect());
-                    if let Some((no, ..)) = sealed.get(draw(sealed.len().max(1))) {
-                        world.repair(at, *no, other);
+                    if let Some(segment) = sealed.get(draw(sealed.len().max(1))) {
+                        world.repair(at, segment.no, other);
                     }
                 }
                 _ => {}

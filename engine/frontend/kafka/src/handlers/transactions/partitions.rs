@@ -58,14 +58,18 @@ pub(crate) async fn describe_producers(
 }
 
 fn producers(log: &Log) -> Vec<ProducerState> {
-    let producers = log.producers().map(|(id, entry)| {
+    let producers = log.producers().iter().map(|(id, entry)| {
         ProducerState::default()
             .with_producer_id(ProducerId(id.0))
             .with_producer_epoch(entry.epoch.0.into())
             .with_last_sequence(entry.batches().last().map_or(-1, |it| it.last_sequence))
             .with_last_timestamp(entry.last_timestamp)
             .with_coordinator_epoch(entry.coordinator_epoch)
-            .with_current_txn_start_offset(log.open_transaction(id).map_or(-1, Offset::wire))
+            .with_current_txn_start_offset(
+                log.producers()
+                    .open_transaction(id)
+                    .map_or(-1, Offset::wire),
+            )
     });
     producers.collect()
 }
@@ -139,7 +143,7 @@ async fn write_marker(
             number: u64::MAX,
         },
     };
-    let open = partition.with_log(|log| log.open_transaction(end.producer.id));
+    let open = partition.with_log(|log| log.producers().open_transaction(end.producer.id));
     append_marker(frontend, partition.key(), None, end).await?;
     if let Some(first) = open {
         let outcome = if end.commit { "committed" } else { "aborted" };
