@@ -30,6 +30,10 @@ const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// The upper bound while publishers wait.
 const THROTTLED_PAUSE: Duration = Duration::from_millis(20);
+/// The write rate for which the rounds are frequent enough, in bytes per second.
+const WRITE_RATE_MAX: u64 = 1_000_000_000;
+/// At that rate, a budget takes this many rounds to fill, which bounds how far it is exceeded.
+const ROUNDS_PER_BUDGET: u32 = 16;
 /// While the disk is short of space, compacted partitions of this size are cleaned at this interval.
 const FORCED_CLEANING_BYTES_MIN: Knob<u64> = Knob::new("retention.forced.cleaning.bytes", 1 << 20);
 const FORCED_CLEANING_INTERVAL: Duration = Duration::from_secs(5);
@@ -81,21 +85,24 @@ impl BudgetEnforcer {
         }
     }
 
-    /// The bounds of the time until the next round. In the lower one, 1 GB/s fills a sixteenth of the
-    /// smallest budget of any replica.
+    /// The bounds of the time until the next round. The lower one follows from the smallest
+    /// budget of any replica.
     pub(super) fn pause(&self) -> Range<Duration> {
         let state = self.ctx.budget.state.lock();
         let budgets = state
             .reports
             .values()
-            .map(|(it, _)| it.budget_bytes)
+            .map(|(report, _)| report.budget_bytes)
             .chain(self.budget);
         let longest = if self.is_throttled {
             THROTTLED_PAUSE
         } else {
             PAUSE_MAX
         };
-        Duration::from_nanos(budgets.min().unwrap_or(0) / 16).clamp(PAUSE_MIN, longest)..longest
+        let budget_bytes = u128::from(budgets.min().unwrap_or(0));
+        let fill_ns = budget_bytes * Duration::from_secs(1).as_nanos() / u128::from(WRITE_RATE_MAX);
+        let fill_time = Duration::from_nanos(fill_ns.try_into().unwrap_or(u64::MAX));
+        (fill_time / ROUNDS_PER_BUDGET).clamp(PAUSE_MIN, longest)..longest
     }
 
     pub(super) fn round(&mut self) -> OverBudget {
