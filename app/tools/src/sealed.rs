@@ -277,7 +277,7 @@ impl LogStarts {
     #[must_use]
     pub fn read(disk: &Disk) -> Self {
         // If the checkpoints cannot be read, `partition.meta` is the only source.
-        let checkpoints = read_checkpoints(disk).map(|(all, _)| all);
+        let checkpoints = read_checkpoints(disk).map(|stored| stored.by_partition);
         Self {
             disk: disk.clone(),
             checkpoints: checkpoints.unwrap_or_default(),

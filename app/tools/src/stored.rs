@@ -4,7 +4,7 @@ use bytes::BytesMut;
 use highwater_kafka_log::{
     Batch, EpochStart, FaultKind, Faults, Start, Summary, SummaryBuilder, topic_partition,
 };
-use highwater_log::{OfflineLog, OfflineSegment, Part, stored_epochs};
+use highwater_log::{EpochEntry, OfflineLog, OfflineSegment, Part, stored_epochs};
 use highwater_protocol_kafka::batch;
 use highwater_record::{BatchFacts, BatchKind, SegmentHeader, StoredBatch};
 use highwater_runtime::{DiskError, DiskErrorKind};
@@ -133,9 +133,12 @@ impl<'a> StoredLog<'a> {
         let path = format!("{dir}/partition.meta");
         let entries = match self.log_starts.disk().read(path.trim_start_matches('/')) {
             Ok(content) => stored_epochs(&content).unwrap_or_default(),
-            Err(_) => vec![(LeaderEpoch(0), Offset::ZERO)],
+            Err(_) => vec![EpochEntry {
+                epoch: LeaderEpoch(0),
+                start: Offset::ZERO,
+            }],
         };
-        let entry = |(epoch, start)| EpochStart { epoch, start };
+        let entry = |EpochEntry { epoch, start }| EpochStart { epoch, start };
         entries.into_iter().map(entry).collect()
     }
 }

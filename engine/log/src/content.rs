@@ -4,10 +4,10 @@
 
 use highwater_record::{Corrupt, CorruptReason, CrcSeed, SegmentHeader, StoredBatch};
 use highwater_runtime::{DiskError, DiskErrorKind};
-use highwater_types::{LeaderEpoch, Offset, Position};
+use highwater_types::{Offset, Position};
 
-use crate::SegmentFile;
 use crate::segment::{FIRST_BATCH_AT, SEGMENT_BYTES_MAX};
+use crate::{EpochEntry, SegmentFile};
 
 /// The header, length and checksum of an intact segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,7 +89,7 @@ pub struct SegmentVerifier {
     crc: u32,
     /// The buffered bytes of an incomplete batch.
     rest: Vec<u8>,
-    epochs: Vec<(LeaderEpoch, Offset)>,
+    epochs: Vec<EpochEntry>,
 }
 
 impl SegmentVerifier {
@@ -110,7 +110,7 @@ impl SegmentVerifier {
 
     /// The leader epochs of the verified batches, each with its first offset.
     #[must_use]
-    pub fn epochs(&self) -> &[(LeaderEpoch, Offset)] {
+    pub fn epochs(&self) -> &[EpochEntry] {
         &self.epochs
     }
 
@@ -206,8 +206,8 @@ impl SegmentVerifier {
         batch.verify().map_err(|corrupt| self.corrupt(corrupt))?;
         self.next = end;
         let epoch = batch.head.facts.leader_epoch;
-        if self.epochs.last().is_none_or(|(last, _)| *last != epoch) {
-            self.epochs.push((epoch, base));
+        if self.epochs.last().is_none_or(|last| last.epoch != epoch) {
+            self.epochs.push(EpochEntry { epoch, start: base });
         }
         Ok(Some(batch.bytes.len()))
     }

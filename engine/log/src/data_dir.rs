@@ -42,6 +42,7 @@ use highwater_types::{
 
 use crate::LogCheckpoint;
 
+pub use checkpoint_file::{StoredCheckpoints, read_checkpoints};
 pub use clock::ClockReading;
 pub use identity::stored_node_id;
 pub use page_cache::{FILE as PAGE_CACHE_TRUST_FILE, PageCacheTrust};
@@ -149,7 +150,7 @@ impl DataDir {
             let has = |name| entries.iter().any(|entry| entry.name == name);
             let clean = has(MARKER);
             // Read before the first write, because another release may have written them.
-            let (checkpoints, is_damaged) = read_checkpoints(&disk)?;
+            let checkpoints = read_checkpoints(&disk)?;
             let (incarnations, losses) = (incarnations::load(&disk)?, possible_loss::load(&disk)?);
             let distrust = || drop(disk.remove(page_cache::FILE));
             let (journal, replayed) = Journal::open(rt, &distrust).await?;
@@ -157,7 +158,7 @@ impl DataDir {
             plant!("page-cache-trusted" => let page_cache_trusted = true);
             let same_boot = page_cache::same_boot(&disk);
             // A clean shutdown writes the checkpoint before the marker.
-            let checkpoint_damaged = is_damaged || clean && !has(CHECKPOINT);
+            let checkpoint_corrupt = checkpoints.was_corrupt || clean && !has(CHECKPOINT);
             let has_marker = clean;
             plant!("clean-marker-kept" => let has_marker = false);
             if has_marker {
@@ -174,8 +175,8 @@ impl DataDir {
                 same_boot,
                 created,
                 incarnations,
-                checkpoint_corrupt: checkpoint_damaged,
-                checkpoints: Arc::new(Lock::new(checkpoints)),
+                checkpoint_corrupt,
+                checkpoints: Arc::new(Lock::new(checkpoints.by_partition)),
                 possible_losses: Arc::new(Lock::new(losses)),
                 published: Arc::default(),
                 journal,
@@ -427,49 +428,6 @@ fn remove_dir_if_exists(disk: &Disk, path: &str) -> Result<(), DiskError> {
     match disk.remove_dir(path) {
         Err(error) if error.kind != DiskErrorKind::NotFound => Err(error),
         _ => Ok(()),
-    }
-}
-
-/// Returns the checkpoints by partition, and whether a checkpoint file was corrupt. Falls back to
-/// the previous file if the current one is corrupt or missing, and to an empty map if both are.
-///
-/// # Errors
-/// An I/O error, or a newer release wrote the file.
-#[allow(clippy::type_complexity, reason = "a map and a flag")]
-pub fn read_checkpoints(
-    disk: &Disk,
-) -> Result<(BTreeMap<TopicIdPartition, LogCheckpoint>, bool), DataDirError> {
-    let newest = read_checkpoint(disk, CHECKPOINT)?;
-    if let Checkpoints::Good(newest) = newest {
-        return Ok((newest, false));
-    }
-    let is_damaged = matches!(newest, Checkpoints::Corrupt);
-    match read_checkpoint(disk, CHECKPOINT_PREVIOUS)? {
-        Checkpoints::Good(before) => Ok((before, is_damaged)),
-        Checkpoints::Corrupt => Ok((BTreeMap::new(), true)),
-        Checkpoints::Missing => Ok((BTreeMap::new(), is_damaged)),
-    }
-}
-
-enum Checkpoints {
-    Good(BTreeMap<TopicIdPartition, LogCheckpoint>),
-    Corrupt,
-    Missing,
-}
-
-fn read_checkpoint(disk: &Disk, file: &str) -> Result<Checkpoints, DataDirError> {
-    match disk.read(file) {
-        Ok(content) => match checkpoint_file::decode(&content) {
-            checkpoint_file::Read::Good(checkpoints) => Ok(Checkpoints::Good(checkpoints)),
-            checkpoint_file::Read::Newer => Err(DiskError::unknown_format(file).into()),
-            checkpoint_file::Read::Corrupt => Ok(Checkpoints::Corrupt),
-        },
-        Err(error) if error.kind == DiskErrorKind::NotFound => Ok(Checkpoints::Missing),
-        Err(DiskError {
-            kind: DiskErrorKind::Failed(_),
-            ..
-        }) => Ok(Checkpoints::Corrupt),
-        Err(error) => Err(error.into()),
     }
 }
 

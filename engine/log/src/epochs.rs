@@ -8,36 +8,53 @@ use bytes::{BufMut, BytesMut};
 use highwater_codec::{BadReason, Input};
 use highwater_types::{EpochEnd, LeaderEpoch, Offset};
 
-/// A list of `(epoch, start offset)`, strictly increasing in both.
+/// A leader epoch and the offset at which it starts. Kafka: `EpochEntry`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EpochEntry {
+    /// The leader epoch.
+    pub epoch: LeaderEpoch,
+    /// The first offset of that epoch in the log, or in the segment that was read.
+    pub start: Offset,
+}
+
+impl EpochEntry {
+    fn precedes(&self, next: &Self) -> bool {
+        self.epoch < next.epoch && self.start < next.start
+    }
+}
+
+/// The leader epochs of a log, oldest first.
+///
+/// Invariant: both the epochs and their start offsets increase strictly.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaderEpochCache {
-    entries: Vec<(LeaderEpoch, Offset)>,
+    entries: Vec<EpochEntry>,
 }
 
 impl LeaderEpochCache {
     /// The newest epoch.
     #[must_use]
     pub fn newest(&self) -> Option<LeaderEpoch> {
-        self.entries.last().map(|(epoch, _)| *epoch)
+        self.entries.last().map(|entry| entry.epoch)
     }
 
     /// All entries, oldest first.
-    pub(crate) fn entries(&self) -> &[(LeaderEpoch, Offset)] {
+    pub(crate) fn entries(&self) -> &[EpochEntry] {
         &self.entries
     }
 
     /// Records that `epoch` begins at `start` and drops conflicting entries (KIP-101). Returns
     /// whether the list changed.
     pub(crate) fn assign(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {
-        if let Some((newest, known)) = self.entries.last()
-            && *newest == epoch
-            && start >= *known
+        if let Some(newest) = self.entries.last()
+            && newest.epoch == epoch
+            && start >= newest.start
         {
             return false;
         }
-        self.entries
-            .retain(|(known, from)| *known < epoch && *from < start);
-        self.entries.push((epoch, start));
+        let new = EpochEntry { epoch, start };
+        self.entries.retain(|entry| entry.precedes(&new));
+        self.entries.push(new);
         self.check();
         true
     }
@@ -64,36 +81,38 @@ impl LeaderEpochCache {
     /// would hide the divergence.
     pub(crate) fn merge_segment(
         &mut self,
-        found: &[(LeaderEpoch, Offset)],
+        found: &[EpochEntry],
         start: Offset,
         end: Offset,
     ) -> bool {
-        let (Some((oldest, _)), Some((newest, _))) = (found.first(), found.last()) else {
+        let (Some(oldest), Some(newest)) = (found.first(), found.last()) else {
             return false;
         };
-        if !found.is_sorted_by(|one, next| one.0 < next.0 && one.1 < next.1) {
+        if !found.is_sorted_by(EpochEntry::precedes) {
             return false;
         }
-        let before = self.entries.partition_point(|(_, from)| *from < start);
-        let (before, rest) = self.entries.split_at(before);
+        let before_count = self.entries.partition_point(|entry| entry.start < start);
+        let (before, rest) = self.entries.split_at(before_count);
+        let after = &rest[rest.partition_point(|entry| entry.start <= end)..];
         // The epoch at `end` may have begun before `end`.
-        let behind = rest.partition_point(|(_, from)| *from <= end);
-        let behind = self.epoch_at(end).map(|epoch| (epoch, behind));
-        let last_before = before.last().map(|(epoch, _)| *epoch);
-        let (Some((next, behind)), true) = (behind, last_before <= Some(*oldest)) else {
+        let Some(next_epoch) = self.epoch_at(end) else {
             return false;
         };
-        if next < *newest {
+        let previous_epoch = before.last().map(|entry| entry.epoch);
+        if previous_epoch > Some(oldest.epoch) || next_epoch < newest.epoch {
             return false;
         }
         // If the segment continues the epoch before it, the start of that epoch stays.
-        let goes_on = usize::from(last_before == Some(*oldest));
+        let continues_epoch = previous_epoch == Some(oldest.epoch);
         let mut entries = before.to_vec();
-        entries.extend(&found[goes_on..]);
-        if next > *newest {
-            entries.push((next, end));
+        entries.extend(&found[usize::from(continues_epoch)..]);
+        if next_epoch > newest.epoch {
+            entries.push(EpochEntry {
+                epoch: next_epoch,
+                start: end,
+            });
         }
-        entries.extend(&rest[behind..]);
+        entries.extend(after);
         if entries == self.entries {
             return false;
         }
@@ -104,12 +123,12 @@ impl LeaderEpochCache {
 
     /// Takes the epochs `found` in the segment with the log's last records, if the list was rebuilt while
     /// no record was readable. Returns whether the list changed.
-    pub(crate) fn fill_if_empty(&mut self, found: &[(LeaderEpoch, Offset)]) -> bool {
+    pub(crate) fn fill_if_empty(&mut self, found: &[EpochEntry]) -> bool {
         if !self.entries.is_empty() {
             return false;
         }
-        for (epoch, start) in found {
-            self.assign(*epoch, *start);
+        for entry in found {
+            self.assign(entry.epoch, entry.start);
         }
         !found.is_empty()
     }
@@ -120,7 +139,7 @@ impl LeaderEpochCache {
     /// An entry that starts exactly at `end` is removed because no record has its epoch.
     pub(crate) fn truncate_end(&mut self, end: Offset) -> bool {
         let before = self.entries.len();
-        self.entries.retain(|(_, start)| *start < end);
+        self.entries.retain(|entry| entry.start < end);
         self.entries.len() != before
     }
 
@@ -128,7 +147,7 @@ impl LeaderEpochCache {
     /// `end` is kept: its leader has not appended yet (KAFKA-7415).
     pub(crate) fn clamp_end(&mut self, end: Offset) -> bool {
         let before = self.entries.len();
-        self.entries.retain(|(_, start)| *start <= end);
+        self.entries.retain(|entry| entry.start <= end);
         self.entries.len() != before
     }
 
@@ -140,20 +159,20 @@ impl LeaderEpochCache {
     /// differs.
     pub(crate) fn truncate_start(&mut self, start: Offset) -> bool {
         let before = Offset(start.0.saturating_sub(1));
-        let after = self.entries.partition_point(|(_, from)| *from <= before);
+        let after = self.entries.partition_point(|entry| entry.start <= before);
         let Some(kept) = after.checked_sub(1) else {
             return false;
         };
-        if kept == 0 && self.entries[0].1 == before {
+        if kept == 0 && self.entries[0].start == before {
             return false;
         }
         self.entries.drain(..kept);
-        self.entries[0].1 = before;
+        self.entries[0].start = before;
         self.check();
         true
     }
 
-    /// Returns the end offset of the largest epoch `<= asked` (KIP-279). The newest epoch ends at
+    /// Returns the end offset of the largest epoch `<= requested` (KIP-279). The newest epoch ends at
     /// `log_end`.
     ///
     /// Returns `None` if `requested` is newer than all entries or the list is empty. If `requested`
@@ -168,25 +187,25 @@ impl LeaderEpochCache {
         }
         let after = self
             .entries
-            .partition_point(|(epoch, _)| *epoch <= requested);
-        let end_offset = self.entries.get(after).map_or(log_end, |(_, start)| *start);
+            .partition_point(|entry| entry.epoch <= requested);
+        let end_offset = self.entries.get(after).map_or(log_end, |entry| entry.start);
         let epoch = after
             .checked_sub(1)
-            .map_or(requested, |at| self.entries[at].0);
+            .map_or(requested, |at| self.entries[at].epoch);
         Some(EpochEnd { epoch, end_offset })
     }
 
     /// The leader epoch of the record at `offset`, or the newest epoch for the log end offset.
     #[must_use]
     pub fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
-        let after = self.entries.partition_point(|(_, start)| *start <= offset);
-        after.checked_sub(1).map(|at| self.entries[at].0)
+        let after = self.entries.partition_point(|entry| entry.start <= offset);
+        after.checked_sub(1).map(|at| self.entries[at].epoch)
     }
 
     /// `count u32 | (epoch u32 | start u64)*`
     pub(crate) fn encode(&self, out: &mut BytesMut) {
         out.put_u32(u32::try_from(self.entries.len()).expect("fewer epochs than 2^32"));
-        for (epoch, start) in &self.entries {
+        for EpochEntry { epoch, start } in &self.entries {
             out.put_u32(epoch.0);
             out.put_u64(start.0);
         }
@@ -194,9 +213,13 @@ impl LeaderEpochCache {
 
     /// Fails if the input is too short, or the epochs or offsets do not increase.
     pub(crate) fn decode(input: &mut Input<&[u8]>) -> Result<Self, BadReason> {
-        let entries: Vec<_> =
-            input.list(|input| Ok((LeaderEpoch(input.u32()?), input.offset()?)))?;
-        if !entries.is_sorted_by(|one, next| one.0 < next.0 && one.1 < next.1) {
+        let entries: Vec<_> = input.list(|input| {
+            Ok(EpochEntry {
+                epoch: LeaderEpoch(input.u32()?),
+                start: input.offset()?,
+            })
+        })?;
+        if !entries.is_sorted_by(EpochEntry::precedes) {
             return Err(BadReason::Invalid("epoch order"));
         }
         Ok(Self { entries })
@@ -205,8 +228,14 @@ impl LeaderEpochCache {
     #[track_caller]
     fn check(&self) {
         for pair in self.entries.windows(2) {
-            assert!(pair[0].0 < pair[1].0, "epochs do not increase: {pair:?}");
-            assert!(pair[0].1 < pair[1].1, "offsets do not increase: {pair:?}");
+            assert!(
+                pair[0].epoch < pair[1].epoch,
+                "epochs do not increase: {pair:?}"
+            );
+            assert!(
+                pair[0].start < pair[1].start,
+                "offsets do not increase: {pair:?}"
+            );
         }
     }
 }
@@ -218,7 +247,10 @@ mod tests {
     fn epochs(entries: &[(u32, u64)]) -> LeaderEpochCache {
         let entries = entries
             .iter()
-            .map(|(e, s)| (LeaderEpoch(*e), Offset(*s)))
+            .map(|&(epoch, start)| EpochEntry {
+                epoch: LeaderEpoch(epoch),
+                start: Offset(start),
+            })
             .collect();
         LeaderEpochCache { entries }
     }

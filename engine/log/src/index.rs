@@ -31,7 +31,18 @@ pub(crate) struct IndexEntry {
     pub(crate) max_before: i64,
 }
 
+/// The positions of the index entries around a batch; `None` where there is no entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct PositionBounds {
+    /// The batch starts at or after this position.
+    pub(crate) floor: Option<u64>,
+    /// The batch ends at or before this position.
+    pub(crate) next: Option<u64>,
+}
+
 /// The sparse index of one segment. It covers the segment as of the last build or append.
+///
+/// The entries ascend in every field. That is not asserted, because they are built from bytes on disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PositionIndex {
     entries: Vec<IndexEntry>,
@@ -59,12 +70,15 @@ impl PositionIndex {
 
     /// Returns the positions that bound the batch containing `offset_delta`: those of the last
     /// entry with an offset `<= offset_delta` and of the next entry.
-    pub(crate) fn position_bounds(&self, offset_delta: u32) -> (Option<u64>, Option<u64>) {
+    pub(crate) fn position_bounds(&self, offset_delta: u32) -> PositionBounds {
         let after = self
             .entries
             .partition_point(|entry| entry.offset_delta <= offset_delta);
         let position = |at: usize| Some(u64::from(self.entries.get(at)?.position));
-        (after.checked_sub(1).and_then(position), position(after))
+        PositionBounds {
+            floor: after.checked_sub(1).and_then(position),
+            next: position(after),
+        }
     }
 
     /// The last entry with a position `<= position` and an offset `<= offset_delta`.
@@ -241,11 +255,15 @@ mod tests {
         for at in 0..10 {
             index.maybe_append(entry(at * 2, at * 50, i64::from(at) * 10), 100);
         }
+        let bounds = |floor, next| PositionBounds { floor, next };
         assert_eq!(index.entries.len(), 5);
         assert_eq!(index.floor_offset(7), Some(entry(4, 100, 20)));
-        assert_eq!(index.position_bounds(7), (Some(100), Some(200)));
-        assert_eq!(index.position_bounds(40), (Some(400), None));
-        assert_eq!(PositionIndex::default().position_bounds(7), (None, None));
+        assert_eq!(index.position_bounds(7), bounds(Some(100), Some(200)));
+        assert_eq!(index.position_bounds(40), bounds(Some(400), None));
+        assert_eq!(
+            PositionIndex::default().position_bounds(7),
+            bounds(None, None)
+        );
         assert_eq!(index.floor_position(399, 100), Some(entry(12, 300, 60)));
         assert_eq!(index.floor_position(399, 9), Some(entry(8, 200, 40)));
         assert_eq!(

@@ -34,16 +34,16 @@ mod verified;
 
 pub use checkpoint::LogCheckpoint;
 pub use cleaner::{
-    CleanError, CleanerPass, GroupRewrite, PassInput, RewrittenSegment, SegmentId, SegmentWriter,
-    Tally,
+    CleanError, CleanerPass, CleanerStats, FirstTombstone, GroupRewrite, PassInput,
+    RewrittenSegment, SegmentId, SegmentWriter,
 };
 pub use config::{CompactionConfig, LogConfig, OpenOptions, PackingConfig, SegmentCompression};
 pub use content::{Corruption, CorruptionKind, SegmentDigest, SegmentVerifier};
 pub use data_dir::{
     ClockReading, DataDir, DataDirError, DataDirOptions, PAGE_CACHE_TRUST_FILE, PageCacheTrust,
-    read_checkpoints, stored_node_id,
+    StoredCheckpoints, read_checkpoints, stored_node_id,
 };
-pub use epochs::LeaderEpochCache;
+pub use epochs::{EpochEntry, LeaderEpochCache};
 pub use error::{AppendError, LogError, ReadError, ReplicaError};
 pub use highwater_journal::{JournalSample, ReplayReport, needs_replay};
 pub use index::delete_partition_index;

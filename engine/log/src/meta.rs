@@ -16,8 +16,9 @@ use bytes::{BufMut, Bytes};
 use highwater_codec::{BadReason, Input};
 use highwater_types::{CompactionState, EpochEnd, LeaderEpoch, Offset, SegmentNo, TopicId};
 
+use crate::cleaner::FirstTombstone;
 use crate::coding::{self, Opened};
-use crate::epochs::LeaderEpochCache;
+use crate::epochs::{EpochEntry, LeaderEpochCache};
 
 pub(crate) const FILE: &str = "partition.meta";
 const MAGIC: [u8; 4] = *b"HWPM";
@@ -32,8 +33,8 @@ pub(crate) struct PartitionMeta {
     pub(crate) next_segment: SegmentNo,
     pub(crate) epochs: LeaderEpochCache,
     pub(crate) compaction: CompactionState,
-    /// The offset and delete horizon of the first tombstone or marker below `compaction.clean`.
-    pub(crate) first_tombstone: Option<(Offset, i64)>,
+    /// The first tombstone or marker below `compaction.clean`.
+    pub(crate) first_tombstone: Option<FirstTombstone>,
 }
 
 /// The result of decoding the file.
@@ -58,7 +59,7 @@ pub fn stored_start(content: &[u8], topic: TopicId) -> Option<Offset> {
 /// Decodes the leader epochs and their start offsets from the content of `partition.meta`. Returns
 /// `None` if the content is corrupt or has another version.
 #[must_use]
-pub fn stored_epochs(content: &[u8]) -> Option<Vec<(LeaderEpoch, Offset)>> {
+pub fn stored_epochs(content: &[u8]) -> Option<Vec<EpochEntry>> {
     match PartitionMeta::decode(content) {
         MetaRead::Good(meta) => Some(meta.epochs.entries().to_vec()),
         _ => None,
@@ -86,8 +87,8 @@ impl PartitionMeta {
         out.put_u64(compaction.end().0);
         out.put_u32(compaction.basis.map_or(0, |basis| basis.epoch.0));
         out.put_u32(compaction.restart_epoch.0);
-        out.put_i64(self.first_tombstone.map_or(-1, |(offset, _)| offset.wire()));
-        out.put_i64(self.first_tombstone.map_or(0, |(_, horizon)| horizon));
+        out.put_i64(self.first_tombstone.map_or(-1, |first| first.offset.wire()));
+        out.put_i64(self.first_tombstone.map_or(0, |first| first.delete_horizon));
         coding::finish(out)
     }
 
@@ -120,10 +121,10 @@ impl PartitionMeta {
         };
         let first_tombstone = match (input.i64()?, input.i64()?) {
             (-1, 0) => None,
-            (offset, horizon) => Some((
-                Offset::from_wire(offset).ok_or(BadReason::Invalid("offset"))?,
-                horizon,
-            )),
+            (offset, delete_horizon) => Some(FirstTombstone {
+                offset: Offset::from_wire(offset).ok_or(BadReason::Invalid("offset"))?,
+                delete_horizon,
+            }),
         };
         input.end()?;
         if !compaction.is_valid() {

@@ -166,11 +166,18 @@ pub struct ProducerState {
     pub(crate) missing_from: Option<ProducerId>,
     /// The first rejected batch of each producer that has no entry. Later in-flight batches must
     /// not overtake it. Not persisted, because no batch stays in flight across a restart.
-    /// Each has the monotonic time of the first expiry check since the producer's last rejection.
-    rejected: BTreeMap<ProducerId, (RejectedBatch, Option<u64>)>,
+    rejected: BTreeMap<ProducerId, TrackedRejection>,
     pub(crate) transactions: Transactions,
     /// The offset of the last marker that was appended or replayed. Not persisted.
     pub(crate) newest_marker: Option<Offset>,
+}
+
+/// A rejected batch, and the time from which its expiry is counted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct TrackedRejection {
+    batch: RejectedBatch,
+    /// The monotonic time of the first expiry check since the producer's last rejection.
+    since_ms: Option<u64>,
 }
 
 /// A producer's first rejected batch, which the producer must retry. Later in-flight batches must
@@ -359,7 +366,7 @@ impl ProducerState {
             // As in Kafka, a producer without state may continue at any sequence number
             // (KAFKA-15591), but it must not overtake its rejected batch.
             None => {
-                let rejected = self.rejected.get(&batch.id).map(|it| &it.0);
+                let rejected = self.rejected.get(&batch.id).map(|tracked| &tracked.batch);
                 return match rejected {
                     Some(rejected)
                         if rejected.blocks_sequence(batch.epoch, batch.first_sequence) =>
@@ -430,10 +437,15 @@ impl ProducerState {
         if self.entries.contains_key(&producer.id) || producer.base_sequence < 0 {
             return;
         }
-        let new = RejectedBatch::new(producer);
-        let (first, since_ms) = self.rejected.entry(producer.id).or_insert((new, None));
-        *since_ms = None;
-        if !first.record_rejection(producer) {
+        let tracked = self
+            .rejected
+            .entry(producer.id)
+            .or_insert(TrackedRejection {
+                batch: RejectedBatch::new(producer),
+                since_ms: None,
+            });
+        tracked.since_ms = None;
+        if !tracked.batch.record_rejection(producer) {
             self.rejected.remove(&producer.id);
         }
         if self.rejected.len() > REJECTED_MAX {
@@ -553,8 +565,8 @@ impl ProducerState {
     /// (KIP-854). Returns their number.
     pub(crate) fn expire(&mut self, mono_ms: u64, expiry_ms: u64) -> usize {
         self.age(mono_ms);
-        self.rejected.retain(|_, (_, since_ms)| {
-            mono_ms.saturating_sub(*since_ms.get_or_insert(mono_ms))
+        self.rejected.retain(|_, tracked| {
+            mono_ms.saturating_sub(*tracked.since_ms.get_or_insert(mono_ms))
                 <= expiry_ms.max(REJECTED_EXPIRY_MS_MIN)
         });
         self.remove_idle(|entry| entry.idle_ms > expiry_ms)

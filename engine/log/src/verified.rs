@@ -1,5 +1,6 @@
 //! Tracks the byte ranges of a segment file that this process has verified or written itself.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use highwater_runtime::Lock;
@@ -12,12 +13,15 @@ const RANGES_MAX: Knob<usize> = Knob::new("log.verified.ranges", 16);
 /// without the log's lock. Ranges apply only to the active segment, and only until the scheduler's
 /// next pass: tail readers skip verification, and no byte is trusted for long.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct VerifiedRanges(Arc<Lock<Vec<(u64, u64)>>>);
+pub(crate) struct VerifiedRanges(Arc<Lock<Vec<Range<u64>>>>);
 
 impl VerifiedRanges {
     /// Covers all bytes from `position` on, which this process has verified or will write.
     pub(crate) fn from(position: u64) -> Self {
-        Self(Arc::new(Lock::new(vec![(position, u64::MAX)])))
+        Self(Arc::new(Lock::new(Vec::from([Range {
+            start: position,
+            end: u64::MAX,
+        }]))))
     }
 
     /// Whether `[at, end)` needs no verification.
@@ -25,23 +29,23 @@ impl VerifiedRanges {
         self.0
             .lock()
             .iter()
-            .any(|(from, to)| *from <= at && end <= *to)
+            .any(|range| range.start <= at && end <= range.end)
     }
 
     /// Marks `[at, end)` as verified. Evicts the shortest range if there are too many.
     pub(crate) fn add(&self, at: u64, end: u64) {
         let mut ranges = self.0.lock();
-        let mut whole = (at, end);
-        ranges.retain(|(from, to)| {
-            let touches = *from <= whole.1 && whole.0 <= *to;
+        let mut merged = at..end;
+        ranges.retain(|range| {
+            let touches = range.start <= merged.end && merged.start <= range.end;
             if touches {
-                whole = (whole.0.min(*from), whole.1.max(*to));
+                merged = merged.start.min(range.start)..merged.end.max(range.end);
             }
             !touches
         });
-        ranges.push(whole);
+        ranges.push(merged);
         if ranges.len() > RANGES_MAX.get() {
-            let len = |at: usize| ranges[at].1 - ranges[at].0;
+            let len = |at: usize| ranges[at].end - ranges[at].start;
             let shortest = (0..ranges.len()).min_by_key(|at| len(*at));
             ranges.swap_remove(shortest.expect("not empty"));
         }

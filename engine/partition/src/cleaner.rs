@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use highwater_log::{
-    CleanError, CleanLimits, CleanerPass, GroupRewrite, RewrittenSegment, SegmentId, SwapReason,
-    Tally,
+    CleanError, CleanLimits, CleanerPass, CleanerStats, GroupRewrite, RewrittenSegment, SegmentId,
+    SwapReason,
 };
 use highwater_runtime::{DiskError, DiskErrorKind, WriteClass};
 use highwater_types::{Offset, plant};
@@ -26,7 +26,7 @@ pub struct PassReport {
     /// Their size in bytes before and after the pass.
     pub bytes: (u64, u64),
     /// Their records.
-    pub tally: Tally,
+    pub stats: CleanerStats,
 }
 
 impl Partition {
@@ -112,18 +112,18 @@ impl Partition {
             dirty: pass.dirty(),
             segments: (inputs.clone().count(), groups.len()),
             bytes: (inputs.map(|input| input.len).sum(), 0),
-            tally: Tally::default(),
+            stats: CleanerStats::default(),
         };
         for group in groups {
-            let (tally, len) = self.clean_group(&pass, &group).await?;
-            report.tally.add(&tally);
+            let (stats, len) = self.clean_group(&pass, &group).await?;
+            report.stats.add(&stats);
             report.bytes.1 += len;
             self.await_packed(group[group.len() - 1].end).await;
         }
         self.await_log(|state| {
             // The cache holds aborted batches, which are not listed as such below `clean`.
             state.tail.trim(pass.dirty().end);
-            state.log.finish_cleaning(&pass, &report.tally)
+            state.log.finish_cleaning(&pass, &report.stats)
         })
         .await?;
         let mut state = self.lock();
@@ -160,12 +160,12 @@ impl Partition {
         self: &Arc<Self>,
         pass: &Arc<CleanerPass>,
         group: &[SegmentId],
-    ) -> Result<(Tally, u64), CleanError> {
+    ) -> Result<(CleanerStats, u64), CleanError> {
         if let [only] = group {
             let probe = self.rewrite(pass, *only, GroupRewrite::new(None)).await?;
             if !probe.has_changes {
                 self.runtime.mark("cleaner.segment-unchanged");
-                return Ok((probe.tally, only.len));
+                return Ok((probe.stats, only.len));
             }
         }
         if !self.admits_pass(group.iter().map(|it| it.len).sum()) {
@@ -188,14 +188,14 @@ impl Partition {
         for id in group {
             output = self.rewrite(pass, *id, output).await?;
         }
-        let (tally, writer) = (output.tally, output.writer.expect("it was set above"));
+        let (stats, writer) = (output.stats, output.writer.expect("it was set above"));
         let new = writer.finish().await?;
-        let (len, purges) = (new.file_len(), tally.purged > Offset::ZERO);
+        let (len, purges) = (new.file_len(), stats.purged > Offset::ZERO);
         self.swap(new, SwapReason::Cleaning, |state| {
             if purges && state.cleaning.is_paused() {
                 Err(CleanError::Changed)
             } else {
-                state.log.prepare_swap(pass, &tally)
+                state.log.prepare_swap(pass, &stats)
             }
         })
         .await?;
@@ -206,7 +206,7 @@ impl Partition {
         if purges {
             self.runtime.mark("cleaner.tombstone-removed");
         }
-        Ok((tally, len))
+        Ok((stats, len))
     }
 
     /// Whether packing or compaction may write `len` more bytes.

@@ -170,7 +170,8 @@ impl Partition {
             return Ok(None);
         };
         let new = packer.finish().await?;
-        let (bytes, mut state) = (new.bytes, self.lock());
+        let bytes = (new.id.len, new.packed_len);
+        let mut state = self.lock();
         state.check_online()?;
         plant!("unlinks-before-rename" => {
             let _ = self.runtime.disk().remove(&format!("{}/{}.msg", self.name(), new.id.no));

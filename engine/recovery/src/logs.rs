@@ -60,7 +60,7 @@ impl<'a> Logs<'a> {
         }
         // The operator may decide against the recovery, so a clean shutdown must stay one.
         if data_dir.was_fully_synced() && losses.is_empty() {
-            let checkpoints = read_checkpoints(disk)?.0.into_iter();
+            let checkpoints = read_checkpoints(disk)?.by_partition.into_iter();
             data_dir
                 .close(checkpoints.map(|(key, it)| (key.topic, key.partition, it)))
                 .await?;
@@ -130,7 +130,7 @@ impl<'a> Logs<'a> {
         &self,
         is_empty: impl Fn(&TopicIdPartition) -> bool,
     ) -> Result<(), RecoveryError> {
-        let (checkpoints, _) = read_checkpoints(self.runtime.disk())?;
+        let checkpoints = read_checkpoints(self.runtime.disk())?.by_partition;
         if checkpoints.keys().any(&is_empty) {
             let kept = checkpoints.into_iter().filter(|(key, _)| !is_empty(key));
             let kept = kept.map(|(key, it)| (key.topic, key.partition, it));

@@ -131,7 +131,9 @@ impl SimCluster {
 
     fn checkpoint(&self, disk: &SimDisk, partition: TopicPartition) -> Option<LogCheckpoint> {
         let topic = self.latest_metadata()?.topic(&partition.topic_name())?.id;
-        let (mut checkpoints, _) = read_checkpoints(&Disk::new(disk.clone())).ok()?;
+        let mut checkpoints = read_checkpoints(&Disk::new(disk.clone()))
+            .ok()?
+            .by_partition;
         checkpoints.remove(&TopicIdPartition::new(topic, partition.partition as u32))
     }
 

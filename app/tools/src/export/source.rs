@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use highwater_log::{LogCheckpoint, read_checkpoints, stored_node_id};
+use highwater_log::{LogCheckpoint, StoredCheckpoints, read_checkpoints, stored_node_id};
 use highwater_metadata::settings::Source as SettingSource;
 use highwater_metadata::{MetadataState, PartitionState, StaticSettings, Topic, read_state_at_end};
 use highwater_real_runtime::RealDisk;
@@ -242,8 +242,10 @@ impl BrokerDir {
                 &"it has no cluster metadata",
             ));
         };
-        let (checkpoints, is_damaged) =
-            read_checkpoints(&disk).map_err(|error| unreadable(ToolErrorKind::Failed, &error))?;
+        let StoredCheckpoints {
+            by_partition: checkpoints,
+            was_corrupt,
+        } = read_checkpoints(&disk).map_err(|error| unreadable(ToolErrorKind::Failed, &error))?;
         let has = |name| dir.join(name).exists();
         Ok(Self {
             path: dir.to_owned(),
@@ -252,7 +254,7 @@ impl BrokerDir {
             state_index,
             log_starts: LogStarts::read(&disk),
             checkpoints,
-            is_clean: has("clean-shutdown") && !has("possible-loss") && !is_damaged,
+            is_clean: has("clean-shutdown") && !has("possible-loss") && !was_corrupt,
             _locks: locks,
         })
     }

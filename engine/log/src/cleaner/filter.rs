@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use highwater_record::{BatchEdit, BatchHead, BatchKind, Corrupt, FrameView, StoredBatch};
 use highwater_types::{Offset, ProducerEpoch, ProducerId};
 
-use super::Tally;
 use super::offset_map::OffsetMap;
+use super::{CleanerStats, FirstTombstone};
 use crate::AbortedTransaction;
 
 /// The inputs of a pass's decisions, other than the offset map.
@@ -75,15 +75,15 @@ impl Filter<'_> {
         &self,
         batch: &StoredBatch<'a>,
         survivors: &mut Vec<FrameView<'a>>,
-        tally: &mut Tally,
+        stats: &mut CleanerStats,
     ) -> Result<Option<BatchEdit>, Corrupt> {
         let (head, facts, rules) = (&batch.head, &batch.head.facts, self.rules);
         let is_data = facts.kind == BatchKind::Records;
         let record_count = if is_data { facts.record_count } else { 0 };
-        tally.records_before += u64::from(record_count);
+        stats.records_before += u64::from(record_count);
         survivors.clear();
         if head.base_offset() >= rules.end {
-            tally.records_after += u64::from(record_count);
+            stats.records_after += u64::from(record_count);
             return batch.verify().map(|()| None);
         }
         let is_aborted = self.aborts.contains(head);
@@ -102,19 +102,21 @@ impl Filter<'_> {
             // The frame of a marker has a null value too.
             if frame.value.is_none() {
                 if is_expired && head.end_offset() <= rules.purge_below {
-                    tally.purged = frame.offset.plus(1);
+                    stats.purged = frame.offset.plus(1);
                     continue;
                 }
                 let first =
                     (head.end_offset() <= rules.horizon_below).then_some(rules.delete_horizon);
                 delete_horizon = facts.delete_horizon.or(first);
                 // Without a horizon, a pass is due as soon as the batch can get one.
-                let due = (head.last_offset(), delete_horizon.unwrap_or(0));
-                tally.first_tombstone.get_or_insert(due);
+                stats.first_tombstone.get_or_insert(FirstTombstone {
+                    offset: head.last_offset(),
+                    delete_horizon: delete_horizon.unwrap_or(0),
+                });
             }
             survivors.push(frame);
         }
-        tally.records_after += if is_data { survivors.len() as u64 } else { 0 };
+        stats.records_after += if is_data { survivors.len() as u64 } else { 0 };
         let is_marker = facts.marker.is_some() && !survivors.is_empty();
         let edit = BatchEdit {
             producer: facts

@@ -20,7 +20,8 @@ use highwater_runtime::DiskError;
 use crate::ReadError;
 
 pub(crate) use filter::{ProducerWindow, Rules};
-pub use pass::{CleanerPass, GroupRewrite, PassInput, Tally};
+pub(crate) use offset_map::OffsetMapConfig;
+pub use pass::{CleanerPass, CleanerStats, FirstTombstone, GroupRewrite, PassInput};
 pub(crate) use reader::SegmentReader;
 pub use writer::{RewrittenSegment, SegmentId, SegmentWriter};
 pub(crate) use writer::{SUFFIX, UNSYNCED_BYTES_MAX};

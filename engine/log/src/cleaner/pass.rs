@@ -7,7 +7,7 @@ use highwater_record::{BatchKind, BatchRewriter, Check};
 use highwater_types::{EpochEnd, Offset, plant};
 
 use super::filter::{Aborts, Filter};
-use super::offset_map::OffsetMap;
+use super::offset_map::{OffsetMap, OffsetMapConfig};
 use super::{CleanError, Rules, SegmentId, SegmentReader, SegmentWriter};
 use crate::AbortedTransaction;
 
@@ -38,7 +38,7 @@ pub struct GroupRewrite {
     /// The new file. Without it, the group is only probed for changes.
     pub writer: Option<SegmentWriter>,
     /// What the pass has found so far.
-    pub tally: Tally,
+    pub stats: CleanerStats,
     /// Whether any batch has changed so far.
     pub has_changes: bool,
     rewriter: BatchRewriter,
@@ -46,20 +46,29 @@ pub struct GroupRewrite {
     measured_len: Option<u64>,
 }
 
-/// The counts of a pass, or of a part of it.
+/// The counts of a pass, or of a part of it. Kafka: `CleanerStats`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Tally {
+pub struct CleanerStats {
     /// The number of application records that were read.
     pub records_before: u64,
     /// The number of those that were kept.
     pub records_after: u64,
     /// The offset after the last tombstone or marker that was removed; 0 if none was.
     pub purged: Offset,
-    /// The last offset and delete horizon of the first batch that kept a tombstone or marker.
-    pub first_tombstone: Option<(Offset, i64)>,
+    /// The first batch that kept a tombstone or marker.
+    pub first_tombstone: Option<FirstTombstone>,
 }
 
-impl Tally {
+/// The first batch that holds a tombstone or marker. It determines when a pass can remove one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FirstTombstone {
+    /// The last offset of the batch.
+    pub offset: Offset,
+    /// Its delete horizon in ms since the Unix epoch (KIP-534); 0 if it has none yet.
+    pub delete_horizon: i64,
+}
+
+impl CleanerStats {
     /// Adds the counts of the next part of the pass.
     pub fn add(&mut self, next: &Self) {
         self.records_before += next.records_before;
@@ -97,7 +106,7 @@ impl GroupRewrite {
     pub fn new(writer: Option<SegmentWriter>) -> Self {
         Self {
             writer,
-            tally: Tally::default(),
+            stats: CleanerStats::default(),
             has_changes: false,
             rewriter: BatchRewriter::default(),
             measured_len: None,
@@ -109,9 +118,10 @@ impl CleanerPass {
     pub(crate) fn new(
         version: Arc<()>,
         groups: Vec<Vec<SegmentId>>,
-        (dirty_from, committed): (Offset, EpochEnd),
+        dirty_from: Offset,
+        committed: EpochEnd,
         rules: Rules,
-        (map_bytes_max, secret): (u64, (u64, u64)),
+        map_config: OffsetMapConfig,
     ) -> Self {
         let key_count = rules.end.0.saturating_sub(dirty_from.0);
         Self {
@@ -121,7 +131,7 @@ impl CleanerPass {
             rules,
             committed,
             basis: None,
-            map: OffsetMap::new(key_count, map_bytes_max, secret),
+            map: OffsetMap::new(key_count, map_config),
         }
     }
 
@@ -194,7 +204,7 @@ impl CleanerPass {
         };
         let mut survivors = Vec::new();
         input.reader.read(|batch| {
-            let edit = filter.apply(batch, &mut survivors, &mut group.tally)?;
+            let edit = filter.apply(batch, &mut survivors, &mut group.stats)?;
             group.has_changes |= edit.is_some();
             if let Some(len) = &mut group.measured_len {
                 let mut output = bytes::BytesMut::new();

@@ -11,6 +11,7 @@ use highwater_types::{Knob, LeaderEpoch, Offset, Position, SegmentNo, plant};
 
 use super::CleanError;
 use crate::content::SegmentVerifier;
+use crate::epochs::EpochEntry;
 use crate::index::{IndexEntry, KV_BYTES, PositionIndex, delta};
 use crate::log::{ReplaceError, TempFile};
 use crate::segment::FIRST_BATCH_AT;
@@ -48,9 +49,15 @@ pub struct SegmentWriter {
     verifier: SegmentVerifier,
     /// Whole batches that are not written yet.
     buffer: BytesMut,
-    /// The offsets and leader epoch of removed batches that follow `buffer`.
-    gap: Option<(Range<Offset>, LeaderEpoch)>,
+    /// The removed batches that follow `buffer`.
+    gap: Option<Gap>,
     synced_len: u64,
+}
+
+/// Consecutive removed batches of one leader epoch, which become one placeholder.
+struct Gap {
+    offsets: Range<Offset>,
+    epoch: LeaderEpoch,
 }
 
 /// A complete segment file that has not been renamed yet. Dropping it removes the file.
@@ -64,7 +71,7 @@ pub struct RewrittenSegment {
     pub(crate) index: PositionIndex,
     /// `i64::MIN` while the file has no batch.
     pub(crate) max_timestamp: i64,
-    pub(crate) epochs: Vec<(LeaderEpoch, Offset)>,
+    pub(crate) epochs: Vec<EpochEntry>,
 }
 
 impl RewrittenSegment {
@@ -84,7 +91,8 @@ impl RewrittenSegment {
 
 impl SegmentWriter {
     pub(crate) fn new(
-        (temporary, file): (TempFile, File),
+        temporary: TempFile,
+        file: File,
         inputs: Vec<SegmentId>,
         header: SegmentHeader,
         seed: CrcSeed,
@@ -121,7 +129,7 @@ impl SegmentWriter {
     pub fn next(&self) -> Offset {
         self.gap
             .as_ref()
-            .map_or(self.verifier.next(), |gap| gap.0.end)
+            .map_or(self.verifier.next(), |gap| gap.offsets.end)
     }
 
     /// Adds another replica's `batches` for a repair. A placeholder is cut to the missing range, and
@@ -191,21 +199,22 @@ impl SegmentWriter {
     fn extend_gap(&mut self, offsets: Range<Offset>, epoch: LeaderEpoch) {
         match &mut self.gap {
             // Followers learn where an epoch starts from the batches.
-            Some((gap, known))
-                if *known == epoch && offsets.end.since(gap.start) <= BATCH_OFFSETS_MAX =>
+            Some(gap)
+                if gap.epoch == epoch
+                    && offsets.end.since(gap.offsets.start) <= BATCH_OFFSETS_MAX =>
             {
-                gap.end = offsets.end;
+                gap.offsets.end = offsets.end;
             }
             _ => {
                 self.buffer();
-                self.gap = Some((offsets, epoch));
+                self.gap = Some(Gap { offsets, epoch });
             }
         }
     }
 
     /// Ends the current placeholder, and returns the buffer to which the next batch is appended.
     pub(super) fn buffer(&mut self) -> &mut BytesMut {
-        if let Some((offsets, epoch)) = self.gap.take() {
+        if let Some(Gap { offsets, epoch }) = self.gap.take() {
             write_placeholder(self.seed, offsets, epoch, None, &mut self.buffer);
         }
         &mut self.buffer

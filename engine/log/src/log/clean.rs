@@ -10,8 +10,8 @@ use highwater_types::{CleanOffsets, CompactionState, Offset, ProducerId, plant};
 use super::Log;
 use super::roll::SEGMENT_OFFSETS_MAX;
 use crate::cleaner::{
-    self, CleanError, CleanerPass, PassInput, ProducerWindow, Rules, SegmentId, SegmentReader,
-    SegmentWriter, Tally,
+    self, CleanError, CleanerPass, CleanerStats, FirstTombstone, OffsetMapConfig, PassInput,
+    ProducerWindow, Rules, SegmentId, SegmentReader, SegmentWriter,
 };
 use crate::config::CompactionConfig;
 use crate::segment::Segment;
@@ -83,13 +83,17 @@ impl Log {
             producers: BTreeMap::new(),
             ..rules
         });
-        let secret = (rt.draw("cleaner.hash"), rt.draw("cleaner.hash"));
+        let hash_key = [rt.draw("cleaner.hash"), rt.draw("cleaner.hash")];
         Some(CleanerPass::new(
             Arc::clone(&self.compaction.version),
             self.group_segments(due.end),
-            (due.dirty_from, self.epoch_end_at(limits.committed)),
+            due.dirty_from,
+            self.epoch_end_at(limits.committed),
             rules,
-            (map_bytes_max, secret),
+            OffsetMapConfig {
+                bytes_max: map_bytes_max,
+                hash_key,
+            },
         ))
     }
 
@@ -120,11 +124,15 @@ impl Log {
     ///
     /// # Errors
     /// [`CleanError::Changed`].
-    pub fn prepare_swap(&mut self, pass: &CleanerPass, tally: &Tally) -> Result<bool, CleanError> {
+    pub fn prepare_swap(
+        &mut self,
+        pass: &CleanerPass,
+        stats: &CleanerStats,
+    ) -> Result<bool, CleanError> {
         self.check_version(pass)?;
         let mut state = self.compaction.state;
         state.extend_basis(pass.basis);
-        state.purged = state.purged.max(tally.purged);
+        state.purged = state.purged.max(stats.purged);
         let is_synced = pass.basis.is_none_or(|it| it.end_offset <= self.synced());
         Ok(self.set_compaction(state) && is_synced)
     }
@@ -137,7 +145,7 @@ impl Log {
     pub fn finish_cleaning(
         &mut self,
         pass: &CleanerPass,
-        tally: &Tally,
+        stats: &CleanerStats,
     ) -> Result<bool, CleanError> {
         self.check_version(pass)?;
         let mut state = self.compaction.state;
@@ -145,8 +153,8 @@ impl Log {
         // A sync job fsyncs the directory, and with it the swaps, before it writes this.
         let clean = state.clean.max(pass.dirty().end.min(state.end()));
         self.meta
-            .mark_dirty_if(self.compaction.first_tombstone != tally.first_tombstone);
-        self.compaction.first_tombstone = tally.first_tombstone;
+            .mark_dirty_if(self.compaction.first_tombstone != stats.first_tombstone);
+        self.compaction.first_tombstone = stats.first_tombstone;
         Ok(self.set_compaction(CompactionState { clean, ..state }))
     }
 
@@ -188,8 +196,8 @@ impl Log {
             // Go no further than the other replicas, or they would follow in turn, without end.
             end = end.min(limits.replicas.highest).max(dirty_from);
         }
-        let may_purge = |(offset, horizon): (Offset, i64)| {
-            offset < self.purge_below(limits) && horizon <= limits.now_ms
+        let may_purge = |first: FirstTombstone| {
+            first.offset < self.purge_below(limits) && first.delete_horizon <= limits.now_ms
         };
         let is_due = end > dirty_from || self.compaction.first_tombstone.is_some_and(may_purge);
         is_due.then_some(Due {

@@ -12,6 +12,7 @@ use highwater_types::{CompactionState, EpochEnd, Offset, Position};
 use super::Log;
 use super::open::Files;
 use super::seek::LocatedBatch;
+use crate::cleaner::FirstTombstone;
 use crate::error::ReadError;
 use crate::meta::PartitionMeta;
 use crate::producer_state::ALL_FORGOTTEN;
@@ -27,7 +28,7 @@ pub(super) struct Compaction {
     pub(super) in_flight: Option<CompactionState>,
     /// The last offset and delete horizon of the first batch with a tombstone or marker below
     /// `state.clean`. A pass is due when that may be removed.
-    pub(super) first_tombstone: Option<(Offset, i64)>,
+    pub(super) first_tombstone: Option<FirstTombstone>,
     /// Replaced whenever a pass in progress becomes invalid.
     pub(super) version: Arc<()>,
 }
@@ -110,7 +111,10 @@ impl Log {
         }
         if state.clean > self.compaction.state.clean {
             // The inherited range may have tombstones, which only a pass can find.
-            self.compaction.first_tombstone = Some((Offset::ZERO, 0));
+            self.compaction.first_tombstone = Some(FirstTombstone {
+                offset: Offset::ZERO,
+                delete_horizon: 0,
+            });
         }
         self.set_compaction(state)
     }
@@ -137,7 +141,9 @@ impl Log {
         if state.end() <= end {
             return;
         }
-        self.compaction.first_tombstone.take_if(|it| it.0 >= end);
+        self.compaction
+            .first_tombstone
+            .take_if(|first| first.offset >= end);
         self.set_compaction(CompactionState {
             clean: state.clean.min(end),
             purged: state.purged.min(end),

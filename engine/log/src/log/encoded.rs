@@ -9,7 +9,7 @@ use highwater_types::{Knob, Offset};
 
 use super::read::PACKED_BYTES_MAX;
 use super::{Log, Prefetch};
-use crate::packed::{BlockRead, Goal, Table};
+use crate::packed::{BlockRead, Goal, ReadFormat, Table};
 use crate::segment::Segment;
 use crate::{CleanError, EncodedLimits, SegmentPacker};
 
@@ -62,7 +62,7 @@ impl Log {
             && !packed.has_table()
         {
             let max_bytes = limits.max_bytes.min(PACKED_BYTES_MAX.get());
-            return packed.unpack_ahead(rt, from, max_bytes, true);
+            return packed.unpack_ahead(rt, from, max_bytes, ReadFormat::Encoded);
         }
         let Some(read) = self.find_encoded(from..Offset::MAX, limits) else {
             return self.prefetch(rt, from, limits.max_bytes);

@@ -16,7 +16,7 @@ use highwater_types::{Knob, Offset};
 use super::{Log, TempFile};
 use crate::cleaner::{CleanError, SegmentId};
 use crate::config::SegmentCompression;
-use crate::packed::{self, Goal, PackedSegment, SegmentFile, SegmentPacker};
+use crate::packed::{self, Goal, PackInput, PackedSegment, SegmentFile, SegmentPacker};
 use crate::scan::BatchScanner;
 use crate::segment::{FIRST_BATCH_AT, Segment};
 
@@ -114,10 +114,15 @@ impl Log {
         let segment = &self.segments[at];
         let block_bytes = (self.config.segment_bytes / 2).min(BLOCK_BYTES.get()) as usize;
         Ok(SegmentPacker::new(
-            (segment.id(), Arc::clone(&segment.version)),
-            (self.healthy_file(segment)?, segment.path(&self.dir)),
-            self.crc_seed,
-            (block_bytes, self.config.packing.batch_codec),
+            PackInput {
+                id: segment.id(),
+                version: Arc::clone(&segment.version),
+                file: self.healthy_file(segment)?,
+                path: segment.path(&self.dir),
+                seed: self.crc_seed,
+            },
+            block_bytes,
+            self.config.packing.batch_codec,
             goal,
             output,
         ))
@@ -142,7 +147,8 @@ impl Log {
         self.check_packer(packer)?;
         if !packer.output.is_created() {
             let created = TempFile::create(&self.disk, &self.dir, packer.id.no, packed::SUFFIX);
-            (packer.output).set_created(created.map_err(CleanError::Write)?);
+            let (temporary, file) = created.map_err(CleanError::Write)?;
+            packer.output.set_created(temporary, file);
         }
         Ok(())
     }

@@ -12,7 +12,8 @@ use highwater_types::{Offset, SegmentNo};
 use super::Log;
 use super::read::PACKED_BYTES_MAX;
 use crate::SegmentFile;
-use crate::index::{PositionIndex, delta};
+use crate::index::{PositionBounds, PositionIndex, delta};
+use crate::packed::ReadFormat;
 use crate::segment::{FIRST_BATCH_AT, Segment};
 
 /// The maximum number of bytes after an index entry that a prefetch covers to find a batch. The
@@ -46,7 +47,12 @@ impl Log {
         // The read itself will report any error.
         let file = self.healthy_file(segment).ok()?;
         if let Some(packed) = file.as_packed() {
-            return packed.unpack_ahead(rt, from, max_bytes.min(PACKED_BYTES_MAX.get()), false);
+            return packed.unpack_ahead(
+                rt,
+                from,
+                max_bytes.min(PACKED_BYTES_MAX.get()),
+                ReadFormat::Frames,
+            );
         }
         let wanted = delta(from, segment.start);
         if let Some(load) = self.load_index(rt, segment, &file, Some((wanted, max_bytes))) {
@@ -115,7 +121,7 @@ impl Log {
         let file = self.healthy_file(segment).ok()?;
         let load = match file.as_packed() {
             // No block contains this offset, so only the block table is loaded.
-            Some(packed) => packed.unpack_ahead(rt, Offset::MAX, 0, false),
+            Some(packed) => packed.unpack_ahead(rt, Offset::MAX, 0, ReadFormat::Frames),
             None => self.load_index(rt, segment, &file, None),
         };
         if load.is_some() {
@@ -178,7 +184,7 @@ impl Log {
 /// The positions that a read of `max_bytes` at the offset delta `wanted` may touch, in a segment of
 /// `len` bytes.
 fn read_range(index: &PositionIndex, (wanted, max_bytes): (u32, usize), len: u64) -> Range<u64> {
-    let (at, next) = index.position_bounds(wanted);
+    let PositionBounds { floor: at, next } = index.position_bounds(wanted);
     let at = at.unwrap_or(FIRST_BATCH_AT);
     let next = next.unwrap_or(len).min(at + SEEK_BYTES_MAX);
     at..next.saturating_add(max_bytes as u64).min(len)

@@ -70,7 +70,7 @@ impl Log {
             snapshot.producers.transactions = Transactions::default();
         }
         self.producers
-            .merge_page(snapshot.producers, (page.from, page.next));
+            .merge_page(snapshot.producers, page.from, page.next);
         if page.next.is_some() {
             return true;
         }

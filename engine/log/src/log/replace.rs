@@ -9,10 +9,11 @@
 
 use highwater_record::CrcSeed;
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, File, FileBackend};
-use highwater_types::{LeaderEpoch, Offset, SealedSegment, SegmentNo, TopicId, TopicIdPartition};
+use highwater_types::{Offset, SealedSegment, SegmentNo, TopicId, TopicIdPartition};
 
 use super::Log;
 use crate::content::{Corruption, SegmentVerifier};
+use crate::epochs::EpochEntry;
 use crate::scan::BatchScanner;
 use crate::segment::{FIRST_BATCH_AT, Segment, path, read_header};
 use crate::verified::VerifiedRanges;
@@ -57,7 +58,7 @@ pub struct Replacement {
 #[must_use = "the corrupt file is replaced only when this file is renamed"]
 pub struct SyncedReplacement {
     expected: SealedSegment,
-    epochs: Vec<(LeaderEpoch, Offset)>,
+    epochs: Vec<EpochEntry>,
     temporary: TempFile,
 }
 
@@ -279,14 +280,17 @@ impl Log {
 
     /// The epochs in the first `len` bytes of segment `no`, which ends at `end`, each with its
     /// first offset there.
-    fn epochs_of(&self, no: SegmentNo, len: u64, end: Offset) -> Vec<(LeaderEpoch, Offset)> {
-        let mut epochs: Vec<(LeaderEpoch, Offset)> = Vec::new();
+    fn epochs_of(&self, no: SegmentNo, len: u64, end: Offset) -> Vec<EpochEntry> {
+        let mut epochs: Vec<EpochEntry> = Vec::new();
         if let Ok(file) = self.open_segment_file(no) {
             let mut hops = BatchScanner::new(&file, FIRST_BATCH_AT, len, self.crc_seed).until(end);
             while let Ok(Some((_, head))) = hops.next() {
                 let epoch = head.facts.leader_epoch;
-                if epochs.last().is_none_or(|(last, _)| *last != epoch) {
-                    epochs.push((epoch, head.base_offset()));
+                if epochs.last().is_none_or(|last| last.epoch != epoch) {
+                    epochs.push(EpochEntry {
+                        epoch,
+                        start: head.base_offset(),
+                    });
                 }
             }
         }
@@ -298,7 +302,7 @@ impl Log {
     /// a lost replacement file.
     pub(super) fn merge_epochs(
         &mut self,
-        found: &[(LeaderEpoch, Offset)],
+        found: &[EpochEntry],
         no: SegmentNo,
         start: Offset,
         end: Offset,

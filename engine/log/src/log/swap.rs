@@ -121,7 +121,9 @@ impl Log {
             ..self.header(first.no, first.start, first.created_ms)
         };
         TempFile::create(&self.disk, &self.dir, first.no, suffix)
-            .and_then(|file| SegmentWriter::new(file, inputs.to_vec(), header, self.crc_seed))
+            .and_then(|(temporary, file)| {
+                SegmentWriter::new(temporary, file, inputs.to_vec(), header, self.crc_seed)
+            })
             .map_err(CleanError::Write)
     }
 

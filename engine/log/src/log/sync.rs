@@ -331,6 +331,6 @@ impl Log {
             && first == Offset::ZERO
             && entries
                 .iter()
-                .all(|(epoch, start)| epoch.0 == 0 && *start == Offset::ZERO)
+                .all(|entry| entry.epoch.0 == 0 && entry.start == Offset::ZERO)
     }
 }

@@ -10,6 +10,7 @@ use highwater_runtime::{Disk, DiskError, FileBackend};
 use highwater_types::Offset;
 
 use super::{HeaderError, OfflineLog, OfflineSegment, Part};
+use crate::epochs::EpochEntry;
 use crate::meta::{self, MetaRead};
 use crate::packed::SegmentFile;
 use crate::producer_state;
@@ -104,7 +105,7 @@ fn meta_line(meta: MetaRead, out: &mut String, findings: &mut Vec<Finding>) {
                 format_args!("{file}: log start {start}, next segment {next}, epochs"),
             );
             out.pop();
-            for (epoch, start) in meta.epochs.entries() {
+            for EpochEntry { epoch, start } in meta.epochs.entries() {
                 let _ = write!(out, " {epoch}@{start}");
             }
             if let Some(basis) = meta.compaction.basis {

@@ -5,8 +5,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use highwater_runtime::{Gauge, LruCache};
 
-/// A file's id in this cache, and the index of one of its blocks.
-pub(super) type BlockKey = (u64, usize);
+/// Identifies one block of a packed file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct BlockKey {
+    /// From [`BlockCache::new_file_id`].
+    pub(super) file_id: u64,
+    /// The index in the file's block table.
+    pub(super) index: usize,
+}
 
 /// A bounded cache of unpacked blocks. Clones share it, and only they are equal.
 #[derive(Clone, Debug)]

@@ -91,7 +91,7 @@ impl BlockEncoder {
         if let Some(block) = self.try_encoded(batches)
             && let Some(parsed) = EncodedBlock::parse(&block, batches.len())
             && let restored = parsed.restore(&mut self.scratch)
-            && restored.is_some_and(|it| it.0 == batches)
+            && restored.is_some_and(|restored| restored.batches == batches)
         {
             return Ok(block);
         }
@@ -109,8 +109,9 @@ impl BlockEncoder {
                 && let Some(outline) = BatchOutline::of(&batch)
                 && u8::try_from(outline.facts.len()).is_ok()
             {
-                let prefix = (std::mem::take(&mut preceding_len), outline);
-                self.put_items(&batch, prefix, codec, &mut items).ok()?;
+                let preceding_len = std::mem::take(&mut preceding_len);
+                self.put_items(&batch, preceding_len, outline, codec, &mut items)
+                    .ok()?;
             } else {
                 others.push(batch.bytes);
                 preceding_len += batch.bytes.len();
@@ -128,7 +129,8 @@ impl BlockEncoder {
     fn put_items(
         &mut self,
         batch: &StoredBatch<'_>,
-        (mut preceding_len, mut outline): (usize, BatchOutline<'_>),
+        mut preceding_len: usize,
+        mut outline: BatchOutline<'_>,
         (codec, level): CodecAndLevel,
         items: &mut BytesMut,
     ) -> Result<(), Corrupt> {

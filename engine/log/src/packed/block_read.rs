@@ -6,14 +6,13 @@ use highwater_record::CrcSeed;
 use highwater_runtime::{BufferPool, DiskFuture, File};
 use highwater_types::Offset;
 
-use super::format::BlockEntry;
+use super::format::StoredBlock;
 use super::{BatchSelector, EncodedBatch, EncodedLimits, Table};
 
 /// Consecutive encoded blocks, at least one.
 pub struct BlockRead {
     file: File,
-    /// Each entry with its position in the file.
-    blocks: Vec<(u64, BlockEntry)>,
+    blocks: Vec<StoredBlock>,
     offsets: Range<Offset>,
     buffers: BufferPool,
 }
@@ -27,18 +26,17 @@ impl BlockRead {
         offsets: Range<Offset>,
         max_bytes: usize,
     ) -> Option<Self> {
-        let first = (table.blocks).partition_point(|(_, it)| it.end <= offsets.start);
-        // The read may start at the end of the first block, so that one does not count.
-        let counted_from = table
+        let first = table
             .blocks
-            .get(first)
-            .map(|(at, it)| at + it.len() as u64)?;
+            .partition_point(|block| block.entry.end <= offsets.start);
+        // The read may start at the end of the first block, so that one does not count.
+        let counted_from = table.blocks.get(first)?.end();
         let (position_max, file_len) = (counted_from.saturating_add(max_bytes as u64), file.len());
-        let blocks = table.blocks[first..].iter().take_while(|(at, it)| {
-            it.is_encoded
-                && it.base < offsets.end
-                && *at < position_max
-                && at + it.len() as u64 <= file_len
+        let blocks = table.blocks[first..].iter().take_while(|block| {
+            block.entry.is_encoded
+                && block.entry.base < offsets.end
+                && block.at < position_max
+                && block.end() <= file_len
         });
         let blocks: Vec<_> = blocks.copied().collect();
         (!blocks.is_empty()).then(|| Self {
@@ -58,13 +56,13 @@ impl BlockRead {
     /// The read returns no batch that ends after this offset.
     #[must_use]
     pub fn end_max(&self) -> Offset {
-        let (_, last) = self.blocks.last().expect("there is a block");
-        last.end.min(self.offsets.end)
+        let last = self.blocks.last().expect("there is a block");
+        last.entry.end.min(self.offsets.end)
     }
 
     /// Loads the blocks into the page cache. Returns `None` if they are there.
     pub(crate) fn prefetch(&self) -> Option<DiskFuture> {
-        self.file.prefetch(self.blocks[0].0, self.stored_len())
+        self.file.prefetch(self.blocks[0].at, self.stored_len())
     }
 
     /// Verifies the blocks, and returns their batches up to the first corrupt or unreadable block. See
@@ -75,7 +73,7 @@ impl BlockRead {
         let mut buffer = self.buffers.take_for_overwrite(self.stored_len());
         let mut verified = Vec::new();
         let mut end = 0;
-        for (at, entry) in &self.blocks {
+        for StoredBlock { at, entry } in &self.blocks {
             let stored = &mut buffer[end..end + entry.len()];
             let is_read = self.file.read_at(*at, stored) == Ok(entry.len());
             let Some(block) = entry.verified(stored).filter(|_| is_read) else {
@@ -95,6 +93,6 @@ impl BlockRead {
     }
 
     fn stored_len(&self) -> usize {
-        self.blocks.iter().map(|(_, it)| it.len()).sum()
+        self.blocks.iter().map(|block| block.entry.len()).sum()
     }
 }

@@ -64,12 +64,21 @@ pub fn compress_batches(
 /// `None` if `block` is corrupt, or if the batches are longer than `len_max` bytes.
 #[must_use]
 pub fn decompress_batches(block: &[u8], len_max: usize) -> Option<Vec<u8>> {
-    let (batches, crc) = decompress_unchecked(block, len_max)?;
-    (crc32c(&batches) == crc).then_some(batches)
+    let Decompressed {
+        batches,
+        expected_crc,
+    } = decompress_unchecked(block, len_max)?;
+    (crc32c(&batches) == expected_crc).then_some(batches)
 }
 
-/// Returns the batches, and the CRC that they must have.
-pub(super) fn decompress_unchecked(block: &[u8], len_max: usize) -> Option<(Vec<u8>, u32)> {
+/// The stored batches of a block, not yet compared with their CRC.
+pub(super) struct Decompressed {
+    pub(super) batches: Vec<u8>,
+    pub(super) expected_crc: u32,
+}
+
+/// Like [`decompress_batches`], without verifying the CRC.
+pub(super) fn decompress_unchecked(block: &[u8], len_max: usize) -> Option<Decompressed> {
     if is_encoded(block) {
         EncodedBlock::parse(block, len_max)?.restore(&mut Scratch::new())
     } else {
@@ -78,7 +87,7 @@ pub(super) fn decompress_unchecked(block: &[u8], len_max: usize) -> Option<(Vec<
 }
 
 /// Like [`decompress_unchecked`], for a column block.
-pub(super) fn decompress_columns(block: &[u8], len_max: usize) -> Option<(Vec<u8>, u32)> {
+pub(super) fn decompress_columns(block: &[u8], len_max: usize) -> Option<Decompressed> {
     let mut input = Input::new(block);
     let id = input.u8().ok()?;
     let len = input.u32().ok()? as usize;
@@ -92,5 +101,8 @@ pub(super) fn decompress_columns(block: &[u8], len_max: usize) -> Option<(Vec<u8
         ZSTD => zstd::bulk::decompress(input.rest(), columns_len).ok()?,
         _ => return None,
     };
-    Some((from_columns(&columns, len)?, crc))
+    Some(Decompressed {
+        batches: from_columns(&columns, len)?,
+        expected_crc: crc,
+    })
 }

@@ -13,7 +13,7 @@ use highwater_codec::Input;
 use highwater_record::crc::crc32c;
 use highwater_record::{BatchOutline, CrcSeed};
 
-use super::codec::decompress_columns;
+use super::codec::{Decompressed, decompress_columns};
 
 const KIND: u8 = 16;
 
@@ -51,7 +51,7 @@ impl<'a> EncodedBlock<'a> {
         let (columns, items) = input.rest().split_at_checked(columns_len)?;
         let others = match columns {
             [] => Vec::new(),
-            _ => decompress_columns(columns, plain_len)?.0,
+            _ => decompress_columns(columns, plain_len)?.batches,
         };
         Some(Self {
             plain_len,
@@ -72,7 +72,7 @@ impl<'a> EncodedBlock<'a> {
     }
 
     /// Returns the stored batches, and the CRC that they must have.
-    pub(super) fn restore(&self, scratch: &mut Scratch) -> Option<(Vec<u8>, u32)> {
+    pub(super) fn restore(&self, scratch: &mut Scratch) -> Option<Decompressed> {
         let (len, mut others) = (self.plain_len, &self.others[..]);
         let mut out = BytesMut::with_capacity(len);
         for item in self.items() {
@@ -81,7 +81,10 @@ impl<'a> EncodedBlock<'a> {
             restore(item.wire, (item.outline, self.seed), len, scratch, &mut out)?;
         }
         out.put_slice(others);
-        (out.len() == len).then(|| (out.into(), self.plain_crc))
+        (out.len() == len).then(|| Decompressed {
+            batches: out.into(),
+            expected_crc: self.plain_crc,
+        })
     }
 
     /// Returns the block for the stored batches `plain`.

@@ -153,11 +153,27 @@ impl BlockEntry {
     }
 }
 
-/// The blocks of a file, contiguous from the first batch on.
+/// A block's entry, and the position of that entry in the packed file.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct StoredBlock {
+    pub(super) at: u64,
+    pub(super) entry: BlockEntry,
+}
+
+impl StoredBlock {
+    /// The position after the block in the packed file.
+    pub(super) fn end(&self) -> u64 {
+        self.at + self.entry.len() as u64
+    }
+}
+
+/// The block table of a file.
+///
+/// Invariant: from the first batch on, the blocks are contiguous in the packed file, in the plain
+/// file and in their offsets. [`Table::push`] rejects any other entry.
 #[derive(Debug, Default)]
 pub(crate) struct Table {
-    /// Each entry with its position in the packed file.
-    pub(super) blocks: Vec<(u64, BlockEntry)>,
+    pub(super) blocks: Vec<StoredBlock>,
     /// The stored table is corrupt. If an entry before a block is too, later blocks are missing.
     pub(super) is_rebuilt: bool,
 }
@@ -182,8 +198,8 @@ impl Table {
     /// The base offset of the first encoded block that starts `distance` plain bytes after the last byte
     /// of the block with `from`.
     pub(crate) fn next_encoded(&self, from: Offset, distance: Range<u64>) -> Option<Offset> {
-        let first = self.blocks.partition_point(|(_, it)| it.end <= from);
-        let mut entries = self.blocks[first..].iter().map(|(_, entry)| entry);
+        let first = self.blocks.partition_point(|block| block.entry.end <= from);
+        let mut entries = self.blocks[first..].iter().map(|block| &block.entry);
         let last_at = entries.next()?.plain().end - 1;
         let distance_of = |entry: &BlockEntry| entry.plain().start - last_at;
         entries
@@ -212,7 +228,11 @@ impl Table {
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        let mut out: Vec<u8> = self.blocks.iter().flat_map(|it| it.1.encode()).collect();
+        let mut out: Vec<u8> = self
+            .blocks
+            .iter()
+            .flat_map(|block| block.entry.encode())
+            .collect();
         out.put_u32(u32::try_from(self.blocks.len()).expect("a block is not empty"));
         out
     }
@@ -222,7 +242,10 @@ impl Table {
         let is_next = entry.plain().start == self.plain_end()
             && self.end_offset().is_none_or(|end| end == entry.base);
         if is_next {
-            self.blocks.push((self.stored_end(), entry));
+            self.blocks.push(StoredBlock {
+                at: self.stored_end(),
+                entry,
+            });
         }
         is_next
     }
@@ -230,31 +253,32 @@ impl Table {
     /// The position after the last block in the packed file.
     pub(super) fn stored_end(&self) -> u64 {
         let last = self.blocks.last();
-        last.map_or(FIRST_BLOCK_AT, |(at, entry)| at + entry.len() as u64)
+        last.map_or(FIRST_BLOCK_AT, StoredBlock::end)
     }
 
     /// The position after the last block in the plain file.
     pub(super) fn plain_end(&self) -> u64 {
         let last = self.blocks.last();
-        last.map_or(FIRST_BATCH_AT, |(_, entry)| entry.plain().end)
+        last.map_or(FIRST_BATCH_AT, |block| block.entry.plain().end)
     }
 
     /// The offset after the last block.
     pub(crate) fn end_offset(&self) -> Option<Offset> {
-        self.blocks.last().map(|(_, entry)| entry.end)
+        self.blocks.last().map(|block| block.entry.end)
     }
 
     /// The indexes of the blocks that overlap the plain positions `range`.
     pub(super) fn overlapping(&self, range: Range<u64>) -> Range<usize> {
         let blocks = &self.blocks;
-        let first = blocks.partition_point(|(_, it)| it.plain().end <= range.start);
-        first..first + blocks[first..].partition_point(|(_, it)| it.plain().start < range.end)
+        let first = blocks.partition_point(|block| block.entry.plain().end <= range.start);
+        first
+            ..first + blocks[first..].partition_point(|block| block.entry.plain().start < range.end)
     }
 
     /// The position index of the blocks that start at `offsets`, and their largest timestamp.
     pub(crate) fn index(&self, offsets: Range<Offset>) -> (PositionIndex, i64) {
         let (mut index, mut max_before) = (PositionIndex::default(), i64::MIN);
-        let blocks = self.blocks.iter().map(|(_, block)| block);
+        let blocks = self.blocks.iter().map(|block| &block.entry);
         for block in blocks.take_while(|block| offsets.contains(&block.base)) {
             let entry = IndexEntry {
                 offset_delta: delta(block.base, offsets.start),

@@ -9,7 +9,8 @@ use highwater_runtime::task::oneshot;
 use highwater_runtime::{DiskError, File, Runtime};
 use highwater_types::{Offset, Position, plant};
 
-use super::format::{BlockEntry, PREAMBLE_BYTES, decode_preamble, read};
+use super::block_cache::BlockKey;
+use super::format::{PREAMBLE_BYTES, StoredBlock, decode_preamble, read};
 use super::{BlockCache, BlockRead, Table};
 use crate::Prefetch;
 use crate::segment::FIRST_BATCH_AT;
@@ -27,6 +28,15 @@ const TABLE_BYTES: u64 = 128 << 10;
 pub fn corrupt_blocks_len(bytes: &[u8]) -> Option<usize> {
     let len = bytes.iter().take_while(|it| **it == CORRUPT_FILL).count();
     (len >= FIXED_BYTES).then_some(len)
+}
+
+/// The form in which a read takes its batches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReadFormat {
+    /// Stored frames, for which every block is unpacked.
+    Frames,
+    /// v2 batches, for which an encoded block is only loaded into the page cache.
+    Encoded,
 }
 
 /// An open packed file. It never changes.
@@ -83,7 +93,7 @@ impl PackedFile {
         if out.len() < len {
             let table = self.table()?;
             for index in table.overlapping(range.clone()) {
-                let plain = table.blocks[index].1.plain();
+                let plain = table.blocks[index].entry.plain();
                 let from = range.start.saturating_sub(plain.start) as usize;
                 let to = (range.end.min(plain.end) - plain.start) as usize;
                 match self.block(&table, index)? {
@@ -108,14 +118,13 @@ impl PackedFile {
     }
 
     /// Starts to unpack the blocks of a read of `max_bytes` at offset `from` into the cache, on the
-    /// compute pool. Returns `None` if they are cached. With `is_encoded`, encoded blocks are only loaded
-    /// into the page cache.
+    /// compute pool. Returns `None` if they are cached.
     pub(crate) fn unpack_ahead(
         self: &Arc<Self>,
         rt: &Runtime,
         from: Offset,
         max_bytes: usize,
-        is_encoded: bool,
+        format: ReadFormat,
     ) -> Option<Prefetch> {
         if let Some(table) = self.table.get()
             && self.uncached(table, from, max_bytes).is_empty()
@@ -123,7 +132,7 @@ impl PackedFile {
             return None;
         }
         // A task of its own, so that the partitions of one fetch are unpacked concurrently.
-        let unpacking = Arc::clone(self).unpack(rt.clone(), from, max_bytes, is_encoded);
+        let unpacking = Arc::clone(self).unpack(rt.clone(), from, max_bytes, format);
         let (done, result) = oneshot::channel();
         rt.spawn("unpack", async move {
             // The reader may be gone.
@@ -143,7 +152,7 @@ impl PackedFile {
         rt: Runtime,
         from: Offset,
         max_bytes: usize,
-        is_encoded: bool,
+        format: ReadFormat,
     ) -> Result<(), DiskError> {
         let table = match self.table.get() {
             Some(table) => Arc::clone(table),
@@ -157,7 +166,7 @@ impl PackedFile {
                 rt.compute(move || this.table()).await?
             }
         };
-        if is_encoded
+        if format == ReadFormat::Encoded
             && let Some(read) = BlockRead::find(&self.file, &table, from..Offset::MAX, max_bytes)
         {
             if let Some(cold) = read.prefetch() {
@@ -187,41 +196,50 @@ impl PackedFile {
     }
 
     fn uncached(&self, table: &Table, from: Offset, max_bytes: usize) -> Vec<usize> {
-        let first = table.blocks.partition_point(|(_, it)| it.end <= from);
-        let Some((_, block)) = table.blocks.get(first) else {
+        let first = table
+            .blocks
+            .partition_point(|block| block.entry.end <= from);
+        let Some(block) = table.blocks.get(first) else {
             return Vec::new();
         };
         // The batch is somewhere in this block, and the read probes the header after its last one.
-        let (plain, probe) = (block.plain(), 8 * BatchHead::PROBE_BYTES as u64);
+        let (plain, probe) = (block.entry.plain(), 8 * BatchHead::PROBE_BYTES as u64);
         let end = (plain.end + probe).saturating_add(max_bytes as u64);
         let blocks = table.overlapping(plain.start..end);
-        let is_missing = |index: &usize| self.cache.get((self.id, *index)).is_none();
+        let is_missing = |index: &usize| self.cache.get(self.cache_key(*index)).is_none();
         blocks.filter(is_missing).collect()
     }
 
-    fn stored_range_of(&self, blocks: &[(u64, BlockEntry)]) -> Option<(u64, usize)> {
-        let ((start, _), (at, last)) = (blocks.first()?, blocks.last()?);
-        let end = self.file.len().min(at + last.len() as u64);
-        Some((*start, end.checked_sub(*start)? as usize))
+    fn cache_key(&self, index: usize) -> BlockKey {
+        BlockKey {
+            file_id: self.id,
+            index,
+        }
+    }
+
+    fn stored_range_of(&self, blocks: &[StoredBlock]) -> Option<(u64, usize)> {
+        let (start, last) = (blocks.first()?.at, blocks.last()?);
+        let end = self.file.len().min(last.end());
+        Some((start, end.checked_sub(start)? as usize))
     }
 
     /// The batches of a block; `None` if it is corrupt. That is not cached, since the next read
     /// from the device may differ.
     fn block(&self, table: &Table, index: usize) -> Result<Option<Bytes>, DiskError> {
-        if let Some(block) = self.cache.get((self.id, index)) {
+        if let Some(block) = self.cache.get(self.cache_key(index)) {
             return Ok(Some(block));
         }
-        let (at, entry) = table.blocks[index];
+        let StoredBlock { at, entry } = table.blocks[index];
         let stored = read(&*self.file, at, entry.len())?;
         let block = entry.unpack(&stored);
         plant!("packed-block-unchecked" => let block = {
             let block = stored.get(super::format::ENTRY_BYTES..).unwrap_or_default();
-            super::codec::decompress_unchecked(block, entry.plain_len as usize).map(|it| it.0)
+            super::codec::decompress_unchecked(block, entry.plain_len as usize).map(|block| block.batches)
         });
         let block = block.filter(|it| it.len() == entry.plain_len as usize);
         let block = block.map(Bytes::from);
         if let Some(block) = &block {
-            self.cache.insert((self.id, index), block.clone());
+            self.cache.insert(self.cache_key(index), block.clone());
         }
         Ok(block)
     }

@@ -9,7 +9,7 @@ use highwater_record::{
 use highwater_runtime::{File, Runtime};
 use highwater_types::{Knob, Offset, Position};
 
-use super::format::{BlockEntry, encode_preamble, read};
+use super::format::{BlockEntry, StoredBlock, encode_preamble, read};
 use super::partial::PartialFile;
 use super::{BatchCodec, BlockCodec, BlockEncoder, EncodedBatch, SegmentFile, is_encoded};
 use crate::cleaner::{SegmentReader, UNSYNCED_BYTES_MAX};
@@ -56,6 +56,24 @@ pub enum PackStep {
     Declined,
 }
 
+/// The plain segment that a pass reads.
+pub(crate) struct PackInput {
+    pub(crate) id: SegmentId,
+    /// Identifies the version of the segment, so that a change during the pass is detected.
+    pub(crate) version: Arc<()>,
+    pub(crate) file: SegmentFile,
+    pub(crate) path: String,
+    pub(crate) seed: CrcSeed,
+}
+
+/// The offsets and the largest timestamp of the batches in one block.
+#[derive(Clone, Copy)]
+struct BlockExtent {
+    base: Offset,
+    end: Offset,
+    max_timestamp: i64,
+}
+
 /// One pass over a segment. Dropping it removes its file.
 pub struct SegmentPacker {
     pub(crate) id: SegmentId,
@@ -69,7 +87,7 @@ pub struct SegmentPacker {
     encoder: BlockEncoder,
     /// The batches of the next block, and their offsets and largest timestamp.
     batches: Vec<u8>,
-    extent: Option<(Offset, Offset, i64)>,
+    extent: Option<BlockExtent>,
     /// The indexes of the blocks of earlier passes that have not been read back yet.
     unverified: Range<usize>,
     /// The segment header of the plain file, once the last step has read it.
@@ -86,22 +104,28 @@ pub struct PackedSegment {
     pub id: SegmentId,
     pub(crate) version: Arc<()>,
     pub(crate) temporary: TempFile,
-    /// The lengths of the plain and the packed file, in bytes.
-    pub bytes: (u64, u64),
+    /// The length of the packed file, in bytes. That of the plain file is in `id`.
+    pub packed_len: u64,
 }
 
 impl SegmentPacker {
     pub(crate) fn new(
-        (id, version): (SegmentId, Arc<()>),
-        (input, path): (SegmentFile, String),
-        seed: CrcSeed,
-        (block_bytes, batch_codec): (usize, BatchCodec),
+        input: PackInput,
+        block_bytes: usize,
+        batch_codec: BatchCodec,
         goal: Goal,
         output: PartialFile,
     ) -> Self {
+        let PackInput {
+            id,
+            version,
+            file: input,
+            path,
+            seed,
+        } = input;
         let mut reader = SegmentReader::new(input.clone(), path.clone(), id, seed);
-        if let Some((position, offset)) = output.end() {
-            reader.skip_to(position, offset);
+        if let Some(end) = output.end() {
+            reader.skip_to(end.position, end.offset);
         }
         let unverified_count = match goal {
             Goal::Complete { .. } => output.blocks.table.lock().blocks.len(),
@@ -129,7 +153,7 @@ impl SegmentPacker {
     /// The offset of the first batch that is in no block yet.
     #[must_use]
     pub fn next_offset(&self) -> Offset {
-        self.output.end().map_or(self.id.start, |(_, end)| end)
+        self.output.end().map_or(self.id.start, |end| end.offset)
     }
 
     /// Sets [`BlockEncoder::originals`] for the next step.
@@ -198,8 +222,13 @@ impl SegmentPacker {
             if batches.len() + len > self.block_bytes || is_last {
                 blocks.extend(extent.take().map(|it| (it, std::mem::take(batches))));
             }
-            let (base, _, max) = extent.unwrap_or((head.base_offset(), Offset::ZERO, i64::MIN));
-            *extent = Some((base, head.end_offset(), max.max(head.facts.max_timestamp)));
+            let current = extent.get_or_insert(BlockExtent {
+                base: head.base_offset(),
+                end: head.end_offset(),
+                max_timestamp: i64::MIN,
+            });
+            current.end = head.end_offset();
+            current.max_timestamp = current.max_timestamp.max(head.facts.max_timestamp);
             batches.extend_from_slice(batch.bytes);
             Ok(())
         })?;
@@ -217,7 +246,7 @@ impl SegmentPacker {
     /// starts a new file and returns false.
     fn verify_earlier_blocks(&mut self) -> bool {
         let is_intact = self.unverified.by_ref().take(VERIFIED_BLOCKS).all(|index| {
-            let (at, entry) = self.output.blocks.table.lock().blocks[index];
+            let StoredBlock { at, entry } = self.output.blocks.table.lock().blocks[index];
             let file = self.output.blocks.file.get().expect("it has blocks");
             read(&**file, at, entry.len()).is_ok_and(|it| entry.verified(&it).is_some())
         });
@@ -261,7 +290,7 @@ impl SegmentPacker {
     pub async fn finish(self) -> Result<PackedSegment, CleanError> {
         let (plain_len, has_encoded) = {
             let table = self.output.blocks.table.lock();
-            let has_encoded = table.blocks.iter().any(|(_, it)| it.is_encoded);
+            let has_encoded = table.blocks.iter().any(|block| block.entry.is_encoded);
             (table.plain_end(), has_encoded)
         };
         let is_complete = self.pending.is_empty() && plain_len == self.id.len;
@@ -278,7 +307,7 @@ impl SegmentPacker {
             id: self.id,
             version: self.version,
             temporary: self.output.temporary.expect("the file was created"),
-            bytes: (self.id.len, file.len()),
+            packed_len: file.len(),
         })
     }
 
@@ -328,11 +357,7 @@ impl SegmentPacker {
         }
     }
 
-    fn add_block(
-        &mut self,
-        (base, end, max_timestamp): (Offset, Offset, i64),
-        batches: &[u8],
-    ) -> Result<(), ReadError> {
+    fn add_block(&mut self, extent: BlockExtent, batches: &[u8]) -> Result<(), ReadError> {
         let at = self.output.blocks.table.lock().plain_end();
         let block = self.encoder.encode(batches, Position(at));
         let block = block.map_err(|corrupt| self.corrupt(corrupt))?;
@@ -343,9 +368,9 @@ impl SegmentPacker {
             stored_len: narrow(block.len() as u64),
             stored_crc: crc::crc32c(&block),
             is_encoded: is_encoded(&block),
-            base,
-            end,
-            max_timestamp,
+            base: extent.base,
+            end: extent.end,
+            max_timestamp: extent.max_timestamp,
         };
         let stored = [entry.encode(), block].concat();
         // The plain file will be removed. The encoder has compared an encoded block.

@@ -21,6 +21,13 @@ pub(crate) struct PartialFile {
     pub(super) synced_len: u64,
 }
 
+/// The first batch of a segment that is in no block yet.
+pub(super) struct PackedEnd {
+    /// Its position in the plain file.
+    pub(super) position: u64,
+    pub(super) offset: Offset,
+}
+
 /// What the packer shares with readers.
 #[derive(Default)]
 pub(super) struct Blocks {
@@ -49,8 +56,11 @@ impl PartialState {
             return false;
         }
         let end = self.idle.as_ref().and_then(PartialFile::end);
-        let (len, end) = end.unwrap_or((FIRST_BATCH_AT, start));
-        self.wanted_len >= len + len_min && end < committed
+        let end = end.unwrap_or(PackedEnd {
+            position: FIRST_BATCH_AT,
+            offset: start,
+        });
+        self.wanted_len >= end.position + len_min && end.offset < committed
     }
 
     /// Returns the file for a pass.
@@ -82,10 +92,13 @@ impl PartialState {
 }
 
 impl PartialFile {
-    /// The plain position and the offset after the last block; `None` without any.
-    pub(super) fn end(&self) -> Option<(u64, Offset)> {
+    /// The end of the last block; `None` without any.
+    pub(super) fn end(&self) -> Option<PackedEnd> {
         let table = self.blocks.table.lock();
-        Some((table.plain_end(), table.end_offset()?))
+        Some(PackedEnd {
+            position: table.plain_end(),
+            offset: table.end_offset()?,
+        })
     }
 
     /// Whether the file exists.
@@ -94,7 +107,7 @@ impl PartialFile {
     }
 
     /// Adopts the file that was just created.
-    pub(crate) fn set_created(&mut self, (temporary, file): (TempFile, File)) {
+    pub(crate) fn set_created(&mut self, temporary: TempFile, file: File) {
         assert!(self.blocks.file.set(file).is_ok(), "it is created once");
         self.temporary = Some(temporary);
     }

@@ -64,11 +64,7 @@ impl ProducerState {
     }
 
     /// Replaces the producers from the id `from` up to `next` with those of `page`.
-    pub(crate) fn merge_page(
-        &mut self,
-        page: Self,
-        (from, next): (ProducerId, Option<ProducerId>),
-    ) {
+    pub(crate) fn merge_page(&mut self, page: Self, from: ProducerId, next: Option<ProducerId>) {
         self.entries
             .retain(|id, _| *id < from || next.is_some_and(|next| *id >= next));
         self.entries.extend(page.entries);

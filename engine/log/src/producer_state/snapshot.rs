@@ -23,7 +23,7 @@ use highwater_codec::{BadReason, Input};
 use highwater_runtime::DiskError;
 use highwater_types::{Offset, ProducerEpoch, ProducerId};
 
-use super::transactions::UnknownRange;
+use super::transactions::{EndedTransaction, UnknownRange};
 use super::{AbortedTransaction, BatchEntry, ProducerEntry, ProducerState, Transactions, WINDOW};
 use crate::coding::{self, Opened};
 
@@ -66,7 +66,7 @@ fn encode_transactions(transactions: &Transactions, out: &mut BytesMut) {
         out.put_u64(first.0);
     }
     out.put_u32(count(transactions.ended().len()));
-    for (marker, first) in transactions.ended() {
+    for EndedTransaction { marker, first } in transactions.ended() {
         out.put_u64(marker.0);
         out.put_u64(first.0);
     }

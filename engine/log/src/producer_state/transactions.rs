@@ -68,6 +68,13 @@ impl AbortIndex {
     }
 }
 
+/// A transaction whose marker may not be committed yet. Kafka: an entry of `unreplicatedTxns`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct EndedTransaction {
+    pub(super) marker: Offset,
+    pub(super) first: Offset,
+}
+
 /// The transaction state of a partition at some log end offset.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Transactions {
@@ -75,8 +82,8 @@ pub(crate) struct Transactions {
     open: BTreeMap<ProducerId, Offset>,
     /// The values of `open`.
     open_from: BTreeSet<Offset>,
-    /// The marker offset and first offset of each ended transaction, in log order.
-    ended: VecDeque<(Offset, Offset)>,
+    /// In log order.
+    ended: VecDeque<EndedTransaction>,
     /// The first offsets in `ended`.
     ended_from: BTreeSet<Offset>,
     /// No batch below this offset is transactional; `None` if no batch is.
@@ -107,7 +114,7 @@ impl Transactions {
         self.open.iter().map(|(id, first)| (*id, *first))
     }
 
-    pub(crate) fn ended(&self) -> impl ExactSizeIterator<Item = (Offset, Offset)> {
+    pub(super) fn ended(&self) -> impl ExactSizeIterator<Item = EndedTransaction> {
         self.ended.iter().copied()
     }
 
@@ -132,7 +139,7 @@ impl Transactions {
 
     /// Holds the last stable offset at `first` until `marker` is committed.
     pub(crate) fn push_ended(&mut self, marker: Offset, first: Offset) {
-        self.ended.push_back((marker, first));
+        self.ended.push_back(EndedTransaction { marker, first });
         self.ended_from.insert(first);
     }
 
@@ -184,8 +191,11 @@ impl Transactions {
     /// Forgets the transactions whose markers are below `high_watermark`, and returns the first
     /// offset of the oldest one that remains.
     pub(crate) fn first_unstable(&mut self, high_watermark: Offset) -> Option<Offset> {
-        while let Some((_, first)) = self.ended.pop_front_if(|it| it.0 < high_watermark) {
-            self.ended_from.remove(&first);
+        while let Some(ended) = self
+            .ended
+            .pop_front_if(|ended| ended.marker < high_watermark)
+        {
+            self.ended_from.remove(&ended.first);
         }
         let ended = self.ended_from.first().copied();
         self.first_open().into_iter().chain(ended).min()

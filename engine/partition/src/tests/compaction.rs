@@ -26,7 +26,7 @@ fn a_pass_keeps_the_newest_record_of_each_key_and_merges_sealed_segments() {
     let report = world.clean(0).expect("the log is dirty");
     assert_eq!(world.text(0), "1:b=1 3:a=2 4:c 5:b=2");
     assert_eq!(
-        (report.tally.records_before, report.tally.records_after),
+        (report.stats.records_before, report.stats.records_after),
         (5, 3)
     );
     assert_eq!(world.files(0), ["0.msg", "2.msg"]);
@@ -52,7 +52,7 @@ fn a_pass_on_a_nearly_full_disk_writes_only_if_its_output_fits() {
     // The input is ten times as large.
     rt.sim_disk().set_free(reserve + 2_000);
     let report = world.clean(0).expect("the log is dirty");
-    assert_eq!(report.tally.records_after, 2);
+    assert_eq!(report.stats.records_after, 2);
 }
 
 #[test]
@@ -128,7 +128,7 @@ fn batches_larger_than_the_read_buffer_are_compacted() {
         format!("a={value}"),
     ];
     write_segment(&mut world, &batches.each_ref().map(String::as_str));
-    assert_eq!(world.clean(0).map(|it| it.tally.records_after), Some(3));
+    assert_eq!(world.clean(0).map(|it| it.stats.records_after), Some(3));
     world.check(0, "large batches");
 }
 

@@ -90,7 +90,7 @@ fn describe(report: &PassReport, duration: Duration) -> String {
         dirty,
         segments,
         bytes,
-        tally,
+        stats,
     } = report;
     format!(
         "up to offset {} in {} ms: {} to {} bytes, {} to {} records, {} to {} segments",
@@ -98,8 +98,8 @@ fn describe(report: &PassReport, duration: Duration) -> String {
         duration.as_millis(),
         bytes.0,
         bytes.1,
-        tally.records_before,
-        tally.records_after,
+        stats.records_before,
+        stats.records_after,
         segments.0,
         segments.1
     )

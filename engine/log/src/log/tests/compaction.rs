@@ -6,7 +6,8 @@ use highwater_types::CleanOffsets;
 
 use super::*;
 use crate::{
-    CleanLimits, CompactionConfig, DifferenceKind, GroupRewrite, Side, Tally, diff, dump, verify,
+    CleanLimits, CleanerStats, CompactionConfig, DifferenceKind, GroupRewrite, Side, diff, dump,
+    verify,
 };
 
 fn create_compacted(rt: &TestRuntime, retention_ms: Option<u64>) -> TestLog {
@@ -80,7 +81,7 @@ fn clean(rt: &TestRuntime, log: &mut TestLog, now_ms: i64) {
         let mut input = log.open_input(&pass, id).expect("intact");
         while !pass.map_step(&mut input).expect("intact") {}
     }
-    let mut tally = Tally::default();
+    let mut stats = CleanerStats::default();
     for group in pass.groups() {
         let mut output = GroupRewrite::new(Some(log.cleaner_output(&group).expect("space")));
         for id in group {
@@ -88,13 +89,13 @@ fn clean(rt: &TestRuntime, log: &mut TestLog, now_ms: i64) {
             while !pass.rewrite_step(&mut input, &mut output).expect("intact") {}
         }
         let new = rt.block_on(output.writer.expect("it writes").finish());
-        tally.add(&output.tally);
-        log.prepare_swap(&pass, &tally).expect("unchanged");
+        stats.add(&output.stats);
+        log.prepare_swap(&pass, &stats).expect("unchanged");
         sync(rt, log);
         log.swap_segment(new.expect("space"), crate::SwapReason::Cleaning)
             .expect("unchanged");
     }
-    log.finish_cleaning(&pass, &tally).expect("unchanged");
+    log.finish_cleaning(&pass, &stats).expect("unchanged");
 }
 
 /// Two sealed segments in two epochs, with an aborted and a committed transaction and a tombstone.

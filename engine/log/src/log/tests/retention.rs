@@ -236,7 +236,13 @@ fn epochs_not_persisted_on_a_full_disk_are_rebuilt_from_the_log() {
     write(&mut log, 4);
     sync_without_space(&rt, &mut log);
     let (epochs, checkpoint) = (log.epochs.clone(), log.checkpoint());
-    assert_eq!(epochs.entries(), [(LeaderEpoch(4), Offset(0))]);
+    assert_eq!(
+        epochs.entries(),
+        [crate::EpochEntry {
+            epoch: LeaderEpoch(4),
+            start: Offset(0)
+        }]
+    );
     drop(log);
     let rt = rt.kill();
     rt.sim_disk().set_free(u64::MAX);
