@@ -124,14 +124,7 @@ impl<M: Machine> Quorum<M> {
             disk.create_dir(DIR_NAME)?;
         }
         let start = replay(&*machine, Some(me), log)?;
-        plant!("term-forgotten" => let start = {
-            let mut start = start;
-            let term = start.entries.last().map_or(start.base.term, |it| it.term);
-            if term < start.hard.term {
-                (start.hard.term, start.hard.vote) = (term, None);
-            }
-            start
-        });
+        plant!("term-forgotten" => let start = with_term_of_last_entry(start));
         let recovery = Recovery {
             fresh: is_new,
             applied: start.applied.index,
@@ -321,4 +314,18 @@ fn replay<M: Machine>(
         applied,
         members,
     })
+}
+
+/// Planted bug: forgets a term in which no entry was appended, and the vote in it.
+#[cfg(debug_assertions)]
+fn with_term_of_last_entry(mut start: InitialState) -> InitialState {
+    let term = start
+        .entries
+        .last()
+        .map_or(start.base.term, |entry| entry.term);
+    if term < start.hard.term {
+        start.hard.term = term;
+        start.hard.vote = None;
+    }
+    start
 }

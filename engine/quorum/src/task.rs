@@ -355,11 +355,8 @@ impl<M: Machine, C: Consensus + 'static> Task<M, C> {
         self.applier.report_role(&self.consensus.raft_status());
         let mut promises = Vec::new();
         for entry in work.committed {
-            plant!("metadata-change-missed" => {
-                if entry.index % 16 == 0 && !self.consensus.raft_status().is_leader {
-                    continue;
-                }
-            });
+            plant!("metadata-change-missed" =>
+                if entry.index % 16 == 0 && !self.consensus.raft_status().is_leader { continue });
             match self.applier.apply(entry) {
                 Ok(promise) => promises.extend(promise),
                 Err(why) => return self.halt(why, OTHER_VERSION),
@@ -369,12 +366,8 @@ impl<M: Machine, C: Consensus + 'static> Task<M, C> {
             self.send(envelope);
         }
         for envelope in work.held_messages {
-            plant!("append-acked-before-fsync" => {
-                if let crate::message::Content::AppendAccepted { .. } = envelope.message.content {
-                    self.send(envelope);
-                    continue;
-                }
-            });
+            plant!("append-acked-before-fsync" =>
+                if is_append_ack(&envelope) { self.send(envelope); continue });
             promises.push(HeldOutput::Message(envelope));
         }
         let lacking = Unwritten {
@@ -424,4 +417,10 @@ impl<M: Machine, C: Consensus + 'static> Task<M, C> {
             members,
         });
     }
+}
+
+/// Planted bug: selects the messages that are sent before the fsync.
+#[cfg(debug_assertions)]
+fn is_append_ack(envelope: &Envelope) -> bool {
+    matches!(envelope.message.content, Content::AppendAccepted { .. })
 }

@@ -303,13 +303,7 @@ impl IsrUpdater {
     async fn submit_isr_changes(&self, proposals: Vec<(Arc<Partition>, IsrChange)>) {
         let ctx = &self.ctx;
         let changes: Vec<IsrChange> = proposals.iter().map(|(_, change)| change.clone()).collect();
-        plant!("incarnation-read-late" => let changes = {
-            let (state, mut changes) = (ctx.metadata.state(), changes);
-            for (id, start) in changes.iter_mut().flat_map(|change| &mut change.in_sync) {
-                *start = state.broker(*id).map_or(*start, |now| now.incarnation);
-            }
-            changes
-        });
+        plant!("incarnation-read-late" => let changes = with_current_incarnations(changes, ctx));
         let Some(responses) = self.send_alter_isr(changes).await else {
             ctx.runtime.mark("isr.no-response");
             for (partition, change) in proposals {
@@ -339,4 +333,16 @@ impl IsrUpdater {
             partition.on_alter_isr_outcome(&change, response);
         }
     }
+}
+
+/// Planted bug: reads the incarnations when the request is sent, not when the replicas caught up.
+#[cfg(debug_assertions)]
+fn with_current_incarnations(mut changes: Vec<IsrChange>, ctx: &BrokerContext) -> Vec<IsrChange> {
+    let state = ctx.metadata.state();
+    for (id, incarnation) in changes.iter_mut().flat_map(|change| &mut change.in_sync) {
+        *incarnation = state
+            .broker(*id)
+            .map_or(*incarnation, |broker| broker.incarnation);
+    }
+    changes
 }

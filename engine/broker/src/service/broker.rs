@@ -330,11 +330,8 @@ impl Broker {
             &state.broker(broker)?.endpoints
         };
         let found = endpoints.iter().find(|it| it.listener == listener);
-        plant!("first-listener-advertised" => let found = if broker == ctx.metadata.broker() {
-            found
-        } else {
-            endpoints.first()
-        });
+        plant!("first-listener-advertised" => let found =
+            if broker == ctx.metadata.broker() { found } else { endpoints.first() });
         let found = found?;
         Some((found.host.clone(), found.port))
     }

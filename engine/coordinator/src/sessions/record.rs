@@ -321,12 +321,9 @@ impl Loader<SessionCoordinator> for SessionLoader {
         for (key, session) in &mut self.sessions {
             session.subscriptions = self.subscriptions.remove(key).unwrap_or_default();
         }
-        let disconnects = self.sessions.values().filter_map(|it| {
-            plant!("expiry-by-wall-clock" => {
-                let elapsed_ms = (now.wall_ms - it.disconnected_ms?).max(0);
-                return Some(it.timer?.0 + elapsed_ms.cast_unsigned());
-            });
-            Some(it.timer?.0)
+        let disconnects = self.sessions.values().filter_map(|session| {
+            plant!("expiry-by-wall-clock" => return disconnect_plus_wall_time(session, now));
+            Some(session.timer?.0)
         });
         let time_ms = disconnects.fold(self.checkpoint_ms, u64::max);
         let clock = CoordinatorClock::resume(time_ms, now.mono_ms);
@@ -345,3 +342,10 @@ impl Loader<SessionCoordinator> for SessionLoader {
 
 #[cfg(test)]
 mod tests;
+
+/// Planted bug: adds the wall-clock time since the disconnect, which includes downtime.
+#[cfg(debug_assertions)]
+fn disconnect_plus_wall_time(session: &Session, now: Now) -> Option<u64> {
+    let elapsed_ms = (now.wall_ms - session.disconnected_ms?).max(0);
+    Some(session.timer?.0 + elapsed_ms.cast_unsigned())
+}

@@ -232,10 +232,7 @@ impl PackedFile {
         let StoredBlock { at, entry } = table.blocks[index];
         let stored = read(&*self.file, at, entry.len())?;
         let block = entry.unpack(&stored);
-        plant!("packed-block-unchecked" => let block = {
-            let block = stored.get(super::format::ENTRY_BYTES..).unwrap_or_default();
-            super::codec::decompress_unchecked(block, entry.plain_len as usize).map(|block| block.batches)
-        });
+        plant!("packed-block-unchecked" => let block = unpack_unchecked(&entry, &stored));
         let block = block.filter(|it| it.len() == entry.plain_len as usize);
         let block = block.map(Bytes::from);
         if let Some(block) = &block {
@@ -243,4 +240,11 @@ impl PackedFile {
         }
         Ok(block)
     }
+}
+
+/// Planted bug: unpacks a block without verifying a CRC.
+#[cfg(debug_assertions)]
+fn unpack_unchecked(entry: &super::format::BlockEntry, stored: &[u8]) -> Option<Vec<u8>> {
+    let block = stored.get(super::format::ENTRY_BYTES..).unwrap_or_default();
+    Some(super::codec::decompress_unchecked(block, entry.plain_len as usize)?.batches)
 }

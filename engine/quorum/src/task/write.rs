@@ -31,10 +31,7 @@ impl<M: Machine, C: Consensus + 'static> Task<M, C> {
     /// known to be durable, which may produce new work.
     pub(super) fn write(&mut self) -> bool {
         let hard = self.consensus.hard_state();
-        plant!("vote-not-persisted" => let hard = crate::entry::HardState {
-            vote: hard.vote.filter(|vote| *vote == self.me),
-            ..hard
-        });
+        plant!("vote-not-persisted" => let hard = without_vote_for_others(hard, self.me));
         match self.writes.next(self.runtime.mono()) {
             Next::Wait => return false,
             Next::Durable {
@@ -126,4 +123,14 @@ impl<M: Machine, C: Consensus + 'static> Task<M, C> {
             let _ = started.send(outcome);
         }
     }
+}
+
+/// Planted bug: drops the vote, unless this node voted for itself.
+#[cfg(debug_assertions)]
+fn without_vote_for_others(
+    mut hard: crate::entry::HardState,
+    me: highwater_types::BrokerId,
+) -> crate::entry::HardState {
+    hard.vote.take_if(|vote| *vote != me);
+    hard
 }

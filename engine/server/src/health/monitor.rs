@@ -258,16 +258,10 @@ impl Monitor {
         cluster.deletion = retention::DeletionFacts::of(&state, self.broker.peer_clocks());
         let own = BrokerFacts::of(&self.broker);
         plant!("health-ignores-isolation" => cluster.lacks_controller = false);
-        plant!("health-ignores-isolation" => let own = BrokerFacts {
-            is_lease_expired: false,
-            ..own
-        });
+        plant!("health-ignores-isolation" => let own = with_valid_lease(own));
         plant!("health-ignores-other-brokers" => cluster = ClusterFacts::default());
-        plant!("health-expects-replicas-everywhere" => {
-            let partitions = state.topics().flat_map(|topic| topic.partitions.iter());
-            let short = partitions.filter(|it| it.in_sync.len() < cluster.node_count);
-            cluster.under_replicated.count = short.count() as u64;
-        });
+        plant!("health-expects-replicas-everywhere" =>
+            cluster.under_replicated.count = count_with_isr_below(&state, cluster.node_count));
         Facts {
             id: metadata.broker(),
             own,
@@ -361,4 +355,25 @@ fn mqtt_topic_error(broker: &Broker) -> Option<String> {
     } else {
         why
     })
+}
+
+/// Planted bug: hides an expired lease.
+#[cfg(debug_assertions)]
+fn with_valid_lease(facts: BrokerFacts) -> BrokerFacts {
+    BrokerFacts {
+        is_lease_expired: false,
+        ..facts
+    }
+}
+
+/// Planted bug: counts the partitions whose ISR has fewer than `node_count` members.
+#[cfg(debug_assertions)]
+fn count_with_isr_below(
+    state: &highwater_metadata::state::MetadataState,
+    node_count: usize,
+) -> u64 {
+    let partitions = state.topics().flat_map(|topic| topic.partitions.iter());
+    partitions
+        .filter(|partition| partition.in_sync.len() < node_count)
+        .count() as u64
 }

@@ -64,12 +64,10 @@ pub(crate) fn plan(input: &Input) -> Plan {
     let mut wanted = (input.over_budget_end, Cause::Budget)
         .max((end_over_size(segments, input.bytes_max), Cause::Size))
         .max((input.expired_end, Cause::Time));
-    plant!("retention-bytes-off-by-one" => if wanted.1 == Cause::Size && wanted.0 > input.start {
-        wanted.0 = segments.iter().find(|it| it.end > wanted.0).map_or(wanted.0, |it| it.end);
-    });
-    plant!("retention-ms-off-by-one" => if wanted.1 == Cause::Time && wanted.0 > input.start {
-        wanted.0 = segments.iter().find(|it| it.end > wanted.0).map_or(wanted.0, |it| it.end);
-    });
+    plant!("retention-bytes-off-by-one" =>
+        if wanted.1 == Cause::Size { wanted.0 = one_segment_further(input, wanted.0) });
+    plant!("retention-ms-off-by-one" =>
+        if wanted.1 == Cause::Time { wanted.0 = one_segment_further(input, wanted.0) });
     let mut untiered_bytes = 0;
     if let Some(tier) = &input.tier {
         let local = end_over_size(segments, tier.local_bytes_max)
@@ -134,6 +132,14 @@ impl Expiry {
             it.end <= tier.start || self.is_due(&it, tier.size().saturating_sub(it.size))
         })
     }
+}
+
+/// Planted bugs: if retention deletes anything, up to `end`, it also deletes the next segment.
+#[cfg(debug_assertions)]
+fn one_segment_further(input: &Input, end: Offset) -> Offset {
+    let next = input.segments.iter().find(|segment| segment.end > end);
+    next.filter(|_| end > input.start)
+        .map_or(end, |segment| segment.end)
 }
 
 #[cfg(test)]

@@ -102,9 +102,7 @@ impl TierRead<'_> {
         self.read_ahead(from, end, passed.sum(), Some(max_bytes));
         self.tiers.ctx.runtime.mark("tier.read");
         let aborted = table.aborted(from..end);
-        plant!("tier-aborts-from-local-log" => let aborted = self.tiers.ctx.catalog().with_key(self.key)
-            .and_then(|it| it.aborted_transactions(from..end).ok())
-            .unwrap_or_default());
+        plant!("tier-aborts-from-local-log" => let aborted = self.aborted_in_local_log(from..end));
         let bytes = match &unpacked[..] {
             [block] if block.len() == len => block.clone(),
             _ => parts.concat().into(),
@@ -406,4 +404,16 @@ fn blocks_from(
         })
         .count();
     &blocks[..count.max(1)]
+}
+
+#[cfg(debug_assertions)]
+impl TierRead<'_> {
+    /// Planted bug: looks for the aborted transactions in the local log, which lacks tiered offsets.
+    fn aborted_in_local_log(&self, offsets: std::ops::Range<Offset>) -> Vec<AbortedTransaction> {
+        let catalog = self.tiers.ctx.catalog();
+        let partition = catalog.with_key(self.key);
+        partition
+            .and_then(|partition| partition.aborted_transactions(offsets).ok())
+            .unwrap_or_default()
+    }
 }

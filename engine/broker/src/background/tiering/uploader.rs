@@ -178,9 +178,8 @@ impl Uploader {
         if log.is_empty() {
             log.advance_start(work.local.start);
         }
-        plant!("tier-starts-confused" => if work.tier.extended_in != work.epoch {
-            log.advance_start(work.local.start);
-        });
+        plant!("tier-starts-confused" =>
+            if work.tier.extended_in != work.epoch { log.advance_start(work.local.start); });
         let expires = work.expiry.affects(&log);
         let store = if expires {
             tiers.store.open(StoreRole::Tier)?

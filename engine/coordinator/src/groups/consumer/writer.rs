@@ -177,9 +177,8 @@ impl Group {
         response: Response,
     ) {
         self.flush(step);
-        plant!("responds-before-durable" => if member.is_some() {
-            return step.respond(token, response);
-        });
+        plant!("responds-before-durable" =>
+            if member.is_some() { return step.respond(token, response) });
         let mut writes = self.writer.writes.iter_mut();
         match writes.rfind(|write| member.is_none_or(|id| write.keys.members.contains(id))) {
             Some(write) => write.responses.push((token, response)),

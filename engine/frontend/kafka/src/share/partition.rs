@@ -120,10 +120,7 @@ impl SharePartition {
             (it.start..it.end.min(end), state)
         }));
         plant!("share-group-load-drops-dead-letters" => this.archive(&this.dead_letters(), Offset::MAX));
-        plant!("share-group-skips-gaps" => {
-            let gaps = this.spans.iter().filter(|it| it.1 == NEW);
-            this.apply(Vec::from_iter(gaps.map(|it| (it.0, Complete))));
-        });
+        plant!("share-group-skips-gaps" => this.replace_state(NEW, Complete));
         this
     }
 
@@ -287,10 +284,8 @@ impl SharePartition {
     pub(super) fn expire_locks(&mut self, now: Duration) -> bool {
         let count = self.release_if(|_, deadline| deadline <= now);
         self.totals.lock_timeouts += count;
-        plant!("share-group-late-lock-timeout" => {
-            let accepted = self.spans.iter().filter(|it| count > 0 && it.1 == Complete);
-            self.apply(Vec::from_iter(accepted.map(|it| (it.0, Available { count: 1 }))));
-        });
+        plant!("share-group-late-lock-timeout" =>
+            if count > 0 { self.replace_state(Complete, Available { count: 1 }) });
         count > 0
     }
 
@@ -477,4 +472,13 @@ fn available(
                     _ => None,
                 })
         })
+}
+
+#[cfg(debug_assertions)]
+impl SharePartition {
+    /// Planted bugs: moves all records in the state `old` to the state `new`.
+    fn replace_state(&mut self, old: RecordState, new: RecordState) {
+        let spans = self.spans.iter().filter(|(_, state)| *state == old);
+        self.apply(Vec::from_iter(spans.map(|(offsets, _)| (offsets, new))));
+    }
 }

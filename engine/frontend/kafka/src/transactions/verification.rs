@@ -140,10 +140,8 @@ pub(super) async fn handle(
             missing: granted.missing,
         }),
         Err(TransactionError::Fenced) => {
-            plant!("zombie-verified" => return Ok(Verdict::Current {
-                sequence: sequence(u64::MAX - 1),
-                missing: Vec::new(),
-            }));
+            plant!("zombie-verified" =>
+                return Ok(Verdict::Current { sequence: sequence(u64::MAX - 1), missing: vec![] }));
             Ok(Verdict::Fenced)
         }
         Err(TransactionError::UnknownProducer) => Ok(Verdict::UnknownProducer),

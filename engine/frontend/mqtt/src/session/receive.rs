@@ -224,11 +224,8 @@ impl Session {
     /// [`Session::committed`]; otherwise the message is part of an earlier append.
     #[inline]
     pub(crate) fn appended(&mut self, publish: &Publish<'_>, is_new_append: bool) {
-        plant!("bridge-acks-before-commit" => if self.remote.is_some() {
-            self.respond_to(publish, ReasonCode::SUCCESS);
-            self.responses.start_append(is_new_append);
-            return;
-        });
+        plant!("bridge-acks-before-commit" =>
+            if self.remote.is_some() { return self.ack_before_commit(publish, is_new_append) });
         let append = self.responses.start_append(is_new_append);
         self.respond_to(publish, ReasonCode::SUCCESS);
         if publish.qos == QoS::ExactlyOnce {
@@ -350,5 +347,14 @@ impl Session {
             ReasonCode::SUCCESS => End::Disconnected,
             _ => End::Lost,
         })
+    }
+}
+
+#[cfg(debug_assertions)]
+impl Session {
+    /// Planted bug: queues the response before the append that it must wait for.
+    fn ack_before_commit(&mut self, publish: &Publish<'_>, is_new_append: bool) {
+        self.respond_to(publish, ReasonCode::SUCCESS);
+        self.responses.start_append(is_new_append);
     }
 }

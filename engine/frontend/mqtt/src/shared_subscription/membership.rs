@@ -199,9 +199,8 @@ impl Membership {
     /// state of a stored session must be durable, because what it has not sent goes to others.
     pub(crate) async fn disconnect(&self, hub: &DeliveryHub, expiry_s: u32) {
         plant!("share-drops-unacknowledged" => self.unacknowledged.take());
-        plant!("share-returns-sent" => if let Some(oldest) = self.unacknowledged.borrow().first() {
-            self.sent_below.set(*oldest);
-        });
+        plant!("share-returns-sent" =>
+            self.sent_below.update(|end| *self.unacknowledged.borrow().first().unwrap_or(&end)));
         let action = match expiry_s {
             0 => SharedSubscriptionAction::Leave,
             _ => SharedSubscriptionAction::Disconnect(expiry_s),

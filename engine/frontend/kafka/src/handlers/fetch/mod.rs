@@ -96,13 +96,7 @@ pub(crate) async fn handle(
         Ok(plan) => plan,
         Err(error) => return reject(broker, context, error),
     };
-    plant!("session-forgets-epoch" => let plan = {
-        let mut plan = plan;
-        if matches!(begin, FetchContext::Incremental { .. }) {
-            plan.iter_mut().for_each(|(_, it)| it.current_epoch = -1);
-        }
-        plan
-    });
+    plant!("session-forgets-epoch" => let plan = without_session_epochs(plan, begin));
     if matches!(begin, FetchContext::Incremental { .. }) {
         // The partitions of the session are not in the request.
         context.memory.add(plan.len() * ELEMENT_BYTES);
@@ -373,4 +367,18 @@ struct Fetch<'a> {
     /// The live brokers in the consumer's rack; empty if this broker is in that rack.
     rack_brokers: Vec<BrokerId>,
     is_follower: bool,
+}
+
+/// Planted bug: an incremental fetch loses the leader epochs that its session stores.
+#[cfg(debug_assertions)]
+fn without_session_epochs(
+    mut plan: Vec<(Key, FetchParams)>,
+    begin: FetchContext,
+) -> Vec<(Key, FetchParams)> {
+    if matches!(begin, FetchContext::Incremental { .. }) {
+        for (_, params) in &mut plan {
+            params.current_epoch = -1;
+        }
+    }
+    plan
 }

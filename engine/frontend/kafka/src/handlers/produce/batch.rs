@@ -166,22 +166,7 @@ impl Shared<'_> {
             Err(_) => limits.inflated_bytes_max,
         };
         let mut decoded = decoded.inspect_err(|error| self.report(error))?;
-        plant!("empty-value-as-null" => {
-            use highwater_record::{BatchBuilder, Flags, NewRecord};
-            if decoded.batch.frames().any(|it| it.value == Some(b"")) {
-                let (facts, len) = (decoded.batch.facts(), decoded.batch.len());
-                let mut batch = BatchBuilder::new(Flags(0), facts.attributes, facts.producer, len);
-                for frame in decoded.batch.frames() {
-                    batch.push(&NewRecord {
-                        timestamp: frame.timestamp,
-                        key: frame.key,
-                        value: frame.value.filter(|value| !value.is_empty()),
-                        headers: frame.headers,
-                    });
-                }
-                decoded.batch = batch.finish();
-            }
-        });
+        plant!("empty-value-as-null" => replace_empty_values_with_null(&mut decoded.batch));
         if topic.settings.cleanup_policy.compact {
             decoded.check_keys()?;
         }
@@ -314,4 +299,24 @@ fn limits(version: i16, settings: &TopicSettings, now_ms: i64) -> Limits {
         stores_compressed_len: topic_codec(settings.compression)
             .is_none_or(|it| it == batch::Codec::None),
     }
+}
+
+/// Planted bug: turns the records with an empty value into tombstones.
+#[cfg(debug_assertions)]
+fn replace_empty_values_with_null(batch: &mut highwater_record::StagedBatch) {
+    use highwater_record::{BatchBuilder, Flags, NewRecord};
+    if !batch.frames().any(|frame| frame.value == Some(b"")) {
+        return;
+    }
+    let facts = batch.facts();
+    let mut builder = BatchBuilder::new(Flags(0), facts.attributes, facts.producer, batch.len());
+    for frame in batch.frames() {
+        builder.push(&NewRecord {
+            timestamp: frame.timestamp,
+            key: frame.key,
+            value: frame.value.filter(|value| !value.is_empty()),
+            headers: frame.headers,
+        });
+    }
+    *batch = builder.finish();
 }

@@ -36,12 +36,7 @@ pub(crate) async fn end(
         bumps_epoch,
         new_id: None,
     };
-    plant!("end-keeps-epoch" => let end = Request::End {
-        producer: producer(request.producer_id, request.producer_epoch),
-        commit: request.committed,
-        bumps_epoch: false,
-        new_id: None,
-    });
+    plant!("end-keeps-epoch" => let end = without_epoch_bump(end));
     let response = EndTxnResponse::default();
     match submit(frontend, context, &request.transactional_id, end).await {
         Ok(granted) if bumps_epoch => response
@@ -124,4 +119,13 @@ pub(super) fn fenced_since(
 fn partition_key(state: &MetadataState, name: &str, index: i32) -> Option<TopicIdPartition> {
     let (topic, index) = (state.topic(name)?, u32::try_from(index).ok()?);
     ((index as usize) < topic.partitions.len()).then_some(TopicIdPartition::new(topic.id, index))
+}
+
+/// Planted bug: ends the transaction in the producer's current epoch.
+#[cfg(debug_assertions)]
+fn without_epoch_bump(mut request: Request) -> Request {
+    if let Request::End { bumps_epoch, .. } = &mut request {
+        *bumps_epoch = false;
+    }
+    request
 }
