@@ -131,16 +131,16 @@ impl SegmentVerifier {
     ///
     /// # Errors
     /// [`Corruption`] at the first corruption. The verifier must not be used afterwards.
-    pub fn add(&mut self, piece: &[u8]) -> Result<(), Corruption> {
+    pub fn add(&mut self, chunk: &[u8]) -> Result<(), Corruption> {
         if self.is_done() {
             return Ok(());
         }
-        let mut own = std::mem::take(&mut self.rest);
-        let mut bytes = if own.is_empty() {
-            piece
+        let mut buffered = std::mem::take(&mut self.rest);
+        let mut bytes = if buffered.is_empty() {
+            chunk
         } else {
-            own.extend_from_slice(piece);
-            &own
+            buffered.extend_from_slice(chunk);
+            &buffered
         };
         while !self.is_done() {
             let Some(len) = self.verify_next(bytes)? else {
@@ -151,7 +151,7 @@ impl SegmentVerifier {
             bytes = &bytes[len..];
         }
         if self.valid_len + bytes.len() as u64 > SEGMENT_BYTES_MAX {
-            return Err(self.corruption(CorruptReason::Lengths));
+            return Err(self.corrupt_at_next(CorruptReason::Lengths));
         }
         if !self.is_done() {
             self.rest = bytes.to_vec();
@@ -187,9 +187,9 @@ impl SegmentVerifier {
                 return Ok(None);
             }
             let header = SegmentHeader::decode(bytes).map_err(|corrupt| self.corrupt(corrupt))?;
-            let header = header.ok_or_else(|| self.corruption(CorruptReason::BatchStart))?;
+            let header = header.ok_or_else(|| self.corrupt_at_next(CorruptReason::BatchStart))?;
             if header.start_offset != self.next {
-                return Err(self.corruption(CorruptReason::Offsets));
+                return Err(self.corrupt_at_next(CorruptReason::Offsets));
             }
             self.header = Some(header);
             return Ok(Some(SegmentHeader::LEN));
@@ -201,7 +201,7 @@ impl SegmentVerifier {
         };
         let (base, end) = (batch.head.base_offset(), batch.head.end_offset());
         if base != self.next || end <= base || end > self.end {
-            return Err(self.corruption(CorruptReason::Offsets));
+            return Err(self.corrupt_at_next(CorruptReason::Offsets));
         }
         batch.verify().map_err(|corrupt| self.corrupt(corrupt))?;
         self.next = end;
@@ -220,7 +220,7 @@ impl SegmentVerifier {
         }
     }
 
-    fn corruption(&self, reason: CorruptReason) -> Corruption {
+    fn corrupt_at_next(&self, reason: CorruptReason) -> Corruption {
         self.corrupt(Corrupt {
             at: Position(self.valid_len),
             reason,

@@ -227,7 +227,11 @@ impl DataDir {
     /// without the checkpoint a missing log or log tail would go undetected.
     #[must_use]
     pub fn was_fully_synced(&self) -> bool {
-        let is_synced = self.checkpoints.lock().values().all(|point| point.clean);
+        let is_synced = self
+            .checkpoints
+            .lock()
+            .values()
+            .all(|checkpoint| checkpoint.clean);
         self.clean && !self.checkpoint_corrupt && is_synced
     }
 
@@ -436,8 +440,8 @@ fn parse_dir_name(name: &str) -> Option<TopicPartition> {
     let (topic, digits) = name.rsplit_once('-')?;
     let partition: u32 = digits.parse().ok()?;
     let is_topic = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-    let is_plain = partition.to_string() == digits && topic.bytes().all(is_topic);
-    (is_plain && !topic.is_empty()).then(|| TopicPartition {
+    let is_canonical = partition.to_string() == digits && topic.bytes().all(is_topic);
+    (is_canonical && !topic.is_empty()).then(|| TopicPartition {
         topic: topic.into(),
         partition,
     })

@@ -51,11 +51,11 @@ pub(crate) struct PositionIndex {
 impl PositionIndex {
     /// Adds `entry` if it is at least `every_bytes` after the last entry.
     pub(crate) fn maybe_append(&mut self, entry: IndexEntry, every_bytes: u64) {
-        let due = self
+        let is_due = self
             .entries
             .last()
             .is_none_or(|last| u64::from(entry.position) >= u64::from(last.position) + every_bytes);
-        if due {
+        if is_due {
             self.entries.push(entry);
         }
     }
@@ -195,10 +195,10 @@ impl KvIndex {
             let Some(entry) = decode(&key, &value) else {
                 break;
             };
-            let rises = index.last().is_none_or(|last| {
+            let is_ascending = index.last().is_none_or(|last| {
                 entry.offset_delta > last.offset_delta && entry.max_before >= last.max_before
             });
-            if !rises {
+            if !is_ascending {
                 break;
             }
             index.entries.push(entry);

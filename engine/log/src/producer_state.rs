@@ -139,7 +139,7 @@ pub(crate) enum Verdict {
 
 /// The producer id, epoch and sequence range of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Incoming {
+pub(crate) struct SequencedBatch {
     pub(crate) id: ProducerId,
     pub(crate) epoch: ProducerEpoch,
     /// -1 for transaction markers, which have no sequence number.
@@ -185,7 +185,7 @@ struct TrackedRejection {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RejectedBatch {
     epoch: ProducerEpoch,
-    first: i32,
+    first_sequence: i32,
     /// The number of later batches rejected because of this one since it was last received.
     blocked_count: u8,
 }
@@ -196,14 +196,14 @@ impl RejectedBatch {
     pub fn new(producer: &Producer) -> Self {
         Self {
             epoch: producer.epoch,
-            first: producer.base_sequence,
+            first_sequence: producer.base_sequence,
             blocked_count: 0,
         }
     }
 
     /// Whether a batch with this epoch and sequence number would overtake the rejected batch.
     fn blocks_sequence(&self, epoch: ProducerEpoch, sequence: i32) -> bool {
-        self.epoch == epoch && is_after(sequence, self.first)
+        self.epoch == epoch && is_after(sequence, self.first_sequence)
     }
 
     /// Whether the given batch would overtake the rejected batch.
@@ -215,7 +215,7 @@ impl RejectedBatch {
     /// Whether the rejected batch comes after the given batch.
     #[must_use]
     pub fn comes_after(&self, producer: &Producer) -> bool {
-        self.epoch == producer.epoch && is_after(self.first, producer.base_sequence)
+        self.epoch == producer.epoch && is_after(self.first_sequence, producer.base_sequence)
     }
 
     /// Records that the given batch was also rejected. Returns false if the first rejected batch is
@@ -347,8 +347,11 @@ impl ProducerState {
     }
 
     /// Validates the epoch and sequence of `batch`, and detects duplicates.
-    pub(crate) fn check(&self, batch: &Incoming) -> Result<Verdict, ProducerRejection> {
-        let refuse = |expected| {
+    pub(crate) fn validate_sequence(
+        &self,
+        batch: &SequencedBatch,
+    ) -> Result<Verdict, ProducerRejection> {
+        let out_of_order = |expected| {
             let (producer, got) = (batch.id, batch.first_sequence);
             Err(ProducerRejection::OutOfOrder {
                 producer,
@@ -361,7 +364,7 @@ impl ProducerState {
             // A new producer must start at sequence 0. Its first batch may have been rejected, and
             // later in-flight batches must not overtake it.
             None if batch.id.serial() > self.forgotten && batch.first_sequence > 0 => {
-                return refuse(0);
+                return out_of_order(0);
             }
             // As in Kafka, a producer without state may continue at any sequence number
             // (KAFKA-15591), but it must not overtake its rejected batch.
@@ -371,7 +374,7 @@ impl ProducerState {
                     Some(rejected)
                         if rejected.blocks_sequence(batch.epoch, batch.first_sequence) =>
                     {
-                        refuse(rejected.first)
+                        out_of_order(rejected.first_sequence)
                     }
                     _ => Ok(Verdict::New),
                 };
@@ -389,29 +392,33 @@ impl ProducerState {
             return Ok(Verdict::New);
         }
         if batch.epoch > entry.epoch {
-            let fits = batch.first_sequence == 0 || entry.epoch == NO_EPOCH;
-            return if fits { Ok(Verdict::New) } else { refuse(0) };
+            let is_expected = batch.first_sequence == 0 || entry.epoch == NO_EPOCH;
+            return if is_expected {
+                Ok(Verdict::New)
+            } else {
+                out_of_order(0)
+            };
         }
-        let same = |old: &&BatchEntry| {
+        let is_same_batch = |old: &&BatchEntry| {
             (old.first_sequence, old.last_sequence) == (batch.first_sequence, batch.last_sequence)
         };
-        if let Some(old) = entry.batches().iter().find(same) {
+        if let Some(old) = entry.batches().iter().find(is_same_batch) {
             return Ok(Verdict::Duplicate(*old));
         }
         let expected = entry
             .batches()
             .last()
-            .map_or(0, |last| next(last.last_sequence));
+            .map_or(0, |last| next_sequence(last.last_sequence));
         if batch.first_sequence == expected || entry.epoch == NO_EPOCH {
             Ok(Verdict::New)
         } else {
-            refuse(expected)
+            out_of_order(expected)
         }
     }
 
-    /// Validates a batch that passed [`ProducerState::check`] against its producer's transaction
+    /// Validates a batch that passed [`ProducerState::validate_sequence`] against its producer's transaction
     /// (KIP-98).
-    pub(crate) fn check_transaction(&self, facts: &BatchFacts) -> Result<(), ProducerRejection> {
+    pub(crate) fn validate_transaction(&self, facts: &BatchFacts) -> Result<(), ProducerRejection> {
         let Some(Producer { id, .. }) = facts.producer else {
             return Ok(());
         };
@@ -543,7 +550,10 @@ impl ProducerState {
         ids: impl RangeBounds<ProducerId>,
         idle_ms_min: u64,
     ) -> impl Iterator<Item = (ProducerId, u64)> {
-        let all = self.entries.range(ids).map(|(id, it)| (*id, it.idle_ms));
+        let all = self
+            .entries
+            .range(ids)
+            .map(|(id, entry)| (*id, entry.idle_ms));
         all.filter(move |(id, idle_ms)| {
             *idle_ms >= idle_ms_min
                 && !id.is_reserved()
@@ -598,9 +608,9 @@ impl ProducerState {
 }
 
 /// Extracts the producer fields of a batch header; `None` for a batch without a producer id.
-pub(crate) fn incoming(facts: &BatchFacts) -> Option<Incoming> {
+pub(crate) fn incoming(facts: &BatchFacts) -> Option<SequencedBatch> {
     let producer = facts.producer?;
-    Some(Incoming {
+    Some(SequencedBatch {
         id: producer.id,
         epoch: producer.epoch,
         first_sequence: producer.base_sequence,
@@ -611,7 +621,7 @@ pub(crate) fn incoming(facts: &BatchFacts) -> Option<Incoming> {
 }
 
 /// The sequence number after `last`, wrapping as Kafka does (KIP-98).
-fn next(last: i32) -> i32 {
+fn next_sequence(last: i32) -> i32 {
     last.checked_add(1).unwrap_or(0)
 }
 

@@ -22,7 +22,9 @@ impl ScanError {
     /// instead of skipping or truncating it.
     pub(crate) fn in_file(self, path: &str) -> Self {
         match self {
-            Self::Corrupt(it) if it.is_unknown_format() => DiskError::unknown_format(path).into(),
+            Self::Corrupt(corrupt) if corrupt.is_unknown_format() => {
+                DiskError::unknown_format(path).into()
+            }
             other => other,
         }
     }
@@ -109,10 +111,10 @@ impl BatchScanner {
             return Ok(None);
         }
         let rest = self.end - self.at;
-        let mut want = (BatchHead::PROBE_BYTES as u64).min(rest);
-        while want > 0 {
+        let mut wanted_len = (BatchHead::PROBE_BYTES as u64).min(rest);
+        while wanted_len > 0 {
             let (at, seed) = (self.at, self.seed);
-            match probe(self.bytes(want)?, at, rest, seed)? {
+            match probe(self.bytes(wanted_len)?, at, rest, seed)? {
                 Probe::Batch(head) if !(self.from..self.until).contains(&head.base_offset()) => {
                     return Ok(None);
                 }
@@ -123,17 +125,17 @@ impl BatchScanner {
                     return Ok(Some((at, head)));
                 }
                 Probe::End => return Ok(None),
-                Probe::More => want = (want * 8).min(rest),
+                Probe::More => wanted_len = (wanted_len * 8).min(rest),
             }
         }
         Ok(None)
     }
 
-    /// Returns at least `want` bytes from the current position. The caller must stay within `end`.
-    fn bytes(&mut self, want: u64) -> Result<&[u8], DiskError> {
+    /// Returns at least `wanted_len` bytes from the current position. The caller must stay within `end`.
+    fn bytes(&mut self, wanted_len: u64) -> Result<&[u8], DiskError> {
         let skip = self.at - self.window_at;
-        if skip + want > self.window.len() as u64 {
-            let len = want.max(WINDOW_BYTES).min(self.end - self.at);
+        if skip + wanted_len > self.window.len() as u64 {
+            let len = wanted_len.max(WINDOW_BYTES).min(self.end - self.at);
             self.window = self.file.view(self.at, len as usize)?;
             self.window_at = self.at;
             return Ok(&self.window);

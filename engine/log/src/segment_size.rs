@@ -75,7 +75,7 @@ impl StoredSize {
         let mut input = Input::new(value);
         let generation = input.u64().ok()?.try_into().ok()?;
         let end = input.offset().ok()?;
-        let mut len = || input.u64().ok().filter(|it| u32::try_from(*it).is_ok());
+        let mut len = || input.u64().ok().filter(|len| u32::try_from(*len).is_ok());
         Some(Self {
             generation,
             end,
@@ -151,12 +151,12 @@ impl SizeScan {
     /// The entry of the index store, if it fits this version of the segment.
     fn stored(&self) -> Option<StoredSize> {
         let (kv, key) = self.store.as_ref()?;
-        StoredSize::decode(&kv.get(key).ok()??).filter(|it| {
-            it.generation == self.id.generation
-                && self.id.start < it.end
-                && it.end <= self.id.end
-                && FIRST_BATCH_AT + it.batches.frames() <= self.id.len
-                && (it.packed_estimate.is_some() || self.found.packed_estimate.is_none())
+        StoredSize::decode(&kv.get(key).ok()??).filter(|stored| {
+            stored.generation == self.id.generation
+                && self.id.start < stored.end
+                && stored.end <= self.id.end
+                && FIRST_BATCH_AT + stored.batches.frames() <= self.id.len
+                && (stored.packed_estimate.is_some() || self.found.packed_estimate.is_none())
         })
     }
 }

@@ -43,7 +43,7 @@ pub(super) struct Aborts(Vec<AbortedTransaction>);
 
 impl Aborts {
     pub(super) fn new(mut aborted: Vec<AbortedTransaction>) -> Self {
-        aborted.sort_unstable_by_key(|it| (it.producer, it.first_offset));
+        aborted.sort_unstable_by_key(|aborted| (aborted.producer, aborted.first_offset));
         Self(aborted)
     }
 
@@ -55,9 +55,10 @@ impl Aborts {
         let batch = (producer.id, head.base_offset());
         let after = self
             .0
-            .partition_point(|it| (it.producer, it.first_offset) <= batch);
+            .partition_point(|aborted| (aborted.producer, aborted.first_offset) <= batch);
         let candidate = self.0[..after].last();
-        candidate.is_some_and(|it| it.producer == batch.0 && batch.1 < it.marker_offset)
+        candidate
+            .is_some_and(|aborted| aborted.producer == batch.0 && batch.1 < aborted.marker_offset)
     }
 }
 
@@ -87,7 +88,9 @@ impl Filter<'_> {
             return batch.verify().map(|()| None);
         }
         let is_aborted = self.aborts.contains(head);
-        let is_expired = facts.delete_horizon.is_some_and(|it| it <= rules.now_ms);
+        let is_expired = facts
+            .delete_horizon
+            .is_some_and(|horizon| horizon <= rules.now_ms);
         let mut delete_horizon = None;
         for frame in batch.verified_frames() {
             let frame = frame?;
@@ -125,23 +128,29 @@ impl Filter<'_> {
             delete_horizon,
             is_committed: facts.transactional_producer().is_some(),
         };
-        let is_whole =
+        let keeps_all_records =
             survivors.len() == facts.record_count as usize || facts.kind == BatchKind::Placeholder;
-        Ok((!is_whole || edit != BatchEdit::unchanged(facts)).then_some(edit))
+        Ok((!keeps_all_records || edit != BatchEdit::unchanged(facts)).then_some(edit))
     }
 
     /// Whether no mapped record supersedes `frame`. As in Kafka, a record without a key, which was
     /// written before the topic was compacted, is removed.
     fn is_newest(&self, frame: &FrameView<'_>) -> bool {
-        let newest = |key| self.map.get(key).is_none_or(|it| it <= frame.offset);
+        let is_newest_of = |key| {
+            self.map
+                .get(key)
+                .is_none_or(|newest_offset| newest_offset <= frame.offset)
+        };
         frame.offset >= self.rules.end.min(self.rules.last_committed)
-            || frame.key.is_some_and(newest)
+            || frame.key.is_some_and(is_newest_of)
     }
 
     fn is_in_window(&self, head: &BatchHead) -> bool {
         head.facts.producer.is_some_and(|producer| {
             let window = self.rules.producers.get(&producer.id);
-            window.is_some_and(|it| it.from <= head.base_offset() && it.epoch <= producer.epoch)
+            window.is_some_and(|window| {
+                window.from <= head.base_offset() && window.epoch <= producer.epoch
+            })
         })
     }
 }

@@ -55,11 +55,11 @@ impl SegmentReader {
         self.next >= self.segment.end
     }
 
-    /// Reads a chunk and calls `see` for each whole batch in it, of which only the first frame is
+    /// Reads a chunk and calls `visit` for each whole batch in it, of which only the first frame is
     /// verified. The reader must not be used after an error.
     pub(crate) fn read<'a>(
         &'a mut self,
-        mut see: impl FnMut(&StoredBatch<'a>) -> Result<(), Corrupt>,
+        mut visit: impl FnMut(&StoredBatch<'a>) -> Result<(), Corrupt>,
     ) -> Result<(), ReadError> {
         let is_at_end = self.fill()?;
         let (no, path) = (self.segment.no, &self.path);
@@ -86,7 +86,7 @@ impl SegmentReader {
                 let reason = CorruptReason::Offsets;
                 return Err(corrupt(Corrupt { at, reason }));
             }
-            see(&batch).map_err(corrupt)?;
+            visit(&batch).map_err(corrupt)?;
             rest = &rest[batch.bytes.len()..];
             self.consumed += batch.bytes.len();
             (self.at, self.next) = (self.at + batch.bytes.len() as u64, end);

@@ -180,7 +180,7 @@ impl SegmentWriter {
     /// # Panics
     /// If the batches do not reach the end of the last input.
     pub async fn finish(mut self) -> Result<RewrittenSegment, CleanError> {
-        self.buffer();
+        self.end_gap();
         self.flush()?;
         assert!(self.verifier.is_done(), "the file ends at {}", self.next());
         self.segment.epochs = self.verifier.epochs().to_vec();
@@ -206,18 +206,23 @@ impl SegmentWriter {
                 gap.offsets.end = offsets.end;
             }
             _ => {
-                self.buffer();
+                self.end_gap();
                 self.gap = Some(Gap { offsets, epoch });
             }
         }
     }
 
-    /// Ends the current placeholder, and returns the buffer to which the next batch is appended.
+    /// Returns the buffer to which the next batch is appended, after the current placeholder.
     pub(super) fn buffer(&mut self) -> &mut BytesMut {
+        self.end_gap();
+        &mut self.buffer
+    }
+
+    /// Appends the placeholder for the current gap, if there is one, to the buffer.
+    fn end_gap(&mut self) {
         if let Some(Gap { offsets, epoch }) = self.gap.take() {
             write_placeholder(self.seed, offsets, epoch, None, &mut self.buffer);
         }
-        &mut self.buffer
     }
 
     /// Writes the buffered batches, which this process has built.

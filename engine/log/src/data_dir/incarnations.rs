@@ -46,13 +46,13 @@ impl DataDir {
         // If no ids are known, a new file would lack the registered one. A file may exist anyway:
         // it was unreadable, or its removal is not durable yet.
         if !self.incarnations.is_empty() {
-            let mut starts = self.incarnations.to_vec();
-            if starts.len() >= INCARNATIONS_MAX {
+            let mut incarnations = self.incarnations.to_vec();
+            if incarnations.len() >= INCARNATIONS_MAX {
                 // Keep the first id, which is known to have been registered.
-                starts.remove(1);
+                incarnations.remove(1);
             }
-            starts.push(incarnation);
-            if self.disk.publish(FILE, encode(&starts)).await.is_ok() {
+            incarnations.push(incarnation);
+            if self.disk.publish(FILE, encode(&incarnations)).await.is_ok() {
                 return Ok(());
             }
         }
@@ -73,9 +73,9 @@ pub(super) fn load(disk: &Disk) -> Result<Arc<[u64]>, DiskError> {
     Ok(decode(&content).into())
 }
 
-pub(super) fn encode(starts: &[u64]) -> Bytes {
+pub(super) fn encode(incarnations: &[u64]) -> Bytes {
     let mut out = coding::begin(MAGIC, VERSION);
-    starts.iter().for_each(|start| out.put_u64(*start));
+    incarnations.iter().for_each(|id| out.put_u64(*id));
     coding::finish(out)
 }
 

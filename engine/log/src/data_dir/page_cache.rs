@@ -34,7 +34,7 @@ impl PageCacheTrust {
     /// Records a failed fsync of a log. The page cache is untrusted until a later startup has
     /// rewritten all unsynced data.
     pub fn sync_failed(&self, disk: &Disk) {
-        // Set the flag first: `make` rechecks it after creating the file.
+        // Set the flag first: `create_file` rechecks it after creating the file.
         self.failed.store(true, Ordering::SeqCst);
         // The file may not exist.
         let _ = disk.remove(FILE);
@@ -69,10 +69,10 @@ impl PageCacheTrust {
     }
 
     fn create_file(&self, disk: &Disk) {
-        let is_sure = || self.no_sync_failed() && self.slow.load(Ordering::SeqCst) == 0;
-        if is_sure() {
-            let boot = boot_of(disk);
-            if boot.is_none_or(|boot| content(disk) != Some(boot)) {
+        let is_trustworthy = || self.no_sync_failed() && self.slow.load(Ordering::SeqCst) == 0;
+        if is_trustworthy() {
+            let boot = boot_id(disk);
+            if boot.is_none_or(|boot| stored_boot_id(disk) != Some(boot)) {
                 let _ = disk.remove(FILE);
             }
             match disk.create(FILE) {
@@ -81,23 +81,23 @@ impl PageCacheTrust {
                 Err(error) if error.kind != DiskErrorKind::Exists => return,
                 Err(_) => {}
             }
-            if !is_sure() {
+            if !is_trustworthy() {
                 let _ = disk.remove(FILE);
             }
         }
     }
 }
 
-fn boot_of(disk: &Disk) -> Option<[u8; 8]> {
+fn boot_id(disk: &Disk) -> Option<[u8; 8]> {
     disk.boot().map(u64::to_be_bytes)
 }
 
-fn content(disk: &Disk) -> Option<[u8; 8]> {
+fn stored_boot_id(disk: &Disk) -> Option<[u8; 8]> {
     let content = disk.read(FILE).ok()?;
     content[..].try_into().ok()
 }
 
 /// Whether the previous run used the same page cache and had no failed fsync.
 pub(super) fn same_boot(disk: &Disk) -> bool {
-    boot_of(disk).is_some_and(|boot| content(disk) == Some(boot))
+    boot_id(disk).is_some_and(|boot| stored_boot_id(disk) == Some(boot))
 }

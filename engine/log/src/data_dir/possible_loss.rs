@@ -30,9 +30,9 @@ impl DataDir {
     /// caused by a power loss, or the checkpoint does not show how far the log was synced.
     #[must_use]
     pub fn is_possible_loss(&self, recovery: &RecoveryReport) -> bool {
-        let is_damaged = recovery.truncated_at.is_some() || recovery.truncated_segments > 0;
+        let is_corrupt = recovery.truncated_at.is_some() || recovery.truncated_segments > 0;
         recovery.truncated_bytes > 0 && self.checkpoint_was_corrupt()
-            || is_damaged && self.same_boot()
+            || is_corrupt && self.same_boot()
             || recovery.missing.is_some()
     }
 

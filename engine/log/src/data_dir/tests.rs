@@ -133,7 +133,8 @@ fn a_raised_level_is_durable_and_never_falls() {
     let rt = rt.power_loss(NOTHING_KEPT);
     assert!(matches!(open(&rt), Err(DataDirError::Level(it)) if it.level == level));
     assert_eq!(
-        rt.block_on(DataDir::open(&rt, newer)).map(|it| it.level()),
+        rt.block_on(DataDir::open(&rt, newer))
+            .map(|data_dir| data_dir.level()),
         Ok(level)
     );
 }

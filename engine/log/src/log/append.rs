@@ -57,7 +57,7 @@ impl Log {
             });
         }
         if let Some(batch) = producer_state::incoming(batch.facts()) {
-            match self.producers.check(&batch)? {
+            match self.producers.validate_sequence(&batch)? {
                 Verdict::New => {}
                 Verdict::Duplicate(old) => {
                     return Ok(Appended {
@@ -70,7 +70,7 @@ impl Log {
                 }
             }
         }
-        self.producers.check_transaction(batch.facts())?;
+        self.producers.validate_transaction(batch.facts())?;
         let rolled = self.roll_is_due(batch, now_ms);
         if rolled {
             self.roll_segment(now_ms)

@@ -74,7 +74,7 @@ pub fn diff(left: &Disk, right: &Disk, dir: &str) -> Result<Comparison, DiskErro
     let compacted = [left.compacted_end, right.compacted_end];
     let compacted_end = compacted[0].max(compacted[1]);
     let original = start.max(compacted_end);
-    let borders = boundaries(
+    let boundaries = unmatched_boundaries(
         &left.boundaries(original, end),
         &right.boundaries(original, end),
     );
@@ -84,7 +84,7 @@ pub fn diff(left: &Disk, right: &Disk, dir: &str) -> Result<Comparison, DiskErro
         start,
         end,
         difference,
-        boundaries: borders,
+        boundaries,
     })
 }
 
@@ -100,7 +100,9 @@ fn first_difference(
     loop {
         let offsets = [&next_left, &next_right].into_iter().flatten();
         let Some(offset) = offsets.map(|record| record.offset).min() else {
-            return Ok(unexplained.into_values().min_by_key(|it| it.offset));
+            return Ok(unexplained
+                .into_values()
+                .min_by_key(|difference| difference.offset));
         };
         let is_next = |record: &mut Record| record.offset == offset;
         let (record, kind) = match (next_left.take_if(is_next), next_right.take_if(is_next)) {
@@ -144,7 +146,7 @@ fn first_difference(
     }
 }
 
-fn boundaries(left: &BTreeSet<Offset>, right: &BTreeSet<Offset>) -> Vec<(Offset, Side)> {
+fn unmatched_boundaries(left: &BTreeSet<Offset>, right: &BTreeSet<Offset>) -> Vec<(Offset, Side)> {
     let only_left = left.difference(right).map(|at| (*at, Side::Left));
     let only_right = right.difference(left).map(|at| (*at, Side::Right));
     let mut all: Vec<_> = only_left.chain(only_right).collect();
@@ -197,7 +199,8 @@ impl Replica {
 
     fn records(self, start: Offset, end: Offset, compacted_end: Offset) -> Records {
         let segments = self.log.live_segments();
-        let segments = segments.filter(|it| it.end() > start && it.start() < Some(end));
+        let segments =
+            segments.filter(|segment| segment.end() > start && segment.start() < Some(end));
         Records {
             start,
             end,

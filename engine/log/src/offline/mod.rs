@@ -130,13 +130,13 @@ impl OfflineLog {
 
     /// Holds for any files, because each end is derived from the later start offsets.
     fn check(&self) {
-        for (one, next) in self.live_segments().zip(self.live_segments().skip(1)) {
-            let (end, start) = (one.end(), next.start());
+        for (segment, next) in self.live_segments().zip(self.live_segments().skip(1)) {
+            let (end, start) = (segment.end(), next.start());
             assert_eq!(
                 Some(end),
                 start,
                 "segment {} ends at its successor",
-                one.no()
+                segment.no()
             );
         }
     }

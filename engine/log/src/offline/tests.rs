@@ -48,7 +48,7 @@ fn log_of(files: &[Vec<u8>]) -> OfflineLog {
 /// The number and end offset of each live segment.
 fn live(log: &OfflineLog) -> Vec<(u64, Offset)> {
     log.live_segments()
-        .map(|it| (it.no().0, it.end()))
+        .map(|segment| (segment.no().0, segment.end()))
         .collect()
 }
 

@@ -44,7 +44,8 @@ impl EncodedLimits {
     #[inline]
     #[must_use]
     pub fn allows(&self, wire: &[u8]) -> bool {
-        self.allows_zstd || BatchHeader::parse(wire).is_ok_and(|it| it.codec() != Ok(Codec::Zstd))
+        self.allows_zstd
+            || BatchHeader::parse(wire).is_ok_and(|header| header.codec() != Ok(Codec::Zstd))
     }
 }
 
@@ -110,7 +111,8 @@ impl BatchSelector {
     }
 
     fn try_add_block(&mut self, bytes: &Bytes, plain_len: usize) -> Option<()> {
-        let block = EncodedBlock::parse(bytes, plain_len).filter(|it| it.seed == self.seed)?;
+        let block =
+            EncodedBlock::parse(bytes, plain_len).filter(|block| block.seed == self.seed)?;
         self.column_bytes += block.others.len();
         let mut others = &block.others[..];
         for item in block.items() {

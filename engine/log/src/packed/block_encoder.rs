@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::{BufMut, BytesMut};
-use highwater_batch::{BatchHeader, Codec, Compressor, Scratch, encode, original};
+use highwater_batch::{BatchHeader, Codec, Compressor, Scratch, encode};
 use highwater_record::{
     BatchFacts, BatchKind, BatchOutline, Corrupt, CorruptReason, CrcSeed, StoredBatch,
 };
@@ -28,7 +28,7 @@ pub enum BatchCodec {
     /// All batches go into the columns.
     #[default]
     None,
-    /// That in which a batch arrived. Those that arrived uncompressed go into the columns.
+    /// The codec in which the batch arrived. Batches that arrived uncompressed go into the columns.
     Producer,
     /// This codec, at this level or its default.
     Topic(Codec, Option<i32>),
@@ -134,11 +134,15 @@ impl BlockEncoder {
         (codec, level): CodecAndLevel,
         items: &mut BytesMut,
     ) -> Result<(), Corrupt> {
-        if let Some(known) = self.original_of(batch, codec) {
+        if let Some(original) = self.original_of(batch, codec) {
             Item::put_prefix(preceding_len, outline, items);
             let start = items.len();
-            items.put_slice(&known.wire);
-            original::patch(&mut items[start..], known.base_offset, known.epoch);
+            items.put_slice(&original.wire);
+            highwater_batch::original::patch(
+                &mut items[start..],
+                original.base_offset,
+                original.epoch,
+            );
             return Ok(());
         }
         let mut pieces = BytesMut::new();
@@ -158,16 +162,18 @@ impl BlockEncoder {
 
     fn original_of(&self, batch: &StoredBatch<'_>, codec: Codec) -> Option<&EncodedBatch> {
         let (head, originals) = (&batch.head, &self.originals);
-        let at = originals.binary_search_by_key(&head.base_offset(), |it| it.base_offset);
-        let known = &originals[at.ok()?];
-        let header = BatchHeader::parse(&known.wire).ok()?;
+        let at =
+            originals.binary_search_by_key(&head.base_offset(), |original| original.base_offset);
+        let original = &originals[at.ok()?];
+        let header = BatchHeader::parse(&original.wire).ok()?;
         // Compaction changes fields of the header that the comparison of the frames does not cover.
         let is_unchanged = head.facts.delete_horizon.is_none()
             && header.attributes & !BatchFacts::CODEC == head.facts.attributes & !BatchFacts::CODEC
-            && header.producer_id.max(-1) == head.facts.producer.map_or(-1, |it| it.id.0)
+            && header.producer_id.max(-1)
+                == head.facts.producer.map_or(-1, |producer| producer.id.0)
             && header.record_count.cast_unsigned() == head.facts.record_count;
         let is_same =
-            (known.end_offset, known.epoch) == (head.end_offset(), head.facts.leader_epoch);
-        (is_same && is_unchanged && header.codec() == Ok(codec)).then_some(known)
+            (original.end_offset, original.epoch) == (head.end_offset(), head.facts.leader_epoch);
+        (is_same && is_unchanged && header.codec() == Ok(codec)).then_some(original)
     }
 }

@@ -45,7 +45,7 @@ impl<'a> EncodedBlock<'a> {
     /// Returns `None` if `block` is malformed, or its batches are longer than `len_max` bytes.
     pub(super) fn parse(block: &'a [u8], len_max: usize) -> Option<Self> {
         let mut input = Input::new(block.strip_prefix(&[KIND])?);
-        let plain_len = Some(input.u32().ok()? as usize).filter(|it| *it <= len_max)?;
+        let plain_len = Some(input.u32().ok()? as usize).filter(|len| *len <= len_max)?;
         let (plain_crc, seed) = (input.u32().ok()?, CrcSeed(input.u32().ok()?));
         let columns_len = input.u32().ok()? as usize;
         let (columns, items) = input.rest().split_at_checked(columns_len)?;
@@ -66,7 +66,7 @@ impl<'a> EncodedBlock<'a> {
     pub(super) fn items(&self) -> impl Iterator<Item = Option<Item<'a>>> + use<'a> {
         let mut rest = self.items;
         std::iter::from_fn(move || {
-            let mut bytes = Some(std::mem::take(&mut rest)).filter(|it| !it.is_empty())?;
+            let mut bytes = Some(std::mem::take(&mut rest)).filter(|rest| !rest.is_empty())?;
             Some(Item::take(&mut bytes).inspect(|_| rest = bytes))
         })
     }
@@ -91,10 +91,10 @@ impl<'a> EncodedBlock<'a> {
     pub(super) fn encode(plain: &[u8], seed: CrcSeed, columns: &[u8], items: &[u8]) -> Vec<u8> {
         let mut out = Vec::with_capacity(17 + columns.len() + items.len());
         out.put_u8(KIND);
-        out.put_u32(narrow(plain.len()));
+        out.put_u32(len_u32(plain.len()));
         out.put_u32(crc32c(plain));
         out.put_u32(seed.0);
-        out.put_u32(narrow(columns.len()));
+        out.put_u32(len_u32(columns.len()));
         out.put_slice(columns);
         out.put_slice(items);
         out
@@ -118,13 +118,13 @@ impl<'a> Item<'a> {
 
     /// Appends the fields of an item that precede its v2 batch.
     pub(super) fn put_prefix(preceding_len: usize, outline: BatchOutline<'_>, out: &mut BytesMut) {
-        out.put_u32(narrow(preceding_len));
+        out.put_u32(len_u32(preceding_len));
         out.put_u8(outline.flags);
         out.put_u8(u8::try_from(outline.facts.len()).expect("the encoder checks the length"));
         out.put_slice(outline.facts);
     }
 }
 
-fn narrow(len: usize) -> u32 {
+fn len_u32(len: usize) -> u32 {
     u32::try_from(len).expect("a segment is below 4 GiB")
 }

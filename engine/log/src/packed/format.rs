@@ -36,7 +36,10 @@ pub(super) const FIRST_BLOCK_AT: u64 = PREAMBLE_BYTES as u64 + FIRST_BATCH_AT;
 /// A plain file starts with its first offset, which is far below such a number.
 #[must_use]
 pub fn is_packed(bytes: &[u8]) -> bool {
-    let equal = bytes.iter().zip(MAGIC).filter(|(a, b)| a == b);
+    let equal = bytes
+        .iter()
+        .zip(MAGIC)
+        .filter(|(found, expected)| found == expected);
     equal.count() >= MAGIC.len() - 1
 }
 
@@ -141,7 +144,7 @@ impl BlockEntry {
     }
 
     /// Returns the block in `stored`; `None` unless that is exactly this entry and its block.
-    pub(super) fn verified<'a>(&self, stored: &'a [u8]) -> Option<&'a [u8]> {
+    pub(super) fn verified<'found>(&self, stored: &'found [u8]) -> Option<&'found [u8]> {
         let block = stored.strip_prefix(&self.encode()[..])?;
         (crc::crc32c(block) == self.stored_crc).then_some(block)
     }

@@ -26,7 +26,10 @@ const TABLE_BYTES: u64 = 128 << 10;
 /// intact one, or to their end.
 #[must_use]
 pub fn corrupt_blocks_len(bytes: &[u8]) -> Option<usize> {
-    let len = bytes.iter().take_while(|it| **it == CORRUPT_FILL).count();
+    let len = bytes
+        .iter()
+        .take_while(|byte| **byte == CORRUPT_FILL)
+        .count();
     (len >= FIXED_BYTES).then_some(len)
 }
 
@@ -159,9 +162,9 @@ impl PackedFile {
             None => {
                 let (len, this) = (self.file.len(), Arc::clone(&self));
                 let at = len.saturating_sub(TABLE_BYTES);
-                if let Some(cold) = self.file.prefetch(at, (len - at) as usize) {
+                if let Some(load) = self.file.prefetch(at, (len - at) as usize) {
                     // The table is rebuilt if it is unreadable.
-                    let _ = cold.await;
+                    let _ = load.await;
                 }
                 rt.compute(move || this.table()).await?
             }
@@ -169,8 +172,8 @@ impl PackedFile {
         if format == ReadFormat::Encoded
             && let Some(read) = BlockRead::find(&self.file, &table, from..Offset::MAX, max_bytes)
         {
-            if let Some(cold) = read.prefetch() {
-                let _ = cold.await;
+            if let Some(load) = read.prefetch() {
+                let _ = load.await;
             }
             return Ok(());
         }
@@ -180,9 +183,9 @@ impl PackedFile {
         };
         rt.mark("packed.read");
         if let Some((at, len)) = self.stored_range_of(&table.blocks[*first..=*last])
-            && let Some(cold) = self.file.prefetch(at, len)
+            && let Some(load) = self.file.prefetch(at, len)
         {
-            let _ = cold.await;
+            let _ = load.await;
         }
         let start = |index| {
             let (this, table) = (Arc::clone(&self), Arc::clone(&table));
@@ -233,7 +236,7 @@ impl PackedFile {
         let stored = read(&*self.file, at, entry.len())?;
         let block = entry.unpack(&stored);
         plant!("packed-block-unchecked" => let block = unpack_unchecked(&entry, &stored));
-        let block = block.filter(|it| it.len() == entry.plain_len as usize);
+        let block = block.filter(|block| block.len() == entry.plain_len as usize);
         let block = block.map(Bytes::from);
         if let Some(block) = &block {
             self.cache.insert(self.cache_key(index), block.clone());

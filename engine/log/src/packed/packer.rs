@@ -190,9 +190,9 @@ impl SegmentPacker {
             stored += table.len() as u64;
             self.pending.extend_from_slice(&table);
         }
-        let is_futile = (is_done || plain >= SAMPLE_BYTES.get()) && stored > plain / 10 * 9;
+        let saves_too_little = (is_done || plain >= SAMPLE_BYTES.get()) && stored > plain / 10 * 9;
         Ok(match is_done {
-            _ if is_futile => PackStep::Declined,
+            _ if saves_too_little => PackStep::Declined,
             true if plain != self.id.len => PackStep::Declined,
             true => PackStep::Done,
             false if is_at_goal => PackStep::CaughtUp,
@@ -220,7 +220,11 @@ impl SegmentPacker {
             // Startup reads the last batch of a log. In a block of its own, that is cheap.
             let is_last = is_sealed && head.end_offset() == self.id.end;
             if batches.len() + len > self.block_bytes || is_last {
-                blocks.extend(extent.take().map(|it| (it, std::mem::take(batches))));
+                blocks.extend(
+                    extent
+                        .take()
+                        .map(|extent| (extent, std::mem::take(batches))),
+                );
             }
             let current = extent.get_or_insert(BlockExtent {
                 base: head.base_offset(),
@@ -234,7 +238,11 @@ impl SegmentPacker {
         })?;
         let is_at_goal = is_at_limit || self.reader.is_done();
         if is_at_goal {
-            blocks.extend(extent.take().map(|it| (it, std::mem::take(batches))));
+            blocks.extend(
+                extent
+                    .take()
+                    .map(|extent| (extent, std::mem::take(batches))),
+            );
         }
         for (extent, batches) in blocks {
             self.add_block(extent, &batches)?;
@@ -247,8 +255,13 @@ impl SegmentPacker {
     fn verify_earlier_blocks(&mut self) -> bool {
         let is_intact = self.unverified.by_ref().take(VERIFIED_BLOCKS).all(|index| {
             let StoredBlock { at, entry } = self.output.blocks.table.lock().blocks[index];
-            let file = self.output.blocks.file.get().expect("it has blocks");
-            read(&**file, at, entry.len()).is_ok_and(|it| entry.verified(&it).is_some())
+            let file = self
+                .output
+                .blocks
+                .file
+                .get()
+                .expect("a file with blocks was created");
+            read(&**file, at, entry.len()).is_ok_and(|stored| entry.verified(&stored).is_some())
         });
         if !is_intact {
             (self.output, self.unverified) = (PartialFile::default(), 0..0);
@@ -347,7 +360,9 @@ impl SegmentPacker {
     fn read_header(&self) -> Result<Vec<u8>, ReadError> {
         let bytes = read(&self.input, 0, SegmentHeader::LEN)?;
         match SegmentHeader::decode(&bytes).map_err(|corrupt| self.corrupt(corrupt))? {
-            Some(it) if (it.segment_no, it.start_offset) == (self.id.no, self.id.start) => {
+            Some(header)
+                if (header.segment_no, header.start_offset) == (self.id.no, self.id.start) =>
+            {
                 Ok(bytes)
             }
             _ => Err(self.corrupt(Corrupt {
@@ -361,11 +376,11 @@ impl SegmentPacker {
         let at = self.output.blocks.table.lock().plain_end();
         let block = self.encoder.encode(batches, Position(at));
         let block = block.map_err(|corrupt| self.corrupt(corrupt))?;
-        let narrow = |number: u64| u32::try_from(number).expect("a segment is below 4 GiB");
+        let to_u32 = |number: u64| u32::try_from(number).expect("a segment is below 4 GiB");
         let entry = BlockEntry {
-            plain_at: narrow(at),
-            plain_len: narrow(batches.len() as u64),
-            stored_len: narrow(block.len() as u64),
+            plain_at: to_u32(at),
+            plain_len: to_u32(batches.len() as u64),
+            stored_len: to_u32(block.len() as u64),
             stored_crc: crc::crc32c(&block),
             is_encoded: is_encoded(&block),
             base: extent.base,
@@ -374,7 +389,10 @@ impl SegmentPacker {
         };
         let stored = [entry.encode(), block].concat();
         // The plain file will be removed. The encoder has compared an encoded block.
-        let is_same = entry.is_encoded || entry.unpack(&stored).is_some_and(|it| it == batches);
+        let is_same = entry.is_encoded
+            || entry
+                .unpack(&stored)
+                .is_some_and(|unpacked| unpacked == batches);
         assert!(is_same, "{} at {at} unpacks to other bytes", self.path);
         let is_next = self.output.blocks.table.lock().push(entry);
         assert!(is_next, "the reader checks the offsets");

@@ -41,7 +41,7 @@ pub(super) struct Blocks {
 pub(crate) struct PartialState {
     /// The position after the last batch that this process has appended, and that a block would hold encoded.
     pub(crate) wanted_len: u64,
-    /// A pass is running, or the last one has failed or found packing futile.
+    /// A pass is running, or the last one has failed or saved too little space.
     is_taken: bool,
     /// The file between two passes. During a pass the packer owns it.
     idle: Option<PartialFile>,
@@ -108,7 +108,10 @@ impl PartialFile {
 
     /// Adopts the file that was just created.
     pub(crate) fn set_created(&mut self, temporary: TempFile, file: File) {
-        assert!(self.blocks.file.set(file).is_ok(), "it is created once");
+        assert!(
+            self.blocks.file.set(file).is_ok(),
+            "the file is created once"
+        );
         self.temporary = Some(temporary);
     }
 }

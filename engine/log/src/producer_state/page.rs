@@ -36,8 +36,8 @@ impl ProducerState {
             entry
                 .batches()
                 .iter()
-                .map(|it| it.last_offset)
-                .rfind(|it| *it < end)
+                .map(|batch| batch.last_offset)
+                .rfind(|last_offset| *last_offset < end)
         };
         let mut recent = Vec::from_iter(
             self.entries

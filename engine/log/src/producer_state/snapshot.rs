@@ -30,12 +30,12 @@ use crate::coding::{self, Opened};
 const MAGIC: [u8; 4] = *b"HWPS";
 const VERSION: u8 = 1;
 
-/// Encodes the producer state of a log that ends at `offset`. `print` is the fingerprint of the
+/// Encodes the producer state of a log that ends at `offset`. `fingerprint` identifies the
 /// last batch.
-pub(crate) fn encode(producers: &ProducerState, offset: Offset, print: u32) -> Bytes {
+pub(crate) fn encode(producers: &ProducerState, offset: Offset, fingerprint: u32) -> Bytes {
     let mut out = coding::begin(MAGIC, VERSION);
     out.put_u64(offset.0);
-    out.put_u32(print);
+    out.put_u32(fingerprint);
     out.put_i64(producers.forgotten.0);
     out.put_u32(u32::try_from(producers.len()).expect("fewer producers than 2^32"));
     for (id, entry) in producers.iter() {
@@ -81,7 +81,9 @@ fn encode_transactions(transactions: &Transactions, out: &mut BytesMut) {
     }
     out.put_u8(index.unknown.is_some().into());
     if let Some(UnknownRange { from, hidden, end }) = index.unknown {
-        [from, hidden, end].iter().for_each(|it| out.put_u64(it.0));
+        [from, hidden, end]
+            .iter()
+            .for_each(|offset| out.put_u64(offset.0));
     }
 }
 
@@ -109,7 +111,7 @@ pub(crate) fn decode(content: &[u8]) -> Option<Snapshot> {
 fn decode_body(body: &[u8]) -> Result<Snapshot, BadReason> {
     let mut input = Input::new(body);
     let offset = input.offset()?;
-    let print = input.u32()?;
+    let fingerprint = input.u32()?;
     let forgotten = ProducerId(input.i64()?);
     let mut producers = ProducerState {
         forgotten,
@@ -138,7 +140,7 @@ fn decode_body(body: &[u8]) -> Result<Snapshot, BadReason> {
     input.end()?;
     Ok(Snapshot {
         offset,
-        fingerprint: print,
+        fingerprint,
         producers,
     })
 }

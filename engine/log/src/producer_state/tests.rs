@@ -38,7 +38,7 @@ fn head(id: i64, epoch: i16, sequence: i32, base: u64, count: u32) -> BatchHead 
 /// Checks a batch against `table`; `Ok(Some(base))` is a duplicate.
 fn check(table: &ProducerState, head: &BatchHead) -> Result<Option<u64>, ProducerRejection> {
     let batch = incoming(&head.facts).expect("the test batch has a producer");
-    match table.check(&batch)? {
+    match table.validate_sequence(&batch)? {
         Verdict::New => Ok(None),
         Verdict::Duplicate(old) => Ok(Some(old.base_offset.0)),
     }

@@ -55,7 +55,9 @@ impl AbortIndex {
         end: Offset,
         found: &mut Vec<AbortedTransaction>,
     ) -> bool {
-        let at = self.aborted.partition_point(|it| it.marker_offset < from);
+        let at = self
+            .aborted
+            .partition_point(|aborted| aborted.marker_offset < from);
         for aborted in &self.aborted[at..] {
             if aborted.first_offset < end {
                 found.push(*aborted);
