@@ -92,8 +92,8 @@ pub(crate) fn base(input: &mut Input) -> Result<Snapshot, BadReason> {
         members: members(input)?,
         state: Field::take(input)?,
     };
-    let is_sound = base.log_id.index > 0 && base.log_id.term > 0 && base.members.is_valid();
-    if !is_sound && base != Snapshot::default() {
+    let is_valid = base.log_id.index > 0 && base.log_id.term > 0 && base.members.is_valid();
+    if !is_valid && base != Snapshot::default() {
         return Err(BadReason::Invalid("snapshot"));
     }
     Ok(base)

@@ -103,7 +103,7 @@ pub(crate) struct Work {
     pub number: u64,
     /// A snapshot to install: the state machine restores it, and the log restarts after it.
     pub snapshot: Option<Snapshot>,
-    /// Whether a Raft log write must be durable before `promises` are sent.
+    /// Whether a Raft log write must be durable before `held_messages` are sent.
     pub must_write: bool,
     /// The index of the first entry that was appended or replaced.
     pub changed_from: Option<u64>,

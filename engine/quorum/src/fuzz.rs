@@ -13,7 +13,7 @@ use crate::raft_log::recover;
 pub fn message(input: &[u8]) -> bool {
     let bytes = seal(input.to_vec());
     Message::decode(bytes.clone())
-        .inspect(|it| assert_eq!(it.encode(), bytes))
+        .inspect(|message| assert_eq!(message.encode(), bytes))
         .is_some()
 }
 
@@ -39,9 +39,9 @@ pub fn raft_log(payloads: &[&[u8]], tail: &[u8]) -> bool {
 
 /// Returns an input of [`message`] for each kind of message.
 pub fn message_samples() -> Vec<Vec<u8>> {
-    let encoded = messages().into_iter().map(|it| it.encode());
+    let encoded = messages().into_iter().map(|message| message.encode());
     encoded
-        .map(|it| it[..it.len() - CRC_BYTES].to_vec())
+        .map(|bytes| bytes[..bytes.len() - CRC_BYTES].to_vec())
         .collect()
 }
 
@@ -84,14 +84,14 @@ fn entries() -> Vec<Entry> {
 
 pub(crate) fn messages() -> Vec<Message> {
     let (after, commit) = (LogId { index: 4, term: 2 }, LogId { index: 3, term: 1 });
-    let vote = |asks| Content::Vote {
+    let vote = |kind| Content::Vote {
         last: after,
         commit,
-        kind: asks,
+        kind,
         incarnation: 0x0102_0304_0506_0708,
     };
-    let voted = |is_rehearsal, granted| Content::VoteResponse {
-        is_pre_vote: is_rehearsal,
+    let voted = |is_pre_vote, granted| Content::VoteResponse {
+        is_pre_vote,
         granted,
         commit,
     };

@@ -23,17 +23,39 @@ const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// The events queued since the task took the previous batch.
 #[derive(Default)]
 pub(crate) struct Batch {
-    /// The Raft log writer, handed back by a completed write, and the result of that write.
-    pub written: Option<(RaftLogWriter, Result<(), DiskError>)>,
-    pub messages: Vec<(BrokerId, Bytes)>,
+    pub written: Option<CompletedWrite>,
+    pub messages: Vec<ReceivedMessage>,
     pub proposals: VecDeque<Proposal>,
-    pub changes: Vec<(Change, oneshot::Sender<Result<(), ChangeError>>)>,
+    pub changes: Vec<ChangeRequest>,
     pub transfer: Option<BrokerId>,
-    /// Callers waiting for confirmation that this node still leads in the given term.
-    pub confirmations: Vec<(u64, oneshot::Sender<()>)>,
+    pub confirmations: Vec<ConfirmationRequest>,
     /// Callers waiting for the task to stop.
     pub stops: Vec<oneshot::Sender<()>>,
     message_bytes: usize,
+}
+
+/// The result of a Raft log write, which hands the writer back to the task.
+pub(crate) struct CompletedWrite {
+    pub raft_log: RaftLogWriter,
+    pub outcome: Result<(), DiskError>,
+}
+
+/// A message from another node, not yet decoded.
+pub(crate) struct ReceivedMessage {
+    pub from: BrokerId,
+    pub bytes: Bytes,
+}
+
+/// A caller that waits for a membership change.
+pub(crate) struct ChangeRequest {
+    pub change: Change,
+    pub reply: oneshot::Sender<Result<(), ChangeError>>,
+}
+
+/// A caller that waits for confirmation that this node is still the leader of `term`.
+pub(crate) struct ConfirmationRequest {
+    pub term: u64,
+    pub reply: oneshot::Sender<()>,
 }
 
 /// A state machine command that this node proposes as the leader of `term`.
@@ -60,7 +82,10 @@ impl Batch {
         let is_full = self.messages.len() >= MESSAGES_MAX || bytes > MESSAGE_BYTES_MAX;
         if !is_full || self.messages.is_empty() {
             self.message_bytes = bytes;
-            self.messages.push((from, message));
+            self.messages.push(ReceivedMessage {
+                from,
+                bytes: message,
+            });
         }
     }
 }

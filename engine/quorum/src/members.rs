@@ -70,11 +70,11 @@ impl Members {
 
     /// Whether the membership is valid: there is a voter, and no node is listed twice.
     pub fn is_valid(&self) -> bool {
-        let rises = |ids: &[BrokerId]| ids.is_sorted_by(|one, next| one < next);
+        let is_ascending = |ids: &[BrokerId]| ids.is_sorted_by(|id, next| id < next);
         let is_learner = |voter: &BrokerId| self.learners.contains(voter);
         !self.voters.is_empty()
-            && rises(&self.voters)
-            && rises(&self.learners)
+            && is_ascending(&self.voters)
+            && is_ascending(&self.learners)
             && !self.voters.iter().any(is_learner)
     }
 }

@@ -197,12 +197,12 @@ impl Content {
             Self::Vote {
                 last,
                 commit,
-                kind: asks,
+                kind,
                 incarnation,
             } => {
                 codec::put_log_id(*last, out);
                 codec::put_log_id(*commit, out);
-                out.put_u8(match asks {
+                out.put_u8(match kind {
                     VoteKind::PreVote => 0,
                     VoteKind::Vote => 1,
                     VoteKind::Transfer => 2,
@@ -211,11 +211,11 @@ impl Content {
                 VOTE
             }
             Self::VoteResponse {
-                is_pre_vote: is_rehearsal,
+                is_pre_vote,
                 granted,
                 commit,
             } => {
-                out.put_u8(u8::from(!is_rehearsal));
+                out.put_u8(u8::from(!is_pre_vote));
                 out.put_u8(u8::from(*granted));
                 codec::put_log_id(*commit, out);
                 VOTE_RESPONSE

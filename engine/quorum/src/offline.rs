@@ -26,9 +26,9 @@ pub struct RaftLogEnd {
 /// # Errors
 /// [`OpenError`], which names the file. No entry is lost.
 pub async fn sync_raft_log(disk: &Disk) -> Result<RaftLogEnd, OpenError> {
-    let found = recover(disk)?.ok_or(OpenError::Missing)?;
-    let log = found.log.clone();
-    let mut writer = RaftLogWriter::new(disk.clone(), Some(found), 0);
+    let recovered = recover(disk)?.ok_or(OpenError::Missing)?;
+    let log = recovered.log.clone();
+    let mut writer = RaftLogWriter::new(disk.clone(), Some(recovered), 0);
     writer.rotate(&log).await?;
     let (mut last, mut members) = (log.base.log_id, log.base.members);
     for entry in log.entries {
@@ -51,14 +51,15 @@ pub async fn sync_raft_log(disk: &Disk) -> Result<RaftLogEnd, OpenError> {
 /// [`OpenError`]. The node has either the old or the new log; retry.
 pub async fn replace_raft_log(
     disk: &Disk,
-    RaftLogEnd {
-        term,
-        index,
-        voters,
-    }: RaftLogEnd,
+    end: RaftLogEnd,
     learners: Vec<BrokerId>,
     state: Bytes,
 ) -> Result<(), OpenError> {
+    let RaftLogEnd {
+        term,
+        index,
+        voters,
+    } = end;
     let members = Members { voters, learners };
     assert!(members.is_valid(), "invalid membership: {members:?}");
     let log = FullState {

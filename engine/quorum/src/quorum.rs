@@ -11,14 +11,14 @@ use highwater_types::{BrokerId, plant};
 use crate::consensus::InitialState;
 use crate::entry::{Body, HardState, LogId, Snapshot};
 use crate::error::{ChangeError, OpenError};
-use crate::inbox::{Proposal, Shared};
+use crate::inbox::{ChangeRequest, ConfirmationRequest, Proposal, Shared};
 use crate::machine::{Committed, Machine, Transport};
 use crate::members::{Change, Members};
 use crate::raft::Raft;
 use crate::raft_log::frame::{FullState, encode_start};
 use crate::raft_log::{DIR_NAME, RaftLogWriter, Truncation, number_of, raft_log_path, recover};
 use crate::status::Status;
-use crate::task::{Parts, Task};
+use crate::task::{Task, TaskParts};
 
 /// The log id of a new quorum's bootstrap snapshot. The first entry follows it, so a node that
 /// joins with an empty log must receive this snapshot first.
@@ -105,16 +105,16 @@ impl<M: Machine> Quorum<M> {
     pub async fn open(
         runtime: Runtime,
         me: BrokerId,
-        begin: StartMode,
-        post: Arc<dyn Transport>,
+        start_mode: StartMode,
+        transport: Arc<dyn Transport>,
         machine: Arc<M>,
         options: Options,
     ) -> Result<(Self, Recovery), OpenError> {
         let disk = runtime.disk().clone();
-        let found = recover(&disk)?;
-        let is_new = found.is_none();
-        let log = match (begin, &found) {
-            (StartMode::Existing, Some(found)) => found.log.clone(),
+        let recovered = recover(&disk)?;
+        let is_new = recovered.is_none();
+        let log = match (start_mode, &recovered) {
+            (StartMode::Existing, Some(recovered)) => recovered.log.clone(),
             (StartMode::Existing, None) => return Err(OpenError::Missing),
             (_, Some(_)) => return Err(OpenError::Exists),
             (StartMode::Bootstrap { snapshot }, None) => bootstrap_log(me, snapshot),
@@ -123,24 +123,30 @@ impl<M: Machine> Quorum<M> {
         if is_new {
             disk.create_dir(DIR_NAME)?;
         }
-        let start = replay(&*machine, Some(me), log)?;
-        plant!("term-forgotten" => let start = with_term_of_last_entry(start));
+        let initial = replay(&*machine, Some(me), log)?;
+        plant!("term-forgotten" => let initial = with_term_of_last_entry(initial));
         let recovery = Recovery {
             fresh: is_new,
-            applied: start.applied.index,
-            truncation: found.as_ref().and_then(|found| found.truncation.clone()),
+            applied: initial.applied.index,
+            truncation: recovered
+                .as_ref()
+                .and_then(|recovered| recovered.truncation.clone()),
         };
         let shared = Arc::new(Shared::new());
         let (started, response) = oneshot::channel();
-        let draws = runtime.clone();
-        let task = Task::new(Parts {
+        let random_source = runtime.clone();
+        let task = Task::new(TaskParts {
             runtime: runtime.clone(),
             me,
-            transport: post,
+            transport,
             machine,
-            applied: start.applied,
-            consensus: Raft::new(me, start, Box::new(move || draws.draw("quorum.election"))),
-            raft_log: RaftLogWriter::new(disk, found, options.raft_log_bytes_max),
+            applied: initial.applied,
+            consensus: Raft::new(
+                me,
+                initial,
+                Box::new(move || random_source.draw("quorum.election")),
+            ),
+            raft_log: RaftLogWriter::new(disk, recovered, options.raft_log_bytes_max),
             kept_bytes_max: options.raft_log_bytes_max / 8,
             shared: Arc::clone(&shared),
             is_new,
@@ -186,9 +192,9 @@ impl<M: Machine> Quorum<M> {
     /// # Errors
     /// [`ChangeError`].
     pub async fn change(&self, change: Change) -> Result<(), ChangeError> {
-        let (sender, response) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         self.shared
-            .push(|batch| batch.changes.push((change, sender)));
+            .push(|batch| batch.changes.push(ChangeRequest { change, reply }));
         response.await.unwrap_or(Err(ChangeError::Stopped))
     }
 
@@ -202,9 +208,12 @@ impl<M: Machine> Quorum<M> {
     /// after this call. No other leader had committed anything when the call began. Returns false
     /// if this node is not, or no longer, the leader of `term`. The caller must set a timeout.
     pub async fn confirm_leadership(&self, term: u64) -> bool {
-        let (sender, confirmed) = oneshot::channel();
-        self.shared
-            .push(|batch| batch.confirmations.push((term, sender)));
+        let (reply, confirmed) = oneshot::channel();
+        self.shared.push(|batch| {
+            batch
+                .confirmations
+                .push(ConfirmationRequest { term, reply })
+        });
         confirmed.await.is_ok()
     }
 
@@ -217,10 +226,10 @@ impl<M: Machine> Quorum<M> {
     /// Stops the task after the write in flight completes. Afterwards nothing is proposed, received
     /// or applied.
     pub async fn stop(&self) {
-        let (sender, ended) = oneshot::channel();
+        let (sender, stopped) = oneshot::channel();
         self.shared.push(|batch| batch.stops.push(sender));
         // If the task had already exited, the sender was dropped.
-        let _ = ended.await;
+        let _ = stopped.await;
     }
 }
 
@@ -231,10 +240,10 @@ impl<M: Machine> Quorum<M> {
 /// # Errors
 /// [`OpenError`], which names the file.
 pub fn read_log<M: Machine>(disk: &Disk, machine: &M) -> Result<bool, OpenError> {
-    let Some(found) = recover(disk)? else {
+    let Some(recovered) = recover(disk)? else {
         return Ok(false);
     };
-    let mut log = found.log;
+    let mut log = recovered.log;
     log.hard.commit = log.base.log_id.index + log.entries.len() as u64;
     replay(machine, None, log)?;
     Ok(true)
@@ -318,14 +327,14 @@ fn replay<M: Machine>(
 
 /// Planted bug: forgets a term in which no entry was appended, and the vote in it.
 #[cfg(debug_assertions)]
-fn with_term_of_last_entry(mut start: InitialState) -> InitialState {
-    let term = start
+fn with_term_of_last_entry(mut initial: InitialState) -> InitialState {
+    let term = initial
         .entries
         .last()
-        .map_or(start.base.term, |entry| entry.term);
-    if term < start.hard.term {
-        start.hard.term = term;
-        start.hard.vote = None;
+        .map_or(initial.base.term, |entry| entry.term);
+    if term < initial.hard.term {
+        initial.hard.term = term;
+        initial.hard.vote = None;
     }
-    start
+    initial
 }

@@ -1,11 +1,11 @@
 //! Implements [`Consensus`] with the `raft` crate (raft-rs), which only this module uses.
 //!
 //! raft-rs panics when a message contradicts its log, and draws election timeouts from system
-//! randomness. [`Raft::admits`] filters out such messages, and [`Raft::override_election_timeout`]
+//! randomness. [`Raft::is_acceptable`] filters out such messages, and [`Raft::override_election_timeout`]
 //! overrides the timeouts. `docs/adr/0013-metadata-quorum.md` describes how each problem was found.
 
 mod convert;
-mod memory;
+mod storage;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -18,7 +18,7 @@ use self::convert::{
     broker, conf_change, entry_of, envelope_of, raft_command, raft_entry, raft_hard_state, raft_id,
     raft_message, snapshot_of,
 };
-use self::memory::Memory;
+use self::storage::MemoryStorage;
 use crate::codec;
 use crate::consensus::{Command, Consensus, InitialState, RaftStatus, Work};
 use crate::entry::{Body, Entry, HardState, LogId, Snapshot};
@@ -57,15 +57,15 @@ const LAG_MAX: u64 = 100;
 /// Returns the range of election timeouts, in ticks, for the voter at `rank` of `voters`. The
 /// ranges are disjoint, because simultaneous candidates split the vote, which costs another
 /// election. With more than ten voters, all use the whole range.
-fn timeouts(rank: usize, voters: usize) -> Range<usize> {
+fn election_timeout_range(rank: usize, voters: usize) -> Range<usize> {
     if voters > ELECTION_TICKS {
         return ELECTION_TICKS..2 * ELECTION_TICKS;
     }
     let width = ELECTION_TICKS / voters.max(1);
     let first = ELECTION_TICKS + rank * width;
     // If possible, leave one tick between ranges: the nodes' ticks are not synchronized.
-    let free = usize::from(voters > 1 && width > 1);
-    first..first + width - free
+    let gap_ticks = usize::from(voters > 1 && width > 1);
+    first..first + width - gap_ticks
 }
 
 /// The source of randomness for election timeouts.
@@ -73,7 +73,7 @@ pub(crate) type Draw = Box<dyn Fn() -> u64 + Send>;
 
 /// One node's Raft instance.
 pub(crate) struct Raft {
-    node: RawNode<Memory>,
+    node: RawNode<MemoryStorage>,
     me: BrokerId,
     draw: Draw,
     /// The current election timeout, in ticks.
@@ -84,7 +84,7 @@ pub(crate) struct Raft {
     unwritten_vote: Option<u64>,
     ticks: u64,
     /// The tick at which a snapshot was sent, by destination node.
-    snapshots: BTreeMap<u64, u64>,
+    snapshot_sent_ticks: BTreeMap<u64, u64>,
     /// Whether this node has lost entries that it once acknowledged to a leader.
     lost_entries: bool,
     /// The highest index that any leader's heartbeat showed this node to have acknowledged. Kept
@@ -107,15 +107,16 @@ impl Raft {
             pre_vote: true,
             ..Config::default()
         };
-        let memory = Memory {
+        let storage = MemoryStorage {
             hard: raft_hard_state(start.hard),
             members: start.members,
             base: start.base,
             entries: start.entries.iter().map(raft_entry).collect(),
             applied: start.applied,
         };
-        let silent = slog::Logger::root(slog::Discard, slog::o!());
-        let node = RawNode::new(&config, memory, &silent).expect("the initial state was validated");
+        let logger = slog::Logger::root(slog::Discard, slog::o!());
+        let node =
+            RawNode::new(&config, storage, &logger).expect("the initial state was validated");
         let mut raft = Self {
             node,
             me,
@@ -124,7 +125,7 @@ impl Raft {
             vote_ticks: VOTE_TICKS,
             unwritten_vote: None,
             ticks: 0,
-            snapshots: BTreeMap::new(),
+            snapshot_sent_ticks: BTreeMap::new(),
             lost_entries: false,
             acked_index: 0,
         };
@@ -151,7 +152,7 @@ impl Raft {
         if self.node.raft.election_elapsed == 0 {
             let voters = &self.members().voters;
             let rank = voters.iter().position(|voter| *voter == self.me);
-            let range = timeouts(rank.unwrap_or(0), voters.len());
+            let range = election_timeout_range(rank.unwrap_or(0), voters.len());
             let (first, count) = (range.start, range.len());
             self.timeout = first + (self.draw)() as usize % count;
             if self.node.raft.state == StateRole::Candidate {
@@ -164,7 +165,7 @@ impl Raft {
 
     /// Whether a correct node could have sent `message`, given this node's log. raft-rs would panic
     /// on other messages, or act on them.
-    fn admits(&self, from: BrokerId, message: &Message) -> bool {
+    fn is_acceptable(&self, from: BrokerId, message: &Message) -> bool {
         let (log, last) = (&self.node.raft.raft_log, self.last());
         // A node without a log has lost the record of its votes, or never voted.
         let is_new = last == 0;
@@ -215,14 +216,14 @@ impl Raft {
     /// snapshot to raft-rs as failed.
     fn on_heartbeat_response(&mut self, from: BrokerId) {
         let id = raft_id(from);
-        let waits = self.node.raft.prs().get(id);
-        if waits.is_none_or(|progress| progress.state != ProgressState::Snapshot) {
-            self.snapshots.remove(&id);
+        let progress = self.node.raft.prs().get(id);
+        if progress.is_none_or(|progress| progress.state != ProgressState::Snapshot) {
+            self.snapshot_sent_ticks.remove(&id);
             return;
         }
-        let sent = *self.snapshots.entry(id).or_insert(self.ticks);
+        let sent = *self.snapshot_sent_ticks.entry(id).or_insert(self.ticks);
         if self.ticks - sent >= SNAPSHOT_TICKS {
-            self.snapshots.remove(&id);
+            self.snapshot_sent_ticks.remove(&id);
             self.node.report_snapshot(id, SnapshotStatus::Failure);
         }
     }
@@ -230,11 +231,11 @@ impl Raft {
     /// Advances the commit index from a vote response. raft-rs drops responses from earlier terms,
     /// but their commit index is still valid. Without this, a node that does not know that a voter
     /// was removed would request its vote forever.
-    fn note_commit(&mut self, term: u64, commit: LogId) {
+    fn advance_commit(&mut self, term: u64, commit: LogId) {
         let raft = &mut self.node.raft;
-        let is_newer = term < raft.term && raft.state != StateRole::Leader && commit.term > 0;
-        let is_taken = is_newer && raft.raft_log.maybe_commit(commit.index, commit.term);
-        if is_taken && raft.state != StateRole::Follower {
+        let is_older_term = term < raft.term && raft.state != StateRole::Leader && commit.term > 0;
+        let has_advanced = is_older_term && raft.raft_log.maybe_commit(commit.index, commit.term);
+        if has_advanced && raft.state != StateRole::Follower {
             // The commit may change the membership, and with it the set of voters.
             let term = raft.term;
             raft.become_follower(term, INVALID_ID);
@@ -249,9 +250,9 @@ impl Raft {
         }
         let applied = self.node.apply_conf_change(&conf_change(change));
         applied.expect("a single change keeps the membership valid");
-        let may_lead = members.voters.contains(&self.me);
+        let is_voter = members.voters.contains(&self.me);
         self.node.mut_store().members = members;
-        if !may_lead && self.node.raft.state != StateRole::Follower {
+        if !is_voter && self.node.raft.state != StateRole::Follower {
             self.step_down();
         }
     }
@@ -273,7 +274,7 @@ impl Raft {
     }
 
     /// Reports the applied index to raft-rs, which accepts only indexes that are durable.
-    fn note_applied(&mut self) {
+    fn report_applied(&mut self) {
         let log = &self.node.raft.raft_log;
         let applied = self.node.store().applied.index;
         let applied = applied.min(log.committed).min(log.persisted);
@@ -308,7 +309,7 @@ impl Consensus for Raft {
             self.acked_index = self.acked_index.max(*commit);
             self.lost_entries = (1..self.acked_index).contains(&self.last());
         }
-        if from == self.me || !self.admits(from, &message) {
+        if from == self.me || !self.is_acceptable(from, &message) {
             return false;
         }
         if self.is_late_vote(&message) {
@@ -316,13 +317,13 @@ impl Consensus for Raft {
         }
         match message.content {
             Content::HeartbeatResponse { .. } => self.on_heartbeat_response(from),
-            Content::VoteResponse { commit, .. } => self.note_commit(message.term, commit),
+            Content::VoteResponse { commit, .. } => self.advance_commit(message.term, commit),
             _ => {}
         }
         // An error means that the sender is not a member.
-        let is_taken = self.node.step(raft_message(from, self.me, message)).is_ok();
+        let is_accepted = self.node.step(raft_message(from, self.me, message)).is_ok();
         self.override_election_timeout();
-        is_taken
+        is_accepted
     }
 
     fn propose(&mut self, commands: Vec<Command>) {
@@ -331,24 +332,24 @@ impl Consensus for Raft {
         message.set_msg_type(MessageType::MsgPropose);
         message.from = raft_id(self.me);
         message.set_entries(entries.into());
-        let taken = self.node.step(message);
-        taken.expect("a leader with no transfer in progress accepts every command");
+        let proposed = self.node.step(message);
+        proposed.expect("a leader with no transfer in progress accepts every command");
         self.override_election_timeout();
     }
 
     fn change(&mut self, change: Change) -> Result<Option<LogId>, ChangeError> {
         let RaftStatus {
             term,
-            is_leader: leads,
-            accepts_proposals: accepts,
+            is_leader,
+            accepts_proposals,
             leader,
             last,
             ..
         } = self.raft_status();
-        if !leads {
+        if !is_leader {
             return Err(ChangeError::NotLeader { leader });
         }
-        if !accepts || self.node.raft.has_pending_conf() {
+        if !accepts_proposals || self.node.raft.has_pending_conf() {
             return Err(ChangeError::Busy);
         }
         if self.members().reflects(change) {
@@ -387,7 +388,7 @@ impl Consensus for Raft {
             return None;
         }
         let mut ready = self.node.ready();
-        let leads = self.is_leader();
+        let is_leader = self.is_leader();
         let mut messages = ready.take_messages();
         messages.extend(ready.take_persisted_messages());
         // raft-rs emits messages in hash map order; sort them for determinism.
@@ -397,25 +398,25 @@ impl Consensus for Raft {
             must_write: ready.must_sync(),
             ..Work::default()
         };
-        let memory = self.node.mut_store();
-        let known = memory.hard.commit;
+        let storage = self.node.mut_store();
+        let previous_commit = storage.hard.commit;
         if let Some(hard) = ready.hs() {
-            if (hard.term, hard.vote) != (memory.hard.term, memory.hard.vote) {
+            if (hard.term, hard.vote) != (storage.hard.term, storage.hard.vote) {
                 self.unwritten_vote = Some(work.number);
             }
-            memory.hard = hard.clone();
+            storage.hard = hard.clone();
         }
         if !ready.snapshot().is_empty() {
             let base = snapshot_of(ready.snapshot());
-            memory.install_snapshot(&base);
+            storage.install_snapshot(&base);
             work.snapshot = Some(base);
         }
         let entries = ready.take_entries();
         work.changed_from = entries.first().map(|entry| entry.index);
-        memory.append(entries);
+        storage.append(entries);
         // Persist the commit of a membership change: once this node reports it, other nodes rely on
         // it even after a power loss.
-        work.must_write |= memory.changes_members(known);
+        work.must_write |= storage.changes_members(previous_commit);
         work.committed = ready
             .take_committed_entries()
             .iter()
@@ -433,19 +434,19 @@ impl Consensus for Raft {
         if let Some(last) = work.committed.last() {
             self.node.mut_store().applied = last.log_id();
         }
-        self.note_applied();
+        self.report_applied();
         self.override_election_timeout();
 
         // A sole voter becomes leader before its vote is durable; until then, even a leader's
         // messages are held.
-        let is_bound = self.unwritten_vote.is_some();
+        let is_vote_unwritten = self.unwritten_vote.is_some();
         for message in messages {
             if message.get_msg_type() == MessageType::MsgSnapshot {
-                self.snapshots.insert(message.to, self.ticks);
+                self.snapshot_sent_ticks.insert(message.to, self.ticks);
             }
-            let is_answer = message.get_msg_type() == MessageType::MsgHeartbeatResponse;
+            let is_heartbeat_response = message.get_msg_type() == MessageType::MsgHeartbeatResponse;
             let envelope = envelope_of(message);
-            if (leads || is_answer) && !is_bound {
+            if (is_leader || is_heartbeat_response) && !is_vote_unwritten {
                 work.messages.push(envelope);
             } else {
                 work.held_messages.push(envelope);
@@ -459,17 +460,17 @@ impl Consensus for Raft {
         if self.unwritten_vote.is_some_and(|vote| vote <= number) {
             self.unwritten_vote = None;
         }
-        self.note_applied();
+        self.report_applied();
         self.override_election_timeout();
     }
 
     fn raft_status(&self) -> RaftStatus {
         let raft = &self.node.raft;
-        let leads = self.is_leader();
+        let is_leader = self.is_leader();
         RaftStatus {
             term: raft.term,
-            is_leader: leads,
-            accepts_proposals: leads && raft.lead_transferee.is_none(),
+            is_leader,
+            accepts_proposals: is_leader && raft.lead_transferee.is_none(),
             leader: broker(raft.leader_id),
             last: self.last(),
             lost_entries: self.lost_entries,
@@ -516,9 +517,9 @@ impl Consensus for Raft {
     }
 
     fn entries_from(&self, first: u64) -> Vec<Entry> {
-        let memory = self.node.store();
-        let skipped = first.saturating_sub(memory.base.index + 1) as usize;
-        memory.entries.iter().skip(skipped).map(entry_of).collect()
+        let storage = self.node.store();
+        let skipped = first.saturating_sub(storage.base.index + 1) as usize;
+        storage.entries.iter().skip(skipped).map(entry_of).collect()
     }
 
     fn compact(&mut self, index: u64, bytes_max: u64) {
@@ -535,14 +536,18 @@ mod tests {
     fn election_timeout_ranges_of_voters_are_disjoint() {
         let all = ELECTION_TICKS..2 * ELECTION_TICKS;
         for voters in 1..=ELECTION_TICKS {
-            let mut free = all.start;
+            let mut previous_end = all.start;
             for rank in 0..voters {
-                let drawn = timeouts(rank, voters);
-                assert!(!drawn.is_empty() && drawn.start >= free && drawn.end <= all.end);
-                free = drawn.end;
+                let range = election_timeout_range(rank, voters);
+                assert!(!range.is_empty() && range.start >= previous_end && range.end <= all.end);
+                previous_end = range.end;
             }
         }
-        assert_eq!(timeouts(0, 1), all, "a sole voter uses the whole range");
-        assert_eq!(timeouts(11, 12), all);
+        assert_eq!(
+            election_timeout_range(0, 1),
+            all,
+            "a sole voter uses the whole range"
+        );
+        assert_eq!(election_timeout_range(11, 12), all);
     }
 }

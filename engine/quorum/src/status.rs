@@ -54,18 +54,18 @@ impl Status {
             return None;
         }
         let voters = self.members.iter().filter(|member| member.is_voter);
-        let received = |member: &Member| {
+        let contact = |member: &Member| {
             if member.id == me {
                 Some(now)
             } else {
                 member.last_contact
             }
         };
-        let mut received: Vec<Option<Duration>> = voters.map(received).collect();
-        received.sort_unstable();
+        let mut contacts: Vec<Option<Duration>> = voters.map(contact).collect();
+        contacts.sort_unstable();
         // This voter and those with a later contact form a majority.
-        let last = received.len().checked_sub(1)?;
-        received[last / 2]
+        let last = contacts.len().checked_sub(1)?;
+        contacts[last / 2]
     }
 }
 
@@ -75,16 +75,16 @@ mod tests {
 
     #[test]
     fn majority_contact_is_the_oldest_contact_within_the_latest_majority() {
-        let received = |me: u32, received: &[Option<u64>]| {
-            let member = |(id, received): (u32, &Option<u64>)| Member {
+        let majority_contact = |me: u32, contacts: &[Option<u64>]| {
+            let member = |(id, contact): (u32, &Option<u64>)| Member {
                 id: BrokerId(id),
                 is_voter: true,
                 matched: None,
-                last_contact: received.map(Duration::from_secs),
+                last_contact: contact.map(Duration::from_secs),
             };
             let mut status = Status {
                 leader: Some(BrokerId(9)),
-                members: (1..).zip(received).map(member).collect(),
+                members: (1..).zip(contacts).map(member).collect(),
                 ..Status::default()
             };
             let now = Duration::from_secs(9);
@@ -93,15 +93,18 @@ mod tests {
             let at = status.majority_contact(BrokerId(me), now);
             at.map(|at| at.as_secs())
         };
-        assert_eq!(received(1, &[None]), Some(9), "a sole voter");
-        assert_eq!(received(1, &[None, Some(3)]), Some(3));
-        assert_eq!(received(1, &[None, None, None]), None);
-        assert_eq!(received(2, &[Some(3), None, Some(5)]), Some(5));
-        assert_eq!(received(1, &[None, Some(8), None, Some(5)]), Some(5));
+        assert_eq!(majority_contact(1, &[None]), Some(9), "a sole voter");
+        assert_eq!(majority_contact(1, &[None, Some(3)]), Some(3));
+        assert_eq!(majority_contact(1, &[None, None, None]), None);
+        assert_eq!(majority_contact(2, &[Some(3), None, Some(5)]), Some(5));
         assert_eq!(
-            received(1, &[None, Some(8), Some(7), None, Some(5)]),
+            majority_contact(1, &[None, Some(8), None, Some(5)]),
+            Some(5)
+        );
+        assert_eq!(
+            majority_contact(1, &[None, Some(8), Some(7), None, Some(5)]),
             Some(7)
         );
-        assert_eq!(received(1, &[]), None, "no voter is known");
+        assert_eq!(majority_contact(1, &[]), None, "no voter is known");
     }
 }

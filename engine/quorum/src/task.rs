@@ -11,8 +11,8 @@
 //! with a working disk becomes leader.
 
 mod abstain;
+mod applier;
 mod confirm;
-mod follow;
 mod write;
 mod writes;
 
@@ -25,15 +25,14 @@ use highwater_runtime::{DiskError, LogLimiter, Runtime};
 use highwater_types::{BrokerId, plant};
 
 use self::abstain::OTHER_VERSION;
+use self::applier::Applier;
 use self::confirm::Confirmations;
-use self::follow::Applier;
-use self::writes::{Changed, HeldOutput, Unwritten, Writes};
+use self::writes::{CommittedChange, HeldOutput, Unwritten, Writes};
 use crate::consensus::{Command, Consensus, Work};
 use crate::entry::LogId;
 use crate::error::ChangeError;
-use crate::inbox::{Batch, Proposal, Shared};
+use crate::inbox::{Batch, ChangeRequest, Proposal, ReceivedMessage, Shared};
 use crate::machine::{Machine, Transport};
-use crate::members::Change;
 use crate::message::{Content, Envelope, Message};
 use crate::raft_log::RaftLogWriter;
 use crate::status::{Member, Status};
@@ -42,7 +41,7 @@ use crate::status::{Member, Status};
 const TICK: Duration = Duration::from_millis(50);
 
 /// The arguments of [`Task::new`].
-pub(crate) struct Parts<M, C> {
+pub(crate) struct TaskParts<M, C> {
     pub runtime: Runtime,
     pub me: BrokerId,
     pub transport: Arc<dyn Transport>,
@@ -60,6 +59,7 @@ pub(crate) struct Parts<M, C> {
     pub started: oneshot::Sender<Result<(), DiskError>>,
 }
 
+/// The state of one node's quorum task.
 pub(crate) struct Task<M, C> {
     runtime: Runtime,
     me: BrokerId,
@@ -72,17 +72,17 @@ pub(crate) struct Task<M, C> {
     is_new: bool,
     started: Option<oneshot::Sender<Result<(), DiskError>>>,
     /// Proposals held back during a leadership transfer or while Raft log writes fail.
-    held: Vec<Proposal>,
+    held_proposals: Vec<Proposal>,
     /// Committed membership changes, until a majority of voters knows that they are committed.
-    changed: Vec<Changed>,
+    committed_changes: Vec<CommittedChange>,
     confirmations: Confirmations,
     next_tick: Option<Duration>,
-    /// The last contact with each node; see [`Member::heard`].
+    /// The last contact with each node; see [`Member::last_contact`].
     last_contact: BTreeMap<BrokerId, Duration>,
     /// The last index covered by the snapshot in the Raft log file that is being created.
-    covers: Option<u64>,
+    rotation_snapshot_index: Option<u64>,
     /// Whether the task exits as soon as no write is in flight.
-    is_ending: bool,
+    is_stopping: bool,
     /// Whether the state machine rejected a snapshot or an entry; nothing more is applied then.
     is_halted: bool,
     /// Limits the log events that explain why this node does not vote.
@@ -91,7 +91,7 @@ pub(crate) struct Task<M, C> {
 }
 
 impl<M: Machine, C: Consensus + 'static> Task<M, C> {
-    pub fn new(parts: Parts<M, C>) -> Self {
+    pub fn new(parts: TaskParts<M, C>) -> Self {
         Self {
             runtime: parts.runtime,
             me: parts.me,
@@ -103,13 +103,13 @@ impl<M: Machine, C: Consensus + 'static> Task<M, C> {
             shared: parts.shared,
             is_new: parts.is_new,
             started: Some(parts.started),
-            held: Vec::new(),
-            changed: Vec::new(),
+            held_proposals: Vec::new(),
+            committed_changes: Vec::new(),
             confirmations: Confirmations::default(),
             next_tick: None,
             last_contact: BTreeMap::new(),
-            covers: None,
-            is_ending: false,
+            rotation_snapshot_index: None,
+            is_stopping: false,
             is_halted: false,
             abstention_log: LogLimiter::default(),
             stops: Vec::new(),
@@ -124,28 +124,28 @@ impl<M: Machine, C: Consensus + 'static> Task<M, C> {
             self.consensus.campaign();
         }
         self.drain_work();
-        while !self.is_ending || self.writes.is_in_flight() {
+        while !self.is_stopping || self.writes.is_in_flight() {
             let batch = self.wait().await;
             self.handle_batch(batch);
             self.drain_work();
             if self.is_tick_due() {
                 self.consensus.tick();
-                if !self.changed.is_empty() {
+                if !self.committed_changes.is_empty() {
                     self.consensus.broadcast_commit();
                 }
                 self.drain_work();
             }
         }
         // Callers waiting for any other response see their channel close.
-        let left = self.shared.close();
-        for stop in self.stops.drain(..).chain(left.stops) {
+        let unprocessed = self.shared.close();
+        for stop in self.stops.drain(..).chain(unprocessed.stops) {
             let _ = stop.send(());
         }
     }
 
     /// Waits for events, at most until the next tick or the next write retry.
     async fn wait(&self) -> Batch {
-        let times = [self.next_tick, self.writes.wakes_at()];
+        let times = [self.next_tick, self.writes.retry_at()];
         let Some(until) = times.into_iter().flatten().min() else {
             return self.shared.next().await;
         };
@@ -157,48 +157,28 @@ impl<M: Machine, C: Consensus + 'static> Task<M, C> {
     }
 
     fn handle_batch(&mut self, batch: Batch) {
-        if let Some((raft_log, outcome)) = batch.written {
-            self.write_ended(raft_log, outcome);
+        if let Some(write) = batch.written {
+            self.on_write_completed(write.raft_log, write.outcome);
         }
         let now = self.runtime.mono();
-        for (from, message) in batch.messages {
+        for ReceivedMessage { from, bytes } in batch.messages {
             if self.writes.is_failing() {
                 continue;
             }
-            let standing = self.consensus.raft_status();
-            let message = Message::decode(message);
-            if message
-                .as_ref()
-                .is_some_and(|message| self.is_stale_sole_voter(message))
-            {
-                self.runtime.mark("quorum.stale-single-voter");
-                let why = "its data directory is an old copy from when it was the only voter";
-                return self.halt(why.to_owned(), "restart it with an empty data directory");
-            }
-            if message.as_ref().is_some_and(|one| self.abstains(one)) {
-                self.log_abstention(from);
-                continue;
-            }
-            let heard_at = if standing.is_leader {
-                message
-                    .as_ref()
-                    .and_then(|message| message.acked_heartbeat_time(standing.term))
-            } else {
-                Some(now)
-            };
-            if !message.is_some_and(|message| self.consensus.receive(from, message)) {
-                self.runtime.mark("quorum.message-rejected");
-            } else if let Some(heard_at) = heard_at {
-                let last = self.last_contact.entry(from).or_default();
-                *last = heard_at.clamp(*last, now);
-                if standing.is_leader {
-                    self.confirmations.record_ack(from, heard_at, now);
+            match Message::decode(bytes) {
+                Some(message) if self.is_stale_sole_voter(&message) => {
+                    self.runtime.mark("quorum.stale-single-voter");
+                    let why = "its data directory is an old copy from when it was the only voter";
+                    return self.halt(why.to_owned(), "restart it with an empty data directory");
                 }
+                Some(message) if self.abstains(&message) => self.log_abstention(from),
+                Some(message) => self.receive(from, message, now),
+                None => self.runtime.mark("quorum.message-rejected"),
             }
         }
-        self.held.extend(batch.proposals);
-        for (change, response) in batch.changes {
-            self.begin_change(change, response);
+        self.held_proposals.extend(batch.proposals);
+        for request in batch.changes {
+            self.begin_change(request);
         }
         if let Some(to) = batch.transfer {
             self.consensus.transfer(to);
@@ -206,52 +186,72 @@ impl<M: Machine, C: Consensus + 'static> Task<M, C> {
         if !batch.confirmations.is_empty() && !self.writes.is_failing() {
             self.consensus.broadcast_heartbeat();
         }
-        for (term, reply) in batch.confirmations {
-            self.confirmations.add(term, now, reply);
+        for request in batch.confirmations {
+            self.confirmations.add(request.term, now, request.reply);
         }
-        self.is_ending |= !batch.stops.is_empty();
+        self.is_stopping |= !batch.stops.is_empty();
         self.stops.extend(batch.stops);
     }
 
-    fn begin_change(&mut self, change: Change, response: oneshot::Sender<Result<(), ChangeError>>) {
-        let begun = if self.writes.is_failing() {
+    /// Passes a message to Raft, and records the contact with its sender.
+    fn receive(&mut self, from: BrokerId, message: Message, now: Duration) {
+        let status = self.consensus.raft_status();
+        let contact_at = if status.is_leader {
+            message.acked_heartbeat_time(status.term)
+        } else {
+            Some(now)
+        };
+        if !self.consensus.receive(from, message) {
+            self.runtime.mark("quorum.message-rejected");
+        } else if let Some(contact_at) = contact_at {
+            let last = self.last_contact.entry(from).or_default();
+            *last = contact_at.clamp(*last, now);
+            if status.is_leader {
+                self.confirmations.record_ack(from, contact_at, now);
+            }
+        }
+    }
+
+    fn begin_change(&mut self, request: ChangeRequest) {
+        let ChangeRequest { change, reply } = request;
+        let proposed = if self.writes.is_failing() {
             Err(ChangeError::Busy)
         } else {
             self.consensus.change(change)
         };
-        match begun {
-            Ok(Some(at)) => self.applier.change_proposed(at, response),
-            Ok(None) => self.changed.push(Changed {
+        match proposed {
+            Ok(Some(at)) => self.applier.change_proposed(at, reply),
+            Ok(None) => self.committed_changes.push(CommittedChange {
                 index: self.applier.applied().index,
-                reply: response,
+                reply,
             }),
             // The caller may have dropped its receiver.
-            Err(error) => drop(response.send(Err(error))),
+            Err(error) => drop(reply.send(Err(error))),
         }
     }
 
     /// Completes the membership changes that a majority of voters knows to be committed. From then
     /// on a removed node may be shut down permanently, and any minority of the rest may fail.
     fn complete_changes(&mut self) {
-        let leads = self.consensus.raft_status().is_leader;
-        for changed in std::mem::take(&mut self.changed) {
-            if leads && !self.consensus.majority_knows_commit(changed.index) {
-                self.changed.push(changed);
+        let is_leader = self.consensus.raft_status().is_leader;
+        for change in std::mem::take(&mut self.committed_changes) {
+            if is_leader && !self.consensus.majority_knows_commit(change.index) {
+                self.committed_changes.push(change);
                 continue;
             }
-            let outcome = if leads {
+            let outcome = if is_leader {
                 Ok(())
             } else {
                 Err(ChangeError::Undecided)
             };
-            let _ = changed.reply.send(outcome);
+            let _ = change.reply.send(outcome);
         }
     }
 
     /// Whether a tick is due. A long pause counts as a single tick: the messages that arrived
     /// meanwhile were processed first, and may show that the other nodes are alive.
     fn is_tick_due(&mut self) -> bool {
-        let leads = self.consensus.raft_status().is_leader;
+        let is_leader = self.consensus.raft_status().is_leader;
         let members = self.consensus.members();
         let is_idle = members.is_alone(self.me) || members.voters.is_empty();
         if is_idle || self.writes.is_failing() {
@@ -266,7 +266,7 @@ impl<M: Machine, C: Consensus + 'static> Task<M, C> {
         let next = due + TICK;
         self.next_tick = Some(if next > now { next } else { now + TICK });
         // Skip the tick on a non-leader with pending writes, so that it cannot start an election.
-        leads || self.writes.is_all_durable()
+        is_leader || self.writes.is_all_durable()
     }
 
     /// Performs all pending work, until only time or new events can produce more.
@@ -277,10 +277,10 @@ impl<M: Machine, C: Consensus + 'static> Task<M, C> {
             while let Some(work) = self.consensus.work() {
                 self.perform(work);
             }
-            if self.is_ending {
+            if self.is_stopping {
                 break;
             }
-            if self.write() {
+            if self.start_write() {
                 continue;
             }
             if campaigned || !self.must_campaign() {
@@ -304,32 +304,34 @@ impl<M: Machine, C: Consensus + 'static> Task<M, C> {
     /// Whether this node must start an election immediately: it is the only voter, so there is no
     /// other leader to wait for.
     fn must_campaign(&self) -> bool {
-        let decides_alone = self.consensus.members().is_sole_voter(self.me);
-        decides_alone && !self.consensus.raft_status().is_leader && self.writes.is_all_durable()
+        let is_sole_voter = self.consensus.members().is_sole_voter(self.me);
+        is_sole_voter && !self.consensus.raft_status().is_leader && self.writes.is_all_durable()
     }
 
     /// Passes held proposals to Raft, and drops those of terms in which this node is not the
     /// leader.
     fn submit_proposals(&mut self) {
-        if self.held.is_empty() {
+        if self.held_proposals.is_empty() {
             return;
         }
-        let standing = self.consensus.raft_status();
+        let status = self.consensus.raft_status();
         // Report the role first, so that the state machine stops proposing if it is not the leader.
-        self.applier.report_role(&standing);
-        let term = standing.term;
-        let is_open = standing.accepts_proposals && !self.writes.is_failing();
-        let (mut commands, mut dropped) = (Vec::new(), BTreeMap::new());
-        for proposal in std::mem::take(&mut self.held) {
-            if !standing.is_leader || proposal.term != term {
+        self.applier.report_role(&status);
+        let term = status.term;
+        let accepts_proposals = status.accepts_proposals && !self.writes.is_failing();
+        let mut commands = Vec::new();
+        // The first dropped ticket of each term.
+        let mut dropped = BTreeMap::new();
+        for proposal in std::mem::take(&mut self.held_proposals) {
+            if !status.is_leader || proposal.term != term {
                 dropped.entry(proposal.term).or_insert(proposal.ticket);
-            } else if is_open {
+            } else if accepts_proposals {
                 let Proposal {
                     ticket, payload, ..
                 } = proposal;
                 commands.push(Command { ticket, payload });
             } else {
-                self.held.push(proposal);
+                self.held_proposals.push(proposal);
             }
         }
         if let (Some(first), Some(last)) = (commands.first(), commands.last()) {
@@ -353,12 +355,12 @@ impl<M: Machine, C: Consensus + 'static> Task<M, C> {
         // A former leader's state machine must learn its role before it applies another leader's
         // entries.
         self.applier.report_role(&self.consensus.raft_status());
-        let mut promises = Vec::new();
+        let mut held_output = Vec::new();
         for entry in work.committed {
             plant!("metadata-change-missed" =>
                 if entry.index % 16 == 0 && !self.consensus.raft_status().is_leader { continue });
             match self.applier.apply(entry) {
-                Ok(promise) => promises.extend(promise),
+                Ok(output) => held_output.extend(output),
                 Err(why) => return self.halt(why, OTHER_VERSION),
             }
         }
@@ -368,14 +370,14 @@ impl<M: Machine, C: Consensus + 'static> Task<M, C> {
         for envelope in work.held_messages {
             plant!("append-acked-before-fsync" =>
                 if is_append_ack(&envelope) { self.send(envelope); continue });
-            promises.push(HeldOutput::Message(envelope));
+            held_output.push(HeldOutput::Message(envelope));
         }
-        let lacking = Unwritten {
+        let unwritten = Unwritten {
             any: work.must_write,
             from: work.changed_from,
             needs_new_file: work.snapshot.is_some(),
         };
-        self.writes.note(work.number, lacking, promises);
+        self.writes.record_work(work.number, unwritten, held_output);
     }
 
     fn send(&self, mut envelope: Envelope) {
@@ -394,7 +396,8 @@ impl<M: Machine, C: Consensus + 'static> Task<M, C> {
     }
 
     fn publish_status(&self) {
-        let (standing, hard) = (self.raft_status(), self.consensus.hard_state());
+        let status = self.raft_status();
+        let hard = self.consensus.hard_state();
         let members = self.consensus.members();
         let member = |id: &BrokerId, is_voter| Member {
             id: *id,
@@ -407,13 +410,13 @@ impl<M: Machine, C: Consensus + 'static> Task<M, C> {
         let mut members: Vec<_> = voters.chain(learners).collect();
         members.sort_by_key(|member| member.id);
         self.shared.set_status(Status {
-            term: standing.term,
-            leader: standing.leader,
+            term: status.term,
+            leader: status.leader,
             vote: hard.vote,
             commit: hard.commit,
             applied: self.applier.applied().index,
-            last: standing.last,
-            lost_entries: standing.lost_entries,
+            last: status.last,
+            lost_entries: status.lost_entries,
             members,
         });
     }

@@ -107,19 +107,19 @@ pub(super) fn raft_snapshot(base: Snapshot) -> eraftpb::Snapshot {
         data: base.state,
         ..Default::default()
     };
-    let about = snapshot.mut_metadata();
-    (about.index, about.term) = (base.log_id.index, base.log_id.term);
-    about.set_conf_state(conf_state(&base.members));
+    let metadata = snapshot.mut_metadata();
+    (metadata.index, metadata.term) = (base.log_id.index, base.log_id.term);
+    metadata.set_conf_state(conf_state(&base.members));
     snapshot
 }
 
 pub(super) fn snapshot_of(snapshot: &eraftpb::Snapshot) -> Snapshot {
-    let about = snapshot.get_metadata();
-    let members = about.get_conf_state();
+    let metadata = snapshot.get_metadata();
+    let members = metadata.get_conf_state();
     Snapshot {
         log_id: LogId {
-            index: about.index,
-            term: about.term,
+            index: metadata.index,
+            term: metadata.term,
         },
         members: Members {
             voters: brokers(&members.voters),
@@ -161,29 +161,26 @@ pub(super) fn raft_message(from: BrokerId, to: BrokerId, message: Message) -> er
             MessageType::MsgAppendResponse
         }
         Content::Vote {
-            last,
-            commit,
-            kind: asks,
-            ..
+            last, commit, kind, ..
         } => {
             (raft.index, raft.log_term) = (last.index, last.term);
             (raft.commit, raft.commit_term) = (commit.index, commit.term);
-            if asks == VoteKind::Transfer {
+            if kind == VoteKind::Transfer {
                 raft.context = Bytes::from_static(CAMPAIGN_TRANSFER);
             }
-            match asks {
+            match kind {
                 VoteKind::PreVote => MessageType::MsgRequestPreVote,
                 VoteKind::Vote | VoteKind::Transfer => MessageType::MsgRequestVote,
             }
         }
         Content::VoteResponse {
-            is_pre_vote: is_rehearsal,
+            is_pre_vote,
             granted,
             commit,
         } => {
             raft.reject = !granted;
             (raft.commit, raft.commit_term) = (commit.index, commit.term);
-            if is_rehearsal {
+            if is_pre_vote {
                 MessageType::MsgRequestPreVoteResponse
             } else {
                 MessageType::MsgRequestVoteResponse

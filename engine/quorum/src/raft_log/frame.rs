@@ -63,28 +63,28 @@ pub(crate) struct Delta {
 }
 
 /// Encodes the header and the first frame of Raft log file `number`.
-pub(crate) fn encode_start(number: u64, whole: &FullState) -> Vec<u8> {
-    let mut out = Vec::with_capacity(256 + whole.base.state.len());
+pub(crate) fn encode_start(number: u64, state: &FullState) -> Vec<u8> {
+    let mut out = Vec::with_capacity(256 + state.base.state.len());
     out.put_slice(&HEADER_MAGIC);
     out.put_u32(VERSION);
     out.put_u64(number);
     out.put_u32(crc32c::crc32c(&out));
     assert_eq!(out.len(), HEADER_LEN);
     put_frame(0, &mut out, |out| {
-        put_hard_state(&whole.hard, out);
-        codec::put_base(&whole.base, out);
-        codec::put_entries(&whole.entries, out);
+        put_hard_state(&state.hard, out);
+        codec::put_base(&state.base, out);
+        codec::put_entries(&state.entries, out);
     });
     out
 }
 
 /// Encodes a later frame, for a file whose first `synced` bytes are durable.
-pub(crate) fn encode_delta(synced: u64, step: &Delta) -> Vec<u8> {
+pub(crate) fn encode_delta(synced: u64, delta: &Delta) -> Vec<u8> {
     let mut out = Vec::with_capacity(256);
     put_frame(synced, &mut out, |out| {
-        put_hard_state(&step.hard, out);
-        out.put_u64(step.first);
-        codec::put_entries(&step.entries, out);
+        put_hard_state(&delta.hard, out);
+        out.put_u64(delta.first);
+        codec::put_entries(&delta.entries, out);
     });
     out
 }
@@ -127,9 +127,16 @@ pub(crate) fn read_header(file: &[u8]) -> Result<u64, BadHeader> {
     Ok(u64::from_be_bytes(number))
 }
 
-/// Returns the length and the `synced` field of the frame at the start of `input`, or `None` if
-/// that frame is incomplete or corrupt.
-pub(crate) fn measure(input: &[u8]) -> Option<(usize, u64)> {
+/// The fixed fields of an intact frame.
+pub(crate) struct FrameInfo {
+    /// The length of the whole frame.
+    pub len: usize,
+    /// The number of bytes of the file that were durable when the frame was written.
+    pub synced: u64,
+}
+
+/// Verifies the frame at the start of `input`. Returns `None` if it is incomplete or corrupt.
+pub(crate) fn verify(input: &[u8]) -> Option<FrameInfo> {
     let head: &[u8; FRAME_FIXED] = input.first_chunk()?;
     if head[..4] != FRAME_MAGIC {
         return None;
@@ -137,9 +144,9 @@ pub(crate) fn measure(input: &[u8]) -> Option<(usize, u64)> {
     let payload_len = u32::from_be_bytes(head[4..8].try_into().ok()?);
     let len = FRAME_FIXED.checked_add(usize::try_from(payload_len).ok()?)?;
     let frame = input.get(..len)?;
-    let is_whole = frame[8..12] == frame_crc(frame).to_be_bytes();
+    let is_intact = frame[8..12] == frame_crc(frame).to_be_bytes();
     let synced = u64::from_be_bytes(head[12..20].try_into().ok()?);
-    is_whole.then_some((len, synced))
+    is_intact.then_some(FrameInfo { len, synced })
 }
 
 /// Whether any valid frame in `input` proves that more than `position` bytes of the file were
@@ -148,8 +155,8 @@ pub(crate) fn proves_synced(input: &[u8], position: u64) -> bool {
     let starts = input.windows(FRAME_MAGIC.len()).enumerate();
     starts
         .filter(|(_, window)| *window == FRAME_MAGIC)
-        .filter_map(|(at, _)| measure(&input[at..]))
-        .any(|(_, synced)| synced > position)
+        .filter_map(|(at, _)| verify(&input[at..]))
+        .any(|frame| frame.synced > position)
 }
 
 /// Decodes the payload of a Raft log file's first frame; returns `None` if the contents are
@@ -160,11 +167,11 @@ pub(crate) fn read_full_state(payload: Bytes) -> Option<FullState> {
     let base = codec::base(input).ok()?;
     let entries = codec::entries(input, base.log_id, hard.term).ok()?;
     let last = base.log_id.index + entries.len() as u64;
-    let is_sound = (base.log_id.index..=last).contains(&hard.commit)
+    let is_valid = (base.log_id.index..=last).contains(&hard.commit)
         && base.log_id.term <= hard.term
         && (base.log_id.index > 0 || entries.is_empty())
         && input.end().is_ok();
-    is_sound.then_some(FullState {
+    is_valid.then_some(FullState {
         hard,
         base,
         entries,
@@ -182,8 +189,8 @@ pub(crate) fn read_delta(payload: Bytes) -> Option<Delta> {
     };
     let entries = codec::entries(input, before, hard.term).ok()?;
     let last = before.index + entries.len() as u64;
-    let is_sound = hard.commit <= last && input.end().is_ok();
-    is_sound.then_some(Delta {
+    let is_valid = hard.commit <= last && input.end().is_ok();
+    is_valid.then_some(Delta {
         hard,
         first,
         entries,

@@ -41,8 +41,8 @@ pub(crate) fn raft_log_path(number: u64) -> String {
 /// Parses the file number from a file name; returns `None` for other files.
 pub(crate) fn number_of(name: &str) -> Option<u64> {
     let digits = name.strip_suffix(SUFFIX)?;
-    let is_ours = digits.len() == 20 && digits.bytes().all(|byte| byte.is_ascii_digit());
-    is_ours.then(|| digits.parse().ok())?
+    let is_valid = digits.len() == 20 && digits.bytes().all(|byte| byte.is_ascii_digit());
+    is_valid.then(|| digits.parse().ok())?
 }
 
 /// The single writer of the Raft log.
@@ -51,16 +51,16 @@ pub(crate) struct RaftLogWriter {
     /// The number of the newest complete Raft log file; 0 if there is none.
     number: u64,
     /// The file to append to; `None` if the next write must create a new Raft log file.
-    open: Option<Open>,
+    open: Option<OpenFile>,
     /// The content recovered at startup, kept until this process has created a Raft log file.
-    found: Option<Bytes>,
+    recovered: Option<Bytes>,
     /// Whether the Raft log directory's own directory entry is durable.
     is_dir_durable: bool,
     /// The number of bytes that a Raft log file may grow by before it is replaced.
     growth_max: u64,
 }
 
-struct Open {
+struct OpenFile {
     file: File,
     /// The number of durable bytes.
     synced: u64,
@@ -69,13 +69,13 @@ struct Open {
 }
 
 impl RaftLogWriter {
-    /// Creates the writer; `found` is the Raft log recovered at startup, if any.
-    pub fn new(disk: Disk, found: Option<RecoveredRaftLog>, growth_max: u64) -> Self {
+    /// Creates the writer; `recovered` is the Raft log recovered at startup, if any.
+    pub fn new(disk: Disk, recovered: Option<RecoveredRaftLog>, growth_max: u64) -> Self {
         Self {
             disk,
-            number: found.as_ref().map_or(0, |found| found.number),
+            number: recovered.as_ref().map_or(0, |recovered| recovered.number),
             open: None,
-            found: found.map(|found| found.content),
+            recovered: recovered.map(|recovered| recovered.content),
             is_dir_durable: false,
             growth_max,
         }
@@ -97,12 +97,12 @@ impl RaftLogWriter {
     /// # Errors
     /// [`DiskError`]. If the append failed for lack of space, it may be repeated, and further
     /// appends are allowed. After any other error the next write must be [`RaftLogWriter::rotate`].
-    pub async fn append(&mut self, step: &Delta) -> Result<(), DiskError> {
+    pub async fn append(&mut self, delta: &Delta) -> Result<(), DiskError> {
         let mut open = self
             .open
             .take()
             .expect("the caller checked that appends are allowed");
-        let frame = frame::encode_delta(open.synced, step);
+        let frame = frame::encode_delta(open.synced, delta);
         let at = match open.file.append(&[&frame]) {
             Ok(at) => at,
             Err(error) => {
@@ -125,28 +125,28 @@ impl RaftLogWriter {
     /// # Errors
     /// [`DiskError`]. [`RaftLogWriter::can_append`] returns whether the old Raft log file is still
     /// usable.
-    pub async fn rotate(&mut self, whole: &FullState) -> Result<(), DiskError> {
+    pub async fn rotate(&mut self, state: &FullState) -> Result<(), DiskError> {
         let number = self.number + 1;
         let path = raft_log_path(number);
-        let content = Bytes::from(frame::encode_start(number, whole));
+        let content = Bytes::from(frame::encode_start(number, state));
         let synced = content.len() as u64;
         match self.publish(&path, content).await {
             Ok(file) => {
                 self.number = number;
                 self.open = Some(self.opened(file, synced));
-                self.found = None;
+                self.recovered = None;
                 self.remove_obsolete();
                 Ok(())
             }
             Err(error) => {
-                self.keep_old(number, &error).await;
+                self.fall_back_to_current_file(number, &error).await;
                 Err(error)
             }
         }
     }
 
-    fn opened(&self, file: File, synced: u64) -> Open {
-        Open {
+    fn opened(&self, file: File, synced: u64) -> OpenFile {
+        OpenFile {
             file,
             synced,
             full_at: synced + synced.max(GROWTH_OF_SMALL_STATE.get()).min(self.growth_max),
@@ -164,24 +164,24 @@ impl RaftLogWriter {
 
     /// Falls back to the old Raft log file, if that is safe, after creating Raft log file `next`
     /// failed.
-    async fn keep_old(&mut self, next: u64, error: &DiskError) {
+    async fn fall_back_to_current_file(&mut self, next: u64, error: &DiskError) {
         let names = self.disk.list(DIR_NAME);
-        let is_free = names.is_ok_and(|names| {
+        let is_next_absent = names.is_ok_and(|names| {
             let mut numbers = names.iter().map(|entry| number_of(&entry.name));
             numbers.all(|number| number != Some(next))
         });
-        if !is_free {
+        if !is_next_absent {
             // Raft log file `next` exists, so the next startup reads it and ignores the old one.
-            (self.open, self.found) = (None, None);
+            (self.open, self.recovered) = (None, None);
             return;
         }
         if let Some(open) = &mut self.open {
             open.full_at = open.full_at.saturating_add(self.growth_max);
         }
         if error.kind == DiskErrorKind::Full
-            && let Some(found) = self.found.take()
+            && let Some(recovered) = self.recovered.take()
         {
-            self.open = self.rewrite_in_place(&found).await.ok();
+            self.open = self.rewrite_in_place(&recovered).await.ok();
             if self.open.is_some() {
                 self.remove_obsolete();
             }
@@ -191,13 +191,13 @@ impl RaftLogWriter {
     /// Makes the recovered Raft log durable in place, when there is no space for a new one. An
     /// fsync may have failed in the previous process, and the next fsync only flushes pages that
     /// were written again.
-    async fn rewrite_in_place(&self, found: &Bytes) -> Result<Open, DiskError> {
+    async fn rewrite_in_place(&self, recovered: &Bytes) -> Result<OpenFile, DiskError> {
         let file = self.disk.open(&raft_log_path(self.number))?;
-        let len = found.len() as u64;
+        let len = recovered.len() as u64;
         if file.len() > len {
             file.truncate(len)?;
         }
-        file.rewrite(0, found)?;
+        file.rewrite(0, recovered)?;
         file.sync().await?;
         self.disk.sync_dir(DIR_NAME).await?;
         self.disk.sync_dir("").await?;

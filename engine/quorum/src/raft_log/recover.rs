@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use highwater_runtime::{Disk, DiskErrorKind};
 
-use super::frame::{self, BadHeader, Delta, FullState, HEADER_LEN};
+use super::frame::{self, BadHeader, Delta, FrameInfo, FullState, HEADER_LEN};
 use super::marker::SyncMarker;
 use super::{DIR_NAME, number_of, raft_log_path};
 use crate::entry::Entry;
@@ -76,25 +76,25 @@ pub(crate) fn read(number: u64, path: &str, content: Bytes) -> Result<RecoveredR
     }
     // The first frame was durable before the file was renamed into place, so a torn one is
     // corruption.
-    let (len, _) = frame::measure(&content[HEADER_LEN..])
+    let FrameInfo { len, .. } = frame::verify(&content[HEADER_LEN..])
         .ok_or_else(|| corrupt(HEADER_LEN, Corruption::Frame))?;
     let mut log = frame::read_full_state(payload(&content, HEADER_LEN, len))
         .ok_or_else(|| corrupt(HEADER_LEN, Corruption::Content))?;
     let mut at = HEADER_LEN + len;
     while at < content.len() {
         let rest = &content[at..];
-        let Some((len, _)) = frame::measure(rest) else {
+        let Some(FrameInfo { len, .. }) = frame::verify(rest) else {
             if frame::proves_synced(rest, at as u64) {
                 return Err(corrupt(at, Corruption::Frame));
             }
             break;
         };
-        let step = frame::read_delta(payload(&content, at, len))
+        let delta = frame::read_delta(payload(&content, at, len))
             .ok_or_else(|| corrupt(at, Corruption::Content))?;
-        apply_delta(&mut log, step).map_err(|why| corrupt(at, why))?;
+        apply_delta(&mut log, delta).map_err(|why| corrupt(at, why))?;
         at += len;
     }
-    let cut = (at < content.len()).then(|| Truncation {
+    let truncation = (at < content.len()).then(|| Truncation {
         path: path.to_owned(),
         at: at as u64,
         bytes: (content.len() - at) as u64,
@@ -103,7 +103,7 @@ pub(crate) fn read(number: u64, path: &str, content: Bytes) -> Result<RecoveredR
         number,
         log,
         content: content.slice(..at),
-        truncation: cut,
+        truncation,
     })
 }
 
@@ -112,25 +112,26 @@ fn payload(content: &Bytes, at: usize, len: usize) -> Bytes {
 }
 
 /// Applies a later frame, whose entries replace the log from their first index onwards.
-fn apply_delta(log: &mut FullState, step: Delta) -> Result<(), Corruption> {
+fn apply_delta(log: &mut FullState, delta: Delta) -> Result<(), Corruption> {
     let base = log.base.log_id;
     let next = base.index + log.entries.len() as u64 + 1;
-    if step.first <= base.index || step.first > next {
+    if delta.first <= base.index || delta.first > next {
         return Err(Corruption::Order {
             expected: next,
-            found: step.first,
+            found: delta.first,
         });
     }
-    log.entries.truncate((step.first - base.index - 1) as usize);
+    log.entries
+        .truncate((delta.first - base.index - 1) as usize);
     let term_before = log.entries.last().map_or(base.term, |entry| entry.term);
-    let term_after = step.entries.first().map(|entry: &Entry| entry.term);
-    let is_sound = term_after.is_none_or(|term| term >= term_before && base.index > 0)
-        && step.hard.term >= log.hard.term
-        && step.hard.commit >= log.hard.commit;
-    if !is_sound {
+    let term_after = delta.entries.first().map(|entry: &Entry| entry.term);
+    let is_valid = term_after.is_none_or(|term| term >= term_before && base.index > 0)
+        && delta.hard.term >= log.hard.term
+        && delta.hard.commit >= log.hard.commit;
+    if !is_valid {
         return Err(Corruption::Content);
     }
-    log.entries.extend(step.entries);
-    log.hard = step.hard;
+    log.entries.extend(delta.entries);
+    log.hard = delta.hard;
     Ok(())
 }

@@ -71,7 +71,8 @@ impl<M: Machine, C: Consensus + 'static> Task<M, C> {
             self.runtime,
             "this node cannot use its metadata and stops serving the quorum: {why}; {remedy}"
         );
-        (self.is_halted, self.is_ending) = (true, true);
+        self.is_halted = true;
+        self.is_stopping = true;
         self.applier.machine().disk(Some(DiskError {
             op: "restore",
             path: DIR_NAME.to_owned(),

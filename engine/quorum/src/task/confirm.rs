@@ -56,9 +56,9 @@ impl Confirmations {
     pub fn complete(&mut self, me: BrokerId, led_term: Option<u64>, voters: &[BrokerId]) {
         let acked = &self.acked;
         self.waiting
-            .retain(|one| Some(one.term) == led_term && !one.reply.is_canceled());
-        let is_confirmed = |one: &mut Confirmation| {
-            let has_acked = |id: &&BrokerId| **id == me || acked.get(*id) >= Some(&one.since);
+            .retain(|request| Some(request.term) == led_term && !request.reply.is_canceled());
+        let is_confirmed = |request: &mut Confirmation| {
+            let has_acked = |id: &&BrokerId| **id == me || acked.get(*id) >= Some(&request.since);
             voters.iter().filter(has_acked).count() > voters.len() / 2
         };
         for confirmed in self.waiting.extract_if(.., is_confirmed) {
@@ -75,35 +75,35 @@ mod tests {
     const VOTERS: [BrokerId; 3] = [BrokerId(1), BrokerId(2), BrokerId(3)];
     const NOW: Duration = Duration::from_secs(7);
 
-    fn ack(all: &mut Confirmations, node: u32, stamp_us: u64, led_term: Option<u64>) {
-        all.record_ack(BrokerId(node), Duration::from_micros(stamp_us), NOW);
-        all.complete(VOTERS[0], led_term, &VOTERS);
+    fn ack(confirmations: &mut Confirmations, node: u32, stamp_us: u64, led_term: Option<u64>) {
+        confirmations.record_ack(BrokerId(node), Duration::from_micros(stamp_us), NOW);
+        confirmations.complete(VOTERS[0], led_term, &VOTERS);
     }
 
     #[test]
     fn only_a_later_heartbeat_confirms_even_if_the_clock_has_stopped() {
-        let mut all = Confirmations::default();
-        let earlier = all.stamp_us(NOW);
+        let mut confirmations = Confirmations::default();
+        let earlier = confirmations.stamp_us(NOW);
         let (reply, mut confirmed) = oneshot::channel();
-        all.add(5, NOW, reply);
-        let later = all.stamp_us(NOW);
+        confirmations.add(5, NOW, reply);
+        let later = confirmations.stamp_us(NOW);
 
-        ack(&mut all, 2, earlier, Some(5));
+        ack(&mut confirmations, 2, earlier, Some(5));
         assert_eq!(confirmed.try_recv(), Ok(None));
-        ack(&mut all, 4, later, Some(5));
+        ack(&mut confirmations, 4, later, Some(5));
         assert_eq!(confirmed.try_recv(), Ok(None), "node 4 is a learner");
-        ack(&mut all, 2, later, Some(5));
+        ack(&mut confirmations, 2, later, Some(5));
         assert_eq!(confirmed.try_recv(), Ok(Some(())));
     }
 
     #[test]
     fn a_request_fails_when_its_term_has_ended() {
         for led_term in [None, Some(6)] {
-            let mut all = Confirmations::default();
+            let mut confirmations = Confirmations::default();
             let (reply, mut confirmed) = oneshot::channel();
-            all.add(5, NOW, reply);
-            let later = all.stamp_us(NOW);
-            ack(&mut all, 2, later, led_term);
+            confirmations.add(5, NOW, reply);
+            let later = confirmations.stamp_us(NOW);
+            ack(&mut confirmations, 2, later, led_term);
             assert!(confirmed.try_recv().is_err());
         }
     }

@@ -9,6 +9,7 @@ use super::Task;
 use super::writes::{HeldOutput, Next, WriteOutcome};
 use crate::consensus::Consensus;
 use crate::entry::Snapshot;
+use crate::inbox::CompletedWrite;
 use crate::machine::Machine;
 use crate::raft_log::RaftLogWriter;
 use crate::raft_log::frame::{Delta, FullState};
@@ -29,64 +30,65 @@ impl<M: Machine, C: Consensus + 'static> Task<M, C> {
 
     /// Starts the next Raft log write if there is unwritten state. Returns whether more work is now
     /// known to be durable, which may produce new work.
-    pub(super) fn write(&mut self) -> bool {
+    pub(super) fn start_write(&mut self) -> bool {
         let hard = self.consensus.hard_state();
         plant!("vote-not-persisted" => let hard = without_vote_for_others(hard, self.me));
         match self.writes.next(self.runtime.mono()) {
             Next::Wait => return false,
-            Next::Durable {
-                number,
-                released: promises,
-            } => {
-                self.on_durable(number, promises);
+            Next::Durable { number, released } => {
+                self.on_durable(number, released);
                 return true;
             }
             Next::Append { mut raft_log, from } => {
                 let first = from.unwrap_or(self.consensus.raft_status().last + 1);
                 let entries = self.consensus.entries_from(first);
-                let step = Delta {
+                let delta = Delta {
                     hard,
                     first,
                     entries,
                 };
                 let shared = Arc::clone(&self.shared);
                 self.runtime.spawn("quorum-append", async move {
-                    let outcome = raft_log.append(&step).await;
-                    shared.push(|batch| batch.written = Some((raft_log, outcome)));
+                    let outcome = raft_log.append(&delta).await;
+                    shared.push(|batch| batch.written = Some(CompletedWrite { raft_log, outcome }));
                 });
             }
             Next::Rotate { mut raft_log } => {
                 let base = self.snapshot();
-                self.covers = Some(base.log_id.index);
+                self.rotation_snapshot_index = Some(base.log_id.index);
                 let entries = self.consensus.entries_from(base.log_id.index + 1);
-                let whole = FullState {
+                let state = FullState {
                     hard,
                     base,
                     entries,
                 };
                 let shared = Arc::clone(&self.shared);
                 self.runtime.spawn("quorum-renew", async move {
-                    let outcome = raft_log.rotate(&whole).await;
-                    shared.push(|batch| batch.written = Some((raft_log, outcome)));
+                    let outcome = raft_log.rotate(&state).await;
+                    shared.push(|batch| batch.written = Some(CompletedWrite { raft_log, outcome }));
                 });
             }
         }
         false
     }
 
-    pub(super) fn write_ended(&mut self, raft_log: RaftLogWriter, outcome: Result<(), DiskError>) {
-        let covers = self.covers.take();
-        match self.writes.ended(raft_log, outcome, self.runtime.mono()) {
+    pub(super) fn on_write_completed(
+        &mut self,
+        raft_log: RaftLogWriter,
+        outcome: Result<(), DiskError>,
+    ) {
+        let snapshot_index = self.rotation_snapshot_index.take();
+        match self.writes.complete(raft_log, outcome, self.runtime.mono()) {
             WriteOutcome::Durable {
                 number,
-                released: promises,
-                was_failing: is_relief,
+                released,
+                was_failing,
             } => {
-                self.on_durable(number, promises);
-                if let Some(index) = covers {
+                self.on_durable(number, released);
+                if let Some(index) = snapshot_index {
                     self.consensus.compact(index, self.kept_bytes_max);
                 }
-                if is_relief {
+                if was_failing {
                     self.applier.machine().disk(None);
                 }
             }
@@ -99,20 +101,20 @@ impl<M: Machine, C: Consensus + 'static> Task<M, C> {
                     );
                     self.applier.machine().disk(Some(error.clone()));
                 }
-                self.is_ending |= self.is_new;
+                self.is_stopping |= self.is_new;
                 self.report_started(if self.is_new { Err(error) } else { Ok(()) });
             }
         }
     }
 
     /// Reports that all work up to `number` is durable, and releases the output held for it.
-    fn on_durable(&mut self, number: u64, promises: Vec<HeldOutput>) {
+    fn on_durable(&mut self, number: u64, released: Vec<HeldOutput>) {
         self.is_new = false;
         self.consensus.written(number);
-        for promise in promises {
-            match promise {
+        for output in released {
+            match output {
                 HeldOutput::Message(envelope) => self.send(envelope),
-                HeldOutput::Changed(changed) => self.changed.push(changed),
+                HeldOutput::Change(change) => self.committed_changes.push(change),
             }
         }
     }

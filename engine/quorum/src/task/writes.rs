@@ -2,9 +2,9 @@
 //! I/O.
 //!
 //! ```text
-//! note (work) --> unwritten --next--> in flight --ended--> durable: held output is released
-//!                    ^                              |
-//!                    +------------ failed ----------+
+//! record_work --> unwritten --next--> in flight --complete--> durable: held output is released
+//!                    ^                               |
+//!                    +------------ failed -----------+
 //! ```
 //! At most one write is in flight; all work recorded meanwhile is batched into the next one.
 
@@ -26,11 +26,11 @@ const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// A Raft message or reply, held back until all earlier Raft log writes are fsynced.
 pub(super) enum HeldOutput {
     Message(Envelope),
-    Changed(Changed),
+    Change(CommittedChange),
 }
 
 /// A committed membership change at `index`, whose caller is waiting for the result.
-pub(super) struct Changed {
+pub(super) struct CommittedChange {
     pub index: u64,
     pub reply: oneshot::Sender<Result<(), ChangeError>>,
 }
@@ -48,13 +48,10 @@ pub(super) struct Unwritten {
 }
 
 impl Unwritten {
-    fn and(self, other: Self) -> Self {
+    fn merge(self, other: Self) -> Self {
         Self {
             any: self.any || other.any,
-            from: match (self.from, other.from) {
-                (Some(one), Some(two)) => Some(one.min(two)),
-                (one, two) => one.or(two),
-            },
+            from: self.from.into_iter().chain(other.from).min(),
             needs_new_file: self.needs_new_file || other.needs_new_file,
         }
     }
@@ -66,12 +63,13 @@ pub(super) struct Writes {
     raft_log: Option<RaftLogWriter>,
     in_flight: Option<InFlight>,
     unwritten: Unwritten,
-    /// The numbers of the last recorded work and of the last work known to be durable.
-    noted: u64,
-    written: u64,
-    /// `Writes::held_for_current` waits for the write in flight, `Writes::held_for_next` for the
-    /// next write.
+    /// The number of the last recorded work.
+    last_recorded: u64,
+    /// The number of the last work known to be durable.
+    last_durable: u64,
+    /// Waits for the write in flight.
     held_for_current: Vec<HeldOutput>,
+    /// Waits for the next write.
     held_for_next: Vec<HeldOutput>,
     backoff: Option<Backoff>,
 }
@@ -133,8 +131,8 @@ impl Writes {
                 any: true,
                 ..Unwritten::default()
             },
-            noted: 0,
-            written: 0,
+            last_recorded: 0,
+            last_durable: 0,
             held_for_current: Vec::new(),
             held_for_next: Vec::new(),
             backoff: None,
@@ -143,7 +141,7 @@ impl Writes {
 
     /// Whether all recorded work is durable.
     pub fn is_all_durable(&self) -> bool {
-        self.in_flight.is_none() && !self.unwritten.any && self.written == self.noted
+        self.in_flight.is_none() && !self.unwritten.any && self.last_durable == self.last_recorded
     }
 
     pub fn is_in_flight(&self) -> bool {
@@ -156,29 +154,33 @@ impl Writes {
     }
 
     /// Returns the time of the next retry while writes are failing.
-    pub fn wakes_at(&self) -> Option<Duration> {
-        let rejection = self.backoff.filter(|_| self.in_flight.is_none())?;
-        Some(rejection.until)
+    pub fn retry_at(&self) -> Option<Duration> {
+        let backoff = self.backoff.filter(|_| self.in_flight.is_none())?;
+        Some(backoff.until)
     }
 
     /// Records work `number`: the state that it requires to be written, and the output that it
     /// holds back.
-    pub fn note(&mut self, number: u64, lacking: Unwritten, mut promises: Vec<HeldOutput>) {
-        assert!(number > self.noted, "work {number} after {}", self.noted);
-        self.noted = number;
-        self.unwritten = self.unwritten.and(lacking);
+    pub fn record_work(&mut self, number: u64, unwritten: Unwritten, mut output: Vec<HeldOutput>) {
+        assert!(
+            number > self.last_recorded,
+            "work {number} after {}",
+            self.last_recorded
+        );
+        self.last_recorded = number;
+        self.unwritten = self.unwritten.merge(unwritten);
         // Held output waits for all work up to its own, but not for later work.
-        let rides = self.in_flight.is_some() && !self.unwritten.any;
-        let queue = if rides {
+        let needs_only_current_write = self.in_flight.is_some() && !self.unwritten.any;
+        let queue = if needs_only_current_write {
             &mut self.held_for_current
         } else {
             &mut self.held_for_next
         };
-        queue.append(&mut promises);
+        queue.append(&mut output);
     }
 
     /// Returns the action to take at `now`. The caller hands the writer back with
-    /// [`Writes::ended`].
+    /// [`Writes::complete`].
     pub fn next(&mut self, now: Duration) -> Next {
         if self.in_flight.is_some() {
             return Next::Wait;
@@ -187,36 +189,36 @@ impl Writes {
             if self.is_all_durable() {
                 return Next::Wait;
             }
-            self.written = self.noted;
+            self.last_durable = self.last_recorded;
             return Next::Durable {
-                number: self.noted,
+                number: self.last_recorded,
                 released: std::mem::take(&mut self.held_for_next),
             };
         }
-        if self.backoff.is_some_and(|rejection| now < rejection.until) {
+        if self.backoff.is_some_and(|backoff| now < backoff.until) {
             return Next::Wait;
         }
         let raft_log = self.raft_log.take().expect("no write is in flight");
-        let lacking = std::mem::take(&mut self.unwritten);
-        let renews = lacking.needs_new_file || !raft_log.can_append() || raft_log.is_full();
+        let unwritten = std::mem::take(&mut self.unwritten);
+        let rotates = unwritten.needs_new_file || !raft_log.can_append() || raft_log.is_full();
         self.held_for_current = std::mem::take(&mut self.held_for_next);
         self.in_flight = Some(InFlight {
-            number: self.noted,
-            unwritten: lacking,
-            rotates: renews,
+            number: self.last_recorded,
+            unwritten,
+            rotates,
         });
-        if renews {
+        if rotates {
             Next::Rotate { raft_log }
         } else {
             Next::Append {
                 raft_log,
-                from: lacking.from,
+                from: unwritten.from,
             }
         }
     }
 
     /// Records that the write in flight completed at `now`.
-    pub fn ended(
+    pub fn complete(
         &mut self,
         raft_log: RaftLogWriter,
         outcome: Result<(), DiskError>,
@@ -224,30 +226,30 @@ impl Writes {
     ) -> WriteOutcome {
         let InFlight {
             number,
-            unwritten: lacking,
-            rotates: renews,
+            unwritten,
+            rotates,
         } = self.in_flight.take().expect("a write is in flight");
-        let takes_steps = raft_log.can_append();
+        let can_append = raft_log.can_append();
         self.raft_log = Some(raft_log);
-        let mut promises = std::mem::take(&mut self.held_for_current);
+        let mut output = std::mem::take(&mut self.held_for_current);
         let Err(error) = outcome else {
-            self.written = number;
-            let is_relief = self.backoff.take().is_some();
+            self.last_durable = number;
+            let was_failing = self.backoff.take().is_some();
             return WriteOutcome::Durable {
                 number,
-                released: promises,
-                was_failing: is_relief,
+                released: output,
+                was_failing,
             };
         };
-        promises.append(&mut self.held_for_next);
-        self.held_for_next = promises;
-        self.unwritten = lacking.and(self.unwritten);
-        let has_other_way = if renews {
-            takes_steps && !self.unwritten.needs_new_file
+        output.append(&mut self.held_for_next);
+        self.held_for_next = output;
+        self.unwritten = unwritten.merge(self.unwritten);
+        let has_fallback = if rotates {
+            can_append && !self.unwritten.needs_new_file
         } else {
-            !takes_steps
+            !can_append
         };
-        if has_other_way {
+        if has_fallback {
             return WriteOutcome::Fallback;
         }
         let is_first = self.backoff.is_none();

@@ -13,7 +13,7 @@ use crate::raft_log::frame;
 fn messages_and_the_raft_log_have_their_golden_bytes() {
     use Content::*;
     assert_covers!(
-        messages().into_iter().map(|it| it.content),
+        messages().into_iter().map(|message| message.content),
         Append { .. },
         AppendAccepted { .. },
         AppendRejected { .. },
@@ -36,7 +36,7 @@ fn messages_and_the_raft_log_have_their_golden_bytes() {
         TimeoutNow
     );
     assert_covers!(
-        whole().entries.into_iter().map(|it| it.body),
+        whole().entries.into_iter().map(|entry| entry.body),
         Body::Empty,
         Body::Command { .. },
         Body::Change(_)
@@ -44,7 +44,7 @@ fn messages_and_the_raft_log_have_their_golden_bytes() {
     check("quorum", |_| {
         let messages = messages()
             .into_iter()
-            .map(|it| line(variant_name(&it.content), &it.encode()));
+            .map(|message| line(variant_name(&message.content), &message.encode()));
         let raft_log = [
             line("log start", &frame::encode_start(7, &whole())),
             line("log delta", &frame::encode_delta(99, &step())),

@@ -113,7 +113,7 @@ fn open(content: &[u8], witness: &Arc<Mutex<Witness>>) -> Result<Node, OpenError
 /// Returns the start position of each frame in a Raft log file, and the end of the last one.
 fn frames(content: &[u8]) -> Vec<usize> {
     let mut at = vec![frame::HEADER_LEN];
-    while let Some((len, _)) = frame::measure(&content[at[at.len() - 1]..]) {
+    while let Some(frame::FrameInfo { len, .. }) = frame::verify(&content[at[at.len() - 1]..]) {
         at.push(at[at.len() - 1] + len);
     }
     at

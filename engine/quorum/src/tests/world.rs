@@ -125,7 +125,7 @@ impl Cluster {
         raft_log_bytes_max: u64,
         slow: Option<(u32, Duration)>,
     ) -> Self {
-        let sync = |node| slow.filter(|(one, _)| *one == node).map(|(_, sync)| sync);
+        let sync = |node| slow.filter(|(id, _)| *id == node).map(|(_, sync)| sync);
         let wires = Network {
             rng: stream(seed, "wires"),
             is_bad: false,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use highwater_runtime::task::oneshot;
 
-use super::writes::{Changed, HeldOutput};
+use super::writes::{CommittedChange, HeldOutput};
 use crate::consensus::RaftStatus;
 use crate::entry::{Body, Entry, LogId, Snapshot};
 use crate::error::ChangeError;
@@ -77,15 +77,16 @@ impl<M: Machine> Applier<M> {
     ///
     /// # Errors
     /// The state machine's message if it rejects the snapshot.
-    pub fn restore(&mut self, base: &Snapshot) -> Result<(), String> {
-        self.machine.restore(base.log_id.index, &base.state)?;
-        self.applied = base.log_id;
+    pub fn restore(&mut self, snapshot: &Snapshot) -> Result<(), String> {
+        self.machine
+            .restore(snapshot.log_id.index, &snapshot.state)?;
+        self.applied = snapshot.log_id;
         // The snapshot may or may not include the outstanding proposals; see [`Machine::restore`].
         self.pending = None;
-        let passed = self
+        let decided = self
             .change
-            .take_if(|change| change.at.index <= base.log_id.index);
-        if let Some(change) = passed {
+            .take_if(|change| change.at.index <= snapshot.log_id.index);
+        if let Some(change) = decided {
             let _ = change.reply.send(Err(ChangeError::Undecided));
         }
         Ok(())
@@ -95,9 +96,9 @@ impl<M: Machine> Applier<M> {
     /// log.
     pub fn proposed(&mut self, term: u64, first: u64, last: u64) {
         match &mut self.pending {
-            Some(open) if open.term == term => open.last = last,
-            open => {
-                *open = Some(PendingProposals {
+            Some(pending) if pending.term == term => pending.last = last,
+            pending => {
+                *pending = Some(PendingProposals {
                     term,
                     next: first,
                     last,
@@ -107,16 +108,9 @@ impl<M: Machine> Applier<M> {
     }
 
     /// Records that a membership change was appended at `at`, and the channel for its result.
-    pub fn change_proposed(
-        &mut self,
-        at: LogId,
-        response: oneshot::Sender<Result<(), ChangeError>>,
-    ) {
+    pub fn change_proposed(&mut self, at: LogId, reply: oneshot::Sender<Result<(), ChangeError>>) {
         // A change that is still pending was proposed in an earlier term.
-        if let Some(old) = self.change.replace(PendingChange {
-            at,
-            reply: response,
-        }) {
+        if let Some(old) = self.change.replace(PendingChange { at, reply }) {
             let _ = old.reply.send(Err(ChangeError::Undecided));
         }
     }
@@ -133,18 +127,18 @@ impl<M: Machine> Applier<M> {
             log_id.index
         );
         // A later term has started, so this node's unapplied older proposals were overwritten.
-        if let Some(open) = self.pending.take_if(|open| open.term < log_id.term) {
-            self.machine.dropped(open.term, open.next);
+        if let Some(pending) = self.pending.take_if(|pending| pending.term < log_id.term) {
+            self.machine.dropped(pending.term, pending.next);
         }
         if let Body::Command { ticket, payload } = entry.body {
-            if let Some(open) = self
+            if let Some(pending) = self
                 .pending
                 .as_mut()
-                .filter(|open| open.term == log_id.term)
+                .filter(|pending| pending.term == log_id.term)
             {
-                open.next = ticket + 1;
+                pending.next = ticket + 1;
             }
-            self.pending.take_if(|open| open.next > open.last);
+            self.pending.take_if(|pending| pending.next > pending.last);
             self.machine.apply(&Committed {
                 index: log_id.index,
                 term: log_id.term,
@@ -153,15 +147,15 @@ impl<M: Machine> Applier<M> {
             })?;
         }
         self.applied = log_id;
-        let passed = |change: &mut PendingChange| change.at.index <= log_id.index;
-        let Some(change) = self.change.take_if(passed) else {
+        let is_decided = |change: &mut PendingChange| change.at.index <= log_id.index;
+        let Some(change) = self.change.take_if(is_decided) else {
             return Ok(None);
         };
         if change.at != log_id {
             let _ = change.reply.send(Err(ChangeError::Undecided));
             return Ok(None);
         }
-        Ok(Some(HeldOutput::Changed(Changed {
+        Ok(Some(HeldOutput::Change(CommittedChange {
             index: log_id.index,
             reply: change.reply,
         })))

@@ -11,7 +11,7 @@ use crate::entry::{LogId, Snapshot};
 use crate::members::Members;
 
 /// The entries after `base`, including some that may not be durable yet.
-pub(super) struct Memory {
+pub(super) struct MemoryStorage {
     pub hard: eraftpb::HardState,
     /// The membership as of `applied`.
     pub members: Members,
@@ -21,7 +21,7 @@ pub(super) struct Memory {
     pub applied: LogId,
 }
 
-impl Memory {
+impl MemoryStorage {
     fn last(&self) -> u64 {
         self.base.index + self.entries.len() as u64
     }
@@ -44,28 +44,28 @@ impl Memory {
         self.entries.extend(entries);
     }
 
-    /// Whether any committed entry after index `known` is a membership change.
-    pub fn changes_members(&self, known: u64) -> bool {
-        if self.hard.commit <= known {
+    /// Whether any committed entry after index `previous_commit` is a membership change.
+    pub fn changes_members(&self, previous_commit: u64) -> bool {
+        if self.hard.commit <= previous_commit {
             return false;
         }
-        let update = self.entries.iter().rev();
-        let update = update.take_while(|entry| entry.index > known);
-        let mut update = update.filter(|entry| entry.index <= self.hard.commit);
-        update.any(|entry| entry.entry_type != eraftpb::EntryType::EntryNormal)
+        let entries = self.entries.iter().rev();
+        let entries = entries.take_while(|entry| entry.index > previous_commit);
+        let mut entries = entries.filter(|entry| entry.index <= self.hard.commit);
+        entries.any(|entry| entry.entry_type != eraftpb::EntryType::EntryNormal)
     }
 
     /// Drops the entries up to `index`, except for the newest `bytes_max` bytes of them.
     pub fn compact(&mut self, index: u64, bytes_max: u64) {
         let covered = index.saturating_sub(self.base.index) as usize;
         let mut bytes = 0;
-        let old = self.entries.iter().take(covered).rev();
-        let stays = old.take_while(|entry| {
+        let newest_first = self.entries.iter().take(covered).rev();
+        let retained = newest_first.take_while(|entry| {
             bytes += entry.data.len() as u64;
             bytes <= bytes_max
         });
-        let gone = covered - stays.count();
-        if let Some(last) = self.entries.drain(..gone).next_back() {
+        let dropped_count = covered - retained.count();
+        if let Some(last) = self.entries.drain(..dropped_count).next_back() {
             self.base = LogId {
                 index: last.index,
                 term: last.term,
@@ -74,7 +74,7 @@ impl Memory {
     }
 }
 
-impl Storage for Memory {
+impl Storage for MemoryStorage {
     fn initial_state(&self) -> ::raft::Result<RaftState> {
         Ok(RaftState::new(self.hard.clone(), conf_state(&self.members)))
     }
@@ -103,13 +103,13 @@ impl Storage for Memory {
     }
 
     fn term(&self, index: u64) -> ::raft::Result<u64> {
-        let Some(nth) = index.checked_sub(self.base.index) else {
+        let Some(position) = index.checked_sub(self.base.index) else {
             return Err(Error::Store(StorageError::Compacted));
         };
-        let Some(nth) = nth.checked_sub(1) else {
+        let Some(position) = position.checked_sub(1) else {
             return Ok(self.base.term);
         };
-        let entry = self.entries.get(nth as usize);
+        let entry = self.entries.get(position as usize);
         entry
             .map(|entry| entry.term)
             .ok_or(Error::Store(StorageError::Unavailable))
