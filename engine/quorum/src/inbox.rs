@@ -158,6 +158,7 @@ impl Shared {
     }
 
     pub fn set_status(&self, status: Status) {
+        status.check();
         *self.status.lock() = status;
     }
 }

@@ -1,6 +1,6 @@
 //! Quorum membership and membership changes.
 
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, strict_checks};
 
 /// A membership change. Each is one log entry, and only one is in progress at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,18 +65,38 @@ impl Members {
                 self.voters.retain(|voter| *voter != id);
             }
         }
+        self.check();
         true
     }
 
     /// Whether the membership is valid: there is a voter, and no node is listed twice.
     pub fn is_valid(&self) -> bool {
-        let is_ascending = |ids: &[BrokerId]| ids.is_sorted_by(|id, next| id < next);
         let is_learner = |voter: &BrokerId| self.learners.contains(voter);
         !self.voters.is_empty()
             && is_ascending(&self.voters)
             && is_ascending(&self.learners)
             && !self.voters.iter().any(is_learner)
     }
+
+    /// Strict, because a committed change is applied again at every startup.
+    #[track_caller]
+    fn check(&self) {
+        if !strict_checks::are_enabled() {
+            return;
+        }
+        assert!(is_ascending(&self.voters), "unsorted voters: {self:?}");
+        assert!(is_ascending(&self.learners), "unsorted learners: {self:?}");
+        for voter in &self.voters {
+            assert!(
+                !self.learners.contains(voter),
+                "voter {voter} is a learner: {self:?}"
+            );
+        }
+    }
+}
+
+fn is_ascending(ids: &[BrokerId]) -> bool {
+    ids.is_sorted_by(|id, next| id < next)
 }
 
 fn insert(ids: &mut Vec<BrokerId>, id: BrokerId) {

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, strict_checks};
 
 /// The quorum's status as seen by one node. Kafka: DescribeQuorum.
+///
+/// Invariant: `applied <= commit <= last`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
     /// The latest term that the node has seen.
@@ -66,6 +68,24 @@ impl Status {
         // This voter and those with a later contact form a majority.
         let last = contacts.len().checked_sub(1)?;
         contacts[last / 2]
+    }
+
+    #[track_caller]
+    pub(crate) fn check(&self) {
+        if !strict_checks::are_enabled() {
+            return;
+        }
+        let Self {
+            applied,
+            commit,
+            last,
+            ..
+        } = *self;
+        assert!(
+            applied <= commit,
+            "applied {applied} is past commit {commit}"
+        );
+        assert!(commit <= last, "commit {commit} is past last {last}");
     }
 }
 

@@ -5,12 +5,15 @@ use std::collections::VecDeque;
 use ::raft::eraftpb;
 use ::raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
 use bytes::Bytes;
+use highwater_types::strict_checks;
 
 use super::convert::{conf_state, raft_snapshot};
 use crate::entry::{LogId, Snapshot};
 use crate::members::Members;
 
 /// The entries after `base`, including some that may not be durable yet.
+///
+/// Invariants: the indexes of `entries` continue `base` without a gap, and `applied` is not before `base`.
 pub(super) struct MemoryStorage {
     pub hard: eraftpb::HardState,
     /// The membership as of `applied`.
@@ -32,6 +35,7 @@ impl MemoryStorage {
         self.base = base.log_id;
         self.applied = base.log_id;
         self.members.clone_from(&base.members);
+        self.check();
     }
 
     /// Appends `entries`, replacing the log from their first index onwards.
@@ -42,6 +46,7 @@ impl MemoryStorage {
         let kept = first.index - self.base.index - 1;
         self.entries.truncate(kept as usize);
         self.entries.extend(entries);
+        self.check();
     }
 
     /// Whether any committed entry after index `previous_commit` is a membership change.
@@ -70,6 +75,24 @@ impl MemoryStorage {
                 index: last.index,
                 term: last.term,
             };
+        }
+        self.check();
+    }
+
+    /// Strict, because the entries come from the disk and from other nodes.
+    #[track_caller]
+    fn check(&self) {
+        if !strict_checks::are_enabled() {
+            return;
+        }
+        let Self { base, applied, .. } = *self;
+        assert!(
+            base.index <= applied.index,
+            "base {base:?} is past applied {applied:?}"
+        );
+        if let (Some(first), Some(last)) = (self.entries.front(), self.entries.back()) {
+            assert_eq!(first.index, base.index + 1, "a gap after the snapshot");
+            assert_eq!(last.index, self.last(), "a gap in the log");
         }
     }
 }

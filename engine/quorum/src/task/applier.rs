@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use highwater_runtime::task::oneshot;
+use highwater_types::strict_checks;
 
 use super::writes::{CommittedChange, HeldOutput};
 use crate::consensus::RaftStatus;
@@ -11,6 +12,8 @@ use crate::error::ChangeError;
 use crate::machine::{Committed, Machine, Role};
 
 /// The state machine together with its applied position in the log.
+///
+/// Invariants: `pending` has at least one ticket, and `change` is after `applied`.
 pub(super) struct Applier<M> {
     machine: Arc<M>,
     /// The last entry applied to the state machine.
@@ -89,6 +92,7 @@ impl<M: Machine> Applier<M> {
         if let Some(change) = decided {
             let _ = change.reply.send(Err(ChangeError::Undecided));
         }
+        self.check();
         Ok(())
     }
 
@@ -105,6 +109,7 @@ impl<M: Machine> Applier<M> {
                 });
             }
         }
+        self.check();
     }
 
     /// Records that a membership change was appended at `at`, and the channel for its result.
@@ -113,6 +118,7 @@ impl<M: Machine> Applier<M> {
         if let Some(old) = self.change.replace(PendingChange { at, reply }) {
             let _ = old.reply.send(Err(ChangeError::Undecided));
         }
+        self.check();
     }
 
     /// Applies a committed entry. Returns the response, if any, to send once the entry is durable.
@@ -148,7 +154,9 @@ impl<M: Machine> Applier<M> {
         }
         self.applied = log_id;
         let is_decided = |change: &mut PendingChange| change.at.index <= log_id.index;
-        let Some(change) = self.change.take_if(is_decided) else {
+        let decided = self.change.take_if(is_decided);
+        self.check();
+        let Some(change) = decided else {
             return Ok(None);
         };
         if change.at != log_id {
@@ -159,5 +167,22 @@ impl<M: Machine> Applier<M> {
             index: log_id.index,
             reply: change.reply,
         })))
+    }
+
+    #[track_caller]
+    fn check(&self) {
+        if !strict_checks::are_enabled() {
+            return;
+        }
+        if let Some(PendingProposals { next, last, .. }) = self.pending {
+            assert!(next <= last, "next ticket {next} is past the last, {last}");
+        }
+        if let Some(PendingChange { at, .. }) = self.change {
+            let applied = self.applied;
+            assert!(
+                at.index > applied.index,
+                "change at {at:?} is pending after {applied:?}"
+            );
+        }
     }
 }

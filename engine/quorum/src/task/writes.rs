@@ -58,6 +58,11 @@ impl Unwritten {
 }
 
 /// The Raft log and the state of its writes.
+///
+/// Invariants:
+/// - The writer is here exactly while no write is in flight.
+/// - `last_durable <= in_flight.number <= last_recorded`.
+/// - Held output and a backoff exist only while there is a write to wait for.
 pub(super) struct Writes {
     /// `None` while a write is in flight.
     raft_log: Option<RaftLogWriter>,
@@ -177,6 +182,7 @@ impl Writes {
             &mut self.held_for_next
         };
         queue.append(&mut output);
+        self.check();
     }
 
     /// Returns the action to take at `now`. The caller hands the writer back with
@@ -190,9 +196,11 @@ impl Writes {
                 return Next::Wait;
             }
             self.last_durable = self.last_recorded;
+            let released = std::mem::take(&mut self.held_for_next);
+            self.check();
             return Next::Durable {
                 number: self.last_recorded,
-                released: std::mem::take(&mut self.held_for_next),
+                released,
             };
         }
         if self.backoff.is_some_and(|backoff| now < backoff.until) {
@@ -207,6 +215,7 @@ impl Writes {
             unwritten,
             rotates,
         });
+        self.check();
         if rotates {
             Next::Rotate { raft_log }
         } else {
@@ -235,6 +244,7 @@ impl Writes {
         let Err(error) = outcome else {
             self.last_durable = number;
             let was_failing = self.backoff.take().is_some();
+            self.check();
             return WriteOutcome::Durable {
                 number,
                 released: output,
@@ -250,6 +260,7 @@ impl Writes {
             !can_append
         };
         if has_fallback {
+            self.check();
             return WriteOutcome::Fallback;
         }
         let is_first = self.backoff.is_none();
@@ -258,6 +269,45 @@ impl Writes {
             .map_or(BACKOFF_MIN, |last| (last.pause * 2).min(BACKOFF_MAX));
         let until = now + pause;
         self.backoff = Some(Backoff { pause, until });
+        self.check();
         WriteOutcome::Failed { error, is_first }
+    }
+
+    #[track_caller]
+    fn check(&self) {
+        let Self {
+            last_durable,
+            last_recorded,
+            ..
+        } = *self;
+        assert_eq!(
+            self.raft_log.is_none(),
+            self.in_flight.is_some(),
+            "only a write in flight has the writer"
+        );
+        assert!(
+            last_durable <= last_recorded,
+            "durable work {last_durable} is past recorded work {last_recorded}"
+        );
+        if let Some(InFlight { number, .. }) = self.in_flight {
+            assert!(
+                (last_durable..=last_recorded).contains(&number),
+                "work {number} in flight is outside {last_durable}..={last_recorded}"
+            );
+        } else {
+            assert_eq!(
+                self.held_for_current.len(),
+                0,
+                "output waits for no write in flight"
+            );
+        }
+        if self.is_all_durable() {
+            assert_eq!(
+                self.held_for_next.len(),
+                0,
+                "output waits although all work is durable"
+            );
+            assert!(!self.is_failing(), "backoff although all work is durable");
+        }
     }
 }
