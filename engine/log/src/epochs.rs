@@ -140,6 +140,7 @@ impl LeaderEpochCache {
     pub(crate) fn truncate_end(&mut self, end: Offset) -> bool {
         let before = self.entries.len();
         self.entries.retain(|entry| entry.start < end);
+        self.check();
         self.entries.len() != before
     }
 
@@ -148,6 +149,7 @@ impl LeaderEpochCache {
     pub(crate) fn clamp_end(&mut self, end: Offset) -> bool {
         let before = self.entries.len();
         self.entries.retain(|entry| entry.start <= end);
+        self.check();
         self.entries.len() != before
     }
 

@@ -154,6 +154,9 @@ const NONE_FORGOTTEN: ProducerId = ProducerId(-1);
 pub(crate) const ALL_FORGOTTEN: ProducerId = ProducerId(i64::MAX);
 
 /// The producer state of one partition.
+///
+/// Invariant: at most [`REJECTED_MAX`] rejections are tracked. The order of a producer's epochs and
+/// sequence numbers is not asserted, because replay takes them from the disk and from the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProducerState {
     entries: BTreeMap<ProducerId, ProducerEntry>,
@@ -458,6 +461,7 @@ impl ProducerState {
         if self.rejected.len() > REJECTED_MAX {
             self.rejected.pop_first();
         }
+        self.check();
     }
 
     /// Carries over rejections and `forgotten` from `before`, the state before this process
@@ -465,6 +469,7 @@ impl ProducerState {
     pub(crate) fn inherit_from(&mut self, before: &Self) {
         self.rejected.clone_from(&before.rejected);
         self.forget_up_to(before.forgotten);
+        self.check();
     }
 
     /// Updates the state with the batch `head`, after an append or during a replay.
@@ -504,6 +509,7 @@ impl ProducerState {
     pub(crate) fn merge_previous(&mut self, before: Self, end: Offset) {
         self.forget_up_to(before.forgotten);
         self.rejected = before.rejected;
+        self.check();
         for (id, old) in before.entries {
             let mut kept: Vec<BatchEntry> = old.batches().to_vec();
             kept.retain(|batch| batch.last_offset < end);
@@ -604,6 +610,15 @@ impl ProducerState {
             !is_idle
         });
         before - self.entries.len()
+    }
+
+    #[track_caller]
+    fn check(&self) {
+        let count = self.rejected.len();
+        assert!(
+            count <= REJECTED_MAX,
+            "{count} rejections exceed {REJECTED_MAX}"
+        );
     }
 }
 

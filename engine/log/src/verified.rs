@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use highwater_runtime::Lock;
-use highwater_types::Knob;
+use highwater_types::{Knob, strict_checks};
 
 /// The maximum number of disjoint ranges, enough for that many readers of one segment.
 const RANGES_MAX: Knob<usize> = Knob::new("log.verified.ranges", 16);
@@ -12,6 +12,8 @@ const RANGES_MAX: Knob<usize> = Knob::new("log.verified.ranges", 16);
 /// A set of verified byte ranges `[from, to)`. Clones share the set, so a reader can add a range
 /// without the log's lock. Ranges apply only to the active segment, and only until the scheduler's
 /// next pass: tail readers skip verification, and no byte is trusted for long.
+///
+/// Invariant: no two ranges overlap or touch, so one range covers any verified span.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct VerifiedRanges(Arc<Lock<Vec<Range<u64>>>>);
 
@@ -48,6 +50,21 @@ impl VerifiedRanges {
             let len = |at: usize| ranges[at].end - ranges[at].start;
             let shortest = (0..ranges.len()).min_by_key(|at| len(*at));
             ranges.swap_remove(shortest.expect("not empty"));
+        }
+        if strict_checks::are_enabled() {
+            Self::check(&ranges);
+        }
+    }
+
+    #[track_caller]
+    fn check(ranges: &[Range<u64>]) {
+        for (index, range) in ranges.iter().enumerate() {
+            for other in &ranges[..index] {
+                assert!(
+                    range.end < other.start || other.end < range.start,
+                    "{range:?} touches {other:?}"
+                );
+            }
         }
     }
 }

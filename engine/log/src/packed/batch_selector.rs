@@ -50,6 +50,8 @@ impl EncodedLimits {
 }
 
 /// One read. Call [`BatchSelector::add_block`] with each block, and then [`BatchSelector::finish`].
+///
+/// Invariant: only a single batch may exceed [`EncodedLimits::max_bytes`].
 pub struct BatchSelector {
     seed: CrcSeed,
     /// The offsets that are still wanted.
@@ -97,6 +99,7 @@ impl BatchSelector {
     /// also reports any corruption.
     #[must_use]
     pub fn finish(mut self) -> Option<Vec<EncodedBatch>> {
+        self.check();
         let is_short = self.len < self.limits.min_bytes && !self.offsets.is_empty();
         if !self.is_full && (self.batches.is_empty() || is_short) {
             return None;
@@ -177,6 +180,19 @@ impl BatchSelector {
         self.len += len;
         self.offsets.start = offsets.end;
         Some(len)
+    }
+
+    #[track_caller]
+    fn check(&self) {
+        let Self {
+            len, sliced_len, ..
+        } = *self;
+        let max_bytes = self.limits.max_bytes;
+        assert!(sliced_len <= len, "{sliced_len} of {len} bytes are slices");
+        assert!(
+            len <= max_bytes || self.batches.len() == 1,
+            "{len} bytes exceed the limit of {max_bytes}"
+        );
     }
 }
 

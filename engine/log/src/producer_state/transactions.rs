@@ -78,6 +78,9 @@ pub(super) struct EndedTransaction {
 }
 
 /// The transaction state of a partition at some log end offset.
+///
+/// Invariants: `open_from` and `ended_from` have no offset that `open` and `ended` lack, and
+/// `used_from` is set while a transaction is open.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Transactions {
     /// The first offset of each open transaction.
@@ -125,6 +128,7 @@ impl Transactions {
         self.used_from.get_or_insert(first);
         let first = *self.open.entry(producer).or_insert(first);
         self.open_from.insert(first);
+        self.check();
     }
 
     /// Adds the open transactions of `other`, a state at the same offset. They may have begun in
@@ -143,6 +147,7 @@ impl Transactions {
     pub(crate) fn push_ended(&mut self, marker: Offset, first: Offset) {
         self.ended.push_back(EndedTransaction { marker, first });
         self.ended_from.insert(first);
+        self.check();
     }
 
     /// Updates the state with the batch `head`.
@@ -188,6 +193,7 @@ impl Transactions {
         self.used_from.get_or_insert(from);
         let first = UnknownRange { from, hidden, end };
         self.index.unknown.get_or_insert(first).end = end;
+        self.check();
     }
 
     /// Forgets the transactions whose markers are below `high_watermark`, and returns the first
@@ -198,6 +204,7 @@ impl Transactions {
             .pop_front_if(|ended| ended.marker < high_watermark)
         {
             self.ended_from.remove(&ended.first);
+            self.check();
         }
         let ended = self.ended_from.first().copied();
         self.first_open().into_iter().chain(ended).min()
@@ -207,5 +214,25 @@ impl Transactions {
     pub(crate) fn roll(&mut self, start: Offset) {
         self.index.from = self.index.from.max(start);
         self.index.aborted = Vec::new();
+    }
+
+    /// A violation would hold back the last stable offset forever. The counts need not be equal,
+    /// because a snapshot can give two transactions the same first offset.
+    #[track_caller]
+    fn check(&self) {
+        let (open, open_from) = (self.open.len(), self.open_from.len());
+        assert!(
+            open_from <= open,
+            "{open_from} first offsets for {open} open transactions"
+        );
+        let (ended, ended_from) = (self.ended.len(), self.ended_from.len());
+        assert!(
+            ended_from <= ended,
+            "{ended_from} first offsets for {ended} ended transactions"
+        );
+        assert!(
+            open == 0 || self.used_from.is_some(),
+            "{open} open transactions in a log without any"
+        );
     }
 }
