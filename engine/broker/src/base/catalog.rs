@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use highwater_metadata::Topic;
 use highwater_metadata::settings::TopicSettings;
 use highwater_partition::Partition;
 use highwater_types::{TopicId, TopicIdPartition};
@@ -66,6 +67,17 @@ impl HostedPartition {
 }
 
 impl TopicEntry {
+    /// An entry for `topic`, to which the caller adds the partitions.
+    pub(crate) fn without_partitions(topic: &Topic, settings: TopicSettings) -> Self {
+        Self {
+            name: Arc::clone(&topic.name),
+            id: topic.id,
+            internal: topic.internal,
+            settings,
+            partitions: Vec::with_capacity(topic.partitions.len()),
+        }
+    }
+
     /// Looks up the local replica of partition `index`.
     ///
     /// # Errors

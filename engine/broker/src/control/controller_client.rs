@@ -69,7 +69,6 @@ pub enum ControllerCallError {
 /// Finds the controller and calls it.
 pub(crate) struct ControllerClient {
     ctx: Arc<BrokerContext>,
-
     controller: Arc<Controller>,
 }
 
@@ -95,29 +94,33 @@ impl ControllerClient {
         let ctx = &self.ctx;
         let deadline = ctx.runtime.mono() + limit;
         let me = ctx.metadata.broker();
-        let (mut look_at, mut found) = (ctx.runtime.mono() + DISCOVER_AFTER, None);
-        let (mut led_at, mut believed_then) = (ctx.runtime.mono(), ctx.metadata.controller());
+        let mut discover_at = ctx.runtime.mono() + DISCOVER_AFTER;
+        // The controller that another node has named.
+        let mut discovered = None;
+        let mut controller_known_at = ctx.runtime.mono();
+        let mut previous_quorum_leader = ctx.metadata.controller();
         loop {
             let now = ctx.runtime.mono();
             let left = deadline.saturating_sub(now);
-            if left.is_zero() || now >= led_at + NO_CONTROLLER_TIMEOUT {
+            if left.is_zero() || now >= controller_known_at + NO_CONTROLLER_TIMEOUT {
                 return Err(ControllerCallError::NoController);
             }
-            if now >= look_at {
-                found = self.discover_controller().await;
-                look_at = ctx.runtime.mono() + DISCOVER_AFTER;
+            if now >= discover_at {
+                discovered = self.discover_controller().await;
+                discover_at = ctx.runtime.mono() + DISCOVER_AFTER;
             }
             // A controller named by other nodes takes precedence over the locally known one, which
             // may be down, until the local quorum state names a different one.
-            let believed = ctx.metadata.controller();
-            if believed != believed_then && believed.is_some() {
-                (found, believed_then) = (None, believed);
+            let quorum_leader = ctx.metadata.controller();
+            if quorum_leader != previous_quorum_leader && quorum_leader.is_some() {
+                discovered = None;
+                previous_quorum_leader = quorum_leader;
             }
-            let known = found.or(believed);
-            if known.is_some() {
-                led_at = now;
+            let controller = discovered.or(quorum_leader);
+            if controller.is_some() {
+                controller_known_at = now;
             }
-            let reply = match (known, &ctx.peers) {
+            let response = match (controller, &ctx.peers) {
                 (Some(controller), _) if controller == me => {
                     // A controller that has lost its majority may wait long for a commit.
                     let mut pending = ctx.call_local(request.clone());
@@ -131,32 +134,32 @@ impl ControllerClient {
                     Some(response.ok_or(ControllerCallError::NoMajority)?)
                 }
                 (Some(controller), Some(peers)) => {
-                    let response = peers.call(controller, request.clone(), left);
-                    let responded = if IDEMPOTENT_KEYS.contains(&R::KEY) {
-                        select_biased(response, self.await_new_controller(believed)).await
+                    let pending = peers.call(controller, request.clone(), left);
+                    let outcome = if IDEMPOTENT_KEYS.contains(&R::KEY) {
+                        select_biased(pending, self.await_new_controller(quorum_leader)).await
                     } else {
-                        Either::First(response.await)
+                        Either::First(pending.await)
                     };
-                    match responded {
-                        Either::First(Ok(reply)) => Some(reply),
+                    match outcome {
+                        Either::First(Ok(response)) => Some(response),
                         Either::First(Err(error)) if error.may_have_executed() => {
                             return Err(error.into());
                         }
                         Either::First(Err(_)) => None,
                         Either::Second(()) => {
-                            found = None;
+                            discovered = None;
                             continue;
                         }
                     }
                 }
                 _ => None,
             };
-            found = match reply {
+            discovered = match response {
                 None => None,
                 Some(Err(PeerRejection::NotController(next))) => {
                     next.filter(|next| *next != me && self.knows_address(*next))
                 }
-                Some(reply) => return Ok(reply),
+                Some(response) => return Ok(response),
             };
             // A new controller ends this wait at once. The wait is short, because one may have been
             // elected just before it.
@@ -192,13 +195,13 @@ impl ControllerClient {
         peers.is_some_and(|peers| peers.address(node).is_some())
     }
 
-    /// Waits until the quorum has a leader other than `believed`.
-    async fn await_new_controller(&self, believed: Option<BrokerId>) {
+    /// Waits until the quorum has a leader other than `previous`.
+    async fn await_new_controller(&self, previous: Option<BrokerId>) {
         let ctx = &self.ctx;
         while ctx
             .metadata
             .controller()
-            .is_none_or(|now| Some(now) == believed)
+            .is_none_or(|current| Some(current) == previous)
         {
             timeout(&ctx.runtime, RETRY_BACKOFF, ctx.metadata.next_event()).await;
         }
@@ -213,8 +216,8 @@ impl ControllerClient {
             let ctx = &self.ctx;
             let peers = ctx.peers.as_ref()?;
             for node in peers.known() {
-                let seen = peers.call(node, Discover {}, DISCOVER_TIMEOUT).await;
-                let Ok(Ok(Discovered { leader, .. })) = seen else {
+                let response = peers.call(node, Discover {}, DISCOVER_TIMEOUT).await;
+                let Ok(Ok(Discovered { leader, .. })) = response else {
                     continue;
                 };
                 match leader {
@@ -237,12 +240,12 @@ impl ControllerClient {
 
     /// Retries a write to the data directory until it succeeds; for writes without which startup
     /// must not continue.
-    pub(crate) async fn retry_disk_write<F>(&self, change: impl Fn() -> F)
+    pub(crate) async fn retry_disk_write<F>(&self, write: impl Fn() -> F)
     where
         F: Future<Output = Result<(), DiskError>>,
     {
         let wait_log = LogLimiter::default();
-        while let Err(error) = change().await {
+        while let Err(error) = write().await {
             if wait_log.allows(self.ctx.runtime.mono()) {
                 error!(self.ctx.runtime, "waiting for the disk: {error}");
             }
@@ -271,10 +274,10 @@ impl ControllerClient {
         }
         let now = ctx.runtime.mono();
         let members = ctx.metadata.quorum().status().members;
-        let known = members.iter().find(|member| member.id == controller)?;
-        let received = known
+        let member = members.iter().find(|member| member.id == controller)?;
+        let is_alive = member
             .last_contact
             .is_some_and(|received| now <= received + SILENT_MAX);
-        received.then_some(controller)
+        is_alive.then_some(controller)
     }
 }

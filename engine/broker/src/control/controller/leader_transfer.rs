@@ -43,28 +43,30 @@ impl TransferPreparer {
         });
     }
 
-    /// Prepares this broker's own partitions. The heartbeat that requests the shutdown cannot wait long.
+    /// Prepares the partitions that this broker leads, before it requests a controlled shutdown.
+    /// The controller cannot delay its response to that heartbeat for long.
     pub(crate) async fn prepare_shutdown(&self) {
         let metadata = &self.ctx.metadata;
         let me = metadata.broker();
-        let led = metadata
+        let led_partitions = metadata
             .state()
             .all_partitions()
-            .filter(|(_, it)| it.leader == Some(me) && it.in_sync.len() > 1)
-            .map(|(key, it)| (key, it.leader_epoch.next()))
+            .filter(|(_, partition)| partition.leader == Some(me) && partition.in_sync.len() > 1)
+            .map(|(key, partition)| (key, partition.leader_epoch.next()))
             .collect();
         let deadline = self.ctx.runtime.mono() + CATCH_UP_TIMEOUT;
-        self.wait_for_leaders(&LeaderTransfers::from([(me, led)]), deadline)
+        self.wait_for_leaders(&LeaderTransfers::from([(me, led_partitions)]), deadline)
             .await;
     }
 
+    /// Returns whether the followers of all `transfers` caught up before `deadline`.
     async fn wait_for_leaders(&self, transfers: &LeaderTransfers, deadline: Duration) -> bool {
         let runtime = &self.ctx.runtime;
-        // A leader that is ready is asked again too, so that it keeps rejecting.
+        // A leader that is ready is asked again too, so that it keeps rejecting acks=1 batches.
         let calls = || {
             let calls = transfers
                 .iter()
-                .map(|(id, it)| self.is_ready(*id, PrepareTransfer(it.clone())));
+                .map(|(id, partitions)| self.is_ready(*id, PrepareTransfer(partitions.clone())));
             join_all(calls.collect())
         };
         let ready = async {

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use highwater_metadata::BrokerState;
 use highwater_runtime::warn;
 use highwater_types::BrokerId;
 
@@ -23,10 +24,10 @@ pub(super) async fn run(ctx: Arc<BrokerContext>) {
     let mut fenced_before = BTreeSet::new();
     while !ctx.is_stopping() {
         ctx.runtime.sleep(CHECK_INTERVAL).await;
-        let mut fenced = other_brokers(&ctx, true);
+        let mut fenced = other_brokers(&ctx, |broker| broker.fenced);
         fenced.retain(|_| ctx.metadata.is_controller());
         for broker in fenced.intersection(&fenced_before).copied() {
-            if let Some(successor) = better_controller(&ctx, &peers, broker).await {
+            if let Some(successor) = find_successor(&ctx, &peers, broker).await {
                 ctx.runtime.mark("controller.link-failed");
                 warn!(
                     ctx.runtime,
@@ -41,18 +42,27 @@ pub(super) async fn run(ctx: Arc<BrokerContext>) {
     }
 }
 
-/// A voter that reaches `lost`, which this node does not, and every unfenced broker. Each transfer thus
-/// adds a broker, and the role cannot move in a circle.
-async fn better_controller(ctx: &BrokerContext, peers: &Peers, lost: BrokerId) -> Option<BrokerId> {
-    if matches!(peers.probe(lost, PROBE_LIMIT).await, Probe::Alive { .. }) {
+/// Returns a voter that can reach both the broker `unreachable` and every unfenced broker. Each
+/// transfer thus increases the number of reachable brokers, so the role cannot move in a circle.
+async fn find_successor(
+    ctx: &BrokerContext,
+    peers: &Peers,
+    unreachable: BrokerId,
+) -> Option<BrokerId> {
+    if matches!(
+        peers.probe(unreachable, PROBE_LIMIT).await,
+        Probe::Alive { .. }
+    ) {
         return None;
     }
-    let unfenced = other_brokers(ctx, false);
+    let unfenced = other_brokers(ctx, |broker| !broker.fenced);
     let members = ctx.metadata.quorum().status().members;
     let is_healthy = |id| unfenced.contains(&id) && ctx.metadata.state().disk_problem(id).is_none();
-    let voters = members.iter().filter(|it| it.is_voter && is_healthy(it.id));
+    let voters = members
+        .iter()
+        .filter(|member| member.is_voter && is_healthy(member.id));
     'voters: for voter in voters.map(|member| member.id) {
-        for broker in [&lost].into_iter().chain(&unfenced) {
+        for broker in [&unreachable].into_iter().chain(&unfenced) {
             if *broker != voter && !peers.has_link(voter, *broker).await {
                 continue 'voters;
             }
@@ -62,10 +72,10 @@ async fn better_controller(ctx: &BrokerContext, peers: &Peers, lost: BrokerId) -
     None
 }
 
-fn other_brokers(ctx: &BrokerContext, is_fenced: bool) -> BTreeSet<BrokerId> {
+fn other_brokers(ctx: &BrokerContext, is_selected: fn(&BrokerState) -> bool) -> BTreeSet<BrokerId> {
     let (state, me) = (ctx.metadata.state(), ctx.metadata.broker());
     let brokers = state
         .brokers()
-        .filter(|it| it.id != me && it.fenced == is_fenced);
+        .filter(|broker| broker.id != me && is_selected(broker));
     brokers.map(|broker| broker.id).collect()
 }

@@ -64,11 +64,11 @@ pub async fn demote_second_voter(
 ) -> Result<(), QuorumChangeError> {
     let members = metadata.quorum().status().members;
     let me = metadata.broker();
-    if let [one, two] = members[..]
-        && one.is_voter
-        && two.is_voter
+    if let [first, second] = members[..]
+        && first.is_voter
+        && second.is_voter
     {
-        let other = if one.id == me { two.id } else { one.id };
+        let other = if first.id == me { second.id } else { first.id };
         change_quorum(runtime, metadata, Change::Remove(other)).await?;
         change_quorum(runtime, metadata, Change::AddLearner(other)).await?;
     }
@@ -82,7 +82,7 @@ async fn check_live_majority(
     metadata: &Metadata,
     change: Change,
 ) -> Result<(), QuorumChangeError> {
-    let (id, votes) = match change {
+    let (id, becomes_voter) = match change {
         Change::AddVoter(id) => (id, true),
         Change::Remove(id) => (id, false),
         Change::AddLearner(_) => return Ok(()),
@@ -91,17 +91,26 @@ async fn check_live_majority(
     let began = runtime.mono();
     loop {
         let status = metadata.quorum().status();
-        let (here, silent): (Vec<Member>, Vec<Member>) = status
+        let (responsive, unresponsive): (Vec<Member>, Vec<Member>) = status
             .members
             .iter()
-            .filter(|one| if one.id == id { votes } else { one.is_voter })
-            .partition(|one| one.id == me || one.last_contact > Some(began));
+            .filter(|member| {
+                if member.id == id {
+                    becomes_voter
+                } else {
+                    member.is_voter
+                }
+            })
+            .partition(|member| member.id == me || member.last_contact > Some(began));
         // The quorum itself rejects a change on a non-leader, and the removal of the last voter.
-        if here.len() > silent.len() || silent.is_empty() || status.leader != Some(me) {
+        if responsive.len() > unresponsive.len()
+            || unresponsive.is_empty()
+            || status.leader != Some(me)
+        {
             return Ok(());
         }
         if runtime.mono() >= began + LIVENESS_TIMEOUT {
-            return Err(QuorumChangeError::NoLiveMajority(silent[0].id));
+            return Err(QuorumChangeError::NoLiveMajority(unresponsive[0].id));
         }
         runtime.sleep(LIVENESS_POLL_INTERVAL).await;
     }

@@ -15,7 +15,7 @@ use highwater_types::{BrokerId, Principal, TopicIdPartition, UnsupportedLevel};
 
 use crate::base::peer::Caller;
 use crate::control::controller::Controller;
-use crate::control::controller::voters::add_member;
+use crate::control::controller::voters::handle_join;
 
 impl Controller {
     /// Adds the handlers of the controller. On another node they respond with `NotController`.
@@ -29,7 +29,7 @@ impl Controller {
                 .check_levels(join.levels)
                 .await
                 .map_err(level_rejection)?;
-            add_member(&this.ctx, &from, join.node, &join.address, join.voter).await
+            handle_join(&this.ctx, &from, &join).await
         });
         handlers.add(self, async |this, from, registration: Registration| {
             this.check_active()?;
@@ -41,11 +41,11 @@ impl Controller {
         });
         handlers.add(self, async |this, from, AlterIsr(changes)| {
             this.check_registered(&from)?;
-            altered(this.ctx.metadata.alter_isr(from.node, &changes).await)
+            alter_isr_response(this.ctx.metadata.alter_isr(from.node, &changes).await)
         });
         handlers.add(self, async |this, from, ReportSealed(reports)| {
             this.check_registered(&from)?;
-            altered(this.ctx.metadata.record_sealed(from.node, &reports).await)
+            alter_isr_response(this.ctx.metadata.record_sealed(from.node, &reports).await)
         });
         handlers.add(self, async |this, from, ReportLost(lost)| {
             this.handle_data_loss(&from, lost, Loss::Partial).await
@@ -129,17 +129,19 @@ impl Controller {
             creator: topic.creator.as_deref().map(Principal::user),
         });
         let topics: Vec<NewTopic> = topics.collect();
-        let reply = match self.ctx.metadata.create_topics(&topics, false).await {
+        let response = match self.ctx.metadata.create_topics(&topics, false).await {
             Ok((results, _)) => {
                 self.log_capacity_errors(&topics, &results);
                 let mut errors = results.into_iter().filter_map(Result::err);
-                let first = errors.find(|it| !matches!(it, CreateTopicError::Exists { .. }));
-                first.map_or(Ok(()), |it| Err(PeerRejection::Impossible(it.to_string())))
+                let first = errors.find(|error| !matches!(error, CreateTopicError::Exists { .. }));
+                first.map_or(Ok(()), |error| {
+                    Err(PeerRejection::Impossible(error.to_string()))
+                })
             }
             Err(error) => Err(commit_rejection(error)),
         };
         self.await_propagation().await;
-        reply
+        response
     }
 
     /// Records the address of a node that sent [`Join`]. It may have joined while this node
@@ -184,16 +186,18 @@ pub(crate) fn commit_rejection<E: std::fmt::Display>(error: CommitError<E>) -> P
 /// Like [`commit_rejection`], for a command that checks the cluster levels of the requesting node.
 pub(super) fn level_rejection(error: CommitError<UnsupportedLevel>) -> PeerRejection {
     match error {
-        CommitError::Rejected(it) => PeerRejection::UnsupportedLevel(it.level),
+        CommitError::Rejected(unsupported) => PeerRejection::UnsupportedLevel(unsupported.level),
         other => commit_rejection(other),
     }
 }
 
-fn altered<E: std::fmt::Display>(
+fn alter_isr_response<E: std::fmt::Display>(
     committed: Result<Vec<Result<(), AlterIsrError>>, CommitError<E>>,
 ) -> Response<AlterIsr> {
     let results = committed.map_err(commit_rejection)?.into_iter();
-    Ok(results.map(|it| it.map_err(alter_isr_error_code)).collect())
+    Ok(results
+        .map(|result| result.map_err(alter_isr_error_code))
+        .collect())
 }
 
 fn alter_isr_error_code(rejected: AlterIsrError) -> AlterIsrErrorCode {

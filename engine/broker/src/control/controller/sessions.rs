@@ -8,6 +8,12 @@ use highwater_protocol_peer::{Heartbeat, Registration};
 use highwater_types::BrokerId;
 
 /// The sessions of all brokers, as tracked by the controller.
+///
+/// ```text
+///  unfenced -- begin_fencing --> being fenced -- end_fencing(index) --> fenced
+///      ^                                                                  |
+///      +------------ a heartbeat reports that `index` is published -------+
+/// ```
 #[derive(Default)]
 pub(super) struct Sessions {
     /// The quorum term that these sessions belong to; 0 while this node is not the controller.
@@ -25,20 +31,49 @@ struct Session {
     is_responsive: bool,
     /// The last metadata commit that has taken effect on the broker.
     published: u64,
-    /// The commit that the broker must write to disk next, and since when the controller has been
-    /// waiting for that.
-    awaited: (u64, Duration),
-    /// A fenced broker is unfenced once it has applied this commit; `u64::MAX` while it is being
-    /// fenced.
-    unfence_index: u64,
+    /// `None` until the first heartbeat.
+    awaited: Option<AwaitedCommit>,
+    /// A fenced broker is unfenced once it has applied this commit; `None` while it is being fenced.
+    unfence_index: Option<u64>,
+}
+
+/// The commit that a broker must write to disk next.
+#[derive(Clone, Copy)]
+struct AwaitedCommit {
+    index: u64,
+    /// When the controller began to wait for it.
+    since: Duration,
+}
+
+/// The state in which a node became the controller.
+#[derive(Clone, Copy)]
+pub(super) struct Activation {
+    pub(super) controller: BrokerId,
+    pub(super) term: u64,
+    /// The last commit that the controller has applied.
+    pub(super) applied: u64,
+    /// The part of the previous controller's session timeout that counts as elapsed.
+    pub(super) predecessor_session_age: Duration,
+}
+
+/// Indexes of the metadata log at the arrival of a heartbeat.
+#[derive(Clone, Copy)]
+pub(super) struct MetadataIndexes {
+    /// The last entry that the broker has written to disk.
+    pub(super) written: u64,
+    /// The commit index of the quorum.
+    pub(super) commit: u64,
+    /// The last commit that the controller has applied.
+    pub(super) applied: u64,
 }
 
 /// The state of a broker's session after a heartbeat.
+#[derive(Debug)]
 pub(super) struct HeartbeatStatus {
     /// The broker has applied the commit that it must reach to be unfenced.
-    pub(super) caught_up: bool,
+    pub(super) has_caught_up: bool,
     /// This controller had no heartbeat from the broker yet, or had marked it unresponsive.
-    pub(super) first_time: bool,
+    pub(super) was_unresponsive: bool,
     pub(super) is_being_fenced: bool,
     /// How long the broker's disk has been stalled on the next metadata commit.
     pub(super) stalled_for: Duration,
@@ -46,24 +81,26 @@ pub(super) struct HeartbeatStatus {
 
 impl Session {
     /// Creates a session that begins at `now`, for a broker that has sent no heartbeat yet.
-    fn new(incarnation: u64, now: Duration, must_reach: u64) -> Self {
+    fn new(incarnation: u64, now: Duration, unfence_index: u64) -> Self {
         Self {
             incarnation,
             last_heartbeat_at: now,
             is_responsive: false,
             published: 0,
-            awaited: (0, now),
-            unfence_index: must_reach,
+            awaited: None,
+            unfence_index: Some(unfence_index),
         }
     }
 
     /// Returns how long the broker's disk has been stalled on the next commit. The broker has
     /// written all commits up to `written`; `commit` is the newest one.
     fn stalled_for(&mut self, written: u64, commit: u64, now: Duration) -> Duration {
-        if written >= self.awaited.0 {
-            self.awaited = (commit, now);
-        }
-        now.saturating_sub(self.awaited.1)
+        self.awaited.take_if(|awaited| written >= awaited.index);
+        let awaited = self.awaited.get_or_insert(AwaitedCommit {
+            index: commit,
+            since: now,
+        });
+        now.saturating_sub(awaited.since)
     }
 }
 
@@ -78,23 +115,20 @@ impl Sessions {
         self.term == term
     }
 
-    /// Starts a new session for each of `brokers` (id and incarnation), because `me` became the
-    /// controller in `term`. The previous controller's session is `head_start` old already.
+    /// Replaces all sessions with a new one for each of `brokers` (id and incarnation).
     pub(super) fn activate(
         &mut self,
-        (me, term): (BrokerId, u64),
+        activation: Activation,
         brokers: impl Iterator<Item = (BrokerId, u64)>,
-        applied: u64,
-        head_start: Duration,
         now: Duration,
     ) {
-        self.term = term;
+        self.term = activation.term;
         self.brokers.clear();
         for (id, incarnation) in brokers {
-            let mut session = Session::new(incarnation, now, applied);
-            session.is_responsive = id == me;
+            let mut session = Session::new(incarnation, now, activation.applied);
+            session.is_responsive = id == activation.controller;
             if self.previous_controller == Some(id) {
-                session.last_heartbeat_at = now.saturating_sub(head_start);
+                session.last_heartbeat_at = now.saturating_sub(activation.predecessor_session_age);
             }
             self.brokers.insert(id, session);
         }
@@ -133,28 +167,28 @@ impl Sessions {
         })
     }
 
-    /// Records the heartbeat of a broker that has `written` the metadata up to that index. `commit`
-    /// is the newest commit, and `applied` the last one that the controller has applied.
+    /// Renews the session of the broker that sent `heartbeat`.
     pub(super) fn record_heartbeat(
         &mut self,
         heartbeat: &Heartbeat,
-        (written, commit): (u64, u64),
-        applied: u64,
+        indexes: MetadataIndexes,
         now: Duration,
     ) -> HeartbeatStatus {
-        let fresh = Session::new(heartbeat.incarnation, now, applied);
-        let session = self.brokers.entry(heartbeat.node).or_insert(fresh);
+        let new_session = Session::new(heartbeat.incarnation, now, indexes.applied);
+        let session = self.brokers.entry(heartbeat.node).or_insert(new_session);
         if session.incarnation != heartbeat.incarnation {
-            session.unfence_index = applied;
+            session.unfence_index = Some(indexes.applied);
         }
         session.incarnation = heartbeat.incarnation;
         session.last_heartbeat_at = now;
         session.published = heartbeat.published;
         HeartbeatStatus {
-            caught_up: session.published >= session.unfence_index,
-            first_time: !std::mem::replace(&mut session.is_responsive, true),
-            is_being_fenced: session.unfence_index == u64::MAX,
-            stalled_for: session.stalled_for(written, commit, now),
+            has_caught_up: session
+                .unfence_index
+                .is_some_and(|index| heartbeat.published >= index),
+            was_unresponsive: !std::mem::replace(&mut session.is_responsive, true),
+            is_being_fenced: session.unfence_index.is_none(),
+            stalled_for: session.stalled_for(indexes.written, indexes.commit, now),
         }
     }
 
@@ -167,7 +201,7 @@ impl Sessions {
 
     /// Marks the brokers other than `me` that sent no heartbeat for more than `limit` as
     /// unresponsive. Returns those that were responsive.
-    pub(super) fn mark_silent(
+    pub(super) fn mark_overdue(
         &mut self,
         me: BrokerId,
         limit: Duration,
@@ -175,8 +209,8 @@ impl Sessions {
     ) -> Vec<BrokerId> {
         let mut marked = Vec::new();
         for (broker, session) in &mut self.brokers {
-            let is_silent = now.saturating_sub(session.last_heartbeat_at) > limit;
-            if *broker != me && session.is_responsive && is_silent {
+            let is_overdue = now.saturating_sub(session.last_heartbeat_at) > limit;
+            if *broker != me && session.is_responsive && is_overdue {
                 session.is_responsive = false;
                 marked.push(*broker);
             }
@@ -184,26 +218,30 @@ impl Sessions {
         marked
     }
 
+    /// Whether `broker` has sent no heartbeat for more than `timeout`.
     pub(super) fn is_expired(&self, broker: BrokerId, timeout: Duration, now: Duration) -> bool {
         let session = self.brokers.get(&broker);
-        now.saturating_sub(session.map_or(Duration::ZERO, |it| it.last_heartbeat_at)) > timeout
+        let last_heartbeat_at = session.map_or(Duration::ZERO, |session| session.last_heartbeat_at);
+        now.saturating_sub(last_heartbeat_at) > timeout
     }
 
     /// From now until [`Sessions::end_fencing`], no heartbeat can unfence `broker`.
     pub(super) fn begin_fencing(&mut self, broker: BrokerId) {
-        self.end_fencing(broker, u64::MAX);
+        if let Some(session) = self.brokers.get_mut(&broker) {
+            session.unfence_index = None;
+        }
     }
 
     /// `broker` can be unfenced once it has applied the commit `index`.
     pub(super) fn end_fencing(&mut self, broker: BrokerId, index: u64) {
         if let Some(session) = self.brokers.get_mut(&broker) {
-            session.unfence_index = index;
+            session.unfence_index = Some(index);
         }
     }
 
     pub(super) fn is_being_fenced(&self, broker: BrokerId) -> bool {
         let session = self.brokers.get(&broker);
-        session.is_some_and(|session| session.unfence_index == u64::MAX)
+        session.is_some_and(|session| session.unfence_index.is_none())
     }
 
     /// The last metadata commit that has taken effect on `broker`.
@@ -233,8 +271,14 @@ mod tests {
         let mut sessions = Sessions::default();
         sessions.deactivate(Some(ALL[1]));
         sessions.deactivate(None);
-        let (brokers, s) = (ALL.into_iter().map(|id| (id, 1)), Duration::from_secs);
-        sessions.activate((ALL[0], 7), brokers, 5, s(2), s(10));
+        let activation = Activation {
+            controller: ALL[0],
+            term: 7,
+            applied: 5,
+            predecessor_session_age: Duration::from_secs(2),
+        };
+        let brokers = ALL.into_iter().map(|id| (id, 1));
+        sessions.activate(activation, brokers, Duration::from_secs(10));
         sessions
     }
 
@@ -245,7 +289,12 @@ mod tests {
             published,
             leaving: false,
         };
-        sessions.record_heartbeat(&heartbeat, (9, 9), 9, Duration::from_secs(11))
+        let indexes = MetadataIndexes {
+            written: 9,
+            commit: 9,
+            applied: 9,
+        };
+        sessions.record_heartbeat(&heartbeat, indexes, Duration::from_secs(11))
     }
 
     #[test]
@@ -262,20 +311,20 @@ mod tests {
         let mut sessions = activated();
         sessions.begin_fencing(ALL[2]);
         let status = heartbeat(&mut sessions, 9);
-        assert!(status.is_being_fenced && !status.caught_up);
+        assert!(status.is_being_fenced && !status.has_caught_up);
         sessions.end_fencing(ALL[2], 10);
-        assert!(!heartbeat(&mut sessions, 9).caught_up);
-        assert!(heartbeat(&mut sessions, 10).caught_up);
+        assert!(!heartbeat(&mut sessions, 9).has_caught_up);
+        assert!(heartbeat(&mut sessions, 10).has_caught_up);
     }
 
     #[test]
-    fn a_silent_broker_is_marked_once_and_its_next_heartbeat_counts_as_the_first() {
+    fn an_overdue_broker_is_marked_once_and_its_next_heartbeat_counts_as_the_first() {
         let (mut sessions, s) = (activated(), Duration::from_secs);
-        assert!(heartbeat(&mut sessions, 9).first_time);
-        assert!(!heartbeat(&mut sessions, 9).first_time);
-        assert_eq!(sessions.mark_silent(ALL[0], s(1), s(13)), [ALL[2]]);
-        assert_eq!(sessions.mark_silent(ALL[0], s(1), s(14)), []);
-        assert!(heartbeat(&mut sessions, 9).first_time);
+        assert!(heartbeat(&mut sessions, 9).was_unresponsive);
+        assert!(!heartbeat(&mut sessions, 9).was_unresponsive);
+        assert_eq!(sessions.mark_overdue(ALL[0], s(1), s(13)), [ALL[2]]);
+        assert_eq!(sessions.mark_overdue(ALL[0], s(1), s(14)), []);
+        assert!(heartbeat(&mut sessions, 9).was_unresponsive);
     }
 
     #[test]
@@ -290,9 +339,9 @@ mod tests {
             (5, 9, 1_400),
             (9, 9, 1_500),
         ];
-        let hangs =
+        let stalls =
             reported.map(|(written, commit, at)| session.stalled_for(written, commit, ms(at)));
-        assert_eq!(hangs, [0, 100, 800, 0, 400, 0].map(ms));
+        assert_eq!(stalls, [0, 100, 800, 0, 400, 0].map(ms));
     }
 
     #[test]

@@ -70,32 +70,28 @@ pub(super) async fn ensure_member(ctx: &BrokerContext, node: BrokerId) -> Result
 }
 
 /// Handles [`Join`]: adds a node with an empty data directory to the quorum as a learner,
-/// or promotes a learner to voter (`voter`).
+/// or promotes a learner to voter (`join.voter`).
 ///
 /// An existing member that joins with an empty data directory, or with an old copy of one, has
 /// lost its disk. It is removed first, because it may have lost votes and entries that a
 /// majority relies on.
-pub(super) async fn add_member(
-    ctx: &BrokerContext,
-    from: &Caller,
-    node: BrokerId,
-    address: &str,
-    voter: bool,
-) -> Response<Join> {
+pub(super) async fn handle_join(ctx: &BrokerContext, from: &Caller, join: &Join) -> Response<Join> {
+    let (node, address) = (join.node, join.address.as_str());
     if !ctx.metadata.is_controller() {
         return Err(PeerRejection::NotController(ctx.metadata.controller()));
     }
     let Some(peers) = &ctx.peers else {
-        let why = "this is a single-node broker: start it with --internal to let others join";
-        return Err(PeerRejection::Impossible(why.to_owned()));
+        let reason = "this is a single-node broker: start it with --internal to let others join";
+        return Err(PeerRejection::Impossible(reason.to_owned()));
     };
     if node != from.node || address.len() > TEXT_MAX {
-        let why = format!("a node must use its own id and an address of at most {TEXT_MAX} bytes");
-        return Err(PeerRejection::Impossible(why));
+        let reason =
+            format!("a node must use its own id and an address of at most {TEXT_MAX} bytes");
+        return Err(PeerRejection::Impossible(reason));
     }
     reject_duplicate_id(ctx, from).await?;
     let is_decommissioning = ctx.metadata.state().decommissioning().contains(&node);
-    if !voter && !is_decommissioning && ctx.metadata.state().is_decommissioned(node) {
+    if !join.voter && !is_decommissioning && ctx.metadata.state().is_decommissioned(node) {
         ctx.metadata
             .release_broker_id(node)
             .await
@@ -103,7 +99,7 @@ pub(super) async fn add_member(
     }
     reject_decommissioned(ctx, node)?;
     peers.set_address(node, address);
-    if !voter && ctx.metadata.state().broker(node).is_some() {
+    if !join.voter && ctx.metadata.state().broker(node).is_some() {
         // Must be committed before the node can register. Otherwise its replicas might stay in
         // the ISR or ELR.
         if let Err(error) = ctx.metadata.record_lost_disk(node, address).await {
@@ -116,14 +112,14 @@ pub(super) async fn add_member(
     let changes: &[Change] = match member {
         None => &[Change::AddLearner(node)],
         Some(member)
-            if voter
+            if join.voter
                 && !member.is_voter
                 && !is_decommissioning
-                && may_vote(node, &members, ctx.runtime.mono()) =>
+                && may_promote(node, &members, ctx.runtime.mono()) =>
         {
             &[Change::AddVoter(node)]
         }
-        Some(_) if voter => &[],
+        Some(_) if join.voter => &[],
         // Already added, and has replicated nothing yet.
         Some(member) if !member.is_voter && member.matched.unwrap_or(0) == 0 => &[],
         Some(_) => {
@@ -158,13 +154,14 @@ pub(super) async fn add_member(
 ///
 /// Two voters can commit only while both are up, so a single voter accepts a second one only if a
 /// third node is alive, which will soon request promotion too.
-fn may_vote(node: BrokerId, members: &[Member], now: Duration) -> bool {
-    let mut others = members.iter().filter(|one| one.id != node);
-    let is_there = |one: &Member| {
-        one.last_contact
+fn may_promote(node: BrokerId, members: &[Member], now: Duration) -> bool {
+    let mut others = members.iter().filter(|member| member.id != node);
+    let is_alive = |member: &Member| {
+        member
+            .last_contact
             .is_some_and(|received| now <= received + LIVENESS_WINDOW)
     };
-    others.clone().filter(|one| one.is_voter).count() > 1 || others.any(is_there)
+    others.clone().filter(|member| member.is_voter).count() > 1 || others.any(is_alive)
 }
 
 /// Maps a failed membership change to the rejection that the requesting node receives.
@@ -190,7 +187,7 @@ mod tests {
         let (me, new) = (member(1, true, None), member(2, false, Some(99)));
         let may = |other: &[Member]| {
             let members = [&[me, new], other].concat();
-            may_vote(new.id, &members, Duration::from_secs(100))
+            may_promote(new.id, &members, Duration::from_secs(100))
         };
         assert!(!may(&[]));
         assert!(!may(&[member(3, false, Some(50))]), "node 3 timed out");

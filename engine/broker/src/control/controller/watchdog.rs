@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use highwater_quorum::Status;
+
 /// How long the cluster may be without a controller before a warning is logged.
 const NO_CONTROLLER_LOG_DELAY: Duration = Duration::from_secs(5);
 
@@ -17,7 +19,7 @@ pub(super) struct ControllerPresence {
     is_reported: bool,
 }
 
-/// What the operator must be told.
+/// A change that is logged for the operator.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum PresenceChange {
     Lost,
@@ -64,12 +66,13 @@ impl ApplyProgress {
     pub(super) fn observe(
         &mut self,
         is_leader: bool,
-        (applied, commit): (u64, u64),
+        status: &Status,
         limit: Duration,
         now: Duration,
     ) -> bool {
-        if !is_leader || applied != self.applied || applied == commit {
-            (self.applied, self.stalled_since) = (applied, now);
+        if !is_leader || status.applied != self.applied || status.applied == status.commit {
+            self.applied = status.applied;
+            self.stalled_since = now;
         }
         now >= self.stalled_since + limit
     }
@@ -91,7 +94,8 @@ mod tests {
     #[test]
     fn only_a_long_absence_and_its_end_are_reported_and_only_once() {
         let mut presence = ControllerPresence::default();
-        let mut observe = |is_present, s| presence.observe(is_present, Duration::from_secs(s));
+        let mut observe =
+            |is_present, secs| presence.observe(is_present, Duration::from_secs(secs));
         for (is_present, s) in [(false, 1), (false, 5), (true, 6), (false, 7), (false, 11)] {
             assert_eq!(observe(is_present, s), None, "at {s} s");
         }
@@ -104,8 +108,14 @@ mod tests {
     #[test]
     fn a_leader_is_stalled_only_while_it_applies_none_of_its_commits() {
         let (mut progress, s) = (ApplyProgress::default(), Duration::from_secs);
-        let mut observe =
-            |is_leader, indexes, at| progress.observe(is_leader, indexes, s(4), s(at));
+        let mut observe = |is_leader, (applied, commit), at| {
+            let status = Status {
+                applied,
+                commit,
+                ..Status::default()
+            };
+            progress.observe(is_leader, &status, s(4), s(at))
+        };
         assert!(!observe(true, (5, 5), 10));
         assert!(!observe(true, (5, 5), 20), "idle");
         assert!(!observe(true, (5, 7), 23));
@@ -117,7 +127,7 @@ mod tests {
     #[test]
     fn transfers_back_off() {
         let mut progress = ApplyProgress::default();
-        let attempts = [1, 5, 6].map(|s| progress.try_transfer(Duration::from_secs(s)));
+        let attempts = [1, 5, 6].map(|secs| progress.try_transfer(Duration::from_secs(secs)));
         assert_eq!(attempts, [true, false, true]);
     }
 }

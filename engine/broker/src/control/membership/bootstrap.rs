@@ -17,7 +17,7 @@ use highwater_types::{BrokerId, ClusterLevel, LevelRange};
 use crate::base::config::ClusterConfig;
 use crate::base::peer::{Peers, is_loopback_address};
 
-/// Timeout for a [`Discover {}`] request.
+/// Timeout for a [`Discover`] request.
 pub(super) const DISCOVER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long nodes that start together may take to discover each other before a missing node is
@@ -64,10 +64,13 @@ pub(crate) async fn discover_cluster(
     };
     let began = runtime.mono();
     let mut wait_logs: BTreeMap<BrokerId, LogLimiter> = BTreeMap::new();
-    let (mut empty_since, mut missed_since) = (None, None);
+    let mut empty_timer = ConditionTimer::default();
+    let mut expected_timer = ConditionTimer::default();
     loop {
         let is_late = runtime.mono() >= began + STARTUP_GRACE;
-        let (mut all_empty, mut are_missed) = (true, peers.is_expected_member());
+        let mut all_empty = true;
+        // A member of an existing cluster has connected to one of the listed nodes.
+        let mut is_expected = peers.is_expected_member();
         let mut level = supported.max;
         for (node, address) in others() {
             match peers.call_at(address, Discover {}, DISCOVER_TIMEOUT).await {
@@ -79,7 +82,7 @@ pub(crate) async fn discover_cluster(
                     levels,
                     ..
                 })) => level = levels.max.clamp(supported.min, level),
-                Ok(Err(PeerRejection::Impossible(_))) => are_missed = true,
+                Ok(Err(PeerRejection::Impossible(_))) => is_expected = true,
                 // That node is starting and has metadata: it will soon report its cluster.
                 Ok(Err(_)) => all_empty = false,
                 Err(error) => {
@@ -91,21 +94,13 @@ pub(crate) async fn discover_cluster(
             }
         }
         let now = runtime.mono();
-        let since = |holds: bool, since: &mut Option<Duration>| {
-            if holds {
-                now - *since.get_or_insert(now)
-            } else {
-                *since = None;
-                Duration::ZERO
-            }
-        };
         // Members of a newly bootstrapped cluster connect to this node too. A listed node then soon
         // reports that cluster, so wait before aborting.
-        if since(all_empty && are_missed, &mut missed_since) >= RECONNECT_WINDOW {
+        if expected_timer.observe(all_empty && is_expected, now) >= RECONNECT_WINDOW {
             return BootstrapAction::Abort;
         }
-        let is_empty = all_empty && !are_missed;
-        if since(is_empty, &mut empty_since) >= pause && is_empty && is_first {
+        let is_empty = all_empty && !is_expected;
+        if empty_timer.observe(is_empty, now) >= pause && is_empty && is_first {
             return BootstrapAction::Create(level);
         }
         runtime.sleep(BACKOFF).await;
@@ -133,4 +128,21 @@ async fn discover_without_peers(
         runtime.sleep(BACKOFF).await;
     }
     BootstrapAction::Create(supported.max)
+}
+
+/// Measures for how long a condition has held without interruption.
+#[derive(Default)]
+struct ConditionTimer {
+    since: Option<Duration>,
+}
+
+impl ConditionTimer {
+    /// Records whether the condition holds at `now`, and returns for how long it has.
+    fn observe(&mut self, holds: bool, now: Duration) -> Duration {
+        if !holds {
+            self.since = None;
+            return Duration::ZERO;
+        }
+        now - *self.since.get_or_insert(now)
+    }
 }

@@ -17,7 +17,8 @@ use crate::base::peer::{Conflict, ForeignNodes, PeerError};
 use crate::control::controller_client::ControllerClient;
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// A node that has had a controller waits this long for the next, before it yields to a recovery.
+/// A node that has had a controller waits this long for the next one, before it accepts that a
+/// recovered cluster has superseded its own.
 const ELECTION_GRACE: Duration = Duration::from_secs(10);
 
 /// The task that keeps [`crate::Peers::foreign_nodes`] current.
@@ -51,12 +52,13 @@ impl ConflictWatch {
     /// Runs until the broker stops.
     pub(crate) async fn run(mut self) {
         while !self.ctx.is_stopping() {
-            self.round().await;
+            self.check_missing_members().await;
             self.ctx.runtime.sleep(INTERVAL).await;
         }
     }
 
-    async fn round(&mut self) {
+    /// Sends [`Discover`] to each member that is not known to be alive, and records the conflicts.
+    async fn check_missing_members(&mut self) {
         let ctx = &self.ctx;
         let peers = ctx.peers.as_ref().expect("a cluster has peers");
         let state = ctx.metadata.state();
@@ -83,9 +85,9 @@ impl ConflictWatch {
                 Ok(Ok(other)) => {
                     has_controller |= self.controller_seen_at.is_none() && other.leader.is_some()
                 }
-                Err(PeerError::Rejected { reason, .. }) => {
-                    found.nodes.extend(Conflict::of(reason).map(|it| (id, it)))
-                }
+                Err(PeerError::Rejected { reason, .. }) => found
+                    .nodes
+                    .extend(Conflict::of(reason).map(|conflict| (id, conflict))),
                 _ => {}
             }
         }
@@ -94,15 +96,15 @@ impl ConflictWatch {
         if has_controller {
             self.controller_seen_at = Some(now);
         }
-        if let Some((by, _)) = found
+        if let Some((recovered_node, _)) = found
             .nodes
             .iter()
-            .find(|(_, it)| **it == Conflict::Recovered)
+            .find(|(_, conflict)| **conflict == Conflict::Recovered)
             && self
                 .controller_seen_at
                 .is_none_or(|at| now >= at + ELECTION_GRACE)
         {
-            peers.superseded.set(*by);
+            peers.superseded.set(*recovered_node);
         }
         let foreign_count = self
             .listed

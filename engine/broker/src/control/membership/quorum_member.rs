@@ -58,12 +58,12 @@ impl QuorumMember {
         while !ctx.metadata.state().has_cluster_id() {
             // Nodes that start together are added one at a time, so a short wait is not logged.
             let is_late = ctx.runtime.mono() >= began + STARTUP_GRACE;
-            let mut next = None;
+            let mut leader_address = None;
             for address in &addresses {
                 let wait_log = &*wait_logs.entry(address.clone()).or_default();
                 let may_log = || is_late && wait_log.allows(ctx.runtime.mono());
-                let call = ctx.join_request(false);
-                match peers.call_at(address, call, DISCOVER_TIMEOUT * 5).await {
+                let request = ctx.join_request(false);
+                match peers.call_at(address, request, DISCOVER_TIMEOUT * 5).await {
                     Ok(Ok(())) => {
                         // If this node retried too soon, the controller would conclude that it had
                         // lost its disk again.
@@ -81,8 +81,8 @@ impl QuorumMember {
                         break;
                     }
                     Ok(Err(PeerRejection::NotController(_))) => {
-                        let seen = peers.call_at(address, Discover {}, DISCOVER_TIMEOUT).await;
-                        let leader = match seen {
+                        let response = peers.call_at(address, Discover {}, DISCOVER_TIMEOUT).await;
+                        let leader = match response {
                             Ok(Ok(Discovered { leader, .. })) => leader,
                             _ => None,
                         };
@@ -92,15 +92,15 @@ impl QuorumMember {
                             // The leader may have joined later, so that this node's list does not
                             // name it.
                             peers.set_address(leader, &address);
-                            next = Some(address);
+                            leader_address = Some(address);
                         } else if may_log() {
-                            let why = match leader {
+                            let reason = match leader {
                                 Some(_) => HAS_DUPLICATE_ID,
                                 None => HAS_NO_CONTROLLER,
                             };
                             warn!(
                                 ctx.runtime,
-                                "waiting to join the cluster: {address} {why}. This node's data directory \
+                                "waiting to join the cluster: {address} {reason}. This node's data directory \
                                  is empty: if it was a member, check that its volume is mounted"
                             );
                         }
@@ -120,7 +120,7 @@ impl QuorumMember {
                     Ok(_) | Err(_) => {}
                 }
             }
-            if let Some(leader) = next.filter(|leader| !addresses.contains(leader)) {
+            if let Some(leader) = leader_address.filter(|leader| !addresses.contains(leader)) {
                 addresses.insert(0, leader);
             }
             ctx.runtime.sleep(BACKOFF).await;
@@ -143,16 +143,16 @@ impl QuorumMember {
             "the data directory is an old copy: rejoining the quorum and replicating the missing \
              data"
         );
-        let call = ctx.join_request(false);
-        if let Ok(Ok(())) = self.client.call(call, DISCOVER_TIMEOUT * 5).await {
+        let request = ctx.join_request(false);
+        if let Ok(Ok(())) = self.client.call(request, DISCOVER_TIMEOUT * 5).await {
             // If this node retried too soon, the controller would conclude that it had lost its
             // disk again.
-            let remembers = async {
+            let entries_restored = async {
                 while ctx.metadata.quorum().status().lost_entries {
                     timeout(&ctx.runtime, BACKOFF, ctx.metadata.next_event()).await;
                 }
             };
-            timeout(&ctx.runtime, JOIN_TIMEOUT, remembers).await;
+            timeout(&ctx.runtime, JOIN_TIMEOUT, entries_restored).await;
         }
     }
 
@@ -165,11 +165,12 @@ impl QuorumMember {
     /// Requests promotion to voter again if needed. Called after this process had to re-register:
     /// another process may have used its node id for a while, which demotes the node.
     pub(super) fn reclaim_vote(&self) {
-        let (members, me) = (
-            self.ctx.metadata.quorum().status().members,
-            self.ctx.metadata.broker(),
-        );
-        if !members.iter().any(|one| one.id == me && one.is_voter) {
+        let members = self.ctx.metadata.quorum().status().members;
+        let me = self.ctx.metadata.broker();
+        if !members
+            .iter()
+            .any(|member| member.id == me && member.is_voter)
+        {
             self.lost_vote.store(true, Ordering::Relaxed);
         }
     }
@@ -181,19 +182,23 @@ impl QuorumMember {
     pub(super) async fn become_voter(&self) {
         let ctx = &self.ctx;
         let me = ctx.metadata.broker();
-        let mut asks = true;
+        let mut wants_promotion = true;
         while !ctx.is_stopping() {
             let members = ctx.metadata.quorum().status().members;
-            let mine = members.iter().find(|one| one.id == me);
-            let votes = mine.is_some_and(|one| one.is_voter);
-            let lost = !votes && self.lost_vote.swap(false, Ordering::Relaxed);
+            let own_member = members.iter().find(|member| member.id == me);
+            let is_voter = own_member.is_some_and(|member| member.is_voter);
+            let lost_vote = !is_voter && self.lost_vote.swap(false, Ordering::Relaxed);
             // The controller grants this request only if the decommissioning is cancelled.
-            let lost = lost || ctx.metadata.state().decommissioning().contains(&me);
-            asks = !votes && (asks || lost || mine.is_some() && members.len() == 2);
-            if asks {
-                let call = ctx.join_request(true);
+            let is_decommissioning = ctx.metadata.state().decommissioning().contains(&me);
+            wants_promotion = !is_voter
+                && (wants_promotion
+                    || lost_vote
+                    || is_decommissioning
+                    || own_member.is_some() && members.len() == 2);
+            if wants_promotion {
+                let request = ctx.join_request(true);
                 // The quorum's status shows the result.
-                let _ = self.client.call(call, DISCOVER_TIMEOUT * 5).await;
+                let _ = self.client.call(request, DISCOVER_TIMEOUT * 5).await;
             }
             ctx.runtime.sleep(VOTER_PAUSE).await;
         }

@@ -1,11 +1,19 @@
 //! Broker membership: registration, heartbeats and controlled shutdown. Kafka:
 //! BrokerLifecycleManager.
+//!
+//! ```text
+//!  join the quorum --> register (fenced) --> open the logs --> heartbeats (unfenced) --> shutdown
+//! ```
+//!
+//! The registration tells the controller whether the previous incarnation may have lost records.
+//! It is committed before the logs are opened (`replicas/logs/open.rs`), so after a crash no replica
+//! resumes a role that the metadata gave to the previous incarnation.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_metadata::BrokerState;
-use highwater_metadata::state::Registration as Registered;
+use highwater_metadata::state::Registration as MetadataRegistration;
 use highwater_protocol_peer::{Heartbeat, HeartbeatAck, PeerRejection, Registration, Response};
 use highwater_runtime::task::{select_biased, timeout};
 use highwater_runtime::{LogLimiter, error, warn};
@@ -28,8 +36,15 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 /// A registered node logs a warning after receiving no metadata for this long.
 const NO_METADATA_LOG_DELAY: Duration = Duration::from_secs(10);
 
-/// The pause after a rejected registration that needs an operator, as of a decommissioned broker.
+/// Backoff after a rejection that needs an operator, for example of a decommissioned broker.
 const REJECTED_BACKOFF: Duration = Duration::from_secs(1);
+
+/// Whether the logs still have all records of the previous incarnation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LogIntegrity {
+    Complete,
+    MayHaveLostRecords,
+}
 
 /// This broker's registration and session with the controller.
 pub(crate) struct Membership {
@@ -62,12 +77,16 @@ impl Membership {
     /// Registers this incarnation with the controller. A single-node broker (no `cluster`) is its
     /// own controller.
     pub(crate) async fn enter_cluster(&self, cluster: Option<&ClusterConfig>) {
-        let clean = self.ctx.lost_no_data();
+        let integrity = if self.ctx.lost_no_data() {
+            LogIntegrity::Complete
+        } else {
+            LogIntegrity::MayHaveLostRecords
+        };
         let Some(cluster) = cluster else {
-            return self.register_single_node(clean).await;
+            return self.register_single_node(integrity).await;
         };
         self.quorum_member.join(cluster).await;
-        let registered_at = self.register(clean).await;
+        let registered_at = self.register(integrity).await;
         self.leadership.renew_lease(registered_at);
     }
 
@@ -81,27 +100,27 @@ impl Membership {
     /// If the write fails, the broker keeps its leader epochs, so that an operator can free
     /// space through it. No other broker can have been the leader in the meantime. If a power loss
     /// has dropped records, their offsets are assigned again in the same epoch.
-    async fn register_single_node(&self, clean: bool) {
+    async fn register_single_node(&self, integrity: LogIntegrity) {
         let ctx = &self.ctx;
-        let registration = Registered {
-            broker: self.registered_as(false),
-            clean,
+        let registration = MetadataRegistration {
+            broker: self.broker_state(),
+            clean: integrity == LogIntegrity::Complete,
             is_unverified: false,
             // The metadata is in the same data directory, so an old copy of one is an old copy of
             // both.
             earlier_incarnations: Vec::new(),
             deletion_inputs: self.deletion_inputs().into(),
         };
-        let start = registration.broker.incarnation;
+        let incarnation = registration.broker.incarnation;
         // If the broker rejoins a cluster, its next incarnation must name this one.
         let was_in_cluster = !ctx.data_dir.incarnations().is_empty();
         if was_in_cluster {
             self.client
-                .retry_disk_write(|| ctx.data_dir.add_incarnation(start))
+                .retry_disk_write(|| ctx.data_dir.add_incarnation(incarnation))
                 .await;
         }
         match ctx.metadata.register(&registration).await {
-            Ok(_) if was_in_cluster => ctx.data_dir.confirm_incarnation(start).await,
+            Ok(_) if was_in_cluster => ctx.data_dir.confirm_incarnation(incarnation).await,
             Ok(_) => {}
             Err(error) => {
                 ctx.runtime.mark("startup.epochs-kept");
@@ -113,7 +132,8 @@ impl Membership {
         }
     }
 
-    fn registered_as(&self, fenced: bool) -> BrokerState {
+    /// This broker as the metadata describes it once it is unfenced.
+    fn broker_state(&self) -> BrokerState {
         let ctx = &self.ctx;
         BrokerState {
             id: ctx.metadata.broker(),
@@ -122,7 +142,7 @@ impl Membership {
             address: ctx.address.clone(),
             rack: ctx.settings().rack.clone(),
             release: Release::current(ctx.metadata.supported_levels()),
-            fenced,
+            fenced: false,
             leaving: false,
         }
     }
@@ -141,9 +161,10 @@ impl Membership {
     ///
     /// Returns when the successful request was sent. A lease may start at that time only once the
     /// broker has given up the leaderships that it had before.
-    async fn register(&self, clean: bool) -> Duration {
+    async fn register(&self, integrity: LogIntegrity) -> Duration {
         let ctx = &self.ctx;
-        let state = self.registered_as(true);
+        let state = self.broker_state();
+        let clean = integrity == LogIntegrity::Complete;
         let registration = Registration {
             node: state.id,
             incarnation: state.incarnation,
@@ -162,14 +183,14 @@ impl Membership {
         let wait_log = LogLimiter::default();
         let may_log = || wait_log.allows(ctx.runtime.mono());
         loop {
-            let asked_at = ctx.runtime.mono();
+            let sent_at = ctx.runtime.mono();
             match self.client.call(registration.clone(), CALL_LIMIT).await {
                 Ok(Ok(index)) => {
                     while ctx.metadata.applied() < index {
                         if ctx.metadata.quorum().status().lost_entries {
                             self.quorum_member.rejoin().await;
                         }
-                        if ctx.runtime.mono() >= asked_at + NO_METADATA_LOG_DELAY && may_log() {
+                        if ctx.runtime.mono() >= sent_at + NO_METADATA_LOG_DELAY && may_log() {
                             error!(
                                 ctx.runtime,
                                 "this node is registered but receives no metadata: check that the \
@@ -182,7 +203,7 @@ impl Membership {
                     ctx.data_dir
                         .confirm_incarnation(registration.incarnation)
                         .await;
-                    return asked_at;
+                    return sent_at;
                 }
                 Ok(Err(PeerRejection::UnsupportedLevel(level))) => ctx.report_unsupported(level),
                 Ok(Err(rejection)) if may_log() => {
@@ -194,8 +215,8 @@ impl Membership {
                 Ok(Err(PeerRejection::Impossible(_))) => ctx.runtime.sleep(REJECTED_BACKOFF).await,
                 Ok(_) => {}
                 Err(error) if may_log() => {
-                    let silent = self.unreachable_nodes().await;
-                    warn!(ctx.runtime, "waiting for the cluster: {error}{silent}");
+                    let unreachable = self.unreachable_nodes().await;
+                    warn!(ctx.runtime, "waiting for the cluster: {error}{unreachable}");
                 }
                 Err(_) => {}
             }
@@ -208,69 +229,77 @@ impl Membership {
         let Some(peers) = &self.ctx.peers else {
             return String::new();
         };
-        let mut silent = String::new();
+        let mut unreachable = String::new();
         for node in peers.known() {
             if let Err(error) = peers.dial(node, DISCOVER_TIMEOUT).await {
-                silent += &format!("; node {node} does not respond: {error}");
+                unreachable += &format!("; node {node} does not respond: {error}");
             }
         }
-        silent
+        unreachable
     }
 
     /// Sends heartbeats until the broker stops: periodically, and immediately after metadata has
     /// been applied locally or the controller has changed.
     pub(crate) async fn run_heartbeats(self: Arc<Self>) {
         let ctx = &self.ctx;
-        let mut acted = 0;
+        let mut published = 0;
         while !ctx.is_stopping() {
             if ctx.metadata.quorum().status().lost_entries {
                 self.quorum_member.rejoin().await;
             }
-            acted = ctx.metadata.published().unwrap_or(acted);
-            let (asked_at, controls) = (ctx.runtime.mono(), ctx.metadata.is_controller());
+            published = ctx.metadata.published().unwrap_or(published);
+            let sent_at = ctx.runtime.mono();
+            let is_controller = ctx.metadata.is_controller();
             let controller = ctx.metadata.controller();
-            match self.send_heartbeat(acted).await {
+            match self.send_heartbeat(published).await {
                 // The controller's own lease replaces what an earlier controller granted.
-                Ok(Ok(HeartbeatAck { fenced: false, .. })) if controls => {
-                    self.leadership.renew_lease_as_controller(asked_at);
+                Ok(Ok(HeartbeatAck { fenced: false, .. })) if is_controller => {
+                    self.leadership.renew_lease_as_controller(sent_at);
                 }
-                Ok(Ok(HeartbeatAck { fenced: false, .. })) => self.leadership.renew_lease(asked_at),
+                Ok(Ok(HeartbeatAck { fenced: false, .. })) => self.leadership.renew_lease(sent_at),
                 Ok(Err(PeerRejection::StaleIncarnation)) => {
                     // An operator removed this broker, or its registration was lost with an
                     // uncommitted entry.
-                    self.register(false).await;
+                    self.register(LogIntegrity::MayHaveLostRecords).await;
                     self.quorum_member.reclaim_vote();
                     self.publisher.publish().await;
                 }
                 Ok(_) | Err(_) => {}
             }
             // If the search for the controller took long, the next heartbeat follows sooner.
-            let took = ctx.runtime.mono().saturating_sub(asked_at);
+            let elapsed = ctx.runtime.mono().saturating_sub(sent_at);
             let interval = Duration::from_millis(ctx.settings().heartbeat_interval_ms);
-            let interval = interval.saturating_sub(took);
-            // A new controller has no heartbeat from this broker yet.
-            let is_as_told = || {
-                ctx.metadata.published().is_none_or(|now| now == acted)
+            let interval = interval.saturating_sub(elapsed);
+            // The controller waits for this broker's progress, and a new controller has no heartbeat
+            // from it yet. So either change ends the interval.
+            let is_unchanged = || {
+                ctx.metadata
+                    .published()
+                    .is_none_or(|index| index == published)
                     && ctx.metadata.controller() == controller
             };
-            let followed = async {
-                while is_as_told() {
+            let changed = async {
+                while is_unchanged() {
                     ctx.metadata.next_event().await;
                 }
             };
-            select_biased(followed, ctx.runtime.sleep(interval)).await;
+            select_biased(changed, ctx.runtime.sleep(interval)).await;
         }
     }
 
-    async fn send_heartbeat(&self, acted: u64) -> Result<Response<Heartbeat>, ControllerCallError> {
-        let beat = Heartbeat {
+    /// Sends one heartbeat, which reports that the commit `published` has taken effect here.
+    async fn send_heartbeat(
+        &self,
+        published: u64,
+    ) -> Result<Response<Heartbeat>, ControllerCallError> {
+        let heartbeat = Heartbeat {
             node: self.ctx.metadata.broker(),
             incarnation: self.ctx.runtime.incarnation(),
-            published: acted,
+            published,
             leaving: self.leadership.is_leaving(),
         };
         let limit = self.ctx.session_timeout();
-        self.client.call(beat, limit).await
+        self.client.call(heartbeat, limit).await
     }
 
     /// Controlled shutdown: hands over every partition leadership that another replica can take,
@@ -284,13 +313,13 @@ impl Membership {
         self.leadership.leave();
         let deadline = ctx.runtime.mono() + SHUTDOWN_TIMEOUT;
         while ctx.runtime.mono() < deadline {
-            let acted = ctx.metadata.published().unwrap_or(0);
-            let asked_at = ctx.runtime.mono();
-            let beat = self.send_heartbeat(acted).await;
-            if let Ok(Ok(HeartbeatAck { fenced: false, .. })) = beat {
-                self.leadership.renew_lease(asked_at);
+            let published = ctx.metadata.published().unwrap_or(0);
+            let sent_at = ctx.runtime.mono();
+            let response = self.send_heartbeat(published).await;
+            if let Ok(Ok(HeartbeatAck { fenced: false, .. })) = response {
+                self.leadership.renew_lease(sent_at);
             }
-            match beat {
+            match response {
                 Ok(
                     Ok(HeartbeatAck {
                         may_leave: true, ..

@@ -44,17 +44,20 @@ impl MetadataPublisher {
                 info!(ctx.runtime, topic = %name, "topic {name} expanded to {partitions}");
             }
             MetadataRecord::TopicConfigured { id, changes, .. } if !changes.is_empty() => {
-                let (name, what) = (self.name_of(*id), settings(changes));
-                info!(ctx.runtime, topic = %name, "settings of topic {name} changed: {what}");
+                let (name, changes) = (self.name_of(*id), settings(changes));
+                info!(ctx.runtime, topic = %name, "settings of topic {name} changed: {changes}");
             }
             MetadataRecord::BrokerConfigured { broker, changes } if !changes.is_empty() => {
-                let whose = broker.map_or("all brokers".to_owned(), |id| format!("broker {id}"));
-                let what = settings(changes);
-                info!(ctx.runtime, "settings of {whose} changed: {what}");
+                let scope = broker.map_or("all brokers".to_owned(), |id| format!("broker {id}"));
+                let changes = settings(changes);
+                info!(ctx.runtime, "settings of {scope} changed: {changes}");
             }
             MetadataRecord::GroupConfigured { group, changes, .. } if !changes.is_empty() => {
-                let what = settings(changes);
-                info!(ctx.runtime, "settings of group {group:?} changed: {what}");
+                let changes = settings(changes);
+                info!(
+                    ctx.runtime,
+                    "settings of group {group:?} changed: {changes}"
+                );
             }
             MetadataRecord::MappingChanged { mapping } => {
                 let rules = mapping.rules();
@@ -69,15 +72,15 @@ impl MetadataPublisher {
                 );
             }
             MetadataRecord::AclChanged { acl, is_present } => {
-                let what = if *is_present { "created" } else { "deleted" };
-                info!(ctx.runtime, "ACL {what}: {acl}");
+                let action = if *is_present { "created" } else { "deleted" };
+                info!(ctx.runtime, "ACL {action}: {acl}");
             }
             MetadataRecord::CredentialChanged { change } => {
-                let what = change.credential.as_ref().map_or("deleted", |_| "set");
+                let action = change.credential.as_ref().map_or("deleted", |_| "set");
                 let (mechanism, user) = (Mechanism::Scram(change.hash), &change.user);
                 info!(
                     ctx.runtime,
-                    "{mechanism} credential of user {user:?} {what}"
+                    "{mechanism} credential of user {user:?} {action}"
                 );
             }
             MetadataRecord::QuotasChanged { entity, values } => {
@@ -138,8 +141,8 @@ impl MetadataPublisher {
         let ctx = &self.ctx;
         let state = ctx.metadata.state();
         let layers = state.layers(ctx.metadata.broker(), ctx.metadata.statics());
-        for one in layers.overridden() {
-            let (key, value) = (one.key, &one.value);
+        for setting in layers.overridden() {
+            let (key, value) = (setting.key, &setting.value);
             let lockout = match key {
                 "max.connections.per.ip" => {
                     ". If that command cannot connect, restart with \

@@ -16,7 +16,7 @@ pub(crate) struct MismatchLog {
 
 impl MismatchLog {
     /// Compares the settings of this broker with the current metadata.
-    pub(crate) fn check(&self, ctx: &BrokerContext) {
+    pub(crate) fn log_mismatches(&self, ctx: &BrokerContext) {
         let (state, settings) = (ctx.metadata.state(), ctx.settings());
         let log = |text: String| {
             let mut logged = self.logged.lock();
@@ -36,9 +36,9 @@ impl MismatchLog {
             return;
         }
         let me = ctx.metadata.broker();
-        for other in state.brokers().filter(|it| it.id != me) {
+        for other in state.brokers().filter(|broker| broker.id != me) {
             let endpoints = other.endpoints.iter();
-            for shared in endpoints.filter(|it| ctx.endpoints.contains(it)) {
+            for shared in endpoints.filter(|endpoint| ctx.endpoints.contains(endpoint)) {
                 let Endpoint {
                     listener,
                     host,

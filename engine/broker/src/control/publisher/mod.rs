@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_metadata::Commit;
+use highwater_metadata::settings::MajorityDefaults;
 use highwater_metadata::state::MetadataRecord;
 use highwater_runtime::Lock;
 use highwater_runtime::task::{LocalBoxFuture, oneshot, timeout};
@@ -19,6 +20,7 @@ use highwater_types::Principal;
 
 use crate::base::context::BrokerContext;
 use crate::clients::connections::Connections;
+use crate::control::publisher::deleted_names::DeletedNames;
 use crate::control::publisher::level_writer::LevelWriter;
 use crate::control::publisher::mismatch_log::MismatchLog;
 use crate::control::publisher::no_effect_log::NoEffectLog;
@@ -37,12 +39,12 @@ pub(crate) struct MetadataPublisher {
     follower_sessions: Arc<FollowerSessions>,
     connections: Arc<Connections>,
     /// Names of topics that were deleted in this run.
-    deleted: Lock<deleted_names::DeletedNames>,
+    deleted_names: Lock<DeletedNames>,
     no_effect_log: NoEffectLog,
     mismatch_log: MismatchLog,
     level_writer: LevelWriter,
-    /// Those with which the settings were last applied.
-    majority_defaults: Lock<highwater_metadata::settings::MajorityDefaults>,
+    /// The majority defaults with which the broker settings were last applied.
+    majority_defaults: Lock<MajorityDefaults>,
 }
 
 impl MetadataPublisher {
@@ -59,7 +61,7 @@ impl MetadataPublisher {
             fetchers: Arc::clone(fetchers),
             follower_sessions: Arc::clone(follower_sessions),
             connections: Arc::clone(connections),
-            deleted: Lock::default(),
+            deleted_names: Lock::default(),
             no_effect_log: NoEffectLog::default(),
             mismatch_log: MismatchLog::default(),
             level_writer: LevelWriter::default(),
@@ -70,11 +72,11 @@ impl MetadataPublisher {
     /// Applies the settings and addresses in the current metadata, before the logs are opened.
     pub(crate) fn publish_initial_settings(&self) {
         let ctx = &self.ctx;
-        self.broker_configured();
+        self.apply_broker_settings();
         ctx.reload_throttled_rebalance();
         ctx.learn_member_addresses();
         self.log_overridden_settings();
-        self.mismatch_log.check(ctx);
+        self.mismatch_log.log_mismatches(ctx);
         self.no_effect_log
             .log_statics(&ctx.runtime, ctx.metadata.statics());
     }
@@ -104,7 +106,7 @@ impl MetadataPublisher {
     /// The work runs in its own task, so a client disconnect cannot leave a topic half created.
     pub(crate) fn publish(self: &Arc<Self>) -> LocalBoxFuture<'_, ()> {
         Box::pin(async move {
-            let (done, acted) = oneshot::channel();
+            let (done, finished) = oneshot::channel();
             let this = Arc::clone(self);
             self.ctx.runtime.spawn("metadata-changes", async move {
                 let mut changes = this.ctx.metadata.changes().await;
@@ -117,7 +119,7 @@ impl MetadataPublisher {
                     this.publish_level().await;
                     this.close_revoked_connections(&commits).await;
                     this.apply(&commits).await;
-                    this.mismatch_log.check(&this.ctx);
+                    this.mismatch_log.log_mismatches(&this.ctx);
                 }
                 drop(changes);
                 // Wakes the heartbeat task, which reports the progress. The controller responds to
@@ -127,7 +129,7 @@ impl MetadataPublisher {
                 let _ = done.send(());
             });
             // The sender is dropped only with the whole process.
-            let _ = acted.await;
+            let _ = finished.await;
         })
     }
 
