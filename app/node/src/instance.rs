@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_broker::{Broker, BrokerConfig, ClusterConfig};
+use highwater_broker::{Broker, BrokerConfig, ClusterConfig, OfflinePartition};
 use highwater_http::Phase;
 use highwater_metadata::StaticSettings;
 use highwater_metadata::settings::Layers;
@@ -117,12 +117,12 @@ impl Instance {
         server.set_bridge_dialer(Arc::new(HostDialer { files_dir }));
         server.set_host_names(plan.listeners.host_names.clone());
         server.set_tls_probe(plan.listeners.certificates.probe());
-        for (name, why) in &report.offline {
+        for OfflinePartition { name, reason } in &report.offline {
             highwater_runtime::error!(
                 runtime,
                 topic = %name.topic,
                 partition = name.partition,
-                "partition {name} is offline: {why}"
+                "partition {name} is offline: {reason}"
             );
         }
         if let Some(jwks) = &plan.listeners.jwks {

@@ -94,7 +94,7 @@ pub use control::controller::quorum_change::{
 };
 pub use control::controller_client::ControllerCallError;
 pub use replicas::key_index::{DIR as KEY_INDEX_DIR, KeyFilter, KeyMatch};
-pub use replicas::logs::start_report::StartReport;
+pub use replicas::logs::start_report::{OfflinePartition, RecoveredPartition, StartReport};
 pub use service::broker::Broker;
 pub use service::lifecycle::start::{KV_DIR, RECOVERY_DONE_FILE, RECOVERY_PENDING_FILE, Startup};
 pub use service::lifecycle::start_error::StartError;

@@ -405,8 +405,8 @@ fn recovery(text: &mut String, title: &str, report: &StartReport) {
             )
         };
     }
-    for (partition, recovered) in report.notable.iter().take(NAMED_MAX) {
-        let _ = writeln!(text, "  {partition}: {recovered}");
+    for notable in report.notable.iter().take(NAMED_MAX) {
+        let _ = writeln!(text, "  {}: {}", notable.name, notable.recovery);
     }
     if let Some(more) = report
         .notable
@@ -422,10 +422,11 @@ fn recovery(text: &mut String, title: &str, report: &StartReport) {
             "  The index store will be rebuilt from the logs on demand: {why}"
         );
     }
-    for (partition, why) in report.offline.iter().take(NAMED_MAX) {
+    for offline in report.offline.iter().take(NAMED_MAX) {
         let _ = writeln!(
             text,
-            "  {partition} IS OFFLINE, other partitions are served: {why}"
+            "  {} IS OFFLINE, other partitions are served: {}",
+            offline.name, offline.reason
         );
     }
     if let Some(more) = report

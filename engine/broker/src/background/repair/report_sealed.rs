@@ -14,7 +14,7 @@ use crate::background::repair::scrub::verify_segment;
 use crate::base::catalog::TopicEntry;
 use crate::base::context::BrokerContext;
 use crate::control::controller_client::ControllerClient;
-use crate::replicas::jobs::{Outcome, PartitionJob};
+use crate::replicas::jobs::{Attempt, Outcome, PartitionJob};
 
 /// How long reports are collected for one commit.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -42,7 +42,7 @@ impl PartitionJob for SealedReporter {
         self.unrecorded(partition).map(|_| 0)
     }
 
-    async fn run(&self, partition: &Arc<Partition>, _: bool) -> Outcome {
+    async fn run(&self, partition: &Arc<Partition>, _: Attempt) -> Outcome {
         let runtime = &self.ctx.runtime;
         if self.unsent.borrow().is_empty() {
             self.send_at.set(runtime.mono() + INTERVAL);

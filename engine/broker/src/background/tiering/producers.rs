@@ -10,7 +10,7 @@ use highwater_runtime::ObjectErrorKind;
 use super::Tiers;
 use crate::background::remote::{Activity, RemoteError, StoreRole};
 use crate::base::catalog::TopicEntry;
-use crate::replicas::jobs::{Outcome, PartitionJob};
+use crate::replicas::jobs::{Attempt, Outcome, PartitionJob};
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 /// After this many reads of a damaged object, the replica leads without the state.
@@ -35,7 +35,7 @@ impl PartitionJob for ProducerLoader {
         self.0.awaiting_producers(partition).map(|_| 0)
     }
 
-    async fn run(&self, partition: &Arc<Partition>, _: bool) -> Outcome {
+    async fn run(&self, partition: &Arc<Partition>, _: Attempt) -> Outcome {
         self.0.load_producers(partition).await;
         Outcome::Skipped
     }

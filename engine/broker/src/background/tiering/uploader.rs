@@ -23,7 +23,7 @@ use crate::background::retention;
 use crate::background::retention::plan::{Expiry, plan};
 use crate::base::catalog::TopicEntry;
 use crate::base::context::BrokerContext;
-use crate::replicas::jobs::{Outcome, PartitionJob};
+use crate::replicas::jobs::{Attempt, Outcome, PartitionJob};
 
 pub(super) const TICK: Duration = Duration::from_millis(500);
 /// Unused cache entries are released this often.
@@ -95,7 +95,7 @@ impl PartitionJob for Uploader {
         self.due_work(partition).map(|_| 0)
     }
 
-    async fn run(&self, partition: &Arc<Partition>, _: bool) -> Outcome {
+    async fn run(&self, partition: &Arc<Partition>, _: Attempt) -> Outcome {
         let Some(work) = self.due_work(partition) else {
             return Outcome::Skipped;
         };

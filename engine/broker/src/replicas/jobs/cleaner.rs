@@ -8,7 +8,7 @@ use highwater_log::CleanError;
 use highwater_partition::{Partition, PassReport, ReadySet};
 use highwater_runtime::{info, warn};
 
-use super::{Outcome, PartitionJob};
+use super::{Attempt, Outcome, PartitionJob};
 use crate::base::catalog::TopicEntry;
 use crate::base::context::BrokerContext;
 
@@ -46,12 +46,12 @@ impl PartitionJob for LogCleaner {
     }
 
     /// Runs one pass.
-    async fn run(&self, partition: &Arc<Partition>, is_retry: bool) -> Outcome {
+    async fn run(&self, partition: &Arc<Partition>, attempt: Attempt) -> Outcome {
         let (ctx, name) = (&self.ctx, partition.name());
         let (runtime, began) = (&ctx.runtime, ctx.runtime.mono());
-        let keep_from = ctx.frontends.retention_limit(partition.key());
+        let retention_limit = ctx.frontends.retention_limit(partition.key());
         let map_bytes_max = ctx.settings().cleaner.map_bytes_max;
-        match partition.clean(keep_from, map_bytes_max).await {
+        match partition.clean(retention_limit, map_bytes_max).await {
             Ok(None) => Outcome::Skipped,
             Ok(Some(report)) => {
                 let (counters, duration) = (&ctx.counters.cleaner, runtime.mono() - began);
@@ -59,8 +59,8 @@ impl PartitionJob for LogCleaner {
                 counters.read_bytes.add(report.bytes.0);
                 counters.written_bytes.add(report.bytes.1);
                 counters.busy_us.add(duration.as_micros() as u64);
-                let what = describe(&report, duration);
-                info!(runtime, topic = %name.topic, partition = name.partition, "compacted {name} {what}");
+                let summary = describe(&report, duration);
+                info!(runtime, topic = %name.topic, partition = name.partition, "compacted {name} {summary}");
                 Outcome::Progress
             }
             Err(CleanError::Changed) => {
@@ -70,7 +70,7 @@ impl PartitionJob for LogCleaner {
             Err(error) => {
                 runtime.mark("cleaner.pass-failed");
                 ctx.counters.cleaner.failures.add(1);
-                if !is_retry {
+                if attempt == Attempt::First {
                     warn!(
                         runtime,
                         topic = %name.topic,

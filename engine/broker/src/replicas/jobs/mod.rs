@@ -44,11 +44,19 @@ pub(crate) trait PartitionJob: 'static {
     /// Returns `None` if `partition` is not due. Partitions with a higher priority run first.
     fn priority(&self, topic: &TopicEntry, partition: &Partition) -> Option<u32>;
 
-    /// Does one unit of work. `is_retry`: a run has failed, and none has made progress since.
-    async fn run(&self, partition: &Arc<Partition>, is_retry: bool) -> Outcome;
+    /// Does one unit of work.
+    async fn run(&self, partition: &Arc<Partition>, attempt: Attempt) -> Outcome;
 
     /// Called when a task finds no further partition waiting.
     async fn on_drained(&self) {}
+}
+
+/// Whether a [`PartitionJob::run`] repeats one that failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Attempt {
+    First,
+    /// A run on this partition has failed, and none has made progress since.
+    Retry,
 }
 
 /// The result of one [`PartitionJob::run`].

@@ -7,7 +7,7 @@ use highwater_log::CleanError;
 use highwater_partition::{Partition, ReadySet};
 use highwater_runtime::{LogLimiter, debug, warn};
 
-use super::{Outcome, PartitionJob};
+use super::{Attempt, Outcome, PartitionJob};
 use crate::base::catalog::TopicEntry;
 use crate::base::context::BrokerContext;
 use crate::base::limits::disk_space::Demand;
@@ -55,7 +55,7 @@ impl PartitionJob for Packer {
         if let Some(roll_bytes) = space.packed_roll_bytes(with_backlog.len()) {
             with_backlog
                 .iter()
-                .for_each(|it| it.roll_at_size(roll_bytes));
+                .for_each(|partition| partition.roll_at_size(roll_bytes));
         }
     }
 
@@ -64,7 +64,7 @@ impl PartitionJob for Packer {
     }
 
     /// Packs one segment that is due, or else extends a partial file.
-    async fn run(&self, partition: &Arc<Partition>, _: bool) -> Outcome {
+    async fn run(&self, partition: &Arc<Partition>, _: Attempt) -> Outcome {
         let (runtime, name) = (&self.ctx.runtime, partition.name());
         let counters = &self.ctx.counters.packer;
         let packed = if partition.has_segment_to_pack() {

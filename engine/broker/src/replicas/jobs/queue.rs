@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use highwater_types::TopicIdPartition;
 
-use super::Outcome;
+use super::{Attempt, Outcome};
 
 /// The partitions of one job. A partition is queued again only after its run, behind all that
 /// wait, so a backlog in one does not starve the others.
@@ -57,9 +57,14 @@ impl JobQueue {
     }
 
     /// Returns the next partition to run, and whether that is a retry.
-    pub(super) fn take(&mut self) -> Option<(TopicIdPartition, bool)> {
+    pub(super) fn take(&mut self) -> Option<(TopicIdPartition, Attempt)> {
         let key = self.waiting.pop_front()?;
-        Some((key, self.failed.contains_key(&key)))
+        let attempt = if self.failed.contains_key(&key) {
+            Attempt::Retry
+        } else {
+            Attempt::First
+        };
+        Some((key, attempt))
     }
 
     /// Ends the run of a partition that [`JobQueue::take`] returned.
@@ -71,7 +76,9 @@ impl JobQueue {
             Outcome::Skipped => {}
             Outcome::Failed => {
                 let before = self.failed.get(&key).map(|retry| retry.backoff);
-                let backoff = before.map_or(self.backoff_min, |it| (it * 2).min(self.backoff_max));
+                let backoff = before.map_or(self.backoff_min, |backoff| {
+                    (backoff * 2).min(self.backoff_max)
+                });
                 let at = now + backoff;
                 self.failed.insert(key, Retry { at, backoff });
             }
@@ -111,11 +118,11 @@ mod tests {
     fn the_highest_priority_runs_first_but_does_not_overtake_a_waiting_partition() {
         let (mut queue, due) = (queue(), vec![(1, A), (9, B)]);
         queue.add(due.clone(), NOW);
-        assert_eq!(queue.take(), Some((B, false)));
+        assert_eq!(queue.take(), Some((B, Attempt::First)));
         queue.finish(B, Outcome::Progress, NOW);
         queue.add(due, NOW);
-        assert_eq!(queue.take(), Some((A, false)));
-        assert_eq!(queue.take(), Some((B, false)));
+        assert_eq!(queue.take(), Some((A, Attempt::First)));
+        assert_eq!(queue.take(), Some((B, Attempt::First)));
     }
 
     #[test]
@@ -130,16 +137,16 @@ mod tests {
     #[test]
     fn the_backoff_doubles_up_to_its_maximum_and_ends_with_progress() {
         let mut queue = queue();
-        let mut run = |s, outcome| {
-            let now = Duration::from_secs(s);
+        let mut run = |secs, outcome| {
+            let now = Duration::from_secs(secs);
             queue.add(vec![(0, A)], now);
-            let (key, is_retry) = queue.take()?;
+            let (key, attempt) = queue.take()?;
             queue.finish(key, outcome, now);
-            Some(is_retry)
+            Some(attempt)
         };
-        let failed_at = (0..16).filter(|s| run(*s, Outcome::Failed).is_some());
+        let failed_at = (0..16).filter(|secs| run(*secs, Outcome::Failed).is_some());
         assert_eq!(failed_at.collect::<Vec<_>>(), [0, 2, 6, 11]);
-        assert_eq!(run(16, Outcome::Progress), Some(true));
-        assert_eq!(run(16, Outcome::Progress), Some(false));
+        assert_eq!(run(16, Outcome::Progress), Some(Attempt::Retry));
+        assert_eq!(run(16, Outcome::Progress), Some(Attempt::First));
     }
 }

@@ -52,9 +52,8 @@ impl<J: PartitionJob> JobRunner<J> {
             this.job.begin_check();
             this.queue_due_partitions();
             let waiting_count = this.queue.borrow().waiting_count();
-            for _ in
-                0..waiting_count.min(this.job.tasks_max().saturating_sub(this.task_count.get()))
-            {
+            let free_count = this.job.tasks_max().saturating_sub(this.task_count.get());
+            for _ in 0..waiting_count.min(free_count) {
                 this.task_count.update(|count| count + 1);
                 runtime.spawn(J::TASK_NAME, Rc::clone(&this).work());
             }
@@ -67,7 +66,9 @@ impl<J: PartitionJob> JobRunner<J> {
         let (catalog, mut due) = (self.ctx.catalog(), Vec::new());
         for topic in catalog.topics() {
             let partitions = topic.online_partitions();
-            due.extend(partitions.filter_map(|it| Some((self.job.priority(topic, it)?, it.key()))));
+            due.extend(partitions.filter_map(|partition| {
+                Some((self.job.priority(topic, partition)?, partition.key()))
+            }));
         }
         let mut queue = self.queue.borrow_mut();
         queue.retain_failed(|key| catalog.with_key(key).is_some());
@@ -86,10 +87,10 @@ impl<J: PartitionJob> JobRunner<J> {
     async fn drain_queue(&self) -> bool {
         let mut has_progress = false;
         let take = || self.queue.borrow_mut().take();
-        while let Some((key, is_retry)) = take() {
+        while let Some((key, attempt)) = take() {
             let partition = self.ctx.catalog().with_key(key).cloned();
             let outcome = match partition.filter(|_| !self.ctx.is_stopping()) {
-                Some(partition) => self.job.run(&partition, is_retry).await,
+                Some(partition) => self.job.run(&partition, attempt).await,
                 None => Outcome::Skipped,
             };
             has_progress |= outcome == Outcome::Progress;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use highwater_partition::Partition;
 
-use super::{Outcome, PartitionJob};
+use super::{Attempt, Outcome, PartitionJob};
 use crate::base::catalog::TopicEntry;
 
 /// Followers measure too, so that retention continues at once after a failover.
@@ -23,7 +23,7 @@ impl PartitionJob for SizeScanner {
             .then(|| partition.is_leader().into())
     }
 
-    async fn run(&self, partition: &Arc<Partition>, _: bool) -> Outcome {
+    async fn run(&self, partition: &Arc<Partition>, _: Attempt) -> Outcome {
         while partition.measure_segment().await {}
         Outcome::Skipped
     }

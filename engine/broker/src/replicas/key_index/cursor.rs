@@ -55,10 +55,25 @@ pub(super) struct Cursor {
     file: Source,
     root: Pointer,
     /// The node that was last read on each level, from the root down.
-    path: Vec<(Option<Pointer>, Node)>,
+    path: Vec<Level>,
     /// The current entry of the leaf.
     index: usize,
     pub(super) seek_count: u64,
+}
+
+/// One level of the tree.
+#[derive(Default)]
+struct Level {
+    /// The location of `node`; `None` until a node has been read.
+    loaded: Option<Pointer>,
+    node: Node,
+}
+
+/// Why [`merge`] failed. The caller deletes `input`.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct MergeError {
+    pub(super) input: FileName,
+    pub(super) error: FileError,
 }
 
 impl Cursor {
@@ -96,7 +111,7 @@ impl Cursor {
             let prefix = filter.prefix(pattern);
             let prefix = &prefix[..prefix.len().min(KEY_BYTES_MAX)];
             self.seek(prefix, from)?;
-            while let Some(entry) = self.entry().filter(|it| it.key.starts_with(prefix)) {
+            while let Some(entry) = self.entry().filter(|entry| entry.key.starts_with(prefix)) {
                 // A truncated key may match, whatever its start says.
                 let outcome = match entry.key.len() {
                     KEY_BYTES_MAX.. => KeyMatch::Match,
@@ -106,7 +121,7 @@ impl Cursor {
                 entry.key.clone_into(&mut key);
                 match outcome {
                     KeyMatch::Match => {
-                        found.extend(entry.offsets().take_while(|it| *it >= from));
+                        found.extend(entry.offsets().take_while(|offset| *offset >= from));
                         next = from.max(entry.last.plus(1));
                     }
                     KeyMatch::SkipTo(later) if later > key => {
@@ -129,13 +144,13 @@ impl Cursor {
 
     /// The current entry; `None` at the end of the file.
     fn entry(&self) -> Option<Entry<'_>> {
-        self.path.last()?.1.entry(self.index)
+        self.path.last()?.node.entry(self.index)
     }
 
     /// Moves to the first entry that has an offset of `key` from `from` on, or a greater key.
     fn seek(&mut self, key: &[u8], from: Offset) -> Result<(), FileError> {
         self.seek_count += 1;
-        let is_before = |it: Entry<'_>| (it.key, it.last) < (key, from);
+        let is_before = |entry: Entry<'_>| (entry.key, entry.last) < (key, from);
         if self.entry().is_some_and(is_before) {
             self.index += 1;
             if !self.entry().is_none_or(is_before) {
@@ -143,7 +158,7 @@ impl Cursor {
             }
         }
         let (mut pointer, height) = (self.root, self.path.len());
-        for (level, (loaded, node)) in (1..).zip(&mut self.path) {
+        for (level, Level { loaded, node }) in (1..).zip(&mut self.path) {
             let position = u64::from(pointer.position);
             let corrupt = FileError::Corrupt(position);
             if loaded.replace(pointer) != Some(pointer) {
@@ -174,26 +189,34 @@ impl Cursor {
 /// Encodes the file `name` from `inputs`, whose ranges are consecutive.
 ///
 /// # Errors
-/// The input that is unusable, and why.
+/// [`MergeError`] if an input is unusable.
 pub(super) fn merge(
     disk: &Disk,
     inputs: &[FileName],
     name: FileName,
-) -> Result<Vec<u8>, Box<(FileName, FileError)>> {
+) -> Result<Vec<u8>, Box<MergeError>> {
     plant!("key-index-merge-drops-file" => let inputs = &inputs[1..]);
     let mut cursors = Vec::new();
     for input in inputs {
-        let mut cursor = Cursor::open(disk, *input).map_err(|error| (*input, error))?;
-        cursor
-            .seek(&[], Offset::ZERO)
-            .map_err(|error| (*input, error))?;
+        let mut cursor = Cursor::open(disk, *input).map_err(|error| MergeError {
+            input: *input,
+            error,
+        })?;
+        cursor.seek(&[], Offset::ZERO).map_err(|error| MergeError {
+            input: *input,
+            error,
+        })?;
         cursors.push(cursor);
     }
     let (mut encoder, mut key, mut offsets) = (Encoder::new(name), Vec::new(), Vec::new());
-    while let Some(lowest) = cursors.iter().filter_map(|it| Some(it.entry()?.key)).min() {
+    while let Some(lowest) = cursors
+        .iter()
+        .filter_map(|cursor| Some(cursor.entry()?.key))
+        .min()
+    {
         lowest.clone_into(&mut key);
         for cursor in &mut cursors {
-            while let Some(entry) = cursor.entry().filter(|it| it.key == key) {
+            while let Some(entry) = cursor.entry().filter(|entry| entry.key == key) {
                 let (before, next) = (offsets.len(), entry.last.plus(1));
                 offsets.extend(entry.offsets());
                 offsets[before..].reverse();
@@ -201,9 +224,10 @@ pub(super) fn merge(
                     encoder.push(&key, &offsets);
                     offsets.clear();
                 }
-                cursor
-                    .seek(&key, next)
-                    .map_err(|error| (cursor.name, error))?;
+                cursor.seek(&key, next).map_err(|error| MergeError {
+                    input: cursor.name,
+                    error,
+                })?;
             }
         }
         encoder.push(&key, &offsets);

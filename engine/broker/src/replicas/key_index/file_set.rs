@@ -25,45 +25,79 @@ const MERGE_BYTES_MAX: u64 = 16 << 20;
 /// The files of one partition. Readers scan the gaps between them, and the tail after the last.
 #[derive(Debug, Default)]
 pub(super) struct FileSet {
-    /// With their lengths, ordered by offset. Their ranges do not overlap.
-    files: Vec<(FileName, u64)>,
+    /// Ordered by offset.
+    files: Vec<IndexFile>,
     /// The bytes that readers have scanned since the tail was last indexed.
     pub(super) scanned_len: u64,
-    /// The active segment and its length when the current tail was first seen.
-    tail_position: Option<(SegmentNo, u64)>,
-    /// The ranges that could not be read, each with the time of the next attempt.
-    pub(super) unreadable: Vec<(Range<Offset>, Duration)>,
+    /// Where the active segment ended when the current tail was first seen.
+    tail_position: Option<SegmentPosition>,
+    /// The ranges of the log that could not be read.
+    unreadable: Vec<UnreadableRange>,
+}
+
+#[derive(Debug)]
+struct IndexFile {
+    name: FileName,
+    len: u64,
+}
+
+#[derive(Debug)]
+struct SegmentPosition {
+    segment: SegmentNo,
+    len: u64,
+}
+
+#[derive(Debug)]
+struct UnreadableRange {
+    offsets: Range<Offset>,
+    retry_at: Duration,
 }
 
 impl FileSet {
     /// Adds a file, and returns the other files that overlap it, which the caller deletes.
     pub(super) fn insert(&mut self, name: FileName, len: u64) -> Vec<FileName> {
-        if self.files.last().is_none_or(|(it, _)| it.end < name.end) {
+        if self
+            .files
+            .last()
+            .is_none_or(|file| file.name.end < name.end)
+        {
             (self.scanned_len, self.tail_position) = (0, None);
         }
-        let mut replaced = self.remove_if(|it| it.start < name.end && name.start < it.end);
-        replaced.retain(|it| *it != name);
-        let at = self.files.partition_point(|(it, _)| it.start < name.start);
-        self.files.insert(at, (name, len));
+        let mut replaced = self.remove_if(|other| other.start < name.end && name.start < other.end);
+        replaced.retain(|other| *other != name);
+        let at = self
+            .files
+            .partition_point(|file| file.name.start < name.start);
+        self.files.insert(at, IndexFile { name, len });
         self.check();
         replaced
     }
 
     pub(super) fn remove_if(&mut self, is_removed: impl Fn(&FileName) -> bool) -> Vec<FileName> {
         self.files
-            .extract_if(.., |(it, _)| is_removed(it))
-            .map(|(it, _)| it)
+            .extract_if(.., |file| is_removed(&file.name))
+            .map(|file| file.name)
             .collect()
     }
 
     /// The files that end after `offset`.
     pub(super) fn after(&self, offset: Offset) -> impl Iterator<Item = FileName> {
-        let at = self.files.partition_point(|(it, _)| it.end <= offset);
-        self.files[at..].iter().map(|(it, _)| *it)
+        let at = self.files.partition_point(|file| file.name.end <= offset);
+        self.files[at..].iter().map(|file| file.name)
     }
 
     pub(super) fn stored_len(&self) -> u64 {
-        self.files.iter().map(|(_, len)| len).sum()
+        self.files.iter().map(|file| file.len).sum()
+    }
+
+    /// Excludes `offsets` from [`FileSet::first_gap`] until `retry_at`.
+    pub(super) fn mark_unreadable(&mut self, offsets: Range<Offset>, retry_at: Duration) {
+        self.unreadable.push(UnreadableRange { offsets, retry_at });
+    }
+
+    /// Forgets the unreadable ranges whose retry is due.
+    pub(super) fn expire_unreadable(&mut self, now: Duration) {
+        self.unreadable.retain(|range| now < range.retry_at);
     }
 
     /// The first range that has no file and is readable, from `from` on. The tail ends at
@@ -75,11 +109,14 @@ impl FileSet {
     ) -> Option<Range<Offset>> {
         loop {
             from = next_wanted(from)?;
-            let unreadable = self.unreadable.iter().find(|(it, _)| it.contains(&from));
+            let unreadable = self
+                .unreadable
+                .iter()
+                .find(|range| range.offsets.contains(&from));
             match (self.after(from).next(), unreadable) {
                 (Some(file), _) if file.start <= from => from = file.end,
-                (_, Some((range, _))) => from = range.end,
-                (next, None) => return Some(from..next.map_or(Offset::MAX, |it| it.start)),
+                (_, Some(range)) => from = range.offsets.end,
+                (next, None) => return Some(from..next.map_or(Offset::MAX, |file| file.start)),
             }
         }
     }
@@ -92,7 +129,9 @@ impl FileSet {
         interval: u64,
     ) -> bool {
         let (mut len, mut has_sealed) = (0, false);
-        for segment in segments.filter(|it| it.end > tail.start && it.start < tail.end) {
+        for segment in
+            segments.filter(|segment| segment.end > tail.start && segment.start < tail.end)
+        {
             let count = segment
                 .end
                 .min(tail.end)
@@ -101,11 +140,13 @@ impl FileSet {
             has_sealed |= segment.sealed;
             if !segment.sealed {
                 // The mean record size underestimates a tail of larger records.
-                self.tail_position.take_if(|(no, _)| *no != segment.no);
-                let (_, position) = self
-                    .tail_position
-                    .get_or_insert((segment.no, segment.bytes));
-                len = len.max(segment.bytes.saturating_sub(*position));
+                self.tail_position
+                    .take_if(|position| position.segment != segment.no);
+                let position = self.tail_position.get_or_insert(SegmentPosition {
+                    segment: segment.no,
+                    len: segment.bytes,
+                });
+                len = len.max(segment.bytes.saturating_sub(position.len));
             }
         }
         let is_scanned_often = self.scanned_len >= SCANNED_INTERVALS * interval;
@@ -122,26 +163,32 @@ impl FileSet {
     /// Consecutive files to merge. None is larger than the others together, so an offset is
     /// rewritten a logarithmic number of times. A file that retention has reached does not grow.
     pub(super) fn next_merge(&self, log_start: Offset) -> Option<Vec<FileName>> {
-        let first = self.files.partition_point(|(it, _)| it.start < log_start);
+        let first = self
+            .files
+            .partition_point(|file| file.name.start < log_start);
         (first..self.files.len()).find_map(|at| {
             let files = &self.files[at..];
-            let (mut end, mut total, mut largest, mut best) = (files[0].0.start, 0, 0, None);
-            for (count, (name, len)) in (1..=MERGE_FILES_MAX).zip(files) {
-                (total, largest) = (total + len, largest.max(*len));
-                if std::mem::replace(&mut end, name.end) != name.start || total > MERGE_BYTES_MAX {
+            let mut end = files[0].name.start;
+            let (mut total_len, mut largest_len) = (0, 0);
+            let mut best_count = None;
+            for (count, file) in (1..=MERGE_FILES_MAX).zip(files) {
+                total_len += file.len;
+                largest_len = largest_len.max(file.len);
+                if file.name.start != end || total_len > MERGE_BYTES_MAX {
                     break;
                 }
-                if count >= MERGE_FILES_MIN && 2 * largest <= total {
-                    best = Some(count);
+                end = file.name.end;
+                if count >= MERGE_FILES_MIN && 2 * largest_len <= total_len {
+                    best_count = Some(count);
                 }
             }
-            Some(files[..best?].iter().map(|(it, _)| *it).collect())
+            Some(files[..best_count?].iter().map(|file| file.name).collect())
         })
     }
 
     fn check(&self) {
         for pair in self.files.windows(2) {
-            let (end, start) = (pair[0].0.end, pair[1].0.start);
+            let (end, start) = (pair[0].name.end, pair[1].name.start);
             assert!(
                 end <= start,
                 "a file ends at {end}, and the next starts at {start}"

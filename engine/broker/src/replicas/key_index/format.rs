@@ -133,7 +133,15 @@ impl Pointer {
 pub(super) struct Node {
     pub(super) bytes: Vec<u8>,
     keys: Vec<u8>,
-    entries: Vec<(Range<usize>, Offset, Range<usize>)>,
+    entries: Vec<EntryRanges>,
+}
+
+/// An [`Entry`], as ranges of its node's `keys` and `bytes`.
+#[derive(Clone)]
+struct EntryRanges {
+    key: Range<usize>,
+    last: Offset,
+    value: Range<usize>,
 }
 
 /// Some offsets of one key. In an inner node, `key` and `last` are those of the child's last entry.
@@ -151,22 +159,27 @@ impl Node {
         self.entries.clear();
         let (mut rest, mut key) = (&self.bytes[..], 0..0);
         while !rest.is_empty() {
-            let shared_len = take_varint(&mut rest).filter(|it| *it <= key.len() as u64)? as usize;
+            let shared_len =
+                take_varint(&mut rest).filter(|len| *len <= key.len() as u64)? as usize;
             self.keys
                 .extend_from_within(key.start..key.start + shared_len);
             self.keys.extend_from_slice(take_bytes(&mut rest)?);
-            key = Some(key.end..self.keys.len()).filter(|it| it.len() <= KEY_BYTES_MAX)?;
-            let last = take_varint(&mut rest).filter(|it| *it < name.end.since(name.start))?;
+            key = Some(key.end..self.keys.len()).filter(|range| range.len() <= KEY_BYTES_MAX)?;
+            let last =
+                take_varint(&mut rest).filter(|distance| *distance < name.end.since(name.start))?;
             let value_len = take_bytes(&mut rest)?.len();
             let end = self.bytes.len() - rest.len();
-            self.entries
-                .push((key.clone(), name.start.plus(last), end - value_len..end));
+            self.entries.push(EntryRanges {
+                key: key.clone(),
+                last: name.start.plus(last),
+                value: end - value_len..end,
+            });
         }
         Some(())
     }
 
     pub(super) fn entry(&self, index: usize) -> Option<Entry<'_>> {
-        let (key, last, value) = self.entries.get(index)?.clone();
+        let EntryRanges { key, last, value } = self.entries.get(index)?.clone();
         Some(Entry {
             key: &self.keys[key],
             last,
@@ -177,7 +190,7 @@ impl Node {
     /// The index of the first entry that is not below `target`.
     pub(super) fn lower_bound(&self, target: (&[u8], Offset)) -> usize {
         self.entries
-            .partition_point(|(key, last, _)| (&self.keys[key.clone()], *last) < target)
+            .partition_point(|entry| (&self.keys[entry.key.clone()], entry.last) < target)
     }
 }
 
@@ -197,11 +210,27 @@ pub(super) struct Encoder {
     bytes: Vec<u8>,
     /// Where the open node starts in `bytes`.
     node_at: usize,
-    /// The key and the last offset of the newest entry.
-    previous: (Vec<u8>, Offset),
+    /// The newest entry of the open node.
+    previous: SortKey,
     /// The entries of the next level.
-    parents: Vec<((Vec<u8>, Offset), [[u8; 4]; 3])>,
+    parents: Vec<ParentEntry>,
     value: Vec<u8>,
+}
+
+/// The fields by which entries are ordered.
+#[derive(Default)]
+struct SortKey {
+    key: Vec<u8>,
+    last: Offset,
+}
+
+/// The entry that points to a finished node.
+#[derive(Default)]
+struct ParentEntry {
+    /// That of the node's last entry.
+    sort_key: SortKey,
+    /// An encoded [`Pointer`].
+    pointer: [[u8; 4]; 3],
 }
 
 impl Encoder {
@@ -233,13 +262,13 @@ impl Encoder {
         self.end_node();
         let mut height = u8::from(!self.parents.is_empty());
         while self.parents.len() > 1 {
-            for ((key, last), pointer) in std::mem::take(&mut self.parents) {
-                self.push_entry(&key, last, pointer.as_flattened());
+            for ParentEntry { sort_key, pointer } in std::mem::take(&mut self.parents) {
+                self.push_entry(&sort_key.key, sort_key.last, pointer.as_flattened());
             }
             self.end_node();
             height += 1;
         }
-        let (_, root) = self.parents.pop().unwrap_or_default();
+        let root = self.parents.pop().unwrap_or_default().pointer;
         self.bytes.extend_from_slice(root.as_flattened());
         self.bytes.push(height);
         let crc = self.name.footer_crc(&self.bytes[self.node_at..]);
@@ -250,17 +279,17 @@ impl Encoder {
     fn push_entry(&mut self, key: &[u8], last: Offset, value: &[u8]) {
         let shared_len = self
             .previous
-            .0
+            .key
             .iter()
             .zip(key)
-            .take_while(|(a, b)| a == b)
+            .take_while(|(previous, current)| previous == current)
             .count();
         put_varint(&mut self.bytes, shared_len as u64);
         put_bytes(&mut self.bytes, &key[shared_len..]);
         put_varint(&mut self.bytes, last.since(self.name.start));
         put_bytes(&mut self.bytes, value);
-        key.clone_into(&mut self.previous.0);
-        self.previous.1 = last;
+        key.clone_into(&mut self.previous.key);
+        self.previous.last = last;
         if self.bytes.len() - self.node_at >= NODE_BYTES {
             self.end_node();
         }
@@ -271,8 +300,8 @@ impl Encoder {
         if !node.is_empty() {
             let position = u32::try_from(self.node_at).expect("a file has a few MiB");
             let pointer = [position, node.len() as u32, crc::crc32c(node)].map(u32::to_be_bytes);
-            self.parents
-                .push((std::mem::take(&mut self.previous), pointer));
+            let sort_key = std::mem::take(&mut self.previous);
+            self.parents.push(ParentEntry { sort_key, pointer });
             self.node_at = self.bytes.len();
         }
     }

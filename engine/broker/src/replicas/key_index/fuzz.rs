@@ -48,7 +48,7 @@ pub fn key_index_sample(key_count: u8) -> Vec<u8> {
     for key in 0..key_count {
         encoder.push(
             &[key; 100],
-            &[100, 400].map(|it| Offset(it + u64::from(key))),
+            &[100, 400].map(|base| Offset(base + u64::from(key))),
         );
     }
     encoder.finish()

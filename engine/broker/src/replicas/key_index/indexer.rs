@@ -13,7 +13,7 @@ use super::builder::Builder;
 use super::format::{DIR, FileName};
 use super::{KeyIndex, cursor, is_current, name_in};
 use crate::base::catalog::TopicEntry;
-use crate::replicas::jobs::{Outcome, PartitionJob};
+use crate::replicas::jobs::{Attempt, Outcome, PartitionJob};
 
 /// The size of one read from the log.
 const READ_BYTES: Knob<usize> = Knob::new("key.index.read.bytes", 1 << 20);
@@ -22,11 +22,20 @@ const READ_BYTES: Knob<usize> = Knob::new("key.index.read.bytes", 1 << 20);
 const UNREADABLE_BACKOFF: Duration = Duration::from_secs(10);
 
 /// The job of one broker.
-pub(super) struct Indexer(pub(super) Arc<KeyIndex>);
+pub(super) struct Indexer {
+    pub(super) index: Arc<KeyIndex>,
+}
 
 enum Work {
     Build(Range<Offset>),
     Merge(Vec<FileName>),
+}
+
+/// How far a new file is written before it replaces others.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Durability {
+    PageCache,
+    Fsync,
 }
 
 impl PartitionJob for Indexer {
@@ -43,7 +52,7 @@ impl PartitionJob for Indexer {
     }
 
     /// Does the merges that are due, and then indexes one range.
-    async fn run(&self, partition: &Arc<Partition>, _: bool) -> Outcome {
+    async fn run(&self, partition: &Arc<Partition>, _: Attempt) -> Outcome {
         loop {
             let outcome = match self.next_work(partition) {
                 Some(Work::Merge(inputs)) => self.merge(inputs).await,
@@ -59,21 +68,21 @@ impl PartitionJob for Indexer {
 
 impl Indexer {
     fn next_work(&self, partition: &Partition) -> Option<Work> {
-        let (ctx, key) = (&self.0.ctx, partition.key());
+        let (ctx, key) = (&self.index.ctx, partition.key());
         let next_wanted = |from| ctx.frontends.next_indexed_offset(key, from);
         next_wanted(Offset::ZERO)?;
         if ctx.disk_space.is_short() || ctx.is_stopping() {
             return None;
         }
         let (offsets, _) = partition.replica_watermarks(None).ok()?;
-        self.0.remove_stale(partition);
+        self.index.remove_stale(partition);
         let (interval, now) = (ctx.settings().key_index_interval_bytes, ctx.runtime.mono());
-        let files = self.0.files_of(key);
+        let files = self.index.files_of(key);
         let mut files = files.lock();
         if let Some(inputs) = files.next_merge(offsets.start) {
             return Some(Work::Merge(inputs));
         }
-        files.unreadable.retain(|(_, until)| now < *until);
+        files.expire_unreadable(now);
         let gap = files.first_gap(offsets.start, next_wanted)?;
         partition.with_log(|log| {
             // A sole replica can lose unsynced records and reuse their offsets in the same epoch.
@@ -86,7 +95,7 @@ impl Indexer {
 
     /// Indexes `range`, or its first part.
     async fn build(&self, partition: &Arc<Partition>, range: Range<Offset>) -> Outcome {
-        let (ctx, key) = (&self.0.ctx, partition.key());
+        let (ctx, key) = (&self.index.ctx, partition.key());
         let (runtime, seed) = (&ctx.runtime, CrcSeed::new(key.topic, key.partition));
         let epoch = partition.epoch();
         let Some(whole) = partition.with_log(|log| name_in(log, range.clone())) else {
@@ -125,7 +134,7 @@ impl Indexer {
         };
         let bytes = runtime.compute(move || builder.finish(name)).await;
         runtime.mark("key-index.built");
-        match self.store(name, bytes, false).await {
+        match self.store(name, bytes, Durability::PageCache).await {
             // New records wait for the next check: a larger range takes less time per record.
             Outcome::Progress if end == range.end => Outcome::Skipped,
             outcome => outcome,
@@ -134,22 +143,20 @@ impl Indexer {
 
     /// Leaves a gap from `from` to the end of its segment. Readers and the scrubber report the cause.
     fn skip_unreadable(&self, partition: &Partition, from: Offset) {
-        let until = self.0.ctx.runtime.mono() + UNREADABLE_BACKOFF;
-        let segment =
-            partition.with_log(|log| log.segments().find(|it| (it.start..it.end).contains(&from)));
+        let until = self.index.ctx.runtime.mono() + UNREADABLE_BACKOFF;
+        let segment = partition.with_log(|log| {
+            log.segments()
+                .find(|segment| (segment.start..segment.end).contains(&from))
+        });
         let is_deleted = from < partition.offsets().start;
-        let range = segment
-            .filter(|_| !is_deleted)
-            .map(|it| (from..it.end, until));
-        self.0
-            .files_of(partition.key())
-            .lock()
-            .unreadable
-            .extend(range);
+        let files = self.index.files_of(partition.key());
+        if let Some(segment) = segment.filter(|_| !is_deleted) {
+            files.lock().mark_unreadable(from..segment.end, until);
+        }
     }
 
     async fn merge(&self, inputs: Vec<FileName>) -> Outcome {
-        let runtime = &self.0.ctx.runtime;
+        let runtime = &self.index.ctx.runtime;
         let name = FileName {
             start: inputs[0].start,
             ..inputs[inputs.len() - 1]
@@ -161,23 +168,23 @@ impl Indexer {
         {
             Ok(bytes) => {
                 runtime.mark("key-index.merged");
-                self.store(name, bytes, true).await
+                self.store(name, bytes, Durability::Fsync).await
             }
             Err(failure) => {
-                self.0.discard(failure.0, &failure.1);
+                self.index.discard(failure.input, &failure.error);
                 Outcome::Failed
             }
         }
     }
 
     /// Writes a file, and deletes those that it replaces.
-    async fn store(&self, name: FileName, bytes: Vec<u8>, needs_fsync: bool) -> Outcome {
-        let (index, len) = (&self.0, bytes.len() as u64);
+    async fn store(&self, name: FileName, bytes: Vec<u8>, durability: Durability) -> Outcome {
+        let (index, len) = (&self.index, bytes.len() as u64);
         let (runtime, counters) = (&index.ctx.runtime, &index.ctx.counters.key_index);
         if index.ctx.is_stopping() || !index.ctx.disk_space.admits(WriteClass::Optional, len) {
             return Outcome::Failed;
         }
-        if let Err(error) = self.write(name, bytes, needs_fsync).await {
+        if let Err(error) = self.write(name, bytes, durability).await {
             index.delete(&[name]);
             counters.failures.add(1);
             if index.failure_log.allows(runtime.mono()) {
@@ -199,9 +206,9 @@ impl Indexer {
         &self,
         name: FileName,
         bytes: Vec<u8>,
-        needs_fsync: bool,
+        durability: Durability,
     ) -> Result<(), DiskError> {
-        let runtime = &self.0.ctx.runtime;
+        let runtime = &self.index.ctx.runtime;
         let disk = runtime.disk().clone();
         let write = move || {
             disk.create_dir(DIR)?;
@@ -209,7 +216,7 @@ impl Indexer {
             file.append(&[&bytes]).map(|_| file)
         };
         let file = runtime.compute(write).await?;
-        if needs_fsync {
+        if durability == Durability::Fsync {
             file.sync().await?;
             runtime.disk().sync_dir(DIR).await?;
         }

@@ -81,16 +81,17 @@ impl KeyIndex {
         let (runtime, from) = (&self.ctx.runtime, range.start);
         let files = self.files_of(partition.key());
         let mut files: Vec<_> = files.lock().after(from).take(JOB_FILES_MAX.get()).collect();
-        partition.with_log(|log| files.retain(|it| it.start < range.end && is_current(log, it)));
+        partition
+            .with_log(|log| files.retain(|file| file.start < range.end && is_current(log, file)));
         let first = match files.first() {
             Some(first) if first.start <= from => *first,
-            next => return ReadPlan::Unindexed(next.map_or(range.end, |it| it.start)),
+            next => return ReadPlan::Unindexed(next.map_or(range.end, |file| file.start)),
         };
         let digest = digest(&**filter);
         if let Some(cached) = self
             .matches
             .get((first, digest))
-            .filter(|it| it.from <= from)
+            .filter(|cached| cached.from <= from)
         {
             return cached.into_plan(first, from);
         }
@@ -112,7 +113,7 @@ impl KeyIndex {
         filter: &Arc<dyn KeyFilter>,
     ) -> ReadPlan {
         let (key, filter) = ((file, digest(&**filter)), Arc::clone(filter));
-        if let Some(cached) = self.matches.get(key).filter(|it| it.from <= from) {
+        if let Some(cached) = self.matches.get(key).filter(|cached| cached.from <= from) {
             return cached.into_plan(file, from);
         }
         let search = move || Cursor::new(Source::Memory(index), file)?.search(&*filter, from);
@@ -126,7 +127,7 @@ impl KeyIndex {
         from: Offset,
         found: Result<Option<Vec<Offset>>, FileError>,
     ) -> ReadPlan {
-        let Ok(offsets) = found.map(|it| it.map(Arc::<[Offset]>::from)) else {
+        let Ok(offsets) = found.map(|offsets| offsets.map(Arc::<[Offset]>::from)) else {
             return ReadPlan::Scan(from.max(file.start)..file.end);
         };
         let len = offsets.as_deref().map(size_of_val);
@@ -183,7 +184,7 @@ fn search(
 
 fn digest(filter: &dyn KeyFilter) -> [u8; 32] {
     let mut digest = Sha256::new();
-    for text in (0..filter.pattern_count()).map(|it| filter.text(it)) {
+    for text in (0..filter.pattern_count()).map(|pattern| filter.text(pattern)) {
         digest.update(text.len().to_be_bytes());
         digest.update(text);
     }

@@ -58,7 +58,7 @@ pub(crate) struct KeyIndex {
 
 impl KeyIndex {
     pub(crate) fn new(ctx: &Arc<BrokerContext>) -> Arc<Self> {
-        let third = ctx
+        let cache_third = ctx
             .limit_monitor
             .memory()
             .budget()
@@ -68,8 +68,8 @@ impl KeyIndex {
         Arc::new(Self {
             ctx: Arc::clone(ctx),
             partitions: Lock::default(),
-            matches: LruCache::new(third).with_gauge(gauge()),
-            records: RecordCache::new(2 * third).with_gauge(gauge()),
+            matches: LruCache::new(cache_third).with_gauge(gauge()),
+            records: RecordCache::new(2 * cache_third).with_gauge(gauge()),
             failure_log: LogLimiter::default(),
         })
     }
@@ -79,7 +79,7 @@ impl KeyIndex {
         let runtime = &self.ctx.runtime;
         let entries = runtime.disk().list(DIR).unwrap_or_default().into_iter();
         let mut files: Vec<_> = entries
-            .filter_map(|it| Some((FileName::parse(&it.name)?, it.len)))
+            .filter_map(|entry| Some((FileName::parse(&entry.name)?, entry.len)))
             .collect();
         // A merged file replaces the inputs that a crash has left.
         files.sort_by_key(|(name, _)| name.end.since(name.start));
@@ -87,7 +87,12 @@ impl KeyIndex {
             let replaced = self.files_of(name.partition).lock().insert(name, len);
             self.delete(&replaced);
         }
-        JobRunner::spawn(&self.ctx, Indexer(Arc::clone(self)));
+        JobRunner::spawn(
+            &self.ctx,
+            Indexer {
+                index: Arc::clone(self),
+            },
+        );
     }
 
     /// Deletes the files of deleted records and partitions, and releases unused memory.
@@ -96,7 +101,7 @@ impl KeyIndex {
         let partitions = self.partitions.lock().clone();
         for (key, files) in partitions {
             let topic = catalog.with_id(key.topic);
-            match topic.map(|it| it.partition(key.partition.cast_signed())) {
+            match topic.map(|topic| topic.partition(key.partition.cast_signed())) {
                 Some(Ok(partition)) => self.remove_stale(&partition),
                 Some(Err(PartitionLookupError::Offline)) => {}
                 Some(Err(_)) | None => {
@@ -115,7 +120,7 @@ impl KeyIndex {
     /// The size of the files of `partition` in bytes.
     pub(crate) fn stored_len(&self, partition: TopicIdPartition) -> u64 {
         let files = self.partitions.lock().get(&partition).cloned();
-        files.map_or(0, |it| it.lock().stored_len())
+        files.map_or(0, |files| files.lock().stored_len())
     }
 
     fn files_of(&self, partition: TopicIdPartition) -> Arc<Lock<FileSet>> {
@@ -126,7 +131,7 @@ impl KeyIndex {
     pub(crate) fn remove_stale(&self, partition: &Partition) {
         let files = self.files_of(partition.key());
         let mut files = files.lock();
-        let stale = partition.with_log(|log| files.remove_if(|it| !is_current(log, it)));
+        let stale = partition.with_log(|log| files.remove_if(|name| !is_current(log, name)));
         drop(files);
         if !stale.is_empty() {
             self.ctx.runtime.mark("key-index.stale");
@@ -136,13 +141,13 @@ impl KeyIndex {
 
     /// Deletes a file that could not be read, unless a merge has replaced it.
     fn discard(&self, name: FileName, error: &FileError) {
-        if matches!(error, FileError::Disk(it) if it.kind == DiskErrorKind::FileLimit) {
+        if matches!(error, FileError::Disk(error) if error.kind == DiskErrorKind::FileLimit) {
             return;
         }
         let removed = self
             .files_of(name.partition)
             .lock()
-            .remove_if(|it| *it == name);
+            .remove_if(|file| *file == name);
         if removed.is_empty() {
             return;
         }

@@ -61,7 +61,7 @@ fn disk_with(files: &[(FileName, Vec<u8>)]) -> Disk {
     disk.create_dir(DIR).expect("the disk works");
     for (name, bytes) in files {
         disk.create(&name.path())
-            .and_then(|it| it.append(&[bytes]))
+            .and_then(|file| file.append(&[bytes]))
             .expect("the disk works");
     }
     disk
@@ -74,7 +74,7 @@ fn search(
     from: u64,
 ) -> Result<Option<Vec<u64>>, FileError> {
     let found = Cursor::open(disk, name)?.search(&Exact(key.to_owned()), Offset(from))?;
-    Ok(found.map(|all| all.iter().map(|it| it.0).collect()))
+    Ok(found.map(|offsets| offsets.iter().map(|offset| offset.0).collect()))
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn a_merged_file_of_several_levels_has_the_offsets_of_every_key() {
     let inputs = [name(0..9_000), name(9_000..9_001), name(9_001..25_000)];
     let whole = name(0..25_000);
     let bytes = merge(
-        &disk_with(&inputs.map(|it| (it, encode(it, key_at)))),
+        &disk_with(&inputs.map(|input| (input, encode(input, key_at)))),
         &inputs,
         whole,
     )
@@ -185,9 +185,7 @@ fn a_gap_is_indexed_unless_it_is_unreadable_and_no_merge_spans_it() {
         files.first_gap(Offset(5), Some),
         Some(Offset(20)..Offset(30))
     );
-    files
-        .unreadable
-        .push((Offset(20)..Offset(35), Default::default()));
+    files.mark_unreadable(Offset(20)..Offset(35), Default::default());
     assert_eq!(
         files.first_gap(Offset(5), Some),
         Some(Offset(50)..Offset::MAX)

@@ -21,7 +21,7 @@ pub(super) struct Lease {
     /// When the last heartbeat or registration that renewed the lease was sent.
     renewed_at: Duration,
     /// The session timeout at that renewal.
-    session: Duration,
+    session_timeout: Duration,
     /// Set during a controlled shutdown.
     is_leaving: bool,
 }
@@ -38,10 +38,11 @@ impl Lease {
     pub(super) fn controller_deadline(
         &self,
         majority_contact: Option<Duration>,
-        session: Duration,
+        session_timeout: Duration,
     ) -> Duration {
-        let deadline = majority_contact.map_or(Duration::ZERO, |contact| contact + session / 2);
-        deadline.min(self.renewed_at + session)
+        let deadline =
+            majority_contact.map_or(Duration::ZERO, |contact| contact + session_timeout / 2);
+        deadline.min(self.renewed_at + session_timeout)
     }
 
     pub(super) fn is_leaving(&self) -> bool {
@@ -50,15 +51,15 @@ impl Lease {
 
     /// Renews the lease after the controller acknowledged a request that was sent at or after
     /// `sent_at`.
-    pub(super) fn renew(&mut self, sent_at: Duration, session: Duration) {
+    pub(super) fn renew(&mut self, sent_at: Duration, session_timeout: Duration) {
         // The controller may move the leaderships of a leaving broker immediately.
         let duration = if self.is_leaving {
-            session.min(LEAVING_LEASE)
+            session_timeout.min(LEAVING_LEASE)
         } else {
-            session
+            session_timeout
         };
         self.renewed_at = sent_at;
-        self.set_deadline(sent_at + duration, session);
+        self.set_deadline(sent_at + duration, session_timeout);
     }
 
     /// Replaces the lease that an earlier controller granted with this controller's own.
@@ -66,10 +67,13 @@ impl Lease {
         &mut self,
         sent_at: Duration,
         majority_contact: Option<Duration>,
-        session: Duration,
+        session_timeout: Duration,
     ) {
         self.renewed_at = sent_at;
-        self.set_deadline(self.controller_deadline(majority_contact, session), session);
+        self.set_deadline(
+            self.controller_deadline(majority_contact, session_timeout),
+            session_timeout,
+        );
     }
 
     /// Shortens this and all later leases to [`LEAVING_LEASE`].
@@ -79,17 +83,18 @@ impl Lease {
         self.check();
     }
 
-    fn set_deadline(&mut self, deadline: Duration, session: Duration) {
-        (self.deadline, self.session) = (deadline, session);
+    fn set_deadline(&mut self, deadline: Duration, session_timeout: Duration) {
+        self.deadline = deadline;
+        self.session_timeout = session_timeout;
         plant!("lease-never-expires" => {
             self.deadline += Duration::from_secs(3_600);
-            self.session += Duration::from_secs(3_600);
+            self.session_timeout += Duration::from_secs(3_600);
         });
         self.check();
     }
 
     fn check(&self) {
-        let (deadline, fenced_at) = (self.deadline, self.renewed_at + self.session);
+        let (deadline, fenced_at) = (self.deadline, self.renewed_at + self.session_timeout);
         assert!(
             deadline <= fenced_at,
             "the lease lasts until {deadline:?}, but the session only until {fenced_at:?}"

@@ -21,8 +21,9 @@ const FAILOVER_WINDOW: Duration = Duration::from_secs(5);
 pub(crate) struct Leadership {
     ctx: Arc<BrokerContext>,
     lease: Lock<Lease>,
-    /// The leader epochs from which this broker resigned.
-    resigned: Lock<BTreeMap<TopicIdPartition, LeaderEpoch>>,
+    /// The leader epochs in which this broker asked the controller to elect another leader, and the
+    /// controller accepted. The local metadata may still name this broker as their leader.
+    resigned_epochs: Lock<BTreeMap<TopicIdPartition, LeaderEpoch>>,
 }
 
 impl Leadership {
@@ -30,7 +31,7 @@ impl Leadership {
         Arc::new(Self {
             ctx: Arc::clone(ctx),
             lease: Lock::default(),
-            resigned: Lock::default(),
+            resigned_epochs: Lock::default(),
         })
     }
 
@@ -68,8 +69,8 @@ impl Leadership {
     /// Whether the lease expired less than [`FAILOVER_WINDOW`] ago.
     pub(crate) fn in_failover_window(&self) -> bool {
         let now = self.ctx.runtime.mono();
-        let until = self.lease_deadline(now);
-        !self.ctx.is_single_node() && (until..until + FAILOVER_WINDOW).contains(&now)
+        let deadline = self.lease_deadline(now);
+        !self.ctx.is_single_node() && (deadline..deadline + FAILOVER_WINDOW).contains(&now)
     }
 
     /// When the lease expires, as known at `now`.
@@ -92,8 +93,8 @@ impl Leadership {
     /// Whether this broker resigned as leader in `epoch` and the controller accepted. The local
     /// metadata shows that only once the disk accepts writes again.
     pub(crate) fn has_resigned(&self, topic: TopicId, partition: u32, epoch: LeaderEpoch) -> bool {
-        let resigned = self.resigned.lock();
-        resigned.get(&TopicIdPartition::new(topic, partition)) == Some(&epoch)
+        let epochs = self.resigned_epochs.lock();
+        epochs.get(&TopicIdPartition::new(topic, partition)) == Some(&epoch)
     }
 
     /// Records resignations that the controller accepted. From now on this broker serves no reads
@@ -112,17 +113,17 @@ impl Leadership {
                 partition.resign_from(change.leader_epoch);
             }
         }
-        let mut resigned = self.resigned.lock();
-        resigned.extend(changes.iter().map(|change| {
+        let mut epochs = self.resigned_epochs.lock();
+        epochs.extend(changes.iter().map(|change| {
             let partition = TopicIdPartition::new(change.topic, change.partition);
             (partition, change.leader_epoch)
         }));
-        resigned.retain(|TopicIdPartition { topic, partition }, epoch| {
+        epochs.retain(|TopicIdPartition { topic, partition }, epoch| {
             let topic = state.topic_by_id(*topic);
-            let known = topic.and_then(|topic| topic.partitions.get(*partition as usize));
-            known.is_some_and(|known| known.leader_epoch == *epoch)
+            let current = topic.and_then(|topic| topic.partitions.get(*partition as usize));
+            current.is_some_and(|current| current.leader_epoch == *epoch)
         });
-        drop(resigned);
+        drop(epochs);
         ctx.frontends
             .notify(|frontend| frontend.leadership_changed());
     }
@@ -132,8 +133,9 @@ impl Leadership {
     /// continue from the contents of their log.
     pub(crate) fn fail_all_delayed_produces(&self) {
         let catalog = self.ctx.catalog();
-        let led = catalog.topics().filter(|topic| !topic.internal);
-        led.flat_map(|topic| topic.online_partitions())
+        let topics = catalog.topics().filter(|topic| !topic.internal);
+        topics
+            .flat_map(|topic| topic.online_partitions())
             .for_each(|partition| partition.fail_delayed_produces());
     }
 }

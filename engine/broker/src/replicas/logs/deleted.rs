@@ -8,7 +8,8 @@ use highwater_types::{TopicId, TopicPartition};
 use super::LogManager;
 use crate::base::catalog::HostedPartition;
 
-/// What could not be removed. It only takes space: no partition of this broker uses it.
+/// The files of deleted replicas that could not be removed. They only take space: no partition of
+/// this broker uses them.
 #[derive(Default)]
 pub(super) struct FailedRemovals {
     /// The directories that still have the name of their partition.
@@ -66,14 +67,15 @@ impl LogManager {
         if !self.has_failed_removals() {
             return;
         }
-        // No replica is created meanwhile. One that was created since has taken over the directory.
-        let _turn = self.ctx.metadata.changes().await;
+        // The guard blocks the creation of replicas. A replica that was created since the failure
+        // has taken over the directory, which must then be kept.
+        let _guard = self.ctx.metadata.changes().await;
         let catalog = self.ctx.catalog();
         let is_unused = |name: &TopicPartition| {
             let hosted = catalog
                 .named(&name.topic)
-                .and_then(|it| it.partitions.get(name.partition as usize));
-            hosted.is_none_or(|it| matches!(it, HostedPartition::None))
+                .and_then(|entry| entry.partitions.get(name.partition as usize));
+            hosted.is_none_or(|hosted| matches!(hosted, HostedPartition::None))
         };
         let mut dirs = Vec::from_iter(std::mem::take(&mut self.failed_removals.lock().named));
         dirs.retain(|(name, _)| is_unused(name));

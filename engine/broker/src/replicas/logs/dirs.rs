@@ -102,11 +102,12 @@ impl LogManager {
         let catalog = self.ctx.catalog();
         let is_known = |(topic, number): (&str, u32)| {
             let partitions = catalog.named(topic).map(|entry| &entry.partitions);
-            let hosted = partitions.and_then(|all| all.get(number as usize));
+            let hosted = partitions.and_then(|partitions| partitions.get(number as usize));
             hosted.is_some_and(|hosted| !matches!(hosted, HostedPartition::None))
         };
         let strays = entries.iter().filter(|entry| !entry.name.starts_with('~'));
-        let strays = strays.filter(|entry| partition_of(entry).is_some_and(|one| !is_known(one)));
+        let strays = strays
+            .filter(|entry| partition_of(entry).is_some_and(|partition| !is_known(partition)));
         let names: Vec<&str> = strays.map(|entry| entry.name.as_str()).collect();
         if let Some(first) = names.first() {
             warn!(

@@ -82,7 +82,7 @@ impl LogManager {
         self.buffers.release_idle();
     }
 
-    /// Publishes the size that changes with every append.
+    /// Updates the gauge of the journal's buffer, whose size changes with every append.
     pub(crate) fn update_gauges(&self) {
         self.journal_gauge
             .set(self.ctx.data_dir.journal().buffered_bytes());
@@ -106,7 +106,7 @@ impl LogManager {
             dirty_ppm_min: settings.dirty_ppm_min,
         });
         // Only sealed segments are cleaned, so `max.compaction.lag.ms` also rolls them (KIP-354).
-        let lag_ms_max = compaction.and_then(|it| it.lag_ms_max);
+        let lag_ms_max = compaction.and_then(|compaction| compaction.lag_ms_max);
         PartitionConfig {
             log: LogConfig {
                 segment_bytes: settings.segment_bytes,
@@ -192,15 +192,15 @@ impl LogManager {
 
     /// The previous run's checkpoints for the logs that this run could not open.
     fn offline_checkpoints(&self, catalog: &Catalog) -> Vec<(TopicId, u32, LogCheckpoint)> {
-        let missing = catalog.topics().flat_map(|topic| {
-            let numbers = (0..).zip(&topic.partitions);
-            numbers
+        let offline = catalog.topics().flat_map(|topic| {
+            let indexed = (0..).zip(&topic.partitions);
+            indexed
                 .filter(|(_, hosted)| hosted.is_offline())
-                .map(|(number, _)| (topic.id, number))
+                .map(|(index, _)| (topic.id, index))
         });
-        missing
-            .filter_map(|(id, number)| {
-                Some((id, number, self.ctx.data_dir.checkpoint_of(id, number)?))
+        offline
+            .filter_map(|(id, index)| {
+                Some((id, index, self.ctx.data_dir.checkpoint_of(id, index)?))
             })
             .collect()
     }

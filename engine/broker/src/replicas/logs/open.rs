@@ -1,5 +1,15 @@
 //! Opens the partitions at startup: recovers each log and records the findings in the
 //! [`StartReport`].
+//!
+//! The broker has registered by now (`control/membership/registration.rs`). For each replica it
+//!
+//! 1. replays the entries that the journal still holds,
+//! 2. opens the log, which after a crash scans the bytes beyond the checkpoint and truncates a torn
+//!    tail,
+//! 3. records any lost records, which `background/data_loss/` reports to the controller, and
+//! 4. makes the replica a leader or a follower.
+//!
+//! A replica whose log cannot be opened is offline, and does not stop the startup.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,31 +37,25 @@ impl LogManager {
     pub(crate) async fn open_topics(&self, report: &mut StartReport) {
         let ctx = &self.ctx;
         self.maintain_journal();
-        let mut rested = ctx.runtime.mono();
+        let mut yielded_at = ctx.runtime.mono();
         let state = ctx.metadata.state();
         let mut catalog = Catalog::default();
-        let mut created = Vec::new();
+        let mut opened = Vec::new();
         for topic in state.topics() {
             let settings = ctx.metadata.topic_settings(topic);
-            let mut entry = TopicEntry {
-                name: Arc::clone(&topic.name),
-                id: topic.id,
-                internal: topic.internal,
-                settings,
-                partitions: Vec::with_capacity(topic.partitions.len()),
-            };
+            let mut entry = TopicEntry::without_partitions(topic, settings);
             for (index, state) in topic.partitions.iter().enumerate() {
                 if !state.replicas.contains(&ctx.metadata.broker()) {
                     entry.partitions.push(HostedPartition::None);
                     continue;
                 }
                 let partition = self.open_partition(topic, &entry, index, report).await;
-                if ctx.runtime.mono() >= rested + OPEN_LIMIT {
+                if ctx.runtime.mono() >= yielded_at + OPEN_LIMIT {
                     // The quorum runs on this core, too, and must not starve.
                     ctx.runtime.sleep(YIELD_TIME).await;
-                    rested = ctx.runtime.mono();
+                    yielded_at = ctx.runtime.mono();
                 }
-                created.extend(partition.clone());
+                opened.extend(partition.clone());
                 entry
                     .partitions
                     .push(partition.map_or(HostedPartition::Offline, HostedPartition::Online));
@@ -59,34 +63,36 @@ impl LogManager {
             report.topics += 1;
             catalog.put(entry);
         }
-        // The losses of this broker's replicas were recorded when they were opened.
-        let journal = ctx.data_dir.journal();
-        for dir in journal.incomplete_dirs() {
-            if !report
-                .offline
-                .iter()
-                .any(|(name, _)| name.to_string() == dir)
-            {
-                journal.discard(&dir);
-            }
-        }
-        report.partitions = created.len();
-        let is_whole = |partition: &Arc<Partition>| partition.status() == Status::Online;
-        if report.offline.is_empty() && created.iter().all(is_whole) {
+        self.discard_incomplete_journal_entries(report);
+        report.partitions = opened.len();
+        let is_online = |partition: &Arc<Partition>| partition.status() == Status::Online;
+        if report.offline.is_empty() && opened.iter().all(is_online) {
             self.page_cache.mark_trusted(ctx.runtime.disk());
         }
         ctx.change_catalog(|empty| *empty = catalog);
-        self.sync_recovered(created);
+        self.sync_recovered(opened);
+    }
+
+    /// Discards the journal entries that could not be replayed, except those of offline replicas.
+    /// The losses of the other replicas were recorded when they were opened.
+    fn discard_incomplete_journal_entries(&self, report: &StartReport) {
+        let journal = self.ctx.data_dir.journal();
+        for dir in journal.incomplete_dirs() {
+            let mut offline = report.offline.iter();
+            if !offline.any(|partition| partition.name.to_string() == dir) {
+                journal.discard(&dir);
+            }
+        }
     }
 
     /// Fsyncs recovered logs in the background, a few at a time, to leave disk bandwidth for new
     /// appends. Until its log is synced, a partition accepts records but may return a retriable
     /// error to readers.
     fn sync_recovered(&self, partitions: Vec<Arc<Partition>>) {
-        let waiting = Arc::new(Lock::new(partitions.into_iter()));
+        let unsynced = Arc::new(Lock::new(partitions.into_iter()));
         for _ in 0..RECOVERY_SYNCS.get() {
-            let waiting = Arc::clone(&waiting);
-            let next = move || waiting.lock().next();
+            let unsynced = Arc::clone(&unsynced);
+            let next = move || unsynced.lock().next();
             self.ctx.runtime.spawn("recovery-sync", async move {
                 while let Some(partition) = next() {
                     partition.sync_now().await;
@@ -95,6 +101,8 @@ impl LogManager {
         }
     }
 
+    /// Recovers this broker's replica of partition `index`, and gives it the role that `topic`
+    /// names. Returns `None` if the replica is offline; `report` then has the reason.
     pub(crate) async fn open_partition(
         &self,
         topic: &Topic,
@@ -104,21 +112,21 @@ impl LogManager {
     ) -> Option<Arc<Partition>> {
         let ctx = &self.ctx;
         let name = partition_name(&topic.name, index);
-        let number = name.partition;
+        let state = &topic.partitions[index];
         let config = self.partition_config(&entry.settings);
         let options = OpenOptions {
             topic_id: topic.id,
             config: config.log.clone(),
             clean: ctx.data_dir.was_clean(),
-            checkpoint: ctx.data_dir.checkpoint_of(topic.id, number),
+            checkpoint: ctx.data_dir.checkpoint_of(topic.id, name.partition),
             page_cache_trusted: ctx.data_dir.trusts_page_cache()
                 && self.page_cache.no_sync_failed(),
         };
         match self.open_log(&name, options, report).await {
-            Ok((mut log, found)) => {
-                let forgot = !config.fsync && !ctx.lost_no_data();
-                let is_only_replica = topic.partitions[index].replicas.len() == 1;
-                if topic.partitions[index].unclean > LeaderEpoch(0) || forgot && is_only_replica {
+            Ok((mut log, recovery)) => {
+                let may_have_lost_unsynced = !config.fsync && !ctx.lost_no_data();
+                let is_only_replica = state.replicas.len() == 1;
+                if state.unclean > LeaderEpoch(0) || may_have_lost_unsynced && is_only_replica {
                     // Producers whose records were lost in an unclean election, or with the page
                     // cache, may not have written since. They continue their old sequence
                     // (KAFKA-15591).
@@ -129,29 +137,21 @@ impl LogManager {
                 let me = ctx.metadata.broker();
                 let (runtime, kv) = (&ctx.runtime, ctx.kv.as_ref());
                 let partition = Partition::new(me, runtime, kv, log, config);
-                if found.no_space {
+                if recovery.no_space {
                     partition.await_space();
                 }
-                plant!("lost-head-unreported" => let found = Default::default());
-                partition.record_loss(&found);
-                partition.apply_partition_state(
-                    &topic.partitions[index],
-                    self.ctx.metadata.state().tier(partition.key()),
-                );
+                plant!("lost-head-unreported" => let recovery = Default::default());
+                partition.record_loss(&recovery);
+                partition
+                    .apply_partition_state(state, self.ctx.metadata.state().tier(partition.key()));
                 Some(partition)
             }
             Err(error) => {
-                // Neither error implies that the data on disk is unreadable.
-                let passes =
-                    |kind| matches!(kind, &DiskErrorKind::Full | &DiskErrorKind::FileLimit);
-                if !matches!(&error, LogError::Disk(error) if passes(&error.kind)) {
-                    report
-                        .unreadable
-                        .push(TopicIdPartition::new(topic.id, number));
-                }
-                report.has_unknown_format |=
-                    matches!(&error, LogError::Disk(it) if it.kind == DiskErrorKind::UnknownFormat);
-                report.offline.push((name, error.to_string()));
+                report.add_offline(
+                    TopicIdPartition::new(topic.id, name.partition),
+                    name,
+                    &error,
+                );
                 None
             }
         }
@@ -181,7 +181,7 @@ impl LogManager {
                         .await;
                 }
                 if recovery.is_notable() {
-                    report.notable.push((name.clone(), recovery.clone()));
+                    report.add_notable(name, &recovery);
                 }
                 Ok((log, recovery))
             }
@@ -189,31 +189,27 @@ impl LogManager {
             // before creating it, or it was removed externally, in which case the checkpoint shows
             // fsynced records.
             Err(LogError::Disk(error)) if error.kind == DiskErrorKind::NotFound => {
-                match self.recreate_lost_log(name, options.clone()) {
-                    Some(Ok((log, recovery))) => {
-                        report.notable.push((name.clone(), recovery.clone()));
-                        Ok((log, recovery))
-                    }
-                    Some(Err(error)) => Err(error),
-                    None => {
-                        let created = self.create_log(name, options.topic_id, options.config);
-                        created
-                            .await
-                            .map(|(log, _)| (log, RecoveryReport::default()))
-                    }
+                if had_records(&options) {
+                    let (log, recovery) = self.recreate_lost_log(name, options)?;
+                    report.add_notable(name, &recovery);
+                    return Ok((log, recovery));
                 }
+                let (log, _) = self
+                    .create_log(name, options.topic_id, options.config)
+                    .await?;
+                Ok((log, RecoveryReport::default()))
             }
             // A power loss restored the directory of a deleted topic of the same name, whose
             // producers may continue in the new topic. But if the new topic had fsynced records,
             // its directory was replaced externally, and an empty log must not be mistaken for a
             // complete one.
             Err(LogError::OtherTopic { .. }) if !had_records(&options) => {
-                let created = self.create_log(name, options.topic_id, options.config);
-                created.await.map(|(mut log, _)| {
-                    let next = ctx.metadata.state().next_producer_id();
-                    log.producers_mut().forget_up_to(ProducerId(next.0 - 1));
-                    (log, RecoveryReport::default())
-                })
+                let (mut log, _) = self
+                    .create_log(name, options.topic_id, options.config)
+                    .await?;
+                let next = ctx.metadata.state().next_producer_id();
+                log.producers_mut().forget_up_to(ProducerId(next.0 - 1));
+                Ok((log, RecoveryReport::default()))
             }
             Err(error) => Err(error),
         }
@@ -221,28 +217,22 @@ impl LogManager {
 
     /// Recreates the log of a partition whose directory was removed externally although it had
     /// fsynced records. The new log continues after their offsets, and the report lists the missing
-    /// range. Returns `None` if nothing was synced.
+    /// range.
     fn recreate_lost_log(
         &self,
         name: &TopicPartition,
         options: OpenOptions,
-    ) -> Option<Result<(Log, RecoveryReport), LogError>> {
+    ) -> Result<(Log, RecoveryReport), LogError> {
         let ctx = &self.ctx;
-        if !had_records(&options) {
-            return None;
-        }
-        let disk = ctx.runtime.disk();
-        Some(match disk.create_dir(&name.to_string()) {
-            Ok(()) => {
-                let (kv, now_ms) = (ctx.kv.as_ref(), ctx.runtime.wall_ms());
-                Log::open(&ctx.runtime, kv, name, options, now_ms)
-            }
-            Err(error) => Err(error.into()),
-        })
+        ctx.runtime.disk().create_dir(&name.to_string())?;
+        let (kv, now_ms) = (ctx.kv.as_ref(), ctx.runtime.wall_ms());
+        Log::open(&ctx.runtime, kv, name, options, now_ms)
     }
 }
 
 /// Whether the checkpoint shows fsynced records for the log.
 fn had_records(options: &OpenOptions) -> bool {
-    options.checkpoint.is_some_and(|point| point.synced.0 > 0)
+    options
+        .checkpoint
+        .is_some_and(|checkpoint| checkpoint.synced.0 > 0)
 }

@@ -31,33 +31,34 @@ pub(super) async fn compress(
     setting: Compression,
     mut responses: Vec<PartitionFetchResponse>,
 ) -> Vec<PartitionFetchResponse> {
-    let chosen = responses.iter().enumerate().filter_map(|(index, one)| {
-        let bytes = records(one).filter(|bytes| bytes.len() >= BYTES_MIN)?;
-        let key = TopicIdPartition::new(one.topic, one.partition);
-        Some((
-            index,
-            choose_policy(setting, bytes, key)?,
-            blocks.split(key, bytes)?,
-        ))
-    });
+    let chosen = responses
+        .iter()
+        .enumerate()
+        .filter_map(|(index, response)| {
+            let bytes = records(response).filter(|bytes| bytes.len() >= BYTES_MIN)?;
+            let key = TopicIdPartition::new(response.topic, response.partition);
+            Some((
+                index,
+                choose_policy(setting, bytes, key)?,
+                blocks.split(key, bytes)?,
+            ))
+        });
     let chosen: Vec<_> = chosen.collect();
     let parts = || chosen.iter().flat_map(|(.., parts)| parts);
     if parts().any(|part| part.is_shared) {
         runtime.mark("replica.compressed-shared");
     }
-    let (len, blocks) = (
-        parts().map(Part::pending_len).sum::<usize>(),
-        Arc::clone(blocks),
-    );
+    let len: usize = parts().map(Part::pending_len).sum();
+    let blocks = Arc::clone(blocks);
     let job = move || {
         for (index, policy, parts) in chosen {
-            let one = &mut responses[index];
+            let response = &mut responses[index];
             let compressed = parts.iter().map(|part| blocks.compress(part, policy));
-            if let FetchResult::Records { bytes, .. } = &mut one.result
+            if let FetchResult::Records { bytes, .. } = &mut response.result
                 && let Some(compressed) = compressed.collect::<Option<Vec<_>>>()
                 && let Some(encoded) = encode(bytes.len(), &compressed)
             {
-                (*bytes, one.is_compressed) = (encoded.into(), true);
+                (*bytes, response.is_compressed) = (encoded.into(), true);
             }
         }
         responses
@@ -74,7 +75,7 @@ pub(super) async fn decompress(
     runtime: &Runtime,
     mut responses: Vec<PartitionFetchResponse>,
 ) -> Vec<PartitionFetchResponse> {
-    let blocks = responses.iter().filter(|one| one.is_compressed);
+    let blocks = responses.iter().filter(|response| response.is_compressed);
     let len: usize = blocks
         .filter_map(records)
         .filter_map(|bytes| take_len(&mut &bytes[..]))
@@ -83,12 +84,15 @@ pub(super) async fn decompress(
         runtime.mark("replica.compressed");
     }
     let job = move || {
-        for one in responses.iter_mut().filter(|one| one.is_compressed) {
-            one.is_compressed = false;
-            if let FetchResult::Records { bytes, .. } = &mut one.result {
+        for response in responses
+            .iter_mut()
+            .filter(|response| response.is_compressed)
+        {
+            response.is_compressed = false;
+            if let FetchResult::Records { bytes, .. } = &mut response.result {
                 match decode(bytes) {
                     Some(batches) => *bytes = batches.into(),
-                    None => one.result = FetchResult::Unavailable,
+                    None => response.result = FetchResult::Unavailable,
                 }
             }
         }
@@ -156,6 +160,7 @@ fn choose_policy(setting: Compression, bytes: &[u8], key: TopicIdPartition) -> O
     for batch in batches(bytes, key) {
         match batch.head.facts.attributes & BatchFacts::CODEC {
             0 => plain += batch.bytes.len(),
+            // Snappy and LZ4.
             2 | 3 => fast += batch.bytes.len(),
             _ => dense += batch.bytes.len(),
         }

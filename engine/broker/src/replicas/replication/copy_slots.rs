@@ -9,16 +9,23 @@ use std::time::Duration;
 use highwater_partition::ReadySet;
 use highwater_types::{Knob, Offset, TopicIdPartition};
 
-/// As many as a follower packs at a time.
+/// The number of segments that a follower packs at a time.
 const SLOT_COUNT: Knob<usize> = Knob::new("replication.copy.slots", 4);
 /// A partition loses its slot after this time without progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The slots of one follower connection.
 #[derive(Default)]
 pub(super) struct CopySlots {
-    /// The follower's log end offset, and since when it has had that.
-    held: BTreeMap<TopicIdPartition, (Offset, Duration)>,
+    held: BTreeMap<TopicIdPartition, Progress>,
+    /// The partitions to wake when a slot is free. One may have acquired a slot since.
     waiting: BTreeSet<TopicIdPartition>,
+}
+
+/// The follower's log end offset, and since when it has had that.
+struct Progress {
+    end: Offset,
+    since: Duration,
 }
 
 impl CopySlots {
@@ -29,8 +36,8 @@ impl CopySlots {
                 self.waiting.insert(key);
                 return false;
             }
-            Some((known, _)) if *known == end => {}
-            _ => drop(self.held.insert(key, (end, now))),
+            Some(progress) if progress.end == end => {}
+            _ => drop(self.held.insert(key, Progress { end, since: now })),
         }
         true
     }
@@ -42,7 +49,7 @@ impl CopySlots {
     /// Makes the waiting partitions `ready` if a slot is free.
     pub(super) fn wake(&mut self, ready: &ReadySet, now: Duration) {
         self.held
-            .retain(|_, (_, since)| now < *since + STALL_TIMEOUT);
+            .retain(|_, progress| now < progress.since + STALL_TIMEOUT);
         while self.held.len() < SLOT_COUNT.get()
             && let Some(key) = self.waiting.pop_first()
         {
@@ -63,7 +70,7 @@ mod tests {
         let mut slots = CopySlots::default();
         let ready = ReadySet::new();
         let acquired =
-            [0, 1, 2, 3, 4, 0].map(|it| slots.acquire(key(it), Offset(0), Duration::ZERO));
+            [0, 1, 2, 3, 4, 0].map(|index| slots.acquire(key(index), Offset(0), Duration::ZERO));
         assert_eq!(acquired, [true, true, true, true, false, true]);
         slots.wake(&ready, Duration::ZERO);
         assert!(ready.take().is_empty());

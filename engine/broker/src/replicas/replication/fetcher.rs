@@ -5,13 +5,17 @@
 //!  changed positions --Fetch--> leader --response--> partitions append --> positions change
 //!                     Progress (offsets fsynced while a Fetch is in flight)
 //! ```
+//!
+//! After a change of leader, the metadata publisher calls [`ReplicaFetchers::start`]. The fetcher of
+//! the old leader forgets the partition, and that of the new leader reports its position. If the
+//! logs have diverged, the response makes the partition truncate its log (KIP-101).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_partition::{PACKER_POLL_INTERVAL, ReadySet};
+use highwater_partition::{PACKER_POLL_INTERVAL, Partition, ReadySet};
 use highwater_protocol_peer::{Notice, PartitionFetchResponse, ReplicaFetch};
 use highwater_runtime::Lock;
 use highwater_runtime::task::{Either, select_biased};
@@ -23,7 +27,7 @@ use crate::base::context::BrokerContext;
 use crate::base::peer::Link;
 use crate::replicas::replication::throttle::ReplicationThrottle;
 
-/// How often a replica for which the volume has no room checks that again.
+/// How often a replica for which the volume has no space checks that again.
 const ROOM_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The maximum record bytes per fetch, and the lower bound to which that shrinks on a slow link.
@@ -54,6 +58,45 @@ pub(crate) struct ReplicaFetchers {
     leaders: Lock<BTreeMap<BrokerId, Arc<ReadySet>>>,
     /// Enforces `follower.replication.throttled.rate`.
     throttle: ReplicationThrottle,
+}
+
+/// The follower's side of the incremental fetch session on one connection (as in KIP-227).
+#[derive(Default)]
+struct FetchSession {
+    /// The partitions that follow this session's leader.
+    followed: BTreeSet<TopicIdPartition>,
+    /// The partitions that no longer do. The next fetch removes them from the leader's session.
+    forgotten: Vec<TopicIdPartition>,
+    /// The partitions whose positions were sent as notices while a fetch was in flight. Notices may
+    /// be lost, and the leader sends nothing for a position that it does not know, so the next
+    /// fetch repeats them.
+    unconfirmed: BTreeSet<TopicIdPartition>,
+}
+
+/// The changes of a [`FetchSession`] that the leader does not know yet.
+#[derive(Default)]
+struct SessionChanges {
+    positions: Vec<ReplicaPosition>,
+    /// The partitions that no longer follow the leader.
+    forgotten: Vec<TopicIdPartition>,
+}
+
+/// The `bytes_max` of a fetcher's next fetch, which adapts to the speed of the link.
+#[derive(Clone, Copy)]
+struct FetchSize {
+    bytes: u32,
+}
+
+impl FetchSize {
+    /// Called after a failed fetch: the link may be too slow for responses of this size.
+    fn shrink(&mut self) {
+        self.bytes = (self.bytes / 4).max(FETCH_BYTES_MIN);
+    }
+
+    /// Called after a successful fetch.
+    fn grow(&mut self) {
+        self.bytes = self.bytes.saturating_mul(2).min(FETCH_BYTES);
+    }
 }
 
 impl ReplicaFetchers {
@@ -92,29 +135,33 @@ impl ReplicaFetchers {
     async fn run_fetcher(self: Arc<Self>, leader: BrokerId, ready_set: Arc<ReadySet>) {
         let ctx = &self.ctx;
         let peers = ctx.peers.clone().expect("a cluster has peers");
-        let mut bytes_max = FETCH_BYTES;
+        let mut size = FetchSize { bytes: FETCH_BYTES };
         while !ctx.is_stopping() {
-            {
-                // The check and the removal share one lock: a partition that starts to follow
-                // `leader` later either finds this task or starts a new one.
-                let mut leaders = self.leaders.lock();
-                let catalog = ctx.catalog();
-                let mut partitions = catalog.partitions();
-                let follows = |(found, _)| found == leader;
-                if !partitions.any(|partition| partition.followed_leader().is_some_and(follows)) {
-                    leaders.remove(&leader);
-                    return;
-                }
+            if self.remove_if_idle(leader) {
+                return;
             }
             match peers.dial(leader, DIAL_LIMIT.get()).await {
-                Ok(link) => {
-                    self.fetch_over(leader, &link, &ready_set, &mut bytes_max)
-                        .await
-                }
+                Ok(link) => self.fetch_over(leader, &link, &ready_set, &mut size).await,
                 // If the leader is down, the metadata soon names a new one.
                 Err(_) => ctx.runtime.sleep(BACKOFF).await,
             }
         }
+    }
+
+    /// Unregisters the fetcher of `leader` and returns true if no partition follows that leader.
+    fn remove_if_idle(&self, leader: BrokerId) -> bool {
+        // The check and the removal share one lock: a partition that starts to follow `leader`
+        // later either finds this task or starts a new one.
+        let mut leaders = self.leaders.lock();
+        let catalog = self.ctx.catalog();
+        if catalog
+            .partitions()
+            .any(|partition| follows(partition, leader))
+        {
+            return false;
+        }
+        leaders.remove(&leader);
+        true
     }
 
     /// Fetches over one connection until it fails or no partition is left to fetch.
@@ -123,49 +170,45 @@ impl ReplicaFetchers {
         leader: BrokerId,
         link: &Link,
         ready_set: &Arc<ReadySet>,
-        bytes_max: &mut u32,
+        size: &mut FetchSize,
     ) {
         let ctx = &self.ctx;
-        let mut followed: BTreeSet<TopicIdPartition> = BTreeSet::new();
+        let mut session = FetchSession::default();
         // The leader has no positions for this connection yet, so all of them are reported.
         for partition in ctx.catalog().partitions() {
             ready_set.notify(partition.key());
         }
-        // Positions sent as notices while a fetch is in flight. Notices may be lost, and the leader
-        // sends nothing for a position that it does not know, so the next fetch repeats them.
-        let mut noticed: BTreeSet<TopicIdPartition> = BTreeSet::new();
-        let mut left: Vec<TopicIdPartition> = Vec::new();
         while !ctx.is_stopping() {
-            std::mem::take(&mut noticed)
-                .into_iter()
-                .for_each(|key| ready_set.notify(key));
-            let (positions, mut forgotten) =
-                self.changed_positions(ready_set, leader, &mut followed);
-            forgotten.append(&mut left);
-            if followed.is_empty() && positions.is_empty() {
+            for key in std::mem::take(&mut session.unconfirmed) {
+                ready_set.notify(key);
+            }
+            let mut changes = self.changed_positions(ready_set, leader, &mut session);
+            changes.forgotten.append(&mut session.forgotten);
+            if session.followed.is_empty() && changes.positions.is_empty() {
                 return;
             }
             let fetch = ReplicaFetch {
-                positions,
-                forgotten,
-                ..self.fetch_limits(*bytes_max)
+                positions: changes.positions,
+                forgotten: changes.forgotten,
+                ..self.empty_fetch(*size)
             };
-            let response = link.call_bulk(fetch, FETCH_WAIT.get() + FETCH_GRACE, FETCH_MAX);
-            let mut response = pin!(response);
-            let update = loop {
-                match select_biased(response.as_mut(), ready_set.notified()).await {
-                    Either::First(Ok(Ok(update))) => break update,
+            let pending = link.call_bulk(fetch, FETCH_WAIT.get() + FETCH_GRACE, FETCH_MAX);
+            let mut pending = pin!(pending);
+            let responses = loop {
+                match select_biased(pending.as_mut(), ready_set.notified()).await {
+                    Either::First(Ok(Ok(responses))) => break responses,
                     Either::First(_) => {
-                        // The link may be too slow for responses of this size.
-                        *bytes_max = (*bytes_max / 4).max(FETCH_BYTES_MIN);
+                        size.shrink();
                         return ctx.runtime.sleep(BACKOFF).await;
                     }
                     Either::Second(()) => {
-                        let (positions, forgotten) =
-                            self.changed_positions(ready_set, leader, &mut followed);
-                        left.extend(forgotten);
+                        let SessionChanges {
+                            positions,
+                            forgotten,
+                        } = self.changed_positions(ready_set, leader, &mut session);
+                        session.forgotten.extend(forgotten);
                         let keys: Vec<_> = positions.iter().map(key_of).collect();
-                        noticed.extend(&keys);
+                        session.unconfirmed.extend(&keys);
                         if !keys.is_empty() && !link.notify(Notice::Progress(positions)) {
                             // The send queue is full: report these positions again.
                             ctx.runtime.sleep(BACKOFF).await;
@@ -174,84 +217,75 @@ impl ReplicaFetchers {
                     }
                 }
             };
-            *bytes_max = bytes_max.saturating_mul(2).min(FETCH_BYTES);
-            self.record_throttled(&update);
-            self.apply_fetch_response(decompress(&ctx.runtime, update).await);
+            size.grow();
+            self.record_throttled(&responses);
+            self.apply_fetch_response(decompress(&ctx.runtime, responses).await);
         }
     }
 
     /// A fetch without partitions. It returns by the time that throttled replicas may fetch again.
-    fn fetch_limits(&self, bytes_max: u32) -> ReplicaFetch {
-        let (rate, now) = (
-            effective_rate(&self.ctx, self.ctx.settings().quotas.follower_rate),
-            self.ctx.runtime.mono(),
-        );
+    fn empty_fetch(&self, size: FetchSize) -> ReplicaFetch {
+        let rate = effective_rate(&self.ctx, self.ctx.settings().quotas.follower_rate);
+        let now = self.ctx.runtime.mono();
         let allowance = self.throttle.allowance(rate, now);
         let wait = FETCH_WAIT.get().min(allowance.retry_in);
         // Rare case: one batch per response.
-        let is_little = self.ctx.runtime.buggify("fetcher.single-batch");
+        let is_single_batch = self.ctx.runtime.buggify("fetcher.single-batch");
         ReplicaFetch {
-            bytes_max: if is_little { 1 } else { bytes_max },
+            bytes_max: if is_single_batch { 1 } else { size.bytes },
             throttled_bytes_max: u32::try_from(allowance.bytes).unwrap_or(u32::MAX),
             wait_ms: u32::try_from(wait.as_nanos().div_ceil(1_000_000)).expect("it is short"),
             ..ReplicaFetch::default()
         }
     }
 
-    /// The positions that have changed since the last call, and the partitions that no longer
-    /// follow `leader`.
+    /// Takes the partitions out of `ready_set`, and adds them to `session` or removes them from it.
     fn changed_positions(
         &self,
-        ready_set: &Arc<ReadySet>,
+        ready_set: &ReadySet,
         leader: BrokerId,
-        followed: &mut BTreeSet<TopicIdPartition>,
-    ) -> (Vec<ReplicaPosition>, Vec<TopicIdPartition>) {
+        session: &mut FetchSession,
+    ) -> SessionChanges {
         let catalog = self.ctx.catalog();
-        let (mut positions, mut forgotten) = (Vec::new(), Vec::new());
+        let mut changes = SessionChanges::default();
         for key in ready_set.take() {
             let partition = catalog.with_key(key);
-            let follows = partition.is_some_and(|partition| {
-                partition
-                    .followed_leader()
-                    .is_some_and(|(it, _)| it == leader)
-            });
-            if !follows {
-                if followed.remove(&key) {
-                    forgotten.push(key);
+            let Some(partition) = partition.filter(|partition| follows(partition, leader)) else {
+                if session.followed.remove(&key) {
+                    changes.forgotten.push(key);
                 }
                 continue;
-            }
-            followed.insert(key);
-            if let Some(partition) = partition.filter(|it| it.awaits_packer()) {
+            };
+            session.followed.insert(key);
+            if partition.awaits_packer() {
                 partition.refetch_after(PACKER_POLL_INTERVAL);
                 continue;
             }
             let is_in_budget = || {
                 catalog
                     .with_id(key.topic)
-                    .is_some_and(|it| it.settings.is_in_budget)
+                    .is_some_and(|topic| topic.settings.is_in_budget)
             };
-            // In the ISR it must go on: the leader keeps it there only if no other replica can replace it.
-            if self.ctx.budget.exceeds_volume()
-                && let Some(partition) = partition.filter(|it| is_in_budget() && !it.is_in_sync())
-            {
+            // An ISR member keeps fetching without space: the leader keeps it in the ISR only if no
+            // other replica can replace it.
+            if self.ctx.budget.exceeds_volume() && is_in_budget() && !partition.is_in_sync() {
                 partition.refetch_after(ROOM_POLL_INTERVAL);
                 continue;
             }
             // A partition has no position while it recovers from a disk error or fsyncs a truncation or
             // the leader's producer state. It notifies the ready set afterwards.
-            positions.extend(partition.and_then(|partition| partition.position()));
+            changes.positions.extend(partition.position());
         }
-        (positions, forgotten)
+        changes
     }
 
     /// Counts the records of throttled replicas, as they were received, against the follower rate.
-    fn record_throttled(&self, update: &[PartitionFetchResponse]) {
+    fn record_throttled(&self, responses: &[PartitionFetchResponse]) {
         let rebalance = self.ctx.throttled_rebalance();
         let catalog = self.ctx.catalog();
-        for one in update {
-            let key = TopicIdPartition::new(one.topic, one.partition);
-            if let FetchResult::Records { bytes, .. } = &one.result
+        for response in responses {
+            let key = TopicIdPartition::new(response.topic, response.partition);
+            if let FetchResult::Records { bytes, .. } = &response.result
                 && is_throttled_follower(&self.ctx, &catalog, rebalance.as_deref(), key)
             {
                 self.throttle.record(bytes.len(), self.ctx.runtime.mono());
@@ -259,23 +293,30 @@ impl ReplicaFetchers {
         }
     }
 
-    fn apply_fetch_response(&self, update: Vec<PartitionFetchResponse>) {
+    /// Passes each partition its result: records to append, or an offset to truncate to.
+    fn apply_fetch_response(&self, responses: Vec<PartitionFetchResponse>) {
         let catalog = self.ctx.catalog();
-        for one in update {
-            let key = TopicIdPartition::new(one.topic, one.partition);
+        for response in responses {
+            let key = TopicIdPartition::new(response.topic, response.partition);
             let Some(partition) = catalog.with_key(key) else {
                 continue;
             };
-            if one.result == FetchResult::Unavailable {
+            if response.result == FetchResult::Unavailable {
                 partition.refetch_after(4 * BACKOFF);
                 continue;
             }
-            if let FetchResult::Records { bytes, .. } = &one.result {
+            if let FetchResult::Records { bytes, .. } = &response.result {
                 self.ctx.disk_space.record_append(bytes.len());
             }
-            partition.apply_fetch_result(one.leader_epoch, one.result);
+            partition.apply_fetch_result(response.leader_epoch, response.result);
         }
     }
+}
+
+fn follows(partition: &Partition, leader: BrokerId) -> bool {
+    partition
+        .followed_leader()
+        .is_some_and(|(followed, _)| followed == leader)
 }
 
 fn key_of(position: &ReplicaPosition) -> TopicIdPartition {

@@ -21,7 +21,7 @@ use crate::base::peer::Caller;
 use crate::replicas::replication::throttle::ReplicationThrottle;
 
 /// The minimum remaining space, in bytes, for adding another partition to a response.
-const ROOM_MIN: usize = 1 << 10;
+const SPACE_BYTES_MIN: usize = 1 << 10;
 
 /// How long a follower may take to report a new position after a response. After that the response
 /// is considered lost and its contents are sent again.
@@ -48,12 +48,20 @@ impl FollowerSession {
 #[derive(Default)]
 struct SessionState {
     positions: Positions,
-    copies: CopySlots,
+    copy_slots: CopySlots,
     /// The unthrottled partition that was most recently included in a response.
-    last: Option<TopicIdPartition>,
+    last_unthrottled: Option<TopicIdPartition>,
     /// The same among the throttled partitions, which take turns separately.
     last_throttled: Option<TopicIdPartition>,
     deferred: Deferred,
+}
+
+/// The response to one fetch, before compression.
+#[derive(Default)]
+struct FetchResponse {
+    partitions: Vec<PartitionFetchResponse>,
+    /// The indexes of the `partitions` that count against the leader's rate.
+    leader_throttled: Vec<usize>,
 }
 
 /// Orders the ready partitions round-robin, starting after `last`.
@@ -61,11 +69,12 @@ struct SessionState {
 /// This keeps a partition with a large backlog from starving the others, whose followers would drop
 /// out of the ISR while their producers wait.
 fn round_robin(
-    rung: &BTreeSet<TopicIdPartition>,
+    ready: &BTreeSet<TopicIdPartition>,
     last: Option<TopicIdPartition>,
 ) -> Vec<TopicIdPartition> {
-    let (first, second): (Vec<_>, Vec<_>) = rung.iter().partition(|key| Some(**key) > last);
-    [first, second].concat()
+    let (after_last, up_to_last): (Vec<_>, Vec<_>) =
+        ready.iter().partition(|key| Some(**key) > last);
+    [after_last, up_to_last].concat()
 }
 
 /// The fetch sessions of this broker's followers.
@@ -81,20 +90,15 @@ pub(crate) struct FollowerSessions {
 
 impl FollowerSessions {
     pub(crate) fn new(ctx: &Arc<BrokerContext>, isr_changes: &Arc<ReadySet>) -> Arc<Self> {
+        let memory = ctx.limit_monitor.memory();
+        let cache_bytes = memory.budget().size_max(MemoryKind::CompressedCache);
+        let cache_gauge = memory.gauge(MemoryKind::CompressedCache);
         Arc::new(Self {
             ctx: Arc::clone(ctx),
             isr_changes: Arc::clone(isr_changes),
             by_connection: Lock::default(),
             throttle: ReplicationThrottle::default(),
-            blocks: Arc::new(SharedBlocks::new(
-                ctx.limit_monitor
-                    .memory()
-                    .budget()
-                    .size_max(MemoryKind::CompressedCache),
-                ctx.limit_monitor
-                    .memory()
-                    .gauge(MemoryKind::CompressedCache),
-            )),
+            blocks: Arc::new(SharedBlocks::new(cache_bytes, cache_gauge)),
         })
     }
 
@@ -134,8 +138,8 @@ impl FollowerSessions {
         forgotten: &[TopicIdPartition],
     ) {
         let session = self.session_of(from);
-        let mut of = session.state.lock();
-        of.positions.update(positions, forgotten);
+        let mut state = session.state.lock();
+        state.positions.update(positions, forgotten);
         // Applied under the lock, so that an older position cannot overwrite this one.
         self.apply_positions(&session, positions);
     }
@@ -143,27 +147,29 @@ impl FollowerSessions {
     /// Applies the known follower positions again after a metadata change. A follower may have
     /// reported them before this broker knew of the replica, the partition or its own leadership,
     /// and does not report them twice.
-    pub(crate) fn reapply_positions(&self, concerns: impl Fn(TopicId) -> bool) {
-        self.reapply_session_positions(|_| true, concerns);
+    pub(crate) fn reapply_positions(&self, is_topic_selected: impl Fn(TopicId) -> bool) {
+        self.reapply_session_positions(|_| true, is_topic_selected);
     }
 
     fn reapply_session_positions(
         &self,
-        of: impl Fn(&FollowerSession) -> bool,
-        concerns: impl Fn(TopicId) -> bool,
+        is_session_selected: impl Fn(&FollowerSession) -> bool,
+        is_topic_selected: impl Fn(TopicId) -> bool,
     ) {
         let mut sessions: Vec<Arc<FollowerSession>> = {
             let sessions = self.by_connection.lock();
-            let chosen = sessions.values().filter(|session| of(session));
-            chosen.map(Arc::clone).collect()
+            let selected = sessions
+                .values()
+                .filter(|session| is_session_selected(session));
+            selected.map(Arc::clone).collect()
         };
         sessions.sort_unstable_by_key(|session| session.number);
         for session in sessions {
-            let of = session.state.lock();
-            let reported = of
+            let state = session.state.lock();
+            let reported = state
                 .positions
-                .current()
-                .filter(|reported| concerns(reported.topic));
+                .pending()
+                .filter(|reported| is_topic_selected(reported.topic));
             self.apply_positions(&session, reported);
         }
     }
@@ -210,37 +216,39 @@ impl FollowerSessions {
         let session = self.session_of(from);
         let wait = Duration::from_millis(u64::from(fetch.wait_ms));
         let deadline = ctx.runtime.mono() + wait;
-        let (mut follower, mut is_stale) = (fetch.throttled_bytes_max as usize, false);
+        let mut follower_allowance = fetch.throttled_bytes_max as usize;
+        let mut is_allowance_stale = false;
         loop {
-            let (rate, now) = (
-                effective_rate(ctx, ctx.settings().quotas.leader_rate),
-                ctx.runtime.mono(),
-            );
+            let rate = effective_rate(ctx, ctx.settings().quotas.leader_rate);
+            let now = ctx.runtime.mono();
             let allowance = self.throttle.allowance(rate, now);
             let budget = Budget {
                 leader: allowance.bytes,
-                follower,
+                follower: follower_allowance,
             };
-            let (update, counted) =
-                self.read_for_session(&session, fetch.bytes_max as usize, budget);
+            let FetchResponse {
+                partitions,
+                leader_throttled,
+            } = self.read_for_session(&session, fetch.bytes_max as usize, budget);
             let left = deadline.saturating_sub(ctx.runtime.mono());
-            let needs_allowance = is_stale && session.awaits_follower_allowance();
-            if !update.is_empty() || left.is_zero() || needs_allowance || ctx.is_stopping() {
+            let needs_allowance = is_allowance_stale && session.awaits_follower_allowance();
+            if !partitions.is_empty() || left.is_zero() || needs_allowance || ctx.is_stopping() {
                 self.resend_expired(&session);
                 let setting = ctx.settings().peer_compression;
-                let update = compress(&ctx.runtime, &self.blocks, setting, update).await;
-                for at in counted {
+                let partitions = compress(&ctx.runtime, &self.blocks, setting, partitions).await;
+                for index in leader_throttled {
                     self.throttle
-                        .record(payload_len(&update[at].result), ctx.runtime.mono());
+                        .record(payload_len(&partitions[index].result), ctx.runtime.mono());
                 }
-                return update;
+                return partitions;
             }
             let left = left.min(allowance.retry_in);
             timeout(&ctx.runtime, left, session.ready.notified()).await;
             // A reassignment starts right after its throttle is set, which a waiting fetch does not
             // reflect. So a throttled partition ends an unlimited fetch instead of joining it.
             if fetch.throttled_bytes_max == u32::MAX {
-                (follower, is_stale) = (0, true);
+                follower_allowance = 0;
+                is_allowance_stale = true;
             }
         }
     }
@@ -249,80 +257,90 @@ impl FollowerSessions {
     /// follower that has reported no position since.
     fn resend_expired(&self, session: &FollowerSession) {
         let time = self.ctx.runtime.mono().saturating_sub(RESEND_TIMEOUT);
-        let old = session.state.lock().positions.restore_expired(time);
-        for key in old {
+        let expired = session.state.lock().positions.restore_expired(time);
+        for key in expired {
             self.ctx.runtime.mark("replica.response-resent");
             session.ready.notify(key);
         }
     }
 
     /// Reads the data that one session's follower is missing, up to about `bytes_max` bytes.
-    /// Throttled partitions come last, and stay within `budget`. Also returns the indexes of the
-    /// responses that count against the leader's rate.
+    /// Throttled partitions come last, and stay within `budget`.
     fn read_for_session(
         &self,
         session: &FollowerSession,
         bytes_max: usize,
         mut budget: Budget,
-    ) -> (Vec<PartitionFetchResponse>, Vec<usize>) {
-        let (catalog, asker) = (self.ctx.catalog(), session.from.node);
+    ) -> FetchResponse {
+        let catalog = self.ctx.catalog();
+        let follower = session.from.node;
         let (me, now) = (self.ctx.metadata.broker(), self.ctx.runtime.mono());
-        let mut of = session.state.lock();
-        of.deferred.release(budget, &session.ready);
+        let mut state = session.state.lock();
+        state.deferred.release(budget, &session.ready);
         let rebalance = self.ctx.throttled_rebalance();
         let throttle_of =
-            |key| Throttled::on_leader(&catalog, rebalance.as_deref(), key, [me, asker]);
+            |key| Throttled::on_leader(&catalog, rebalance.as_deref(), key, me, follower);
         let mut ready = session.ready.take();
         let throttled = ready.extract_if(.., |key| throttle_of(*key).is_some());
-        let throttled = round_robin(&throttled.collect(), of.last_throttled);
+        let throttled = round_robin(&throttled.collect(), state.last_throttled);
         let throttled = throttled.into_iter().map(|key| (key, throttle_of(key)));
-        let unthrottled = round_robin(&ready, of.last).into_iter();
-        let (mut all, mut counted, mut room) = (Vec::new(), Vec::new(), bytes_max);
+        let unthrottled = round_robin(&ready, state.last_unthrottled).into_iter();
+        let mut response = FetchResponse::default();
+        let mut bytes_left = bytes_max;
         for (key, throttled) in unthrottled.map(|key| (key, None)).chain(throttled) {
-            let Some(position) = of.positions.get(key) else {
+            let Some(position) = state.positions.get(key) else {
                 continue;
             };
             let partition = catalog.with_key(key);
-            if !partition.is_some_and(|it| it.is_unpacked_by(asker, &position)) {
-                of.copies.release(key);
-            } else if !of.copies.acquire(key, position.end, now) {
+            if !partition.is_some_and(|partition| partition.is_unpacked_by(follower, &position)) {
+                state.copy_slots.release(key);
+            } else if !state.copy_slots.acquire(key, position.end, now) {
                 continue;
             }
-            if let Some(throttled) = throttled.filter(|it| budget.room(*it) == 0) {
-                of.deferred.insert(key, throttled, budget);
+            if let Some(throttled) = throttled.filter(|throttled| budget.available(*throttled) == 0)
+            {
+                state.deferred.insert(key, throttled, budget);
                 continue;
             }
-            if room < ROOM_MIN && !all.is_empty() {
+            if bytes_left < SPACE_BYTES_MIN && !response.partitions.is_empty() {
                 // The response is full: leave this partition for a later one.
                 session.ready.notify(key);
                 continue;
             }
             // While there is nothing to send, or the partition is not open yet, the position stays
-            // known.
-            let limit = throttled.map_or(room, |it| room.min(budget.room(it)));
-            let lacks = partition.and_then(|it| it.read_for_follower(asker, &position, limit));
-            let Some(lacks) = lacks else { continue };
-            let len = payload_len(&lacks);
-            room = room.saturating_sub(len);
-            all.push(PartitionFetchResponse {
+            // pending.
+            let limit = throttled.map_or(bytes_left, |throttled| {
+                bytes_left.min(budget.available(throttled))
+            });
+            let Some(partition) = partition else { continue };
+            let Some(result) = partition.read_for_follower(follower, &position, limit) else {
+                continue;
+            };
+            let len = payload_len(&result);
+            bytes_left = bytes_left.saturating_sub(len);
+            response.partitions.push(PartitionFetchResponse {
                 topic: key.topic,
                 partition: key.partition,
                 leader_epoch: position.leader_epoch,
-                result: lacks,
+                result,
                 is_compressed: false,
             });
-            of.positions.on_response(key, now);
+            state.positions.on_response(key, now);
             match throttled {
                 Some(throttled) => {
                     budget.spend(throttled, len);
-                    counted.extend(throttled.by_leader.then_some(all.len() - 1));
-                    of.last_throttled = Some(key);
+                    if throttled.by_leader {
+                        response
+                            .leader_throttled
+                            .push(response.partitions.len() - 1);
+                    }
+                    state.last_throttled = Some(key);
                 }
-                None => of.last = Some(key),
+                None => state.last_unthrottled = Some(key),
             }
         }
-        of.copies.wake(&session.ready, now);
-        (all, counted)
+        state.copy_slots.wake(&session.ready, now);
+        response
     }
 }
 

@@ -9,65 +9,75 @@ use highwater_types::{ReplicaPosition, TopicIdPartition};
 ///
 /// ```text
 ///                          on_response
-///  -- update --> known ---------------------------> sent
-///                      <---------------------------
+///  -- update --> pending -------------------------> sent
+///                        <-------------------------
 ///                        update, restore_expired
 /// ```
 #[derive(Default)]
 pub(super) struct Positions {
-    known: BTreeMap<TopicIdPartition, ReplicaPosition>,
-    /// For each partition that was included in a response: its last position, and the time of the
-    /// response.
-    sent: BTreeMap<TopicIdPartition, (ReplicaPosition, Duration)>,
+    pending: BTreeMap<TopicIdPartition, ReplicaPosition>,
+    /// The last positions of the partitions that were included in a response.
+    sent: BTreeMap<TopicIdPartition, SentPosition>,
+}
+
+struct SentPosition {
+    position: ReplicaPosition,
+    responded_at: Duration,
 }
 
 impl Positions {
     /// The position of `key`, unless it got a response.
     pub(super) fn get(&self, key: TopicIdPartition) -> Option<ReplicaPosition> {
-        self.known.get(&key).copied()
+        self.pending.get(&key).copied()
     }
 
     /// The positions that got no response yet.
-    pub(super) fn current(&self) -> impl Iterator<Item = &ReplicaPosition> {
-        self.known.values()
+    pub(super) fn pending(&self) -> impl Iterator<Item = &ReplicaPosition> {
+        self.pending.values()
     }
 
     /// Removes the `forgotten` partitions, and then records the `reported` positions.
     pub(super) fn update(&mut self, reported: &[ReplicaPosition], forgotten: &[TopicIdPartition]) {
         for key in forgotten {
-            self.known.remove(key);
+            self.pending.remove(key);
             self.sent.remove(key);
         }
         for position in reported {
             let key = TopicIdPartition::new(position.topic, position.partition);
-            self.known.insert(key, *position);
+            self.pending.insert(key, *position);
             self.sent.remove(&key);
         }
     }
 
     /// Records that `key` was included in a response.
     pub(super) fn on_response(&mut self, key: TopicIdPartition, now: Duration) {
-        if let Some(position) = self.known.remove(&key) {
-            self.sent.insert(key, (position, now));
+        if let Some(position) = self.pending.remove(&key) {
+            self.sent.insert(
+                key,
+                SentPosition {
+                    position,
+                    responded_at: now,
+                },
+            );
         }
     }
 
-    /// Restores to `known` the positions that got a response before `time` and have not been
+    /// Restores to `pending` the positions that got a response before `time` and have not been
     /// updated since. Returns their partitions.
     pub(super) fn restore_expired(&mut self, time: Duration) -> Vec<TopicIdPartition> {
         self.check();
-        let is_old = |_: &TopicIdPartition, (_, at): &mut (ReplicaPosition, Duration)| *at < time;
-        let old: Vec<_> = self.sent.extract_if(.., is_old).collect();
-        let keys = old.iter().map(|(key, _)| *key).collect();
-        self.known
-            .extend(old.into_iter().map(|(key, (position, _))| (key, position)));
+        let mut keys = Vec::new();
+        for (key, sent) in self.sent.extract_if(.., |_, sent| sent.responded_at < time) {
+            self.pending.insert(key, sent.position);
+            keys.push(key);
+        }
         keys
     }
 
     /// No partition is in both states, so a restored position never replaces a newer one.
     fn check(&self) {
         for key in self.sent.keys() {
-            assert!(!self.known.contains_key(key), "{key:?} has two positions");
+            assert!(!self.pending.contains_key(key), "{key:?} has two positions");
         }
     }
 }

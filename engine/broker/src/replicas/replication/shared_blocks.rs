@@ -30,10 +30,23 @@ pub(super) enum CodecPolicy {
 
 /// The blocks that a leader has recently sent.
 pub(super) struct SharedBlocks {
-    /// By the leader epoch and the offset of the first batch.
-    blocks: LruCache<(TopicIdPartition, LeaderEpoch, Offset), Arc<Block>>,
-    /// A partition's cheapest codec, and for how many more blocks it applies.
-    choices: LruCache<TopicIdPartition, (BlockCodec, u32)>,
+    blocks: LruCache<BlockId, Arc<Block>>,
+    choices: LruCache<TopicIdPartition, CodecChoice>,
+}
+
+/// Identifies a block by its first batch.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct BlockId {
+    partition: TopicIdPartition,
+    leader_epoch: LeaderEpoch,
+    first_offset: Offset,
+}
+
+/// A partition's cheapest codec, and for how many more blocks it applies.
+#[derive(Clone, Copy)]
+struct CodecChoice {
+    codec: BlockCodec,
+    blocks_left: u32,
 }
 
 /// Consecutive batches of a partition.
@@ -84,9 +97,11 @@ impl SharedBlocks {
         let mut new_id = None;
         while start < bytes.len() {
             let head = batches(&bytes[at..], key).next().map(|batch| batch.head);
-            let id = head
-                .as_ref()
-                .map(|it| (key, it.facts.leader_epoch, it.first_offset));
+            let id = head.as_ref().map(|head| BlockId {
+                partition: key,
+                leader_epoch: head.facts.leader_epoch,
+                first_offset: head.first_offset,
+            });
             let existing = id.and_then(|id| self.blocks.get(id)).filter(|block| {
                 let plain = bytes[at..].get(..block.plain_len);
                 plain.is_some_and(|plain| crc::crc32c(plain) == block.plain_crc)
@@ -139,12 +154,17 @@ impl SharedBlocks {
     }
 
     fn compress_cheaply(&self, plain: &[u8], key: TopicIdPartition) -> Option<Vec<u8>> {
-        if let Some((codec, left @ 1..)) = self.choices.get(key) {
-            self.choices.insert(key, (codec, left - 1), ENTRY_BYTES);
-            return compress(plain, key, codec);
+        if let Some(mut choice) = self.choices.get(key)
+            && choice.blocks_left > 0
+        {
+            choice.blocks_left -= 1;
+            self.choices.insert(key, choice, ENTRY_BYTES);
+            return compress(plain, key, choice.codec);
         }
         // The log does not store the size of a producer's batch, so one is compressed as a sample.
-        let sample = batches(plain, key).max_by_key(|it| it.bytes.len())?.bytes;
+        let sample = batches(plain, key)
+            .max_by_key(|batch| batch.bytes.len())?
+            .bytes;
         let sample_len = compress(sample, key, ZSTD)?.len() as u64;
         let produced_len = sample_len * plain.len() as u64 / sample.len() as u64;
         let lz4 = compress(plain, key, BlockCodec::Lz4)?;
@@ -153,8 +173,11 @@ impl SharedBlocks {
         } else {
             (ZSTD, compress(plain, key, ZSTD)?)
         };
-        self.choices
-            .insert(key, (codec, BLOCKS_PER_CHOICE), ENTRY_BYTES);
+        let choice = CodecChoice {
+            codec,
+            blocks_left: BLOCKS_PER_CHOICE,
+        };
+        self.choices.insert(key, choice, ENTRY_BYTES);
         Some(block)
     }
 }

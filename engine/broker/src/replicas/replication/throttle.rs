@@ -55,7 +55,7 @@ impl ReplicationThrottle {
             bucket.set_rate(rate, now);
             bucket
         });
-        let (bytes, retry_in) = match bucket.map(|it| (it, it.delay(now))) {
+        let (bytes, retry_in) = match bucket.map(|bucket| (bucket, bucket.delay(now))) {
             None => (usize::MAX, Duration::MAX),
             Some((bucket, Duration::ZERO)) => (bucket.allowance(CREDIT, now), Duration::MAX),
             Some((_, delay)) => (0, delay),
@@ -85,7 +85,8 @@ impl Throttled {
         catalog: &Catalog,
         rebalance: Option<&Rebalance>,
         key: TopicIdPartition,
-        [leader, follower]: [BrokerId; 2],
+        leader: BrokerId,
+        follower: BrokerId,
     ) -> Option<Self> {
         let settings = &catalog.with_id(key.topic)?.settings;
         let is_moving = is_added_by(rebalance, key, follower);
@@ -96,7 +97,7 @@ impl Throttled {
                 .contains(key.partition, follower);
         let partition = catalog.with_key(key).filter(|_| by_leader || by_follower)?;
         let is_in_sync =
-            partition.with_leader_state(|it| it.maximal_isr().any(|id| id == follower))?;
+            partition.with_leader_state(|state| state.maximal_isr().any(|id| id == follower))?;
         (!is_in_sync).then_some(Self {
             by_leader,
             by_follower,
@@ -124,13 +125,15 @@ pub(super) fn is_throttled_follower(
 
 /// The lower of a `configured` rate and the throttle of the running rebalance.
 pub(super) fn effective_rate(ctx: &BrokerContext, configured: Option<u64>) -> Option<u64> {
-    let throttle = ctx.throttled_rebalance().and_then(|it| it.goal.throttle);
+    let throttle = ctx
+        .throttled_rebalance()
+        .and_then(|rebalance| rebalance.goal.throttle);
     configured.into_iter().chain(throttle).min()
 }
 
 fn is_added_by(rebalance: Option<&Rebalance>, key: TopicIdPartition, broker: BrokerId) -> bool {
-    let moving = rebalance.and_then(|it| it.moving.get(&key));
-    moving.is_some_and(|it| it.added().any(|id| id == broker))
+    let moving = rebalance.and_then(|rebalance| rebalance.moving.get(&key));
+    moving.is_some_and(|reassignment| reassignment.added().any(|id| id == broker))
 }
 
 /// The bytes that throttled partitions may still add to one response.
@@ -142,7 +145,7 @@ pub(super) struct Budget {
 
 impl Budget {
     /// The bytes that a partition may add; 0 if it must wait.
-    pub(super) fn room(self, throttled: Throttled) -> usize {
+    pub(super) fn available(self, throttled: Throttled) -> usize {
         let limit = |applies, bytes| if applies { bytes } else { usize::MAX };
         limit(throttled.by_leader, self.leader).min(limit(throttled.by_follower, self.follower))
     }
@@ -167,7 +170,7 @@ pub(super) struct Deferred {
 }
 
 impl Deferred {
-    /// Adds a partition for which `budget` has no room.
+    /// Adds a partition for which `budget` has no bytes.
     pub(super) fn insert(&mut self, key: TopicIdPartition, throttled: Throttled, budget: Budget) {
         if throttled.by_leader && budget.leader == 0 {
             self.for_leader.insert(key)
@@ -181,7 +184,7 @@ impl Deferred {
         !self.for_follower.is_empty()
     }
 
-    /// Moves the partitions for which `budget` may have room to `ready`.
+    /// Moves the partitions for which `budget` may have bytes to `ready`.
     pub(super) fn release(&mut self, budget: Budget, ready: &ReadySet) {
         for (bytes, keys) in [
             (budget.leader, &mut self.for_leader),
