@@ -6,7 +6,7 @@ use std::sync::Arc;
 use highwater_metadata::Topic;
 use highwater_metadata::settings::TopicSettings;
 use highwater_partition::Partition;
-use highwater_types::{TopicId, TopicIdPartition};
+use highwater_types::{BrokerId, TopicId, TopicIdPartition, strict_checks};
 
 /// One topic with its local replicas. Immutable: any change replaces the whole entry.
 #[derive(Clone, Debug)]
@@ -96,6 +96,41 @@ impl TopicEntry {
     /// The topic's open local replicas.
     pub fn online_partitions(&self) -> impl Iterator<Item = &Arc<Partition>> {
         self.partitions.iter().filter_map(HostedPartition::online)
+    }
+
+    /// Asserts that this entry hosts exactly the replicas that `topic` assigns to `me`. It is a
+    /// strict check, because it follows the application of committed metadata.
+    pub(crate) fn check_assignment(&self, topic: &Topic, me: BrokerId) {
+        if !strict_checks::are_enabled() {
+            return;
+        }
+        let name = &self.name;
+        assert_eq!(
+            self.partitions.len(),
+            topic.partitions.len(),
+            "the catalog and the metadata differ in the partition count of {name}"
+        );
+        for (index, (hosted, state)) in self
+            .partitions
+            .iter()
+            .zip(topic.partitions.iter())
+            .enumerate()
+        {
+            let is_hosted = !matches!(hosted, HostedPartition::None);
+            assert_eq!(
+                is_hosted,
+                state.replicas.contains(&me),
+                "whether broker {me} hosts {name}-{index} contradicts its replicas {:?}",
+                state.replicas
+            );
+            if let Some(partition) = hosted.online() {
+                let actual = partition.name();
+                assert_eq!(
+                    actual.partition as usize, index,
+                    "{actual} is hosted as {name}-{index}"
+                );
+            }
+        }
     }
 }
 

@@ -14,6 +14,11 @@ use highwater_types::BrokerId;
 ///      ^                                                                  |
 ///      +------------ a heartbeat reports that `index` is published -------+
 /// ```
+///
+/// Invariants:
+/// - Sessions are active only in a term of the quorum, which is never 0.
+/// - A broker has published no commit until this controller has a heartbeat from it.
+/// - No heartbeat catches up a broker that is being fenced, so none renews its lease.
 #[derive(Default)]
 pub(super) struct Sessions {
     /// The quorum term that these sessions belong to; 0 while this node is not the controller.
@@ -102,6 +107,23 @@ impl Session {
         });
         now.saturating_sub(awaited.since)
     }
+
+    fn check(&self, broker: BrokerId) {
+        assert!(
+            self.awaited.is_some() || self.published == 0,
+            "broker {broker} has published commit {} without a heartbeat",
+            self.published
+        );
+    }
+}
+
+impl HeartbeatStatus {
+    fn check(&self, broker: BrokerId) {
+        assert!(
+            !self.is_being_fenced || !self.has_caught_up,
+            "broker {broker} would be unfenced while it is being fenced: {self:?}"
+        );
+    }
 }
 
 impl Sessions {
@@ -122,6 +144,11 @@ impl Sessions {
         brokers: impl Iterator<Item = (BrokerId, u64)>,
         now: Duration,
     ) {
+        assert_ne!(
+            activation.term, 0,
+            "broker {} is the controller without a term",
+            activation.controller
+        );
         self.term = activation.term;
         self.brokers.clear();
         for (id, incarnation) in brokers {
@@ -130,6 +157,7 @@ impl Sessions {
             if self.previous_controller == Some(id) {
                 session.last_heartbeat_at = now.saturating_sub(activation.predecessor_session_age);
             }
+            session.check(id);
             self.brokers.insert(id, session);
         }
     }
@@ -146,6 +174,7 @@ impl Sessions {
             is_responsive: true,
             ..Session::new(incarnation, now, index)
         };
+        session.check(broker);
         self.brokers.insert(broker, session);
     }
 
@@ -182,14 +211,17 @@ impl Sessions {
         session.incarnation = heartbeat.incarnation;
         session.last_heartbeat_at = now;
         session.published = heartbeat.published;
-        HeartbeatStatus {
+        let status = HeartbeatStatus {
             has_caught_up: session
                 .unfence_index
                 .is_some_and(|index| heartbeat.published >= index),
             was_unresponsive: !std::mem::replace(&mut session.is_responsive, true),
             is_being_fenced: session.unfence_index.is_none(),
             stalled_for: session.stalled_for(indexes.written, indexes.commit, now),
-        }
+        };
+        session.check(heartbeat.node);
+        status.check(heartbeat.node);
+        status
     }
 
     /// Makes the next heartbeat of `broker` count as its first one.

@@ -12,6 +12,8 @@ const NO_CONTROLLER_LOG_DELAY: Duration = Duration::from_secs(5);
 const TRANSFER_BACKOFF: Duration = Duration::from_secs(5);
 
 /// Tracks for how long this node has known of no controller.
+///
+/// Invariant: only a current absence is marked as reported.
 #[derive(Debug, Default)]
 pub(super) struct ControllerPresence {
     absent_since: Option<Duration>,

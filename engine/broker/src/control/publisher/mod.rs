@@ -32,6 +32,12 @@ use crate::replicas::replication::follower_fetch::FollowerSessions;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Applies the metadata to the local replicas and the catalog.
+///
+/// Invariant: after a topic was applied, its catalog entry has an online or offline replica of
+/// exactly the partitions that the metadata assigns to this broker ([`TopicEntry::check_assignment`]).
+/// The guard of `Metadata::changes` serializes all changes of the catalog.
+///
+/// [`TopicEntry::check_assignment`]: crate::base::catalog::TopicEntry::check_assignment
 pub(crate) struct MetadataPublisher {
     ctx: Arc<BrokerContext>,
     logs: Arc<LogManager>,

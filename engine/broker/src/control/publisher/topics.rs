@@ -229,6 +229,7 @@ impl MetadataPublisher {
                 (HostedPartition::Offline, true) | (HostedPartition::None, false) => {}
             }
         }
+        entry.check_assignment(topic, ctx.metadata.broker());
         if is_changed {
             changes.entries.push(entry);
         }

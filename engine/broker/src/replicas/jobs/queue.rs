@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use highwater_types::TopicIdPartition;
+use highwater_types::{TopicIdPartition, strict_checks};
 
 use super::{Attempt, Outcome};
 
@@ -14,6 +14,9 @@ use super::{Attempt, Outcome};
 /// ```text
 ///  idle -- add --> waiting -- take --> running -- finish --> idle, or backing off
 /// ```
+///
+/// Invariants: each waiting partition is active and is queued once, and each backoff is between
+/// `backoff_min` and `backoff_max`.
 pub(super) struct JobQueue {
     waiting: VecDeque<TopicIdPartition>,
     /// The partitions that are waiting or running.
@@ -30,6 +33,10 @@ struct Retry {
 
 impl JobQueue {
     pub(super) fn new(backoff_min: Duration, backoff_max: Duration) -> Self {
+        assert!(
+            backoff_min <= backoff_max,
+            "the first backoff {backoff_min:?} exceeds the maximum {backoff_max:?}"
+        );
         Self {
             waiting: VecDeque::new(),
             active: BTreeSet::new(),
@@ -43,6 +50,10 @@ impl JobQueue {
         self.waiting.len()
     }
 
+    pub(super) fn running_count(&self) -> usize {
+        self.active.len() - self.waiting.len()
+    }
+
     /// Queues the partitions in `due`, highest priority first, unless they are waiting, running or
     /// backing off.
     pub(super) fn add(&mut self, mut due: Vec<(u32, TopicIdPartition)>, now: Duration) {
@@ -54,6 +65,7 @@ impl JobQueue {
             }
         }
         self.check();
+        self.check_partitions();
     }
 
     /// Returns the next partition to run, and whether that is a retry.
@@ -97,6 +109,31 @@ impl JobQueue {
             waiting <= active,
             "{waiting} partitions wait, but only {active} are active"
         );
+    }
+
+    /// A strict check, because it visits all partitions.
+    fn check_partitions(&self) {
+        if !strict_checks::are_enabled() {
+            return;
+        }
+        let distinct = BTreeSet::from_iter(self.waiting.iter().copied());
+        assert_eq!(
+            distinct.len(),
+            self.waiting.len(),
+            "a partition is queued twice"
+        );
+        assert!(
+            distinct.is_subset(&self.active),
+            "{distinct:?} wait, but only {:?} are active",
+            self.active
+        );
+        let bounds = self.backoff_min..=self.backoff_max;
+        for (key, Retry { backoff, .. }) in &self.failed {
+            assert!(
+                bounds.contains(backoff),
+                "the backoff {backoff:?} of {key:?} is outside {bounds:?}"
+            );
+        }
     }
 }
 

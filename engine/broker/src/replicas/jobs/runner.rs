@@ -16,6 +16,8 @@ const SLEEP_MIN: Duration = Duration::from_millis(10);
 const SLEEP_MAX: Duration = Duration::from_secs(1);
 
 /// The tasks of one job, which all run on one core.
+///
+/// Invariant: each running partition has a task of its own.
 pub(crate) struct JobRunner<J> {
     ctx: Arc<BrokerContext>,
     job: J,
@@ -81,6 +83,7 @@ impl<J: PartitionJob> JobRunner<J> {
             self.queue_due_partitions();
         }
         self.task_count.update(|count| count - 1);
+        self.check();
     }
 
     /// Returns whether any run made progress.
@@ -88,6 +91,7 @@ impl<J: PartitionJob> JobRunner<J> {
         let mut has_progress = false;
         let take = || self.queue.borrow_mut().take();
         while let Some((key, attempt)) = take() {
+            self.check();
             let partition = self.ctx.catalog().with_key(key).cloned();
             let outcome = match partition.filter(|_| !self.ctx.is_stopping()) {
                 Some(partition) => self.job.run(&partition, attempt).await,
@@ -99,5 +103,14 @@ impl<J: PartitionJob> JobRunner<J> {
         }
         self.job.on_drained().await;
         has_progress
+    }
+
+    fn check(&self) {
+        let (running, tasks) = (self.queue.borrow().running_count(), self.task_count.get());
+        assert!(
+            running <= tasks,
+            "{running} partitions run in {tasks} tasks of the job {}",
+            J::TASK_NAME
+        );
     }
 }

@@ -16,6 +16,9 @@ const KEY_BYTES_TOTAL_MAX: usize = 6 << 20;
 const LOG_BYTES_MAX: u64 = 256 << 20;
 
 /// The keys of the records up to [`Builder::end`].
+///
+/// Invariants: `table` has one entry for each of `keys`, which cover `key_bytes`, and each record has
+/// a key and an offset.
 pub(crate) struct Builder {
     /// The offsets that are still to be added.
     rest: Range<Offset>,
@@ -106,6 +109,7 @@ impl Builder {
 
     /// Encodes the file `name`.
     pub(crate) fn finish(self, name: FileName) -> Vec<u8> {
+        self.check();
         // A counting sort groups the offsets by key. `bounds[id]` moves from the end of a group to
         // its start.
         let mut bounds = vec![0u32; self.keys.len() + 1];
@@ -128,6 +132,25 @@ impl Builder {
             encoder.push(key_of(id), slice(&grouped, &(bounds[id]..bounds[id + 1])));
         }
         encoder.finish()
+    }
+
+    fn check(&self) {
+        assert_eq!(
+            self.table.len(),
+            self.keys.len(),
+            "the table has an entry for each key"
+        );
+        let keys_end = self.keys.last().map_or(0, |key| key.end as usize);
+        assert_eq!(
+            keys_end,
+            self.key_bytes.len(),
+            "the last key ends where the key bytes end"
+        );
+        assert_eq!(
+            self.record_keys.len(),
+            self.offsets.len(),
+            "each record has a key and an offset"
+        );
     }
 }
 

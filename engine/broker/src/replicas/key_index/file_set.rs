@@ -23,9 +23,11 @@ const MERGE_FILES_MAX: usize = 16;
 const MERGE_BYTES_MAX: u64 = 16 << 20;
 
 /// The files of one partition. Readers scan the gaps between them, and the tail after the last.
+///
+/// Invariants: the files belong to one partition, are ordered by offset, and do not overlap. Each
+/// covers at least one offset.
 #[derive(Debug, Default)]
 pub(super) struct FileSet {
-    /// Ordered by offset.
     files: Vec<IndexFile>,
     /// The bytes that readers have scanned since the tail was last indexed.
     pub(super) scanned_len: u64,
@@ -187,6 +189,13 @@ impl FileSet {
     }
 
     fn check(&self) {
+        for IndexFile { name, .. } in &self.files {
+            assert!(name.start < name.end, "{name:?} covers no offset");
+            assert_eq!(
+                name.partition, self.files[0].name.partition,
+                "the files of two partitions are in one set"
+            );
+        }
         for pair in self.files.windows(2) {
             let (end, start) = (pair[0].name.end, pair[1].name.start);
             assert!(

@@ -15,6 +15,9 @@ use highwater_types::plant;
 const LEAVING_LEASE: Duration = Duration::from_millis(300);
 
 /// The lease of one broker. Times are those of `Runtime::mono`; a new lease has expired.
+///
+/// Invariant: the lease ends no later than one session timeout after its last renewal, which is the
+/// earliest time at which the controller fences the broker.
 #[derive(Debug, Default)]
 pub(super) struct Lease {
     deadline: Duration,
@@ -86,10 +89,7 @@ impl Lease {
     fn set_deadline(&mut self, deadline: Duration, session_timeout: Duration) {
         self.deadline = deadline;
         self.session_timeout = session_timeout;
-        plant!("lease-never-expires" => {
-            self.deadline += Duration::from_secs(3_600);
-            self.session_timeout += Duration::from_secs(3_600);
-        });
+        plant!("lease-never-expires" => self.extend_by_an_hour());
         self.check();
     }
 
@@ -99,6 +99,13 @@ impl Lease {
             deadline <= fenced_at,
             "the lease lasts until {deadline:?}, but the session only until {fenced_at:?}"
         );
+    }
+
+    /// The planted bug `lease-never-expires`. The session is extended too, so that `check` passes.
+    #[cfg(debug_assertions)]
+    fn extend_by_an_hour(&mut self) {
+        self.deadline += Duration::from_secs(3_600);
+        self.session_timeout += Duration::from_secs(3_600);
     }
 }
 

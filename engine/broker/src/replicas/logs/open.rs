@@ -60,6 +60,7 @@ impl LogManager {
                     .partitions
                     .push(partition.map_or(HostedPartition::Offline, HostedPartition::Online));
             }
+            entry.check_assignment(topic, ctx.metadata.broker());
             report.topics += 1;
             catalog.put(entry);
         }

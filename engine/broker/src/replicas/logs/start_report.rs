@@ -5,6 +5,8 @@ use highwater_runtime::DiskErrorKind;
 use highwater_types::{TopicIdPartition, TopicPartition};
 
 /// The findings of startup and recovery, for the operator.
+///
+/// Invariant: an unreadable partition is offline, and one with an unknown format is unreadable.
 #[derive(Debug, Default)]
 pub struct StartReport {
     /// The data directory was created by this startup.
@@ -80,5 +82,18 @@ impl StartReport {
         self.has_unknown_format |= disk_error == Some(&DiskErrorKind::UnknownFormat);
         let reason = error.to_string();
         self.offline.push(OfflinePartition { name, reason });
+        self.check();
+    }
+
+    fn check(&self) {
+        let (unreadable, offline) = (self.unreadable.len(), self.offline.len());
+        assert!(
+            unreadable <= offline,
+            "{unreadable} partitions are unreadable, but only {offline} are offline"
+        );
+        assert!(
+            !self.has_unknown_format || unreadable > 0,
+            "a log has an unknown format, but none of {offline} offline partitions is unreadable"
+        );
     }
 }

@@ -15,6 +15,9 @@ const SLOT_COUNT: Knob<usize> = Knob::new("replication.copy.slots", 4);
 const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The slots of one follower connection.
+///
+/// Invariant: at most [`SLOT_COUNT`] are held. After [`CopySlots::wake`], a partition waits only if
+/// all are held.
 #[derive(Default)]
 pub(super) struct CopySlots {
     held: BTreeMap<TopicIdPartition, Progress>,
@@ -39,6 +42,7 @@ impl CopySlots {
             Some(progress) if progress.end == end => {}
             _ => drop(self.held.insert(key, Progress { end, since: now })),
         }
+        self.check();
         true
     }
 
@@ -55,6 +59,16 @@ impl CopySlots {
         {
             ready.notify(key);
         }
+        let (held, waiting) = (self.held.len(), self.waiting.len());
+        assert!(
+            waiting == 0 || held == SLOT_COUNT.get(),
+            "{waiting} partitions wait although only {held} slots are held"
+        );
+    }
+
+    fn check(&self) {
+        let (held, limit) = (self.held.len(), SLOT_COUNT.get());
+        assert!(held <= limit, "{held} copy slots are held, of {limit}");
     }
 }
 

@@ -52,6 +52,8 @@ const DIAL_LIMIT: Knob<Duration> = Knob::new("replication.dial.ms", Duration::fr
 const BACKOFF: Duration = Duration::from_millis(50);
 
 /// The replica fetchers of one broker.
+///
+/// Invariant: each entry of `leaders` has exactly one task, and only that task removes the entry.
 pub(crate) struct ReplicaFetchers {
     ctx: Arc<BrokerContext>,
     /// The leaders that this broker fetches from, each with the ready set that wakes its fetcher.
@@ -74,6 +76,8 @@ struct FetchSession {
 }
 
 /// The changes of a [`FetchSession`] that the leader does not know yet.
+///
+/// Invariant: a forgotten partition is no longer followed, so it has no position here.
 #[derive(Default)]
 struct SessionChanges {
     positions: Vec<ReplicaPosition>,
@@ -81,7 +85,20 @@ struct SessionChanges {
     forgotten: Vec<TopicIdPartition>,
 }
 
+impl SessionChanges {
+    fn check(&self, session: &FetchSession) {
+        for key in &self.forgotten {
+            assert!(
+                !session.followed.contains(key),
+                "{key:?} is both forgotten and followed"
+            );
+        }
+    }
+}
+
 /// The `bytes_max` of a fetcher's next fetch, which adapts to the speed of the link.
+///
+/// Invariant: it is between [`FETCH_BYTES_MIN`] and [`FETCH_BYTES`].
 #[derive(Clone, Copy)]
 struct FetchSize {
     bytes: u32,
@@ -91,11 +108,22 @@ impl FetchSize {
     /// Called after a failed fetch: the link may be too slow for responses of this size.
     fn shrink(&mut self) {
         self.bytes = (self.bytes / 4).max(FETCH_BYTES_MIN);
+        self.check();
     }
 
     /// Called after a successful fetch.
     fn grow(&mut self) {
         self.bytes = self.bytes.saturating_mul(2).min(FETCH_BYTES);
+        self.check();
+    }
+
+    fn check(self) {
+        let bounds = FETCH_BYTES_MIN..=FETCH_BYTES;
+        assert!(
+            bounds.contains(&self.bytes),
+            "fetch size {} is outside {bounds:?}",
+            self.bytes
+        );
     }
 }
 
@@ -137,7 +165,7 @@ impl ReplicaFetchers {
         let peers = ctx.peers.clone().expect("a cluster has peers");
         let mut size = FetchSize { bytes: FETCH_BYTES };
         while !ctx.is_stopping() {
-            if self.remove_if_idle(leader) {
+            if self.remove_if_idle(leader, &ready_set) {
                 return;
             }
             match peers.dial(leader, DIAL_LIMIT.get()).await {
@@ -149,7 +177,7 @@ impl ReplicaFetchers {
     }
 
     /// Unregisters the fetcher of `leader` and returns true if no partition follows that leader.
-    fn remove_if_idle(&self, leader: BrokerId) -> bool {
+    fn remove_if_idle(&self, leader: BrokerId, ready_set: &Arc<ReadySet>) -> bool {
         // The check and the removal share one lock: a partition that starts to follow `leader`
         // later either finds this task or starts a new one.
         let mut leaders = self.leaders.lock();
@@ -160,7 +188,11 @@ impl ReplicaFetchers {
         {
             return false;
         }
-        leaders.remove(&leader);
+        let removed = leaders.remove(&leader);
+        assert!(
+            removed.is_some_and(|removed| Arc::ptr_eq(&removed, ready_set)),
+            "the fetcher for leader {leader} was not the registered one"
+        );
         true
     }
 
@@ -276,6 +308,7 @@ impl ReplicaFetchers {
             // the leader's producer state. It notifies the ready set afterwards.
             changes.positions.extend(partition.position());
         }
+        changes.check(session);
         changes
     }
 

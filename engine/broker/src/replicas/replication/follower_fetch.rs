@@ -78,6 +78,8 @@ fn round_robin(
 }
 
 /// The fetch sessions of this broker's followers.
+///
+/// Invariant: the sessions have distinct numbers, so their positions are applied in a total order.
 pub(crate) struct FollowerSessions {
     ctx: Arc<BrokerContext>,
     /// Notified of partitions whose ISR may have to change now.
@@ -164,6 +166,13 @@ impl FollowerSessions {
             selected.map(Arc::clone).collect()
         };
         sessions.sort_unstable_by_key(|session| session.number);
+        for pair in sessions.windows(2) {
+            assert_ne!(
+                pair[0].number, pair[1].number,
+                "the connections {} and {} have the same session number",
+                pair[0].from.connection, pair[1].from.connection
+            );
+        }
         for session in sessions {
             let state = session.state.lock();
             let reported = state

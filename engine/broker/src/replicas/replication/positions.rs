@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use highwater_types::{ReplicaPosition, TopicIdPartition};
+use highwater_types::{ReplicaPosition, TopicIdPartition, strict_checks};
 
 /// The last position of each partition. A position gets one response, unless that response is lost.
 ///
@@ -13,6 +13,8 @@ use highwater_types::{ReplicaPosition, TopicIdPartition};
 ///                        <-------------------------
 ///                        update, restore_expired
 /// ```
+///
+/// Invariant: no partition is in both states, so a restored position never replaces a newer one.
 #[derive(Default)]
 pub(super) struct Positions {
     pending: BTreeMap<TopicIdPartition, ReplicaPosition>,
@@ -52,12 +54,14 @@ impl Positions {
     /// Records that `key` was included in a response.
     pub(super) fn on_response(&mut self, key: TopicIdPartition, now: Duration) {
         if let Some(position) = self.pending.remove(&key) {
-            self.sent.insert(
-                key,
-                SentPosition {
-                    position,
-                    responded_at: now,
-                },
+            let sent = SentPosition {
+                position,
+                responded_at: now,
+            };
+            let previous = self.sent.insert(key, sent);
+            assert!(
+                previous.is_none(),
+                "{key:?} got two responses for one position"
             );
         }
     }
@@ -68,14 +72,18 @@ impl Positions {
         self.check();
         let mut keys = Vec::new();
         for (key, sent) in self.sent.extract_if(.., |_, sent| sent.responded_at < time) {
-            self.pending.insert(key, sent.position);
+            let newer = self.pending.insert(key, sent.position);
+            assert_eq!(newer, None, "{key:?} was restored to {:?}", sent.position);
             keys.push(key);
         }
         keys
     }
 
-    /// No partition is in both states, so a restored position never replaces a newer one.
+    /// A strict check, because it visits all partitions on each fetch.
     fn check(&self) {
+        if !strict_checks::are_enabled() {
+            return;
+        }
         for key in self.sent.keys() {
             assert!(!self.pending.contains_key(key), "{key:?} has two positions");
         }

@@ -140,6 +140,12 @@ impl SharedBlocks {
                 new_id = new_id.or(id);
             }
         }
+        let split_len: usize = parts.iter().map(|part| part.plain.len()).sum();
+        assert_eq!(
+            split_len,
+            bytes.len(),
+            "the blocks of {key:?} overlap or leave a gap"
+        );
         Some(parts)
     }
 

@@ -37,12 +37,25 @@ pub(super) struct ReplicationThrottle {
 }
 
 /// What a throttle permits at one time.
+///
+/// Invariant: it permits bytes or names a delay, never both, and the delay is not zero. So a
+/// throttled fetch never spins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Allowance {
     /// One batch may exceed it, unless it is 0.
     pub(super) bytes: usize,
     /// When to ask again: [`Duration::MAX`] unless `bytes` is 0.
     pub(super) retry_in: Duration,
+}
+
+impl Allowance {
+    fn check(self) {
+        assert!(!self.retry_in.is_zero(), "{self:?} has no delay");
+        assert!(
+            self.bytes == 0 || self.retry_in == Duration::MAX,
+            "{self:?} has both bytes and a delay"
+        );
+    }
 }
 
 impl ReplicationThrottle {
@@ -60,7 +73,9 @@ impl ReplicationThrottle {
             Some((bucket, Duration::ZERO)) => (bucket.allowance(CREDIT, now), Duration::MAX),
             Some((_, delay)) => (0, delay),
         };
-        Allowance { bytes, retry_in }
+        let allowance = Allowance { bytes, retry_in };
+        allowance.check();
+        allowance
     }
 
     /// Records that `bytes` were transferred for a throttled replica.
@@ -163,6 +178,8 @@ impl Budget {
 
 /// The partitions of one fetch session that wait for an allowance. They are kept out of the ready
 /// set, so that they cost the fetches of other partitions nothing.
+///
+/// Invariant: a partition is added only to the set of a throttle that applies to it and is used up.
 #[derive(Debug, Default)]
 pub(super) struct Deferred {
     for_leader: BTreeSet<TopicIdPartition>,
@@ -173,10 +190,18 @@ impl Deferred {
     /// Adds a partition for which `budget` has no bytes.
     pub(super) fn insert(&mut self, key: TopicIdPartition, throttled: Throttled, budget: Budget) {
         if throttled.by_leader && budget.leader == 0 {
-            self.for_leader.insert(key)
+            self.for_leader.insert(key);
         } else {
-            self.for_follower.insert(key)
-        };
+            assert!(
+                throttled.by_follower,
+                "{key:?} is deferred with {throttled:?} and {budget:?}"
+            );
+            assert_eq!(
+                budget.follower, 0,
+                "{key:?} is deferred within the follower's allowance"
+            );
+            self.for_follower.insert(key);
+        }
     }
 
     /// Whether a partition waits for the follower's allowance.
