@@ -116,15 +116,16 @@ pub fn parse(text: &str) -> Result<Vec<BridgeDefinition>, BridgeError> {
         "all together may have 16 KiB",
     )?;
     let mut all = Vec::<BridgeDefinition>::new();
-    for one in text.split(',').filter(|it| !it.trim().is_empty()) {
+    for one in text.split(',').filter(|entry| !entry.trim().is_empty()) {
         let new: BridgeDefinition = one.parse()?;
         require(
-            all.iter().all(|it| it.name != new.name),
+            all.iter().all(|other| other.name != new.name),
             "the name",
             "two bridges have the same one",
         )?;
-        let is_same_client = |it: &BridgeDefinition| {
-            it.client_id.is_some() && (&it.client_id, &it.address) == (&new.client_id, &new.address)
+        let is_same_client = |other: &BridgeDefinition| {
+            other.client_id.is_some()
+                && (&other.client_id, &other.address) == (&new.client_id, &new.address)
         };
         require(
             !all.iter().any(is_same_client),
@@ -200,7 +201,7 @@ impl BridgeDefinition {
             value
                 .parse()
                 .ok()
-                .filter(|it| *it > 0)
+                .filter(|value| *value > 0)
                 .ok_or_else(|| error(key, "it must be from 1 to 65535"))
         };
         match (key, &*value) {
@@ -214,7 +215,7 @@ impl BridgeDefinition {
             }
             ("resync.timeout.seconds", _) => self.resync_timeout_s = number()?,
             ("max.packet.bytes", _) => {
-                let len = value.parse().ok().filter(|it| *it > 0);
+                let len = value.parse().ok().filter(|len| *len > 0);
                 self.packet_bytes_max = len.ok_or_else(|| error(key, "it must be at least 1"))?;
             }
             ("qos", "0") => self.qos = 0,
@@ -287,18 +288,18 @@ impl BridgeDefinition {
         for it in &self.inbound {
             check_filter(it, &self.remote_prefix, &self.local_prefix)?;
         }
-        let local = |it: &String| format!("{}{it}", self.local_prefix);
+        let local = |filter: &String| format!("{}{filter}", self.local_prefix);
         self.has_two_way_names = self.inbound.iter().map(local).any(|inbound| {
             self.outbound
                 .iter()
-                .any(|it| filter::overlaps(&inbound, &local(it)))
+                .any(|out_filter| filter::overlaps(&inbound, &local(out_filter)))
         });
         let has_valid_topic = match (&self.notification_topic, &self.client_id) {
             (Some(name), _) => {
                 !filter::is_reserved(name)
                     || filter::overlaps("$SYS/broker/connection/+/state", name)
             }
-            (None, id) => id.as_ref().is_none_or(|it| !it.contains(['/', '+', '#'])),
+            (None, id) => id.as_ref().is_none_or(|id| !id.contains(['/', '+', '#'])),
         };
         require(
             has_valid_topic || self.notifications == Sides::default(),
@@ -325,7 +326,9 @@ impl BridgeDefinition {
             (&mut self.outbound, &self.local_prefix),
             (&mut self.inbound, &self.remote_prefix),
         ] {
-            filters.iter_mut().for_each(|it| it.insert_str(0, prefix));
+            filters
+                .iter_mut()
+                .for_each(|filter| filter.insert_str(0, prefix));
         }
         Ok(self)
     }
@@ -386,7 +389,7 @@ fn is_plain(text: &str) -> bool {
     !text.is_empty()
         && text
             .bytes()
-            .all(|it| it.is_ascii_alphanumeric() || b"._-".contains(&it))
+            .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
 }
 
 fn require(holds: bool, part: &str, rule: &'static str) -> Result<(), BridgeError> {

@@ -100,15 +100,15 @@ fn is_valid(record: &MetadataRecord) -> bool {
         // The name is used in directory names.
         MetadataRecord::TopicCreated { topic } => check_topic_name(&topic.name).is_ok(),
         MetadataRecord::SegmentsSealed { segments, .. } => {
-            segments.iter().all(|it| it.start < it.end)
-                && segments.is_sorted_by(|one, next| one.end <= next.start)
+            segments.iter().all(|segment| segment.start < segment.end)
+                && segments.is_sorted_by(|segment, next| segment.end <= next.start)
         }
         MetadataRecord::RebalanceChanged { rebalance } => {
             rebalance.goal.throttle != Some(0)
                 && rebalance
                     .moving
                     .iter()
-                    .all(|(key, it)| *key == it.partition)
+                    .all(|(key, planned)| *key == planned.partition)
         }
         MetadataRecord::AclChanged { acl, .. } => acl.check().is_ok(),
         MetadataRecord::QuotasChanged { entity, values } => values

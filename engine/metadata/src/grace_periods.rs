@@ -46,14 +46,14 @@ impl GracePeriods {
         is_wanted: impl Fn(CredentialId) -> bool,
         now_ms: i64,
     ) -> CredentialStatus {
-        if usable(users, user).any(|it| is_wanted(CredentialId::of(it))) {
+        if usable(users, user).any(|credential| is_wanted(CredentialId::of(credential))) {
             return CredentialStatus::Current;
         }
         let period = self
             .running(user, now_ms)
-            .find(|it| is_wanted(it.credential));
-        period.map_or(CredentialStatus::Revoked, |it| {
-            CredentialStatus::Replaced(it.end_ms)
+            .find(|period| is_wanted(period.credential));
+        period.map_or(CredentialStatus::Revoked, |period| {
+            CredentialStatus::Replaced(period.end_ms)
         })
     }
 
@@ -65,10 +65,10 @@ impl GracePeriods {
         user: &Arc<str>,
         (now_ms, end_ms): (i64, i64),
     ) -> Vec<GracePeriod> {
-        let current = usable(users, user).map(|it| (CredentialId::of(it), end_ms));
+        let current = usable(users, user).map(|credential| (CredentialId::of(credential), end_ms));
         let earlier = self
             .running(user, now_ms)
-            .map(|it| (it.credential, it.end_ms.min(end_ms)));
+            .map(|period| (period.credential, period.end_ms.min(end_ms)));
         let period = |(credential, end_ms)| GracePeriod {
             user: Arc::clone(user),
             credential,
@@ -101,7 +101,7 @@ impl GracePeriods {
             .get(user)
             .into_iter()
             .flatten()
-            .filter(move |it| now_ms < it.end_ms)
+            .filter(move |period| now_ms < period.end_ms)
     }
 }
 
@@ -109,6 +109,6 @@ impl GracePeriods {
 /// password is checked only against the first.
 fn usable<'a>(users: &'a Users, user: &str) -> impl Iterator<Item = &'a Credential> {
     let all = users.credentials(user).enumerate();
-    all.filter(|(at, it)| *at == 0 || !it.is_imported())
-        .map(|(_, it)| it)
+    all.filter(|(at, credential)| *at == 0 || !credential.is_imported())
+        .map(|(_, credential)| credential)
 }

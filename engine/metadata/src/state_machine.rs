@@ -315,7 +315,10 @@ impl Inner {
 
     /// See [`crate::Metadata::is_deposed_after`].
     pub(crate) fn is_deposed_after(&self, broker: BrokerId, index: u64) -> bool {
-        let mut pending = self.queue.iter().flat_map(|one| one.records.iter());
+        let mut pending = self
+            .queue
+            .iter()
+            .flat_map(|proposal| proposal.records.iter());
         self.deposed_at.get(&broker).is_some_and(|at| *at > index)
             || pending.any(|record| deposed_by(record, &self.visible) == Some(broker))
     }
@@ -559,8 +562,8 @@ impl Machine for MetadataStateMachine {
         let (level, records) = (state.level(), state.records());
         plant!("snapshot-at-binary-level" => let level = self.supported.max);
         plant!("snapshot-omits-acls" => let records = {
-            let is_acl = |it: &MetadataRecord| matches!(it, MetadataRecord::AclChanged { .. });
-            records.into_iter().filter(|it| !is_acl(it)).collect()
+            let is_acl = |record: &MetadataRecord| matches!(record, MetadataRecord::AclChanged { .. });
+            records.into_iter().filter(|record| !is_acl(record)).collect()
         });
         Bytes::from(codec::encode_all(level, &records))
     }

@@ -42,7 +42,7 @@ impl Users {
         self.by_name
             .get(user)
             .into_iter()
-            .flat_map(|it| it.values())
+            .flat_map(|credentials| credentials.values())
     }
 
     /// Whether `user` has a credential.
@@ -80,7 +80,9 @@ impl Users {
         let profile = self.profile(user).unwrap_or(black_box(assigned));
         let mock = black_box(key.credential(user, profile, scram));
         let stored = match scram {
-            Some(hash) => self.credential(user, hash).filter(|it| !it.is_imported()),
+            Some(hash) => self
+                .credential(user, hash)
+                .filter(|credential| !credential.is_imported()),
             None => self.credentials(user).next(),
         };
         stored.unwrap_or(&mock).clone()
@@ -126,7 +128,11 @@ impl FromStr for Users {
 
     fn from_str(text: &str) -> Result<Self, CredentialError> {
         let mut users = Self::default();
-        for entry in text.split(',').map(str::trim).filter(|it| !it.is_empty()) {
+        for entry in text
+            .split(',')
+            .map(str::trim)
+            .filter(|entry| !entry.is_empty())
+        {
             let is_name = |user: &str| (1..=USER_NAME_BYTES_MAX).contains(&user.len());
             let parts = entry.split_once('=').filter(|(user, _)| is_name(user));
             let (user, credential) = parts.ok_or(CredentialError::Syntax)?;

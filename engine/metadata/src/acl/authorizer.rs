@@ -185,7 +185,7 @@ impl Authorizer {
             return decision;
         }
         let topic = self.state.topic(name);
-        let history = topic.and_then(|it| self.state.mapping().history(it));
+        let history = topic.and_then(|topic| self.state.mapping().history(topic));
         if !holds_any && history.is_none() {
             return decision;
         }
@@ -196,12 +196,12 @@ impl Authorizer {
         };
         let own = acls
             .of(who.principal())
-            .flat_map(|it| it.of_type(ResourceType::MqttTopic));
+            .flat_map(|acls| acls.of_type(ResourceType::MqttTopic));
         let is_deny =
             |acl: &&Acl| acl.permission == Permission::Deny && acl.applies(operation, who.host);
         match own.filter(is_deny).find(may_hold) {
             Some(deny) => Decision::By(deny),
-            None if decision == Decision::Unprotected && all_mqtt.any(|it| may_hold(&it)) => {
+            None if decision == Decision::Unprotected && all_mqtt.any(|acl| may_hold(&acl)) => {
                 Decision::NotAllowed
             }
             None => decision,
@@ -217,7 +217,7 @@ impl Authorizer {
             self.authorize(who, operation, kind, &name).is_allowed()
         };
         let own = self.state.acls().of(who.principal());
-        let own = own.flat_map(|it| it.of_type(kind));
+        let own = own.flat_map(|acls| acls.of_type(kind));
         let mut relevant = own.filter(|acl| acl.applies(operation, who.host));
         allows_below("")
             || relevant.any(|acl| match acl.pattern {
@@ -240,7 +240,7 @@ impl Authorizer {
         let protects = |acl: &Acl| client_id::protects(acl, id);
         let needs_allow = || {
             let mut all = self.state.acls().all().of_type(kind);
-            !id.is_empty() && all.any(|it| it.permission == Permission::Allow)
+            !id.is_empty() && all.any(|acl| acl.permission == Permission::Allow)
         };
         match self.search(who, Operation::Write, (kind, id), matches, protects) {
             Decision::NotAllowed if !needs_allow() => Decision::AnyClientId,
@@ -258,7 +258,7 @@ impl Authorizer {
     #[must_use]
     pub fn could_publish(&self, who: &Identity) -> bool {
         let own = self.state.acls().of(who.principal());
-        let mut own = own.flat_map(|it| it.of_type(ResourceType::MqttTopic));
+        let mut own = own.flat_map(|acls| acls.of_type(ResourceType::MqttTopic));
         let allows = |acl: &Acl| {
             acl.permission == Permission::Allow && acl.applies(Operation::Write, who.host)
         };
@@ -285,7 +285,7 @@ impl Authorizer {
                 && values.overlaps(acl, filter)
         };
         let own = self.state.acls().of(who.principal());
-        let mut own = own.flat_map(|it| it.of_type(ResourceType::MqttTopic));
+        let mut own = own.flat_map(|acls| acls.of_type(ResourceType::MqttTopic));
         own.find(allows_part).map_or(whole, Decision::Partly)
     }
 
@@ -394,11 +394,11 @@ impl Authorizer {
         // The user's own ACLs come first.
         for acl in acls
             .of(who.principal())
-            .flat_map(|it| it.candidates(kind, name))
+            .flat_map(|acls| acls.candidates(kind, name))
         {
             if acl.applies(operation, who.host) && matches(acl) {
                 match acl.permission {
-                    Permission::Deny if allow.is_some_and(|it| self.overrides(it, acl)) => {}
+                    Permission::Deny if allow.is_some_and(|allow| self.overrides(allow, acl)) => {}
                     Permission::Deny => return Decision::By(acl),
                     Permission::Allow => allow = allow.or(Some(acl)),
                 }

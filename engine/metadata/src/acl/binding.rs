@@ -40,7 +40,7 @@ macro_rules! coded_enum {
             /// The value with this code; `None` also for the codes that only filters use.
             #[must_use]
             pub fn from_code(code: i8) -> Option<Self> {
-                Self::VALUES.iter().copied().find(|it| *it as i8 == code)
+                Self::VALUES.iter().copied().find(|value| *value as i8 == code)
             }
 
             /// The name in messages and in the command line's arguments.
@@ -201,7 +201,7 @@ impl Acl {
         let texts = [&self.name, &self.principal, &self.host];
         match self.resource_type {
             _ if self.name.is_empty() => Err(AclError::EmptyName),
-            _ if texts.iter().any(|it| it.len() > TEXT_BYTES_MAX) => Err(AclError::TooLong),
+            _ if texts.iter().any(|text| text.len() > TEXT_BYTES_MAX) => Err(AclError::TooLong),
             _ if !self.principal.contains(':') => Err(AclError::Principal),
             ResourceType::Cluster if self.name != CLUSTER_NAME => Err(AclError::ClusterName),
             ResourceType::MqttTopic => self.check_mqtt(),
@@ -258,11 +258,11 @@ impl Acl {
         let has_operation = self.operation == operation
             || self.operation == All
             || is_implied && self.permission == Permission::Allow;
-        let is_host = |it: IpAddr| it.to_canonical() == host.to_canonical();
+        let is_host = |address: IpAddr| address.to_canonical() == host.to_canonical();
         has_operation
             && (self.host == WILDCARD
                 || self.host.parse().is_ok_and(is_host)
-                || cidr_block(&self.host).is_some_and(|it| it.contains(&host.to_canonical())))
+                || cidr_block(&self.host).is_some_and(|block| block.contains(&host.to_canonical())))
     }
 }
 

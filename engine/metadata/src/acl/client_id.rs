@@ -25,7 +25,7 @@ pub(super) fn matches(acl: &Acl, user: &str, client_id: &str) -> bool {
     let mut parts = acl.name.split(USER).flat_map(|fixed| [user, fixed]).skip(1);
     let rest = parts.try_fold(client_id, |rest, part| rest.strip_prefix(part));
     acl.is_wildcard()
-        || rest.is_some_and(|it| it.is_empty() || acl.pattern == PatternType::Prefixed)
+        || rest.is_some_and(|rest| rest.is_empty() || acl.pattern == PatternType::Prefixed)
 }
 
 /// Whether `acl` may be about `client_id` for any user.

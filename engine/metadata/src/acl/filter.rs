@@ -43,15 +43,19 @@ impl AclFilter {
             _ => acl.name == *name,
         };
         self.resource_type
-            .map_or(is_kafka, |it| it == acl.resource_type)
+            .map_or(is_kafka, |resource_type| resource_type == acl.resource_type)
             && !matches!(self.pattern, PatternFilter::Only(it) if it != acl.pattern)
             && self.name.as_ref().is_none_or(has_name)
             && self
                 .principal
                 .as_ref()
-                .is_none_or(|it| *it == acl.principal)
-            && self.host.as_ref().is_none_or(|it| *it == acl.host)
-            && self.operation.is_none_or(|it| it == acl.operation)
-            && self.permission.is_none_or(|it| it == acl.permission)
+                .is_none_or(|principal| *principal == acl.principal)
+            && self.host.as_ref().is_none_or(|host| *host == acl.host)
+            && self
+                .operation
+                .is_none_or(|operation| operation == acl.operation)
+            && self
+                .permission
+                .is_none_or(|permission| permission == acl.permission)
     }
 }

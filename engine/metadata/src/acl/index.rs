@@ -32,8 +32,8 @@ impl Acls {
     #[must_use]
     pub fn contains(&self, acl: &Acl) -> bool {
         let keys = self.all.0.get(&acl.resource_type);
-        let acls = keys.and_then(|it| it.get(acl.key().as_bytes()));
-        acls.is_some_and(|it| it.contains(acl))
+        let acls = keys.and_then(|keys| keys.get(acl.key().as_bytes()));
+        acls.is_some_and(|acls| acls.contains(acl))
     }
 
     /// Adds or removes `acl`.

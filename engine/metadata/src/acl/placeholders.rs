@@ -125,7 +125,9 @@ impl Placeholders<'_> {
 
 /// Whether `text` contains `%u` or `%c`, escaped or not.
 pub(super) fn has_placeholder(text: &str) -> bool {
-    PLACEHOLDERS.iter().any(|it| text.contains(it))
+    PLACEHOLDERS
+        .iter()
+        .any(|placeholder| text.contains(placeholder))
 }
 
 /// Whether `acl` may be about all of `name` for some client.

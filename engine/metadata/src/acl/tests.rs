@@ -14,11 +14,11 @@ use crate::{MetadataRecord, MetadataState};
 fn acl(text: &str) -> Arc<Acl> {
     let words: Vec<&str> = text.split(' ').collect();
     let (kind, name) = words[3].split_once(':').unwrap();
-    let prefix = name.strip_suffix('*').filter(|it| !it.is_empty());
+    let prefix = name.strip_suffix('*').filter(|prefix| !prefix.is_empty());
     Arc::new(Acl {
         resource_type: *ResourceType::VALUES
             .iter()
-            .find(|it| it.name() == kind)
+            .find(|resource_type| resource_type.name() == kind)
             .unwrap(),
         name: prefix.unwrap_or(name).to_owned(),
         pattern: prefix.map_or(PatternType::Literal, |_| PatternType::Prefixed),
@@ -26,11 +26,11 @@ fn acl(text: &str) -> Arc<Acl> {
         host: (*words.get(4).unwrap_or(&"*")).to_owned(),
         operation: *Operation::VALUES
             .iter()
-            .find(|it| it.name() == words[2])
+            .find(|operation| operation.name() == words[2])
             .unwrap(),
         permission: *Permission::VALUES
             .iter()
-            .find(|it| it.name() == words[0])
+            .find(|permission| permission.name() == words[0])
             .unwrap(),
     })
 }
@@ -141,7 +141,8 @@ fn a_placeholder_may_be_part_of_a_level_or_escaped() {
     ] {
         let text = format!("allow * write mqtt:{filter}");
         let acls = authorizer(&[&text], false);
-        let decisions = [allowed, denied].map(|it| acls.publish(&ann(), "c", it).is_allowed());
+        let decisions =
+            [allowed, denied].map(|topic| acls.publish(&ann(), "c", topic).is_allowed());
         assert_eq!(decisions, [true, false], "{filter}");
     }
 }
@@ -294,7 +295,7 @@ fn the_index_finds_every_key_that_is_a_prefix_and_forgets_removed_acls() {
             let mut found: Vec<&Acl> = acls.all().candidates(Topic, name).collect();
             found.reverse();
             let all = acls.iter().map(Arc::as_ref);
-            let expected: Vec<&Acl> = all.filter(|it| it.matches_name(name)).collect();
+            let expected: Vec<&Acl> = all.filter(|acl| acl.matches_name(name)).collect();
             assert_eq!(found, expected, "step {step}, name {name}");
         }
         acls.clone().iter().for_each(|acl| acls.set(acl, false));

@@ -38,7 +38,7 @@ pub fn samples() -> Vec<Vec<u8>> {
     let all = every_record();
     all.chunks(1)
         .chain([&all[..]])
-        .map(|it| encode_all(ClusterLevel::FIRST, it))
+        .map(|records| encode_all(ClusterLevel::FIRST, records))
         .collect()
 }
 

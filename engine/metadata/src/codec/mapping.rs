@@ -57,10 +57,13 @@ fn to_stored(mapping: &Mapping) -> StoredMapping {
     let (mut lists, mut topics) = (vec![mapping.routing.layout.rules.clone()], BTreeMap::new());
     for (id, history) in &mapping.topics {
         let versions = history.versions.iter().map(|Version { rules, starts }| {
-            let index = lists.iter().position(|it| it == rules).unwrap_or_else(|| {
-                lists.push(rules.clone());
-                lists.len() - 1
-            });
+            let index = lists
+                .iter()
+                .position(|list| list == rules)
+                .unwrap_or_else(|| {
+                    lists.push(rules.clone());
+                    lists.len() - 1
+                });
             (index as u32, starts.clone())
         });
         let stored = StoredHistory {
@@ -89,12 +92,16 @@ fn from_stored(stored: &StoredMapping) -> Option<Mapping> {
             starts: starts.clone(),
         })
     };
-    let topics = stored.topics.iter().map(|(id, it)| {
-        let versions = it.versions.iter().map(version).collect::<Option<Vec<_>>>();
+    let topics = stored.topics.iter().map(|(id, stored)| {
+        let versions = stored
+            .versions
+            .iter()
+            .map(version)
+            .collect::<Option<Vec<_>>>();
         let history = TopicHistory {
-            name: it.name.clone(),
-            is_target: it.is_target,
-            versions: versions.filter(|it| !it.is_empty())?,
+            name: stored.name.clone(),
+            is_target: stored.is_target,
+            versions: versions.filter(|versions| !versions.is_empty())?,
         };
         Some((*id, Arc::new(history)))
     });

@@ -28,14 +28,14 @@ fn every_record_and_its_effect_are_golden() {
         let (mut state, mut lines) = (MetadataState::default(), Vec::new());
         let mut records = every_record();
         // A kind that was added later comes last, so that the earlier snapshots stay the same.
-        records.sort_by_key(|it| {
+        records.sort_by_key(|record| {
             matches!(
-                it,
+                record,
                 MetadataRecord::TopicDeleted { .. }
                     | MetadataRecord::DeadLetterAuthorChanged { .. }
             )
         });
-        for record in records.into_iter().filter(|it| it.level() <= level) {
+        for record in records.into_iter().filter(|record| record.level() <= level) {
             state.apply(&record).expect("they fit");
             let (name, snapshot) = (variant_name(&record), encode_all(level, &state.records()));
             lines.push(line(&name, &encode_all(level, &[record])));
@@ -90,9 +90,9 @@ fn invalid_segment_lists_are_rejected() {
 fn a_state_round_trips_through_its_records() {
     let mut state = MetadataState::default();
     let records = every_record();
-    let later = records.iter().filter(|it| {
+    let later = records.iter().filter(|record| {
         matches!(
-            it,
+            record,
             MetadataRecord::RebalanceChanged { .. }
                 | MetadataRecord::ReplicationTargetsChanged { .. }
                 | MetadataRecord::DecommissionChanged { .. }
@@ -120,7 +120,11 @@ fn a_state_round_trips_through_its_records() {
 
 #[test]
 fn the_kinds_are_contiguous_and_each_has_a_sample() {
-    let kinds = BTreeSet::from_iter(every_record().chunks(1).map(|it| encode_all(FIRST, it)[5]));
+    let kinds = BTreeSet::from_iter(
+        every_record()
+            .chunks(1)
+            .map(|commit| encode_all(FIRST, commit)[5]),
+    );
     let end = kinds.len() as u8 + 1;
     assert!(kinds.into_iter().eq(1..end));
     let error = Input::decode(vec![end].into(), MetadataRecord::take).expect_err("it is unknown");

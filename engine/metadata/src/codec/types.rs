@@ -129,11 +129,11 @@ fields!(Acl {
 converted!(
     CredentialChange,
     (Arc<str>, (u8, Option<String>)),
-    |it| (
-        it.user.clone(),
+    |change| (
+        change.user.clone(),
         (
-            it.hash as u8,
-            it.credential.as_ref().map(Credential::to_text)
+            change.hash as u8,
+            change.credential.as_ref().map(Credential::to_text)
         )
     ),
     |(user, (mechanism, text))| {
@@ -142,7 +142,7 @@ converted!(
             Some(text) => Some(
                 text.parse()
                     .ok()
-                    .filter(|it: &Credential| it.hash() == hash)?,
+                    .filter(|credential: &Credential| credential.hash() == hash)?,
             ),
             None => None,
         };
@@ -157,7 +157,10 @@ converted!(
 converted!(
     GracePeriod,
     (Arc<str>, (u64, i64)),
-    |it| (it.user.clone(), (it.credential.to_bits(), it.end_ms)),
+    |period| (
+        period.user.clone(),
+        (period.credential.to_bits(), period.end_ms)
+    ),
     |(user, (id, end_ms))| Some(Self {
         user: user.clone(),
         credential: CredentialId::from_bits(*id)?,
@@ -168,7 +171,7 @@ converted!(
 converted!(
     QuotaEntity,
     Vec<(String, Option<String>)>,
-    |it| it
+    |entity| entity
         .components()
         .map(|(of, name)| (of.name().into(), name.as_option().map(Into::into)))
         .collect(),
@@ -178,7 +181,10 @@ converted!(
 converted!(
     QuotaValues,
     Vec<(u8, u64)>,
-    |it| it.iter().map(|(key, value)| (key as u8, value.0)).collect(),
+    |values| values
+        .iter()
+        .map(|(key, value)| (key as u8, value.0))
+        .collect(),
     |all| {
         let key_of = |code| QuotaKey::ALL.into_iter().find(|key| *key as u8 == code);
         all.iter()

@@ -23,7 +23,7 @@ pub(crate) fn overlaps(filter: &str, other: &str) -> bool {
     // `a/#` also matches `a`.
     let is_parent = other
         .strip_suffix("/#")
-        .is_some_and(|it| overlaps(filter, it));
+        .is_some_and(|other| overlaps(filter, other));
     (is_overlap || is_parent) && !excludes_dollar(other, filter)
 }
 
@@ -70,7 +70,7 @@ mod tests {
 
     /// Every path of one to `depth` levels.
     fn paths(levels: &[&str], depth: usize) -> Vec<String> {
-        let mut all: Vec<String> = levels.iter().map(|it| (*it).to_owned()).collect();
+        let mut all: Vec<String> = levels.iter().map(|level| (*level).to_owned()).collect();
         if depth > 1 {
             for rest in paths(levels, depth - 1) {
                 all.extend(levels.iter().map(|first| format!("{first}/{rest}")));
@@ -90,7 +90,10 @@ mod tests {
             ("$a/+", &["$a/b"]),
             ("a", &["a"]),
         ] {
-            let matched: Vec<&str> = names.into_iter().filter(|it| covers(filter, it)).collect();
+            let matched: Vec<&str> = names
+                .into_iter()
+                .filter(|name| covers(filter, name))
+                .collect();
             assert_eq!(matched, expected, "{filter}");
         }
     }
@@ -99,7 +102,7 @@ mod tests {
     fn comparisons_of_two_filters_agree_with_their_names() {
         let names = paths(&["a", "$b", "c"], 4);
         let mut filters = paths(&["a", "$b", "+", "#"], 3);
-        filters.retain(|it| is_valid(it));
+        filters.retain(|filter| is_valid(filter));
         for (one, other) in filters
             .iter()
             .flat_map(|a| filters.iter().map(move |b| (a, b)))

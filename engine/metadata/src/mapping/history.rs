@@ -64,7 +64,7 @@ impl TopicHistory {
     /// Whether a rule stores the messages of the MQTT topic `name` in the topic, or has done so.
     #[must_use]
     pub fn is_target_of(&self, name: &str) -> bool {
-        let mut all = self.versions.iter().map(|it| &it.rules);
+        let mut all = self.versions.iter().map(|version| &version.rules);
         all.any(|rules| rules.topic_of(name) == self.name() && rules.stores_in(&self.name))
     }
 
@@ -78,7 +78,7 @@ impl TopicHistory {
     pub fn exposed_prefixes(&self) -> impl Iterator<Item = &str> {
         self.versions
             .iter()
-            .filter_map(|it| it.rules.exposed_as(&self.name))
+            .filter_map(|version| version.rules.exposed_as(&self.name))
     }
 
     /// The rules that map a Kafka producer's record at `offset`; `None` if the topic was not mapped
@@ -87,7 +87,9 @@ impl TopicHistory {
     #[inline]
     pub fn rules_at(&self, partition: u32, offset: Offset) -> Option<&Rules> {
         let mut versions = self.versions.iter().rev();
-        let rules = &versions.find(|it| it.start(partition) <= offset)?.rules;
+        let rules = &versions
+            .find(|version| version.start(partition) <= offset)?
+            .rules;
         rules.uses(&self.name).then_some(rules)
     }
 
@@ -98,11 +100,16 @@ impl TopicHistory {
         if self.rules_at(partition, from).is_some() {
             return Some(from);
         }
-        let mapped = self.versions.iter().filter(|it| it.rules.uses(&self.name));
+        let mapped = self
+            .versions
+            .iter()
+            .filter(|version| version.rules.uses(&self.name));
         let next = if self.is_target {
             Some(self.versions[0].start(partition).max(from))
         } else {
-            mapped.map(|it| it.start(partition)).find(|it| *it > from)
+            mapped
+                .map(|version| version.start(partition))
+                .find(|start| *start > from)
         };
         next.filter(|next| *next != PENDING)
     }
@@ -110,7 +117,7 @@ impl TopicHistory {
     /// Whether the topic may hold, now or from earlier rules, a message that `filter` matches.
     #[must_use]
     pub fn may_match(&self, filter: &str) -> bool {
-        let may_map = |it: &Version| it.rules.may_map(filter, &self.name);
+        let may_map = |version: &Version| version.rules.may_map(filter, &self.name);
         self.versions.len() == VERSIONS_MAX || self.versions.iter().any(may_map)
     }
 
@@ -128,7 +135,7 @@ impl TopicHistory {
     /// Starts the pending versions at `ends`, the log end offsets by partition.
     pub(super) fn resolve(&mut self, ends: &[Offset]) {
         let starts = self.versions.iter_mut();
-        for (start, end) in starts.flat_map(|it| it.starts.iter_mut().zip(ends)) {
+        for (start, end) in starts.flat_map(|version| version.starts.iter_mut().zip(ends)) {
             if *start == PENDING {
                 *start = *end;
             }
@@ -138,12 +145,16 @@ impl TopicHistory {
     /// Adds a version, and removes the previous one if no record was written under it.
     pub(super) fn push(&mut self, rules: &Rules, starts: Vec<Offset>) {
         self.is_target |= rules.stores_in(&self.name);
-        let is_empty = |it: &Version| (0..).zip(&starts).all(|(at, end)| it.start(at) == *end);
+        let is_empty = |version: &Version| {
+            (0..)
+                .zip(&starts)
+                .all(|(at, end)| version.start(at) == *end)
+        };
         // Publishes are routed by the previous rules until these are committed, so after `starts` too.
         if self
             .versions
             .last()
-            .is_some_and(|it| is_empty(it) && !it.rules.stores_in(&self.name))
+            .is_some_and(|version| is_empty(version) && !version.rules.stores_in(&self.name))
         {
             self.versions.pop();
         }

@@ -56,9 +56,9 @@ impl Layout {
         rule: Option<&'a Rule>,
         state: &MetadataState,
     ) -> (&'a str, Option<u32>, Vec<u32>) {
-        let rule = rule.filter(|it| it.exposed_as().is_none());
-        let name = rule.map_or(MESSAGES_TOPIC, |it| it.topic());
-        let count = state.topic(name).map(|it| self.partition_count(it));
+        let rule = rule.filter(|rule| rule.exposed_as().is_none());
+        let name = rule.map_or(MESSAGES_TOPIC, |rule| rule.topic());
+        let count = state.topic(name).map(|topic| self.partition_count(topic));
         (
             name,
             count,

@@ -79,7 +79,7 @@ impl Mapping {
     #[must_use]
     pub fn is_target(&self, id: TopicId, name: &str) -> bool {
         let stored = self.topics.get(&id);
-        stored.map_or_else(|| self.rules().stores_in(name), |it| it.is_target)
+        stored.map_or_else(|| self.rules().stores_in(name), |history| history.is_target)
     }
 
     /// Lowers all offsets to the log end offsets `end_of`, after a loss of records.
@@ -92,7 +92,7 @@ impl Mapping {
         }
         for (id, history) in &mut self.topics {
             let versions = Arc::make_mut(history).versions.iter_mut();
-            let starts = versions.flat_map(|it| it.starts.iter_mut().zip(0..));
+            let starts = versions.flat_map(|version| version.starts.iter_mut().zip(0..));
             for (start, index) in starts.filter(|(start, _)| **start != PENDING) {
                 *start = end_of(TopicIdPartition::new(*id, index)).min(*start);
             }
@@ -111,7 +111,7 @@ impl MetadataState {
     #[must_use]
     pub fn mapped_topics(&self) -> Vec<(&Arc<Topic>, Arc<TopicHistory>)> {
         let topics = self.topics_of(self.mapping().rules()).into_values();
-        let with_history = topics.filter_map(|it| Some((it, self.mapping().history(it)?)));
+        let with_history = topics.filter_map(|topic| Some((topic, self.mapping().history(topic)?)));
         with_history.collect()
     }
 
@@ -123,7 +123,7 @@ impl MetadataState {
             let all = 0..topic.partitions.len() as u32;
             let history = self.mapping().history(topic);
             let has_grown = self.routing().layout.counts.contains_key(&id);
-            match history.filter(|it| !it.is_changed_by(rules) && !has_grown) {
+            match history.filter(|history| !history.is_changed_by(rules) && !has_grown) {
                 Some(history) => partitions.extend(
                     history
                         .pending_partitions()
@@ -159,7 +159,9 @@ impl MetadataState {
         let topics = self.topics_of(rules).into_iter();
         Mapping {
             routing: self.routing_with(rules, ends),
-            topics: topics.map(|(id, it)| (id, Arc::new(next(it)))).collect(),
+            topics: topics
+                .map(|(id, history)| (id, Arc::new(next(history))))
+                .collect(),
         }
     }
 
@@ -168,7 +170,7 @@ impl MetadataState {
         let mapping = self.mapping();
         let rules = rules.as_slice().iter().chain(mapping.rules().as_slice());
         let names = rules
-            .map(|it| &**it.topic())
+            .map(|rule| &**rule.topic())
             .chain([MESSAGES_TOPIC, PRESENCE_TOPIC]);
         let stored = mapping.topics.keys().map(|id| self.topic_by_id(*id));
         let topics = names.map(|name| self.topic(name)).chain(stored).flatten();

@@ -69,7 +69,9 @@ impl Routing {
     #[must_use]
     pub fn last_boundaries(&self) -> EndOffsets {
         let mut last = EndOffsets::new();
-        self.boundaries.iter().for_each(|it| last.extend(&it.ends));
+        self.boundaries
+            .iter()
+            .for_each(|boundary| last.extend(&boundary.ends));
         last
     }
 
@@ -79,8 +81,8 @@ impl Routing {
         let mut offsets = self
             .boundaries
             .iter()
-            .filter_map(|it| it.ends.get(&partition));
-        offsets.any(|it| from < *it && *it <= end)
+            .filter_map(|boundary| boundary.ends.get(&partition));
+        offsets.any(|offset| from < *offset && *offset <= end)
     }
 
     /// Keeps routing to the first `count` partitions of a topic that has just got more.
@@ -114,15 +116,17 @@ impl MetadataState {
     ) -> Offset {
         let is_in = |key: &TopicIdPartition, names: &BTreeSet<Arc<str>>| {
             self.topic_by_id(key.topic)
-                .is_some_and(|it| names.contains(&it.name))
+                .is_some_and(|topic| names.contains(&topic.name))
         };
         // A name can move through a topic without leaving a record there.
         let mut waiting = BTreeSet::new();
         for Boundary { moves, ends } in &self.routing().boundaries {
             let is_unread = |(key, end): (&TopicIdPartition, &Offset)| {
-                position(*key).is_some_and(|it| it < *end) && is_in(key, &moves.sources)
+                position(*key).is_some_and(|offset| offset < *end) && is_in(key, &moves.sources)
             };
-            if ends.iter().any(is_unread) || moves.sources.iter().any(|it| waiting.contains(it)) {
+            if ends.iter().any(is_unread)
+                || moves.sources.iter().any(|source| waiting.contains(source))
+            {
                 if is_in(&partition, &moves.targets) {
                     return ends.get(&partition).copied().unwrap_or(Offset::ZERO);
                 }
@@ -136,10 +140,14 @@ impl MetadataState {
     #[must_use]
     pub fn partitions_to_fence(&self) -> Vec<TopicIdPartition> {
         let moves = self.routing().change.iter().map(|(_, moves)| moves);
-        let names = moves.flat_map(|it| it.sources.union(&it.targets));
+        let names = moves.flat_map(|moved| moved.sources.union(&moved.targets));
         let topics = names.filter_map(|name| self.topic(name));
-        let read = topics.filter(|it| self.mapping().history(it).is_some_and(|it| it.is_target()));
-        read.flat_map(|it| partitions_of(it)).collect()
+        let read = topics.filter(|topic| {
+            self.mapping()
+                .history(topic)
+                .is_some_and(|history| history.is_target())
+        });
+        read.flat_map(|topic| partitions_of(topic)).collect()
     }
 
     /// The mapping after leaders that knew the routing `epoch` have reported `ends`. These complete
@@ -179,8 +187,10 @@ impl MetadataState {
         let mut routing = self.routing().clone();
         routing.layout.rules = rules.clone();
         routing.layout.counts.retain(|id, _| {
-            let topic = self.topic_by_id(*id).filter(|it| rules.stores_in(&it.name));
-            topic.is_some_and(|it| partitions_of(it).any(|key| !available.contains_key(&key)))
+            let topic = self
+                .topic_by_id(*id)
+                .filter(|topic| rules.stores_in(&topic.name));
+            topic.is_some_and(|topic| partitions_of(topic).any(|key| !available.contains_key(&key)))
         });
         let old = self.routing();
         if routing.layout != old.layout {

@@ -118,7 +118,9 @@ impl Rule {
     /// # Errors
     /// [`RuleError`].
     pub fn store(filter: &str, topic: &str, hashed_levels: &[u32]) -> Result<Self, RuleError> {
-        let is_unprintable = |it: char| it.is_control() || it.is_whitespace() && it != ' ';
+        let is_unprintable = |character: char| {
+            character.is_control() || character.is_whitespace() && character != ' '
+        };
         if check_topic_name(topic).is_err() || topic.starts_with("__") {
             return Err(RuleError::Topic(topic.to_owned()));
         }
@@ -194,7 +196,7 @@ impl Rule {
 /// The bytes whose hash chooses the partition of `name` under `rule`, or under the catch-all rule:
 /// the name, or those of the hashed levels that it has, joined by `/` in `buffer`.
 pub fn partition_key<'a>(rule: Option<&Rule>, name: &'a str, buffer: &'a mut Vec<u8>) -> &'a [u8] {
-    let hashed_levels = match rule.map_or(0, |it| it.hashed_levels) {
+    let hashed_levels = match rule.map_or(0, |rule| rule.hashed_levels) {
         0 if name.starts_with(SPARKPLUG_PREFIX) => SPARKPLUG_LEVELS,
         0 => return name.as_bytes(),
         levels => levels,
@@ -220,7 +222,8 @@ impl FromStr for Rule {
             [prefix, "<-", topic] => Self::expose(&unescape(prefix), topic),
             [filter, "->", topic] => Self::store(&unescape(filter), topic, &[]),
             [filter, "->", topic, "hash", ref levels @ ..] if !levels.is_empty() => {
-                let levels: Result<Vec<u32>, _> = levels.iter().map(|it| it.parse()).collect();
+                let levels: Result<Vec<u32>, _> =
+                    levels.iter().map(|level| level.parse()).collect();
                 Self::store(&unescape(filter), topic, &levels.map_err(|_| syntax())?)
             }
             _ => Err(syntax()),
@@ -231,22 +234,25 @@ impl FromStr for Rule {
 /// Replaces `%20`, `%2C` and `%25` in one word of a setting.
 pub(crate) fn unescape(word: &str) -> String {
     let escapes = ESCAPES.iter().rev();
-    escapes.fold(word.to_owned(), |it, (plain, code)| it.replace(code, plain))
+    escapes.fold(word.to_owned(), |text, (plain, code)| {
+        text.replace(code, plain)
+    })
 }
 
 impl fmt::Display for Rule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (word, arrow) = match self.exposed_as() {
-            Some(name) => (name.rsplit_once('/').map_or(name, |it| it.0), "<-"),
+            Some(name) => (name.rsplit_once('/').map_or(name, |parts| parts.0), "<-"),
             None => (self.filter(), "->"),
         };
-        let encode = |it: String, (plain, code): &(&str, &str)| it.replace(plain, code);
+        let encode = |text: String, (plain, code): &(&str, &str)| text.replace(plain, code);
         let word = ESCAPES.iter().fold(word.to_owned(), encode);
         write!(f, "{word} {arrow} {}", self.topic)?;
         if self.hashed_levels != 0 {
             f.write_str(" hash")?;
         }
-        self.hashed_levels().try_for_each(|it| write!(f, " {it}"))
+        self.hashed_levels()
+            .try_for_each(|level| write!(f, " {level}"))
     }
 }
 
@@ -266,7 +272,10 @@ impl Rules {
             return Err(RuleError::TooMany);
         }
         for (at, rule) in rules.0.iter().enumerate() {
-            if let Some(earlier) = rules.0[..at].iter().find(|it| it.covers(&rule.filter)) {
+            if let Some(earlier) = rules.0[..at]
+                .iter()
+                .find(|other| other.covers(&rule.filter))
+            {
                 let (earlier, later) = (earlier.filter.clone(), rule.filter.clone());
                 return Err(RuleError::Unreachable { earlier, later });
             }
@@ -279,7 +288,7 @@ impl Rules {
 
     /// Checks that `exposure` is the only rule with its topic.
     fn check_exposure(&self, exposure: &Rule) -> Result<(), RuleError> {
-        let is_other = |it: &&Rule| it.topic == exposure.topic && *it != exposure;
+        let is_other = |other: &&Rule| other.topic == exposure.topic && *other != exposure;
         let other_use = match self.0.iter().find(is_other) {
             Some(other) if other.is_exposure => format!("be exposed as {:?}", other.filter),
             Some(other) => format!("store the messages of {:?}", other.filter),
@@ -319,14 +328,14 @@ impl Rules {
     #[must_use]
     pub fn exposed_as(&self, topic: &str) -> Option<&str> {
         self.with_built_in()
-            .find(|it| *it.topic == *topic)?
+            .find(|rule| *rule.topic == *topic)?
             .exposed_as()
     }
 
     /// Whether a rule, or the catch-all rule, has the Kafka `topic`.
     #[must_use]
     pub fn uses(&self, topic: &str) -> bool {
-        topic == MESSAGES_TOPIC || self.with_built_in().any(|it| *it.topic == *topic)
+        topic == MESSAGES_TOPIC || self.with_built_in().any(|rule| *rule.topic == *topic)
     }
 
     fn with_built_in(&self) -> impl Iterator<Item = &Rule> {
@@ -344,7 +353,7 @@ impl Rules {
     #[must_use]
     pub fn transitions<'a>(&'a self, next: &'a Self) -> Vec<[Option<&'a Rule>; 2]> {
         let is_shadowed = |rule: Option<&Rule>, earlier: &[Rule]| {
-            rule.is_some_and(|rule| earlier.iter().any(|it| it.covers(rule.filter())))
+            rule.is_some_and(|rule| earlier.iter().any(|other| other.covers(rule.filter())))
         };
         let mut pairs = Vec::new();
         for old_at in 0..=self.0.len() {
@@ -365,7 +374,7 @@ impl Rules {
 
     /// The rules that decide which names map to `topic`.
     pub(super) fn deciding(&self, topic: &str) -> &[Rule] {
-        let last = self.0.iter().rposition(|it| *it.topic == *topic);
+        let last = self.0.iter().rposition(|rule| *rule.topic == *topic);
         match topic {
             MESSAGES_TOPIC => &self.0,
             _ => &self.0[..last.map_or(0, |at| at + 1)],
@@ -391,7 +400,7 @@ impl FromStr for Rules {
     type Err = RuleError;
 
     fn from_str(text: &str) -> Result<Self, RuleError> {
-        let rules = text.split(',').filter(|it| !it.trim().is_empty());
+        let rules = text.split(',').filter(|entry| !entry.trim().is_empty());
         let rules = rules.take(RULES_MAX + 1).map(str::parse);
         Self::new(rules.collect::<Result<_, _>>()?)
     }

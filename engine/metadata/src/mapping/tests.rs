@@ -137,7 +137,7 @@ fn a_topic_that_is_created_after_its_rule_is_mapped_from_its_start() {
     activate(&mut state, "y <- a", &[50, 50]);
     activate(&mut state, "", &[60, 60]);
     let a = history(&state, "a");
-    let next = [0, 4, 5, 59, 60].map(|from| a.next_mapped(1, Offset(from)).map(|it| it.0));
+    let next = [0, 4, 5, 59, 60].map(|from| a.next_mapped(1, Offset(from)).map(|offset| offset.0));
     assert_eq!(next, [Some(0), Some(4), Some(50), Some(59), None]);
     assert!(!a.is_target());
 }
@@ -230,7 +230,7 @@ fn limits(state: &MetadataState, behind: &str, offset: u64) -> [Option<u64>; 3] 
         |key: TopicIdPartition| Some(Offset(if key.topic == id(behind) { offset } else { 10 }));
     let limits = ["a", "b", "c"]
         .map(|name| state.delivery_limit(TopicIdPartition::new(id(name), 0), position));
-    limits.map(|it| (it != Offset::MAX).then_some(it.0))
+    limits.map(|limit| (limit != Offset::MAX).then_some(limit.0))
 }
 
 #[test]
@@ -288,7 +288,7 @@ fn a_change_needs_every_end_offset_from_its_own_epoch_and_can_be_reverted() {
     let mut ends: EndOffsets = state
         .partitions_to_fence()
         .into_iter()
-        .map(|it| (it, Offset(1)))
+        .map(|key| (key, Offset(1)))
         .collect();
     assert_eq!(state.mapping_with_fenced(before, &ends), **state.mapping());
     ends.pop_last();

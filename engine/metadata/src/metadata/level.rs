@@ -81,7 +81,7 @@ impl Metadata {
             .status()
             .members
             .iter()
-            .map(|it| it.id)
+            .map(|member| member.id)
             .collect()
     }
 }

@@ -47,7 +47,10 @@ impl Metadata {
                 state.check_replication_factors(&removed)?;
                 (next.phase, next.goal.decommission) = (RebalancePhase::MovingReplicas, removed);
             }
-            next.goal.throttle = goal.throttle.or(next.goal.throttle).filter(|it| *it > 0);
+            next.goal.throttle = goal
+                .throttle
+                .or(next.goal.throttle)
+                .filter(|throttle| *throttle > 0);
             next.goal.is_automatic = goal.is_automatic;
             let id = next.id;
             store(draft, next);
@@ -70,13 +73,17 @@ impl Metadata {
         next: Rebalance,
     ) -> Result<bool, CommitError<Infallible>> {
         let command = |draft: &mut Draft<'_>| {
-            if draft.state().rebalance().is_none_or(|it| **it != *current) {
+            if draft
+                .state()
+                .rebalance()
+                .is_none_or(|stored| **stored != *current)
+            {
                 return Ok(false);
             }
             for (key, one) in &next.moving {
                 let partition = draft.state().partition_by_id(*key);
                 if current.moving.get(key) != Some(one)
-                    && partition.is_some_and(|it| it.has_target(&one.from))
+                    && partition.is_some_and(|partition| partition.has_target(&one.from))
                 {
                     self.try_reassign(draft, *key, &one.to);
                 }
@@ -131,7 +138,8 @@ impl Metadata {
             return Ok(Vec::new());
         }
         let command = |draft: &mut Draft<'_>| {
-            let moves = self.with_draft_context(draft, |state, it| plan(state, it.broker_status));
+            let moves =
+                self.with_draft_context(draft, |state, context| plan(state, context.broker_status));
             moves
                 .iter()
                 .for_each(|(key, to)| self.try_reassign(draft, *key, to));
@@ -168,7 +176,7 @@ impl Metadata {
                         .replication_targets()
                         .factors
                         .contains_key(&one.partition)
-                        && partition.is_some_and(|it| it.has_target(&one.from))
+                        && partition.is_some_and(|partition| partition.has_target(&one.from))
                     {
                         self.try_reassign(draft, one.partition, &one.to);
                     }

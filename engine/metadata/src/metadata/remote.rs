@@ -51,7 +51,7 @@ impl Metadata {
         let command = |draft: &mut Draft<'_>| {
             let is_current = draft.state().store_token() == expected;
             if is_current {
-                records.iter().for_each(|it| draft.add(it.clone()));
+                records.iter().for_each(|record| draft.add(record.clone()));
             }
             Ok(is_current)
         };
@@ -112,8 +112,9 @@ impl Metadata {
         };
         let mut after = MetadataState::clone(&before);
         after.apply(&record.ok()?).ok()?;
-        Some([&*before, &after].map(|it| {
-            it.layers(broker.unwrap_or(self.broker()), statics)
+        Some([&*before, &after].map(|state| {
+            state
+                .layers(broker.unwrap_or(self.broker()), statics)
                 .remote_settings()
         }))
     }

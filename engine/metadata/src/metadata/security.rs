@@ -50,8 +50,12 @@ impl Metadata {
     ) -> Result<Vec<Vec<Arc<Acl>>>, CommitError<Infallible>> {
         let command = |draft: &mut Draft<'_>| {
             let acls = draft.state().acls();
-            let matching =
-                |it: &AclFilter| acls.iter().filter(|acl| it.matches(acl)).cloned().collect();
+            let matching = |filter: &AclFilter| {
+                acls.iter()
+                    .filter(|acl| filter.matches(acl))
+                    .cloned()
+                    .collect()
+            };
             let matched: Vec<Vec<Arc<Acl>>> = filters.iter().map(matching).collect();
             for acl in matched.iter().flatten() {
                 if draft.state().acls().contains(acl) {
@@ -83,9 +87,9 @@ impl Metadata {
         let mut rotated: BTreeSet<_> = changes
             .iter()
             .filter(|_| grace_ms > 0)
-            .map(|it| &it.user)
+            .map(|change| &change.user)
             .collect();
-        for deletion in changes.iter().filter(|it| it.credential.is_none()) {
+        for deletion in changes.iter().filter(|change| change.credential.is_none()) {
             rotated.remove(&deletion.user);
         }
         let initial = self.broker_settings().security.initial_users;
@@ -98,8 +102,8 @@ impl Metadata {
             let users = state.users().unwrap_or(&initial);
             let periods_of = |user| state.grace_periods.after_change(users, user, times);
             let periods: Vec<_> = rotated.iter().copied().flat_map(periods_of).collect();
-            let names = changes.iter().map(|it| &it.user);
-            let existing = BTreeSet::from_iter(names.filter(|it| users.contains(it)));
+            let names = changes.iter().map(|change| &change.user);
+            let existing = BTreeSet::from_iter(names.filter(|user| users.contains(user)));
             let apply = |change: &CredentialChange| {
                 let users = draft.state().users().unwrap_or(&initial);
                 let exists = users.credential(&change.user, change.hash).is_some();
@@ -107,7 +111,9 @@ impl Metadata {
                     return false;
                 }
                 if draft.state().users().is_none() {
-                    initial.changes().for_each(|it| draft.add(record(it)));
+                    initial
+                        .changes()
+                        .for_each(|change| draft.add(record(change)));
                 }
                 draft.add(record(change.clone()));
                 true
@@ -147,7 +153,7 @@ impl Metadata {
 /// Counts the deletion of `user`, who existed before this command, if it has no credential left.
 fn count_deletion(draft: &mut Draft<'_>, user: &Arc<str>) {
     let state = draft.state();
-    if let Some(users) = state.users().filter(|it| !it.contains(user)) {
+    if let Some(users) = state.users().filter(|users| !users.contains(user)) {
         let count = users.deletion_count(user).saturating_add(1);
         draft.add(MetadataRecord::UserDeleted {
             user: Arc::clone(user),
@@ -169,6 +175,6 @@ fn status(
         .map_or(CredentialStatus::Current, |(users, id)| {
             state
                 .grace_periods
-                .status(users, user, |it| it == id, now_ms)
+                .status(users, user, |candidate| candidate == id, now_ms)
         })
 }

@@ -78,7 +78,7 @@ impl Metadata {
             .shared
             .runtime
             .limits()
-            .map(|it| (it, self.shared.runtime.disk().volume()));
+            .map(|limits| (limits, self.shared.runtime.disk().volume()));
         let command = |draft: &mut Draft<'_>| {
             let settings = draft
                 .state()
@@ -149,7 +149,7 @@ impl Metadata {
             .shared
             .runtime
             .limits()
-            .map(|it| (it, self.shared.runtime.disk().volume()));
+            .map(|limits| (limits, self.shared.runtime.disk().volume()));
         let command = |draft: &mut Draft<'_>| {
             let settings = draft
                 .state()
@@ -192,7 +192,9 @@ impl Metadata {
             ),
             other => unreachable!("{other:?} creates no partition"),
         };
-        partitions.iter_mut().for_each(|it| it.initialize_elr(min));
+        partitions
+            .iter_mut()
+            .for_each(|partition| partition.initialize_elr(min));
         record
     }
 
@@ -323,7 +325,7 @@ impl Metadata {
         let mut racks: std::collections::BTreeMap<Option<&str>, Vec<BrokerId>> = Default::default();
         for broker in state
             .brokers()
-            .filter(|it| !state.decommissioning().contains(&it.id))
+            .filter(|broker| !state.decommissioning().contains(&broker.id))
         {
             racks
                 .entry(broker.rack.as_deref())

@@ -35,7 +35,9 @@ impl EntityType {
     }
 
     pub(super) fn parse(name: &str) -> Result<Self, QuotaError> {
-        let found = Self::ALL.into_iter().find(|it| it.name() == name);
+        let found = Self::ALL
+            .into_iter()
+            .find(|entity_type| entity_type.name() == name);
         found.ok_or_else(|| QuotaError::UnknownEntityType(name.to_owned()))
     }
 }
@@ -78,7 +80,7 @@ impl QuotaEntity {
         let mut names = [None, None, None];
         for (entity_type, name) in components {
             let entity_type = EntityType::parse(entity_type)?;
-            let name = name.map_or(Ok(EntityName::Default), |it| exact(entity_type, it))?;
+            let name = name.map_or(Ok(EntityName::Default), |name| exact(entity_type, name))?;
             if names[entity_type as usize].replace(name).is_some() {
                 return Err(QuotaError::DuplicateEntityType(entity_type.name()));
             }

@@ -34,7 +34,10 @@ impl MetadataState {
         live: &[BrokerId],
     ) -> Vec<(TopicIdPartition, Vec<BrokerId>)> {
         let mut partitions = Vec::new();
-        for topic in self.topics().filter(|it| self.has_managed_replication(it)) {
+        for topic in self
+            .topics()
+            .filter(|topic| self.has_managed_replication(topic))
+        {
             let wanted = self.wanted_replicas(topic, layers, settings) as usize;
             let factor = wanted.min(live.len());
             let min_isr = layers.topic_settings(topic).min_insync_replicas;
@@ -57,21 +60,26 @@ impl MetadataState {
             );
         }
         // `plan_targets` places these.
-        partitions.retain(|it| !self.replication_targets.factors.contains_key(&it.key));
+        partitions.retain(|partition| {
+            !self
+                .replication_targets
+                .factors
+                .contains_key(&partition.key)
+        });
         partitions.truncate(BATCH_MAX.get());
         let brokers = self.planner_brokers(live);
         partitions
             .iter()
-            .map(|it| it.key)
+            .map(|partition| partition.key)
             .zip(planner::grow(&brokers, &partitions))
             .collect()
     }
 
     pub(super) fn planner_brokers(&self, eligible: &[BrokerId]) -> Vec<Broker<'_>> {
-        Vec::from_iter(self.brokers().map(|it| Broker {
-            id: it.id,
-            rack: it.rack.as_deref(),
-            is_eligible: eligible.contains(&it.id),
+        Vec::from_iter(self.brokers().map(|broker| Broker {
+            id: broker.id,
+            rack: broker.rack.as_deref(),
+            is_eligible: eligible.contains(&broker.id),
         }))
     }
 
@@ -84,8 +92,9 @@ impl MetadataState {
                 let sources = self
                     .mapped_topics()
                     .into_iter()
-                    .filter(|it| it.1.is_target());
-                let counts = sources.map(|it| it.0.partitions[0].target_replicas().count() as u32);
+                    .filter(|(_, history)| history.is_target());
+                let counts =
+                    sources.map(|(topic, _)| topic.partitions[0].target_replicas().count() as u32);
                 counts.fold(settings.offsets_topic.replication, u32::max)
             }
             _ if topic.internal => settings.offsets_topic.replication,

@@ -105,7 +105,8 @@ impl Rebalance {
     pub fn finish_moves(&mut self, state: &MetadataState) {
         self.moving.retain(|key, one| {
             let partition = state.partition_by_id(*key);
-            let Some(partition) = partition.filter(|it| it.has_target(&one.to)) else {
+            let Some(partition) = partition.filter(|partition| partition.has_target(&one.to))
+            else {
                 return false;
             };
             if !partition.is_reassigning() {
@@ -134,13 +135,14 @@ impl Rebalance {
             };
             let partition = state.partition_by_id(one.partition);
             let is_registered = one.to.iter().all(|id| state.broker(*id).is_some());
-            let Some(partition) = partition.filter(|it| it.has_target(&one.from) && is_registered)
+            let Some(partition) =
+                partition.filter(|partition| partition.has_target(&one.from) && is_registered)
             else {
                 continue;
             };
             let has_room = |id| {
-                fetching.get(&id).is_none_or(|it| {
-                    it.moves < PER_BROKER_MAX.moves && it.bytes < PER_BROKER_MAX.bytes
+                fetching.get(&id).is_none_or(|load| {
+                    load.moves < PER_BROKER_MAX.moves && load.bytes < PER_BROKER_MAX.bytes
                 })
             };
             // Another reassignment is awaited, unless it needs a broker that may never return.
@@ -172,7 +174,8 @@ impl MetadataState {
     /// The running rebalance.
     #[must_use]
     pub fn running_rebalance(&self) -> Option<&Arc<Rebalance>> {
-        self.rebalance().filter(|it| it.phase.is_running())
+        self.rebalance()
+            .filter(|rebalance| rebalance.phase.is_running())
     }
 
     /// The brokers that are being decommissioned. They are drained, and get no new replicas.
@@ -180,8 +183,8 @@ impl MetadataState {
     pub fn decommissioning(&self) -> &[BrokerId] {
         let rebalance = self
             .running_rebalance()
-            .filter(|it| it.phase != RebalancePhase::ElectingLeaders);
-        rebalance.map_or(&[], |it| &it.goal.decommission)
+            .filter(|rebalance| rebalance.phase != RebalancePhase::ElectingLeaders);
+        rebalance.map_or(&[], |rebalance| &rebalance.goal.decommission)
     }
 
     /// Whether `broker` was decommissioned. It can rejoin only with an empty data directory.

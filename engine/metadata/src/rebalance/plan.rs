@@ -158,18 +158,20 @@ impl MetadataState {
         usage: &DiskUsage,
     ) -> Result<Plan, RebalanceError> {
         self.check_replication_factors(removed)?;
-        let remaining = self.brokers().filter(|it| !removed.contains(&it.id));
-        let brokers = Vec::from_iter(remaining.map(|it| Broker {
-            id: it.id,
-            rack: it.rack.as_deref(),
+        let remaining = self
+            .brokers()
+            .filter(|broker| !removed.contains(&broker.id));
+        let brokers = Vec::from_iter(remaining.map(|broker| Broker {
+            id: broker.id,
+            rack: broker.rack.as_deref(),
             is_eligible: true,
         }));
         let partitions = Vec::from_iter(self.all_partitions().map(|(key, state)| {
             let replicas = Vec::from_iter(state.target_replicas());
             let replication_factor = replicas.len().min(brokers.len());
             plant!("decommission-drops-replicas" =>
-                let replication_factor = replicas.iter().filter(|it| !removed.contains(it)).count().max(1));
-            let bytes = usage.partitions.get(&key).map_or(0, |it| PARTITION_BYTES_MAX.min(*it));
+                let replication_factor = replicas.iter().filter(|replica| !removed.contains(replica)).count().max(1));
+            let bytes = usage.partitions.get(&key).map_or(0, |bytes| PARTITION_BYTES_MAX.min(*bytes));
             Partition { key, replicas, replication_factor, bytes }
         }));
         let targets = planner::balance(&brokers, &partitions);
@@ -225,7 +227,10 @@ impl MetadataState {
     /// # Errors
     /// [`RebalanceError`] for the first one that cannot.
     pub fn check_remaining_brokers(&self, removed: &[BrokerId]) -> Result<(), RebalanceError> {
-        for broker in self.brokers().filter(|it| !removed.contains(&it.id)) {
+        for broker in self
+            .brokers()
+            .filter(|broker| !removed.contains(&broker.id))
+        {
             if broker.fenced {
                 return Err(RebalanceError::BrokerDown(broker.id));
             }
@@ -243,7 +248,7 @@ impl MetadataState {
     ) -> Result<(), RebalanceError> {
         let remaining = self
             .brokers()
-            .filter(|it| !removed.contains(&it.id))
+            .filter(|broker| !removed.contains(&broker.id))
             .count();
         if remaining == 0 {
             return Err(RebalanceError::NoBrokerRemains);
@@ -252,7 +257,7 @@ impl MetadataState {
             let factors = topic
                 .partitions
                 .iter()
-                .map(|it| it.target_replicas().count());
+                .map(|partition| partition.target_replicas().count());
             let factor = factors.max().unwrap_or(0);
             if factor > remaining && !self.has_managed_replication(topic) {
                 let topic = topic.name.to_string();
@@ -269,7 +274,7 @@ impl MetadataState {
     /// `TOPIC-INDEX`, for a message.
     #[must_use]
     pub fn partition_name(&self, key: TopicIdPartition) -> String {
-        let topic = self.topic_by_id(key.topic).map_or("", |it| &it.name);
+        let topic = self.topic_by_id(key.topic).map_or("", |topic| &topic.name);
         format!("{topic}-{}", key.partition)
     }
 }

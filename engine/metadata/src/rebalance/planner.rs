@@ -80,8 +80,8 @@ struct Assignment<'a> {
 
 impl<'a> Assignment<'a> {
     fn new(brokers: &'a [Broker<'a>], partitions: &'a [Partition]) -> Self {
-        let indexes: BTreeMap<_, _> = brokers.iter().map(|it| it.id).zip(0..).collect();
-        let racks: BTreeMap<_, _> = brokers.iter().map(|it| it.rack).zip(0..).collect();
+        let indexes: BTreeMap<_, _> = brokers.iter().map(|broker| broker.id).zip(0..).collect();
+        let racks: BTreeMap<_, _> = brokers.iter().map(|broker| broker.rack).zip(0..).collect();
         let topics = partitions
             .chunk_by(|a, b| a.key.topic == b.key.topic)
             .enumerate();
@@ -95,7 +95,7 @@ impl<'a> Assignment<'a> {
         Self {
             brokers,
             partitions,
-            racks: brokers.iter().map(|it| racks[&it.rack]).collect(),
+            racks: brokers.iter().map(|broker| racks[&broker.rack]).collect(),
             topics: topics
                 .flat_map(|(topic, all)| all.iter().map(move |_| topic))
                 .collect(),
@@ -107,7 +107,7 @@ impl<'a> Assignment<'a> {
     fn rack_count(&self, partition: usize, broker: usize) -> usize {
         let replicas = self.replicas[partition].iter();
         replicas
-            .filter(|it| self.racks[**it] == self.racks[broker])
+            .filter(|replica| self.racks[**replica] == self.racks[broker])
             .count()
     }
 
@@ -139,7 +139,7 @@ impl<'a> Assignment<'a> {
         for (replicas, partition) in self.replicas.iter().zip(self.partitions) {
             role.among(replicas)
                 .iter()
-                .for_each(|it| totals[*it] += weight(partition));
+                .for_each(|broker| totals[*broker] += weight(partition));
         }
         totals
     }
@@ -147,7 +147,7 @@ impl<'a> Assignment<'a> {
     fn ids(&self, partition: usize) -> impl Iterator<Item = BrokerId> {
         self.replicas[partition]
             .iter()
-            .map(|it| self.brokers[*it].id)
+            .map(|broker| self.brokers[*broker].id)
     }
 
     fn is_changed(&self, partition: usize) -> bool {
@@ -161,11 +161,13 @@ impl<'a> Assignment<'a> {
         for partition in 0..self.replicas.len() {
             // Chooses all replicas again, preferring the existing ones, and keeps only those.
             let existing = std::mem::take(&mut self.replicas[partition]);
-            self.fill(partition, |it| (!existing.contains(&it), counts[it]));
+            self.fill(partition, |broker| {
+                (!existing.contains(&broker), counts[broker])
+            });
             let chosen = &self.replicas[partition];
             let (kept, removed): (Vec<usize>, _) =
-                existing.iter().partition(|it| chosen.contains(it));
-            removed.into_iter().for_each(|it| counts[it] -= 1);
+                existing.iter().partition(|broker| chosen.contains(broker));
+            removed.into_iter().for_each(|broker| counts[broker] -= 1);
             self.replicas[partition] = kept;
         }
     }
@@ -180,10 +182,10 @@ impl<'a> Assignment<'a> {
             self.replicas[range.clone()]
                 .iter()
                 .flatten()
-                .for_each(|it| of_topic[*it] += 1);
+                .for_each(|broker| of_topic[*broker] += 1);
             for partition in range {
                 let kept = self.replicas[partition].len();
-                self.fill(partition, |it| (counts[it], of_topic[it]));
+                self.fill(partition, |broker| (counts[broker], of_topic[broker]));
                 for added in &self.replicas[partition][kept..] {
                     counts[*added] += 1;
                     of_topic[*added] += 1;
@@ -196,8 +198,9 @@ impl<'a> Assignment<'a> {
     /// among those on the broker with the lowest `rank`.
     fn fill<K: Ord>(&mut self, partition: usize, rank: impl Fn(usize) -> K) {
         while self.replicas[partition].len() < self.partitions[partition].replication_factor {
-            let free = (0..self.brokers.len()).filter(|it| self.can_add(partition, *it));
-            let best = free.min_by_key(|it| (self.rack_count(partition, *it), rank(*it)));
+            let free = (0..self.brokers.len()).filter(|broker| self.can_add(partition, *broker));
+            let best =
+                free.min_by_key(|broker| (self.rack_count(partition, *broker), rank(*broker)));
             self.replicas[partition].push(best.expect("there are enough eligible brokers"));
         }
     }
@@ -207,25 +210,25 @@ impl<'a> Assignment<'a> {
     fn finish(mut self) -> Vec<Vec<BrokerId>> {
         let mut successors = vec![vec![0_u32; self.brokers.len()]; self.brokers.len()];
         let all = 0..self.replicas.len();
-        let mut order = Vec::from_iter(all.clone().map(|it| (self.is_changed(it), it)));
+        let mut order = Vec::from_iter(all.clone().map(|index| (self.is_changed(index), index)));
         order.sort_unstable();
         for (is_changed, partition) in order {
             let (leader, followers) = self.replicas[partition].split_at_mut(1);
             let counts = &mut successors[leader[0]];
             if is_changed {
-                followers.sort_by_key(|it| counts[*it]);
+                followers.sort_by_key(|broker| counts[*broker]);
             }
             if let Some(second) = followers.first() {
                 counts[*second] += 1;
             }
         }
-        all.map(|it| self.ids(it).collect()).collect()
+        all.map(|index| self.ids(index).collect()).collect()
     }
 }
 
 /// The brokers, from the highest of `totals` to the lowest.
 fn descending(totals: &[u64]) -> Vec<usize> {
     let mut brokers = Vec::from_iter(0..totals.len());
-    brokers.sort_by_key(|it| Reverse(totals[*it]));
+    brokers.sort_by_key(|broker| Reverse(totals[*broker]));
     brokers
 }

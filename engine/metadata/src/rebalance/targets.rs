@@ -93,17 +93,18 @@ impl MetadataState {
     pub fn intended_replication(&self, key: TopicIdPartition) -> u32 {
         let assigned = self
             .partition_by_id(key)
-            .map_or(0, |it| it.target_replicas().count());
+            .map_or(0, |partition| partition.target_replicas().count());
         let target = self.replication_targets.factors.get(&key).copied();
         target.unwrap_or(0).max(assigned as u32)
     }
 
     /// Sets the targets in the initial state of a new cluster.
     pub fn initialize_replication_targets(&mut self, factor_of: impl Fn(TopicIdPartition) -> u32) {
-        let factors = self.all_partitions().filter_map(|(key, it)| {
+        let factors = self.all_partitions().filter_map(|(key, partition)| {
             let factor = factor_of(key);
-            (it.replicas.len() < factor as usize && !it.leader_epoch.is_nearly_exhausted())
-                .then_some((key, factor))
+            (partition.replicas.len() < factor as usize
+                && !partition.leader_epoch.is_nearly_exhausted())
+            .then_some((key, factor))
         });
         let targets = ReplicationTargets {
             factors: factors.collect(),
@@ -139,8 +140,8 @@ impl MetadataState {
             .factors
             .iter()
             .filter(|(key, factor)| {
-                self.partition_by_id(**key).is_some_and(|it| {
-                    !it.is_reassigning() && it.replicas.len() >= **factor as usize
+                self.partition_by_id(**key).is_some_and(|partition| {
+                    !partition.is_reassigning() && partition.replicas.len() >= **factor as usize
                 })
             });
         reached.map(|(key, _)| *key).collect()
@@ -170,7 +171,7 @@ impl MetadataState {
                         let replication_factor = target.min(live_count);
                         Some(Candidate {
                             broker_count_min: (2..=live_count)
-                                .find(|it| !would_need_all(*it, target, min_isr, settings))?,
+                                .find(|count| !would_need_all(*count, target, min_isr, settings))?,
                             partition: Partition {
                                 key,
                                 replicas: self.replicas_to_extend(state, replication_factor)?,
@@ -193,7 +194,8 @@ impl MetadataState {
         mut live: Vec<BrokerId>,
         disks: &BTreeMap<BrokerId, BrokerDisk>,
     ) -> (Vec<Move>, Shortages) {
-        let replica_count = |moves: &[Move]| moves.iter().map(|it| it.to.len()).sum::<usize>();
+        let replica_count =
+            |moves: &[Move]| moves.iter().map(|planned| planned.to.len()).sum::<usize>();
         let mut moves = self.place_candidates(candidates, &live, disks);
         let wanted_count = replica_count(&moves);
         let mut shortages = self.shortages(&moves, disks);
@@ -217,20 +219,20 @@ impl MetadataState {
     ) -> Vec<Move> {
         let partitions = candidates
             .iter()
-            .filter(|it| it.broker_count_min <= eligible.len())
-            .map(|it| Partition {
-                replication_factor: it.partition.replication_factor.min(eligible.len()),
-                bytes: partition_len(disks, it.partition.key),
-                ..it.partition.clone()
+            .filter(|target| target.broker_count_min <= eligible.len())
+            .map(|target| Partition {
+                replication_factor: target.partition.replication_factor.min(eligible.len()),
+                bytes: partition_len(disks, target.partition.key),
+                ..target.partition.clone()
             });
         let partitions = Vec::from_iter(partitions);
         let placed = planner::grow(&self.planner_brokers(eligible), &partitions);
-        let moves = partitions.iter().zip(placed).filter_map(|(it, to)| {
+        let moves = partitions.iter().zip(placed).filter_map(|(partition, to)| {
             let one = Move {
-                partition: it.key,
-                from: self.partition_by_id(it.key)?.replicas.clone(),
+                partition: partition.key,
+                from: self.partition_by_id(partition.key)?.replicas.clone(),
                 to,
-                bytes: it.bytes,
+                bytes: partition.bytes,
             };
             (one.added().next().is_some() || one.to.len() < one.from.len()).then_some(one)
         });
@@ -246,10 +248,16 @@ impl MetadataState {
             }
         }
         for key in self.replication_targets.factors.keys() {
-            for id in self.partition_by_id(*key).iter().flat_map(|it| &it.adding) {
-                let copied = disks.get(id).and_then(|it| it.replicas.get(key).copied());
+            for id in self
+                .partition_by_id(*key)
+                .iter()
+                .flat_map(|partition| &partition.adding)
+            {
+                let copied = disks
+                    .get(id)
+                    .and_then(|disk| disk.replicas.get(key).copied());
                 let rest = partition_len(disks, *key).saturating_sub(copied.unwrap_or(0));
-                needed.entry(*id).and_modify(|it| *it += rest);
+                needed.entry(*id).and_modify(|bytes| *bytes += rest);
             }
         }
         let short = needed.into_iter().filter_map(|(id, bytes)| {
@@ -261,6 +269,6 @@ impl MetadataState {
 
 /// The bytes of the largest replica.
 fn partition_len(disks: &BTreeMap<BrokerId, BrokerDisk>, key: TopicIdPartition) -> u64 {
-    let lens = disks.values().filter_map(|it| it.replicas.get(&key));
-    lens.max().map_or(0, |it| PARTITION_BYTES_MAX.min(*it))
+    let lens = disks.values().filter_map(|disk| disk.replicas.get(&key));
+    lens.max().map_or(0, |len| PARTITION_BYTES_MAX.min(*len))
 }

@@ -79,7 +79,10 @@ fn plan_targets(state: &MetadataState, free: u64) -> (Vec<Move>, Shortages) {
 #[test]
 fn a_new_replica_on_a_fenced_broker_is_removed_even_without_a_replacement() {
     let state = cluster(vec![partition(&[BrokerId(2), BrokerId(3)])]);
-    let targets = plan_targets(&state, GIB).0.into_iter().map(|it| it.to);
+    let targets = plan_targets(&state, GIB)
+        .0
+        .into_iter()
+        .map(|planned| planned.to);
     assert_eq!(Vec::from_iter(targets), [[BrokerId(1), BrokerId(2)]]);
 }
 

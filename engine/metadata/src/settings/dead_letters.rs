@@ -62,10 +62,12 @@ impl DeadLetterConfig {
     pub fn of_group(overrides: &Configs) -> Option<Self> {
         let topic = overrides
             .get(DEAD_LETTER_TOPIC_KEY)
-            .filter(|it| !it.is_empty())?;
+            .filter(|topic| !topic.is_empty())?;
         Some(Self {
             topic: topic.clone(),
-            copies_records: overrides.get(COPY_RECORD).is_some_and(|it| it == "true"),
+            copies_records: overrides
+                .get(COPY_RECORD)
+                .is_some_and(|value| value == "true"),
         })
     }
 
@@ -77,7 +79,7 @@ impl DeadLetterConfig {
                 && change
                     .value
                     .as_ref()
-                    .is_some_and(|it| it.expose() == "true")
+                    .is_some_and(|value| value.expose() == "true")
     }
 
     /// The topic to create if it is missing.
@@ -97,7 +99,9 @@ impl Topic {
     /// `errors.deadletterqueue.group.enable`.
     #[must_use]
     pub fn accepts_dead_letters(&self) -> bool {
-        self.configs.get(ENABLE).is_some_and(|it| it == "true")
+        self.configs
+            .get(ENABLE)
+            .is_some_and(|value| value == "true")
     }
 }
 

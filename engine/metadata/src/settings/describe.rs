@@ -46,7 +46,7 @@ impl Layers<'_> {
                     topic.durability().name().clone_into(&mut effective.value);
                     // The broker's default may have changed since the topic took it.
                     let default = self.broker_value(key.name);
-                    synonyms.extend(default.filter(|it| it.value == effective.value));
+                    synonyms.extend(default.filter(|default| default.value == effective.value));
                 }
                 if let Some(first) = key.synonyms.first() {
                     synonyms.extend(self.synonym_chain(key, first.key));
@@ -66,8 +66,15 @@ impl Layers<'_> {
                 source: Source::DynamicGroup,
             });
             let mut synonyms = Vec::from_iter(own);
-            synonyms.extend(key.synonyms.iter().flat_map(|it| self.chain_of(it.key)));
-            let value = synonyms.first().map(|it| &*it.value).or(key.default);
+            synonyms.extend(
+                key.synonyms
+                    .iter()
+                    .flat_map(|synonym| self.chain_of(synonym.key)),
+            );
+            let value = synonyms
+                .first()
+                .map(|synonym| &*synonym.value)
+                .or(key.default);
             described(key, value.map(str::to_owned), synonyms)
         };
         group_keys().map(describe).collect()
@@ -145,7 +152,9 @@ fn described(
 ) -> SettingDescription {
     let sensitive = key.kind.is_secret();
     if sensitive {
-        synonyms.iter_mut().for_each(|it| it.value.clear());
+        synonyms
+            .iter_mut()
+            .for_each(|synonym| synonym.value.clear());
     }
     let source = synonyms
         .first()

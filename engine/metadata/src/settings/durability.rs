@@ -66,5 +66,5 @@ impl Durability {
 fn limits_unflushed(overrides: &Configs) -> bool {
     overrides
         .get(FLUSH_MESSAGES)
-        .is_some_and(|it| it != LONG_MAX)
+        .is_some_and(|value| value != LONG_MAX)
 }

@@ -30,17 +30,17 @@ fn accepted(key: &Key, limits: SettingsLimits) -> Vec<String> {
         (Support::Only(only), _) => &[only],
         (_, Kind::Int { min, max } | Kind::Long { min, max }) => {
             let accepts = |value: i128| key.check(&value.to_string(), limits).is_ok();
-            let default = key.default.and_then(|it| it.parse().ok());
+            let default = key.default.and_then(|default| default.parse().ok());
             let inside = [min, max]
                 .into_iter()
                 .chain(default)
                 .map(i128::from)
-                .find(|it| accepts(*it));
-            let range = |it| {
+                .find(|value| accepts(*value));
+            let range = |value| {
                 format!(
                     "{}..={}",
-                    bound(it, -1 << 64, accepts),
-                    bound(it, 1 << 64, accepts)
+                    bound(value, -1 << 64, accepts),
+                    bound(value, 1 << 64, accepts)
                 )
             };
             return Vec::from_iter(inside.map(range));
@@ -49,7 +49,7 @@ fn accepted(key: &Key, limits: SettingsLimits) -> Vec<String> {
     };
     examples
         .iter()
-        .filter_map(|it| key.check(it, limits).ok())
+        .filter_map(|value| key.check(value, limits).ok())
         .collect()
 }
 

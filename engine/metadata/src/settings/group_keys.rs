@@ -228,7 +228,7 @@ impl Layers<'_> {
         let protocols = text("group.coordinator.rebalance.protocols");
         let assignors = text("group.consumer.assignors");
         ConsumerGroupSettings {
-            is_enabled: protocols.split(',').any(|it| it == "consumer"),
+            is_enabled: protocols.split(',').any(|protocol| protocol == "consumer"),
             assignors: assignors.split(',').map(str::to_owned).collect(),
             size_max: count("group.consumer.max.size"),
             may_upgrade: matches!(&*policy, "bidirectional" | "upgrade"),
@@ -246,7 +246,7 @@ impl Layers<'_> {
         let (group_type, name) = key.split_once('.').expect("a group key has a prefix");
         let [default, min, max] = ["", "min.", "max."].map(|bound| {
             let name = format!("group.{group_type}.{bound}{name}");
-            let found = table.iter().find(|it| it.name == name);
+            let found = table.iter().find(|key| key.name == name);
             let number = self.number(found.expect("the key is in the table").name);
             u32::try_from(number).expect("the bounds keep it positive")
         });

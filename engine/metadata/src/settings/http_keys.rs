@@ -61,7 +61,7 @@ impl StaticSettings {
         let text = |name| {
             layers
                 .broker_value(name)
-                .map_or(String::new(), |it| it.value)
+                .map_or(String::new(), |setting| setting.value)
         };
         let hosts = text("http.allowed.hosts");
         HttpSettings {

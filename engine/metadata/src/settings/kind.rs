@@ -140,7 +140,7 @@ impl Kind {
         let url_has_user = |rest: &str| {
             rest.split([' ', ','])
                 .next()
-                .is_some_and(|it| it.contains('@'))
+                .is_some_and(|authority| authority.contains('@'))
         };
         let is_hidden = self.is_secret()
             || self.has_credentials(value)
@@ -192,7 +192,9 @@ impl Kind {
             Self::Choice { supported } => Err(BadValue::NotOneOf { supported }),
             Self::Choices { supported } => match items(value).collect::<Vec<_>>() {
                 chosen if chosen.is_empty() => Err(BadValue::Empty),
-                chosen if chosen.iter().all(|it| supported.contains(it)) => Ok(chosen.join(",")),
+                chosen if chosen.iter().all(|word| supported.contains(word)) => {
+                    Ok(chosen.join(","))
+                }
                 _ => Err(BadValue::NotOneOf { supported }),
             },
             Self::ProtocolMap => {
@@ -330,9 +332,13 @@ impl Kind {
 }
 
 fn check_principals(value: &str) -> Result<String, BadValue> {
-    let principals = value.split(';').map(str::trim).filter(|it| !it.is_empty());
+    let principals = value
+        .split(';')
+        .map(str::trim)
+        .filter(|principal| !principal.is_empty());
     let principals: Vec<&str> = principals.collect();
-    let is_user = |it: &&str| it.starts_with("User:") && !it.contains(",User:");
+    let is_user =
+        |principal: &&str| principal.starts_with("User:") && !principal.contains(",User:");
     if principals.iter().all(is_user) {
         Ok(principals.join(";"))
     } else {

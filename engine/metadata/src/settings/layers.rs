@@ -173,7 +173,7 @@ impl<'a> Layers<'a> {
         };
         let given = |source| Some(at(self.at(source, key.name)?.shown(), source));
         let mut chain = Vec::from_iter(LEVELS.into_iter().filter_map(given));
-        let derived = self.derived_default(key).map(|it| it.to_string());
+        let derived = self.derived_default(key).map(|value| value.to_string());
         let default = derived.or_else(|| key.default.map(str::to_owned));
         chain.extend(default.map(|value| at(&value, Source::Default)));
         chain

@@ -56,7 +56,9 @@ impl StaticSettings {
     /// Returns an error if this node does not support `initial.cluster.level`.
     pub(super) fn find_unsupported_level(&self) -> Option<SettingError> {
         let supported = self.supported_levels();
-        let level = self.initial_level().filter(|it| !supported.contains(*it))?;
+        let level = self
+            .initial_level()
+            .filter(|level| !supported.contains(*level))?;
         Some(SettingError::BadValue {
             key: INITIAL,
             value: level.to_string(),

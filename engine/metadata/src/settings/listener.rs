@@ -142,7 +142,7 @@ impl SecurityProtocol {
             Self::SaslSsl,
         ]
         .into_iter()
-        .find(|it| it.name().eq_ignore_ascii_case(name))
+        .find(|candidate| candidate.name().eq_ignore_ascii_case(name))
     }
 
     /// The name in settings.

@@ -98,7 +98,9 @@ impl StaticSettings {
         }
         for NamedAddress { name, address } in self.addresses("advertised.listeners") {
             let name = name.unwrap_or_else(|| listeners[0].name.to_string());
-            let is_named = |it: &&mut Listener| it.protocol == Protocol::Kafka && *it.name == name;
+            let is_named = |listener: &&mut Listener| {
+                listener.protocol == Protocol::Kafka && *listener.name == name
+            };
             let Some(listener) = listeners.iter_mut().find(is_named) else {
                 return Err(ListenerError::UnknownAdvertised(name));
             };
@@ -114,7 +116,10 @@ impl StaticSettings {
                 return Err(ListenerError::UnknownOverride(key.clone()));
             }
         }
-        let is = |key, value| self.effective(None, key).is_some_and(|it| it == value);
+        let is = |key, value| {
+            self.effective(None, key)
+                .is_some_and(|actual| actual == value)
+        };
         let inter_broker_tls = is("security.inter.broker.protocol", "SSL").then(|| self.tls(None));
         Ok(ListenerSettings {
             listeners,
@@ -231,7 +236,8 @@ impl StaticSettings {
             truststore: truststore.transpose()?,
             client_auth,
             principal_mapping: rules.parse().expect(CHECKED),
-            record_bytes_max: value("ssl.max.record.bytes").map(|it| it.parse().expect(CHECKED)),
+            record_bytes_max: value("ssl.max.record.bytes")
+                .map(|text| text.parse().expect(CHECKED)),
             openssl: self.openssl(listener)?,
         })
     }
@@ -288,7 +294,9 @@ mod tests {
     use super::*;
 
     fn resolve(lines: &str) -> Result<ListenerSettings, ListenerError> {
-        let pairs = lines.split_whitespace().flat_map(|it| it.split_once('='));
+        let pairs = lines
+            .split_whitespace()
+            .flat_map(|pair| pair.split_once('='));
         let settings = StaticSettings::parse(pairs, Default::default());
         settings.expect("each value is valid").listener_settings()
     }
@@ -297,7 +305,7 @@ mod tests {
         let listeners = resolve(lines).expect(lines).listeners;
         let shown = listeners
             .iter()
-            .map(|it| format!("{}:{} ", it.name, it.security));
+            .map(|listener| format!("{}:{} ", listener.name, listener.security));
         shown.collect()
     }
 
@@ -337,7 +345,9 @@ mod tests {
              mqtt.websocket.listeners=MQTT_WSS://a:3 listener.name.mqtt_tls.ssl.max.record.bytes=99",
         );
         let listeners = settings.expect("they are valid").listeners.into_iter();
-        let limits: Vec<_> = listeners.map(|it| it.tls?.record_bytes_max).collect();
+        let limits: Vec<_> = listeners
+            .map(|listener| listener.tls?.record_bytes_max)
+            .collect();
         assert_eq!(limits, [None, Some(99), Some(928)]);
     }
 
@@ -363,11 +373,11 @@ mod tests {
              listener.name.SSL.ssl.client.auth=required listener.name.ssl.ssl.keystore.location=own \
              listener.name.sasl_ssl.sasl.enabled.mechanisms=PLAIN",
         );
-        let shown = |it: &Listener| {
-            let tls = it.tls.as_ref().expect("it has TLS");
-            let advertised = it.advertised.as_ref().map(address::Address::addr);
+        let shown = |listener: &Listener| {
+            let tls = listener.tls.as_ref().expect("it has TLS");
+            let advertised = listener.advertised.as_ref().map(address::Address::addr);
             let (keystore, key, auth) = (&tls.keystore, &tls.key, tls.client_auth);
-            let mechanisms = it.mechanisms.len();
+            let mechanisms = listener.mechanisms.len();
             format!("{keystore} {key:?} {auth:?} {mechanisms} {advertised:?}")
         };
         let listeners = settings.expect("they are valid").listeners;

@@ -69,7 +69,7 @@ impl MajorityDefaults {
             let Some(longest) = kept
                 .iter()
                 .max()
-                .filter(|max| kept.iter().any(|it| it.0 != max.0))
+                .filter(|max| kept.iter().any(|other| other.0 != max.0))
             else {
                 continue;
             };
@@ -85,7 +85,10 @@ impl MajorityDefaults {
             );
         }
         let policies = Vec::from_iter(brokers.iter().map(|settings| policy(settings)));
-        if policies.iter().any(|it| it.words != policies[0].words) {
+        if policies
+            .iter()
+            .any(|policy| policy.words != policies[0].words)
+        {
             values.insert(
                 POLICY,
                 Some(SettingValue::Plain(majority_policy(&policies))),
@@ -185,10 +188,10 @@ fn policy(settings: &Configs) -> Policy {
 /// Compacts, or deletes, if a majority would.
 fn majority_policy(policies: &[Policy]) -> String {
     let has_majority = |word: &&str| {
-        let is_in_all = policies.iter().all(|it| it.words.contains(*word));
+        let is_in_all = policies.iter().all(|policy| policy.words.contains(*word));
         let votes = policies
             .iter()
-            .filter(|it| it.is_set && it.words.contains(*word));
+            .filter(|policy| policy.is_set && policy.words.contains(*word));
         is_in_all || votes.count() > policies.len() / 2
     };
     Vec::from_iter(["compact", "delete"].into_iter().filter(has_majority)).join(",")

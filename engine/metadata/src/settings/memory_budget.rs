@@ -77,7 +77,9 @@ impl Layers<'_> {
         let wanted = match key.name {
             // The page cache needs the rest, and other programs share a machine.
             LIMIT => {
-                let container = machine.container_memory.map_or(u64::MAX, |it| it / 4 * 3);
+                let container = machine
+                    .container_memory
+                    .map_or(u64::MAX, |bytes| bytes / 4 * 3);
                 container.min(machine.memory / 2) >> 20 << 20
             }
             THREADS => machine.cores.min(size(LIMIT) / THREAD_BYTES),
@@ -90,7 +92,10 @@ impl Layers<'_> {
         let (Kind::Int { min, max } | Kind::Long { min, max }) = key.kind else {
             panic!("{} is not a number", key.name);
         };
-        let max = key.default.and_then(|it| it.parse().ok()).unwrap_or(max);
+        let max = key
+            .default
+            .and_then(|default| default.parse().ok())
+            .unwrap_or(max);
         Some(wanted.clamp(min.max(1).cast_unsigned(), max.cast_unsigned()))
     }
 }
@@ -106,7 +111,7 @@ impl Key {
         let terms = [
             Some(format!("{} % of `{LIMIT}`", item.per_mille as f64 / 10.0)),
             item.is_per_thread.then(|| format!(" ÷ `{THREADS}`")),
-            self.default.map(|it| format!(", at most `{it}`")),
+            self.default.map(|default| format!(", at most `{default}`")),
         ];
         Some(terms.into_iter().flatten().collect())
     }
@@ -120,7 +125,7 @@ mod tests {
     fn on(container_mib: Option<u64>, pairs: &[(&str, &str)]) -> StaticSettings {
         let machine = Machine {
             memory: 8 << 30,
-            container_memory: container_mib.map(|it| it << 20),
+            container_memory: container_mib.map(|mib| mib << 20),
             cores: 16,
         };
         let settings = StaticSettings::default().on_machine(machine);

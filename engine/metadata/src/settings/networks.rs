@@ -16,7 +16,9 @@ impl Networks {
     /// Whether `ip` is in the set. An IPv4-mapped address counts as its IPv4 address.
     #[must_use]
     pub fn contains(&self, ip: IpAddr) -> bool {
-        self.0.iter().any(|it| it.contains(&ip.to_canonical()))
+        self.0
+            .iter()
+            .any(|network| network.contains(&ip.to_canonical()))
     }
 }
 

@@ -27,7 +27,7 @@ impl HostNames {
     pub fn new(settings: &StaticSettings, machine: &str, listeners: &[Listener]) -> Self {
         let addresses = listeners
             .iter()
-            .flat_map(|it| it.advertised.iter().chain([&it.address]));
+            .flat_map(|listener| listener.advertised.iter().chain([&listener.address]));
         let own = addresses
             .map(|address| address.addr())
             .chain([machine.to_owned()]);
@@ -83,8 +83,9 @@ impl OriginPolicy<'_> {
     /// has a `User-Agent`, which a page cannot remove.
     #[must_use]
     pub fn allows(&self, origin: &str, host: &str, is_browser: bool) -> bool {
-        let is_listed =
-            |it: &String| it == "*" || it.trim_end_matches('/').eq_ignore_ascii_case(origin);
+        let is_listed = |allowed: &String| {
+            allowed == "*" || allowed.trim_end_matches('/').eq_ignore_ascii_case(origin)
+        };
         if self.has_sasl || self.allowed.iter().any(is_listed) {
             return true;
         }
@@ -212,7 +213,7 @@ mod tests {
             ("http://127.0.0.1.example.com", "broker", [false, false]),
             ("null", "null", [false, false]),
         ] {
-            let allowed = [PLAIN, tls].map(|it| it.allows(origin, host, true));
+            let allowed = [PLAIN, tls].map(|policy| policy.allows(origin, host, true));
             assert_eq!(allowed, expected, "{origin}");
         }
     }
@@ -233,7 +234,7 @@ mod tests {
             "https://app.example:8",
         ];
         assert_eq!(
-            origins.map(|it| policy.allows(it, "b", true)),
+            origins.map(|origin| policy.allows(origin, "b", true)),
             [true, false, false]
         );
         let allowed = &["*".to_owned()];

@@ -127,13 +127,16 @@ fn expand(replacement: &str, groups: &Captures<'_>) -> String {
 
 /// The text of the group that the start of `text` names, and the remaining text.
 fn reference<'t, 's>(text: &'t str, groups: &Captures<'s>) -> Option<(&'s str, &'t str)> {
-    if let Some((name, rest)) = text.strip_prefix('{').and_then(|it| it.split_once('}')) {
+    if let Some((name, rest)) = text.strip_prefix('{').and_then(|rest| rest.split_once('}')) {
         return Some((groups.name(name)?.as_str(), rest));
     }
     // The longest run of digits that is the number of a group.
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     (1..=digits).rev().find_map(|len| {
-        let number = text[..len].parse().ok().filter(|it| *it < groups.len())?;
+        let number = text[..len]
+            .parse()
+            .ok()
+            .filter(|number| *number < groups.len())?;
         let group = groups.get(number).map_or("", |group| group.as_str());
         Some((group, &text[len..]))
     })

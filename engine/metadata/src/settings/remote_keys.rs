@@ -170,17 +170,20 @@ impl Layers<'_> {
             .or(store.clone().filter(|_| encryption_key.is_some()));
         RemoteSettings {
             store,
-            standalone: standalone.map(|it| ObjectsConfig {
+            standalone: standalone.map(|config| ObjectsConfig {
                 encryption_key,
-                ..it
+                ..config
             }),
-            requires_encryption: given(ENCRYPTION_REQUIRED).is_some_and(|it| it.shown() == "true"),
-            verify_interval_ms: Some(self.number("backup.verify.interval.ms")).filter(|it| *it > 0),
+            requires_encryption: given(ENCRYPTION_REQUIRED)
+                .is_some_and(|value| value.shown() == "true"),
+            verify_interval_ms: Some(self.number("backup.verify.interval.ms"))
+                .filter(|interval_ms| *interval_ms > 0),
             delete_delay_ms: self
                 .number("remote.storage.delete.delay.ms")
                 .cast_unsigned(),
             uploads_max: self.number("remote.log.manager.copier.thread.pool.size") as usize,
-            backup_interval_ms: Some(self.number("backup.interval.ms")).filter(|it| *it > 0),
+            backup_interval_ms: Some(self.number("backup.interval.ms"))
+                .filter(|interval_ms| *interval_ms > 0),
             backups_kept: self.number("backup.retention.count") as usize,
         }
     }
@@ -211,5 +214,5 @@ fn has_authority(rest: &str, punctuation: &str) -> bool {
     !authority.is_empty()
         && authority
             .chars()
-            .all(|it| it.is_ascii_alphanumeric() || punctuation.contains(it))
+            .all(|character| character.is_ascii_alphanumeric() || punctuation.contains(character))
 }

@@ -81,12 +81,12 @@ pub struct SecuritySettings {
 
 impl Layers<'_> {
     pub(super) fn security_settings(&self) -> SecuritySettings {
-        let optional = |name| self.broker_value(name).map(|it| it.value);
+        let optional = |name| self.broker_value(name).map(|setting| setting.value);
         let text = |name| optional(name).unwrap_or_default();
         let count = |name| self.number(name).unsigned_abs();
         let list = |name, separator| {
             let text = text(name);
-            let items = text.split(separator).filter(|it| !it.is_empty());
+            let items = text.split(separator).filter(|item| !item.is_empty());
             items.map(str::to_owned).collect()
         };
         let users = self.secret("sasl.initial.users");
@@ -105,7 +105,8 @@ impl Layers<'_> {
             super_users: list("super.users", ';'),
             initial_users: Arc::new(users.expect("values are checked when they are set")),
             failure_delay_ms: count("connection.failed.authentication.delay.ms"),
-            reauthentication_ms: Some(count("connections.max.reauth.ms")).filter(|it| *it > 0),
+            reauthentication_ms: Some(count("connections.max.reauth.ms"))
+                .filter(|interval_ms| *interval_ms > 0),
             login_bytes_max: count("sasl.server.max.receive.size") as usize,
             jwks_url: optional("sasl.oauthbearer.jwks.endpoint.url"),
             jwks_refresh_ms: count("sasl.oauthbearer.jwks.endpoint.refresh.ms"),

@@ -155,7 +155,7 @@ impl ShareGroupSettings {
             may_renew: text(RENEW) != Some("false"),
             is_read_committed: text(ISOLATION_LEVEL) == Some("read_committed"),
             offset_reset: text(OFFSET_RESET)
-                .and_then(|it| it.parse().ok())
+                .and_then(|value| value.parse().ok())
                 .unwrap_or(ShareOffsetReset::Latest),
             has_dead_letter_topic: DeadLetterConfig::of_group(overrides).is_some(),
         }
@@ -223,7 +223,11 @@ mod tests {
     use crate::settings::{SettingsLimits, StaticSettings};
 
     fn configs(pairs: &[(&str, &str)]) -> Configs {
-        Configs::from_iter(pairs.iter().map(|it| (it.0.to_owned(), it.1.to_owned())))
+        Configs::from_iter(
+            pairs
+                .iter()
+                .map(|pair| (pair.0.to_owned(), pair.1.to_owned())),
+        )
     }
 
     #[test]
@@ -262,7 +266,7 @@ mod tests {
         let settings = Layers::of_statics(&StaticSettings::default()).share_group_settings();
         for key in GROUP
             .iter()
-            .filter(|it| matches!(it.kind, Kind::Int { .. }))
+            .filter(|key| matches!(key.kind, Kind::Int { .. }))
         {
             assert!(
                 settings.check(&configs(&[(key.name, "60001")])).is_err(),

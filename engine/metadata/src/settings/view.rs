@@ -384,7 +384,7 @@ impl Layers<'_> {
             retention_ms: limit("retention.ms").filter(|_| deletes),
             segment_bytes: count("segment.bytes").min(
                 tiering
-                    .and_then(|it| it.segment_bytes_max())
+                    .and_then(|limits| limits.segment_bytes_max())
                     .unwrap_or(u64::MAX),
             ),
             segment_compression: block_compression(&text("segment.compression")),
@@ -490,17 +490,17 @@ impl Layers<'_> {
             mqtt_bridges: crate::bridges::parse(&text("mqtt.bridges")).expect("it was validated"),
             mqtt_bridge_files_dir: self
                 .broker_value("mqtt.bridge.files.dir")
-                .map(|it| it.value),
+                .map(|setting| setting.value),
             mqtt_mapping_rules: text(RULES_SETTING)
                 .parse()
                 .expect("values are checked when they are set"),
             mqtt_shared_by_name_groups: self
                 .broker_value("mqtt.shared.by.name.groups")
-                .map(|it| it.value)
+                .map(|setting| setting.value)
                 .unwrap_or_default(),
             retention_budget_bytes: self
                 .broker_value(super::BUDGET_SETTING)
-                .map(|it| it.value.parse().unwrap_or(u64::MAX)),
+                .map(|setting| setting.value.parse().unwrap_or(u64::MAX)),
             mqtt_delete_retention_ms,
             mqtt_has_presence: flag("mqtt.presence.enable"),
             mqtt_sys_interval_ms: count("mqtt.sys.interval.ms"),

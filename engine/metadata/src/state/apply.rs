@@ -412,7 +412,7 @@ impl MetadataState {
         if let Some(folded) = folded(&name)
             && let Some(names) = self.folded.get_mut(&folded)
         {
-            names.retain(|it| *it != name);
+            names.retain(|other| *other != name);
             if names.is_empty() {
                 self.folded.remove(&folded);
             }

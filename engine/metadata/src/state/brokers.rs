@@ -115,8 +115,10 @@ impl MetadataState {
             state.is_reassigning()
                 && target.all(|id| is_degraded(&id) || state.in_sync.contains(&id))
         };
-        let state = self.partition_by_id(key).filter(|it| !awaits_degraded(it));
-        let replicas = state.iter().flat_map(|it| &it.replicas);
+        let state = self
+            .partition_by_id(key)
+            .filter(|state| !awaits_degraded(state));
+        let replicas = state.iter().flat_map(|state| &state.replicas);
         replicas.copied().filter(is_degraded).collect()
     }
 
@@ -180,14 +182,14 @@ impl MetadataState {
         let mut records = Vec::new();
         let incarnation = self
             .broker(broker)
-            .map_or(NO_INCARNATION, |it| it.incarnation);
+            .map_or(NO_INCARNATION, |known| known.incarnation);
         for topic in self.topics() {
             let partitions = topic.partitions.iter().zip(0..);
             for (state, partition) in partitions.filter(|(_, number)| forgotten(topic, *number)) {
                 // What happens to another directory does not concern this log.
                 if state
                     .awaited_directory()
-                    .is_some_and(|it| it != (broker, incarnation))
+                    .is_some_and(|awaited| awaited != (broker, incarnation))
                 {
                     continue;
                 }

@@ -33,7 +33,7 @@ impl BudgetAccess {
     pub fn check_creation(self, new: &NewTopic) -> Result<(), BudgetDenied> {
         let requested = new.configs.iter().find(|(key, _)| key == ENABLE);
         self.deny_if(match requested.and_then(|(_, value)| value.as_deref()) {
-            Some(value) => Kind::Bool.check(value).is_ok_and(|it| it == "true"),
+            Some(value) => Kind::Bool.check(value).is_ok_and(|value| value == "true"),
             None => default_configs_of(&new.name).contains(&(ENABLE, "true")),
         })
     }
@@ -66,5 +66,8 @@ impl BudgetAccess {
 
 /// The setting counts even while it has no effect: a change of a broker setting can give it one.
 fn is_enabled(topic: &Topic) -> bool {
-    topic.configs.get(ENABLE).is_some_and(|it| it == "true")
+    topic
+        .configs
+        .get(ENABLE)
+        .is_some_and(|value| value == "true")
 }

@@ -98,7 +98,9 @@ impl Capacity {
         rules: &PlacementRules<'_>,
     ) -> Result<(), CapacityError> {
         if let Some(creator) = creator {
-            let replicas_max = self.limits.map(|(it, _)| replicas_max(it.open_files_max));
+            let replicas_max = self
+                .limits
+                .map(|(limits, _)| replicas_max(limits.open_files_max));
             self.usage.admit(creator, placement, rules, replicas_max)?;
         }
         self.admit_count(placement.replicas_on(self.broker), is_internal)?;

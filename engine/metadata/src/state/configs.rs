@@ -168,9 +168,9 @@ impl MetadataState {
         changes: &[ConfigChange],
         statics: &StaticSettings,
     ) -> Result<(), AlterConfigError> {
-        let rules = changes.iter().find(|it| it.key == RULES_SETTING);
+        let rules = changes.iter().find(|change| change.key == RULES_SETTING);
         if let Some(value) = rules
-            .and_then(|it| Some(it.value.as_ref()?.shown().to_owned()))
+            .and_then(|change| Some(change.value.as_ref()?.shown().to_owned()))
             .filter(|_| broker.is_some())
         {
             let why = "the rules apply to the whole cluster, so they cannot be set for one broker";

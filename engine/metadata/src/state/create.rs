@@ -209,7 +209,10 @@ impl MetadataState {
             .filter(|_| !(is_own && is_default_size));
         capacity.admit(&placement, internal, creator, rules)?;
         let topic = Topic {
-            creators: creator.map(|it| (0, it.clone())).into_iter().collect(),
+            creators: creator
+                .map(|creator| (0, creator.clone()))
+                .into_iter()
+                .collect(),
             name: Arc::from(new.name.as_str()),
             id,
             internal,

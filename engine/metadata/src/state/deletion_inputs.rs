@@ -42,7 +42,10 @@ impl MetadataState {
     /// What `broker` reported when it last registered.
     #[must_use]
     pub fn deletion_inputs(&self, broker: BrokerId) -> Option<&DeletionInputs> {
-        self.deletion_reports.inputs.get(&broker).map(|it| &**it)
+        self.deletion_reports
+            .inputs
+            .get(&broker)
+            .map(|inputs| &**inputs)
     }
 
     /// The steps of the brokers' clocks.
@@ -70,7 +73,7 @@ impl MetadataState {
         let levels = [self.broker_configs(broker), self.cluster_configs()];
         let dynamic = levels
             .into_iter()
-            .find_map(|it| Some(it.get(BUDGET_SETTING)?.shown()));
+            .find_map(|configs| Some(configs.get(BUDGET_SETTING)?.shown()));
         let reported = || {
             Some(
                 self.deletion_inputs(broker)?

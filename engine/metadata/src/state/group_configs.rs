@@ -109,7 +109,7 @@ impl MetadataState {
         self.group_configs
             .groups
             .get(group)
-            .map_or(&NONE, |it| &it.0)
+            .map_or(&NONE, |entry| &entry.0)
     }
 
     /// The user whose rights and quotas apply to the dead letters of `group`. `None` if it has no
@@ -121,7 +121,10 @@ impl MetadataState {
 
     /// Every group that has overrides, sorted by id.
     pub fn configured_groups(&self) -> impl Iterator<Item = (&Arc<str>, &Configs)> {
-        self.group_configs.groups.iter().map(|(id, it)| (id, &it.0))
+        self.group_configs
+            .groups
+            .iter()
+            .map(|(id, entry)| (id, &entry.0))
     }
 
     /// The records that change the overrides of `group`, which must be within the bounds of
@@ -225,7 +228,7 @@ mod tests {
             &user(Identity::ANONYMOUS),
             &Layers::of_statics(settings),
         );
-        apply_all(state, &records.map_err(|it| it.to_string())?);
+        apply_all(state, &records.map_err(|error| error.to_string())?);
         Ok(())
     }
 
@@ -253,8 +256,8 @@ mod tests {
         set(&mut state, &before, (SESSION, "6000")).expect("valid");
         let effective = |settings: StaticSettings| {
             let settings = Layers::of_statics(&settings).consumer_group_settings();
-            let it = settings.of_group(state.group_configs("g"));
-            (it.heartbeat_interval_ms, it.session_timeout_ms)
+            let settings = settings.of_group(state.group_configs("g"));
+            (settings.heartbeat_interval_ms, settings.session_timeout_ms)
         };
         assert_eq!(effective(before), (5_000, 6_000));
         assert_eq!(effective(settings(&[])), (5_000, 45_000));
@@ -316,7 +319,7 @@ mod tests {
             apply_all(&mut state, &records.expect("valid"));
             let mut restored = MetadataState::default();
             apply_all(&mut restored, &state.records());
-            let author = restored.dead_letter_author("g").map(|it| &*it.user);
+            let author = restored.dead_letter_author("g").map(|author| &*author.user);
             assert_eq!(author, expected, "{by} sets {key} to {value:?}");
         }
     }

@@ -41,7 +41,10 @@ impl LeaderlessPartitions {
         if awaited.is_empty() {
             return;
         }
-        let entry = self.0.entry(awaited).and_modify(|it| it.other_count += 1);
+        let entry = self
+            .0
+            .entry(awaited)
+            .and_modify(|waiting| waiting.other_count += 1);
         entry.or_insert_with(|| Waiting {
             topic: topic.to_owned(),
             partition,

@@ -35,7 +35,7 @@ impl MetadataState {
         let ids = BTreeSet::from_iter(self.brokers.keys().chain(members));
         let nodes = ids.into_iter().map(|&id| NodeRelease {
             id,
-            release: self.broker(id).map(|it| it.release.clone()),
+            release: self.broker(id).map(|broker| broker.release.clone()),
             is_fenced: !self.is_unfenced(id),
         });
         UpgradeStatus {
@@ -88,7 +88,7 @@ impl MetadataRecord {
         let of_changes = |find: FindKey, changes: &[ConfigChange]| {
             changes
                 .iter()
-                .filter_map(|it| of_value(find, &it.key, it.value.as_ref()?.expose()))
+                .filter_map(|change| of_value(find, &change.key, change.value.as_ref()?.expose()))
                 .max()
         };
         let level = match self {

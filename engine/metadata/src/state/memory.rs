@@ -111,7 +111,7 @@ impl MetadataState {
                 let old = self
                     .users
                     .as_ref()
-                    .and_then(|it| it.credential(&change.user, change.hash));
+                    .and_then(|users| users.credential(&change.user, change.hash));
                 let bytes = usize::from(old.is_none()) * credential_bytes(&change.user);
                 (cluster(), bytes, Growth::Existing)
             }

@@ -42,11 +42,20 @@ impl PartitionState {
     /// returns all other replicas. Replicas being added by a reassignment may be empty too, so they
     /// are used only if there are no others.
     fn best_without(&self, lost: BrokerId, is_there: impl Fn(BrokerId) -> bool) -> Vec<BrokerId> {
-        let others = || self.replicas.iter().copied().filter(|one| *one != lost);
-        if let Some(last) = others().find(|one| self.last_known == Some(*one) && is_there(*one)) {
+        let others = || {
+            self.replicas
+                .iter()
+                .copied()
+                .filter(|replica| *replica != lost)
+        };
+        if let Some(last) =
+            others().find(|replica| self.last_known == Some(*replica) && is_there(*replica))
+        {
             return vec![last];
         }
-        let old: Vec<BrokerId> = others().filter(|one| !self.adding.contains(one)).collect();
+        let old: Vec<BrokerId> = others()
+            .filter(|replica| !self.adding.contains(replica))
+            .collect();
         match (old.is_empty(), others().next()) {
             (false, _) => old,
             (true, Some(_)) => others().collect(),
@@ -64,7 +73,7 @@ impl MetadataState {
             .filter_map(PartitionState::awaited_directory)
             .filter(|(id, incarnation)| {
                 self.broker(*id)
-                    .is_none_or(|it| it.incarnation != *incarnation)
+                    .is_none_or(|broker| broker.incarnation != *incarnation)
             })
             .map(|(id, _)| id)
             .collect()

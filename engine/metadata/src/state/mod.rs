@@ -191,7 +191,7 @@ impl MetadataState {
     /// Whether the broker is registered and not fenced.
     #[must_use]
     pub fn is_unfenced(&self, id: BrokerId) -> bool {
-        self.broker(id).is_some_and(|it| !it.fenced)
+        self.broker(id).is_some_and(|broker| !broker.fenced)
     }
 
     /// The broker with that id, if it is registered.

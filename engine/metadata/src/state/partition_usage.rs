@@ -35,7 +35,7 @@ impl PartitionUsage {
                 let created = rest.split_off(*first as usize..).unwrap_or_default();
                 let (partitions, replicas) = counts.entry(creator).or_default();
                 *partitions += created.len();
-                for broker in created.iter().flat_map(|it| &it.replicas) {
+                for broker in created.iter().flat_map(|partition| &partition.replicas) {
                     *replicas.entry(*broker).or_default() += 1;
                 }
             }

@@ -117,6 +117,6 @@ fn checked(
     }
     given
         .iter()
-        .map(|one| check_replica_list(one, replicas, brokers))
+        .map(|assignment| check_replica_list(assignment, replicas, brokers))
         .collect()
 }

@@ -33,8 +33,12 @@ impl Placement {
 
     /// The number of replicas on `broker`.
     pub(super) fn replicas_on(&self, broker: BrokerId) -> u64 {
-        let among =
-            |lists: &[Vec<BrokerId>]| lists.iter().filter(|it| it.contains(&broker)).count();
+        let among = |lists: &[Vec<BrokerId>]| {
+            lists
+                .iter()
+                .filter(|replicas| replicas.contains(&broker))
+                .count()
+        };
         let (count, period) = (self.partition_count, self.cycle.len());
         (count / period * among(&self.cycle) + among(&self.cycle[..count % period])) as u64
     }
@@ -263,16 +267,16 @@ mod tests {
                 let mut successors = BTreeMap::<BrokerId, BTreeMap<BrokerId, u32>>::new();
                 for topic in 0..topics {
                     let id = TopicId((topic * 0x9e_3779).to_be_bytes());
-                    for it in state.place(id, 0..partitions, 3, &rules).partitions(&rules) {
+                    for partition in state.place(id, 0..partitions, 3, &rules).partitions(&rules) {
                         *successors
-                            .entry(it.replicas[0])
+                            .entry(partition.replicas[0])
                             .or_default()
-                            .entry(it.replicas[1])
+                            .entry(partition.replicas[1])
                             .or_default() += 1;
                     }
                 }
                 for (leader, rack) in ids.iter().zip(racks) {
-                    let others = match racks.iter().filter(|it| *it != rack).count() {
+                    let others = match racks.iter().filter(|other| *other != rack).count() {
                         0 => ids.len() - 1,
                         count => count,
                     };
@@ -281,7 +285,7 @@ mod tests {
                     assert!(
                         counts
                             .values()
-                            .all(|it| it.abs_diff(even) * 100 <= even * percent),
+                            .all(|count| count.abs_diff(even) * 100 <= even * percent),
                         "{racks:?}: {counts:?}"
                     );
                 }
@@ -308,9 +312,14 @@ mod tests {
                 let placement = state.place(topic, 7..160, replicas, &rules);
                 let each: Vec<_> = placement.partitions(&rules).collect();
                 assert_eq!(each.len(), 153);
-                assert!(each.iter().all(|it| it.replicas.len() == replicas));
+                assert!(
+                    each.iter()
+                        .all(|partition| partition.replicas.len() == replicas)
+                );
                 for id in &ids {
-                    let hosted = each.iter().filter(|it| it.replicas.contains(id));
+                    let hosted = each
+                        .iter()
+                        .filter(|partition| partition.replicas.contains(id));
                     assert_eq!(placement.replicas_on(*id), hosted.count() as u64);
                 }
             }

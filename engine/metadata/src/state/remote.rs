@@ -39,7 +39,7 @@ impl RemoteState {
             .tiers
             .get_mut(&topic)
             .into_iter()
-            .flat_map(|it| Arc::make_mut(it).values_mut())
+            .flat_map(|tiers| Arc::make_mut(tiers).values_mut())
         {
             *tier = Arc::new(Tier {
                 sequence: tier.sequence.wrapping_add(1),
@@ -68,14 +68,15 @@ impl RemoteState {
                 partition,
                 tier: Arc::clone(tier),
             });
-        let backups = Some(Arc::clone(&self.backups)).filter(|it| **it != BackupState::default());
+        let backups =
+            Some(Arc::clone(&self.backups)).filter(|backups| **backups != BackupState::default());
         let token = self.token.map(
             |(token, is_taking_over)| MetadataRecord::StoreTokenChanged {
                 token,
                 is_taking_over,
             },
         );
-        let released = Some(self.released.to_vec()).filter(|it| !it.is_empty());
+        let released = Some(self.released.to_vec()).filter(|topics| !topics.is_empty());
         tiers
             .chain(backups.map(|backups| MetadataRecord::BackupsChanged { backups }))
             .chain(token)
@@ -121,7 +122,10 @@ impl Topic {
         }
         let settings = layers.topic_settings(self);
         let exceeds = |key: &str, total: Option<u64>| {
-            let local = self.configs.get(key).and_then(|it| it.parse::<i64>().ok());
+            let local = self
+                .configs
+                .get(key)
+                .and_then(|value| value.parse::<i64>().ok());
             local
                 .zip(total)
                 .is_some_and(|(local, total)| local != -2 && local.cast_unsigned() > total)
@@ -140,7 +144,7 @@ impl Topic {
     }
 
     fn has_flag(&self, key: &str) -> bool {
-        self.configs.get(key).is_some_and(|it| it == "true")
+        self.configs.get(key).is_some_and(|value| value == "true")
     }
 }
 
@@ -215,11 +219,16 @@ impl MetadataState {
         leader_epoch: LeaderEpoch,
         sequence: u64,
     ) -> bool {
-        self.topic_by_id(key.topic).is_some_and(|it| it.is_tiered())
+        self.topic_by_id(key.topic)
+            .is_some_and(|topic| topic.is_tiered())
             && self
                 .partition_by_id(key)
-                .is_some_and(|it| it.leader_epoch == leader_epoch)
-            && self.tier(key).map_or(0, |it| it.sequence).wrapping_add(1) == sequence
+                .is_some_and(|partition| partition.leader_epoch == leader_epoch)
+            && self
+                .tier(key)
+                .map_or(0, |tier| tier.sequence)
+                .wrapping_add(1)
+                == sequence
     }
 
     /// Whether `writer` can no longer commit anything for `key`. This state must be recent enough to
@@ -232,12 +241,16 @@ impl MetadataState {
                 sequence,
             } => {
                 self.partition_by_id(key)
-                    .is_none_or(|it| it.leader_epoch > leader_epoch)
-                    || self.tier(key).is_some_and(|it| it.sequence >= sequence)
+                    .is_none_or(|partition| partition.leader_epoch > leader_epoch)
+                    || self.tier(key).is_some_and(|tier| tier.sequence >= sequence)
             }
             ObjectWriter::Backup(id) => {
                 id <= self.backups().last_id
-                    && self.backups().running.as_ref().is_none_or(|it| it.id != id)
+                    && self
+                        .backups()
+                        .running
+                        .as_ref()
+                        .is_none_or(|backup| backup.id != id)
             }
         }
     }

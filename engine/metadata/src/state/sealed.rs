@@ -95,7 +95,7 @@ impl MetadataState {
             return Err(AlterIsrError::Fenced);
         }
         let segments = &report.segments;
-        let is_sound = segments.iter().all(|one| one.start < one.end)
+        let is_sound = segments.iter().all(|segment| segment.start < segment.end)
             && segments.is_sorted_by(|before, next| before.end <= next.start);
         if !is_sound {
             // The segments are empty, unsorted or overlapping.

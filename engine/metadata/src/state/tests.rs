@@ -72,16 +72,21 @@ fn a_new_topic_has_defaults_spread_over_the_brokers() {
     let leaders: Vec<u32> = topic
         .partitions
         .iter()
-        .filter_map(|one| one.leader)
-        .map(|one| one.0)
+        .filter_map(|partition| partition.leader)
+        .map(|leader| leader.0)
         .collect();
     assert_eq!(leaders, [2, 3, 1, 2], "each topic begins at another broker");
-    assert!(topic.partitions.iter().all(|one| one.replicas.len() == 2));
     assert!(
         topic
             .partitions
             .iter()
-            .all(|one| one.leader_epoch == LeaderEpoch(0))
+            .all(|partition| partition.replicas.len() == 2)
+    );
+    assert!(
+        topic
+            .partitions
+            .iter()
+            .all(|partition| partition.leader_epoch == LeaderEpoch(0))
     );
     create(&mut state, &NewTopic::named("u")).expect("a good topic");
     assert_eq!(state.topic("u").expect("it is there").partitions.len(), 2);
@@ -132,7 +137,10 @@ fn new_partitions_are_placed_on_live_brokers_if_there_are_enough() {
         let Ok(MetadataRecord::TopicCreated { topic }) = record else {
             panic!("a good topic: {record:?}")
         };
-        let all = topic.partitions.iter().flat_map(|one| one.replicas.clone());
+        let all = topic
+            .partitions
+            .iter()
+            .flat_map(|partition| partition.replicas.clone());
         all.collect::<std::collections::BTreeSet<BrokerId>>()
     };
     assert!(!homes(2).contains(&BrokerId(2)));

@@ -50,7 +50,7 @@ impl PartitionState {
             && self
                 .unverified
                 .get(&broker)
-                .is_some_and(|it| awaited.contains(it))
+                .is_some_and(|member| awaited.contains(member))
     }
 
     /// The unverified members that have reported their log end offsets, with those offsets.
@@ -95,14 +95,13 @@ impl PartitionState {
             // The logs grow again.
             unverified
                 .values_mut()
-                .for_each(|it| *it = Unverified::AwaitsReport);
+                .for_each(|member| *member = Unverified::AwaitsReport);
         }
         self.unverified = unverified;
         let mut ends = Vec::from_iter(self.reported_log_ends().map(|(_, end)| end));
         ends.sort_unstable();
         if let Some(sufficient) = ends.get(needed.saturating_sub(1)) {
-            let is_long_enough =
-                |it: &Unverified| matches!(it, Unverified::Reported(end) if end >= sufficient);
+            let is_long_enough = |member: &Unverified| matches!(member, Unverified::Reported(end) if end >= sufficient);
             self.unverified.retain(|_, member| !is_long_enough(member));
         }
     }

@@ -46,18 +46,20 @@ impl<'a, 'b> Equalizer<'a, 'b> {
     pub(super) fn run(assignment: &'a mut Assignment<'b>, role: Role) {
         let mut open = Vec::from_iter(0..assignment.brokers.len());
         let mut this = Self::new(assignment, role);
-        while let Some(&source) = open.iter().max_by_key(|it| this.held[**it].len()) {
+        while let Some(&source) = open.iter().max_by_key(|broker| this.held[**broker].len()) {
             let (reached, previous) = this.search(source, &open);
-            let lowest = reached.iter().min_by_key(|it| this.held[**it].len());
+            let lowest = reached
+                .iter()
+                .min_by_key(|broker| this.held[**broker].len());
             let mut to = *lowest.expect("the source is reached");
             if this.held[source].len() < this.held[to].len() + 2 {
-                open.retain(|it| !reached.contains(it));
+                open.retain(|broker| !reached.contains(broker));
                 continue;
             }
             while to != source {
                 let from = previous[to];
                 let Some(partition) = this.take_best(from, to) else {
-                    open.retain(|it| *it != source);
+                    open.retain(|broker| *broker != source);
                     break;
                 };
                 this.pass(partition, from, to);
@@ -70,11 +72,14 @@ impl<'a, 'b> Equalizer<'a, 'b> {
         let broker_count = assignment.brokers.len();
         // A fixed pseudorandom order, so that a sample has partitions of many topics.
         let mut order = Vec::from_iter(0..assignment.replicas.len());
-        order.sort_by_cached_key(|it| (*it as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15));
+        order.sort_by_cached_key(|index| (*index as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15));
         let mut this = Self {
             held: vec![VecDeque::new(); broker_count],
-            bytes: assignment.totals(role, |it| it.bytes),
-            topic_counts: vec![BTreeMap::new(); assignment.topics.last().map_or(0, |it| it + 1)],
+            bytes: assignment.totals(role, |partition| partition.bytes),
+            topic_counts: vec![
+                BTreeMap::new();
+                assignment.topics.last().map_or(0, |topic| topic + 1)
+            ],
             edges: vec![vec![0; broker_count]; broker_count],
             assignment,
             role,
@@ -115,7 +120,7 @@ impl<'a, 'b> Equalizer<'a, 'b> {
     /// predecessor of each.
     fn search(&self, source: usize, open: &[usize]) -> (Vec<usize>, Vec<usize>) {
         let (mut reached, mut previous) = (vec![source], vec![source; self.held.len()]);
-        let mut rest = Vec::from_iter(open.iter().copied().filter(|it| *it != source));
+        let mut rest = Vec::from_iter(open.iter().copied().filter(|broker| *broker != source));
         let mut next = 0;
         while let Some(&from) = reached.get(next) {
             for to in rest.extract_if(.., |to| self.edges[from][*to] > 0) {
@@ -139,7 +144,7 @@ impl<'a, 'b> Equalizer<'a, 'b> {
         let best = (start..end).filter(can_pass).min_by_key(|at| {
             let partition = &self.assignment.partitions[held[*at]];
             let before = self.role.among(&partition.replicas);
-            let had = |it: usize| i32::from(before.contains(&self.assignment.brokers[it].id));
+            let had = |index: usize| i32::from(before.contains(&self.assignment.brokers[index].id));
             let counts = &self.topic_counts[self.assignment.topics[held[*at]]];
             let topic_gap = counts[&from] - counts.get(&to).unwrap_or(&0);
             // A leader election is cheap, so the spread of the topic matters more.

@@ -13,7 +13,7 @@ const BYTE_PASSES_MAX: usize = 8;
 impl Assignment<'_> {
     /// Exchanges large replicas of the brokers with the most bytes for small ones.
     pub(super) fn swap_for_bytes(&mut self) {
-        let mut bytes = self.totals(Role::Replica, |it| it.bytes);
+        let mut bytes = self.totals(Role::Replica, |partition| partition.bytes);
         for _ in 0..BYTE_PASSES_MAX {
             let before = bytes.clone();
             for (high, low) in pairs(&before) {
@@ -29,8 +29,15 @@ impl Assignment<'_> {
         if !is_uneven(bytes, high, low, BYTES_TOLERANCE) {
             return;
         }
-        let mut smallest = self.movable(low, high, |it| it).into_iter().peekable();
-        for (large_bytes, large) in self.movable(high, low, |it| it).into_iter().rev() {
+        let mut smallest = self
+            .movable(low, high, |replicas| replicas)
+            .into_iter()
+            .peekable();
+        for (large_bytes, large) in self
+            .movable(high, low, |replicas| replicas)
+            .into_iter()
+            .rev()
+        {
             let Some(&(small_bytes, small)) = smallest.peek() else {
                 return;
             };
@@ -59,8 +66,8 @@ impl Assignment<'_> {
             if !is_uneven(&counts, high, low, 1) {
                 continue;
             }
-            let leaders = self.movable(high, low, |it| &it[..1]);
-            let followers = self.movable(low, high, |it| &it[1..]);
+            let leaders = self.movable(high, low, |replicas| &replicas[..1]);
+            let followers = self.movable(low, high, |replicas| &replicas[1..]);
             for ((_, leader), (_, follower)) in leaders.into_iter().zip(followers) {
                 if !is_uneven(&counts, high, low, 1) {
                     break;
@@ -82,10 +89,10 @@ impl Assignment<'_> {
         to: usize,
         selected: impl Fn(&[usize]) -> &[usize],
     ) -> Vec<(u64, usize)> {
-        let all = (0..self.replicas.len()).filter(|it| {
-            selected(&self.replicas[*it]).contains(&from) && self.can_move(*it, from, to)
+        let all = (0..self.replicas.len()).filter(|index| {
+            selected(&self.replicas[*index]).contains(&from) && self.can_move(*index, from, to)
         });
-        let mut all = Vec::from_iter(all.map(|it| (self.partitions[it].bytes, it)));
+        let mut all = Vec::from_iter(all.map(|index| (self.partitions[index].bytes, index)));
         all.sort_unstable();
         all
     }

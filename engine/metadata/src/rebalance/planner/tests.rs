@@ -25,7 +25,7 @@ fn round_robin(count: usize, topic_size: usize, factor: usize, used: usize) -> V
             at as u32,
         ),
         replicas: (at..at + factor)
-            .map(|it| BrokerId((it % used) as u32))
+            .map(|index| BrokerId((index % used) as u32))
             .collect(),
         replication_factor: factor,
         bytes: 0,
@@ -51,9 +51,9 @@ fn random(seed: u64, racks_max: usize, bytes_max: usize) -> (Vec<Broker<'static>
 
 fn balanced(brokers: &[Broker<'_>], before: &[Partition]) -> Vec<Partition> {
     let all = before.iter().zip(balance(brokers, before));
-    all.map(|(it, replicas)| Partition {
+    all.map(|(partition, replicas)| Partition {
         replicas,
-        ..it.clone()
+        ..partition.clone()
     })
     .collect()
 }
@@ -70,14 +70,15 @@ fn is_near_mean(totals: &[u64]) -> bool {
     let (count, sum) = (totals.len() as u64, totals.iter().sum::<u64>());
     totals
         .iter()
-        .all(|it| (it * count).abs_diff(sum) <= count.max(sum / 10))
+        .all(|total| (total * count).abs_diff(sum) <= count.max(sum / 10))
 }
 
 fn copy_count(before: &[Partition], after: &[Partition]) -> u64 {
-    let added = before
-        .iter()
-        .zip(after)
-        .flat_map(|(old, new)| new.replicas.iter().filter(|it| !old.replicas.contains(it)));
+    let added = before.iter().zip(after).flat_map(|(old, new)| {
+        new.replicas
+            .iter()
+            .filter(|replica| !old.replicas.contains(replica))
+    });
     added.count() as u64
 }
 
@@ -85,14 +86,18 @@ fn copy_count(before: &[Partition], after: &[Partition]) -> u64 {
 fn partitions_keep_their_replication_factor_and_use_all_racks() {
     for seed in 0..500 {
         let (brokers, before) = random(seed, 4, 1 << 32);
-        let rack_count = BTreeSet::from_iter(brokers.iter().map(|it| it.rack)).len();
+        let rack_count = BTreeSet::from_iter(brokers.iter().map(|broker| broker.rack)).len();
         for Partition {
             replicas,
             replication_factor,
             ..
         } in balanced(&brokers, &before)
         {
-            let racks = BTreeSet::from_iter(replicas.iter().map(|it| brokers[it.0 as usize].rack));
+            let racks = BTreeSet::from_iter(
+                replicas
+                    .iter()
+                    .map(|replica| brokers[replica.0 as usize].rack),
+            );
             assert_eq!(replicas.len(), replication_factor, "seed {seed}");
             assert_eq!(
                 BTreeSet::from_iter(&replicas).len(),
@@ -112,7 +117,7 @@ fn partitions_keep_their_replication_factor_and_use_all_racks() {
 fn counts_are_even_if_the_racks_have_the_same_size() {
     for seed in 0..1_000 {
         let (brokers, before) = random(seed, 3, 1 << 32);
-        let rack_count = BTreeSet::from_iter(brokers.iter().map(|it| it.rack)).len();
+        let rack_count = BTreeSet::from_iter(brokers.iter().map(|broker| broker.rack)).len();
         let after = balanced(&brokers, &before);
         let replicas = counts(&brokers, &after, Role::Replica);
         let in_one_rack = Vec::from_iter(replicas.iter().copied().step_by(rack_count));
@@ -171,9 +176,9 @@ fn bytes_are_balanced_although_the_counts_were_even() {
     before
         .iter_mut()
         .step_by(6)
-        .for_each(|it| it.bytes = 1 << 30);
+        .for_each(|partition| partition.bytes = 1 << 30);
     let bytes = Assignment::new(&brokers, &balanced(&brokers, &before))
-        .totals(Role::Replica, |it| it.bytes);
+        .totals(Role::Replica, |partition| partition.bytes);
     assert!(is_near_mean(&bytes), "{bytes:?}");
 }
 
@@ -181,7 +186,9 @@ fn bytes_are_balanced_although_the_counts_were_even() {
 fn growth_keeps_the_existing_replicas_and_spreads_leaders_and_their_successors() {
     let (mut brokers, mut before) = (brokers(4, 1), round_robin(12, 12, 1, 1));
     brokers[3].is_eligible = false;
-    before.iter_mut().for_each(|it| it.replication_factor = 3);
+    before
+        .iter_mut()
+        .for_each(|partition| partition.replication_factor = 3);
     let mut orders = BTreeMap::<_, u32>::new();
     for replicas in grow(&brokers, &before) {
         assert!(!replicas.contains(&BrokerId(3)));
@@ -196,7 +203,7 @@ fn a_cluster_with_100_000_partitions_is_balanced() {
     let (brokers, mut before) = (brokers(12, 3), round_robin(100_000, 50, 3, 9));
     before
         .iter_mut()
-        .for_each(|it| it.bytes = u64::from(it.key.partition % 97) << 20);
+        .for_each(|partition| partition.bytes = u64::from(partition.key.partition % 97) << 20);
     let after = balanced(&brokers, &before);
     assert_eq!(copy_count(&before, &after), 75_000);
     assert!(range(&counts(&brokers, &after, Role::Leader)) <= 1);

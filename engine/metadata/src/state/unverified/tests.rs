@@ -8,8 +8,8 @@ use super::*;
 fn crashed(ends: &[Option<u64>]) -> PartitionState {
     let brokers = (1..).map(BrokerId).take(ends.len());
     let ends = ends.iter().map(|end| {
-        end.map_or(Unverified::AwaitsReport, |it| {
-            Unverified::Reported(Offset(it))
+        end.map_or(Unverified::AwaitsReport, |end| {
+            Unverified::Reported(Offset(end))
         })
     });
     PartitionState {
