@@ -389,7 +389,7 @@ fn the_last_isr_member_returning_with_an_empty_disk_truncates_no_other_replica()
         let unclean = highwater_metadata::state::Election::Unclean;
         assert_eq!(
             controller
-                .elect(&[(id, 0, unclean)])
+                .elect(&[unclean.of(id, 0)])
                 .await
                 .expect("it is committed"),
             [Ok(())]

@@ -233,11 +233,8 @@ fn the_only_replica_restarts_empty_if_the_topic_or_an_operator_allows_that() {
             if configs.is_empty() {
                 let brokers = [&broker, cluster.broker(2), cluster.broker(3)];
                 let controller = brokers.iter().find(|it| it.metadata().is_controller());
-                let election = (
-                    broker.metadata().state().topic("t").unwrap().id,
-                    0,
-                    Election::Unclean,
-                );
+                let id = broker.metadata().state().topic("t").unwrap().id;
+                let election = Election::Unclean.of(id, 0);
                 let elected = controller.unwrap().metadata().elect(&[election]).await;
                 assert_eq!(elected.unwrap(), [Ok(())]);
                 world.sleep(SETTLE).await;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_metadata::NewTopic;
+use highwater_metadata::state::Reassignment;
 use highwater_protocol_kafka::batch::{self, Codec};
 use highwater_testbed::{KafkaClient, NodeConfig, TestBroker, TestCluster, TestRuntime, batch_of};
 
@@ -123,7 +124,7 @@ fn a_reassigned_replica_has_one_plain_segment_at_a_time_and_keeps_all_records() 
 
             let new = cluster.broker(3 - old);
             metadata
-                .reassign(&[(topic.id, 0, Some(vec![(3 - old).into()]))])
+                .reassign(&[Reassignment::new(topic.id, 0, Some(vec![(3 - old).into()]))])
                 .await
                 .unwrap();
             for _ in 0..4_000 {

@@ -7,19 +7,20 @@ use std::sync::Arc;
 
 use highwater_runtime::{AlterIsrStep, Observation, error, warn};
 use highwater_types::{
-    BrokerId, ClockStep, DiskProblem, IsrChange, LogEndReport, SealedReport, TopicId,
-    TopicIdPartition, UnsupportedLevel, plant,
+    BrokerId, ClockStep, DiskProblem, IsrChange, LogEndReport, SealedReport, TopicIdPartition,
+    UnsupportedLevel, plant,
 };
 
 use super::{CommitError, Metadata};
 use crate::settings::Durability;
 use crate::state::{
-    AlterIsrError, BrokerStatus, ElectError, Election, ElectionContext, Loss, MetadataRecord,
-    MetadataState, ReassignError, Registration, Topic,
+    AlterIsrError, BrokerFlags, BrokerStatus, ElectError, ElectionConfig, ElectionContext,
+    ElectionRequest, Loss, MetadataRecord, MetadataState, ReassignError, Reassignment,
+    Registration, StatusOf, Topic,
 };
 use crate::state_machine::Draft;
 
-/// One result for each command, in order.
+/// One result for each request, in order.
 pub type PerItem<E> = Vec<Result<(), E>>;
 
 impl Metadata {
@@ -133,11 +134,11 @@ impl Metadata {
             if may_have_lost {
                 self.remove_unsynced_replicas(draft, id);
             }
-            self.reconcile(draft, Some(id));
+            self.add_leader_and_isr_updates(draft, Some(id));
             plant!("log-ends-not-compared" => return Ok(()));
             if registration.is_unverified && registration.broker.fenced {
                 let records = self
-                    .with_draft_context(draft, |state, rulers| state.mark_unverified(id, rulers));
+                    .with_draft_context(draft, |state, context| state.mark_unverified(id, context));
                 records.into_iter().for_each(|record| draft.add(record));
             }
             Ok(())
@@ -149,16 +150,12 @@ impl Metadata {
     /// Removes `broker` from the ISR and ELR of the topics that acknowledge records before the fsync.
     fn remove_unsynced_replicas(&self, draft: &mut Draft<'_>, broker: BrokerId) {
         let state = draft.state();
-        let replicated = |topic: &Topic, _| {
-            plant!("lossy-replica-stays-in-isr" => {
-                let layers = state.layers(self.broker(), self.statics());
-                if layers.topic_settings(topic).min_insync_replicas == 1 {
-                    return false;
-                }
-            });
-            self.acks_before_fsync(state, topic)
+        let is_lost = |topic: &Topic, _| {
+            let config = self.election_config(state, topic);
+            plant!("lossy-replica-stays-in-isr" => if config.min_isr == 1 { return false });
+            config.acks_before_fsync
         };
-        let lost = state.remove_lost_replicas(broker, Loss::Partial, &replicated);
+        let lost = state.remove_lost_replicas(broker, Loss::Partial, &is_lost);
         plant!("outage-loss-not-recorded" => let lost = {
             let mut lost = lost;
             for record in &mut lost {
@@ -207,7 +204,7 @@ impl Metadata {
             if let Some(record) = draft.state().invalidate_incarnations(broker, address) {
                 draft.add(record);
             }
-            self.reconcile(draft, None);
+            self.add_leader_and_isr_updates(draft, None);
             Ok(())
         };
         self.run_for_session(broker, command).await
@@ -232,26 +229,27 @@ impl Metadata {
             for record in draft.state().remove_lost_replicas(broker, loss, &is_lost) {
                 draft.add(record);
             }
-            self.reconcile(draft, None);
+            self.add_leader_and_isr_updates(draft, None);
             Ok(())
         };
         self.run(command, false).await?;
         Ok(self.applied())
     }
 
-    /// Records the log end offsets of the unverified replicas of `sender`, a broker and its
-    /// incarnation. Outdated reports are ignored. Returns the index of a commit that includes the
+    /// Records the log end offsets of the unverified replicas of this `incarnation` of
+    /// `broker`. Outdated reports are ignored. Returns the index of a commit that includes the
     /// change and the elections that follow from it.
     ///
     /// # Errors
     /// [`CommitError`].
     pub async fn record_log_ends(
         &self,
-        sender: (BrokerId, u64),
+        broker: BrokerId,
+        incarnation: u64,
         reports: &[LogEndReport],
     ) -> Result<u64, CommitError<Infallible>> {
         self.run_each(reports, |state, report, context| {
-            Ok::<_, Infallible>(state.record_log_end(sender, report, context))
+            Ok::<_, Infallible>(state.record_log_end(broker, incarnation, report, context))
         })
         .await?;
         Ok(self.applied())
@@ -293,14 +291,13 @@ impl Metadata {
     pub async fn change_broker(
         &self,
         broker: BrokerId,
-        fenced: bool,
-        leaving: bool,
+        flags: BrokerFlags,
     ) -> Result<(), CommitError<Infallible>> {
         let command = |draft: &mut Draft<'_>| {
-            if let Some(record) = draft.state().change_broker(broker, fenced, leaving) {
+            if let Some(record) = draft.state().change_broker(broker, flags) {
                 draft.add(record);
             }
-            self.reconcile(draft, None);
+            self.add_leader_and_isr_updates(draft, None);
             Ok(())
         };
         self.run_for_session(broker, command).await
@@ -319,7 +316,7 @@ impl Metadata {
             let state = draft.state();
             if state.broker(broker).is_some() && state.disk_problem(broker) != problem {
                 draft.add(MetadataRecord::DiskChanged { broker, problem });
-                self.reconcile(draft, None);
+                self.add_leader_and_isr_updates(draft, None);
             }
             Ok(())
         };
@@ -342,17 +339,17 @@ impl Metadata {
         self.run(command, false).await.map(drop)
     }
 
-    /// Reconciles the leader and ISR of every partition with the brokers that are alive, which now
+    /// Updates the leader and ISR of every partition for the brokers that are alive, which now
     /// include `broker`.
     ///
     /// # Errors
     /// [`CommitError`].
-    pub async fn reconcile_partitions(
+    pub async fn update_leaders_and_isrs(
         &self,
         broker: BrokerId,
     ) -> Result<(), CommitError<Infallible>> {
         let command = |draft: &mut Draft<'_>| {
-            self.reconcile(draft, None);
+            self.add_leader_and_isr_updates(draft, None);
             Ok(())
         };
         self.run_for_session(broker, command).await
@@ -365,8 +362,8 @@ impl Metadata {
     pub async fn remove_broker(&self, broker: BrokerId) -> Result<bool, CommitError<Infallible>> {
         let command = |draft: &mut Draft<'_>| {
             let state = draft.state();
-            let gone = state.broker(broker).is_some_and(|broker| broker.fenced);
-            if !gone || state.holds_replicas(broker) {
+            let is_fenced = state.broker(broker).is_some_and(|broker| broker.fenced);
+            if !is_fenced || state.holds_replicas(broker) {
                 return Ok(false);
             }
             let records = state.unregister_broker(broker);
@@ -386,9 +383,10 @@ impl Metadata {
         sender: BrokerId,
         changes: &[IsrChange],
     ) -> Result<PerItem<AlterIsrError>, CommitError<Infallible>> {
-        let decide = |state: &MetadataState, change: &IsrChange, rulers: &ElectionContext<'_>| {
-            let decided = state.alter_isr(sender, change, rulers);
-            let step = AlterIsrStep::Decided(sender, decided.as_ref().err().map(|why| why as _));
+        let decide = |state: &MetadataState, change: &IsrChange, context: &ElectionContext<'_>| {
+            let decided = state.alter_isr(sender, change, context);
+            let step =
+                AlterIsrStep::Decided(sender, decided.as_ref().err().map(|error| error as _));
             self.shared
                 .runtime
                 .observe(|| Observation::AlterIsr(change, step));
@@ -400,7 +398,8 @@ impl Metadata {
         };
         let command = |draft: &mut Draft<'_>| {
             let results = changes.iter().map(|change| {
-                match self.with_draft_context(draft, |state, rulers| decide(state, change, rulers))
+                match self
+                    .with_draft_context(draft, |state, context| decide(state, change, context))
                 {
                     Ok(Some(record)) if draft.needs_transfer(&record) => None,
                     decided => Some(decided.map(|record| self.add_decisions(draft, record))),
@@ -446,27 +445,26 @@ impl Metadata {
     /// [`CommitError`].
     pub async fn elect(
         &self,
-        elections: &[(TopicId, u32, Election)],
+        requests: &[ElectionRequest],
     ) -> Result<PerItem<ElectError>, CommitError<Infallible>> {
-        self.run_each(elections, |state, (id, partition, election), rulers| {
-            state.elect(*id, *partition, *election, rulers).map(Some)
+        self.run_each(requests, |state, request, context| {
+            state.elect(*request, context).map(Some)
         })
         .await
     }
 
-    /// Starts reassignments, or cancels them (`None`), each independently. This ends the replication
+    /// Starts reassignments, or cancels them, each independently. This ends the replication
     /// target of a partition, unless it only changes the order of the replicas.
     ///
     /// # Errors
     /// [`CommitError`].
     pub async fn reassign(
         &self,
-        moves: &[(TopicId, u32, Option<Vec<i32>>)],
+        requests: &[Reassignment],
     ) -> Result<PerItem<ReassignError>, CommitError<Infallible>> {
-        self.run_each(moves, |state, (id, partition, target), rulers| {
-            let key = TopicIdPartition::new(*id, *partition);
-            let change = state.reassign(*id, *partition, target.as_deref(), rulers)?;
-            let end = state.override_target(key, change.as_ref());
+        self.run_each(requests, |state, request, context| {
+            let change = state.reassign(request, context)?;
+            let end = state.override_target(request.partition, change.as_ref());
             Ok(change.into_iter().chain(end))
         })
         .await
@@ -476,31 +474,31 @@ impl Metadata {
     #[must_use]
     pub fn broker_status(&self, broker: BrokerId) -> BrokerStatus {
         let state = self.state();
-        let mut ledger = self.shared.state_machine.lock();
-        state.broker_status(broker, ledger.responsive())
+        let mut inner = self.shared.state_machine.lock();
+        state.broker_status(broker, inner.responsive())
     }
 
     /// Whether `broker` still leads a partition that another replica could lead.
     #[must_use]
     pub fn has_movable_leaders(&self, broker: BrokerId) -> bool {
         let state = self.state();
-        let received = self.shared.state_machine.lock().responsive().clone();
-        let status = |id| state.broker_status(id, &received);
-        self.with_election_context(&state, &status, |rulers| {
-            state.has_movable_leaders(broker, rulers)
+        let responsive = self.shared.state_machine.lock().responsive().clone();
+        let status = |id| state.broker_status(id, &responsive);
+        self.with_election_context(&state, &status, |context| {
+            state.has_movable_leaders(broker, context)
         })
     }
 
     async fn run_each<C, R: IntoIterator<Item = MetadataRecord>, E>(
         &self,
-        commands: &[C],
+        requests: &[C],
         decide: impl Fn(&MetadataState, &C, &ElectionContext<'_>) -> Result<R, E>,
     ) -> Result<PerItem<E>, CommitError<Infallible>> {
         let command = |draft: &mut Draft<'_>| {
-            let mut responses = Vec::with_capacity(commands.len());
-            for one in commands {
-                let decided =
-                    self.with_draft_context(draft, |state, rulers| decide(state, one, rulers));
+            let mut responses = Vec::with_capacity(requests.len());
+            for request in requests {
+                let decided = self
+                    .with_draft_context(draft, |state, context| decide(state, request, context));
                 responses.push(decided.map(|records| self.add_decisions(draft, records)));
             }
             Ok(responses)
@@ -538,13 +536,19 @@ impl Metadata {
     }
 
     /// Adds the leader and ISR changes that follow from the draft's state. The leader epochs of
-    /// broker `over` end.
-    pub(super) fn reconcile(&self, draft: &mut Draft<'_>, over: Option<BrokerId>) {
+    /// the broker `deposed` end.
+    pub(super) fn add_leader_and_isr_updates(
+        &self,
+        draft: &mut Draft<'_>,
+        deposed: Option<BrokerId>,
+    ) {
         if draft.state().brokers().next().is_none() {
             // No broker has registered yet, so no broker counts as alive.
             return;
         }
-        let records = self.with_draft_context(draft, |state, rulers| state.reconcile(rulers, over));
+        let records = self.with_draft_context(draft, |state, context| {
+            state.leader_and_isr_updates(context, deposed)
+        });
         self.add_decisions(draft, records);
     }
 
@@ -553,34 +557,33 @@ impl Metadata {
         draft: &Draft<'_>,
         decide: impl FnOnce(&MetadataState, &ElectionContext<'_>) -> T,
     ) -> T {
-        let (state, received) = (draft.state(), draft.responsive());
-        let status = |id| state.broker_status(id, received);
-        self.with_election_context(state, &status, |rulers| decide(state, rulers))
+        let (state, responsive) = (draft.state(), draft.responsive());
+        let status = |id| state.broker_status(id, responsive);
+        self.with_election_context(state, &status, |context| decide(state, context))
     }
 
     fn with_election_context<T>(
         &self,
         state: &MetadataState,
-        status: &dyn Fn(BrokerId) -> BrokerStatus,
+        status: StatusOf<'_>,
         decide: impl FnOnce(&ElectionContext<'_>) -> T,
     ) -> T {
-        let topic = |topic: &Topic| {
-            let layers = state.layers(self.broker(), self.statics());
-            let settings = layers.topic_settings(topic);
-            let min = usize::try_from(settings.min_insync_replicas).unwrap_or(usize::MAX);
-            plant!("elects-outside-isr" => return (min, true));
-            (min, settings.unclean_leader_election)
-        };
         decide(&ElectionContext {
             broker_status: status,
-            topic: &topic,
-            acks_before_fsync: &|topic| self.acks_before_fsync(state, topic),
+            topic_config: &|topic| self.election_config(state, topic),
         })
     }
 
-    /// Whether `topic` acknowledges records before they are fsynced (`durability=replicated`).
-    pub(super) fn acks_before_fsync(&self, state: &MetadataState, topic: &Topic) -> bool {
+    /// The settings of `topic` in `state` that affect its elections.
+    pub(super) fn election_config(&self, state: &MetadataState, topic: &Topic) -> ElectionConfig {
         let layers = state.layers(self.broker(), self.statics());
-        layers.topic_settings(topic).durability == Durability::Replicated
+        let settings = layers.topic_settings(topic);
+        let allows_unclean_election = settings.unclean_leader_election;
+        plant!("elects-outside-isr" => let allows_unclean_election = true);
+        ElectionConfig {
+            min_isr: usize::try_from(settings.min_insync_replicas).unwrap_or(usize::MAX),
+            allows_unclean_election,
+            acks_before_fsync: settings.durability == Durability::Replicated,
+        }
     }
 }

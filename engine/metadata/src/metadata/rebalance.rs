@@ -10,7 +10,7 @@ use super::{CommitError, Metadata};
 use crate::rebalance::{
     Amount, BATCH_MAX, Move, Rebalance, RebalanceError, RebalanceGoal, Shortages,
 };
-use crate::state::BrokerStatus;
+use crate::state::{BrokerStatus, Reassignment, StatusOf};
 use crate::state_machine::Draft;
 use crate::{BrokerSettings, MetadataRecord, MetadataState};
 
@@ -55,7 +55,7 @@ impl Metadata {
             let id = next.id;
             store(draft, next);
             if drains {
-                self.reconcile(draft, None);
+                self.add_leader_and_isr_updates(draft, None);
             }
             Ok(id)
         };
@@ -80,12 +80,12 @@ impl Metadata {
             {
                 return Ok(false);
             }
-            for (key, one) in &next.moving {
+            for (key, planned) in &next.moving {
                 let partition = draft.state().partition_by_id(*key);
-                if current.moving.get(key) != Some(one)
-                    && partition.is_some_and(|partition| partition.has_target(&one.from))
+                if current.moving.get(key) != Some(planned)
+                    && partition.is_some_and(|partition| partition.has_target(&planned.from))
                 {
-                    self.try_reassign(draft, *key, &one.to);
+                    self.try_reassign(draft, *key, &planned.to);
                 }
             }
             store(draft, next.clone());
@@ -111,9 +111,9 @@ impl Metadata {
             next.phase = RebalancePhase::Cancelled;
             let moving = std::mem::take(&mut next.moving);
             store(draft, next);
-            for (key, one) in moving {
+            for (key, planned) in moving {
                 // `from` also restores the preferred leader, and any reassignment that the move replaced.
-                self.try_reassign(draft, key, &one.from);
+                self.try_reassign(draft, key, &planned.from);
             }
             Ok(true)
         };
@@ -128,7 +128,7 @@ impl Metadata {
         &self,
         settings: &BrokerSettings,
     ) -> Result<Vec<TopicIdPartition>, CommitError<Infallible>> {
-        let plan = |state: &MetadataState, status: &dyn Fn(BrokerId) -> BrokerStatus| {
+        let plan = |state: &MetadataState, status: StatusOf<'_>| {
             let mut live = state.broker_ids();
             live.retain(|id| status(*id) == BrokerStatus::Live);
             state.plan_growth(state.layers(self.broker(), self.statics()), settings, &live)
@@ -169,16 +169,16 @@ impl Metadata {
         }
         for batch in moves.chunks(BATCH_MAX.get()) {
             let command = |draft: &mut Draft<'_>| {
-                for one in batch {
+                for planned in batch {
                     let state = draft.state();
-                    let partition = state.partition_by_id(one.partition);
+                    let partition = state.partition_by_id(planned.partition);
                     if state
                         .replication_targets()
                         .factors
-                        .contains_key(&one.partition)
-                        && partition.is_some_and(|partition| partition.has_target(&one.from))
+                        .contains_key(&planned.partition)
+                        && partition.is_some_and(|partition| partition.has_target(&planned.from))
                     {
-                        self.try_reassign(draft, one.partition, &one.to);
+                        self.try_reassign(draft, planned.partition, &planned.to);
                     }
                 }
                 Ok(())
@@ -247,9 +247,12 @@ impl Metadata {
     /// Starts a reassignment. A rejected one is left to the next plan.
     fn try_reassign(&self, draft: &mut Draft<'_>, key: TopicIdPartition, target: &[BrokerId]) {
         let target = Vec::from_iter(target.iter().map(|id| id.0.cast_signed()));
-        let decided = self.with_draft_context(draft, |state, context| {
-            state.reassign(key.topic, key.partition, Some(&target), context)
-        });
+        let request = Reassignment {
+            partition: key,
+            target: Some(target),
+        };
+        let decided =
+            self.with_draft_context(draft, |state, context| state.reassign(&request, context));
         if let Ok(Some(record)) = decided {
             draft.add(record);
         }

@@ -230,17 +230,20 @@ impl Metadata {
                 new.check_tiering(old.is_tiered(), layers)?;
                 budget.check_change(old, &new, layers)?;
             }
-            let from_memory = |draft: &Draft<'_>| {
+            let acks_before_fsync = |draft: &Draft<'_>| {
                 let topic = draft.state().topic(name);
-                topic.is_some_and(|topic| self.acks_before_fsync(draft.state(), topic))
+                topic.is_some_and(|topic| {
+                    self.election_config(draft.state(), topic).acks_before_fsync
+                })
             };
-            let was_from_memory = from_memory(draft);
+            let acked_before_fsync = acks_before_fsync(draft);
             draft.add(record);
             // `min.insync.replicas` affects the ELR.
-            self.reconcile(draft, None);
-            if was_from_memory && !from_memory(draft) {
-                let records = self
-                    .with_draft_context(draft, |state, rulers| state.switch_to_fsync(name, rulers));
+            self.add_leader_and_isr_updates(draft, None);
+            if acked_before_fsync && !acks_before_fsync(draft) {
+                let records = self.with_draft_context(draft, |state, context| {
+                    state.switch_to_fsync(name, context)
+                });
                 records.into_iter().for_each(|record| draft.add(record));
             }
             Ok(())
@@ -290,7 +293,7 @@ impl Metadata {
                 }
             };
             draft.add(record);
-            self.reconcile(draft, None);
+            self.add_leader_and_isr_updates(draft, None);
             Ok(())
         };
         Ok(self.run(command, validate_only).await?.1)

@@ -1,12 +1,13 @@
 //! AlterIsr on the controller: a leader changes its partition's ISR by compare-and-set. Source:
 //! KIP-497, KIP-903.
 
-use highwater_types::{BrokerId, IsrChange};
+use highwater_types::{BrokerId, IsrChange, TopicIdPartition};
 use thiserror::Error;
 
-use super::MetadataState;
-use super::elect::{BrokerStatus, ElectionContext};
-use super::record::{MetadataRecord, PartitionState};
+use super::{
+    BrokerStatus, ElectionConfig, ElectionContext, MetadataRecord, MetadataState, NO_INCARNATION,
+    PartitionState, StatusOf, Unverified,
+};
 
 /// Why the controller rejected an ISR change (KIP-903).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -26,6 +27,15 @@ pub enum AlterIsrError {
     Ineligible,
 }
 
+/// The state of the log of a leader that resigns.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LeaderLog {
+    /// It has all committed records.
+    Complete,
+    /// It may have lost records after a disk error. The leader proposes an empty ISR to say so.
+    Suspect,
+}
+
 impl MetadataState {
     /// Returns the record for the ISR `change` requested by `sender`; `None` if nothing changes.
     ///
@@ -35,14 +45,11 @@ impl MetadataState {
         &self,
         sender: BrokerId,
         change: &IsrChange,
-        rulers: &ElectionContext<'_>,
+        context: &ElectionContext<'_>,
     ) -> Result<Option<MetadataRecord>, AlterIsrError> {
-        let topic = self
-            .topic_by_id(change.topic)
-            .ok_or(AlterIsrError::Unknown)?;
-        let state = topic
-            .partitions
-            .get(change.partition as usize)
+        let key = TopicIdPartition::new(change.topic, change.partition);
+        let (topic, state) = self
+            .topic_and_partition(key)
             .ok_or(AlterIsrError::Unknown)?;
         if state.leader != Some(sender) || state.leader_epoch != change.leader_epoch {
             return Err(AlterIsrError::Fenced);
@@ -50,115 +57,128 @@ impl MetadataState {
         if state.partition_epoch != change.partition_epoch {
             return Err(AlterIsrError::Outdated);
         }
+        let status = context.broker_status;
+        let config = (context.topic_config)(topic);
         if change.resigns(sender) {
-            let (rules, from_memory) = ((rulers.topic)(topic), (rulers.acks_before_fsync)(topic));
-            let leader = (sender, !change.in_sync.is_empty());
-            let next = resigned(state, leader, rulers, rules, from_memory)?;
-            return Ok(Some(MetadataRecord::PartitionChanged {
-                id: change.topic,
-                partition: change.partition,
-                state: next,
-            }));
+            let log = if change.in_sync.is_empty() {
+                LeaderLog::Suspect
+            } else {
+                LeaderLog::Complete
+            };
+            let next = state.after_resignation(sender, log, status, config)?;
+            return Ok(Some(state.change_to(next, key)));
         }
-        let members = change.in_sync.iter().map(|(broker, _)| *broker);
-        let in_sync: Vec<BrokerId> = state
-            .replicas
-            .iter()
-            .copied()
-            .filter(|replica| members.clone().any(|member| member == *replica))
-            .collect();
-        if !in_sync.contains(&sender) || in_sync.len() != change.in_sync.len() {
-            return Err(AlterIsrError::Ineligible);
-        }
-        for (broker, incarnation) in &change.in_sync {
-            let joins = !state.in_sync.contains(broker);
-            let current = self.broker(*broker).map(|broker| broker.incarnation);
-            let same_start = current == Some(*incarnation) || (!joins && *incarnation == 0);
-            // A member that restarted is out of sync until it has caught up again (KIP-903).
-            if !same_start || (joins && !(rulers.broker_status)(*broker).is_active()) {
-                return Err(AlterIsrError::Ineligible);
-            }
-        }
-        let mut next = state.clone();
-        let (min, unclean) = (rulers.topic)(topic);
-        // A replica that joins has caught up with the leader.
-        let joins = |broker: &_| in_sync.contains(broker) && !state.in_sync.contains(broker);
-        next.unverified.retain(|broker, _| !joins(broker));
-        next.in_sync = in_sync;
-        if next.in_sync.len() < min.min(next.original_replica_count()) {
-            // Under min ISR nothing is committed, so the removed replicas keep all committed
-            // records and move to the ELR.
-            let left = state.in_sync.iter().chain(&state.eligible).copied();
-            next.eligible = left.filter(|b| !next.in_sync.contains(b)).collect();
-            next.eligible.sort_unstable();
-            next.eligible.dedup();
-        } else {
-            next.eligible.clear();
-        }
-        next.update_last_known(state);
+        let next = state.with_isr(self.validate_isr(state, change, status)?, config);
         if next == *state {
             return Ok(None);
         }
         // The change may complete a reassignment, too.
-        let settled = next.reconciled(rulers.broker_status, (min, unclean), None);
-        let mut next = settled.unwrap_or(next);
-        next.partition_epoch = state.partition_epoch + 1;
-        next.check();
-        Ok(Some(MetadataRecord::PartitionChanged {
-            id: change.topic,
-            partition: change.partition,
-            state: next,
-        }))
+        let next = next
+            .next_leader_and_isr(status, config, None)
+            .unwrap_or(next);
+        Ok(Some(state.change_to(next, key)))
+    }
+
+    /// Returns the ISR that `change` proposes, in the order of the replicas, if all its members are
+    /// eligible.
+    fn validate_isr(
+        &self,
+        state: &PartitionState,
+        change: &IsrChange,
+        status: StatusOf<'_>,
+    ) -> Result<Vec<BrokerId>, AlterIsrError> {
+        let is_proposed =
+            |replica: &BrokerId| change.in_sync.iter().any(|(member, _)| member == replica);
+        let isr: Vec<BrokerId> = state.replicas.iter().copied().filter(is_proposed).collect();
+        if isr.len() != change.in_sync.len() {
+            // A member is listed twice, or is not a replica.
+            return Err(AlterIsrError::Ineligible);
+        }
+        for &(member, incarnation) in &change.in_sync {
+            // A member that restarted is out of sync until it has caught up again (KIP-903).
+            let is_current = self
+                .broker(member)
+                .is_some_and(|broker| broker.incarnation == incarnation);
+            let is_eligible = if state.in_sync.contains(&member) {
+                is_current || incarnation == NO_INCARNATION
+            } else {
+                is_current && status(member).is_active()
+            };
+            if !is_eligible {
+                return Err(AlterIsrError::Ineligible);
+            }
+        }
+        Ok(isr)
     }
 }
 
-/// Returns the partition's state after its leader resigned. Another ISR or ELR member becomes
-/// leader.
-///
-/// While the partition is under min ISR, the old leader stays in the ELR, because its successor may
-/// lose records too. `is_complete` is set if it resigns without suspecting data loss. Otherwise it
-/// becomes unverified, or with `durability=replicated` (`from_memory`) leaves the ELR.
-///
-/// If no other member is alive, the partition waits for one. The old leader continues in a new
-/// epoch only if it is still a verified member, or if the ISR and ELR have no other.
-fn resigned(
-    state: &PartitionState,
-    (leader, is_complete): (BrokerId, bool),
-    rulers: &ElectionContext<'_>,
-    rules: (usize, bool),
-    from_memory: bool,
-) -> Result<PartitionState, AlterIsrError> {
-    let mut state = state.clone();
-    if !is_complete && !from_memory {
-        state
-            .unverified
-            .insert(leader, super::Unverified::AwaitsReport);
+impl PartitionState {
+    /// Returns the state after the leader has shrunk or expanded the ISR to `isr`.
+    fn with_isr(&self, isr: Vec<BrokerId>, config: ElectionConfig) -> Self {
+        let mut next = self.clone();
+        // A replica that joins has caught up with the leader, which verifies its log.
+        let joins = |replica: &BrokerId| isr.contains(replica) && !self.in_sync.contains(replica);
+        next.unverified.retain(|replica, _| !joins(replica));
+        next.in_sync = isr;
+        if next.in_sync.len() < self.effective_min_isr(config.min_isr) {
+            next.move_former_members_to_elr(self);
+        } else {
+            next.eligible.clear();
+        }
+        next.update_last_known(self);
+        next
     }
-    let mut successors = state.clone();
-    successors.in_sync.retain(|member| *member != leader);
-    if successors.in_sync.is_empty() {
-        successors.in_sync = std::mem::take(&mut successors.eligible);
+
+    /// Returns the state after `leader` has resigned. Another ISR or ELR member becomes leader.
+    ///
+    /// While the partition is under min ISR, the old leader stays in the ELR, because its successor
+    /// may lose records too. With a suspect `log` it stays only as an unverified member, and with
+    /// `durability=replicated` not at all.
+    ///
+    /// If no other member is alive, the partition waits for one. The old leader continues in a new
+    /// epoch only if it is still a verified member, or if the ISR and ELR have no other.
+    fn after_resignation(
+        &self,
+        leader: BrokerId,
+        log: LeaderLog,
+        status: StatusOf<'_>,
+        config: ElectionConfig,
+    ) -> Result<Self, AlterIsrError> {
+        let mut with_leader = self.clone();
+        if log == LeaderLog::Suspect && !config.acks_before_fsync {
+            with_leader
+                .unverified
+                .insert(leader, Unverified::AwaitsReport);
+        }
+
+        let mut without_leader = with_leader.clone();
+        without_leader.in_sync.retain(|member| *member != leader);
+        if without_leader.in_sync.is_empty() {
+            without_leader.in_sync = std::mem::take(&mut without_leader.eligible);
+        }
+        let successor_statuses: Vec<BrokerStatus> = without_leader
+            .isr_and_elr()
+            .map(|member| with_leader.candidate_status(status, member))
+            .collect();
+        // A log is verified by comparing `min_isr` logs, which takes at least two.
+        let can_be_verified = !config.acks_before_fsync && config.min_isr > 1;
+        if log == LeaderLog::Complete || can_be_verified {
+            without_leader.eligible.push(leader);
+        }
+
+        let next = if successor_statuses.iter().any(|status| status.is_alive()) {
+            without_leader
+        } else if successor_statuses.contains(&BrokerStatus::Unresponsive) {
+            // The controller will soon know which brokers are alive, and the leader retries.
+            return Err(AlterIsrError::Ineligible);
+        } else if config.acks_before_fsync && !successor_statuses.is_empty() {
+            without_leader
+        } else {
+            with_leader
+        };
+        let next = next.next_leader_and_isr(status, config, Some(leader));
+        Ok(next.expect("a resignation always bumps the leader epoch"))
     }
-    let complete = successors.in_sync.iter().chain(&successors.eligible);
-    let standings: Vec<BrokerStatus> = complete
-        .map(|member| state.candidate_status(rulers.broker_status, *member))
-        .collect();
-    let is_there = |status: &BrokerStatus| status.is_active() || *status == BrokerStatus::Leaving;
-    if is_complete || (!from_memory && rules.0 > 1) {
-        successors.eligible.push(leader);
-    }
-    let next = if standings.iter().any(is_there) {
-        successors
-    } else if standings.contains(&BrokerStatus::Silent) {
-        // The controller will soon know which brokers are alive, and the leader retries.
-        return Err(AlterIsrError::Ineligible);
-    } else if from_memory && !standings.is_empty() {
-        successors
-    } else {
-        state
-    };
-    let next = next.reconciled(rulers.broker_status, rules, Some(leader));
-    Ok(next.expect("a resignation always bumps the leader epoch"))
 }
 
 #[cfg(test)]

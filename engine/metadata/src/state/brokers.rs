@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use highwater_types::{BrokerId, DiskProblem, TopicId, TopicIdPartition, plant};
+use highwater_types::{BrokerId, DiskProblem, TopicIdPartition, plant};
 
-use super::elect::{BrokerStatus, ElectionContext};
-use super::record::{BrokerState, MetadataRecord, PartitionState, Topic};
-use super::{MetadataState, Unverified};
+use super::missing_directory::DataDirectory;
+use super::{
+    BrokerState, BrokerStatus, ElectionContext, MetadataRecord, MetadataState, PartitionState,
+    Topic, Unverified,
+};
 
 /// The registration that a broker sends at startup.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,10 +37,36 @@ impl Registration {
     }
 }
 
-/// Whether a data directory that records the incarnations `starts` predates the incarnation
+/// Whether a data directory that records the incarnations `recorded` predates the incarnation
 /// `registered`.
-pub(crate) fn lacks_incarnation(starts: &[u64], registered: u64) -> bool {
-    !starts.is_empty() && !starts.contains(&registered) && registered != NO_INCARNATION
+pub(crate) fn lacks_incarnation(recorded: &[u64], registered: u64) -> bool {
+    !recorded.is_empty() && !recorded.contains(&registered) && registered != NO_INCARNATION
+}
+
+/// The part of a broker's registration that changes during an incarnation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BrokerFlags {
+    /// See [`BrokerState::fenced`].
+    pub fenced: bool,
+    /// See [`BrokerState::leaving`].
+    pub leaving: bool,
+}
+
+impl BrokerFlags {
+    /// The flags of a broker whose session has expired.
+    pub const FENCED: Self = Self {
+        fenced: true,
+        leaving: false,
+    };
+}
+
+impl BrokerState {
+    pub(crate) fn flags(&self) -> BrokerFlags {
+        BrokerFlags {
+            fenced: self.fenced,
+            leaving: self.leaving,
+        }
+    }
 }
 
 /// The extent of a broker's data loss.
@@ -58,28 +86,15 @@ pub(crate) const NO_INCARNATION: u64 = 0;
 /// The brokers from which the controller has a recent heartbeat.
 pub type ResponsiveBrokers = BTreeSet<BrokerId>;
 
-impl PartitionState {
-    /// The record that gives `partition` of the topic `id` this state, in the next partition epoch.
-    pub(super) fn changed(mut self, id: TopicId, partition: u32) -> MetadataRecord {
-        self.partition_epoch += 1;
-        self.check();
-        MetadataRecord::PartitionChanged {
-            id,
-            partition,
-            state: self,
-        }
-    }
-}
-
 impl MetadataState {
-    /// The status of `broker`. `received` is the set of brokers that this controller knows to be
+    /// The status of `broker`. `responsive` is the set of brokers that this controller knows to be
     /// alive.
     #[must_use]
-    pub fn broker_status(&self, broker: BrokerId, received: &ResponsiveBrokers) -> BrokerStatus {
+    pub fn broker_status(&self, broker: BrokerId, responsive: &ResponsiveBrokers) -> BrokerStatus {
         match self.broker(broker) {
-            None => BrokerStatus::Gone,
-            Some(state) if state.fenced => BrokerStatus::Gone,
-            Some(_) if !received.contains(&broker) => BrokerStatus::Silent,
+            None => BrokerStatus::Fenced,
+            Some(state) if state.fenced => BrokerStatus::Fenced,
+            Some(_) if !responsive.contains(&broker) => BrokerStatus::Unresponsive,
             Some(state) if state.leaving => BrokerStatus::Leaving,
             Some(_) if self.is_drained(broker) => BrokerStatus::Drained,
             Some(_) if self.disk_problem(broker).is_some() => BrokerStatus::Degraded,
@@ -167,7 +182,7 @@ impl MetadataState {
     }
 
     /// Returns the records that remove `broker` from the ISR and ELR after a `loss`, in the
-    /// partitions selected by `forgotten`.
+    /// partitions selected by `is_lost`.
     ///
     /// If it was their only member, it stays: after [`Loss::Partial`] its log is the best that remains.
     /// After [`Loss::Total`] the partition waits for the previous data directory, and after
@@ -177,56 +192,29 @@ impl MetadataState {
         &self,
         broker: BrokerId,
         loss: Loss,
-        forgotten: &dyn Fn(&Topic, u32) -> bool,
+        is_lost: &dyn Fn(&Topic, u32) -> bool,
     ) -> Vec<MetadataRecord> {
         let mut records = Vec::new();
         let incarnation = self
             .broker(broker)
             .map_or(NO_INCARNATION, |known| known.incarnation);
+        let directory = DataDirectory {
+            broker,
+            incarnation,
+        };
         for topic in self.topics() {
             let partitions = topic.partitions.iter().zip(0..);
-            for (state, partition) in partitions.filter(|(_, number)| forgotten(topic, *number)) {
-                // What happens to another directory does not concern this log.
+            for (state, partition) in partitions.filter(|(_, number)| is_lost(topic, *number)) {
+                // The loss of another directory does not affect the log that the partition waits for.
                 if state
                     .awaited_directory()
-                    .is_some_and(|awaited| awaited != (broker, incarnation))
+                    .is_some_and(|awaited| awaited != directory)
                 {
                     continue;
                 }
-                let mut next = state.clone();
-                next.eligible.retain(|member| *member != broker);
-                if loss != Loss::Partial {
-                    next.last_known = next.last_known.filter(|last| *last != broker);
+                if let Some(next) = state.after_loss(directory, loss) {
+                    records.push(state.change_to(next, TopicIdPartition::new(topic.id, partition)));
                 }
-                if next.in_sync.len() > 1 {
-                    next.in_sync.retain(|member| *member != broker);
-                } else if next.in_sync == [broker] && !next.eligible.is_empty() {
-                    // The ELR members have all committed records; this broker no longer does.
-                    next.in_sync = std::mem::take(&mut next.eligible);
-                } else if next.in_sync == [broker] && loss == Loss::Total {
-                    next.unverified =
-                        [(broker, Unverified::AwaitsDirectory { incarnation })].into();
-                } else if next.in_sync == [broker]
-                    && loss == Loss::Partial
-                    && next.replicas.len() > 1
-                {
-                    // The next leader may lack committed records.
-                    next.unclean = state.leader_epoch.next();
-                }
-                if loss == Loss::Partial {
-                    // This broker lacks at most the newest records; other replicas may lack far
-                    // more.
-                    next.update_last_known(state);
-                }
-                if next == *state {
-                    continue;
-                }
-                let may_lead = next.in_sync.contains(&broker) && next.is_verified(broker);
-                if next.leader == Some(broker) && !may_lead {
-                    next.leader = None;
-                    next.leader_epoch = next.leader_epoch.next();
-                }
-                records.push(next.changed(topic.id, partition));
             }
         }
         records
@@ -236,20 +224,25 @@ impl MetadataState {
     /// may have lost acknowledged records, and under the new setting their return is not treated as
     /// a loss. So they are removed from the ISR and ELR now, wherever an ISR member is still up.
     #[must_use]
-    pub fn switch_to_fsync(&self, name: &str, rulers: &ElectionContext<'_>) -> Vec<MetadataRecord> {
+    pub fn switch_to_fsync(
+        &self,
+        name: &str,
+        context: &ElectionContext<'_>,
+    ) -> Vec<MetadataRecord> {
         let mut records = Vec::new();
         let Some(topic) = self.topic(name) else {
             return records;
         };
-        let is_there = |one: &BrokerId| (rulers.broker_status)(*one) != BrokerStatus::Gone;
+        let is_unfenced =
+            |member: &BrokerId| (context.broker_status)(*member) != BrokerStatus::Fenced;
         for (state, partition) in topic.partitions.iter().zip(0..) {
             let mut next = state.clone();
-            if next.in_sync.iter().any(is_there) {
-                next.in_sync.retain(is_there);
-                next.eligible.retain(is_there);
+            if next.in_sync.iter().any(is_unfenced) {
+                next.in_sync.retain(is_unfenced);
+                next.eligible.retain(is_unfenced);
             }
             if next != *state {
-                records.push(next.changed(topic.id, partition));
+                records.push(state.change_to(next, TopicIdPartition::new(topic.id, partition)));
             }
         }
         records
@@ -258,28 +251,21 @@ impl MetadataState {
     /// The record that sets whether a broker is fenced and whether it is leaving;
     /// `None` if nothing changes.
     #[must_use]
-    pub fn change_broker(
-        &self,
-        broker: BrokerId,
-        fenced: bool,
-        leaving: bool,
-    ) -> Option<MetadataRecord> {
-        let state = self.broker(broker)?;
-        let same = state.fenced == fenced && state.leaving == leaving;
-        (!same).then_some(MetadataRecord::BrokerChanged {
+    pub fn change_broker(&self, broker: BrokerId, flags: BrokerFlags) -> Option<MetadataRecord> {
+        (self.broker(broker)?.flags() != flags).then_some(MetadataRecord::BrokerChanged {
             broker,
-            fenced,
-            leaving,
+            fenced: flags.fenced,
+            leaving: flags.leaving,
         })
     }
 
     /// Whether `broker` leads a partition that another replica can lead, now or soon.
     #[must_use]
-    pub fn has_movable_leaders(&self, broker: BrokerId, rulers: &ElectionContext<'_>) -> bool {
-        // A silent broker either sends a heartbeat soon or is fenced within a session timeout.
+    pub fn has_movable_leaders(&self, broker: BrokerId, context: &ElectionContext<'_>) -> bool {
+        // An unresponsive broker either sends a heartbeat soon or is fenced within a session timeout.
         let may_lead = |member| {
-            let status = (rulers.broker_status)(member);
-            matches!(status, BrokerStatus::Live | BrokerStatus::Silent)
+            let status = (context.broker_status)(member);
+            matches!(status, BrokerStatus::Live | BrokerStatus::Unresponsive)
         };
         let could_move = |state: &PartitionState| {
             state.leader == Some(broker)
@@ -296,5 +282,43 @@ impl MetadataState {
     pub fn holds_replicas(&self, broker: BrokerId) -> bool {
         let mut partitions = self.topics().flat_map(|topic| &topic.partitions);
         partitions.any(|state| state.replicas.contains(&broker))
+    }
+}
+
+impl PartitionState {
+    /// Returns the state after the `loss` of the replica in `directory`; `None` if nothing changes.
+    fn after_loss(&self, directory: DataDirectory, loss: Loss) -> Option<Self> {
+        let DataDirectory {
+            broker,
+            incarnation,
+        } = directory;
+        let mut next = self.clone();
+        next.eligible.retain(|member| *member != broker);
+        if next.in_sync != [broker] {
+            next.in_sync.retain(|member| *member != broker);
+        } else if !next.eligible.is_empty() {
+            // The ELR members have all committed records; this broker no longer does.
+            next.in_sync = std::mem::take(&mut next.eligible);
+        } else if loss == Loss::Total {
+            next.unverified = [(broker, Unverified::AwaitsDirectory { incarnation })].into();
+        } else if loss == Loss::Partial && next.replicas.len() > 1 {
+            // The next leader may lack committed records, as after an unclean election.
+            next.unclean = self.leader_epoch.next();
+        }
+        if loss == Loss::Partial {
+            // This broker lacks at most the newest records; other replicas may lack far more.
+            next.update_last_known(self);
+        } else if next.last_known == Some(broker) {
+            next.last_known = None;
+        }
+        if next == *self {
+            return None;
+        }
+        let may_lead = next.in_sync.contains(&broker) && next.is_verified(broker);
+        if next.leader == Some(broker) && !may_lead {
+            next.leader = None;
+            next.leader_epoch = next.leader_epoch.next();
+        }
+        Some(next)
     }
 }

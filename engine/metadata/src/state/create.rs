@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use highwater_types::{BrokerId, Principal, TopicId};
 
+use super::PartitionState;
 use super::configs::{ConfigOp, checked_changes, overrides_after};
 use super::error::{AssignmentError, CreateTopicError, DeleteTopicError, UnknownTopic};
 use super::names::{check_topic_name, folded};
 use super::placement::Placement;
-use super::record::{MetadataRecord, PartitionState, Topic};
+use super::record::{MetadataRecord, Topic};
 use super::{Capacity, MetadataState};
 use crate::settings::{Configs, Durability, SettingsLimits};
 
@@ -59,9 +60,9 @@ pub struct PlacementRules<'a> {
 impl PlacementRules<'_> {
     /// A new partition on `replicas`. A drained broker leads it only if no other one is alive.
     pub(super) fn partition(&self, replicas: Vec<BrokerId>) -> PartitionState {
-        let has_other = replicas.iter().any(|id| self.live.contains(id));
-        let there = if has_other { self.live } else { self.drained };
-        PartitionState::new(replicas, there)
+        let has_live = replicas.iter().any(|id| self.live.contains(id));
+        let candidates = if has_live { self.live } else { self.drained };
+        PartitionState::new(replicas, candidates)
     }
 }
 

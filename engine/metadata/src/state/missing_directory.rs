@@ -14,25 +14,35 @@ use std::collections::BTreeSet;
 
 use highwater_types::BrokerId;
 
-use super::elect::BrokerStatus;
-use super::record::{MetadataRecord, PartitionState};
-use super::{MetadataState, Registration, Unverified};
+use super::{
+    BrokerStatus, MetadataRecord, MetadataState, PartitionState, Registration, StatusOf, Unverified,
+};
+
+/// A data directory, identified by an incarnation of a broker that ran on it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct DataDirectory {
+    pub broker: BrokerId,
+    pub incarnation: u64,
+}
 
 impl PartitionState {
-    /// The broker and the incarnation for whose data directory the partition waits, if it does.
-    pub(super) fn awaited_directory(&self) -> Option<(BrokerId, u64)> {
+    /// The data directory for which the partition waits, if it does.
+    pub(super) fn awaited_directory(&self) -> Option<DataDirectory> {
         self.unverified
             .iter()
             .find_map(|(broker, member)| match member {
-                Unverified::AwaitsDirectory { incarnation } => Some((*broker, *incarnation)),
+                Unverified::AwaitsDirectory { incarnation } => Some(DataDirectory {
+                    broker: *broker,
+                    incarnation: *incarnation,
+                }),
                 Unverified::AwaitsReport | Unverified::Reported(_) => None,
             })
     }
 
     /// Prepares an unclean election: the best remaining replicas replace the missing log in the ISR.
-    pub(super) fn give_up_missing_directory(&mut self, status: &dyn Fn(BrokerId) -> BrokerStatus) {
-        if let Some((lost, _)) = self.awaited_directory() {
-            self.in_sync = self.best_without(lost, |id| status(id) != BrokerStatus::Gone);
+    pub(super) fn give_up_missing_directory(&mut self, status: StatusOf<'_>) {
+        if let Some(directory) = self.awaited_directory() {
+            self.in_sync = self.best_replicas_without(directory.broker, status);
             self.unverified.clear();
             self.unclean = self.leader_epoch.next();
         }
@@ -41,25 +51,19 @@ impl PartitionState {
     /// Prefers `last_known`, because followers truncate to the leader's log. If that replica is down,
     /// returns all other replicas. Replicas being added by a reassignment may be empty too, so they
     /// are used only if there are no others.
-    fn best_without(&self, lost: BrokerId, is_there: impl Fn(BrokerId) -> bool) -> Vec<BrokerId> {
-        let others = || {
-            self.replicas
-                .iter()
-                .copied()
-                .filter(|replica| *replica != lost)
-        };
-        if let Some(last) =
-            others().find(|replica| self.last_known == Some(*replica) && is_there(*replica))
-        {
-            return vec![last];
+    fn best_replicas_without(&self, lost: BrokerId, status: StatusOf<'_>) -> Vec<BrokerId> {
+        let others = || self.replicas.iter().copied().filter(|id| *id != lost);
+        let last_known = others().find(|id| self.last_known == Some(*id));
+        if let Some(last_known) = last_known.filter(|id| status(*id) != BrokerStatus::Fenced) {
+            return vec![last_known];
         }
-        let old: Vec<BrokerId> = others()
-            .filter(|replica| !self.adding.contains(replica))
-            .collect();
-        match (old.is_empty(), others().next()) {
-            (false, _) => old,
-            (true, Some(_)) => others().collect(),
-            (true, None) => vec![lost],
+        let original: Vec<BrokerId> = others().filter(|id| !self.adding.contains(id)).collect();
+        if !original.is_empty() {
+            original
+        } else if others().next().is_some() {
+            others().collect()
+        } else {
+            vec![lost]
         }
     }
 }
@@ -71,11 +75,11 @@ impl MetadataState {
         let partitions = self.topics().flat_map(|topic| &topic.partitions);
         partitions
             .filter_map(PartitionState::awaited_directory)
-            .filter(|(id, incarnation)| {
-                self.broker(*id)
-                    .is_none_or(|broker| broker.incarnation != *incarnation)
+            .filter(|directory| {
+                self.broker(directory.broker)
+                    .is_none_or(|broker| broker.incarnation != directory.incarnation)
             })
-            .map(|(id, _)| id)
+            .map(|directory| directory.broker)
             .collect()
     }
 
@@ -84,8 +88,11 @@ impl MetadataState {
     #[must_use]
     pub fn return_directory(&self, registration: &Registration) -> Vec<MetadataRecord> {
         let (id, incarnation) = (registration.broker.id, registration.broker.incarnation);
-        let is_back = |(broker, awaited)| {
-            broker == id && registration.earlier_incarnations.contains(&awaited)
+        let is_back = |directory: DataDirectory| {
+            directory.broker == id
+                && registration
+                    .earlier_incarnations
+                    .contains(&directory.incarnation)
         };
         self.all_partitions()
             .filter(|(_, state)| state.awaited_directory().is_some_and(is_back))
@@ -93,7 +100,7 @@ impl MetadataState {
                 let mut next = state.clone();
                 next.unverified
                     .insert(id, Unverified::AwaitsDirectory { incarnation });
-                next.changed(key.topic, key.partition)
+                state.change_to(next, key)
             })
             .collect()
     }

@@ -9,6 +9,8 @@ mod configs;
 mod create;
 mod deletion_inputs;
 mod elect;
+mod elect_leaders;
+mod election_context;
 mod error;
 mod group_configs;
 mod leaderless;
@@ -16,6 +18,7 @@ mod level;
 mod memory;
 mod missing_directory;
 mod names;
+mod partition_state;
 mod partition_usage;
 mod partitions;
 mod placement;
@@ -48,7 +51,7 @@ use sealed::Sealed;
 pub use alter_isr::AlterIsrError;
 pub use apply::Inconsistent;
 pub(crate) use apply::configure;
-pub use brokers::{Loss, Registration, ResponsiveBrokers};
+pub use brokers::{BrokerFlags, Loss, Registration, ResponsiveBrokers};
 pub(crate) use brokers::{NO_INCARNATION, lacks_incarnation};
 pub use budget::{BudgetAccess, BudgetDenied};
 pub(crate) use capacity::Capacity;
@@ -58,7 +61,8 @@ pub use create::{
     AUDIT_TOPIC, Assignment, Limits, NewTopic, OFFSETS_TOPIC, PRESENCE_TOPIC, PlacementRules,
     RETAINED_TOPIC, SESSIONS_TOPIC, TRANSACTIONS_TOPIC,
 };
-pub use elect::{BrokerStatus, ElectError, Election, ElectionContext};
+pub use elect_leaders::{ElectError, Election, ElectionRequest};
+pub use election_context::{BrokerStatus, ElectionConfig, ElectionContext, StatusOf};
 pub use error::{
     AlterConfigError, AssignmentError, CreatePartitionsError, CreateTopicError, DeleteTopicError,
     NameError, UnknownTopic,
@@ -67,8 +71,9 @@ pub use leaderless::LeaderlessPartitions;
 pub use level::FinalizeError;
 pub(crate) use memory::MetadataGrowth;
 pub use names::{TOPIC_NAME_BYTES_MAX, check_topic_name};
-pub use reassign::ReassignError;
-pub use record::{BrokerState, ConfigChange, MetadataRecord, PartitionState, Topic};
+pub use partition_state::PartitionState;
+pub use reassign::{ReassignError, Reassignment};
+pub use record::{BrokerState, ConfigChange, MetadataRecord, Topic};
 pub use recovery::{RecoveryId, SKIPPED_EPOCHS};
 pub use remote::StoreOwner;
 pub use unverified::Unverified;
@@ -169,14 +174,15 @@ impl MetadataState {
 
     /// A partition of the topic of that id.
     #[must_use]
-    pub fn partition_by_id(
-        &self,
-        TopicIdPartition {
-            topic: id,
-            partition,
-        }: TopicIdPartition,
-    ) -> Option<&PartitionState> {
-        self.topic_by_id(id)?.partitions.get(partition as usize)
+    pub fn partition_by_id(&self, key: TopicIdPartition) -> Option<&PartitionState> {
+        self.topic_by_id(key.topic)?
+            .partitions
+            .get(key.partition as usize)
+    }
+
+    fn topic_and_partition(&self, key: TopicIdPartition) -> Option<(&Topic, &PartitionState)> {
+        let topic = self.topic_by_id(key.topic)?;
+        Some((topic, topic.partitions.get(key.partition as usize)?))
     }
 
     /// Every partition, sorted by topic name and index.

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use highwater_sasl::MockKey;
 use highwater_types::{
     BackupState, BrokerClock, BrokerId, ClockStep, ClusterLevel, DeletionInputs, DiskProblem,
-    Endpoint, LeaderEpoch, LevelRange, Offset, Principal, Release, SealedSegment, StoreToken, Tier,
-    TopicId, TopicIdPartition,
+    Endpoint, LevelRange, Offset, Principal, Release, SealedSegment, StoreToken, Tier, TopicId,
+    TopicIdPartition,
 };
 
-use super::Unverified;
+use super::PartitionState;
 use crate::acl::{Acl, Author};
 use crate::mapping::Mapping;
 use crate::quotas::{QuotaEntity, QuotaValues};
@@ -404,71 +404,6 @@ impl BrokerState {
             release: Release::current(LevelRange::RELEASED),
             fenced: true,
             leaving: false,
-        }
-    }
-}
-
-/// A partition's replicas, leader, ISR and ELR. Kafka: `PartitionRegistration`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PartitionState {
-    /// The leader; `None` while no replica may lead.
-    pub leader: Option<BrokerId>,
-    /// The leader epoch.
-    pub leader_epoch: LeaderEpoch,
-    /// The partition epoch, incremented on every change to this state (KIP-497).
-    pub partition_epoch: u32,
-    /// The brokers that hold the partition; the first one is the preferred leader.
-    pub replicas: Vec<BrokerId>,
-    /// The ISR: replicas that have all committed records and are required for each commit.
-    pub in_sync: Vec<BrokerId>,
-    /// The eligible leader replicas (ELR): replicas that left the ISR while it was below min ISR.
-    /// They still have all committed records and may be elected. Source: KIP-966.
-    pub eligible: Vec<BrokerId>,
-    /// The ISR and ELR members that may not lead until their logs are known to be complete (ADR 17).
-    pub unverified: BTreeMap<BrokerId, Unverified>,
-    /// The replica that left the ISR last. It may lack committed records, but fewer than any other
-    /// replica outside the ISR and ELR. Source: KIP-966 (last known leader).
-    pub last_known: Option<BrokerId>,
-    /// Replicas that a reassignment adds; they are among `replicas`.
-    pub adding: Vec<BrokerId>,
-    /// Replicas that a reassignment removes once all added ones are in sync; they are among
-    /// `replicas`.
-    pub removing: Vec<BrokerId>,
-    /// The leader epoch of the latest unclean election; 0 if there was none. Records committed in
-    /// older epochs may be lost from that leader's log end offset on (KIP-704).
-    pub unclean: LeaderEpoch,
-}
-
-impl PartitionState {
-    /// A new partition on `replicas`, led by the first live one. If none is alive, all are in sync:
-    /// an empty log lacks nothing.
-    ///
-    /// # Panics
-    /// When `replicas` is empty: placement never returns that.
-    #[must_use]
-    pub fn new(replicas: Vec<BrokerId>, live: &[BrokerId]) -> Self {
-        assert!(!replicas.is_empty(), "a partition has a replica");
-        let there = replicas.iter().copied().filter(|id| live.contains(id));
-        let there: Vec<BrokerId> = there.collect();
-        Self {
-            leader: there.first().copied(),
-            in_sync: if there.is_empty() {
-                replicas.clone()
-            } else {
-                there
-            },
-            replicas,
-            ..Self::default()
-        }
-    }
-
-    /// Puts the other replicas of a new partition in the ELR if its ISR is below `min_in_sync`.
-    /// Nothing is committed until the ISR grows, so they can take over if a disk in the ISR fails.
-    pub(crate) fn initialize_elr(&mut self, min_in_sync: usize) {
-        if self.in_sync.len() < min_in_sync {
-            let others = self.replicas.iter().filter(|id| !self.in_sync.contains(id));
-            self.eligible = others.copied().collect();
-            self.eligible.sort_unstable();
         }
     }
 }

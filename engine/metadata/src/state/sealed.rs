@@ -15,22 +15,22 @@ pub(super) struct Sealed(Arc<BTreeMap<TopicIdPartition, Arc<[SealedSegment]>>>);
 
 impl Sealed {
     /// Adds new segments, which are in order, and removes those that end at `start` or before.
-    pub fn merge(&mut self, of: TopicIdPartition, start: Offset, new: &[SealedSegment]) {
-        let known = self.of(of);
+    pub fn merge(&mut self, key: TopicIdPartition, start: Offset, new: &[SealedSegment]) {
+        let known = self.of(key);
         let all = merged(known, start, new);
         if all == known {
             return;
         }
         let partitions = Arc::make_mut(&mut self.0);
         if all.is_empty() {
-            partitions.remove(&of);
+            partitions.remove(&key);
         } else {
-            partitions.insert(of, all.into());
+            partitions.insert(key, all.into());
         }
     }
 
-    fn of(&self, of: TopicIdPartition) -> &[SealedSegment] {
-        self.0.get(&of).map_or(&[], |known| known)
+    fn of(&self, key: TopicIdPartition) -> &[SealedSegment] {
+        self.0.get(&key).map_or(&[], |known| known)
     }
 
     /// Removes a topic.
@@ -42,28 +42,22 @@ impl Sealed {
     }
 
     /// Removes a partition: after an unclean election its segments may be different ones.
-    pub fn remove_partition(&mut self, of: TopicIdPartition) {
-        if self.0.contains_key(&of) {
-            Arc::make_mut(&mut self.0).remove(&of);
+    pub fn remove_partition(&mut self, key: TopicIdPartition) {
+        if self.0.contains_key(&key) {
+            Arc::make_mut(&mut self.0).remove(&key);
         }
     }
 
     /// The records that build this from an empty one.
     pub fn records(&self) -> impl Iterator<Item = MetadataRecord> {
-        self.0.iter().map(
-            |(
-                TopicIdPartition {
-                    topic: id,
-                    partition,
-                },
-                segments,
-            )| MetadataRecord::SegmentsSealed {
-                id: *id,
-                partition: *partition,
+        self.0
+            .iter()
+            .map(|(key, segments)| MetadataRecord::SegmentsSealed {
+                id: key.topic,
+                partition: key.partition,
                 start: Offset::ZERO,
                 segments: segments.to_vec(),
-            },
-        )
+            })
     }
 }
 
@@ -84,20 +78,15 @@ impl MetadataState {
         sender: BrokerId,
         report: &SealedReport,
     ) -> Result<Option<MetadataRecord>, AlterIsrError> {
-        let topic = self
-            .topic_by_id(report.topic)
-            .ok_or(AlterIsrError::Unknown)?;
-        let state = topic
-            .partitions
-            .get(report.partition as usize)
-            .ok_or(AlterIsrError::Unknown)?;
+        let key = TopicIdPartition::new(report.topic, report.partition);
+        let state = self.partition_by_id(key).ok_or(AlterIsrError::Unknown)?;
         if state.leader != Some(sender) || state.leader_epoch != report.leader_epoch {
             return Err(AlterIsrError::Fenced);
         }
         let segments = &report.segments;
-        let is_sound = segments.iter().all(|segment| segment.start < segment.end)
+        let is_valid = segments.iter().all(|segment| segment.start < segment.end)
             && segments.is_sorted_by(|before, next| before.end <= next.start);
-        if !is_sound {
+        if !is_valid {
             // The segments are empty, unsorted or overlapping.
             return Err(AlterIsrError::Ineligible);
         }

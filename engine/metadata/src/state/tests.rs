@@ -594,12 +594,11 @@ fn a_broker_that_lost_its_disk_cannot_rejoin_the_isr_with_its_old_incarnation() 
         in_sync: BROKERS.iter().map(|id| (*id, 7)).collect(),
     };
     let received = BROKERS.iter().copied().collect();
-    let rulers = ElectionContext {
+    let context = ElectionContext {
         broker_status: &|id| state.broker_status(id, &received),
-        topic: &|_| (2, false),
-        acks_before_fsync: &|_| false,
+        topic_config: &|_| ElectionConfig::clean(2),
     };
-    let response = state.alter_isr(leader, &change, &rulers);
+    let response = state.alter_isr(leader, &change, &context);
     assert_eq!(response, Err(AlterIsrError::Ineligible));
 }
 
@@ -621,14 +620,15 @@ fn cancelling_a_reassignment_bumps_the_leader_epoch() {
     };
     create(&mut state, &new).expect("a good topic");
     let id = state.topic("t").expect("it is there").id;
-    let rulers = ElectionContext {
+    let context = ElectionContext {
         broker_status: &|_| BrokerStatus::Live,
-        topic: &|_| (1, false),
-        acks_before_fsync: &|_| false,
+        topic_config: &|_| ElectionConfig::clean(1),
     };
     let mut epochs = Vec::new();
-    for target in [Some(&[3, 2][..]), None, Some(&[3, 2])] {
-        let record = state.reassign(id, 0, target, &rulers).expect("allowed");
+    for target in [Some(vec![3, 2]), None, Some(vec![3, 2])] {
+        let record = state
+            .reassign(&Reassignment::new(id, 0, target), &context)
+            .expect("allowed");
         state.apply(&record.expect("a change")).expect("it fits");
         let partition = &state.topic("t").expect("it is there").partitions[0];
         epochs.push(partition.leader_epoch.0);
@@ -660,15 +660,16 @@ fn a_cancelled_reassignment_keeps_an_added_replica_with_one_of_the_last_copies()
         state: moving,
     };
     state.apply(&moved).expect("it fits");
-    let rulers = ElectionContext {
+    let context = ElectionContext {
         broker_status: &|broker| match broker {
             BrokerId(1) => BrokerStatus::Live,
-            _ => BrokerStatus::Gone,
+            _ => BrokerStatus::Fenced,
         },
-        topic: &|_| (2, false),
-        acks_before_fsync: &|_| false,
+        topic_config: &|_| ElectionConfig::clean(2),
     };
-    let record = state.reassign(id, 0, None, &rulers).expect("allowed");
+    let record = state
+        .reassign(&Reassignment::new(id, 0, None), &context)
+        .expect("allowed");
     state.apply(&record.expect("a change")).expect("it fits");
     let after = &state.topic("t").expect("it is there").partitions[0];
     assert_eq!(
@@ -679,7 +680,11 @@ fn a_cancelled_reassignment_keeps_an_added_replica_with_one_of_the_last_copies()
 
 /// The state after an election in which all brokers are live.
 fn elected(state: &PartitionState, is_unclean: bool) -> PartitionState {
-    let elected = state.reconciled(&|_| BrokerStatus::Live, (1, is_unclean), None);
+    let config = ElectionConfig {
+        allows_unclean_election: is_unclean,
+        ..ElectionConfig::clean(1)
+    };
+    let elected = state.next_leader_and_isr(&|_| BrokerStatus::Live, config, None);
     elected.unwrap_or_else(|| state.clone())
 }
 

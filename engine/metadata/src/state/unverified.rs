@@ -12,11 +12,11 @@
 //!
 //! Source: KIP-966, "unclean recovery".
 
-use highwater_types::{BrokerId, LogEndReport, Offset};
+use highwater_types::{BrokerId, LogEndReport, Offset, TopicIdPartition};
 
-use super::MetadataState;
-use super::elect::{BrokerStatus, ElectionContext};
-use super::record::{MetadataRecord, PartitionState};
+use super::{
+    BrokerStatus, ElectionContext, MetadataRecord, MetadataState, PartitionState, StatusOf,
+};
 
 /// What a member that may not lead yet is waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,28 +71,24 @@ impl PartitionState {
             .filter(move |broker| self.leader.is_none() && !has_reported(*broker))
     }
 
-    /// The status of `broker` in an election: an unverified member counts as down.
-    pub(super) fn candidate_status(
-        &self,
-        status: &dyn Fn(BrokerId) -> BrokerStatus,
-        broker: BrokerId,
-    ) -> BrokerStatus {
+    /// The status of `broker` in an election: an unverified member counts as fenced.
+    pub(super) fn candidate_status(&self, status: StatusOf<'_>, broker: BrokerId) -> BrokerStatus {
         if self.unverified.contains_key(&broker) {
-            return BrokerStatus::Gone;
+            return BrokerStatus::Fenced;
         }
         status(broker)
     }
 
     /// Verifies the members whose logs are long enough, and discards outdated entries.
-    pub(super) fn verify_members(&mut self, min_in_sync: usize) {
+    pub(super) fn verify_members(&mut self, min_isr: usize) {
         let mut unverified = std::mem::take(&mut self.unverified);
-        let needed = self.logs_to_compare(min_in_sync);
+        let compared_count = self.logs_to_compare(min_isr);
         unverified.retain(|broker, member| {
             let lacks_log = matches!(member, Unverified::AwaitsDirectory { .. });
-            (needed > 1 || lacks_log) && self.is_in_isr_or_elr(*broker)
+            (compared_count > 1 || lacks_log) && self.is_in_isr_or_elr(*broker)
         });
         if self.leader.is_some() {
-            // The logs grow again.
+            // With a leader the logs grow, so the reported log end offsets are outdated.
             unverified
                 .values_mut()
                 .for_each(|member| *member = Unverified::AwaitsReport);
@@ -100,34 +96,40 @@ impl PartitionState {
         self.unverified = unverified;
         let mut ends = Vec::from_iter(self.reported_log_ends().map(|(_, end)| end));
         ends.sort_unstable();
-        if let Some(sufficient) = ends.get(needed.saturating_sub(1)) {
+        if let Some(sufficient) = ends.get(compared_count.saturating_sub(1)) {
             let is_long_enough = |member: &Unverified| matches!(member, Unverified::Reported(end) if end >= sufficient);
             self.unverified.retain(|_, member| !is_long_enough(member));
         }
     }
 
     /// The number of members among which at least one has all committed records. There are fewer
-    /// members than `min_in_sync` if faulty ones were removed.
-    fn logs_to_compare(&self, min_in_sync: usize) -> usize {
-        min_in_sync.min(self.isr_and_elr().count())
+    /// members than `min_isr` if faulty ones were removed.
+    fn logs_to_compare(&self, min_isr: usize) -> usize {
+        min_isr.min(self.isr_and_elr().count())
     }
 
-    /// Prepares an unclean election. If no verified member may be alive, the live member with the
+    /// Prepares an unclean election. If all verified members are fenced, the active member with the
     /// longest reported log becomes the only one.
-    ///
-    /// Returns whether a replica outside the ISR and ELR may be elected. That is not so while an
-    /// unverified member may be alive, because it probably has all committed records.
-    pub(super) fn accept_longest_log(&mut self, status: &dyn Fn(BrokerId) -> BrokerStatus) -> bool {
-        let is_gone = |broker| self.candidate_status(status, broker) == BrokerStatus::Gone;
-        let live = (self.reported_log_ends()).filter(|(broker, _)| status(*broker).is_active());
-        let longest = live.max_by_key(|(_, end)| *end);
-        if let Some((longest, _)) = longest.filter(|_| self.isr_and_elr().all(is_gone)) {
+    pub(super) fn accept_longest_log(&mut self, status: StatusOf<'_>) {
+        let is_fenced = |member| self.candidate_status(status, member) == BrokerStatus::Fenced;
+        if !self.isr_and_elr().all(is_fenced) {
+            return;
+        }
+        let active = self
+            .reported_log_ends()
+            .filter(|(member, _)| status(*member).is_active());
+        if let Some((longest, _)) = active.max_by_key(|(_, end)| *end) {
             self.in_sync = vec![longest];
             self.eligible.clear();
             self.unverified.clear();
             self.unclean = self.leader_epoch.next();
         }
-        (self.unverified.keys()).all(|broker| status(*broker) == BrokerStatus::Gone)
+    }
+
+    /// Whether no unverified member may be alive.
+    pub(super) fn are_unverified_members_fenced(&self, status: StatusOf<'_>) -> bool {
+        let mut members = self.unverified.keys();
+        members.all(|member| status(*member) == BrokerStatus::Fenced)
     }
 }
 
@@ -142,12 +144,16 @@ impl MetadataState {
     ) -> Vec<MetadataRecord> {
         let mut records = Vec::new();
         for topic in self.topics() {
-            let (min_in_sync, _) = (context.topic)(topic);
+            let min_isr = (context.topic_config)(topic).min_isr;
             for (state, partition) in topic.partitions.iter().zip(0..) {
-                if state.is_in_isr_or_elr(broker) && state.logs_to_compare(min_in_sync) > 1 {
+                if state.is_in_isr_or_elr(broker) && state.logs_to_compare(min_isr) > 1 {
                     let mut next = state.clone();
                     next.unverified.insert(broker, Unverified::AwaitsReport);
-                    records.extend((next != *state).then(|| next.changed(topic.id, partition)));
+                    if next != *state {
+                        records.push(
+                            state.change_to(next, TopicIdPartition::new(topic.id, partition)),
+                        );
+                    }
                 }
             }
         }
@@ -159,12 +165,13 @@ impl MetadataState {
     #[must_use]
     pub fn record_log_end(
         &self,
-        (broker, incarnation): (BrokerId, u64),
+        broker: BrokerId,
+        incarnation: u64,
         report: &LogEndReport,
         context: &ElectionContext<'_>,
     ) -> Option<MetadataRecord> {
-        let topic = self.topic_by_id(report.topic)?;
-        let state = topic.partitions.get(report.partition as usize)?;
+        let key = TopicIdPartition::new(report.topic, report.partition);
+        let (topic, state) = self.topic_and_partition(key)?;
         if self.broker(broker)?.incarnation != incarnation
             || state.leader_epoch != report.leader_epoch
             || !state.awaits_log_end_of(broker, incarnation)
@@ -174,10 +181,9 @@ impl MetadataState {
         let mut next = state.clone();
         next.unverified
             .insert(broker, Unverified::Reported(report.end));
-        let elected = next.reconciled(context.broker_status, (context.topic)(topic), None);
-        let mut next = elected.unwrap_or(next);
-        next.partition_epoch = state.partition_epoch;
-        Some(next.changed(topic.id, report.partition))
+        let config = (context.topic_config)(topic);
+        let elected = next.next_leader_and_isr(context.broker_status, config, None);
+        Some(state.change_to(elected.unwrap_or(next), key))
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use highwater_metadata::state::Reassignment;
 use highwater_metadata::{MetadataState, NewTopic, PartitionState};
 use highwater_runtime::{Volume, WriteClass};
 
@@ -94,7 +95,9 @@ async fn reassign(brokers: &[TestBroker], topic: &str, target: &[i32]) {
     let controller = brokers.iter().find(|it| it.metadata().is_controller());
     let metadata = controller.expect("there is one").metadata();
     let id = metadata.state().topic(topic).expect("it exists").id;
-    let results = metadata.reassign(&[(id, 0, Some(target.to_vec()))]).await;
+    let results = metadata
+        .reassign(&[Reassignment::new(id, 0, Some(target.to_vec()))])
+        .await;
     assert_eq!(results.expect("it commits"), [Ok(())]);
 }
 

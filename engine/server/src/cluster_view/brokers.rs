@@ -192,8 +192,8 @@ fn state_name(request: &Request<'_>, broker: &BrokerState, has_responded: bool) 
     match request.state.broker_status(broker.id, &responsive) {
         state::BrokerStatus::Live | state::BrokerStatus::Degraded => "up",
         state::BrokerStatus::Leaving | state::BrokerStatus::Drained => "draining",
-        state::BrokerStatus::Gone => "fenced",
-        state::BrokerStatus::Silent => "unreachable",
+        state::BrokerStatus::Fenced => "fenced",
+        state::BrokerStatus::Unresponsive => "unreachable",
     }
 }
 

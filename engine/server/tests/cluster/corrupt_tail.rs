@@ -128,7 +128,7 @@ fn a_partition_waits_for_a_lost_replica_until_an_operator_elects_a_leader() {
             .find(|it| it.is_controller())
             .expect("two voters are up");
         let id = controller.state().topic("u").expect("it is known").id;
-        let elected = controller.elect(&[(id, 0, Election::Unclean)]).await;
+        let elected = controller.elect(&[Election::Unclean.of(id, 0)]).await;
         assert_eq!(elected.expect("it is committed"), [Ok(())]);
         until(&world, "it leads", || {
             partition(&nodes[0], "u").leader == Some(BrokerId(1))

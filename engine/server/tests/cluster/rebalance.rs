@@ -1,5 +1,6 @@
 //! Rebalancing, decommissioning, and the growth of the topics that the broker created.
 
+use highwater_metadata::state::Reassignment;
 use highwater_metadata::{MetadataState, NewTopic};
 use highwater_protocol_admin::*;
 use highwater_protocol_peer::{PeerRejection, Request, Response};
@@ -255,7 +256,7 @@ fn a_cancellation_restores_the_reassignment_that_a_move_replaced() {
             .expect("there is one");
         let topic = controller.state().topic("t").expect("it exists").id;
         controller
-            .reassign(&[(topic, 0, Some(vec![1, 2, 3, 5]))])
+            .reassign(&[Reassignment::new(topic, 0, Some(vec![1, 2, 3, 5]))])
             .await
             .expect("it is committed");
         call(&nodes[0], removing(&[5], Some(1_000)))

@@ -1,6 +1,6 @@
 //! One broker of three has a slow or full disk.
 
-use highwater_metadata::state::Election;
+use highwater_metadata::state::{Election, Reassignment};
 use highwater_runtime::Lock;
 use highwater_sim_runtime::{Latency, SimDisk};
 use highwater_testbed::MqttClient;
@@ -81,7 +81,7 @@ impl Cluster {
         let state = metadata.state();
         let moves = state
             .all_partitions()
-            .map(|(key, _)| (key.topic, key.partition, Some(vec![1, 2, 3])));
+            .map(|(key, _)| Reassignment::new(key.topic, key.partition, Some(vec![1, 2, 3])));
         metadata
             .reassign(&Vec::from_iter(moves))
             .await
@@ -254,11 +254,11 @@ fn a_slow_broker_stays_as_a_follower_where_a_reassignment_needs_it() {
         let metadata = cluster.node(2).broker.metadata();
         let id = metadata.state().topic("t").expect("it exists").id;
         metadata
-            .reassign(&[(id, 0, Some(vec![1, 2]))])
+            .reassign(&[Reassignment::new(id, 0, Some(vec![1, 2]))])
             .await
             .expect("it is committed");
         cluster.wait(15).await;
-        let elected = metadata.elect(&[(id, 0, Election::Preferred)]).await;
+        let elected = metadata.elect(&[Election::Preferred.of(id, 0)]).await;
         assert!(elected.expect("it is the controller")[0].is_err());
         let state = partition(cluster.node(2), "t");
         assert_eq!(state.replicas, [1, 2].map(BrokerId));

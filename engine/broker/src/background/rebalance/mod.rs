@@ -201,7 +201,7 @@ async fn elect_preferred_leaders(
                 && live.contains(&preferred)
                 && is_selected(*key)
         });
-        Vec::from_iter(due.map(|(key, _)| (key.topic, key.partition, Election::Preferred)))
+        Vec::from_iter(due.map(|(key, _)| Election::Preferred.of(key.topic, key.partition)))
     };
     for batch in elections.chunks(ELECTIONS_MAX.get()) {
         ctx.runtime.mark("leader.preferred-election");

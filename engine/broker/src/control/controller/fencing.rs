@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use highwater_metadata::state::BrokerFlags;
 use highwater_runtime::{info, warn};
 use highwater_types::BrokerId;
 
@@ -99,7 +100,11 @@ impl Controller {
         self.mark_unresponsive_brokers();
         // Fails while no majority is reachable. [`Controller::run`] retries if the session
         // is still expired.
-        let _ = self.ctx.metadata.change_broker(broker, true, false).await;
+        let _ = self
+            .ctx
+            .metadata
+            .change_broker(broker, BrokerFlags::FENCED)
+            .await;
         let applied = self.ctx.metadata.applied();
         self.sessions.lock().end_fencing(broker, applied);
     }

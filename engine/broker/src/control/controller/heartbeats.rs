@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use highwater_metadata::BrokerState;
 use highwater_metadata::settings::ADDRESSES_MAX;
-use highwater_metadata::state::Registration as MetadataRegistration;
+use highwater_metadata::state::{BrokerFlags, Registration as MetadataRegistration};
 use highwater_protocol_peer::{Heartbeat, HeartbeatAck, PeerRejection, Registration, Response};
 use highwater_runtime::{info, warn};
 use highwater_types::BrokerId;
@@ -131,11 +131,11 @@ impl Controller {
         }
         let committed = if broker.fenced != fenced || broker.leaving != leaving {
             ctx.metadata
-                .change_broker(heartbeat.node, fenced, leaving)
+                .change_broker(heartbeat.node, BrokerFlags { fenced, leaving })
                 .await
         } else if was_unresponsive {
             // Elections may have waited until this broker was known to be alive.
-            ctx.metadata.reconcile_partitions(heartbeat.node).await
+            ctx.metadata.update_leaders_and_isrs(heartbeat.node).await
         } else {
             Ok(())
         };

@@ -55,9 +55,9 @@ impl Controller {
         });
         handlers.add(self, async |this, from, ReportLogEnds(reports)| {
             this.check_active()?;
-            let sender = (from.node, from.incarnation);
-            let recorded = this.ctx.metadata.record_log_ends(sender, &reports).await;
-            recorded.map_err(commit_rejection)
+            let metadata = &this.ctx.metadata;
+            let recorded = metadata.record_log_ends(from.node, from.incarnation, &reports);
+            recorded.await.map_err(commit_rejection)
         });
         handlers.add(self, async |this, from, ReportDisk(problem)| {
             this.check_registered(&from)?;

@@ -6,7 +6,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use highwater_metadata::state::{ElectError, Election, PartitionState, ReassignError};
+use highwater_metadata::state::{
+    ElectError, Election, ElectionRequest, PartitionState, ReassignError, Reassignment,
+};
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
@@ -70,11 +72,11 @@ pub(crate) async fn elect(
             .collect(),
     };
     // `TopicId::NONE` stands for a topic that does not exist.
-    let elections: Vec<(TopicId, u32, Election)> = wanted
+    let elections: Vec<ElectionRequest> = wanted
         .iter()
         .map(|(name, partition)| {
             let id = state.topic(name).map_or(TopicId::NONE, |topic| topic.id);
-            (id, u32::try_from(*partition).unwrap_or(u32::MAX), election)
+            election.of(id, u32::try_from(*partition).unwrap_or(u32::MAX))
         })
         .collect();
     drop(state);
@@ -137,7 +139,7 @@ pub(crate) async fn reassign(
             let is_refused = !request.allow_replication_factor_change && wants != has;
             resized.push(is_refused && has.is_some());
             if resized.last() == Some(&false) {
-                moves.push((id, number, target));
+                moves.push(Reassignment::new(id, number, target));
             }
         }
     }

@@ -14,7 +14,7 @@ const THREE: BrokerId = BrokerId(3);
 const ID: TopicId = TopicId([7; 16]);
 
 /// The partition after its leader, broker 1, resigned while all replicas were in sync.
-fn resign(status: &dyn Fn(BrokerId) -> BrokerStatus) -> Result<PartitionState, AlterIsrError> {
+fn resign(status: StatusOf<'_>) -> Result<PartitionState, AlterIsrError> {
     let everybody = PartitionState::new(vec![ONE, TWO, THREE], &[ONE, TWO, THREE]);
     resign_from(everybody, status, false)
 }
@@ -48,8 +48,8 @@ fn state_of(partition: PartitionState) -> MetadataState {
 
 fn resign_from(
     partition: PartitionState,
-    status: &dyn Fn(BrokerId) -> BrokerStatus,
-    from_memory: bool,
+    status: StatusOf<'_>,
+    acks_before_fsync: bool,
 ) -> Result<PartitionState, AlterIsrError> {
     let mut state = state_of(partition);
     let change = IsrChange {
@@ -59,12 +59,14 @@ fn resign_from(
         partition_epoch: 0,
         in_sync: Vec::new(),
     };
-    let rulers = ElectionContext {
+    let context = ElectionContext {
         broker_status: status,
-        topic: &|_| (2, false),
-        acks_before_fsync: &|_| from_memory,
+        topic_config: &|_| ElectionConfig {
+            acks_before_fsync,
+            ..ElectionConfig::clean(2)
+        },
     };
-    let record = state.alter_isr(ONE, &change, &rulers)?;
+    let record = state.alter_isr(ONE, &change, &context)?;
     let record = record.expect("the leadership ended");
     state.apply(&record).expect("it fits");
     Ok(state.topic_by_id(ID).expect("it is there").partitions[0].clone())
@@ -84,12 +86,14 @@ fn a_resigned_leader_in_the_elr_is_re_elected_if_its_successor_lost_records() {
         partition_epoch: 0,
         in_sync: vec![(TWO, 0)],
     };
-    let rulers = ElectionContext {
+    let context = ElectionContext {
         broker_status: &only(&[ONE, TWO]),
-        topic: &|_| (2, false),
-        acks_before_fsync: &|_| true,
+        topic_config: &|_| ElectionConfig {
+            acks_before_fsync: true,
+            ..ElectionConfig::clean(2)
+        },
     };
-    let record = state.alter_isr(ONE, &change, &rulers).expect("it leads");
+    let record = state.alter_isr(ONE, &change, &context).expect("it leads");
     state.apply(&record.expect("a change")).expect("it fits");
     let now =
         |state: &MetadataState| state.topic_by_id(ID).expect("it is there").partitions[0].clone();
@@ -121,27 +125,27 @@ fn a_resigning_leader_leaves_the_isr_and_elr() {
 fn the_last_live_replica_waits_for_another_after_a_disk_error() {
     let alone = |broker| match broker {
         ONE => BrokerStatus::Live,
-        _ => BrokerStatus::Gone,
+        _ => BrokerStatus::Fenced,
     };
     let state = resign(&alone).expect("no other broker is alive");
     assert!(state.awaits_log_end_of(ONE, 7), "{state:?}");
 }
 
 #[test]
-fn a_resignation_is_rejected_while_the_other_brokers_are_silent() {
+fn a_resignation_is_rejected_while_the_other_brokers_are_unresponsive() {
     let new = |broker| match broker {
         ONE => BrokerStatus::Live,
-        _ => BrokerStatus::Silent,
+        _ => BrokerStatus::Unresponsive,
     };
     assert_eq!(resign(&new), Err(AlterIsrError::Ineligible));
 }
 
-fn only(there: &'static [BrokerId]) -> impl Fn(BrokerId) -> BrokerStatus {
+fn only(live: &'static [BrokerId]) -> impl Fn(BrokerId) -> BrokerStatus {
     |broker| {
-        if there.contains(&broker) {
+        if live.contains(&broker) {
             BrokerStatus::Live
         } else {
-            BrokerStatus::Gone
+            BrokerStatus::Fenced
         }
     }
 }
@@ -167,11 +171,11 @@ fn a_live_elr_member_replaces_a_resigning_leader() {
 fn with_replicated_durability_a_resignation_waits_for_an_elr_member() {
     let state = resign_from(alone_in_sync(), &only(&[ONE]), true).expect("the leadership ended");
     assert_eq!((state.leader, state.leader_epoch), (None, LeaderEpoch(1)));
-    let back = state.reconciled(&only(&[ONE, TWO]), (2, false), None);
+    let back = state.next_leader_and_isr(&only(&[ONE, TWO]), ElectionConfig::clean(2), None);
     let back = back.expect("an ELR member is back");
     assert_eq!((back.leader, back.in_sync), (Some(TWO), vec![TWO]));
     assert_eq!(back.eligible, [THREE]);
-    let unclean = state.reconciled(&only(&[ONE]), (2, true), None);
+    let unclean = state.next_leader_and_isr(&only(&[ONE]), ElectionConfig::unclean(2), None);
     assert_eq!(unclean.expect("it is allowed").leader, Some(ONE));
 }
 

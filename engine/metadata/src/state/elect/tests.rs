@@ -7,6 +7,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 
 use super::*;
+use crate::state::Election;
 
 const ONE: BrokerId = BrokerId(1);
 const TWO: BrokerId = BrokerId(2);
@@ -16,64 +17,66 @@ fn partition() -> PartitionState {
     PartitionState::new(vec![ONE, TWO, THREE], &[ONE, TWO, THREE])
 }
 
-fn settled(state: &PartitionState, gone: &[BrokerId], min: usize) -> PartitionState {
+fn after_fencing(state: &PartitionState, fenced: &[BrokerId], min: usize) -> PartitionState {
     let status = |broker: BrokerId| {
-        if gone.contains(&broker) {
-            BrokerStatus::Gone
+        if fenced.contains(&broker) {
+            BrokerStatus::Fenced
         } else {
             BrokerStatus::Live
         }
     };
-    let next = state.reconciled(&status, (min, false), None);
+    let next = state.next_leader_and_isr(&status, ElectionConfig::clean(min), None);
     next.unwrap_or_else(|| state.clone())
 }
 
 #[test]
-fn the_elr_is_kept_while_the_leader_is_silent() {
-    let alone = settled(&partition(), &[TWO, THREE], 2);
+fn the_elr_is_kept_while_the_leader_is_unresponsive() {
+    let alone = after_fencing(&partition(), &[TWO, THREE], 2);
     assert_eq!(
         (&alone.in_sync[..], &alone.eligible[..]),
         (&[ONE][..], &[TWO, THREE][..])
     );
     // This controller sees a lower `min.insync.replicas`, and has no heartbeat from the leader.
     let status = |broker| match broker {
-        ONE => BrokerStatus::Silent,
+        ONE => BrokerStatus::Unresponsive,
         TWO => BrokerStatus::Live,
-        _ => BrokerStatus::Gone,
+        _ => BrokerStatus::Fenced,
     };
-    let silent = alone.reconciled(&status, (1, false), None).unwrap_or(alone);
-    assert_eq!(silent.eligible, [TWO, THREE]);
-    let gone = settled(&silent, &[ONE, THREE], 1);
-    assert_eq!(gone.leader, Some(TWO));
+    let unresponsive = alone
+        .next_leader_and_isr(&status, ElectionConfig::clean(1), None)
+        .unwrap_or(alone);
+    assert_eq!(unresponsive.eligible, [TWO, THREE]);
+    let fenced = after_fencing(&unresponsive, &[ONE, THREE], 1);
+    assert_eq!(fenced.leader, Some(TWO));
 }
 
 #[test]
 fn the_replica_that_left_last_is_known() {
-    let two_gone = settled(&settled(&partition(), &[ONE], 1), &[ONE, TWO], 1);
+    let two_fenced = after_fencing(&after_fencing(&partition(), &[ONE], 1), &[ONE, TWO], 1);
     assert_eq!(
-        (&two_gone.in_sync[..], two_gone.last_known),
+        (&two_fenced.in_sync[..], two_fenced.last_known),
         (&[THREE][..], Some(TWO))
     );
-    let all_gone = settled(&two_gone, &[ONE, TWO, THREE], 1);
-    assert_eq!(all_gone.last_known, Some(TWO));
+    let all_fenced = after_fencing(&two_fenced, &[ONE, TWO, THREE], 1);
+    assert_eq!(all_fenced.last_known, Some(TWO));
     let live = |_| BrokerStatus::Live;
     let led = |broker| match broker {
-        THREE => BrokerStatus::Gone,
+        THREE => BrokerStatus::Fenced,
         _ => BrokerStatus::Live,
     };
-    let unclean = all_gone
-        .reconciled(&led, (1, true), None)
+    let unclean = all_fenced
+        .next_leader_and_isr(&led, ElectionConfig::unclean(1), None)
         .expect("a leader is elected");
     assert_eq!(unclean.leader, Some(TWO), "it has more than the first one");
-    let back = all_gone
-        .reconciled(&live, (1, false), None)
+    let back = all_fenced
+        .next_leader_and_isr(&live, ElectionConfig::clean(1), None)
         .expect("it leads again");
     assert_eq!(back.leader, Some(THREE));
 }
 
 #[test]
 fn the_first_replica_in_sync_takes_over_in_a_new_epoch() {
-    let next = settled(&partition(), &[ONE], 2);
+    let next = after_fencing(&partition(), &[ONE], 2);
     assert_eq!(next.leader, Some(TWO));
     assert_eq!(next.leader_epoch, LeaderEpoch(1));
     assert_eq!(next.in_sync, [TWO, THREE]);
@@ -81,17 +84,17 @@ fn the_first_replica_in_sync_takes_over_in_a_new_epoch() {
 }
 
 #[test]
-fn the_last_replica_standing_is_not_the_only_one_that_may_lead() {
-    // Two of three are needed: nothing is committed after the second one is gone (KIP-966).
-    let two_gone = settled(&settled(&partition(), &[ONE], 2), &[ONE, TWO], 2);
-    assert_eq!(two_gone.leader, Some(THREE));
-    assert_eq!(two_gone.eligible, [TWO]);
-    let all_gone = settled(&two_gone, &[ONE, TWO, THREE], 2);
-    assert_eq!(all_gone.leader, None);
-    let back = settled(&all_gone, &[ONE, THREE], 2);
+fn an_elr_member_is_elected_if_the_last_isr_member_is_down() {
+    // Two of three are needed: nothing is committed after the second one is fenced (KIP-966).
+    let two_fenced = after_fencing(&after_fencing(&partition(), &[ONE], 2), &[ONE, TWO], 2);
+    assert_eq!(two_fenced.leader, Some(THREE));
+    assert_eq!(two_fenced.eligible, [TWO]);
+    let all_fenced = after_fencing(&two_fenced, &[ONE, TWO, THREE], 2);
+    assert_eq!(all_fenced.leader, None);
+    let back = after_fencing(&all_fenced, &[ONE, THREE], 2);
     assert_eq!((back.leader, &back.in_sync[..]), (Some(TWO), &[TWO][..]));
     assert_eq!(back.eligible, [THREE]);
-    let useless = settled(&all_gone, &[TWO, THREE], 2);
+    let useless = after_fencing(&all_fenced, &[TWO, THREE], 2);
     assert_eq!(
         useless.leader, None,
         "one lacks what two and three committed"
@@ -100,17 +103,17 @@ fn the_last_replica_standing_is_not_the_only_one_that_may_lead() {
 
 #[test]
 fn the_elr_is_kept_if_min_isr_is_lowered_while_all_replicas_are_down() {
-    let two_gone = settled(&settled(&partition(), &[ONE], 2), &[ONE, TWO], 2);
-    let all_gone = settled(&two_gone, &[ONE, TWO, THREE], 2);
-    let fewer = settled(&all_gone, &[ONE, TWO, THREE], 1);
+    let two_fenced = after_fencing(&after_fencing(&partition(), &[ONE], 2), &[ONE, TWO], 2);
+    let all_fenced = after_fencing(&two_fenced, &[ONE, TWO, THREE], 2);
+    let fewer = after_fencing(&all_fenced, &[ONE, TWO, THREE], 1);
     assert_eq!(fewer.eligible, [TWO]);
-    assert_eq!(settled(&fewer, &[ONE, THREE], 1).leader, Some(TWO));
+    assert_eq!(after_fencing(&fewer, &[ONE, THREE], 1).leader, Some(TWO));
 }
 
 #[test]
-fn an_unclean_election_skips_added_replicas_and_waits_for_silent_elr_members() {
-    let unclean = |state: &PartitionState, status: &dyn Fn(BrokerId) -> BrokerStatus| {
-        let next = state.reconciled(status, (1, true), None);
+fn an_unclean_election_skips_added_replicas_and_waits_for_unresponsive_elr_members() {
+    let unclean = |state: &PartitionState, status: StatusOf<'_>| {
+        let next = state.next_leader_and_isr(status, ElectionConfig::unclean(1), None);
         next.and_then(|state| state.leader)
     };
     let moving = PartitionState {
@@ -120,14 +123,14 @@ fn an_unclean_election_skips_added_replicas_and_waits_for_silent_elr_members() {
         adding: vec![THREE],
         ..partition()
     };
-    let one_gone = |broker| match broker {
-        ONE => BrokerStatus::Gone,
+    let one_fenced = |broker| match broker {
+        ONE => BrokerStatus::Fenced,
         _ => BrokerStatus::Live,
     };
-    assert_eq!(unclean(&moving, &one_gone), Some(TWO));
+    assert_eq!(unclean(&moving, &one_fenced), Some(TWO));
     let only_newcomer = |broker| match broker {
         THREE => BrokerStatus::Live,
-        _ => BrokerStatus::Gone,
+        _ => BrokerStatus::Fenced,
     };
     assert_eq!(unclean(&moving, &only_newcomer), None);
     let eligible = PartitionState {
@@ -137,25 +140,28 @@ fn an_unclean_election_skips_added_replicas_and_waits_for_silent_elr_members() {
         ..partition()
     };
     let two_may_live = |broker| match broker {
-        ONE => BrokerStatus::Gone,
-        TWO => BrokerStatus::Silent,
+        ONE => BrokerStatus::Fenced,
+        TWO => BrokerStatus::Unresponsive,
         _ => BrokerStatus::Live,
     };
     assert_eq!(unclean(&eligible, &two_may_live), None);
-    assert_eq!(unclean(&eligible, &one_gone), Some(TWO));
+    assert_eq!(unclean(&eligible, &one_fenced), Some(TWO));
 }
 
 #[test]
 fn a_restarted_leader_is_re_elected_only_in_a_new_epoch() {
     let alone = PartitionState::new(vec![ONE], &[ONE]);
     let status = |_| BrokerStatus::Live;
-    let next = alone.reconciled(&status, (1, false), Some(ONE));
+    let next = alone.next_leader_and_isr(&status, ElectionConfig::clean(1), Some(ONE));
     let next = next.expect("its leadership is over");
     assert_eq!(
         (next.leader, next.leader_epoch),
         (Some(ONE), LeaderEpoch(1))
     );
-    assert_eq!(next.reconciled(&status, (1, false), None), None);
+    assert_eq!(
+        next.next_leader_and_isr(&status, ElectionConfig::clean(1), None),
+        None
+    );
 }
 
 #[test]
@@ -167,18 +173,18 @@ fn a_reassignment_completes_when_the_target_replicas_are_in_the_isr() {
         removing: vec![ONE],
         ..partition()
     };
-    let waits = settled(&moving, &[TWO], 2);
+    let waits = after_fencing(&moving, &[TWO], 2);
     assert_eq!((&waits.removing[..], waits.leader), (&[ONE][..], Some(ONE)));
     let whole = PartitionState {
         in_sync: vec![THREE, TWO, ONE],
         ..waits
     };
-    let done = settled(&whole, &[], 2);
+    let done = after_fencing(&whole, &[], 2);
     assert_eq!(
         (&done.replicas, &done.in_sync),
         (&vec![THREE, TWO], &vec![THREE, TWO])
     );
-    let few = settled(&moving, &[TWO], 1);
+    let few = after_fencing(&moving, &[TWO], 1);
     assert_eq!(
         few.removing,
         [ONE],
@@ -187,12 +193,15 @@ fn a_reassignment_completes_when_the_target_replicas_are_in_the_isr() {
 }
 
 #[test]
-fn a_silent_broker_keeps_what_it_leads_until_it_is_fenced() {
+fn an_unresponsive_broker_keeps_its_leaderships_until_it_is_fenced() {
     let status = |broker| match broker {
-        ONE => BrokerStatus::Silent,
+        ONE => BrokerStatus::Unresponsive,
         _ => BrokerStatus::Live,
     };
-    assert_eq!(partition().reconciled(&status, (2, false), None), None);
+    assert_eq!(
+        partition().next_leader_and_isr(&status, ElectionConfig::clean(2), None),
+        None
+    );
 }
 
 #[test]
@@ -201,21 +210,24 @@ fn a_leaving_leader_steps_down_only_if_another_replica_can_lead() {
         ONE => BrokerStatus::Leaving,
         _ => BrokerStatus::Live,
     };
-    let next = partition().reconciled(&status, (2, false), None);
+    let next = partition().next_leader_and_isr(&status, ElectionConfig::clean(2), None);
     assert_eq!(next.expect("it moves").leader, Some(TWO));
     let alone = PartitionState::new(vec![ONE], &[ONE]);
-    assert_eq!(alone.reconciled(&status, (1, false), None), None);
+    assert_eq!(
+        alone.next_leader_and_isr(&status, ElectionConfig::clean(1), None),
+        None
+    );
 }
 
 #[test]
 fn a_leaving_leader_alone_in_the_isr_hands_over_to_an_elr_member() {
-    let alone = settled(&partition(), &[TWO, THREE], 2);
+    let alone = after_fencing(&partition(), &[TWO, THREE], 2);
     let status = |broker| match broker {
         ONE => BrokerStatus::Leaving,
-        TWO => BrokerStatus::Gone,
+        TWO => BrokerStatus::Fenced,
         _ => BrokerStatus::Live,
     };
-    let next = alone.reconciled(&status, (2, true), None);
+    let next = alone.next_leader_and_isr(&status, ElectionConfig::unclean(2), None);
     let next = next.expect("its disk may hang for ever");
     assert_eq!(
         (next.leader, &next.in_sync[..]),
@@ -223,8 +235,11 @@ fn a_leaving_leader_alone_in_the_isr_hands_over_to_an_elr_member() {
     );
     assert_eq!(next.eligible, [ONE, TWO]);
     // The ELR is empty, and the leader is still alive.
-    let alone = settled(&partition(), &[TWO, THREE], 1);
-    assert_eq!(alone.reconciled(&status, (1, true), None), None);
+    let alone = after_fencing(&partition(), &[TWO, THREE], 1);
+    assert_eq!(
+        alone.next_leader_and_isr(&status, ElectionConfig::unclean(1), None),
+        None
+    );
 }
 
 #[test]
@@ -233,20 +248,26 @@ fn a_drained_broker_stays_in_the_isr_and_leads_only_as_a_last_resort() {
         ONE => BrokerStatus::Drained,
         _ => BrokerStatus::Live,
     };
-    let next = partition().reconciled(&status, (2, false), None);
+    let next = partition().next_leader_and_isr(&status, ElectionConfig::clean(2), None);
     let next = next.expect("another one leads");
     assert_eq!(
         (next.leader, &next.in_sync[..]),
         (Some(TWO), &[ONE, TWO, THREE][..])
     );
-    assert_eq!(next.reconciled(&status, (2, false), None), None);
-    let alone = settled(&next, &[TWO, THREE], 1);
+    assert_eq!(
+        next.next_leader_and_isr(&status, ElectionConfig::clean(2), None),
+        None
+    );
+    let alone = after_fencing(&next, &[TWO, THREE], 1);
     assert_eq!(alone.leader, Some(ONE));
     let status = |broker| match broker {
         ONE => BrokerStatus::Drained,
-        _ => BrokerStatus::Gone,
+        _ => BrokerStatus::Fenced,
     };
-    assert_eq!(alone.reconciled(&status, (1, false), None), None);
+    assert_eq!(
+        alone.next_leader_and_isr(&status, ElectionConfig::clean(1), None),
+        None
+    );
 }
 
 #[test]
@@ -260,12 +281,15 @@ fn a_reassignment_completes_when_the_added_replicas_are_in_the_isr() {
         ..PartitionState::default()
     };
     let status = |_| BrokerStatus::Live;
-    assert_eq!(moving.reconciled(&status, (1, false), None), None);
+    assert_eq!(
+        moving.next_leader_and_isr(&status, ElectionConfig::clean(1), None),
+        None
+    );
     let arrived = PartitionState {
         in_sync: vec![TWO, THREE, ONE],
         ..moving
     };
-    let next = arrived.reconciled(&status, (1, false), None);
+    let next = arrived.next_leader_and_isr(&status, ElectionConfig::clean(1), None);
     let next = next.expect("it ends");
     assert_eq!(next.replicas, [TWO, THREE]);
     assert_eq!(next.leader, Some(TWO));
@@ -283,13 +307,13 @@ fn no_order_of_events_elects_a_replica_that_lacks_a_commit() {
         let min = 1 + draw(3) as usize;
         let mut state = partition();
         let mut complete: BTreeSet<BrokerId> = state.replicas.iter().copied().collect();
-        let mut standings: BTreeMap<BrokerId, BrokerStatus> = complete
+        let mut statuses: BTreeMap<BrokerId, BrokerStatus> = complete
             .iter()
             .map(|id| (*id, BrokerStatus::Live))
             .collect();
         for step in 0..30 {
             let broker = BrokerId(1 + draw(3));
-            let live = |id: &BrokerId| standings[id] != BrokerStatus::Gone;
+            let live = |id: &BrokerId| statuses[id] != BrokerStatus::Fenced;
             match draw(4) {
                 0 | 1 => {
                     let status = [
@@ -297,11 +321,11 @@ fn no_order_of_events_elects_a_replica_that_lacks_a_commit() {
                         BrokerStatus::Live,
                         BrokerStatus::Drained,
                         BrokerStatus::Leaving,
-                        BrokerStatus::Silent,
-                        BrokerStatus::Gone,
-                        BrokerStatus::Gone,
+                        BrokerStatus::Unresponsive,
+                        BrokerStatus::Fenced,
+                        BrokerStatus::Fenced,
                     ][draw(7) as usize];
-                    standings.insert(broker, status);
+                    statuses.insert(broker, status);
                 }
                 2 if state.in_sync.len() >= min && state.in_sync.iter().all(live) => {
                     // Something is committed, and only members are sure to have it.
@@ -321,7 +345,7 @@ fn no_order_of_events_elects_a_replica_that_lacks_a_commit() {
                                 state.eligible.sort_unstable();
                             }
                             state.in_sync = kept;
-                        } else if standings[&broker].is_active() {
+                        } else if statuses[&broker].is_active() {
                             state.in_sync.push(broker);
                             state.eligible.retain(|id| *id != broker);
                             complete.insert(broker);
@@ -332,10 +356,12 @@ fn no_order_of_events_elects_a_replica_that_lacks_a_commit() {
                     }
                 }
             }
-            let over = (draw(4) == 0).then_some(broker);
-            let status = |id: BrokerId| standings[&id];
+            let deposed = (draw(4) == 0).then_some(broker);
+            let status = |id: BrokerId| statuses[&id];
             let before = state.clone();
-            if let Some(next) = state.reconciled(&status, (min, false), over) {
+            if let Some(next) =
+                state.next_leader_and_isr(&status, ElectionConfig::clean(min), deposed)
+            {
                 assert!(next.leader_epoch >= state.leader_epoch);
                 if next.leader != state.leader {
                     assert!(next.leader_epoch > state.leader_epoch, "seed {seed}");
@@ -365,16 +391,16 @@ fn an_operator_can_elect_an_added_replica_if_no_other_is_alive() {
         adding: vec![THREE],
         ..partition()
     };
-    state.apply(&leaderless.changed(id, 0)).expect("it fits");
+    let record = leaderless.change_to(leaderless.clone(), TopicIdPartition::new(id, 0));
+    state.apply(&record).expect("it fits");
     let context = ElectionContext {
         broker_status: &|broker| match broker {
             THREE => BrokerStatus::Live,
-            _ => BrokerStatus::Gone,
+            _ => BrokerStatus::Fenced,
         },
-        topic: &|_| (1, false),
-        acks_before_fsync: &|_| false,
+        topic_config: &|_| ElectionConfig::clean(1),
     };
-    let record = state.elect(id, 0, Election::Unclean, &context);
+    let record = state.elect(Election::Unclean.of(id, 0), &context);
     state
         .apply(&record.expect("broker 3 is alive"))
         .expect("it fits");
