@@ -31,41 +31,41 @@ pub(crate) struct ChangeQueue {
 
 #[derive(Default)]
 struct Inner {
-    waiting: VecDeque<Commit>,
-    taken: bool,
+    commits: VecDeque<Commit>,
+    is_locked: bool,
     waiters: VecDeque<oneshot::Sender<()>>,
 }
 
 impl ChangeQueue {
     pub(crate) fn push(&self, commit: Commit) {
-        self.inner.lock().waiting.push_back(commit);
+        self.inner.lock().commits.push_back(commit);
     }
 
     /// Whether a commit waits to be applied.
     pub(crate) fn has_waiting(&self) -> bool {
-        !self.inner.lock().waiting.is_empty()
+        !self.inner.lock().commits.is_empty()
     }
 
     /// Whether all commits are applied: the queue is empty and the lock is free.
     pub(crate) fn is_done(&self) -> bool {
         let inner = self.inner.lock();
-        inner.waiting.is_empty() && !inner.taken
+        inner.commits.is_empty() && !inner.is_locked
     }
 
     /// Acquires the lock.
     pub(crate) async fn acquire(&self) -> Changes<'_> {
-        while let Some(free) = self.try_take() {
+        while let Some(unlocked) = self.try_lock() {
             // A dropped sender also wakes this task; the loop tries the lock again.
-            let _ = free.await;
+            let _ = unlocked.await;
         }
         Changes { queue: self }
     }
 
     /// Takes the lock, or returns a receiver that completes when the lock may be free.
-    fn try_take(&self) -> Option<oneshot::Receiver<()>> {
+    fn try_lock(&self) -> Option<oneshot::Receiver<()>> {
         let mut inner = self.inner.lock();
-        if !inner.taken {
-            inner.taken = true;
+        if !inner.is_locked {
+            inner.is_locked = true;
             return None;
         }
         let (sender, receiver) = oneshot::channel();
@@ -83,14 +83,14 @@ impl Changes<'_> {
     /// The next commit that is not applied yet.
     #[must_use]
     pub fn next_commit(&mut self) -> Option<Commit> {
-        self.queue.inner.lock().waiting.pop_front()
+        self.queue.inner.lock().commits.pop_front()
     }
 }
 
 impl Drop for Changes<'_> {
     fn drop(&mut self) {
         let mut inner = self.queue.inner.lock();
-        inner.taken = false;
+        inner.is_locked = false;
         // Skip waiters that were cancelled.
         while let Some(waiter) = inner.waiters.pop_front() {
             if waiter.send(()).is_ok() {
@@ -120,8 +120,8 @@ mod tests {
             for name in ["second", "third"] {
                 let (queue, seen) = (queue.clone(), seen.clone());
                 world.spawn("waiter", async move {
-                    let mut turn = queue.acquire().await;
-                    if turn.next_commit().is_some() {
+                    let mut guard = queue.acquire().await;
+                    if guard.next_commit().is_some() {
                         seen.borrow_mut().push(name);
                     }
                 });

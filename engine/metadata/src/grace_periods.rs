@@ -63,7 +63,8 @@ impl GracePeriods {
         &self,
         users: &Users,
         user: &Arc<str>,
-        (now_ms, end_ms): (i64, i64),
+        now_ms: i64,
+        end_ms: i64,
     ) -> Vec<GracePeriod> {
         let current = usable(users, user).map(|credential| (CredentialId::of(credential), end_ms));
         let earlier = self
@@ -109,6 +110,6 @@ impl GracePeriods {
 /// password is checked only against the first.
 fn usable<'a>(users: &'a Users, user: &str) -> impl Iterator<Item = &'a Credential> {
     let all = users.credentials(user).enumerate();
-    all.filter(|(at, credential)| *at == 0 || !credential.is_imported())
+    all.filter(|(index, credential)| *index == 0 || !credential.is_imported())
         .map(|(_, credential)| credential)
 }

@@ -1,7 +1,7 @@
 //! Changes that depose a healthy partition leader, which must be prepared first.
 //!
-//! Whichever command makes such a change is undone, waits for the leaders, and runs again. It has proposed
-//! nothing until then, so other commands do not wait for it.
+//! A command that makes such a change is rolled back, waits until the followers of those leaders have
+//! caught up, and runs again. It has proposed nothing until then, so other commands do not wait for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

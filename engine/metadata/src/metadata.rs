@@ -2,11 +2,12 @@
 
 use std::convert::Infallible;
 use std::fmt;
+use std::ops::Range;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use highwater_quorum::Quorum;
-use highwater_runtime::task::{Either, select_biased, timeout};
+use highwater_runtime::task::{Either, oneshot, select_biased, timeout};
 use highwater_runtime::{DiskError, DiskErrorKind, Lock, Runtime};
 use highwater_types::{BrokerId, plant};
 use thiserror::Error;
@@ -16,7 +17,8 @@ use crate::leader_transfers::{CATCH_UP_TIMEOUT, LeaderPreparer, LeaderTransfers}
 use crate::settings::{BrokerSettings, StaticSettings, TopicSettings};
 use crate::state::{Limits, MetadataRecord, MetadataState, Topic};
 use crate::state_machine::{
-    Attempt, Availability, CommandOutput, Draft, MetadataStateMachine, ProposalOutcome,
+    Attempt, Availability, CommandOutput, Draft, EncodedProposal, MetadataStateMachine,
+    ProposalOutcome,
 };
 
 mod cluster;
@@ -117,10 +119,24 @@ struct Shared {
     limits: Limits,
     broker: BrokerId,
     changes: Arc<ChangeQueue>,
-    /// The unused part of this broker's producer id block: `[first, end)`.
-    producer_ids: Lock<(i64, i64)>,
+    /// The unused part of this broker's producer id block.
+    producer_ids: Lock<Range<i64>>,
     memory: memory::MetadataMemory,
     preparer: OnceLock<Weak<dyn LeaderPreparer>>,
+}
+
+/// The result of a command that has succeeded.
+struct Completed<T> {
+    response: T,
+    records: Applied,
+}
+
+/// What a command waits for before it runs again.
+enum Blocker {
+    /// These partition leaders must be prepared.
+    UnpreparedLeaders(LeaderTransfers),
+    /// No controller is known until this metadata event, or a later one.
+    NoController(oneshot::Receiver<()>),
 }
 
 /// How a command runs.
@@ -194,7 +210,7 @@ impl Metadata {
     /// # Errors
     /// [`CommitError`] if the outcome is unknown or this node is not the controller.
     pub async fn wait_until_decided(&self) -> Result<(), CommitError<Infallible>> {
-        self.run(|_| Ok(()), false).await.map(drop)
+        self.run(|_| Ok(())).await
     }
 
     /// This broker's id.
@@ -226,13 +242,24 @@ impl Metadata {
     }
 
     /// Runs `command` on the latest state, including pending proposals, and waits until its records
-    /// are committed. With `validate_only` the records are discarded. Once they are proposed, cancelling
-    /// the caller does not cancel the commit. A command that deposes a healthy leader runs more than once.
-    fn run<T, E>(
+    /// are committed. Once they are proposed, cancelling the caller does not cancel the commit. A
+    /// command that deposes a healthy leader runs more than once.
+    async fn run<T, E>(
+        &self,
+        command: impl FnMut(&mut Draft<'_>) -> Result<T, E>,
+    ) -> Result<T, CommitError<E>> {
+        Ok(self
+            .run_with(RunOptions::default(), command)
+            .await?
+            .response)
+    }
+
+    /// Like [`Metadata::run`], and also returns the records. With `validate_only` they are discarded.
+    fn run_or_validate<T, E>(
         &self,
         command: impl FnMut(&mut Draft<'_>) -> Result<T, E>,
         validate_only: bool,
-    ) -> impl Future<Output = Result<(T, Applied), CommitError<E>>> {
+    ) -> impl Future<Output = Result<Completed<T>, CommitError<E>>> {
         let options = RunOptions {
             validate_only,
             ..RunOptions::default()
@@ -257,23 +284,23 @@ impl Metadata {
         &self,
         options: RunOptions,
         command: impl FnMut(&mut Draft<'_>) -> Result<T, E>,
-    ) -> Result<(T, Applied), CommitError<E>> {
+    ) -> Result<Completed<T>, CommitError<E>> {
         let (runtime, limit) = (&self.shared.runtime, options.limit);
         let deadline = runtime.mono() + limit.unwrap_or(COMMIT_LIMIT);
-        let (term, ran) = self.propose(options, command, deadline).await?;
-        let is_proposed = ran.proposal.is_some();
+        let (term, output) = self.propose(options, command, deadline).await?;
+        let is_proposed = output.proposal.is_some();
         let CommandOutput {
-            result: response,
+            result,
             records,
-            outcome: fate,
+            outcome,
             ..
-        } = ran;
-        if let Some(fate) = fate {
-            let left = deadline.saturating_sub(runtime.mono());
+        } = output;
+        if let Some(receiver) = outcome {
+            let remaining = deadline.saturating_sub(runtime.mono());
             let outcome = async {
                 match limit {
-                    Some(_) => timeout(runtime, left, fate).await,
-                    None => Some(fate.await),
+                    Some(_) => timeout(runtime, remaining, receiver).await,
+                    None => Some(receiver.await),
                 }
             };
             match self.unless_disk_fails(outcome).await? {
@@ -289,8 +316,8 @@ impl Metadata {
         if !is_proposed && !self.confirm_leadership(term, deadline).await {
             return Err(CommitError::NotController(None));
         }
-        match response {
-            Ok(response) => Ok((response, records)),
+        match result {
+            Ok(response) => Ok(Completed { response, records }),
             Err(rejected) => Err(CommitError::Rejected(rejected)),
         }
     }
@@ -303,52 +330,60 @@ impl Metadata {
         deadline: Duration,
     ) -> Result<(u64, CommandOutput<T, E>), CommitError<E>> {
         let (runtime, state_machine) = (&self.shared.runtime, &self.shared.state_machine);
-        let room = |bytes, growths: &[_]| {
+        let admit = |bytes, growths: &[_]| {
             self.check_space(bytes).map_err(CommitError::Full)?;
             let charged = self.shared.memory.charge(growths);
             charged.map_err(CommitError::NoMemory)
         };
         // `None` once nothing needs to be waited for any more.
         let mut prepared = self.shared.preparer.get().map(|_| LeaderTransfers::new());
-        let (mut first_run, mut prepare_until) = (None, None);
+        let (mut first_precondition, mut prepare_until) = (None, None);
         loop {
-            let needed = {
+            let blocker = {
                 let mut inner = state_machine.lock();
                 match inner.availability() {
                     Availability::Leader(term) => {
-                        // The caller has decided on this basis, and must decide again if it has changed.
-                        let basis = (term, options.session.map(|id| inner.registration_of(id)));
-                        if *first_run.get_or_insert(basis) != basis {
+                        // The caller chose the command for this term and session. It must choose again if
+                        // either has changed since the first run.
+                        let precondition = (term, options.session.map(|id| inner.session_of(id)));
+                        if *first_precondition.get_or_insert(precondition) != precondition {
                             return Err(CommitError::NotController(None));
                         }
-                        let keep = !options.validate_only;
-                        match inner.run(term, keep, prepared.as_ref(), room, &mut command)? {
-                            Attempt::Unprepared(transfers) => Either::First(transfers),
-                            Attempt::Done(ran) => {
+                        match inner.run(
+                            term,
+                            options.validate_only,
+                            prepared.as_ref(),
+                            admit,
+                            &mut command,
+                        )? {
+                            Attempt::Unprepared(transfers) => Blocker::UnpreparedLeaders(transfers),
+                            Attempt::Done(output) => {
                                 // Under the lock, so that proposals reach the quorum in ticket order.
-                                if let Some((ticket, payload)) = ran.proposal.clone() {
+                                if let Some(EncodedProposal { ticket, payload }) =
+                                    output.proposal.clone()
+                                {
                                     self.quorum().propose(term, ticket, payload);
                                 }
-                                return Ok((term, ran));
+                                return Ok((term, output));
                             }
                         }
                     }
                     Availability::NotLeader(Some(leader)) => {
                         return Err(CommitError::NotController(Some(leader)));
                     }
-                    Availability::NotLeader(None) => Either::Second(inner.wait()),
+                    Availability::NotLeader(None) => Blocker::NoController(inner.wait()),
                     Availability::DiskFailed(error) => return Err(CommitError::Offline(error)),
                 }
             };
-            match needed {
-                Either::First(transfers) => {
+            match blocker {
+                Blocker::UnpreparedLeaders(transfers) => {
                     let until = || runtime.mono() + self.transfer_timeout(options);
                     let until = *prepare_until.get_or_insert_with(until);
                     prepared = self.prepare(&transfers, until).await.then_some(transfers);
                 }
-                Either::Second(event) => {
-                    let left = deadline.saturating_sub(runtime.mono());
-                    let event = timeout(runtime, left, event).await;
+                Blocker::NoController(event) => {
+                    let remaining = deadline.saturating_sub(runtime.mono());
+                    let event = timeout(runtime, remaining, event).await;
                     let _ = event.ok_or(CommitError::NotController(None))?;
                 }
             }
@@ -371,7 +406,10 @@ impl Metadata {
 
     /// From now on, a command that deposes a healthy partition leader first waits for `preparer`.
     pub fn set_leader_preparer(&self, preparer: Weak<dyn LeaderPreparer>) {
-        assert!(self.shared.preparer.set(preparer).is_ok(), "it is set once");
+        assert!(
+            self.shared.preparer.set(preparer).is_ok(),
+            "the leader preparer is set twice"
+        );
     }
 
     /// Whether a majority of voters still recognises this node as the controller. If so, its state
@@ -395,8 +433,8 @@ impl Metadata {
                 return true;
             }
         });
-        let left = deadline.saturating_sub(now);
-        let is_confirmed = timeout(runtime, left, quorum.confirm_leadership(term)).await;
+        let remaining = deadline.saturating_sub(now);
+        let is_confirmed = timeout(runtime, remaining, quorum.confirm_leadership(term)).await;
         if is_confirmed != Some(true) {
             runtime.mark("metadata.unconfirmed");
         }

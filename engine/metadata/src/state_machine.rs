@@ -14,21 +14,26 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, MutexGuard};
 
 use bytes::Bytes;
-use highwater_quorum::{Committed, Machine, OpenError as ReadStateError, Role, read_log};
+use highwater_quorum::{Committed, Machine, Role};
 use highwater_runtime::task::oneshot;
-use highwater_runtime::{Disk, DiskError, Lock, Observation, OnceSignal, Runtime};
-use highwater_types::{
-    BrokerId, ClusterLevel, LeaderEpoch, LevelRange, TopicIdPartition, UnsupportedLevel, plant,
-};
+use highwater_runtime::{DiskError, Lock, Observation, OnceSignal, Runtime};
+use highwater_types::{BrokerId, ClusterLevel, LevelRange, UnsupportedLevel, plant};
 
 use crate::changes::{ChangeQueue, Commit};
 use crate::codec;
 use crate::leader_transfers::{self, LeaderTransfers};
 use crate::metadata::{Applied, CommitError};
 use crate::state::{
-    MetadataGrowth, MetadataRecord, MetadataState, NO_INCARNATION, ResponsiveBrokers,
+    BrokerFlags, MetadataGrowth, MetadataRecord, MetadataState, NO_INCARNATION, ResponsiveBrokers,
     lacks_incarnation,
 };
+use draft::{DraftOutput, deposed_by};
+
+mod draft;
+mod offline;
+
+pub use draft::Draft;
+pub use offline::{read_state, read_state_at_end, read_state_prefix};
 
 /// The outcome of a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +56,13 @@ pub(crate) enum Availability {
     DiskFailed(DiskError),
 }
 
+/// The part of a broker's registration that the controller's decisions about its session rest on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct BrokerSession {
+    incarnation: u64,
+    flags: BrokerFlags,
+}
+
 /// The metadata state machine, shared by the quorum task, readers and commands.
 pub struct MetadataStateMachine {
     me: BrokerId,
@@ -67,15 +79,18 @@ pub struct MetadataStateMachine {
     runtime: Option<Runtime>,
 }
 
+/// The state behind the lock of [`MetadataStateMachine`].
+///
+/// `pending`, if set, is `committed` with the records of all `proposals` applied in order.
 pub(crate) struct Inner {
     /// The committed state, which readers see.
-    visible: Arc<MetadataState>,
+    committed: Arc<MetadataState>,
     /// The state including pending proposals, which commands see. `None` unless this node is the
     /// leader.
     pending: Option<MetadataState>,
     role: Option<Role>,
-    /// Pending proposals, in order.
-    queue: VecDeque<Proposal>,
+    /// The pending proposals, in the order of their terms and tickets.
+    proposals: VecDeque<Proposal>,
     last_ticket: u64,
     applied: u64,
     /// The index of the last commit that took a partition leadership from each broker, among those
@@ -99,57 +114,22 @@ struct Proposal {
     waiting: Vec<oneshot::Sender<ProposalOutcome>>,
 }
 
-/// A command's working copy of the state, and the records that the command has produced so far.
-pub struct Draft<'a> {
-    state: &'a mut MetadataState,
-    responsive: &'a ResponsiveBrokers,
-    records: Vec<MetadataRecord>,
-    transfers: LeaderTransfers,
-    growths: Vec<MetadataGrowth>,
-}
-
-impl Draft<'_> {
-    /// The state with all added records applied.
-    #[must_use]
-    pub fn state(&self) -> &MetadataState {
-        self.state
-    }
-
-    /// The brokers that are known to be alive.
-    #[must_use]
-    pub fn responsive(&self) -> &ResponsiveBrokers {
-        self.responsive
-    }
-
-    /// Whether adding `record` would make the command wait for a leader.
-    pub(crate) fn needs_transfer(&self, record: &MetadataRecord) -> bool {
-        transfer_of(record, self.state).is_some_and(|(leader, _)| is_healthy(self.state, leader))
-    }
-
-    /// Applies and adds a record that was derived from [`Draft::state`].
-    ///
-    /// # Panics
-    /// If the record is inconsistent with the state.
-    pub fn add(&mut self, record: MetadataRecord) {
-        if let Some((leader, transfer)) = transfer_of(&record, self.state) {
-            self.transfers.entry(leader).or_default().push(transfer);
-        }
-        self.growths.extend(self.state.memory_growth(&record));
-        self.state
-            .apply(&record)
-            .expect("a command's records are consistent with the state they came from");
-        self.records.push(record);
-    }
-}
-
 /// The output of a command: its result, its records and the proposal to submit.
 pub(crate) struct CommandOutput<T, E> {
     pub result: Result<T, E>,
     pub records: Applied,
-    /// The ticket and the payload; `None` if there is nothing to propose.
-    pub proposal: Option<(u64, Bytes)>,
+    /// `None` if there is nothing to propose.
+    pub proposal: Option<EncodedProposal>,
     /// The outcome of the latest proposal that the result depends on; `None` if all are committed.
     pub outcome: Option<oneshot::Receiver<ProposalOutcome>>,
+}
+
+/// A proposal as the quorum takes it.
+#[derive(Clone)]
+pub(crate) struct EncodedProposal {
+    /// Identifies the proposal within its term.
+    pub ticket: u64,
+    pub payload: Bytes,
 }
 
 /// The end of one run of a command.
@@ -167,10 +147,10 @@ impl MetadataStateMachine {
         runtime: Option<Runtime>,
     ) -> Self {
         let inner = Inner {
-            visible: Arc::default(),
+            committed: Arc::default(),
             pending: None,
             role: None,
-            queue: VecDeque::new(),
+            proposals: VecDeque::new(),
             last_ticket: 0,
             applied: 0,
             deposed_at: BTreeMap::new(),
@@ -187,7 +167,6 @@ impl MetadataStateMachine {
             changes,
             runtime,
             quotas_version: AtomicU64::new(0),
-
             inner: Lock::new(inner),
             version: AtomicU64::new(0),
         }
@@ -200,7 +179,7 @@ impl MetadataStateMachine {
     /// A snapshot of the committed state. Cheap to get, but do not hold it across an await: a
     /// concurrent commit would have to copy the state.
     pub(crate) fn state(&self) -> Arc<MetadataState> {
-        Arc::clone(&self.lock().visible)
+        Arc::clone(&self.lock().committed)
     }
 
     /// See [`crate::Metadata::version`].
@@ -231,40 +210,6 @@ impl MetadataStateMachine {
     }
 }
 
-/// Reads the metadata in a data directory without modifying it, for inspection, even while a broker
-/// is running. Returns `None` if there is no metadata. The latest changes may be
-/// uncommitted.
-///
-/// # Errors
-/// [`ReadStateError`], which names the file, or a level above [`LevelRange::RELEASED`].
-pub fn read_state(disk: &Disk) -> Result<Option<Arc<MetadataState>>, ReadStateError> {
-    Ok(read_state_at_end(disk, LevelRange::RELEASED)?.map(|(state, _)| state))
-}
-
-/// Like [`read_state`] for the `supported` levels. Also returns the index of the last entry, which
-/// tells the newer of two directories.
-///
-/// # Errors
-/// [`ReadStateError`], which names the file.
-pub fn read_state_at_end(
-    disk: &Disk,
-    supported: LevelRange,
-) -> Result<Option<(Arc<MetadataState>, u64)>, ReadStateError> {
-    let state_machine = MetadataStateMachine::new(BrokerId(1), supported, Arc::default(), None);
-    let found = read_log(disk, &state_machine)?;
-    let index = state_machine.lock().applied();
-    Ok(found.then(|| (state_machine.state(), index)))
-}
-
-/// The metadata up to the first entry that cannot be read; empty if there is none. For checks before
-/// a startup, which an uncommitted entry above the `supported` levels does not prevent.
-#[must_use]
-pub fn read_state_prefix(disk: &Disk, supported: LevelRange) -> Arc<MetadataState> {
-    let state_machine = MetadataStateMachine::new(BrokerId(1), supported, Arc::default(), None);
-    let _ = read_log(disk, &state_machine);
-    state_machine.state()
-}
-
 impl Inner {
     pub(crate) fn applied(&self) -> u64 {
         self.applied
@@ -273,24 +218,27 @@ impl Inner {
     /// The state after all pending proposals.
     pub(crate) fn latest(&self) -> Arc<MetadataState> {
         match &self.pending {
-            Some(pending) if !self.queue.is_empty() => Arc::new(pending.clone()),
-            _ => Arc::clone(&self.visible),
+            Some(pending) if !self.proposals.is_empty() => Arc::new(pending.clone()),
+            _ => Arc::clone(&self.committed),
         }
     }
 
-    /// The incarnation of `broker`, and whether it is fenced and leaving, after all pending proposals.
-    pub(crate) fn registration_of(&self, broker: BrokerId) -> Option<(u64, bool, bool)> {
-        let known = self
+    /// The session of `broker` after all pending proposals.
+    pub(crate) fn session_of(&self, broker: BrokerId) -> Option<BrokerSession> {
+        let broker = self
             .pending
             .as_ref()
-            .unwrap_or(&self.visible)
+            .unwrap_or(&self.committed)
             .broker(broker)?;
-        Some((known.incarnation, known.fenced, known.leaving))
+        Some(BrokerSession {
+            incarnation: broker.incarnation,
+            flags: broker.flags(),
+        })
     }
 
     /// The cluster level after all pending proposals.
     pub(crate) fn proposed_level(&self) -> ClusterLevel {
-        self.pending.as_ref().unwrap_or(&self.visible).level()
+        self.pending.as_ref().unwrap_or(&self.committed).level()
     }
 
     pub(crate) fn availability(&self) -> Availability {
@@ -316,11 +264,11 @@ impl Inner {
     /// See [`crate::Metadata::is_deposed_after`].
     pub(crate) fn is_deposed_after(&self, broker: BrokerId, index: u64) -> bool {
         let mut pending = self
-            .queue
+            .proposals
             .iter()
             .flat_map(|proposal| proposal.records.iter());
         self.deposed_at.get(&broker).is_some_and(|at| *at > index)
-            || pending.any(|record| deposed_by(record, &self.visible) == Some(broker))
+            || pending.any(|record| deposed_by(record, &self.committed) == Some(broker))
     }
 
     /// The brokers that are known to be alive, while this node leads.
@@ -330,7 +278,7 @@ impl Inner {
 
     /// The number of callers waiting for an event plus the number of pending proposals.
     pub(crate) fn waiter_count(&self) -> usize {
-        self.waiters.len() + self.queue.len()
+        self.waiters.len() + self.proposals.len()
     }
 
     /// Returns a receiver that completes at the next metadata event.
@@ -343,65 +291,60 @@ impl Inner {
     }
 
     /// Runs `command` on the latest state. [`Inner::availability`] must have shown that this node
-    /// leads in `term`. The state is left unchanged unless `keep` is set. `room` checks that the
-    /// given number of bytes can be written, and that the memory suffices. Unless `prepared` is
-    /// `None`, it lists the only healthy leaders that the command may depose.
+    /// leads in `term`. With `validate_only` it runs on a copy, and nothing is proposed. `admit`
+    /// checks that the disk has space for the given number of bytes, and charges the memory. Unless
+    /// `prepared` is `None`, it lists the only healthy leaders that the command may depose.
     ///
     /// # Errors
-    /// The error of `room`; nothing changed.
+    /// The error of `admit`; nothing changed.
     pub(crate) fn run<T, E>(
         &mut self,
         term: u64,
-        keep: bool,
+        validate_only: bool,
         prepared: Option<&LeaderTransfers>,
-        room: impl FnOnce(usize, &[MetadataGrowth]) -> Result<(), CommitError<E>>,
+        admit: impl FnOnce(usize, &[MetadataGrowth]) -> Result<(), CommitError<E>>,
         command: impl FnOnce(&mut Draft<'_>) -> Result<T, E>,
     ) -> Result<Attempt<T, E>, CommitError<E>> {
-        let mut rehearsal;
+        let mut copy;
         let pending = self.pending.as_mut().expect("this node is the leader");
-        let state = if keep {
-            pending
+        let state = if validate_only {
+            copy = pending.clone();
+            &mut copy
         } else {
-            rehearsal = pending.clone();
-            &mut rehearsal
+            pending
         };
-        let mut draft = Draft {
-            state,
-            responsive: &self.responsive,
-            records: Vec::new(),
-            transfers: LeaderTransfers::new(),
-            growths: Vec::new(),
-        };
-        let response = command(&mut draft);
-        // A proposal that raises the level precedes this one in the log, so it is committed first.
-        let level = draft.state.level();
-        let growths = draft.growths;
-        let mut transfers = draft.transfers;
-        transfers.retain(|id, _| is_healthy(draft.state, *id));
-        let records: Applied = draft.records.into();
-        if response.is_err() && keep && !records.is_empty() {
-            self.rebuild();
+        let mut draft = Draft::new(state, &self.responsive);
+        let result = command(&mut draft);
+        let DraftOutput {
+            records,
+            level,
+            transfers,
+            growths,
+        } = draft.finish();
+        if result.is_err() && !validate_only && !records.is_empty() {
+            self.rebuild_pending();
         }
-        if response.is_err() || !keep || records.is_empty() {
+        if result.is_err() || validate_only || records.is_empty() {
             // The result may depend on earlier proposals, which may still be lost, so the caller
             // must wait for them.
-            let fate = self.queue.back_mut().map(Proposal::wait);
+            let outcome = self.proposals.back_mut().map(Proposal::wait);
             return Ok(Attempt::Done(CommandOutput {
-                result: response,
+                result,
                 records: Arc::from([]),
                 proposal: None,
-                outcome: fate,
+                outcome,
             }));
         }
         if prepared.is_some_and(|prepared| !leader_transfers::includes(prepared, &transfers)) {
-            self.rebuild();
+            self.rebuild_pending();
             return Ok(Attempt::Unprepared(transfers));
         }
+        // A proposal that raises the level precedes this one in the log, so it is committed first.
         // The Raft log keeps the payload in memory, so it must have no spare capacity.
         let payload = Bytes::copy_from_slice(&codec::encode_all(level, &records));
-        if let Err(full) = room(payload.len(), &growths) {
-            self.rebuild();
-            return Err(full);
+        if let Err(error) = admit(payload.len(), &growths) {
+            self.rebuild_pending();
+            return Err(error);
         }
         self.last_ticket += 1;
         let mut proposal = Proposal {
@@ -410,21 +353,24 @@ impl Inner {
             records: Arc::clone(&records),
             waiting: Vec::new(),
         };
-        let fate = Some(proposal.wait());
-        self.queue.push_back(proposal);
+        let outcome = Some(proposal.wait());
+        self.proposals.push_back(proposal);
         Ok(Attempt::Done(CommandOutput {
-            result: response,
+            result,
             records,
-            proposal: Some((self.last_ticket, payload)),
-            outcome: fate,
+            proposal: Some(EncodedProposal {
+                ticket: self.last_ticket,
+                payload,
+            }),
+            outcome,
         }))
     }
 
     /// Rebuilds the pending state from the committed state and all pending proposals.
-    fn rebuild(&mut self) {
-        let mut state = MetadataState::clone(&self.visible);
+    fn rebuild_pending(&mut self) {
+        let mut state = MetadataState::clone(&self.committed);
         for record in self
-            .queue
+            .proposals
             .iter()
             .flat_map(|proposal| proposal.records.iter())
         {
@@ -435,14 +381,18 @@ impl Inner {
         self.pending = Some(state);
     }
 
-    /// Completes every proposal that matches `ended` with the outcome `outcome`.
-    fn complete_matching(&mut self, outcome: ProposalOutcome, ended: impl Fn(&Proposal) -> bool) {
-        self.queue.retain_mut(|proposal| {
-            let ends = ended(proposal);
-            if ends {
-                proposal.complete(outcome);
+    /// Sends `outcome` to the proposals for which `is_decided` holds, and removes them.
+    fn complete_matching(
+        &mut self,
+        outcome: ProposalOutcome,
+        is_decided: impl Fn(&Proposal) -> bool,
+    ) {
+        self.proposals.retain_mut(|proposal| {
+            if !is_decided(proposal) {
+                return true;
             }
-            !ends
+            proposal.complete(outcome);
+            false
         });
     }
 
@@ -470,75 +420,34 @@ impl Proposal {
     }
 }
 
-/// A failover does not wait for the broker that has failed.
-fn is_healthy(state: &MetadataState, leader: BrokerId) -> bool {
-    state.is_unfenced(leader) && state.disk_problem(leader).is_none()
-}
-
-/// If `record` gives a partition another leader: the current one, the partition and the next leader epoch.
-fn transfer_of(
-    record: &MetadataRecord,
-    before: &MetadataState,
-) -> Option<(BrokerId, (TopicIdPartition, LeaderEpoch))> {
-    let MetadataRecord::PartitionChanged {
-        id,
-        partition,
-        state,
-    } = record
-    else {
-        return None;
-    };
-    let leader = state.leader.and(deposed_by(record, before))?;
-    Some((
-        leader,
-        (TopicIdPartition::new(*id, *partition), state.leader_epoch),
-    ))
-}
-
-/// The broker that loses a partition leadership when `record` is applied to `before`.
-fn deposed_by(record: &MetadataRecord, before: &MetadataState) -> Option<BrokerId> {
-    let MetadataRecord::PartitionChanged {
-        id,
-        partition,
-        state,
-    } = record
-    else {
-        return None;
-    };
-    let leader = before
-        .partition_by_id(TopicIdPartition::new(*id, *partition))?
-        .leader;
-    leader.filter(|_| leader != state.leader)
-}
-
 impl Machine for MetadataStateMachine {
     fn apply(&self, entry: &Committed) -> Result<(), String> {
         let mut inner = self.lock();
         // Terms only rise along the log, so undecided proposals of older terms are lost.
         inner.complete_matching(ProposalOutcome::Lost, |proposal| proposal.term < entry.term);
-        let own = inner.queue.pop_front_if(|proposal| {
+        let own_proposal = inner.proposals.pop_front_if(|proposal| {
             (proposal.term, proposal.ticket) == (entry.term, entry.ticket)
         });
-        let records = match &own {
-            Some(own) => Arc::clone(&own.records),
+        let records = match &own_proposal {
+            Some(own_proposal) => Arc::clone(&own_proposal.records),
             None if entry.payload.is_empty() => Arc::from([]),
             None => self.decode(&entry.payload)?.into(),
         };
         let inner = &mut *inner;
-        let visible = Arc::make_mut(&mut inner.visible);
+        let committed = Arc::make_mut(&mut inner.committed);
         for record in records.iter() {
-            if let Some(broker) = deposed_by(record, visible) {
+            if let Some(broker) = deposed_by(record, committed) {
                 inner.deposed_at.insert(broker, entry.index);
             }
             if matches!(record, MetadataRecord::QuotasChanged { .. }) {
                 self.quotas_version.fetch_add(1, Ordering::Relaxed);
             }
-            visible
+            committed
                 .apply(record)
                 .expect("committed records are consistent: every node applies the same log");
         }
         if let Some(runtime) = &self.runtime {
-            let state: &MetadataState = visible;
+            let state: &MetadataState = committed;
             runtime.observe(|| Observation::Metadata(entry.index, state));
         }
         inner.applied = entry.index;
@@ -550,8 +459,8 @@ impl Machine for MetadataStateMachine {
                 is_snapshot: false,
             });
         }
-        if let Some(mut own) = own {
-            own.complete(ProposalOutcome::Committed);
+        if let Some(mut own_proposal) = own_proposal {
+            own_proposal.complete(ProposalOutcome::Committed);
         }
         inner.wake();
         Ok(())
@@ -575,7 +484,7 @@ impl Machine for MetadataStateMachine {
             state.apply(record).map_err(|error| error.to_string())?;
         }
         let mut inner = self.lock();
-        inner.visible = Arc::new(state);
+        inner.committed = Arc::new(state);
         self.quotas_version.fetch_add(1, Ordering::Relaxed);
         (inner.applied, inner.snapshot_index) = (index, index);
         self.version.fetch_add(1, Ordering::Release);
@@ -609,7 +518,7 @@ impl Machine for MetadataStateMachine {
             inner.complete_matching(ProposalOutcome::Lost, |proposal| proposal.term < term);
             inner.last_ticket = 0;
             inner.responsive.insert(self.me);
-            inner.rebuild();
+            inner.rebuild_pending();
         }
         inner.wake();
     }
@@ -620,7 +529,7 @@ impl Machine for MetadataStateMachine {
             proposal.term == term && proposal.ticket >= ticket
         });
         if inner.pending.is_some() {
-            inner.rebuild();
+            inner.rebuild_pending();
         }
         inner.wake();
     }

@@ -139,7 +139,7 @@ impl Metadata {
             if registration.is_unverified && registration.broker.fenced {
                 let records = self
                     .with_draft_context(draft, |state, context| state.mark_unverified(id, context));
-                records.into_iter().for_each(|record| draft.add(record));
+                draft.add_all(records);
             }
             Ok(())
         };
@@ -165,7 +165,7 @@ impl Metadata {
             }
             lost
         });
-        lost.into_iter().for_each(|record| draft.add(record));
+        draft.add_all(lost);
     }
 
     /// Records that `broker` no longer has the data directory of its registered incarnation.
@@ -232,7 +232,7 @@ impl Metadata {
             self.add_leader_and_isr_updates(draft, None);
             Ok(())
         };
-        self.run(command, false).await?;
+        self.run(command).await?;
         Ok(self.applied())
     }
 
@@ -320,7 +320,7 @@ impl Metadata {
             }
             Ok(())
         };
-        self.run(command, false).await.map(drop)
+        self.run(command).await
     }
 
     /// Records a step of the clock of `broker`.
@@ -336,7 +336,7 @@ impl Metadata {
             draft.add(MetadataRecord::ClockStepped { broker, step });
             Ok(())
         };
-        self.run(command, false).await.map(drop)
+        self.run(command).await
     }
 
     /// Updates the leader and ISR of every partition for the brokers that are alive, which now
@@ -367,10 +367,10 @@ impl Metadata {
                 return Ok(false);
             }
             let records = state.unregister_broker(broker);
-            records.into_iter().for_each(|record| draft.add(record));
+            draft.add_all(records);
             Ok(true)
         };
-        Ok(self.run(command, false).await?.0)
+        self.run(command).await
     }
 
     /// Handles an AlterIsr request from the leader `sender`. Each change succeeds or fails
@@ -407,7 +407,7 @@ impl Metadata {
             });
             Ok(Vec::from_iter(results))
         };
-        let (results, _) = self.run(command, false).await?;
+        let results = self.run(command).await?;
         let deferred = changes
             .iter()
             .zip(&results)
@@ -503,7 +503,7 @@ impl Metadata {
             }
             Ok(responses)
         };
-        Ok(self.run(command, false).await?.0)
+        self.run(command).await
     }
 
     fn add_decisions(

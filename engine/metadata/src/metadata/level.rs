@@ -56,7 +56,7 @@ impl Metadata {
             }
             Ok(())
         };
-        self.run(command, validate_only).await.map(drop)
+        self.run_or_validate(command, validate_only).await.map(drop)
     }
 
     /// Checks that a node that supports `levels` may join the quorum.
@@ -71,9 +71,7 @@ impl Metadata {
             return Ok(());
         }
         // A rejection stops the node, so it waits until a proposed level is committed.
-        self.run(|draft| levels.check(draft.state().level()), false)
-            .await
-            .map(drop)
+        self.run(|draft| levels.check(draft.state().level())).await
     }
 
     fn member_ids(&self) -> Vec<BrokerId> {

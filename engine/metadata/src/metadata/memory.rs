@@ -28,17 +28,14 @@ impl MetadataMemory {
 
     /// Charges all `growths` of one commit, or none.
     pub(super) fn charge(&self, growths: &[MetadataGrowth]) -> Result<(), Box<LimitExceeded>> {
-        for (
-            at,
-            MetadataGrowth {
+        for (index, growth) in growths.iter().enumerate() {
+            let MetadataGrowth {
                 owner,
                 bytes,
                 growth,
-            },
-        ) in growths.iter().enumerate()
-        {
+            } = growth;
             if let Err(exceeded) = self.table.admit(owner, *bytes, *growth) {
-                for charged in &growths[..at] {
+                for charged in &growths[..index] {
                     self.table.sub(&charged.owner, charged.bytes);
                 }
                 self.monitor.report(&exceeded);
@@ -65,13 +62,13 @@ impl Metadata {
         let lock = self.shared.state_machine.lock();
         memory.table.replace_all(&usage);
         drop(lock);
-        let is_one_down = state
+        let is_any_broker_down = state
             .brokers()
             .any(|broker| broker.fenced || broker.leaving);
         let account = memory.table.account();
         let limit = account
             .budget()
-            .state_limit(state.brokers().count(), is_one_down);
+            .state_limit(state.brokers().count(), is_any_broker_down);
         account.set_state_limit(limit);
     }
 }

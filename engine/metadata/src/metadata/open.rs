@@ -110,8 +110,8 @@ impl Metadata {
             Arc::clone(&changes),
             Some(runtime.clone()),
         ));
-        let found = Quorum::<MetadataStateMachine>::exists(&runtime)?;
-        let begin = if found {
+        let exists = Quorum::<MetadataStateMachine>::exists(&runtime)?;
+        let start_mode = if exists {
             StartMode::Existing
         } else if options.joins {
             StartMode::Join
@@ -133,20 +133,28 @@ impl Metadata {
                 .into(),
             }
         };
-        let bounds = highwater_quorum::Options {
+        let quorum_options = highwater_quorum::Options {
             raft_log_bytes_max: options.raft_log_bytes_max,
         };
         let machine = Arc::clone(&state_machine);
-        let opened = Quorum::open(runtime.clone(), broker, begin, transport, machine, bounds).await;
+        let opened = Quorum::open(
+            runtime.clone(),
+            broker,
+            start_mode,
+            transport,
+            machine,
+            quorum_options,
+        )
+        .await;
         if let Some(unsupported) = state_machine.unsupported.get() {
             return Err(unsupported.into());
         }
         let (quorum, recovery) = opened?;
         check_stored_settings(&state_machine.state())?;
         // Recovered records are already in the state and must not be delivered as changes.
-        let mut turn = changes.acquire().await;
-        while turn.next_commit().is_some() {}
-        drop(turn);
+        let mut guard = changes.acquire().await;
+        while guard.next_commit().is_some() {}
+        drop(guard);
         let unlimited = || highwater_runtime::LimitMonitor::new(&runtime, Default::default());
         let monitor = options.limit_monitor.unwrap_or_else(unlimited);
         let shared = Shared {
@@ -159,10 +167,10 @@ impl Metadata {
             broker,
             changes,
             preparer: std::sync::OnceLock::new(),
-            producer_ids: Lock::new((0, 0)),
+            producer_ids: Lock::new(0..0),
         };
         let recovery = Recovery {
-            fresh: !found,
+            fresh: !exists,
             truncation: recovery.truncation,
         };
         Ok((

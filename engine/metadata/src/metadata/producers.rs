@@ -18,18 +18,13 @@ impl Metadata {
     /// [`Metadata::set_producer_id_block`] here.
     #[must_use]
     pub fn take_producer_id(&self) -> Option<ProducerId> {
-        let mut block = self.shared.producer_ids.lock();
-        let (next, end) = *block;
-        (next < end).then(|| {
-            block.0 += 1;
-            ProducerId(next)
-        })
+        self.shared.producer_ids.lock().next().map(ProducerId)
     }
 
     /// Sets this broker's block to `[first, end)`. If two callers allocated blocks concurrently,
     /// the rest of the older block is wasted.
     pub fn set_producer_id_block(&self, first: i64, end: i64) {
-        *self.shared.producer_ids.lock() = (first, end);
+        *self.shared.producer_ids.lock() = first..end;
     }
 
     /// Allocates a new block of producer ids, `[first, end)`.
@@ -65,7 +60,7 @@ impl Metadata {
             limit,
             ..Default::default()
         };
-        Ok(self.run_with(options, command).await?.0)
+        Ok(self.run_with(options, command).await?.response)
     }
 
     /// An upper bound on the producer ids that the cluster can have allocated, even if this
@@ -98,7 +93,6 @@ impl Metadata {
             }
             Ok(())
         };
-        self.run(command, false).await?;
-        Ok(())
+        self.run(command).await
     }
 }

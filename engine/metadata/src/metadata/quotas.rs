@@ -36,6 +36,6 @@ impl Metadata {
             });
             Ok(results.collect())
         };
-        Ok(self.run(command, validate_only).await?.0)
+        Ok(self.run_or_validate(command, validate_only).await?.response)
     }
 }

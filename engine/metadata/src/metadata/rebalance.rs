@@ -59,7 +59,7 @@ impl Metadata {
             }
             Ok(id)
         };
-        Ok(self.run(command, false).await?.0)
+        self.run(command).await
     }
 
     /// Replaces `current` by `next`, and starts the reassignments of its new moves in the same commit.
@@ -91,7 +91,7 @@ impl Metadata {
             store(draft, next.clone());
             Ok(true)
         };
-        Ok(self.run(command, false).await?.0)
+        self.run(command).await
     }
 
     /// Cancels the running rebalance and its moves in progress. Returns whether there was one.
@@ -117,7 +117,7 @@ impl Metadata {
             }
             Ok(true)
         };
-        Ok(self.run(command, false).await?.0)
+        self.run(command).await
     }
 
     /// Starts the reassignments of [`MetadataState::plan_growth`], and returns their partitions.
@@ -145,7 +145,7 @@ impl Metadata {
                 .for_each(|(key, to)| self.try_reassign(draft, *key, to));
             Ok(moves.into_iter().map(|(key, _)| key).collect())
         };
-        Ok(self.run(command, false).await?.0)
+        self.run(command).await
     }
 
     /// Commits the result of [`MetadataState::plan_targets`], without the moves that are outdated.
@@ -165,7 +165,7 @@ impl Metadata {
                 });
                 Ok(())
             };
-            self.run(command, false).await?;
+            self.run(command).await?;
         }
         for batch in moves.chunks(BATCH_MAX.get()) {
             let command = |draft: &mut Draft<'_>| {
@@ -183,7 +183,7 @@ impl Metadata {
                 }
                 Ok(())
             };
-            self.run(command, false).await?;
+            self.run(command).await?;
         }
         Ok(())
     }
@@ -200,7 +200,7 @@ impl Metadata {
             draft.add(draft.state().replication_targets().end(partitions));
             Ok(())
         };
-        self.run(command, false).await.map(drop)
+        self.run(command).await
     }
 
     /// Unregisters `broker` and prevents its registration, if it is being decommissioned and has no
@@ -212,13 +212,9 @@ impl Metadata {
         let command = |draft: &mut Draft<'_>| {
             let state = draft.state();
             if state.decommissioning().contains(&broker) && !state.holds_replicas(broker) {
-                let records = state
-                    .broker(broker)
-                    .map(|_| state.unregister_broker(broker));
-                records
-                    .into_iter()
-                    .flatten()
-                    .for_each(|record| draft.add(record));
+                if state.broker(broker).is_some() {
+                    draft.add_all(state.unregister_broker(broker));
+                }
                 draft.add(MetadataRecord::DecommissionChanged {
                     broker,
                     is_decommissioned: true,
@@ -226,7 +222,7 @@ impl Metadata {
             }
             Ok(())
         };
-        self.run(command, false).await.map(drop)
+        self.run(command).await
     }
 
     /// Lets a new broker use the id of the decommissioned `broker`.
@@ -241,7 +237,7 @@ impl Metadata {
             });
             Ok(())
         };
-        self.run(command, false).await.map(drop)
+        self.run(command).await
     }
 
     /// Starts a reassignment. A rejected one is left to the next plan.

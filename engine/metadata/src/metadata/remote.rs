@@ -35,7 +35,7 @@ impl Metadata {
             }
             Ok(is_accepted)
         };
-        Ok(self.run(command, false).await?.0)
+        self.run(command).await
     }
 
     /// Commits `records`, which concern the object store, if the cluster's token is still `expected`.
@@ -55,7 +55,7 @@ impl Metadata {
             }
             Ok(is_current)
         };
-        Ok(self.run(command, false).await?.0)
+        self.run(command).await
     }
 
     /// Applies `change` to the latest state of backups, and returns its result.
@@ -78,7 +78,7 @@ impl Metadata {
             }
             Ok(result)
         };
-        Ok(self.run(command, false).await?.0)
+        self.run(command).await
     }
 
     /// Stores the result of a verification.
@@ -94,7 +94,7 @@ impl Metadata {
             draft.add(MetadataRecord::BackupVerified { verification });
             Ok(())
         };
-        self.run(command, false).await.map(drop)
+        self.run(command).await
     }
 
     /// The object stores of `broker`, or of all with `None`, before and after `change`. Returns `None`

@@ -37,7 +37,7 @@ impl Metadata {
             }
             Ok(())
         };
-        self.run(command, false).await.map(drop)
+        self.run(command).await
     }
 
     /// Deletes the ACLs that match `filters`, and returns those that each filter matched.
@@ -65,7 +65,7 @@ impl Metadata {
             }
             Ok(matched)
         };
-        Ok(self.run(command, false).await?.0)
+        self.run(command).await
     }
 
     /// Applies `changes`. Returns `false` for each that deletes a credential that does not exist.
@@ -83,7 +83,7 @@ impl Metadata {
         caller: &Identity,
     ) -> Result<Vec<bool>, CommitError<StaleLogin>> {
         let now_ms = self.shared.runtime.wall_ms();
-        let times = (now_ms, now_ms.saturating_add_unsigned(grace_ms));
+        let end_ms = now_ms.saturating_add_unsigned(grace_ms);
         let mut rotated: BTreeSet<_> = changes
             .iter()
             .filter(|_| grace_ms > 0)
@@ -95,12 +95,17 @@ impl Metadata {
         let initial = self.broker_settings().security.initial_users;
         let record = |change| MetadataRecord::CredentialChanged { change };
         let command = |draft: &mut Draft<'_>| {
-            let (state, login) = (draft.state(), (caller.user(), caller.credential));
-            if status(state, login, now_ms) != CredentialStatus::Current {
+            let state = draft.state();
+            if status(state, caller.user(), caller.credential, now_ms) != CredentialStatus::Current
+            {
                 return Err(StaleLogin);
             }
             let users = state.users().unwrap_or(&initial);
-            let periods_of = |user| state.grace_periods.after_change(users, user, times);
+            let periods_of = |user| {
+                state
+                    .grace_periods
+                    .after_change(users, user, now_ms, end_ms)
+            };
             let periods: Vec<_> = rotated.iter().copied().flat_map(periods_of).collect();
             let names = changes.iter().map(|change| &change.user);
             let existing = BTreeSet::from_iter(names.filter(|user| users.contains(user)));
@@ -127,13 +132,22 @@ impl Metadata {
             }
             Ok(applied)
         };
-        Ok(self.run(command, false).await?.0)
+        self.run(command).await
     }
 
-    /// The status of a `login`: a user name and [`Identity::credential`].
+    /// The status of the [`Identity::credential`] with which `user` logged in.
     #[must_use]
-    pub fn credential_status(&self, login: (&str, Option<CredentialId>)) -> CredentialStatus {
-        status(&self.state(), login, self.shared.runtime.wall_ms())
+    pub fn credential_status(
+        &self,
+        user: &str,
+        credential: Option<CredentialId>,
+    ) -> CredentialStatus {
+        status(
+            &self.state(),
+            user,
+            credential,
+            self.shared.runtime.wall_ms(),
+        )
     }
 
     /// Like [`Self::credential_status`]. A `tag` from before a restore counts as current.
@@ -164,8 +178,8 @@ fn count_deletion(draft: &mut Draft<'_>, user: &Arc<str>) {
 
 fn status(
     state: &MetadataState,
-
-    (user, credential): (&str, Option<CredentialId>),
+    user: &str,
+    credential: Option<CredentialId>,
     now_ms: i64,
 ) -> CredentialStatus {
     // Until users are stored, none has been changed.

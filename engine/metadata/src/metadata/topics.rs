@@ -11,8 +11,8 @@ use crate::mapping::Mapping;
 use crate::settings::{BrokerSettings, Key, privileged_key};
 use crate::state::{
     AlterConfigError, BrokerStatus, BudgetAccess, Capacity, ConfigOp, CreatePartitionsError,
-    CreateTopicError, DeleteTopicError, MetadataRecord, MetadataState, NewTopic, PlacementRules,
-    Topic,
+    CreateTopicError, DeleteTopicError, HostLimits, MetadataRecord, MetadataState, NewTopic,
+    PlacementRules, Topic,
 };
 use crate::state_machine::Draft;
 
@@ -60,7 +60,7 @@ impl Metadata {
             }
             Ok(())
         };
-        self.run(command, false).await.map(drop)
+        self.run(command).await
     }
 
     /// Creates topics, each independently. With `validate_only`, returns the results without
@@ -74,11 +74,7 @@ impl Metadata {
         validate_only: bool,
     ) -> Result<(Vec<Result<Arc<Topic>, CreateTopicError>>, Applied), CommitError<Infallible>> {
         let ids: Vec<TopicId> = topics.iter().map(|_| self.fresh_topic_id()).collect();
-        let limits = self
-            .shared
-            .runtime
-            .limits()
-            .map(|limits| (limits, self.shared.runtime.disk().volume()));
+        let limits = self.host_limits();
         let command = |draft: &mut Draft<'_>| {
             let settings = draft
                 .state()
@@ -95,8 +91,9 @@ impl Metadata {
                     let MetadataRecord::TopicCreated { topic } = &record else {
                         unreachable!("creating a topic gives no other record")
                     };
+                    let was_tiered = false;
                     topic.check_tiering(
-                        false,
+                        was_tiered,
                         draft.state().layers(self.broker(), self.statics()),
                     )?;
                     let topic = Arc::clone(topic);
@@ -106,7 +103,8 @@ impl Metadata {
             }
             Ok(responses)
         };
-        self.run(command, validate_only).await
+        let completed = self.run_or_validate(command, validate_only).await?;
+        Ok((completed.response, completed.records))
     }
 
     /// Deletes topics by id, each independently.
@@ -129,7 +127,7 @@ impl Metadata {
             }
             Ok(responses)
         };
-        Ok(self.run(command, false).await?.0)
+        self.run(command).await
     }
 
     /// Increases the partition count of topic `name` to `count`.
@@ -145,11 +143,7 @@ impl Metadata {
         budget: BudgetAccess,
         validate_only: bool,
     ) -> Result<Applied, CommitError<CreatePartitionsError>> {
-        let limits = self
-            .shared
-            .runtime
-            .limits()
-            .map(|limits| (limits, self.shared.runtime.disk().volume()));
+        let limits = self.host_limits();
         let command = |draft: &mut Draft<'_>| {
             let settings = draft
                 .state()
@@ -171,7 +165,7 @@ impl Metadata {
             }
             Ok(())
         };
-        Ok(self.run(command, validate_only).await?.1)
+        Ok(self.run_or_validate(command, validate_only).await?.records)
     }
 
     /// Initializes the ELR of the partitions that `record` creates.
@@ -244,11 +238,11 @@ impl Metadata {
                 let records = self.with_draft_context(draft, |state, context| {
                     state.switch_to_fsync(name, context)
                 });
-                records.into_iter().for_each(|record| draft.add(record));
+                draft.add_all(records);
             }
             Ok(())
         };
-        Ok(self.run(command, validate_only).await?.1)
+        Ok(self.run_or_validate(command, validate_only).await?.records)
     }
 
     /// Changes dynamic settings of one broker, or of all with `None`. They take effect on this
@@ -296,7 +290,7 @@ impl Metadata {
             self.add_leader_and_isr_updates(draft, None);
             Ok(())
         };
-        Ok(self.run(command, validate_only).await?.1)
+        Ok(self.run_or_validate(command, validate_only).await?.records)
     }
 
     /// Changes the setting overrides of `group`, which need not exist. They are validated against
@@ -319,7 +313,7 @@ impl Metadata {
             }
             Ok(())
         };
-        Ok(self.run(command, validate_only).await?.1)
+        Ok(self.run_or_validate(command, validate_only).await?.records)
     }
 
     /// The brokers that can host replicas, interleaved by rack.
@@ -348,17 +342,25 @@ impl Metadata {
                 brokers,
             };
         }
-        let are = |wanted| {
-            let is = |id: &BrokerId| state.broker_status(*id, draft.responsive()) == wanted;
-            brokers.iter().copied().filter(is).collect()
+        let with_status = |wanted| {
+            let has_status = |id: &BrokerId| state.broker_status(*id, draft.responsive()) == wanted;
+            brokers.iter().copied().filter(has_status).collect()
         };
         PlacementBrokers {
-            live: are(BrokerStatus::Live),
+            live: with_status(BrokerStatus::Live),
             drained: [BrokerStatus::Degraded, BrokerStatus::Drained]
-                .map(are)
+                .map(with_status)
                 .concat(),
             brokers,
         }
+    }
+
+    fn host_limits(&self) -> Option<HostLimits> {
+        let runtime = &self.shared.runtime;
+        Some(HostLimits {
+            process: runtime.limits()?,
+            volume: runtime.disk().volume(),
+        })
     }
 
     fn rules<'a>(

@@ -8,6 +8,7 @@ use thiserror::Error;
 use super::MetadataState;
 use super::names::folded;
 use super::record::{ConfigChange, MetadataRecord, Topic};
+use super::remote::TokenState;
 use crate::settings::{Configs, SettingValue};
 
 /// A record that is inconsistent with the state. A correct controller never writes one.
@@ -85,8 +86,8 @@ impl MetadataState {
             MetadataRecord::LevelChanged { level } => self.level = *level,
             MetadataRecord::TestingMarker => self.has_testing_marker = true,
             MetadataRecord::ClusterRecovered { id } => self.recovery_id = *id,
-            MetadataRecord::TopicCreated { topic } => self.insert(topic)?,
-            MetadataRecord::TopicDeleted { id } => self.remove(*id)?,
+            MetadataRecord::TopicCreated { topic } => self.insert_topic(topic)?,
+            MetadataRecord::TopicDeleted { id } => self.remove_topic(*id)?,
             MetadataRecord::PartitionsAdded {
                 id,
                 first,
@@ -119,15 +120,15 @@ impl MetadataState {
                 state,
             } => {
                 let topic = self.topic_mut(*id)?;
-                let slot = topic.partitions.get_mut(*partition as usize).filter(|old| {
+                let current = topic.partitions.get_mut(*partition as usize).filter(|old| {
                     old.leader_epoch <= state.leader_epoch
                         && old.partition_epoch < state.partition_epoch
                 });
                 let (id, partition) = (*id, *partition);
-                let slot = slot.ok_or(Inconsistent::PartitionBack { id, partition })?;
-                let is_unclean = slot.unclean < state.unclean;
-                *slot = state.clone();
-                if is_unclean {
+                let current = current.ok_or(Inconsistent::PartitionBack { id, partition })?;
+                let is_unclean_election = current.unclean < state.unclean;
+                *current = state.clone();
+                if is_unclean_election {
                     // The new leader may lack these segments, and reports the ones that it has.
                     self.sealed
                         .remove_partition(TopicIdPartition::new(id, partition));
@@ -245,7 +246,12 @@ impl MetadataState {
             MetadataRecord::StoreTokenChanged {
                 token,
                 is_taking_over,
-            } => self.remote.token = Some((*token, *is_taking_over)),
+            } => {
+                self.remote.token = Some(TokenState {
+                    token: *token,
+                    is_taking_over: *is_taking_over,
+                })
+            }
             MetadataRecord::TiersReleased { topics } => self.remote.release(topics),
             MetadataRecord::BrokerRemoved { broker } => {
                 let unknown = Inconsistent::UnknownBroker { broker: *broker };
@@ -384,7 +390,7 @@ impl MetadataState {
         self.broker_configs.retain(|_, configs| !configs.is_empty());
     }
 
-    fn insert(&mut self, topic: &Arc<Topic>) -> Result<(), Inconsistent> {
+    fn insert_topic(&mut self, topic: &Arc<Topic>) -> Result<(), Inconsistent> {
         let name = Arc::clone(&topic.name);
         if self.topics.contains_key(&name) || self.names.contains_key(&topic.id) {
             return Err(Inconsistent::TopicTaken { name });
@@ -400,7 +406,7 @@ impl MetadataState {
         Ok(())
     }
 
-    fn remove(&mut self, id: TopicId) -> Result<(), Inconsistent> {
+    fn remove_topic(&mut self, id: TopicId) -> Result<(), Inconsistent> {
         let name = self
             .names
             .remove(&id)

@@ -59,12 +59,19 @@ pub enum CapacityError {
     },
 }
 
+/// What a broker's process and its data volume allow.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HostLimits {
+    pub process: ResourceLimits,
+    pub volume: Volume,
+}
+
 /// Admits the new replicas of one request on one broker.
 #[derive(Debug)]
 pub(crate) struct Capacity {
     broker: BrokerId,
     /// `None` admits everything.
-    limits: Option<(ResourceLimits, Volume)>,
+    limits: Option<HostLimits>,
     /// The broker's replicas before the request.
     hosted: u64,
     /// The replicas admitted so far.
@@ -73,11 +80,7 @@ pub(crate) struct Capacity {
 }
 
 impl Capacity {
-    pub(crate) fn new(
-        state: &MetadataState,
-        broker: BrokerId,
-        limits: Option<(ResourceLimits, Volume)>,
-    ) -> Self {
+    pub(crate) fn new(state: &MetadataState, broker: BrokerId, limits: Option<HostLimits>) -> Self {
         let topics = state.topics();
         let hosted = topics.map(|topic| replicas_on(broker, &topic.partitions));
         Self {
@@ -100,7 +103,7 @@ impl Capacity {
         if let Some(creator) = creator {
             let replicas_max = self
                 .limits
-                .map(|(limits, _)| replicas_max(limits.open_files_max));
+                .map(|limits| replicas_max(limits.process.open_files_max));
             self.usage.admit(creator, placement, rules, replicas_max)?;
         }
         self.admit_count(placement.replicas_on(self.broker), is_internal)?;
@@ -109,10 +112,10 @@ impl Capacity {
     }
 
     fn admit_count(&mut self, count: u64, is_internal: bool) -> Result<(), CapacityError> {
-        let Some((limits, volume)) = self.limits.filter(|_| count > 0) else {
+        let Some(HostLimits { process, volume }) = self.limits.filter(|_| count > 0) else {
             return Ok(());
         };
-        let (added, files) = (self.added + count, limits.open_files_max);
+        let (added, files) = (self.added + count, process.open_files_max);
         let total = self.hosted + added;
         let (max, class, growing) = if is_internal {
             // Consumer groups need their topic even on a nearly full disk.
@@ -125,7 +128,7 @@ impl Capacity {
             (replicas_max(files), WriteClass::Records, total)
         };
         if total > max {
-            let limit = limits.open_files_limit;
+            let limit = process.open_files_limit;
             return Err(CapacityError::OpenFiles { total, max, limit });
         }
         let inodes = added * INODES_AT_CREATION + growing * INODES_LATER;
@@ -162,7 +165,7 @@ mod tests {
 
     /// A broker that hosts 100 replicas and may keep 800 files open.
     fn capacity(free_mib: u64, free_inodes: u64) -> Capacity {
-        let limits = ResourceLimits {
+        let process = ResourceLimits {
             open_files_max: 800,
             open_files_limit: LIMIT,
             connections_max: 400,
@@ -177,7 +180,7 @@ mod tests {
             ..Capacity::new(
                 &MetadataState::default(),
                 BrokerId(1),
-                Some((limits, volume)),
+                Some(HostLimits { process, volume }),
             )
         }
     }

@@ -29,11 +29,17 @@ const GROUPS: Resource = Resource {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct GroupConfigs {
     /// No group has empty overrides.
-    groups: BTreeMap<Arc<str>, (Configs, Principal)>,
+    groups: BTreeMap<Arc<str>, GroupOverrides>,
     /// Of the groups in `groups` with a dead-letter topic. Data from before authors were stored has
     /// such groups without an entry.
     dead_letter_authors: BTreeMap<Arc<str>, Author>,
     usage: FairUsage,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct GroupOverrides {
+    configs: Configs,
+    creator: Principal,
 }
 
 impl Default for GroupConfigs {
@@ -48,12 +54,12 @@ impl Default for GroupConfigs {
 
 impl GroupConfigs {
     pub(super) fn overrides(&self, group: &str) -> Option<&Configs> {
-        self.groups.get(group).map(|(configs, _)| configs)
+        self.groups.get(group).map(|entry| &entry.configs)
     }
 
     pub(super) fn with_creators(&self) -> impl Iterator<Item = (&str, &Configs, &Principal)> {
         let groups = self.groups.iter();
-        groups.map(|(group, (configs, creator))| (&**group, configs, creator))
+        groups.map(|(group, GroupOverrides { configs, creator })| (&**group, configs, creator))
     }
 
     pub(super) fn configure(
@@ -62,10 +68,14 @@ impl GroupConfigs {
         changes: &[ConfigChange],
         creator: &Principal,
     ) {
-        let (configs, creator) = self.groups.entry(Arc::clone(group)).or_insert_with(|| {
-            self.usage.add(creator, 1);
-            (Configs::new(), self.usage.intern(creator))
-        });
+        let GroupOverrides { configs, creator } =
+            self.groups.entry(Arc::clone(group)).or_insert_with(|| {
+                self.usage.add(creator, 1);
+                GroupOverrides {
+                    configs: Configs::new(),
+                    creator: self.usage.intern(creator),
+                }
+            });
         configure(configs, changes);
         if DeadLetterConfig::of_group(configs).is_none() {
             self.dead_letter_authors.remove(group);
@@ -85,9 +95,11 @@ impl GroupConfigs {
 
     /// The records for a snapshot.
     pub(super) fn records(&self) -> impl Iterator<Item = MetadataRecord> {
-        let configs =
-            self.groups.iter().map(
-                |(group, (configs, creator))| MetadataRecord::GroupConfigured {
+        let configs = self
+            .groups
+            .iter()
+            .map(
+                |(group, GroupOverrides { configs, creator })| MetadataRecord::GroupConfigured {
                     group: Arc::clone(group),
                     changes: as_changes(configs),
                     creator: creator.clone(),
@@ -109,7 +121,7 @@ impl MetadataState {
         self.group_configs
             .groups
             .get(group)
-            .map_or(&NONE, |entry| &entry.0)
+            .map_or(&NONE, |entry| &entry.configs)
     }
 
     /// The user whose rights and quotas apply to the dead letters of `group`. `None` if it has no
@@ -124,7 +136,7 @@ impl MetadataState {
         self.group_configs
             .groups
             .iter()
-            .map(|(id, entry)| (id, &entry.0))
+            .map(|(id, entry)| (id, &entry.configs))
     }
 
     /// The records that change the overrides of `group`, which must be within the bounds of

@@ -27,13 +27,13 @@ impl LeaderlessPartitions {
     /// The partitions that have no leader in `state`.
     #[must_use]
     pub fn of(state: &MetadataState) -> Self {
-        let mut all = Self::default();
+        let mut leaderless = Self::default();
         for topic in state.topics() {
             for (state, partition) in topic.partitions.iter().zip(0..) {
-                all.add(&topic.name, partition, state.awaited_brokers().collect());
+                leaderless.add(&topic.name, partition, state.awaited_brokers().collect());
             }
         }
-        all
+        leaderless
     }
 
     /// Adds a partition, unless `awaited` is empty.

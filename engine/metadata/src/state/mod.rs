@@ -54,8 +54,8 @@ pub(crate) use apply::configure;
 pub use brokers::{BrokerFlags, Loss, Registration, ResponsiveBrokers};
 pub(crate) use brokers::{NO_INCARNATION, lacks_incarnation};
 pub use budget::{BudgetAccess, BudgetDenied};
-pub(crate) use capacity::Capacity;
 pub use capacity::CapacityError;
+pub(crate) use capacity::{Capacity, HostLimits};
 pub use configs::{ConfigOp, ConfigOpKind};
 pub use create::{
     AUDIT_TOPIC, Assignment, Limits, NewTopic, OFFSETS_TOPIC, PRESENCE_TOPIC, PlacementRules,

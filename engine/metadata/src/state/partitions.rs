@@ -24,7 +24,8 @@ impl NewPartitions {
         creator: &Principal,
         rules: &PlacementRules<'_>,
     ) -> Result<(), CapacityError> {
-        capacity.admit(&self.placement, false, Some(creator), rules)
+        let is_internal = false;
+        capacity.admit(&self.placement, is_internal, Some(creator), rules)
     }
 
     /// Builds the record that adds the partitions.
@@ -93,7 +94,9 @@ impl MetadataState {
                 return Err(CreatePartitionsError::ReplicationFactor { asked, brokers });
             }
             None => self.place(topic.id, first..wanted, replicas, rules),
-            Some(given) => Placement::manual(checked(given, added, replicas, rules.brokers)?),
+            Some(given) => {
+                Placement::manual(check_assignments(given, added, replicas, rules.brokers)?)
+            }
         };
         Ok(NewPartitions {
             id: topic.id,
@@ -103,7 +106,7 @@ impl MetadataState {
     }
 }
 
-fn checked(
+fn check_assignments(
     given: &[Vec<i32>],
     added: u32,
     replicas: usize,

@@ -53,6 +53,14 @@ impl Placement {
     }
 }
 
+/// A broker that has no replica of the partition being placed.
+struct Candidate<'a> {
+    id: BrokerId,
+    rack: Option<&'a str>,
+    /// The partition's replicas in `rack` so far.
+    rack_replica_count: usize,
+}
+
 impl MetadataState {
     /// Places `partitions`, which is not empty, with `replicas` replicas each.
     pub(super) fn place(
@@ -107,28 +115,36 @@ impl MetadataState {
         let first = usize::from(topic.0[15]) + partition as usize;
         let round = usize::from(u16::from_be_bytes([topic.0[13], topic.0[14]]))
             + partition as usize / live_count;
-        // The brokers from the leader on, each with its rack and the number of replicas there.
+        // The live brokers, from the leader on.
         let mut free: Vec<_> = rules
             .live
             .iter()
-            .map(|id| (*id, self.rack(*id), 0_usize))
+            .map(|id| Candidate {
+                id: *id,
+                rack: self.rack(*id),
+                rack_replica_count: 0,
+            })
             .collect();
         free.rotate_left(first % live_count);
         let mut replicas = Vec::with_capacity(count);
         while replicas.len() < count
-            && let Some(fewest) = free.iter().map(|(.., used)| *used).min()
+            && let Some(fewest) = free
+                .iter()
+                .map(|candidate| candidate.rack_replica_count)
+                .min()
         {
-            let mut candidates = (0..free.len()).filter(|at| free[*at].2 == fewest);
+            let mut candidates =
+                (0..free.len()).filter(|index| free[*index].rack_replica_count == fewest);
             let turn = if replicas.is_empty() {
                 0
             } else {
                 round % candidates.clone().count()
             };
             let chosen = candidates.nth(turn).expect("the turn is below the count");
-            let (id, rack, _) = free.remove(chosen);
+            let Candidate { id, rack, .. } = free.remove(chosen);
             replicas.push(id);
-            for (_, other, used) in &mut free {
-                *used += usize::from(*other == rack);
+            for other in &mut free {
+                other.rack_replica_count += usize::from(other.rack == rack);
             }
         }
         self.spread(replicas, count, first, rules.brokers)
@@ -151,16 +167,16 @@ impl MetadataState {
         brokers: &[BrokerId],
     ) -> Vec<BrokerId> {
         while replicas.len() < count {
-            let crowd = |id: &&BrokerId| {
-                let neighbours = replicas
+            let rack_replica_count = |id: &&BrokerId| {
+                let in_same_rack = replicas
                     .iter()
                     .filter(|other| self.rack(**other) == self.rack(**id));
-                neighbours.count()
+                in_same_rack.count()
             };
             let ring = brokers.iter().cycle().skip(first % brokers.len().max(1));
             let free = ring.take(brokers.len()).filter(|id| !replicas.contains(id));
             // On a tie, `min_by_key` returns the first.
-            let Some(next) = free.min_by_key(crowd) else {
+            let Some(next) = free.min_by_key(rack_replica_count) else {
                 break;
             };
             replicas.push(*next);

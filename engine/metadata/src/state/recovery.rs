@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use highwater_types::{BrokerId, Offset, TopicIdPartition};
 
+use super::remote::TokenState;
 use super::{BrokerState, MetadataState, NO_INCARNATION, PartitionState};
 use crate::codec;
 
@@ -58,7 +59,10 @@ impl MetadataState {
         end_of: &dyn Fn(TopicIdPartition) -> Offset,
     ) -> Self {
         // The lost nodes may have had a token even if the survivors know none.
-        self.remote.token = Some((self.store_token(), true));
+        self.remote.token = Some(TokenState {
+            token: self.store_token(),
+            is_taking_over: true,
+        });
         let count = self.recovery_id.count.saturating_add(1);
         self.recovery_id = RecoveryId { count, checksum };
         self.next_producer_id = self.next_producer_id.saturating_add(SKIPPED_PRODUCER_IDS);

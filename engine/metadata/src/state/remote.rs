@@ -21,9 +21,15 @@ pub(super) struct RemoteState {
     tiers: BTreeMap<TopicId, Arc<BTreeMap<u32, Arc<Tier>>>>,
     pub(super) backups: Arc<BackupState>,
     pub(super) verification: Option<Arc<Verification>>,
-    /// The fields of the last [`MetadataRecord::StoreTokenChanged`].
-    pub(super) token: Option<(StoreToken, bool)>,
+    pub(super) token: Option<TokenState>,
     released: Arc<Vec<TopicId>>,
+}
+
+/// The fields of the last [`MetadataRecord::StoreTokenChanged`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct TokenState {
+    pub token: StoreToken,
+    pub is_taking_over: bool,
 }
 
 impl RemoteState {
@@ -71,7 +77,10 @@ impl RemoteState {
         let backups =
             Some(Arc::clone(&self.backups)).filter(|backups| **backups != BackupState::default());
         let token = self.token.map(
-            |(token, is_taking_over)| MetadataRecord::StoreTokenChanged {
+            |TokenState {
+                 token,
+                 is_taking_over,
+             }| MetadataRecord::StoreTokenChanged {
                 token,
                 is_taking_over,
             },
@@ -167,7 +176,7 @@ impl MetadataState {
             generation: self.recovery_id.count.into(),
             nonce: self.recovery_id.checksum.into(),
         };
-        self.remote.token.map_or(unstored, |(token, _)| token)
+        self.remote.token.map_or(unstored, |state| state.token)
     }
 
     /// Who owns a store whose greatest token is `stored`, the default if it has none.
@@ -175,7 +184,7 @@ impl MetadataState {
     pub fn store_owner(&self, stored: StoreToken) -> StoreOwner {
         let own = self.store_token();
         match self.remote.token {
-            Some((_, true)) => StoreOwner::TakingOver,
+            Some(state) if state.is_taking_over => StoreOwner::TakingOver,
             None if stored < own => StoreOwner::TakingOver,
             _ if stored > own => StoreOwner::Other,
             _ => StoreOwner::This,

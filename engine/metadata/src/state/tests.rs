@@ -305,7 +305,10 @@ fn partitions_beyond_the_capacity_are_rejected_without_being_built() {
     let mut capacity = Capacity::new(
         &state,
         BrokerId(1),
-        Some((limits, highwater_runtime::Volume::UNLIMITED)),
+        Some(HostLimits {
+            process: limits,
+            volume: highwater_runtime::Volume::UNLIMITED,
+        }),
     );
     let (partitions, total, max) = (2_100_000_000, 700_000_000, 700);
     let rejected = CapacityError::OpenFiles { total, max, limit };

@@ -110,7 +110,7 @@ impl Revocations {
         match (password, token_key) {
             (_, Some(key)) if self.is_key_revoked(key) => CredentialStatus::Revoked,
             (None, _) => CredentialStatus::Current,
-            (password, _) => self.ctx.metadata.credential_status((user, password)),
+            (password, _) => self.ctx.metadata.credential_status(user, password),
         }
     }
 
