@@ -21,10 +21,12 @@ use crate::state_machine::{
     ProposalOutcome,
 };
 
+mod brokers;
 mod cluster;
 mod level;
 mod memory;
 mod open;
+mod partitions;
 mod producers;
 mod quotas;
 mod rebalance;
