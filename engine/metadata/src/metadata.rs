@@ -429,12 +429,7 @@ impl Metadata {
     async fn confirm_leadership(&self, term: u64, deadline: Duration) -> bool {
         let (runtime, quorum) = (&self.shared.runtime, &self.shared.quorum);
         let now = runtime.mono();
-        plant!("controller-trusts-lease" => {
-            let contact = quorum.status().majority_contact(self.broker(), now);
-            if contact.is_some_and(|contact| now <= contact + CONFIRM_LIMIT) {
-                return true;
-            }
-        });
+        plant!("controller-trusts-lease" => if has_recent_majority(self, now) { return true });
         let remaining = deadline.saturating_sub(now);
         let is_confirmed = timeout(runtime, remaining, quorum.confirm_leadership(term)).await;
         if is_confirmed != Some(true) {
@@ -485,4 +480,11 @@ impl Metadata {
             kind: DiskErrorKind::Full,
         })
     }
+}
+
+#[cfg(debug_assertions)]
+fn has_recent_majority(metadata: &Metadata, now: Duration) -> bool {
+    let status = metadata.quorum().status();
+    let contact = status.majority_contact(metadata.broker(), now);
+    contact.is_some_and(|contact| now <= contact + CONFIRM_LIMIT)
 }

@@ -470,10 +470,7 @@ impl Machine for MetadataStateMachine {
         let state = self.state();
         let (level, records) = (state.level(), state.records());
         plant!("snapshot-at-binary-level" => let level = self.supported.max);
-        plant!("snapshot-omits-acls" => let records = {
-            let is_acl = |record: &MetadataRecord| matches!(record, MetadataRecord::AclChanged { .. });
-            records.into_iter().filter(|record| !is_acl(record)).collect()
-        });
+        plant!("snapshot-omits-acls" => let records = without_acls(records));
         Bytes::from(codec::encode_all(level, &records))
     }
 
@@ -539,6 +536,12 @@ impl Machine for MetadataStateMachine {
         inner.failure = failure;
         inner.wake();
     }
+}
+
+#[cfg(debug_assertions)]
+fn without_acls(mut records: Vec<MetadataRecord>) -> Vec<MetadataRecord> {
+    records.retain(|record| !matches!(record, MetadataRecord::AclChanged { .. }));
+    records
 }
 
 #[cfg(test)]

@@ -84,15 +84,7 @@ impl Metadata {
             config.acks_before_fsync
         };
         let lost = state.remove_lost_replicas(broker, Loss::Partial, &is_lost);
-        plant!("outage-loss-not-recorded" => let lost = {
-            let mut lost = lost;
-            for record in &mut lost {
-                if let MetadataRecord::PartitionChanged { state, .. } = record {
-                    state.unclean = Default::default();
-                }
-            }
-            lost
-        });
+        plant!("outage-loss-not-recorded" => let lost = without_unclean_epochs(lost));
         draft.add_all(lost);
     }
 
@@ -287,4 +279,14 @@ impl Metadata {
         };
         self.run(command).await
     }
+}
+
+#[cfg(debug_assertions)]
+fn without_unclean_epochs(mut records: Vec<MetadataRecord>) -> Vec<MetadataRecord> {
+    for record in &mut records {
+        if let MetadataRecord::PartitionChanged { state, .. } = record {
+            state.unclean = Default::default();
+        }
+    }
+    records
 }

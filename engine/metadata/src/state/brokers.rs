@@ -147,12 +147,7 @@ impl MetadataState {
     #[must_use]
     pub fn register(&self, registration: &Registration) -> MetadataRecord {
         let broker = registration.broker.clone();
-        plant!("registration-keeps-levels" => let broker = match self.broker(broker.id) {
-            Some(known) if known.release.levels.max > broker.release.levels.max => {
-                BrokerState { release: known.release.clone(), ..broker }
-            }
-            _ => broker,
-        });
+        plant!("registration-keeps-levels" => let broker = with_highest_release(self, broker));
         MetadataRecord::BrokerRegistered {
             broker: Arc::new(broker),
         }
@@ -321,4 +316,14 @@ impl PartitionState {
         }
         Some(next)
     }
+}
+
+#[cfg(debug_assertions)]
+fn with_highest_release(state: &MetadataState, mut broker: BrokerState) -> BrokerState {
+    if let Some(known) = state.broker(broker.id)
+        && known.release.levels.max > broker.release.levels.max
+    {
+        broker.release = known.release.clone();
+    }
+    broker
 }
