@@ -17,7 +17,7 @@ use bytes::Bytes;
 use highwater_quorum::{Committed, Machine, Role};
 use highwater_runtime::task::oneshot;
 use highwater_runtime::{DiskError, Lock, Observation, OnceSignal, Runtime};
-use highwater_types::{BrokerId, ClusterLevel, LevelRange, UnsupportedLevel, plant};
+use highwater_types::{BrokerId, ClusterLevel, LevelRange, UnsupportedLevel, plant, strict_checks};
 
 use crate::changes::{ChangeQueue, Commit};
 use crate::codec;
@@ -448,6 +448,10 @@ impl Machine for MetadataStateMachine {
         }
         if let Some(runtime) = &self.runtime {
             let state: &MetadataState = committed;
+            // Offline tools have no runtime and skip this, so that they can read any log.
+            if strict_checks::are_enabled() {
+                state.check_commit(&records);
+            }
             runtime.observe(|| Observation::Metadata(entry.index, state));
         }
         inner.applied = entry.index;

@@ -30,6 +30,7 @@ pub fn records(input: &[u8]) -> bool {
             assert_eq!(state, before, "{record:?} was rejected");
         }
     }
+    state.check_indexes();
     true
 }
 

@@ -13,6 +13,7 @@ mod elect_leaders;
 mod election_context;
 mod error;
 mod group_configs;
+mod invariants;
 mod leaderless;
 mod level;
 mod memory;
@@ -82,6 +83,15 @@ pub use unverified::Unverified;
 pub const PRODUCER_ID_BLOCK: i64 = 1_000;
 
 /// The replicated cluster metadata. Cheap to clone, and cheap to update one topic in.
+///
+/// # Invariants
+/// - `names`, `folded` and `partition_count` are indexes that follow from `topics`.
+/// - Every partition satisfies the invariants of [`PartitionState`].
+/// - A commit that fences a broker also takes away its partition leaderships.
+///
+/// [`MetadataState::apply`] maintains the first, and accepts records that violate the others, since
+/// it also reads corrupt or forged input. The controller maintains those. `invariants.rs` has the
+/// assertions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MetadataState {
     cluster_id: Option<Arc<str>>,

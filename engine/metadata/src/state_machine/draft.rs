@@ -57,7 +57,7 @@ impl<'a> Draft<'a> {
     /// Applies and adds a record that was derived from [`Draft::state`].
     ///
     /// # Panics
-    /// If the record is inconsistent with the state.
+    /// If the record is inconsistent with the state, or violates one of its invariants.
     pub fn add(&mut self, record: MetadataRecord) {
         if let Some(transfer) = transfer_of(&record, self.state) {
             let partitions = self.transfers.entry(transfer.from).or_default();
@@ -67,6 +67,7 @@ impl<'a> Draft<'a> {
         self.state
             .apply(&record)
             .expect("a command's records are consistent with the state they came from");
+        self.state.check_record(&record);
         self.records.push(record);
     }
 
